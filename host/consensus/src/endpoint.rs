@@ -257,7 +257,7 @@ impl Endpoint {
             return Ok(CallReply::Append(AppendReply::HigherVote(own)));
         }
         let claimed = call.prev.into_iter().chain(call.entries.iter().map(|entry| entry.id));
-        self.log.check_committed(claimed).await.map_err(|refusal| self.leave(from, refusal))?;
+        self.log.check_committed(claimed).await.map_err(|refusal| self.distrust(from, refusal))?;
 
         // This node checks a change of members when it has logged everything before it. So it logs the entries in parts, each
         // with a change as its first entry.
@@ -292,16 +292,16 @@ impl Endpoint {
                 return Ok(reply);
             }
             let checked = self.log.check_members(&self.elections, from, *id, members, call.commit).await;
-            checked.map_err(|refusal| self.leave(from, refusal))?;
+            checked.map_err(|refusal| self.distrust(from, refusal))?;
         }
         self.log_entries(call).await
     }
 
     /// Leaves a leader that sends what the voters do not confirm.
-    fn leave(&self, leader: NodeId, refusal: Refusal) -> Refusal {
+    fn distrust(&self, leader: NodeId, refusal: Refusal) -> Refusal {
         if matches!(refusal.code.as_str(), code::CONTRADICTION | code::NOT_APPROVED) {
             tracing::warn!(group = %self.group, "this node leaves its leader, node {leader}: {}", refusal.message);
-            self.elections.leave(leader);
+            self.elections.stop_following(leader);
         }
         refusal
     }

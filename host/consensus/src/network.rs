@@ -60,7 +60,7 @@ pub(crate) struct GroupClient {
     pub(crate) book: PeerBook,
     /// The newest entry that this node knows to be committed.
     pub(crate) committed: watch::Receiver<Option<LogId>>,
-    /// To whom a leader handed over last: this node, or the one that it followed.
+    /// The target of the last hand-over by this node or by its leader.
     pub(crate) handed_over: watch::Sender<Option<u64>>,
     /// Notified when this node's list of members may be out of date. The group then asks the other members.
     pub(crate) recheck_members: Arc<Notify>,
@@ -196,7 +196,7 @@ impl MemberLink {
         self.client.call(self.target, member, lane, call, limit).await.map_err(|error| rpc_error(&error))
     }
 
-    /// Returns the vote in an answer to a request with the vote `own`. If it is higher, only what this node believes of it.
+    /// Returns the vote in an answer to a request with the vote `own`. A higher vote counts only as far as its term is plausible.
     fn answered_vote(&self, answer: VoteRecord, own: VoteRecord) -> RpcResult<Vote> {
         if (answer.term, answer.node) <= (own.term, own.node) {
             return Ok(answer.into());

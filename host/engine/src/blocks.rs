@@ -1,6 +1,6 @@
 //! Which blocks of the AVS's chain this node relies on.
 
-use eigenshift_chain::Error;
+use eigenshift_chain::{Chain, Error};
 use eigenshift_types::BlockRef;
 
 use crate::desk::Desk;
@@ -12,9 +12,9 @@ pub(crate) const MOST_BEHIND: u64 = 64;
 const ASSUMED_FINAL: u64 = 128;
 
 /// Number of the newest block that no reorganisation is expected to replace.
-pub(crate) async fn final_number(desk: &Desk) -> Result<u64, Error> {
-    let finalized = desk.chain.finalized().await.map(|header| header.block.number);
-    final_or_assumed(finalized, desk.chain.heads().borrow().block.number)
+pub(crate) async fn final_number(chain: &dyn Chain) -> Result<u64, Error> {
+    let finalized = chain.finalized().await.map(|header| header.block.number);
+    final_or_assumed(finalized, chain.heads().borrow().block.number)
 }
 
 fn final_or_assumed(finalized: Result<u64, Error>, head: u64) -> Result<u64, Error> {

@@ -97,10 +97,8 @@ impl HttpClient {
         body: &impl Serialize,
         timeout: Duration,
     ) -> Result<A, PostError> {
-        let url = url(base, path);
-        let body = serde_json::to_vec(body).map_err(|_| PostError::Url(url.clone()))?;
-        let request = request(&url, Method::POST, headers, body.into())?;
-        self.within(timeout, url, request).await
+        let body = serde_json::to_vec(body).map_err(|_| PostError::Url(url(base, path)))?;
+        self.post_bytes(base, path, headers, body.into(), timeout).await
     }
 
     /// Posts bytes instead of JSON.

@@ -129,7 +129,8 @@ impl LedgerClient {
             };
             match proposed {
                 Ok(applied) => {
-                    self.wait_applied(applied.index, deadline).await;
+                    let left = deadline.saturating_sub(self.env.clock.monotonic());
+                    drop(self.env.timeout(left, self.changes().wait_for(|index| *index >= applied.index)).await);
                     return match Reply::decode(&applied.reply) {
                         Ok(Reply::Accepted(accepted)) => Ok(Some(accepted)),
                         Ok(Reply::NoOp) => Ok(None),
@@ -150,16 +151,6 @@ impl LedgerClient {
                 return Err(CommandError::NoLeader(PATIENCE));
             }
             self.env.clock.sleep(if is_lost { LOST_PAUSE } else { PAUSE }).await;
-        }
-    }
-
-    async fn wait_applied(&self, index: u64, deadline: Duration) {
-        let mut changes = self.changes();
-        let left = deadline.saturating_sub(self.env.clock.monotonic());
-        let applied = changes.wait_for(|applied| *applied >= index);
-        tokio::select! {
-            _ = applied => {}
-            () = self.env.clock.sleep(left) => {}
         }
     }
 }

@@ -5,8 +5,7 @@
 //! # Layout
 //! - [`avs`]: starts and stops an AVS; its handle, and how operators join.
 //! - [`logic`]: the AVS's logic: a WebAssembly plugin or native callbacks.
-//! - `tasks`: this node's duties, their runner, and a task's life in one module per step: triggers, gather, observe, create, check,
-//!   respond, sign, deliver, collect, certify, submit, verify.
+//! - `tasks`: this node's duties, their runner, and a task's life in one module per step. `tasks/mod.rs` lists them.
 //! - [`observed`]: the operators' signed observations in a task, and their rules.
 //! - `outbox`: all transactions: nonce, signature, cost, announcement in the ledger, sending. [`spending`]: the operator's limit on their
 //!   cost. `blocks`: which blocks count as confirmed or final.
@@ -20,16 +19,16 @@
 //! - [`status`], [`counters`], [`answers`], [`times`]: what an operator sees.
 //! - `desk`: what all of these work with. Small tools: [`http`], `bls_key`, `note_file`, `operator_sets`, `requests`, `since`.
 //!
-//! No two modules use each other, also not through others. A test checks that.
+//! No two of these modules use each other, also not through others. A test checks that.
 //!
 //! # Guarantees
 //! - Loops and workers read from the ledger what is still undone. So the work continues
 //!   after a restart, and under a new leader.
 //! - A response leaves this node only after the guard has stored it durably.
-//! - The node sends a transaction only after it has announced the transaction in the ledger.
+//! - The node announces each transaction in the ledger before it sends it. Only empty ones, which fill a gap between nonces, are not announced.
 //! - The node signs a call of a plugin only if the plugin's manifest and the operator allow it, and if its cost is within the
 //!   operator's limits.
-//! - Everything that others send is checked, cheap checks first. Every refusal has a code and is counted.
+//! - Everything that others send is checked, cheap checks first. Every refusal has a code.
 //!
 //! # Not here
 //! The ledger's rules (`eigenshift-ledger`), replication (`eigenshift-consensus`), listeners (`eigenshift-api`), files

@@ -10,21 +10,11 @@ use parking_lot::RwLock;
 use tokio::sync::watch;
 
 /// The replicated state machine. The Raft group writes to it; all parts of the AVS read it. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct Replica {
     machine: Arc<RwLock<Machine>>,
     applied: Arc<watch::Sender<u64>>,
     halted: Arc<watch::Sender<Option<Halt>>>,
-}
-
-impl Default for Replica {
-    fn default() -> Self {
-        Self {
-            machine: Arc::new(RwLock::new(Machine::default())),
-            applied: Arc::new(watch::Sender::new(0)),
-            halted: Arc::new(watch::Sender::new(None)),
-        }
-    }
 }
 
 impl Replica {

@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Facts that hold, and when each began: a monotonic time, or the number of a block.
-pub(crate) struct Since<Fact, At = Duration>(BTreeMap<Fact, At>);
+/// Facts that hold, and when each began (monotonic).
+pub(crate) struct Since<Fact>(BTreeMap<Fact, Duration>);
 
-impl<Fact, At> Default for Since<Fact, At> {
+impl<Fact> Default for Since<Fact> {
     fn default() -> Self {
         Self(BTreeMap::new())
     }
 }
 
-impl<Fact: Ord, At: Copy> Since<Fact, At> {
+impl<Fact: Ord> Since<Fact> {
     /// Takes all facts that hold now. One that did not hold at the last call begins now.
-    pub fn see(&mut self, facts: impl IntoIterator<Item = Fact>, now: At) {
+    pub fn see(&mut self, facts: impl IntoIterator<Item = Fact>, now: Duration) {
         let mut before = std::mem::take(&mut self.0);
         self.0 = facts
             .into_iter()
@@ -26,7 +26,7 @@ impl<Fact: Ord, At: Copy> Since<Fact, At> {
     }
 
     /// When a fact began. None if it does not hold.
-    pub fn get(&self, fact: &Fact) -> Option<At> {
+    pub fn get(&self, fact: &Fact) -> Option<Duration> {
         self.0.get(fact).copied()
     }
 }
@@ -37,10 +37,10 @@ mod tests {
 
     #[test]
     fn a_fact_that_returns_begins_anew() {
-        let mut since = Since::default();
-        since.see(["up", "open"], 1);
-        since.see(["open"], 2);
-        since.see(["up", "open"], 3);
-        assert_eq!([since.get(&"up"), since.get(&"open"), since.get(&"gone")], [Some(3), Some(1), None]);
+        let (mut since, at) = (Since::default(), Duration::from_secs);
+        since.see(["up", "open"], at(1));
+        since.see(["open"], at(2));
+        since.see(["up", "open"], at(3));
+        assert_eq!([since.get(&"up"), since.get(&"open"), since.get(&"gone")], [Some(at(3)), Some(at(1)), None]);
     }
 }

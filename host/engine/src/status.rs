@@ -161,21 +161,22 @@ pub struct TaskStatus {
     pub times: Option<TaskTimes>,
 }
 
+pub(crate) const fn outcome_name(outcome: &Outcome) -> &'static str {
+    match outcome {
+        Outcome::Finalized { .. } => "finalized",
+        Outcome::Done => "done",
+        Outcome::Expired => "expired",
+        Outcome::Failed { .. } => "failed",
+    }
+}
+
 impl TaskStatus {
     pub(crate) fn of(state: &State, task: &Task) -> Self {
         let signers = Signers::of(state, task);
         let (phase, outcome) = match &task.phase {
             Phase::Open => ("open", None),
             Phase::Submitting => ("submitting", None),
-            Phase::Closed(outcome) => (
-                match outcome {
-                    Outcome::Finalized { .. } => "finalized",
-                    Outcome::Done => "done",
-                    Outcome::Expired => "expired",
-                    Outcome::Failed { .. } => "failed",
-                },
-                Some(outcome.clone()),
-            ),
+            Phase::Closed(outcome) => (outcome_name(outcome), Some(outcome.clone())),
         };
         Self {
             index: task.spec.index,
@@ -240,7 +241,7 @@ pub struct ShadowStatus {
     pub example: Option<String>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BundlesStatus {
     /// The bundle of new tasks.
     pub active: B256,
@@ -283,46 +284,27 @@ pub struct BundlesStatus {
     pub disagreements: BTreeMap<NodeId, usize>,
 }
 
-/// What only this node knows about bundles.
-#[derive(Debug, Default)]
-pub(crate) struct LocalBundles {
-    pub active_ms: Option<u64>,
-    pub active_why: Option<String>,
-    pub names: BTreeMap<B256, String>,
-    pub schema: Option<String>,
-    pub reads_input: bool,
-    pub loaded: Vec<B256>,
-    pub unapproved: BTreeMap<B256, Asks>,
-    pub shadows: BTreeMap<B256, ShadowStatus>,
-}
-
-impl LocalBundles {
-    pub fn status(self, state: &State) -> BundlesStatus {
+impl BundlesStatus {
+    /// Adds what the ledger knows to what only this node knows.
+    pub(crate) fn with(self, state: &State) -> Self {
         let proposed = |(digest, proposal): (&B256, &eigenshift_ledger::state::Proposal)| {
             let reports = state.bundle_reports.get(digest).cloned().unwrap_or_default();
             let ready = reports.ready.into_iter().collect();
             ProposedStatus { digest: *digest, by: proposal.by, ready, refused: reports.refused }
         };
-        BundlesStatus {
+        Self {
             active: state.bundle,
-            active_ms: self.active_ms,
-            active_why: self.active_why,
             active_tasks: state.trial.tasks,
-            names: self.names,
-            schema: self.schema,
-            reads_input: self.reads_input,
             activations: state.activations,
             former: state.former_bundles.iter().copied().collect(),
-            loaded: self.loaded,
             proposed: state.proposals.iter().map(proposed).collect(),
-            unapproved: self.unapproved.keys().copied().collect(),
-            asks: self.unapproved,
-            shadows: self.shadows,
+            unapproved: self.asks.keys().copied().collect(),
             no_answers: state.no_answers.clone(),
             disagreements: dissents(state, |_| U256::from(1))
                 .into_iter()
                 .map(|(node, tasks)| (node, tasks.len()))
                 .collect(),
+            ..self
         }
     }
 }

@@ -12,7 +12,7 @@ pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Most tasks whose times are kept.
+/// Most tasks whose times are kept, unless more are live.
 const MAX_TASKS: usize = 256;
 
 /// The upper bounds of a histogram's buckets, in seconds.
@@ -134,9 +134,9 @@ impl Times {
         for task in state.live_tasks().chain(ended) {
             inner.look(task, now);
         }
-        while inner.tasks.len() > MAX_TASKS {
-            inner.tasks.pop_first();
-        }
+        // A live task would come back as a new one, and its steps would count again.
+        let excess = inner.tasks.len().saturating_sub(MAX_TASKS);
+        inner.tasks.extract_if(.., |index, _| state.live_task(*index).is_none()).take(excess).for_each(drop);
     }
 
     pub fn of(&self, task: TaskIndex, now: Duration) -> Option<TaskTimes> {
@@ -165,6 +165,23 @@ impl Times {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sim::Sim;
+
+    #[test]
+    fn the_steps_of_a_slow_task_count_once_while_many_others_end() {
+        let mut sim = Sim::with(|_| {});
+        sim.log_as(0, &sim.create(0, true));
+        sim.log_as(0, &sim.certify(0, "k", &[0, 1, 2], 1));
+        let (times, state) = (Times::default(), sim.state());
+        let mut other = Task { phase: Phase::Closed(Outcome::Expired), ..state.tasks[&0].clone() };
+        other.certificates.clear();
+        for index in 1..300 {
+            other.spec.index = index;
+            times.look(state, [&other].into_iter(), Duration::ZERO);
+        }
+        assert_eq!(times.steps()[0].buckets.iter().sum::<u64>(), 1);
+        assert_eq!([0, 44, 45].map(|index| times.of(index, Duration::ZERO).is_some()), [true, false, true]);
+    }
 
     #[test]
     fn a_step_counts_in_the_first_bucket_that_holds_it() {

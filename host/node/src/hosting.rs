@@ -37,7 +37,7 @@ const FIRST_RETRY: Duration = Duration::from_secs(10);
 const LONGEST_RETRY: Duration = Duration::from_secs(60);
 
 /// The lock that an operation on an AVS holds while it runs.
-type Turn = OwnedMutexGuard<()>;
+type Operation = OwnedMutexGuard<()>;
 
 /// The BLS key that an AVS uses.
 struct Claim {
@@ -49,7 +49,7 @@ struct Claim {
 /// One AVS on this node.
 pub(crate) struct Slot {
     pub avs: AvsId,
-    turn: Arc<tokio::sync::Mutex<()>>,
+    operating: Arc<tokio::sync::Mutex<()>>,
     /// Cancels the running start.
     cancel_start: Mutex<CancellationToken>,
     running: Mutex<Option<RunningAvs>>,
@@ -77,7 +77,7 @@ impl Slot {
     fn new(avs: &AvsId) -> Arc<Self> {
         Arc::new(Self {
             avs: avs.clone(),
-            turn: Arc::default(),
+            operating: Arc::default(),
             cancel_start: Mutex::default(),
             running: Mutex::new(None),
             claim: Mutex::new(None),
@@ -85,8 +85,8 @@ impl Slot {
         })
     }
 
-    fn take_turn(&self) -> Result<Turn, NodeError> {
-        Arc::clone(&self.turn).try_lock_owned().map_err(|_| NodeError::Busy)
+    fn begin_operation(&self) -> Result<Operation, NodeError> {
+        Arc::clone(&self.operating).try_lock_owned().map_err(|_| NodeError::Busy)
     }
 }
 
@@ -192,7 +192,7 @@ impl Inner {
         options: impl Future<Output = Result<AvsSetup, NodeError>> + Send + 'static,
     ) -> Result<JoinHandle<Result<AvsHandle, NodeError>>, NodeError> {
         let slot = Slot::new(avs);
-        let turn = slot.take_turn()?;
+        let operation = slot.begin_operation()?;
         let cancel = self.stop.child_token();
         *slot.cancel_start.lock() = cancel.clone();
         {
@@ -209,7 +209,7 @@ impl Inner {
         }
         let (node, start) = (Arc::clone(self), Start { node: Arc::clone(self), rejoin, cancel });
         Ok(self.run(avs, async move {
-            let _turn = turn;
+            let _operation = operation;
             match node.is_paused(&slot.avs).await {
                 Ok(false) => node.launch(&slot, &start, options).await,
                 Ok(true) => {
@@ -234,14 +234,14 @@ impl Inner {
     }
 
     /// Returns the slot of a paused or failed AVS, locked for one operation.
-    fn resting(&self, avs: &AvsId) -> Result<(Arc<Slot>, Turn), NodeError> {
+    fn resting(&self, avs: &AvsId) -> Result<(Arc<Slot>, Operation), NodeError> {
         let slot = self.slot(avs)?;
-        let turn = slot.take_turn()?;
+        let operation = slot.begin_operation()?;
         if self.stop.is_cancelled() {
             return Err(NodeError::Stopping);
         }
         match self.avss.state(avs) {
-            Some(AvsState::Paused | AvsState::Failed(_)) => Ok((slot, turn)),
+            Some(AvsState::Paused | AvsState::Failed(_)) => Ok((slot, operation)),
             Some(state) => Err(NodeError::NotPaused(state.phase().as_str())),
             None => Err(NodeError::Unknown(avs.clone())),
         }
@@ -252,14 +252,14 @@ impl Inner {
         avs: &AvsId,
         options: impl Future<Output = Result<AvsSetup, NodeError>> + Send + 'static,
     ) -> Result<JoinHandle<Result<AvsHandle, NodeError>>, NodeError> {
-        let (slot, turn) = self.resting(avs)?;
-        Ok(self.start_again(slot, turn, options))
+        let (slot, operation) = self.resting(avs)?;
+        Ok(self.start_again(slot, operation, options))
     }
 
     fn start_again(
         self: &Arc<Self>,
         slot: Arc<Slot>,
-        turn: Turn,
+        operation: Operation,
         options: impl Future<Output = Result<AvsSetup, NodeError>> + Send + 'static,
     ) -> JoinHandle<Result<AvsHandle, NodeError>> {
         let (avs, cancel) = (slot.avs.clone(), self.stop.child_token());
@@ -268,7 +268,7 @@ impl Inner {
         self.avss.set(&avs, AvsState::Starting);
         let (node, start) = (Arc::clone(self), Start { node: Arc::clone(self), rejoin: true, cancel });
         self.run(&avs, async move {
-            let _turn = turn;
+            let _operation = operation;
             if let Err(error) = node.set_paused(&slot.avs, false).await {
                 node.fail(&slot, &error);
                 return Err(error);
@@ -292,11 +292,11 @@ impl Inner {
                 () = stop.cancelled() => return,
             }
             let Some(node) = node.upgrade() else { return };
-            let Ok((current, turn)) = node.resting(&slot.avs) else { return };
+            let Ok((current, operation)) = node.resting(&slot.avs) else { return };
             if Arc::ptr_eq(&current, &slot) && matches!(node.avss.state(&slot.avs), Some(AvsState::Failed(_))) {
                 *slot.last_retry.lock() = Some(Retry { after, at: clock.monotonic() });
                 let avs = slot.avs.clone();
-                drop(node.start_again(slot, turn, async move { source.setup(&avs).await }));
+                drop(node.start_again(slot, operation, async move { source.setup(&avs).await }));
             }
         });
     }
@@ -358,16 +358,16 @@ impl Inner {
 
     pub async fn pause(self: &Arc<Self>, avs: &AvsId) -> Result<(), NodeError> {
         let slot = self.slot(avs)?;
-        let turn = if matches!(self.avss.state(avs), Some(AvsState::Starting)) {
+        let operation = if matches!(self.avss.state(avs), Some(AvsState::Starting)) {
             // A start holds the lock. Cancel the start, then wait for its end.
             slot.cancel_start.lock().cancel();
-            Arc::clone(&slot.turn).lock_owned().await
+            Arc::clone(&slot.operating).lock_owned().await
         } else {
-            slot.take_turn()?
+            slot.begin_operation()?
         };
         let node = Arc::clone(self);
         result(self.run(avs, async move {
-            let _turn = turn;
+            let _operation = operation;
             // The AVS may have left the list while this call waited for the lock.
             if !node.slots.lock().contains_key(&slot.avs) {
                 return Err(NodeError::Unknown(slot.avs.clone()));
@@ -395,12 +395,12 @@ impl Inner {
     }
 
     pub async fn remove(self: &Arc<Self>, avs: &AvsId, force: bool) -> Result<(), NodeError> {
-        let (slot, turn) = self.resting(avs)?;
+        let (slot, operation) = self.resting(avs)?;
         let before = self.avss.state(avs).unwrap_or(AvsState::Paused);
         self.avss.set(avs, AvsState::Stopping(None));
         let node = Arc::clone(self);
         result(self.run(avs, async move {
-            let _turn = turn;
+            let _operation = operation;
             if let Err(error) = node.leave(&slot.avs, force).await {
                 node.avss.set(&slot.avs, before);
                 return Err(error);
@@ -415,7 +415,7 @@ impl Inner {
     /// Closes an AVS that ended without an operator's request, and shows it as failed. Does nothing when the AVS was
     /// paused meanwhile.
     pub async fn ended(self: &Arc<Self>, slot: &Arc<Slot>, ended: &CancellationToken, why: NodeError) {
-        let _turn = Arc::clone(&slot.turn).lock_owned().await;
+        let _operation = Arc::clone(&slot.operating).lock_owned().await;
         if ended.is_cancelled() {
             return;
         }
@@ -432,7 +432,7 @@ impl Inner {
         let closing = slots.iter().map(|slot| {
             let closing = async {
                 // Wait for the running operation. `stop` has told it to end soon.
-                let _turn = slot.turn.lock().await;
+                let _operation = slot.operating.lock().await;
                 let running = slot.running.lock().take();
                 if let Some(RunningAvs { opened, ended }) = running {
                     ended.cancel();

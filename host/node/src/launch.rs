@@ -269,7 +269,7 @@ impl Start {
     ) -> Result<LoadedLogic, NodeError> {
         let node = &*self.node;
         // Keep the permit until the plugin is loaded.
-        let _turn = self.unless_cancelled(node.plugins.turn()).await?;
+        let _loading = self.unless_cancelled(node.plugins.permit_to_load()).await?;
         let directory = node.directory(&service.avs);
         if options.provided.keyvalue.is_none() && options.grants.imports.contains(&eigenshift_plugin::Import::Keyvalue)
         {

@@ -107,7 +107,7 @@ impl Plugins {
     }
 
     /// Waits while [`LOADS`] other AVSs load their plugins. Load the plugin while you hold the permit.
-    pub async fn turn(&self) -> Result<SemaphorePermit<'_>, NodeError> {
+    pub async fn permit_to_load(&self) -> Result<SemaphorePermit<'_>, NodeError> {
         self.loads.acquire().await.map_err(|_| NodeError::Stopping)
     }
 

@@ -45,7 +45,7 @@ impl ElectionCheck {
 
     /// Stops following and electing this leader for some time. If more than half of the voters do the same, the time is enough to
     /// elect another leader. Otherwise this node follows the same leader again.
-    pub(crate) fn leave(&self, leader: NodeId) {
+    pub(crate) fn stop_following(&self, leader: NodeId) {
         let until = self.client.env.clock.monotonic() + self.client.timing.election_max * 4;
         *self.left.lock() = Some((leader, until));
     }

@@ -38,7 +38,7 @@ impl Group {
     pub async fn hand_over(&self, to: NodeId) -> Result<(), HandOverError> {
         // This also finishes a change of voters that an earlier leader began. Otherwise a node that only wants to leave could
         // not, because it makes no changes of its own.
-        let (_turn, metrics) = match self.begin_change().await {
+        let (_changing, metrics) = match self.begin_change().await {
             Ok(begun) => begun,
             Err(MembershipError::NotLeader { .. }) => return Err(HandOverError::NotLeader),
             Err(_) => return Err(HandOverError::InFlight),

@@ -53,7 +53,7 @@ impl Group {
     /// Adds a node as a learner: it receives the log and does not vote. Node ids are never reused.
     pub async fn add_learner(&self, peer: Peer) -> Result<(), MembershipError> {
         check_url(&peer)?;
-        let (_turn, metrics) = self.begin_change().await?;
+        let (_changing, metrics) = self.begin_change().await?;
         if metrics.membership_config.get_node(&peer.node.0).is_some() {
             return Err(MembershipError::AlreadyMember(peer.node));
         }
@@ -63,7 +63,7 @@ impl Group {
 
     /// Makes a learner a voter. The learner must be alive and have almost the whole log.
     pub async fn promote(&self, node: NodeId) -> Result<(), MembershipError> {
-        let (_turn, metrics) = self.begin_change().await?;
+        let (_changing, metrics) = self.begin_change().await?;
         if metrics.membership_config.get_node(&node.0).is_none() {
             return Err(MembershipError::Unknown(node));
         }
@@ -81,7 +81,7 @@ impl Group {
 
     /// Takes a voter's vote. It stays a learner.
     pub async fn demote(&self, node: NodeId) -> Result<(), MembershipError> {
-        let (_turn, metrics) = self.begin_change().await?;
+        let (_changing, metrics) = self.begin_change().await?;
         let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
         if !voters.contains(&node.0) {
             return Err(MembershipError::Unknown(node));
@@ -95,7 +95,7 @@ impl Group {
     /// Replaces the URL of a member. Its key stays.
     pub async fn move_member(&self, peer: Peer) -> Result<(), MembershipError> {
         check_url(&peer)?;
-        let (_turn, metrics) = self.begin_change().await?;
+        let (_changing, metrics) = self.begin_change().await?;
         match metrics.membership_config.get_node(&peer.node.0) {
             Some(member) if member.key == peer.key => {}
             _ => return Err(MembershipError::Unknown(peer.node)),
@@ -106,7 +106,7 @@ impl Group {
 
     /// Removes a member and informs that node. If the leader removes itself, the others elect a new leader.
     pub async fn remove(&self, node: NodeId) -> Result<(), MembershipError> {
-        let (_turn, metrics) = self.begin_change().await?;
+        let (_changing, metrics) = self.begin_change().await?;
         let Some(member) = metrics.membership_config.get_node(&node.0).cloned() else {
             return Err(MembershipError::Unknown(node));
         };

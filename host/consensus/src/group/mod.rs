@@ -455,13 +455,13 @@ impl Group {
     /// same, they elect another one. Call this for a leader that does not do its duty.
     pub fn leave_leader(&self) {
         if let Some(leader) = self.0.leadership.borrow().leader.filter(|leader| *leader != self.0.node) {
-            self.leave(leader);
+            self.stop_following(leader);
         }
     }
 
-    /// Does the same for this leader, which may lead no more.
-    pub fn leave(&self, leader: NodeId) {
-        self.0.endpoint.elections.leave(leader);
+    /// Does the same for the given node, also if it has stopped leading meanwhile.
+    pub fn stop_following(&self, leader: NodeId) {
+        self.0.endpoint.elections.stop_following(leader);
     }
 
     #[must_use]

@@ -331,7 +331,7 @@ async fn a_member_that_most_would_elect_is_elected_though_the_leader_comes_back(
     };
     // The second node does not hear its leader for a while.
     let elections = &second.0.endpoint.elections;
-    elections.leave(NodeId(1));
+    elections.stop_following(NodeId(1));
     let call = VoteCall { vote, last, transfer: false };
     while !granted(ask(Call::PreVote(call.clone())).await) {
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -359,7 +359,7 @@ async fn all_follow_the_node_that_leadership_is_handed_to_though_they_left_it_be
     let directory = TempDir::new().unwrap();
     let [(first, _), (second, _), (third, _)] = three(directory.path(), &Told::default()).await;
     for group in [&first, &third] {
-        group.0.endpoint.elections.leave(NodeId(2));
+        group.0.endpoint.elections.stop_following(NodeId(2));
     }
     first.hand_over(NodeId(2)).await.unwrap();
     for group in [&first, &second, &third] {

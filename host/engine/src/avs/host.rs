@@ -51,12 +51,13 @@ mod tests {
     fn avss_that_send_from_one_account_on_one_chain_never_take_the_same_nonce() {
         let host = HostServices::new(&Env::simulated(&World::default(), 1));
         let (account, other) = (Address::repeat_byte(1), Address::repeat_byte(2));
+        let now = std::time::Duration::ZERO;
         let (first, second) = (host.nonces(1, account), host.nonces(1, account));
-        first.take(5, []).keep();
-        assert_eq!(second.take(5, []).nonce, 6);
-        assert_eq!(host.nonces(1, other).take(5, []).nonce, 5);
-        assert_eq!(host.nonces(2, account).take(5, []).nonce, 5);
+        first.take(5, [], now).keep(now);
+        assert_eq!(second.take(5, [], now).nonce, 6);
+        assert_eq!(host.nonces(1, other).take(5, [], now).nonce, 5);
+        assert_eq!(host.nonces(2, account).take(5, [], now).nonce, 5);
         drop((first, second));
-        assert_eq!(host.nonces(1, account).take(5, []).nonce, 5, "an account that no AVS uses is forgotten");
+        assert_eq!(host.nonces(1, account).take(5, [], now).nonce, 5, "an account that no AVS uses is forgotten");
     }
 }

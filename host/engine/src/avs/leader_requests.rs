@@ -287,7 +287,7 @@ impl AvsHandle {
             requests::BUNDLE_PART => fetch::serve(self.bundles.store.as_deref(), body).await,
             requests::APPLIED => json(&self.read(|state| state.applied)),
             requests::REACHES => {
-                let reaches = reaches(&self.desk, read(body)?).await;
+                let reaches = reaches(&self.desk.group, read(body)?).await;
                 if !reaches {
                     self.health.suspect_leader();
                 }

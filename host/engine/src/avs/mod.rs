@@ -131,7 +131,7 @@ impl AvsHandle {
 
     /// Proposes a bundle that was active before. Members keep the bytes of such bundles.
     pub async fn propose_former(&self, digest: B256, publication: Publication) -> Result<(), RequestError> {
-        propose::propose_former(&self.desk, digest, publication).await
+        propose::propose_former(&self.desk.ledger, digest, publication).await
     }
 
     /// Stores this operator's approval of a bundle that waits for it. The node then loads the bundle.

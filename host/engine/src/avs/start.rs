@@ -230,6 +230,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     desk.drive(desk.clone(), membership::run);
     // This member in its cluster.
     desk.drive((health.clone(), handle.funds.clone()), |(health, funds)| judge::run(health, funds));
+    let bls = if let BlsKey::Elsewhere(signer) = bls { Some(signer) } else { None };
     desk.drive((health.clone(), sender, bls), |(health, sender, bls)| judge::watch_signers(health, sender, bls));
     let new = NewUrls { urls: options.urls, statement: options.statement, wallet };
     desk.drive((desk.clone(), health, host.http, new), |(desk, health, http, new)| {

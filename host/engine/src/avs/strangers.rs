@@ -59,7 +59,7 @@ impl Challenges {
 
 /// Milliseconds on the clock that nobody can set back.
 fn now(env: &Env) -> u64 {
-    u64::try_from(env.clock.monotonic().as_millis()).unwrap_or(u64::MAX)
+    crate::times::millis(env.clock.monotonic())
 }
 
 /// How many accounts this node looks up at a time without knowing anything about them.

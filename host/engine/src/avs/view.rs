@@ -10,7 +10,7 @@ use tracing::Instrument;
 use super::AvsHandle;
 use crate::counters::Counters;
 use crate::observed::Entry;
-use crate::status::{AvsStatus, LocalBundles, ObservationStatus, Signers, TaskStatus};
+use crate::status::{AvsStatus, BundlesStatus, ObservationStatus, Signers, TaskStatus};
 use crate::times::{Histogram, millis};
 
 impl AvsHandle {
@@ -78,15 +78,16 @@ impl AvsHandle {
         let leadership = *desk.group.leadership().borrow();
         let (own, now) = (desk.identity.node, desk.now());
         let logic = desk.active_logic();
-        let local = LocalBundles {
+        let local = BundlesStatus {
             schema: logic.as_ref().and_then(|logic| logic.schema()),
             reads_input: logic.is_some_and(|logic| logic.source().is_some()),
             active_ms: self.times.since_swap(now),
             active_why: self.bundles.reason.lock().clone(),
             names: desk.versions.names(),
             loaded: desk.versions.digests(),
-            unapproved: self.bundles.unapproved.lock().clone(),
+            asks: self.bundles.unapproved.lock().clone(),
             shadows: self.bundles.shadows.progress(),
+            ..BundlesStatus::default()
         };
         let counters = desk.counters.all();
         let halted = self.replica.halted().borrow().as_ref().map(ToString::to_string);
@@ -109,7 +110,7 @@ impl AvsHandle {
             settings: state.settings.clone(),
             settings_revision: state.settings_revision,
             proposed_settings: self.ballot.proposed(state),
-            bundles: local.status(state),
+            bundles: local.with(state),
             hand_over_due: state.rotation.due,
             live_tasks: state.live_tasks().count(),
             ended_tasks: state.ended.len(),

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use eigenshift_env::Pool;
 use eigenshift_ledger::{Command, Phase, State, Task};
 use eigenshift_types::{B256, Outcome, ResponseKey, TaskIndex};
 
@@ -97,15 +98,15 @@ pub(crate) async fn run(desk: Arc<Desk>, guard: Guard) {
 }
 
 /// Returns the answers of this operator that differ, or none if it has not answered.
-async fn own_differences(desk: &Desk, guard: &Guard, task: &EndedTask) -> Option<Vec<Command>> {
+async fn own_differences(io_pool: &Pool, guard: &Guard, task: &EndedTask) -> Option<Vec<Command>> {
     let (guard, guarded) = (guard.clone(), task.task);
     // Without the guard's record there is nothing to compare. `respond` reports the guard's error.
-    let signed = desk.io_pool.run(move || guard.signed(guarded)).await.ok()?.ok()?;
+    let signed = io_pool.run(move || guard.signed(guarded)).await.ok()?.ok()?;
     (!signed.is_empty()).then(|| differing(task, &signed))
 }
 
 async fn compare(desk: &Arc<Desk>, guard: &Guard, trial: &mut Trial, task: &EndedTask) {
-    let Some(commands) = own_differences(desk, guard, task).await else { return };
+    let Some(commands) = own_differences(&desk.io_pool, guard, task).await else { return };
     trial.now.add(!commands.is_empty());
     if commands.is_empty() {
         return;
@@ -138,7 +139,7 @@ async fn history(desk: &Desk, guard: &Guard) -> Record {
     });
     let mut record = Record::default();
     for task in tasks {
-        if let Some(differing) = own_differences(desk, guard, &task).await {
+        if let Some(differing) = own_differences(&desk.io_pool, guard, &task).await {
             record.add(!differing.is_empty());
         }
     }

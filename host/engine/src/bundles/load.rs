@@ -113,21 +113,18 @@ async fn load(bundles: &Bundles, store: &dyn BundleStore, one_at_a_time: &Semaph
             store.load(digest).await.map(Loaded::Logic)
         };
         match loaded.await {
+            Ok(refused @ Loaded::Refused(_)) => return refused,
+            Ok(Loaded::Unapproved(asks)) => {
+                desk.counters.count("bundle-load", "unapproved");
+                tracing::warn!(
+                    bundle = %digest,
+                    "this node runs nothing of the bundle until you approve it: `eigenshift plugin approve {digest}`; {asks}"
+                );
+                return Loaded::Unapproved(asks);
+            }
             Ok(loaded) => {
-                if let Loaded::Refused(_) = loaded {
-                    return loaded;
-                }
-                if let Loaded::Unapproved(asks) = &loaded {
-                    desk.counters.count("bundle-load", "unapproved");
-                    tracing::warn!(
-                        bundle = %digest,
-                        "this node runs nothing of the bundle until you approve it: `eigenshift plugin approve {digest}`; \
-                         {asks}"
-                    );
-                } else {
-                    desk.counters.count("bundle-load", "loaded");
-                    tracing::info!(bundle = %digest, "bundle loaded");
-                }
+                desk.counters.count("bundle-load", "loaded");
+                tracing::info!(bundle = %digest, "bundle loaded");
                 return loaded;
             }
             Err(LoadFailure::NotNow(why)) => {

@@ -7,8 +7,7 @@ use eigenshift_ledger::command::{ProposeBundle, Publication};
 use eigenshift_types::{B256, Bundle, Bytes};
 
 use super::{Bundles, wanted};
-use crate::desk::Desk;
-use crate::ledger::CommandError;
+use crate::ledger::{CommandError, LedgerClient};
 use crate::logic::versions::BundleStore;
 use crate::requests::RequestError;
 
@@ -17,14 +16,14 @@ fn store(bundles: &Bundles) -> Result<&Arc<dyn BundleStore>, RequestError> {
     bundles.store.as_ref().ok_or_else(native)
 }
 
-async fn log(desk: &Desk, proposal: ProposeBundle) -> Result<(), RequestError> {
+async fn log(ledger: &LedgerClient, proposal: ProposeBundle) -> Result<(), RequestError> {
     // The ledger would keep the first signature.
     let digest = proposal.digest;
-    if desk.ledger.read(|state| state.proposals.contains_key(&digest) && super::is_revoked(state, digest)) {
+    if ledger.read(|state| state.proposals.contains_key(&digest) && super::is_revoked(state, digest)) {
         let message = "a publisher that was removed has proposed this bundle; raise `version` in its avs.toml";
         return Err(RequestError::new("invalid-bundle", message));
     }
-    match desk.ledger.propose(&Command::ProposeBundle(Box::new(proposal))).await {
+    match ledger.propose(&Command::ProposeBundle(Box::new(proposal))).await {
         Ok(_) => Ok(()),
         Err(CommandError::Refused { code, message }) => Err(RequestError { code, message }),
         Err(error) => Err(RequestError::not_now(error)),
@@ -47,19 +46,23 @@ pub(crate) async fn propose(bundles: &Bundles, bytes: Bytes, publication: Public
     };
     // Log the proposal first: `clean_up` deletes stored bundles that nobody proposed. A member that asks for the bytes
     // before they are stored asks again.
-    log(&bundles.desk, proposal).await?;
+    log(&bundles.desk.ledger, proposal).await?;
     store.keep(digest, bytes).await.map_err(RequestError::not_now)?;
     Ok(digest)
 }
 
 /// Proposes a bundle that was active before. Members keep the bytes of such bundles.
-pub(crate) async fn propose_former(desk: &Desk, digest: B256, publication: Publication) -> Result<(), RequestError> {
-    if !desk.ledger.read(|state| state.former_bundles.contains(&digest)) {
+pub(crate) async fn propose_former(
+    ledger: &LedgerClient,
+    digest: B256,
+    publication: Publication,
+) -> Result<(), RequestError> {
+    if !ledger.read(|state| state.former_bundles.contains(&digest)) {
         let message = format!("bundle {digest} was not active among the last 16: deploy it");
         return Err(RequestError::new("unknown-bundle", message));
     }
     let proposal = ProposeBundle { digest, component_bytes: 0, manifest_bytes: 0, publication };
-    log(desk, proposal).await
+    log(ledger, proposal).await
 }
 
 /// Stores this operator's approval of a bundle. Refuses it before the node has the bundle: the operator could not know

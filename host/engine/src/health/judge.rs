@@ -13,7 +13,7 @@ use super::heads::lacks_blocks;
 use super::reach::Reach;
 use super::standstill::Standstill;
 use super::{ANSWER, Health};
-use crate::bls_key::BlsKey;
+use crate::bls_key::BlsSigner;
 use crate::desk::Desk;
 use crate::outbox::Funds;
 use crate::requests;
@@ -58,12 +58,11 @@ pub(crate) async fn run(health: Arc<Health>, funds: Arc<Funds>) {
 }
 
 /// Finds out whether the signers outside this process work. Ends at once if there are none.
-pub(crate) async fn watch_signers(health: Arc<Health>, sender: Arc<dyn Signer>, bls: BlsKey) {
+pub(crate) async fn watch_signers(health: Arc<Health>, sender: Arc<dyn Signer>, bls: Option<Arc<dyn BlsSigner>>) {
     let env = &health.desk.env;
     loop {
         let bls = async {
-            let BlsKey::Elsewhere(signer) = &bls else { return None };
-            Some(env.timeout(SIGNERS, signer.health()).await.unwrap_or(Err("it does not answer".to_owned())))
+            Some(env.timeout(SIGNERS, bls.as_ref()?.health()).await.unwrap_or(Err("it does not answer".to_owned())))
         };
         let (sender, bls) = futures::join!(sender.health(), bls);
         if sender.is_none() && bls.is_none() {

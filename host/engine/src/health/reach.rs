@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use eigenshift_consensus::AskError;
+use eigenshift_consensus::{AskError, Group};
 use eigenshift_types::NodeId;
 use futures::future::join_all;
 
@@ -32,8 +32,8 @@ pub(crate) struct Reach {
 }
 
 /// Whether a member answers this node.
-pub(crate) async fn reaches(desk: &Desk, node: NodeId) -> bool {
-    let asked = desk.group.ask(node, requests::APPLIED, bytes::Bytes::new(), ANSWER).await;
+pub(crate) async fn reaches(group: &Group, node: NodeId) -> bool {
+    let asked = group.ask(node, requests::APPLIED, bytes::Bytes::new(), ANSWER).await;
     !matches!(asked, Err(AskError::Unreachable { .. } | AskError::NoAnswer { .. }))
 }
 
@@ -52,7 +52,7 @@ impl Reach {
             return;
         }
         health.own.lock().leader_is_suspect = false;
-        if reaches(desk, leader).await {
+        if reaches(&desk.group, leader).await {
             (self.next, self.failures) = (now + EVERY, 0);
             return;
         }
@@ -67,7 +67,7 @@ impl Reach {
             desk.counters.count("leader", "left");
             tracing::warn!("this node leaves its leader, node {leader}: most voters cannot reach it");
             // Until another one leads, this node looks again, and stays away from a leader that nobody reaches.
-            desk.group.leave(leader);
+            desk.group.stop_following(leader);
         } else {
             self.next = now + EVERY;
         }

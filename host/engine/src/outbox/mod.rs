@@ -16,6 +16,7 @@ mod records;
 pub(crate) mod reorgs;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use eigenshift_chain::{Error, SignedTransaction, Signer, TransactionRequest};
 use eigenshift_ledger::Command;
@@ -121,17 +122,16 @@ impl Outbox {
             None => {
                 // Another program may use the account, too. Its transactions are not replaced.
                 let first = chain.pending_count(own).await?;
-                let lease = self.nonces.take(first, ledger.read(|state| announced_nonces(state, own)));
+                let lease = self.nonces.take(first, ledger.read(|state| announced_nonces(state, own)), self.desk.now());
                 (lease.nonce, 0, Some(lease))
             }
         };
         let signed = self.sign(&call.0, nonce, replacements).await?;
-        let announced = Arc::new(Announced { call, signed, replacements, signed_at: self.desk.now() });
-        // Remember it before it is in the ledger. Otherwise a worker could find it there, not know it, and replace it.
-        ledger.read(|state| self.records.lock().add(state, &announced));
+        let announced = Announced { call, signed, replacements, signed_at: self.desk.now() };
+        let announced = ledger.read(|state| self.records.lock().add(state, announced));
         ledger.propose(&announcement(&announced.signed)).await?;
         if let Some(lease) = lease {
-            lease.keep();
+            lease.keep(self.looks_end());
         }
         if let Err(error) = self.send(&announced.signed).await {
             tracing::debug!(tx = %announced.signed.hash, "transaction not sent yet: {error}");
@@ -166,6 +166,11 @@ impl Outbox {
             self.leave_to_others(why);
         }
         Err(error)
+    }
+
+    /// When nobody looks after a transaction any more, unless a worker does so again (monotonic).
+    fn looks_end(&self) -> Duration {
+        self.desk.now() + self.desk.timeouts.retry_most * LOOKS
     }
 
     fn empty(&self) -> TransactionRequest {
@@ -212,7 +217,7 @@ impl Outbox {
         let mined = desk.chain.transaction_count(sender).await?;
         let head = desk.chain.heads().borrow().block.number;
         if is_own {
-            self.nonces.see_mined(mined, head, desk.now());
+            self.nonces.see_mined(mined, desk.now());
         }
         if mined > nonce {
             return Ok(Prospect::Lost);
@@ -221,7 +226,7 @@ impl Outbox {
             return Ok(Prospect::Foreign);
         }
         // Workers that follow a transaction ask this at each block.
-        self.nonces.look_after(nonce, desk.now() + desk.timeouts.retry_most * LOOKS);
+        self.nonces.look_after(nonce, self.looks_end());
         if let Some(bump) = self.nonces.gap_before(nonce, head, desk.setting(|settings| settings.reassign_grace)) {
             let _filling = self.filling.lock().await;
             self.fill_gap(mined, nonce, bump).await?;

@@ -8,6 +8,9 @@ use parking_lot::Mutex;
 /// Largest gap that this node fills. Ethereum nodes refuse transactions whose nonce is further ahead.
 const MAX_GAP: u64 = 64;
 
+/// Most steps by which an empty transaction's fee is raised. Beyond the operator's limit on fees, it would never be signed.
+const MAX_GAP_BUMP: u32 = 8;
+
 /// The nonces of one account that are taken by transactions which are not mined yet. Every transaction that this host
 /// sends from the account gets its nonce here.
 #[derive(Default)]
@@ -22,9 +25,10 @@ pub(crate) struct Nonces {
 #[derive(Clone, Copy)]
 struct Mined {
     count: u64,
-    head: u64,
     /// Monotonic.
     at: Duration,
+    /// Since then, if a transaction has waited behind a gap: the head at which the current period began, and the periods before it.
+    gap: Option<(u64, u32)>,
 }
 
 /// A nonce whose transaction is not announced yet. Dropping the lease frees the nonce.
@@ -34,8 +38,9 @@ pub(crate) struct Lease<'a> {
 }
 
 impl Lease<'_> {
-    /// The transaction is announced: its nonce stays taken.
-    pub const fn keep(self) {
+    /// The transaction is announced: its nonce stays taken, and counts as looked after until `until` (monotonic).
+    pub fn keep(self, until: Duration) {
+        self.nonces.look_after(self.nonce, until);
         std::mem::forget(self);
     }
 }
@@ -49,14 +54,15 @@ impl Drop for Lease<'_> {
 impl Nonces {
     /// Takes the lowest free nonce, so that no gap stays after a failed try. `first` is the lowest one that no known transaction of the
     /// account has, and `announced` has the nonces that the ledger knows.
-    pub fn take(&self, first: u64, announced: impl IntoIterator<Item = u64>) -> Lease<'_> {
+    pub fn take(&self, first: u64, announced: impl IntoIterator<Item = u64>, now: Duration) -> Lease<'_> {
         let mut taken = self.taken.lock();
         for nonce in announced {
             taken.entry(nonce).or_default();
         }
-        taken.retain(|nonce, _| *nonce >= first);
+        // Another AVS may have read an older `first`, or have an endpoint that lags.
+        taken.retain(|nonce, until| *nonce >= first || now < *until);
         let free = (first..).find(|nonce| !taken.contains_key(nonce)).unwrap_or(first);
-        taken.insert(free, Duration::ZERO);
+        taken.insert(free, Duration::MAX);
         Lease { nonces: self, nonce: free }
     }
 
@@ -69,11 +75,11 @@ impl Nonces {
         self.taken.lock().get(&nonce).is_some_and(|until| now < *until)
     }
 
-    /// Notes the account's number of mined transactions. `head` is the number of the newest block.
-    pub fn see_mined(&self, count: u64, head: u64, now: Duration) {
+    /// Notes the account's number of mined transactions.
+    pub fn see_mined(&self, count: u64, now: Duration) {
         let mut known = self.mined.lock();
         if known.is_none_or(|known| known.count != count) {
-            *known = Some(Mined { count, head, at: now });
+            *known = Some(Mined { count, at: now, gap: None });
         }
     }
 
@@ -82,12 +88,17 @@ impl Nonces {
         self.mined.lock().filter(|mined| mined.count >= nonce).map(|mined| mined.at)
     }
 
-    /// Whether the nonces before `nonce` must be filled: no transaction of the account was mined for `grace` blocks. Returns how often to
+    /// Whether the nonces before `nonce` must be filled: it has waited for `grace` blocks, and none was mined. Returns how often to
     /// raise the fee. An earlier transaction with such a nonce may still wait somewhere, so each try offers more.
     pub fn gap_before(&self, nonce: u64, head: u64, grace: u64) -> Option<u32> {
-        let mined = self.mined.lock().filter(|mined| (1..=MAX_GAP).contains(&nonce.saturating_sub(mined.count)))?;
-        let periods = head.saturating_sub(mined.head) / grace.max(1);
-        (periods > 0).then(|| u32::try_from(periods).unwrap_or(u32::MAX))
+        let mut mined = self.mined.lock();
+        let mined = mined.as_mut().filter(|mined| (1..=MAX_GAP).contains(&nonce.saturating_sub(mined.count)))?;
+        let (since, periods) = mined.gap.get_or_insert((head, 0));
+        // A long time in which nobody has looked is one period.
+        if head.saturating_sub(*since) >= grace.max(1) {
+            (*since, *periods) = (head, (*periods + 1).min(MAX_GAP_BUMP));
+        }
+        (*periods > 0).then_some(*periods)
     }
 }
 
@@ -99,26 +110,55 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn a_gap_is_filled_after_some_blocks_with_ever_higher_fees_unless_it_is_too_large() {
-        let nonces = Nonces::default();
-        nonces.see_mined(5, 100, Duration::ZERO);
-        nonces.see_mined(5, 103, Duration::ZERO);
-        assert_eq!([104, 105, 109, 110].map(|head| nonces.gap_before(6, head, 5)), [None, Some(1), Some(1), Some(2)]);
-        assert_eq!([4, 5, 69, 70].map(|nonce| nonces.gap_before(nonce, 105, 5)), [None, None, Some(1), None]);
-        assert_eq!([100, 101].map(|head| nonces.gap_before(6, head, 0)), [None, Some(1)]);
-        nonces.see_mined(6, 110, Duration::ZERO);
-        assert_eq!(nonces.gap_before(8, 114, 5), None, "a transaction was mined");
+    const fn at(second: u64) -> Duration {
+        Duration::from_secs(second)
     }
 
     #[test]
-    fn a_nonce_is_no_gap_while_an_avs_looks_after_it() {
-        let (nonces, at) = (Nonces::default(), Duration::from_secs);
-        nonces.take(5, []).keep();
+    fn a_gap_is_filled_after_some_blocks_with_rising_fees_unless_it_is_too_large() {
+        let nonces = Nonces::default();
+        let after = |head| {
+            nonces.see_mined(5, at(0));
+            nonces.gap_before(6, head, 5)
+        };
+        assert_eq!([100, 104, 105, 109, 110].map(after), [None, None, Some(1), Some(1), Some(2)]);
+        assert_eq!([4, 5, 69, 70].map(|nonce| nonces.gap_before(nonce, 110, 5)), [None, None, Some(2), None]);
+        nonces.see_mined(6, at(0));
+        assert_eq!([120, 120, 121].map(|head| nonces.gap_before(8, head, 0)), [None, None, Some(1)], "one was mined");
+    }
+
+    #[test]
+    fn neither_an_idle_account_nor_a_long_gap_makes_the_fee_huge() {
+        let nonces = Nonces::default();
+        nonces.see_mined(6, at(0));
+        assert_eq!(nonces.gap_before(6, 100, 5), None);
+        assert_eq!([400, 900].map(|head| nonces.gap_before(7, head, 5)), [None, Some(1)]);
+        assert_eq!((900..2000).filter_map(|head| nonces.gap_before(7, head, 5)).max(), Some(8));
+    }
+
+    #[test]
+    fn a_nonce_is_no_gap_while_it_is_leased_or_an_avs_looks_after_it() {
+        let nonces = Nonces::default();
+        let lease = nonces.take(5, [], at(0));
+        assert!(nonces.is_looked_after(5, at(1000)));
+        lease.keep(at(10));
         nonces.look_after(6, at(20));
-        assert_eq!([at(10), at(20)].map(|now| nonces.is_looked_after(6, now)), [true, false]);
-        assert!(!nonces.is_looked_after(5, at(10)), "its worker has ended");
-        assert_eq!(nonces.take(5, [7]).nonce, 8, "the ledger has a transaction of an earlier process");
+        assert_eq!([9, 10].map(|now| nonces.is_looked_after(5, at(now))), [true, false]);
+        assert_eq!([19, 20].map(|now| nonces.is_looked_after(6, at(now))), [true, false]);
+        assert_eq!(nonces.take(5, [7], at(30)).nonce, 8, "the ledger has a transaction of an earlier process");
+    }
+
+    #[test]
+    fn an_avs_with_an_old_count_gets_no_nonce_that_another_one_looks_after() {
+        let nonces = Nonces::default();
+        let take = |first, now| {
+            let lease = nonces.take(first, [], at(now));
+            let nonce = lease.nonce;
+            lease.keep(at(now + 15));
+            nonce
+        };
+        assert_eq!([take(5, 0), take(6, 1), take(5, 2)], [5, 6, 7]);
+        assert_eq!([take(8, 17), take(7, 18)], [8, 7], "the chain has dropped a transaction that nobody follows");
     }
 
     proptest! {
@@ -131,22 +171,22 @@ mod tests {
             let (mut leases, mut announced, mut mined) = (Vec::new(), BTreeSet::new(), 0);
             for (step, which) in steps {
                 match step {
-                    0 => leases.push(nonces.take(mined, [])),
+                    0 => leases.push(nonces.take(mined, [], at(0))),
                     1 => mined = (0..).find(|nonce| !announced.contains(nonce)).unwrap(),
                     _ if leases.is_empty() => {}
                     2 => drop(leases.swap_remove(which.index(leases.len()))),
                     _ => {
                         let lease = leases.swap_remove(which.index(leases.len()));
                         prop_assert!(announced.insert(lease.nonce));
-                        lease.keep();
+                        lease.keep(at(0));
                     }
                 }
             }
             drop(leases);
             for open in (0..80).filter(|nonce| !announced.contains(nonce)) {
-                let lease = nonces.take(mined, []);
+                let lease = nonces.take(mined, [], at(0));
                 prop_assert_eq!(lease.nonce, open);
-                lease.keep();
+                lease.keep(at(0));
             }
         }
     }

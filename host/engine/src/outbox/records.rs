@@ -74,12 +74,16 @@ pub(super) struct Records {
 }
 
 impl Records {
-    /// Adds a transaction, which stays while the caller holds it or the ledger follows it. Forgets all others.
-    pub fn add(&mut self, state: &State, announced: &Arc<Announced>) {
+    /// Adds a transaction, which stays while the caller holds the result or the ledger follows it. Forgets all others.
+    ///
+    /// The announcement is made from the result. So no worker finds a transaction in the ledger that is not here yet, and replaces it.
+    pub fn add(&mut self, state: &State, announced: Announced) -> Arc<Announced> {
+        let announced = Arc::new(announced);
         let answers = state.unsettled_tasks().filter_map(|task| task.intents.last()).map(|intent| intent.tx);
         let followed: BTreeSet<B256> = answers.chain(state.plans.values().map(|plan| plan.latest.tx)).collect();
         self.followed.retain(|tx, known| Arc::strong_count(known) > 1 || followed.contains(tx));
-        self.followed.insert(announced.signed.hash, Arc::clone(announced));
+        self.followed.insert(announced.signed.hash, Arc::clone(&announced));
+        announced
     }
 
     pub fn get(&self, tx: B256) -> Option<Arc<Announced>> {
@@ -117,12 +121,12 @@ mod tests {
     use crate::sim::Sim;
 
     /// A transaction that was signed at second 10.
-    fn announced(hash: B256, nonce: u64) -> Arc<Announced> {
+    fn announced(hash: B256, nonce: u64) -> Announced {
         let (from, raw, zero) = (Address::ZERO, Bytes::new(), U256::ZERO);
         let signed =
             SignedTransaction { hash, raw, nonce, from, calldata_hash: B256::ZERO, value: zero, max_fee: zero };
         let call = AllowedCall(TransactionRequest::call(from, Bytes::new()));
-        Arc::new(Announced { call, signed, replacements: 0, signed_at: Duration::from_secs(10) })
+        Announced { call, signed, replacements: 0, signed_at: Duration::from_secs(10) }
     }
 
     #[test]
@@ -131,8 +135,7 @@ mod tests {
         sim.log_as(0, &sim.create(0, true));
         sim.log_as(0, &sim.certify(0, "k", &[0, 1, 2], 1));
         let mut add = |sim: &Sim, tx: u8| {
-            let new = announced(B256::repeat_byte(tx), 3);
-            records.add(sim.state(), &new);
+            let new = records.add(sim.state(), announced(B256::repeat_byte(tx), 3));
             (new, records.followed.keys().map(|tx| tx[0]).collect::<Vec<_>>())
         };
         let (first, _) = add(&sim, 1);
@@ -150,11 +153,11 @@ mod tests {
     fn a_transaction_is_stuck_a_minute_after_it_became_its_accounts_next_one() {
         let (nonces, at) = (Nonces::default(), Duration::from_secs);
         let is_stuck = |now| announced(B256::ZERO, 3).known(&nonces, at(now), at(60)).is_stuck;
-        nonces.see_mined(3, 1, at(0));
+        nonces.see_mined(3, at(0));
         assert_eq!([69, 70].map(is_stuck), [false, true]);
-        nonces.see_mined(2, 2, at(80));
+        nonces.see_mined(2, at(80));
         assert!(!is_stuck(1000), "it waits for an earlier one");
-        nonces.see_mined(3, 3, at(1000));
+        nonces.see_mined(3, at(1000));
         assert_eq!([1059, 1060].map(is_stuck), [false, true]);
     }
 

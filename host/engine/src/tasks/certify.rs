@@ -61,11 +61,11 @@ impl Certifier {
     pub async fn run(self: Arc<Self>) {
         let mut events = self.events.lock().await;
         while let Some(event) = events.next().await {
-            let (desk, new) = (Arc::clone(&self.desk), Arc::clone(&self.new_certificates));
+            let (desk, certifier) = (Arc::clone(&self.desk), Arc::clone(&self));
             match event {
-                Event::Certified(certificate) => drop(self.desk.spawn(async move {
-                    log(&desk, &new, &certificate).await;
-                    new.remove(&certificate);
+                Event::Certified(certificate) => drop(desk.spawn(async move {
+                    log(&certifier, &certificate).await;
+                    certifier.new_certificates.remove(&certificate);
                 })),
                 Event::Equivocation(proof) => {
                     drop(self.desk.spawn(keep_evidence(desk, Arc::clone(&self.evidence), proof)))
@@ -114,15 +114,20 @@ async fn aggregation_of(desk: &Arc<Desk>, index: TaskIndex) -> Option<TaskAggreg
 }
 
 /// Logs a certificate. Tries again for as long as this node aggregates the task.
-async fn log(desk: &Arc<Desk>, new: &NewCertificates, certificate: &Certificate) {
+async fn log(certifier: &Certifier, certificate: &Certificate) {
+    let Certifier { desk, collector, new_certificates: new, .. } = certifier;
     let mut backoff = Backoff::new(&desk.timeouts);
     loop {
         let assignment = desk.ledger.read(|state| {
             let task = state.live_task(certificate.task)?;
             let wanted = task.aggregator == desk.identity.node && !task.certificates.contains_key(&certificate.key);
-            wanted.then_some((task.assignment_epoch, task.submits))
+            wanted.then_some((task.assignment_epoch, task.submits, task.created_at != task.first_created_at))
         });
-        let Some((assignment_epoch, submits)) = assignment else { return };
+        let Some((assignment_epoch, submits, has_begun_again)) = assignment else { return };
+        // The certificate may be from before the task began again, with another request. The ledger would not notice.
+        if has_begun_again && !collector.has_certified(certificate, assignment_epoch) {
+            return;
+        }
         let command = Command::Certificate { assignment_epoch, certificate: Box::new(certificate.clone()) };
         let (vouching, made) = (Arc::clone(desk), certificate.clone());
         let vouch = desk.bls_pool.run(move || vouching.ledger.vouch(&made));

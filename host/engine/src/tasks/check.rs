@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use eigenshift_bls::Curve;
-use eigenshift_chain::{Header, LogFilter};
+use eigenshift_chain::{Chain, Header, LogFilter};
 use eigenshift_ledger::command::ComplaintKind;
 use eigenshift_ledger::{Settings, State, Task, TriggerId};
 use eigenshift_types::logic::{CallError, EventFilter, NewTask, Trigger, TriggerPlan};
@@ -48,8 +48,8 @@ pub(super) fn call_failed(error: CallError) -> NoResponse {
 
 /// Checks that the chain has dropped a block. In that block, an event created another task with the same index, which
 /// this node has answered. As long as the block is on the chain, a second answer would contradict the first.
-pub(super) async fn check_dropped(desk: &Desk, block: BlockRef) -> Result<(), NoResponse> {
-    match desk.chain.header_by_number(block.number).await.map_err(NoResponse::later)? {
+pub(super) async fn check_dropped(chain: &dyn Chain, block: BlockRef) -> Result<(), NoResponse> {
+    match chain.header_by_number(block.number).await.map_err(NoResponse::later)? {
         Some(header) if header.block != block => Ok(()),
         // This node's endpoint may be behind. If the leader lies, the task expires.
         _ => {
@@ -59,8 +59,8 @@ pub(super) async fn check_dropped(desk: &Desk, block: BlockRef) -> Result<(), No
 }
 
 /// Checks that this node's chain has a reference block, with this time.
-pub(super) async fn check_block(desk: &Desk, block: BlockRef, time: u64) -> Result<Header, NoResponse> {
-    let header = desk.chain.header_by_hash(block.hash).await.map_err(NoResponse::later)?;
+pub(super) async fn check_block(chain: &dyn Chain, block: BlockRef, time: u64) -> Result<Header, NoResponse> {
+    let header = chain.header_by_hash(block.hash).await.map_err(NoResponse::later)?;
     let header = header.ok_or(NoResponse::UnknownBlock(block))?;
     if header.block != block || header.timestamp != time {
         return Err(NoResponse::never("the chain has another number or time for the task's reference block"));
@@ -77,7 +77,7 @@ pub(super) async fn check_against_chain(
     account: Address,
 ) -> Result<(), NoResponse> {
     let spec = &task.spec;
-    let header = check_block(desk, spec.reference_block, spec.reference_time).await?;
+    let header = check_block(&*desk.chain, spec.reference_block, spec.reference_time).await?;
     let is_logged = |state: &State| state.sets.contains_key(&spec.set_digest).then(|| state.settings.clone())?;
     let settings = desk.ledger.read(is_logged);
     let settings = settings.ok_or_else(|| NoResponse::never("the task's operator set is not in the ledger"))?;
@@ -119,7 +119,7 @@ pub(super) async fn check_event(desk: &Desk, task: &Task, logic: &dyn Callbacks)
             && new.keys_expected == spec.keys_expected
             && new.index.is_none_or(|index| index == spec.index)
     };
-    let own = task_of_event(desk, &task.trigger, spec.reference_block, logic).await?;
+    let own = task_of_event(&*desk.chain, &task.trigger, spec.reference_block, logic).await?;
     if own.is_none_or(is_same) { Ok(()) } else { Err(NoResponse::never(OTHER_TASK)) }
 }
 
@@ -127,14 +127,14 @@ const OTHER_TASK: &str = "its plugin makes another task, or none, of the task's 
 
 /// Returns the task that this node's plugin makes of an event in a block. None if the trigger is no event.
 pub(super) async fn task_of_event(
-    desk: &Desk,
+    chain: &dyn Chain,
     trigger: &TriggerId,
     block: BlockRef,
     logic: &dyn Callbacks,
 ) -> Result<Option<NewTask>, NoResponse> {
     let TriggerId::Event { tx, log_index, .. } = trigger else { return Ok(None) };
     let source = logic.source().ok_or_else(|| NoResponse::never("the task's bundle makes no tasks of events"))?;
-    let receipt = desk.chain.receipt(*tx).await.map_err(NoResponse::later)?;
+    let receipt = chain.receipt(*tx).await.map_err(NoResponse::later)?;
     let event = receipt.and_then(|receipt| receipt.logs.into_iter().find(|event| event.index == *log_index));
     let event = event.filter(|event| event.block == block);
     let event = event.ok_or_else(|| NoResponse::later("its chain endpoint does not have the task's event"))?;

@@ -8,10 +8,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use eigenshift_aggregation::{Accepted, Response, ResponseError, TaskAggregation};
+use eigenshift_aggregation::{Accepted, KeyProgress, KeyStage, Response, ResponseError, TaskAggregation};
 use eigenshift_types::logic::{AggregateKey, Blame, PeerResponse, ProcessError};
 use eigenshift_types::{
-    B256, NodeId, OperatorId, ResponseEnvelope, ResponseKey, TaskIndex, TaskSpec, frame, keccak256, signed_digest,
+    B256, Certificate, NodeId, OperatorId, ResponseEnvelope, ResponseKey, TaskIndex, TaskSpec, frame, keccak256,
+    signed_digest,
 };
 use parking_lot::Mutex;
 
@@ -212,18 +213,6 @@ pub(crate) struct Collector {
     boot_id: B256,
 }
 
-/// What the ledger says about a response.
-enum Lookup {
-    /// This node aggregates the task, and the operator's stake counts.
-    Open {
-        spec: TaskSpec,
-        operator: OperatorId,
-    },
-    /// This node does not know the task or its new assignment yet, or has not opened the task.
-    TooEarly,
-    Rejected(Rejection),
-}
-
 impl Collector {
     pub fn new(desk: Arc<Desk>, aggregation: eigenshift_aggregation::Handle) -> Self {
         Self { boot_id: B256::from(desk.env.random_32()), desk, aggregation, tasks: Arc::default() }
@@ -279,18 +268,21 @@ impl Collector {
                 return Err(Rejection::TooMany(sender));
             }
         }
-        let (spec, operator) = match self.look_up(&envelope) {
-            Lookup::Open { spec, operator } => (spec, operator),
-            Lookup::TooEarly => {
-                self.park(envelope)?;
-                return Ok(ack(false));
-            }
-            Lookup::Rejected(rejection) => return Err(rejection),
+        let Some((spec, operator)) = self.look_up(&envelope)? else {
+            self.park(envelope)?;
+            return Ok(ack(false));
         };
         let _under_way = UnderWay::begin(&self.tasks, envelope.task, sender);
         let derived = self.derive(&spec, operator, &envelope).await?;
         if (derived.task_index, &derived.key, derived.digest) != (envelope.task, &envelope.key, envelope.digest) {
             return Err(Rejection::WrongDigest { key: derived.key, digest: derived.digest });
+        }
+        // The task may have begun again, with another request, while the plugin worked.
+        if self.tasks.lock().of(&envelope).is_none() {
+            return Err(Rejection::Unprocessed {
+                code: ResponseError::NotOpen(spec.index).code().to_owned(),
+                payload: false,
+            });
         }
         let response = Response {
             task: envelope.task,
@@ -324,36 +316,35 @@ impl Collector {
         }
     }
 
-    fn look_up(&self, envelope: &ResponseEnvelope) -> Lookup {
+    /// A response's task and operator. None if this node does not know the task or its new assignment yet, or has not opened the task.
+    fn look_up(&self, envelope: &ResponseEnvelope) -> Result<Option<(TaskSpec, OperatorId)>, Rejection> {
         let node = self.desk.identity.node;
         let is_open = self.tasks.lock().of(envelope).is_some();
         self.desk.ledger.read(|state| {
             let Some(task) = state.tasks.get(&envelope.task) else {
                 return if envelope.task >= state.index_floor {
-                    Lookup::TooEarly
+                    Ok(None)
                 } else {
-                    Lookup::Rejected(Rejection::TaskEnded(envelope.task))
+                    Err(Rejection::TaskEnded(envelope.task))
                 };
             };
             if !task.is_live() {
-                return Lookup::Rejected(Rejection::TaskEnded(envelope.task));
+                return Err(Rejection::TaskEnded(envelope.task));
             }
             if envelope.assignment_epoch > task.assignment_epoch {
-                return Lookup::TooEarly;
+                return Ok(None);
             }
             if task.aggregator != node || envelope.assignment_epoch < task.assignment_epoch {
                 let (aggregator, assignment_epoch) = (task.aggregator, task.assignment_epoch);
-                return Lookup::Rejected(Rejection::NotAggregator { aggregator, assignment_epoch });
+                return Err(Rejection::NotAggregator { aggregator, assignment_epoch });
             }
             if !is_open {
-                return Lookup::TooEarly;
+                return Ok(None);
             }
             let set = state.sets.get(&task.spec.set_digest);
             let operator = state.members.get(&envelope.node).map(|member| member.operator());
-            match set.zip(operator).and_then(|(set, operator)| set.by_address(operator)) {
-                Some(record) => Lookup::Open { spec: task.spec.clone(), operator: record.id },
-                None => Lookup::Rejected(Rejection::NotInOperatorSet),
-            }
+            let record = set.zip(operator).and_then(|(set, operator)| set.by_address(operator));
+            Ok(Some((task.spec.clone(), record.ok_or(Rejection::NotInOperatorSet)?.id)))
         })
     }
 
@@ -414,6 +405,16 @@ impl Collector {
             open.remember(envelope.node, if derived.is_ok() { of_payload } else { of_sender }, &derived);
         }
         derived
+    }
+
+    /// Whether the count under this assignment epoch has certified the same digest.
+    pub fn has_certified(&self, certificate: &Certificate, assignment_epoch: u64) -> bool {
+        let is_same = |progress: &KeyProgress| {
+            (&progress.key, progress.digest, progress.stage)
+                == (&certificate.key, certificate.digest, KeyStage::Certified)
+        };
+        self.tasks.lock().under(certificate.task, assignment_epoch).is_some()
+            && self.aggregation.progress(certificate.task).is_some_and(|keys| keys.iter().any(is_same))
     }
 
     /// Counts responses for a task until the result is dropped. Also checks those that came before the task.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use eigenshift_chain::Error;
+use eigenshift_chain::{Error, revert};
 use eigenshift_ledger::command::{Cause, Command, CreateTask};
 use eigenshift_ledger::{Accepted, Member, State, Task, TriggerId};
 use eigenshift_types::logic::{CallError, NewTask, TransactionError, Trigger, TriggerPlan};
@@ -20,7 +20,7 @@ use crate::health::{Health, Reading};
 use crate::ledger::CommandError;
 use crate::logic::{Callbacks, caught};
 use crate::operator_sets::{self, TaskOperators};
-use crate::outbox::Outbox;
+use crate::outbox::{AnnounceError, Outbox};
 
 /// What the leader did about a trigger.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,6 +63,11 @@ pub enum TriggerError {
     /// The plugin cannot create tasks from this kind of trigger, or its plan is not allowed.
     #[error("unusable: {0}")]
     Invalid(&'static str),
+    /// The task begins with a transaction, and the contract reverts it in a simulation.
+    #[error(
+        "the contract refuses the transaction that creates the task: {0}; correct the request, unless that reason passes"
+    )]
+    Reverted(String),
     /// The task begins with a transaction that the plugin may not send.
     #[error(transparent)]
     Transaction(#[from] TransactionError),
@@ -76,7 +81,7 @@ impl TriggerError {
             Self::NotLeader => "not-leader",
             Self::NoRoom(_) => "no-room",
             Self::Plugin(error) => error.code(),
-            Self::NotNow(_) | Self::Chain(_) => "not-now",
+            Self::NotNow(_) | Self::Chain(_) | Self::Reverted(_) => "not-now",
             Self::NoOperators(_) => "no-operators",
             Self::NotObserved(_) => "not-observed",
             Self::Invalid(_) => "invalid-trigger",
@@ -244,8 +249,13 @@ impl TaskCreator {
             TriggerPlan::Transact(transaction) => {
                 let cause = Cause { id: id.clone(), trigger: trigger.clone(), block };
                 let call = self.outbox.allow(logic.as_ref(), transaction)?;
-                let tx = planned::announce(&self.outbox, cause, call, None).await.map_err(TriggerError::not_now)?;
-                Ok(Triggered::Planned { tx })
+                match planned::announce(&self.outbox, cause, call, None).await {
+                    Ok(tx) => Ok(Triggered::Planned { tx }),
+                    Err(AnnounceError::Chain(Error::Reverted(data))) => {
+                        Err(TriggerError::Reverted(revert::explain(&data)))
+                    }
+                    Err(error) => Err(TriggerError::not_now(error)),
+                }
             }
             TriggerPlan::Ignore(reason) => Ok(Triggered::Ignored { reason }),
         }

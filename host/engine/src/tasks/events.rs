@@ -12,6 +12,7 @@ use super::at_once::{AtOnce, LOOK_AGAIN};
 use super::create::{TriggerError, Triggered, has_room};
 use super::triggers::{LONGEST_PAUSE, retry_pause};
 use crate::blocks::{confirmed_number, final_number};
+use crate::counters::Counters;
 use crate::desk::{Backoff, Desk, text};
 use crate::health::{Health, Reading};
 use crate::logic::caught;
@@ -86,8 +87,7 @@ pub(super) struct Events {
 }
 
 impl Events {
-    pub fn new(desk: &Desk) -> Self {
-        let backoff = Backoff::new(&desk.timeouts);
+    pub fn new(backoff: Backoff) -> Self {
         Self {
             term: 0,
             must_go_back: true,
@@ -157,7 +157,7 @@ impl Events {
             if self.waiting.contains_key(&place) {
                 continue;
             }
-            if !self.may_overtake(desk, place.0) {
+            if !self.may_overtake(&desk.counters, place.0) {
                 return Ok(self.until_next_try(now));
             }
             let next = self.create_task(desk, creator, event.clone(), &mut Backoff::new(&desk.timeouts)).await;
@@ -183,14 +183,14 @@ impl Events {
     }
 
     /// Whether an event of this block may get its task before those that wait.
-    fn may_overtake(&mut self, desk: &Desk, block: u64) -> bool {
+    fn may_overtake(&mut self, counters: &Counters, block: u64) -> bool {
         let mut unobserved = self.waiting.iter().filter(|(_, waiting)| waiting.is_unobserved());
         let (count, oldest) = (unobserved.clone().count(), unobserved.next().map(|(place, _)| *place));
         let others = self.waiting.len() - count;
         if let Some(oldest) = oldest.filter(|_| count > MOST_UNOBSERVED)
             && let Some(Waiting { why: Some(why), .. }) = self.waiting.remove(&oldest)
         {
-            self.drop_event(desk, oldest, &why);
+            self.drop_event(counters, oldest, &why);
         }
         // The next leader reads only `OVERLAP` blocks before the last event that has a task.
         let would_lose =
@@ -225,7 +225,7 @@ impl Events {
                     return Some(pause);
                 }
                 Next::Later(_, why) if self.is_over(desk, &waiting).await => {
-                    self.drop_event(desk, place, &why);
+                    self.drop_event(&desk.counters, place, &why);
                     continue;
                 }
                 Next::Later(pause, why) => (waiting.next_try, waiting.why) = (now + pause, Some(why)),
@@ -240,11 +240,13 @@ impl Events {
     async fn is_over(&self, desk: &Desk, waiting: &Waiting) -> bool {
         let now = desk.now();
         now.saturating_sub(waiting.since) >= LONGEST_PAUSE
-            && final_number(desk).await.is_ok_and(|last| waiting.event.block.number < last.saturating_sub(OVERLAP))
+            && final_number(&*desk.chain)
+                .await
+                .is_ok_and(|last| waiting.event.block.number < last.saturating_sub(OVERLAP))
     }
 
-    fn drop_event(&mut self, desk: &Desk, place: Place, why: &TriggerError) {
-        desk.counters.count("event-dropped", why.code());
+    fn drop_event(&mut self, counters: &Counters, place: Place, why: &TriggerError) {
+        counters.count("event-dropped", why.code());
         tracing::warn!(block = place.0, "event dropped: {why}");
         self.ignored.insert(place);
     }
@@ -252,13 +254,13 @@ impl Events {
     /// Returns when to read events again. A node that cannot read them for some seconds leaves leadership to others.
     pub fn judge(
         &mut self,
-        desk: &Desk,
+        counters: &Counters,
         health: &Health,
         scanned: Result<Option<Duration>, String>,
     ) -> Option<Duration> {
         health.see_reading(Reading::Events, scanned.as_ref().err().map(String::as_str));
         scanned.unwrap_or_else(|why| {
-            desk.counters.count("event-scan", "failed");
+            counters.count("event-scan", "failed");
             tracing::debug!("events not read yet: {why}");
             Some(self.backoff.next())
         })
@@ -267,7 +269,7 @@ impl Events {
     /// Goes back to the first block that may hold a new event. Blocks that are not final may have been replaced since a
     /// leader read them. All earlier ones were read by this node, or by the leader that created the last event's task.
     async fn go_back(&mut self, desk: &Desk, first: u64) -> Result<(), String> {
-        let last_final = final_number(desk).await.map_err(text)?;
+        let last_final = final_number(&*desk.chain).await.map_err(text)?;
         let event_block = desk.ledger.read(|state| state.event_block);
         let waits = self.waiting.keys().next().map_or(u64::MAX, |(number, ..)| *number);
         self.cursor = self.cursor.max(event_block).min(last_final).min(waits).max(first);
@@ -301,7 +303,7 @@ impl Events {
                     return Next::Pause(pause);
                 }
                 Some(pause) => return Next::Later(pause, error),
-                None => self.drop_event(desk, place, &error),
+                None => self.drop_event(&desk.counters, place, &error),
             },
         }
         Next::Done

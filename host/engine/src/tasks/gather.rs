@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use eigenshift_consensus::Group;
 use eigenshift_ledger::TriggerId;
 use eigenshift_types::logic::{self, ObserveSettings};
 use eigenshift_types::{Bytes, NodeId, OperatorSet, TaskSpec, frame};
@@ -74,8 +75,11 @@ async fn collect(
             clock.sleep(backoff.next()).await;
         }
         let is_own = member.0 == desk.identity.node;
-        let given =
-            if is_own { observing.give(member.0, asked).await } else { ask_other(desk, member.0, body.clone()).await };
+        let given = if is_own {
+            observing.give(member.0, asked).await
+        } else {
+            ask_other(&desk.group, member.0, body.clone()).await
+        };
         (member, backoff, given)
     };
     let mut asking: FuturesUnordered<_> = members.into_iter().map(|member| ask(member, None)).collect();
@@ -108,8 +112,8 @@ async fn collect(
     Err(format!("too few operators observe: {missing}{reasons}"))
 }
 
-async fn ask_other(desk: &Desk, node: NodeId, body: bytes::Bytes) -> Result<Given, RequestError> {
+async fn ask_other(group: &Group, node: NodeId, body: bytes::Bytes) -> Result<Given, RequestError> {
     // The caller's limit comes first.
-    let answer = desk.group.ask(node, requests::OBSERVE, body, LIMIT * 2).await?;
+    let answer = group.ask(node, requests::OBSERVE, body, LIMIT * 2).await?;
     frame::from_canonical(&answer).map_err(|_| RequestError::new("malformed", "its answer is no observation"))
 }

@@ -95,11 +95,11 @@ impl Observing {
         let logic = logic.ok_or(NoResponse::NotLoaded)?;
         let observer = logic.observer().ok_or_else(|| refused("the active bundle does not observe"))?;
         let _call = self.calls.try_acquire().map_err(|_| RequestError::not_now("it observes for 64 other tasks"))?;
-        check_block(desk, asked.reference_block, asked.reference_time).await?;
+        check_block(&*desk.chain, asked.reference_block, asked.reference_time).await?;
         if !matches!(asked.trigger, TriggerId::Event { .. }) {
             self.check_age(asked.reference_block.number).await?;
         }
-        let of_event = task_of_event(desk, &asked.trigger, asked.reference_block, logic.as_ref()).await?;
+        let of_event = task_of_event(&*desk.chain, &asked.trigger, asked.reference_block, logic.as_ref()).await?;
         if of_event.is_some_and(|task| task.request != asked.request) {
             return Err(refused("its plugin makes another task of the event"));
         }

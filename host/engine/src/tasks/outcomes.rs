@@ -5,8 +5,9 @@ use eigenshift_ledger::{Phase, State, Task};
 use eigenshift_types::{OperatorId, Outcome, TaskIndex};
 
 use crate::answers::Answers;
+use crate::counters::Counters;
 use crate::desk::Desk;
-use crate::status::Signers;
+use crate::status::{Signers, outcome_name};
 use crate::times::Times;
 
 /// An ended task, as this node's operator sees it.
@@ -36,16 +37,10 @@ impl Ended {
         })
     }
 
-    fn report(&self, desk: &Desk, answers: &Answers) {
+    fn report(&self, counters: &Counters, answers: &Answers) {
         let Self { index, outcome, signers, operators, signed, is_certified } = self;
         let task = *index;
-        let code = match outcome {
-            Outcome::Finalized { .. } => "finalized",
-            Outcome::Done => "done",
-            Outcome::Expired => "expired",
-            Outcome::Failed { .. } => "failed",
-        };
-        desk.counters.count("task", code);
+        counters.count("task", outcome_name(outcome));
         let own = match signed {
             Some(true) => "",
             Some(false) => ", this operator not",
@@ -70,7 +65,7 @@ impl Ended {
         if let Some(signed) = signed
             && matches!(outcome, Outcome::Finalized { .. } | Outcome::Done)
         {
-            desk.counters.count("own-response", if *signed { "in-certificate" } else { "missed" });
+            counters.count("own-response", if *signed { "in-certificate" } else { "missed" });
         }
     }
 }
@@ -91,6 +86,6 @@ impl Outcomes {
             times.look(state, state.ended_since(since), desk.now());
             state.ended_since(since).filter_map(|task| Ended::of(state, task, desk.operator_id)).collect()
         });
-        ended.iter().rev().for_each(|ended| ended.report(desk, answers));
+        ended.iter().rev().for_each(|ended| ended.report(&desk.counters, answers));
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use eigenshift_chain::{Receipt, SignedTransaction};
+use eigenshift_chain::{Chain, Error, Receipt, SignedTransaction, revert};
 use eigenshift_ledger::TriggerId;
 use eigenshift_ledger::command::{Cause, Claim, Command, PlanTask};
 use eigenshift_ledger::state::{MAX_ANNOUNCED, PlannedTask};
@@ -12,6 +12,7 @@ use eigenshift_types::{B256, NodeSignature};
 use crate::approvals::{self, Approvals};
 use crate::blocks::is_confirmed;
 use crate::desk::{Desk, text};
+use crate::ledger::LedgerClient;
 use crate::logic::caught;
 use crate::outbox::{AllowedCall, AnnounceError, Known, Outbox, Prospect, Replaced};
 use crate::requests::{self, RequestError};
@@ -35,11 +36,11 @@ pub(super) async fn announce(
 /// Looks at a trigger's plan after each block.
 pub(super) async fn follow(outbox: Arc<Outbox>, trigger: TriggerId) {
     let desk = &outbox.desk;
-    let (mut heads, mut waiting_since) = (desk.chain.heads(), None);
+    let (mut heads, mut memory) = (desk.chain.heads(), Memory::default());
     loop {
         heads.mark_unchanged();
         if let Some(plan) = desk.ledger.read(|state| state.plans.get(&trigger).cloned())
-            && let Err(why) = act(&outbox, &plan, &mut waiting_since).await
+            && let Err(why) = act(&outbox, &plan, &mut memory).await
         {
             desk.counters.count("plan", "failed");
             tracing::debug!(?trigger, "cannot follow the task's transaction now: {why}");
@@ -53,14 +54,15 @@ pub(super) async fn follow(outbox: Arc<Outbox>, trigger: TriggerId) {
 }
 
 /// Closes a plan when one of its transactions is confirmed. Until then, does what [`next`] says.
-async fn act(outbox: &Arc<Outbox>, plan: &PlannedTask, waiting_since: &mut Option<u64>) -> Result<(), String> {
+async fn act(outbox: &Arc<Outbox>, plan: &PlannedTask, memory: &mut Memory) -> Result<(), String> {
     let (desk, latest, trigger) = (&outbox.desk, &plan.latest, &plan.latest.cause.id);
-    if let Some(receipt) = receipt(desk, plan).await? {
+    if let Some(receipt) = receipt(&*desk.chain, plan).await? {
+        *memory = Memory::default();
         if !is_confirmed(desk, receipt.block).await.map_err(text)? {
             return Ok(());
         }
         let approvals = approvals::collect(desk, requests::APPROVE_MINED, trigger, approve_mined(desk, trigger)).await;
-        let (own, closing) = (Arc::clone(desk), close(Arc::clone(desk), trigger.clone(), approvals.map_err(text)?));
+        let (own, closing) = (Arc::clone(desk), close(desk.ledger.clone(), trigger.clone(), approvals.map_err(text)?));
         // This worker ends with its plan, and the count must not.
         let closed = desk.spawn(async move {
             closing.await?;
@@ -74,15 +76,13 @@ async fn act(outbox: &Arc<Outbox>, plan: &PlannedTask, waiting_since: &mut Optio
     }
     let prospect = outbox.prospect(latest.sender, latest.nonce).await.map_err(text)?;
     let (head, grace) = (desk.chain.heads().borrow().block.number, desk.setting(|settings| settings.reassign_grace));
-    let has_waited =
-        prospect != Prospect::Own && head >= waiting_since.get_or_insert(head).saturating_add(grace.max(1));
-    let replaced = match next(plan, prospect, outbox.known(latest.tx), has_waited) {
+    let replaced = match next(plan, prospect, outbox.known(latest.tx), (head, grace), &mut memory.waiting) {
         Step::Announce(replaced) => replaced,
         Step::Send => return outbox.send_again(latest.tx).await.map_err(text),
         Step::Wait => return Ok(()),
         Step::Close => {
             tracing::warn!(?trigger, "no task: none of {MAX_ANNOUNCED} transactions was mined");
-            return close(Arc::clone(desk), trigger.clone(), Approvals::new()).await;
+            return close(desk.ledger.clone(), trigger.clone(), Approvals::new()).await;
         }
     };
     let call = match outbox.call_of(latest.tx) {
@@ -91,14 +91,24 @@ async fn act(outbox: &Arc<Outbox>, plan: &PlannedTask, waiting_since: &mut Optio
     };
     let Some(call) = call else {
         tracing::warn!(?trigger, "no task: this node's plugin gives no transaction for the trigger");
-        return close(Arc::clone(desk), trigger.clone(), Approvals::new()).await;
+        return close(desk.ledger.clone(), trigger.clone(), Approvals::new()).await;
     };
-    announce(outbox, latest.cause.clone(), call, replaced).await.map(drop).map_err(text)
+    match announce(outbox, latest.cause.clone(), call, replaced).await {
+        // A plan that stays open keeps its nonce, and all later transactions of the account would wait.
+        Err(AnnounceError::Chain(Error::Reverted(data))) => {
+            if head <= memory.refused_since.get_or_insert(head).saturating_add(grace) {
+                return outbox.send_again(latest.tx).await.map_err(text);
+            }
+            tracing::warn!(?trigger, "no task: the contract refuses its transaction: {}", revert::explain(&data));
+            close(desk.ledger.clone(), trigger.clone(), Approvals::new()).await
+        }
+        announced => announced.map(|_| memory.refused_since = None).map_err(text),
+    }
 }
 
 /// Without approvals, the trigger may make another plan: no transaction of this one is mined.
-async fn close(desk: Arc<Desk>, trigger: TriggerId, approvals: Approvals) -> Result<(), String> {
-    desk.ledger.propose(&Command::ClosePlan { trigger, approvals }).await.map(drop).map_err(text)
+async fn close(ledger: LedgerClient, trigger: TriggerId, approvals: Approvals) -> Result<(), String> {
+    ledger.propose(&Command::ClosePlan { trigger, approvals }).await.map(drop).map_err(text)
 }
 
 /// Asks this node's own plugin for the call. A former leader may have logged anything, and this node's account pays.
@@ -128,9 +138,28 @@ enum Step {
     Close,
 }
 
-/// What the leader does with a plan while none of its transactions is mined. `has_waited`: another operator's transaction has had some
-/// blocks.
-fn next(plan: &PlannedTask, prospect: Prospect, known: Option<Known>, has_waited: bool) -> Step {
+/// What the leader remembers of a plan. Numbers are those of the head at that moment.
+#[derive(Default)]
+struct Memory {
+    waiting: Waiting,
+    /// When the contract first refused a new transaction in a simulation.
+    refused_since: Option<u64>,
+}
+
+/// A transaction that this node cannot send again, its prospect, and since when it has had that.
+type Waiting = Option<((B256, Prospect), u64)>;
+
+/// What the leader does with a plan while none of its transactions is mined. It waits `grace` blocks for one that it cannot send again.
+fn next(
+    plan: &PlannedTask,
+    prospect: Prospect,
+    known: Option<Known>,
+    (head, grace): (u64, u64),
+    waiting: &mut Waiting,
+) -> Step {
+    let fact = (plan.latest.tx, prospect);
+    waiting.take_if(|(known, _)| *known != fact);
+    let has_waited = head >= waiting.get_or_insert((fact, head)).1.saturating_add(grace.max(1));
     let replaced = match (prospect, known) {
         (Prospect::Own, Some(sent)) if !sent.is_stuck => return Step::Send,
         (Prospect::Own, Some(sent)) => Some(sent.replaced),
@@ -145,9 +174,9 @@ fn next(plan: &PlannedTask, prospect: Prospect, known: Option<Known>, has_waited
 }
 
 /// Looks for a mined transaction of a plan. An older one may have been mined before its replacement.
-async fn receipt(desk: &Desk, plan: &PlannedTask) -> Result<Option<Receipt>, String> {
+async fn receipt(chain: &dyn Chain, plan: &PlannedTask) -> Result<Option<Receipt>, String> {
     for tx in plan.txs.iter().rev() {
-        if let Some(receipt) = desk.chain.receipt(*tx).await.map_err(text)? {
+        if let Some(receipt) = chain.receipt(*tx).await.map_err(text)? {
             return Ok(Some(receipt));
         }
     }
@@ -158,7 +187,7 @@ async fn receipt(desk: &Desk, plan: &PlannedTask) -> Result<Option<Receipt>, Str
 pub(crate) async fn approve_mined(desk: &Desk, trigger: &TriggerId) -> Result<NodeSignature, RequestError> {
     let plan = desk.ledger.read(|state| state.plans.get(trigger).cloned());
     let plan = plan.ok_or_else(|| RequestError::not_now("no transaction is planned for this trigger"))?;
-    let receipt = receipt(desk, &plan).await.map_err(RequestError::not_now)?;
+    let receipt = receipt(&*desk.chain, &plan).await.map_err(RequestError::not_now)?;
     let block = receipt.map(|receipt| receipt.block).ok_or_else(|| RequestError::not_now("no transaction is mined"))?;
     if !is_confirmed(desk, block).await.map_err(RequestError::not_now)? {
         return Err(RequestError::not_now("the transaction's block is not confirmed"));
@@ -173,25 +202,46 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn a_plans_transaction_is_sent_again_replaced_or_given_time() {
-        let (tx, nonce) = (B256::repeat_byte(1), 4);
+    const NONCE: u64 = 4;
+
+    fn plan() -> PlannedTask {
+        let tx = B256::repeat_byte(1);
         let cause = Cause {
             id: TriggerId::Request { key: "a".to_owned() },
             trigger: Trigger::Request(Bytes::new()),
             block: BlockRef { number: 1, hash: B256::ZERO },
         };
-        let mut plan = PlannedTask { latest: PlanTask { cause, sender: Address::ZERO, nonce, tx }, txs: vec![tx] };
-        let known = |replacements, is_stuck| Some(Known { replaced: Replaced { nonce, replacements }, is_stuck });
-        let replace = |replacements| Step::Announce(Some(Replaced { nonce, replacements }));
-        assert_eq!(next(&plan, Prospect::Own, known(2, false), true), Step::Send);
-        assert_eq!(next(&plan, Prospect::Own, known(2, true), true), replace(2));
-        assert_eq!(next(&plan, Prospect::Own, None, false), replace(1), "after a restart");
-        for prospect in [Prospect::Foreign, Prospect::Lost] {
-            assert_eq!(next(&plan, prospect, None, false), Step::Wait);
-            assert_eq!(next(&plan, prospect, None, true), Step::Announce(None));
+        PlannedTask { latest: PlanTask { cause, sender: Address::ZERO, nonce: NONCE, tx }, txs: vec![tx] }
+    }
+
+    #[test]
+    fn a_plans_transaction_is_sent_again_replaced_or_given_time() {
+        let mut plan = plan();
+        let known =
+            |replacements, is_stuck| Some(Known { replaced: Replaced { nonce: NONCE, replacements }, is_stuck });
+        let replace = |replacements| Step::Announce(Some(Replaced { nonce: NONCE, replacements }));
+        let own = |known| next(&plan, Prospect::Own, known, (10, 5), &mut None);
+        assert_eq!([known(2, false), known(2, true)].map(own), [Step::Send, replace(2)]);
+        assert_eq!(own(None), replace(1), "after a restart");
+        for (prospect, grace, end) in [(Prospect::Foreign, 5, 15), (Prospect::Lost, 5, 15), (Prospect::Lost, 0, 11)] {
+            let mut waiting = None;
+            let steps = [10, end - 1, end].map(|head| next(&plan, prospect, None, (head, grace), &mut waiting));
+            assert_eq!(steps, [Step::Wait, Step::Wait, Step::Announce(None)]);
         }
-        plan.txs = vec![tx; MAX_ANNOUNCED];
-        assert_eq!(next(&plan, Prospect::Foreign, None, true), Step::Close);
+        plan.txs = vec![plan.latest.tx; MAX_ANNOUNCED];
+        assert_eq!(next(&plan, Prospect::Own, None, (10, 5), &mut None), Step::Close);
+    }
+
+    /// A transaction whose nonce is used may be mined. A second one would create the task twice.
+    #[test]
+    fn each_transaction_that_seems_lost_gets_its_own_time() {
+        let (mut plan, mut waiting) = (plan(), None);
+        let mut at = |plan: &PlannedTask, prospect, head| next(plan, prospect, None, (head, 5), &mut waiting);
+        assert_eq!([10, 15].map(|head| at(&plan, Prospect::Foreign, head)), [Step::Wait, Step::Announce(None)]);
+        plan.latest.tx = B256::repeat_byte(2);
+        assert_eq!(at(&plan, Prospect::Foreign, 16), Step::Wait);
+        assert_eq!(at(&plan, Prospect::Lost, 25), Step::Wait, "it is mined, and the endpoint lacks the receipt");
+        at(&plan, Prospect::Own, 26);
+        assert_eq!(at(&plan, Prospect::Lost, 40), Step::Wait, "a reorganisation took it back, and it is mined again");
     }
 }

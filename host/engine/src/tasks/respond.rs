@@ -76,7 +76,7 @@ impl Responder {
         }
         let logic = desk.logic_of(&task.spec).ok_or(NoResponse::NotLoaded)?;
         for block in &event_blocks {
-            check_dropped(desk, *block).await?;
+            check_dropped(&*desk.chain, *block).await?;
         }
         check_against_chain(desk, task, self.keys.bls.curve(), self.account).await?;
         check_event(desk, task, logic.as_ref()).await?;

@@ -225,7 +225,7 @@ fn follow(task: &Task, here: &Here, read: &Read, memory: &mut Memory, reverted: 
     // This node waits no longer for the announced transactions. The contract may have an answer anyway.
     match read.is_answered {
         None => return Step::Read(Question::Contract),
-        Some(false) => {}
+        Some(false) => memory.answered_since = None,
         Some(true) => {
             // A transaction may have been mined since the receipts were read, and the chain endpoint may answer from blocks of
             // different age. Wait some blocks before saying that somebody else answered.

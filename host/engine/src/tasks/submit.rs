@@ -58,13 +58,18 @@ struct Submission<'a> {
 impl Submission<'_> {
     async fn work(mut self, mut view: watch::Receiver<Progress>) {
         let mut backoff = Backoff::new(&self.desk.timeouts);
-        let mut last = *view.borrow_and_update();
         let mut heads = self.desk.chain.heads();
         loop {
             heads.mark_unchanged();
             let node = self.desk.identity.node;
             let task = self.desk.ledger.read(|state| state.tasks.get(&self.index).cloned());
-            let Some(mut task) = task.filter(|task| task.is_unsettled() && task.aggregator == node) else { return };
+            let Some(mut task) = task.filter(|task| task.is_unsettled() && task.aggregator == node) else {
+                // The task may come back before the runner has seen it go. Then the runner starts no other worker.
+                if view.changed().await.is_err() {
+                    return;
+                }
+                continue;
+            };
             let new = self.new_certificates.of(&task).into_iter();
             task.certificates.extend(new.map(|certificate| (certificate.key.clone(), certificate)));
             let next = self.act(&task).await;
@@ -81,14 +86,12 @@ impl Submission<'_> {
                 }
             };
             tokio::select! {
-                changed = view.changed() => if changed.is_err() { return },
+                changed = view.changed() => match changed {
+                    Ok(()) => backoff = Backoff::new(&self.desk.timeouts),
+                    Err(_) => return,
+                },
                 Ok(()) = heads.changed(), if for_block => {}
                 () = self.desk.env.clock.sleep(pause) => {}
-            }
-            let now = *view.borrow_and_update();
-            if now != last {
-                last = now;
-                backoff = Backoff::new(&self.desk.timeouts);
             }
         }
     }

@@ -14,6 +14,7 @@ use super::create::{TaskCreator, TriggerError, has_room};
 use super::events::Events;
 use crate::desk::{Backoff, Desk};
 use crate::health::Health;
+use crate::ledger::LedgerClient;
 use crate::logic::Timer;
 use crate::times::millis;
 
@@ -39,17 +40,17 @@ pub(crate) async fn run(
     let mut heads = desk.chain.heads();
     let mut changes = desk.ledger.changes();
     let mut reorgs = reorgs.subscribe();
-    let mut events = Events::new(&desk);
-    let mut slots = Slots::new(&desk);
+    let mut events = Events::new(Backoff::new(&desk.timeouts));
+    let mut slots = Slots { served: BTreeMap::new(), retry_at: BTreeMap::new(), backoff: Backoff::new(&desk.timeouts) };
     loop {
         let Some(term) = desk.wait_to_lead().await else { return };
         events.lead(term, &health);
         heads.mark_unchanged();
-        let known = Known::of(&desk);
+        let known = desk.ledger.read(Known::of);
         health.compare_clocks().await;
         free_timers(&desk, health.agreed_time()).await;
         let scanned = events.scan(&desk, &creator).await;
-        let mut pause = events.judge(&desk, &health, scanned);
+        let mut pause = events.judge(&desk.counters, &health, scanned);
         let logic = desk.active_logic();
         let of_logic = logic.as_ref().and_then(|logic| logic.source()).map(|source| source.timers());
         for timer in &all_timers(of_logic.unwrap_or_default(), &timers) {
@@ -59,7 +60,7 @@ pub(crate) async fn run(
         tokio::select! {
             changed = heads.changed(), if events.wants_blocks() => if changed.is_err() { return },
             Ok(()) = reorgs.changed() => events.must_go_back = true,
-            changed = known.changed(&desk, &mut changes) => {
+            changed = known.changed(&desk.ledger, &mut changes) => {
                 if changed.is_none() {
                     return;
                 }
@@ -101,13 +102,13 @@ struct Known {
 }
 
 impl Known {
-    fn of(desk: &Desk) -> Self {
-        desk.ledger.read(|state| Self { bundle: state.bundle, members: state.members.len() })
+    fn of(state: &State) -> Self {
+        Self { bundle: state.bundle, members: state.members.len() }
     }
 
     /// Waits until this has changed. Returns none when this node applies no more entries.
-    async fn changed(self, desk: &Desk, changes: &mut watch::Receiver<u64>) -> Option<()> {
-        while Self::of(desk) == self {
+    async fn changed(self, ledger: &LedgerClient, changes: &mut watch::Receiver<u64>) -> Option<()> {
+        while ledger.read(Self::of) == self {
             changes.changed().await.ok()?;
         }
         Some(())
@@ -153,11 +154,6 @@ struct Slots {
 }
 
 impl Slots {
-    fn new(desk: &Desk) -> Self {
-        let backoff = Backoff::new(&desk.timeouts);
-        Self { served: BTreeMap::new(), retry_at: BTreeMap::new(), backoff }
-    }
-
     /// Creates the task of the timer's current slot, unless the slot has one. Returns how long to wait until the next look.
     async fn fire(&mut self, desk: &Desk, creator: &AtOnce, timer: &Timer, unix_ms: Option<u64>) -> Duration {
         let Some(unix_ms) = unix_ms else { return CLOCK_STEP };

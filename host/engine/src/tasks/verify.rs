@@ -21,6 +21,7 @@ use crate::blocks::{MOST_BEHIND, final_number};
 use crate::desk::Desk;
 use crate::health::Health;
 use crate::leader::rotation;
+use crate::ledger::LedgerClient;
 use crate::logic::signer::Rehearsal;
 use crate::logic::{Callbacks, answer, of_certified};
 use crate::tasks::submit::holds_answer;
@@ -142,7 +143,7 @@ impl<'a> Verifier<'a> {
             desk.spawn(check_choice(Arc::clone(desk), choice, set));
         }
         if let Some((index, digest)) = digest {
-            desk.spawn(log_digest(Arc::clone(desk), index, digest));
+            desk.spawn(log_digest(desk.ledger.clone(), index, digest));
         }
     }
 
@@ -167,7 +168,7 @@ impl<'a> Verifier<'a> {
     pub fn check_receipts_again(&self) {
         let (desk, health) = (Arc::clone(self.desk), Arc::clone(self.health));
         self.desk.spawn(async move {
-            let Ok(last_final) = final_number(&desk).await else { return };
+            let Ok(last_final) = final_number(&*desk.chain).await else { return };
             for (task, (tx, block)) in desk.ledger.read(|state| receipts_after(state, last_final)) {
                 desk.spawn(check_receipt(Arc::clone(&desk), Arc::clone(&health), task, tx, block));
             }
@@ -225,9 +226,9 @@ async fn contradicts_observations(
         .is_ok_and(|answers| answers.iter().all(|own| signed_digest(spec.table_time, own.digest) != certificate.digest))
 }
 
-async fn log_digest(desk: Arc<Desk>, index: u64, digest: B256) {
+async fn log_digest(ledger: LedgerClient, index: u64, digest: B256) {
     tracing::warn!(index, %digest, "members disagree about the state; this node logs its digest");
-    if let Err(error) = desk.ledger.propose(&Command::StateDigest { index, digest }).await {
+    if let Err(error) = ledger.propose(&Command::StateDigest { index, digest }).await {
         tracing::warn!(index, "digest not logged: {error}");
     }
 }

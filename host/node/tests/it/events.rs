@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use eigenshift_chain::TransactionRequest;
-use eigenshift_ledger::State;
+use eigenshift_ledger::command::CreateTask;
+use eigenshift_ledger::{Command, Settings, State, TriggerId};
 use eigenshift_node::local::setup;
 use eigenshift_types::logic::{CallError, Trigger, TriggerPlan};
 use eigenshift_types::{Address, B256, Bytes};
@@ -129,5 +130,25 @@ async fn an_event_is_dropped_only_when_it_has_waited_a_minute_and_the_next_leade
     assert_eq!(dropped(), 1);
     clock.skip(Duration::from_secs(60));
     until("the second one is dropped", || dropped() == 2).await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_signatures_for_a_task_do_not_count_when_it_begins_again_with_another_request() {
+    // One signature is enough, and the aggregator waits for the second one.
+    let settings = |settings: &mut Settings| {
+        (settings.quorums.thresholds, settings.allow_minority_thresholds, settings.window_ms) =
+            (vec![50], true, 50_000);
+    };
+    let (Alone { cluster, .. }, [contract, _]) = listening(Plan { settings, ..Plan::of(2) }).await;
+    emit(&cluster, &[contract]).await;
+    let handle = cluster.handle(0);
+    until("the response is counted", || handle.counters().get("response", "counted") > 0).await;
+    let (mut trigger, mut spec) = handle.read(|state| (state.tasks[&0].trigger.clone(), state.tasks[&0].spec.clone()));
+    let TriggerId::Event { block_hash, .. } = &mut trigger else { panic!("{trigger:?}") };
+    (*block_hash, spec.reference_block.hash, spec.request) = (B256::ZERO, B256::ZERO, Bytes::new());
+    handle.propose(&Command::CreateTask(Box::new(CreateTask { trigger, spec, submits: false }))).await.unwrap();
+    cluster.blocks(10).await;
+    handle.read(|state| assert!(state.tasks[&0].certificates.is_empty()));
     cluster.end().await;
 }

@@ -47,6 +47,7 @@ struct Hidden {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refuses {
     Estimates,
+    Events,
     Transactions,
 }
 
@@ -187,6 +188,7 @@ impl Chain for Forgetful {
 
     async fn logs(&self, filter: &LogFilter) -> Result<Vec<EventLog>, Error> {
         self.sight.0.lock().scans += 1;
+        self.sight.check_refusal(Refuses::Events)?;
         self.chain.logs(filter).await
     }
 

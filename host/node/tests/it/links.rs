@@ -17,7 +17,11 @@ use tokio::sync::watch;
 
 use crate::cluster::{Cluster, Plan, until, wait};
 use crate::fitness::take_turns;
-use crate::waiting::Skipping;
+use crate::pauses::{FIRST, pauses_begin_anew};
+use crate::skipping::Skipping;
+
+/// No other time limit of a node has this length.
+const REQUEST: Duration = Duration::from_millis(10_001);
 
 /// The connections that one machine opens.
 struct Links {
@@ -96,6 +100,7 @@ impl Rig {
         // No task moves to another aggregator because it is late, or because the machine is slow.
         let timeouts = |timeouts: &mut Timeouts| {
             (timeouts.idle_after, timeouts.down_after) = (Duration::from_secs(600), Duration::from_secs(20));
+            (timeouts.retry_first, timeouts.resend, timeouts.request) = (FIRST, Duration::from_secs(1), REQUEST);
         };
         let mut cluster = Cluster::prepare(&Plan { settings: take_turns, timeouts, ..Plan::of(3) }).await;
         let (net, mut links) = (Arc::clone(&cluster.env.net), Vec::new());
@@ -131,9 +136,47 @@ async fn a_response_goes_to_the_public_listener_when_the_members_connection_is_b
     for is_silent in [false, true] {
         let rig = Rig::start(is_silent).await;
         rig.links[rig.third].set(&[rig.cluster.node(rig.aggregator).raft_url()]);
+        let clock = Arc::clone(&rig.clocks[rig.third]);
+        clock.forget_pauses();
         rig.cluster.release_answers();
         rig.ends_with_its_first_aggregator().await;
+        // The time limits of both ways.
+        clock.pause_of(Duration::from_secs(3)).await;
+        clock.pause_of(REQUEST).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_pauses_between_tries_of_a_response_begin_anew_once_it_is_counted() {
+    let Rig { cluster, links, clocks, aggregator, third, .. } = Rig::start(false).await;
+    let cut = || links[third].set(&[cluster.node(aggregator).raft_url(), cluster.node(aggregator).http_url()]);
+    cut();
+    cluster.operators[third].probe.release_answers();
+    let counted_then_cut = async {
+        links[third].set(&[]);
+        // The second time shows that the node has got the first answer.
+        until("it is counted", || cluster.handle(aggregator).counters().get("response", "counted") > 1).await;
+        cut();
+    };
+    pauses_begin_anew(&clocks[third], counted_then_cut).await;
+    links[third].set(&[]);
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_aggregator_waits_5_ms_for_more_responses_before_it_checks_one() {
+    let Rig { cluster, clocks, aggregator, .. } = Rig::start(false).await;
+    let (clock, patience) = (&clocks[aggregator], Duration::from_millis(5));
+    let counted = || cluster.handle(aggregator).counters().get("response", "counted");
+    clock.set_stopped(true);
+    clock.forget_pauses();
+    cluster.operators[aggregator].probe.release_answers();
+    clock.pause_of(patience).await;
+    assert_eq!(counted(), 0);
+    clock.skip(patience);
+    until("the response is counted", || counted() > 0).await;
+    clock.set_stopped(false);
+    cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

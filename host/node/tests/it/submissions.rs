@@ -5,16 +5,18 @@ use std::time::Duration;
 use eigenshift_chain::{Chain, EthereumChain};
 use eigenshift_engine::{Timeouts, Triggered};
 use eigenshift_env::Env;
-use eigenshift_ledger::State;
 use eigenshift_ledger::command::Intent;
 use eigenshift_ledger::settings::Expiry;
+use eigenshift_ledger::{Command, State};
 use eigenshift_types::logic::{Transaction, TriggerPlan};
 use eigenshift_types::{Address, B256, Bytes, Outcome, TaskIndex, U256};
 
 use crate::cluster::{Cluster, Plan, until, wait, within};
 use crate::events::{emit, listening};
+use crate::fitness::take_turns;
 use crate::forgetful::Refuses;
 use crate::rhythm::{anvil, reorganise};
+use crate::skipping::Skipping;
 use crate::waiting::{Alone, create};
 
 const LONG: Duration = Duration::from_secs(600);
@@ -113,6 +115,35 @@ async fn responses_end_with_the_certificate_and_the_logic_must_decide_before_the
     assert!(responses() <= before + 3 && intents(&cluster, index, 0).await.is_empty());
     clock.skip(LONG * 3 / 4);
     assert!(matches!(cluster.ended(index).await.1, Outcome::Finalized { .. }));
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_aggregator_counts_the_time_from_the_tasks_beginning() {
+    let plan = Plan {
+        settings: |settings| {
+            take_turns(settings);
+            settings.expiry = Expiry::Ms(600_000);
+        },
+        timeouts: |timeouts| (timeouts.final_call, timeouts.idle_after, timeouts.down_after) = (LONG / 4, LONG, LONG),
+        submits: true,
+        ..Plan::of(2)
+    };
+    let mut cluster = Cluster::prepare(&plan).await;
+    let clocks = [0, 1].map(|number| Skipping::of(&mut cluster, number));
+    for number in 0..2 {
+        cluster.operators[number].probe = cluster.operators[number].probe.clone().hesitating();
+        cluster.run(number, cluster.native(number)).await;
+    }
+    cluster.wait_voters(2).await;
+    let task = cluster.request("task", []).await;
+    certified(&cluster, task).await;
+    let next = 1 - cluster.number_of(cluster.handle(0).read(|state| state.tasks[&task].aggregator)).unwrap();
+    clocks[next].skip(LONG * 3 / 4);
+    let assign =
+        Command::Assign { task, aggregator: cluster.handle(next).identity().node, assignment_epoch: 1, idle: true };
+    cluster.handle(cluster.leader().await).propose(&assign).await.unwrap();
+    assert!(matches!(cluster.ended(task).await.1, Outcome::Finalized { .. }));
     cluster.end().await;
 }
 

@@ -4,46 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_engine::{RequestError, Timer, Triggered};
-use eigenshift_env::Clock;
 use eigenshift_ledger::settings::Order;
 use eigenshift_types::Bytes;
 use eigenshift_types::logic::{CallError, NewTask, TriggerPlan};
-use parking_lot::Mutex;
 
 use crate::cluster::{Cluster, Plan, keep_leader, until, wait, within};
 use crate::events::prepare_listening;
 use crate::logic::Probe;
+use crate::skipping::Skipping;
 
 const MINUTE: Duration = Duration::from_secs(60);
-
-/// A clock on which a test lets time pass at once.
-pub struct Skipping {
-    real: Arc<dyn Clock>,
-    skipped: Mutex<Duration>,
-}
-
-impl Skipping {
-    /// Gives an operator such a clock, before its node starts.
-    pub fn of(cluster: &mut Cluster, number: usize) -> Arc<Self> {
-        let clock = Arc::new(Self { real: Arc::clone(&cluster.env.clock), skipped: Mutex::default() });
-        cluster.operators[number].clock = Some(Arc::clone(&clock) as _);
-        clock
-    }
-
-    pub fn skip(&self, time: Duration) {
-        *self.skipped.lock() += time;
-    }
-}
-
-impl Clock for Skipping {
-    fn unix_ms(&self) -> u64 {
-        self.real.unix_ms()
-    }
-
-    fn monotonic(&self) -> Duration {
-        self.real.monotonic() + *self.skipped.lock()
-    }
-}
 
 /// The only operator of a cluster. Its logic has a source of tasks.
 pub struct Alone {

@@ -204,6 +204,15 @@ fn an_answer_that_nobody_announced_fails_the_task_when_its_block_is_confirmed() 
 }
 
 #[test]
+fn an_answer_that_comes_back_after_a_reorganisation_has_its_whole_time_again() {
+    let mut lost = Aggregator::lost();
+    for is_answered in [true, false, true] {
+        lost.read.is_answered = Some(is_answered);
+        assert!(!matches!(lost.after(10), Step::Read(Question::Standing(_))));
+    }
+}
+
+#[test]
 fn a_task_fails_when_its_event_is_gone_for_some_blocks() {
     let mut lost = Aggregator::lost();
     lost.task.trigger = TriggerId::Event { chain_id: 1, block_hash: B256::ZERO, tx: B256::ZERO, log_index: 0 };

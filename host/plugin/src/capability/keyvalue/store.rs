@@ -189,14 +189,14 @@ impl KeyValueStore {
 
     async fn run<T: Send + 'static>(
         &self,
-        turn: &Arc<Semaphore>,
+        permits: &Arc<Semaphore>,
         work: impl FnOnce(&Database) -> Result<T, KeyValueError> + Send + 'static,
     ) -> Result<T, KeyValueError> {
-        let turn = Arc::clone(turn).acquire_owned().await.map_err(|_| KeyValueError::Closed)?;
+        let permit = Arc::clone(permits).acquire_owned().await.map_err(|_| KeyValueError::Closed)?;
         let database = self.database.clone();
         let work = move || {
-            // Keep the turn until the work is done, even if the caller has stopped waiting.
-            let _turn = turn;
+            // Keep the permit until the work is done, even if the caller has stopped waiting.
+            let _permit = permit;
             // `close` waits for it.
             let database = database.get().ok_or(KeyValueError::Closed)?;
             work(&database)
