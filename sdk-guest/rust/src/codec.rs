@@ -35,6 +35,20 @@ impl Malformed {
     pub fn new(reason: impl fmt::Display) -> Self {
         Self(reason.to_string())
     }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_json(name: &str, error: &json::Error) -> Self {
+        let (said, line, column) = (error.to_string(), error.line(), error.column());
+        // Only the messages about fields have no names of Rust's types.
+        let why = if said.starts_with("missing field") || said.starts_with("unknown field") {
+            said
+        } else {
+            let what = if error.is_data() { "a value does not fit" } else { "the text is no JSON" };
+            format!("{what} at line {line} column {column}")
+        };
+        Self(format!("expected {name} in JSON: {why}"))
+    }
 }
 
 /// Why [`Payload::decode_canonical`] fails.
@@ -100,7 +114,8 @@ macro_rules! json_payload {
             }
 
             fn decode(bytes: &[u8]) -> ::std::result::Result<Self, $crate::codec::Malformed> {
-                $crate::codec::json::from_slice(bytes).map_err($crate::codec::Malformed::new)
+                $crate::codec::json::from_slice(bytes)
+                    .map_err(|error| $crate::codec::Malformed::of_json(::std::stringify!($type), &error))
             }
         }
     )+};
