@@ -70,7 +70,7 @@ fn pbkdf2() -> Value {
     })
 }
 
-/// The scrypt vector of the format's specification. Nethereum, and web3.py until 2023, write files with these parameters.
+/// The scrypt vector of the format's specification. Until 2023, web3.py wrote files with these parameters.
 fn scrypt() -> Value {
     json!({
         "crypto": {
@@ -128,6 +128,26 @@ fn web3py() -> Value {
     })
 }
 
+/// The key file in Nethereum's documentation, "Accounts in Web3" (MIT licence). Its key is that of Nethereum's examples.
+fn nethereum() -> Value {
+    json!({
+        "crypto": {
+            "cipher": "aes-128-ctr",
+            "ciphertext": "b4f42e48903879b16239cd5508bc5278e5d3e02307deccbec25b3f5638b85f91",
+            "cipherparams": { "iv": "dc3f37d304047997aa4ef85f044feb45" },
+            "kdf": "scrypt",
+            "mac": "ada930e08702b89c852759bac80533bd71fc4c1ef502291e802232b74bd0081a",
+            "kdfparams": {
+                "n": 65536, "r": 1, "p": 8, "dklen": 32,
+                "salt": "2c39648840b3a59903352b20386f8c41d5146ab88627eaed7c0f2cc8d5d95bd4"
+            }
+        },
+        "id": "19883438-6d67-4ab8-84b9-76a846ce544b",
+        "address": "12890d2cce102216644c59dae5baed380d84830c",
+        "version": 3
+    })
+}
+
 fn parse(file: &Value) -> Result<AccountKeystore, KeystoreError> {
     AccountKeystore::parse(&serde_json::to_vec(file).unwrap())
 }
@@ -155,6 +175,12 @@ fn files_of_geth_foundry_ethers_web3py_nethereum_and_eigenlayer_open() {
         (scrypt(), "testpassword", None, of_pbkdf2),
         (ethers(), "ethers-password", Some(OTHERS), &"46".repeat(32)),
         (web3py(), "web3-password", Some(OTHERS), &"46".repeat(32)),
+        (
+            nethereum(),
+            "password",
+            Some(address!("0x12890d2cce102216644c59dae5baed380d84830c")),
+            "b5b1870957d373ef0eeffecc6e4812c0fd08f554b37b233526acc331bf1544f7",
+        ),
     ] {
         let keystore = parse(&file).unwrap();
         assert_eq!((keystore.address, keystore.sealed), (address, false));
