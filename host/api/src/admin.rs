@@ -204,7 +204,7 @@ async fn create_task(
         ApiError::new(
             400,
             "no-idempotency-key",
-            "send an Idempotency-Key header of 1 to 128 characters: a repeated request with the same key makes no second task",
+            "send an Idempotency-Key header of 1 to 128 ASCII characters: a repeated request with the same key makes no second task",
         )
     })?;
     let TaskRequest { payload } = body::json(&admin.env, body, MAX_TASK).await?;

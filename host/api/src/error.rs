@@ -56,7 +56,11 @@ impl From<QueryRejection> for ApiError {
     fn from(rejection: QueryRejection) -> Self {
         let text = rejection.source().unwrap_or(&rejection).to_string();
         let (name, why) = text.split_once(": ").unwrap_or(("a value", &text));
-        let cure = format!("write {name} as a whole number, as true or false, or as hexadecimal digits after 0x");
+        let cure = match name {
+            "found" | "force" => format!("write {name} as true or false"),
+            "signature" => "write signature as 0x and two hexadecimal digits for each byte".to_owned(),
+            _ => format!("write {name} as a whole number"),
+        };
         Self::malformed(format!("the query cannot be read: {}", field(why).unwrap_or(&cure)))
     }
 }

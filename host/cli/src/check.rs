@@ -5,11 +5,12 @@ use std::path::Path;
 use clap::Subcommand;
 use eigenshift_devkit::author;
 use eigenshift_env::Env;
-use eigenshift_env::files::{FileError, file};
+use eigenshift_env::files::{FileError, exposed, file};
 use eigenshift_plugin::{Manifest, files, written};
+use eigenshift_types::OperatorId;
 
 use crate::client::NodeArgs;
-use crate::config::{AvsConfig, NodeConfig};
+use crate::config::{AvsConfig, Config, NodeConfig};
 use crate::run::Files;
 use crate::{CliError, config, keys, mistakes, provided, say, statement};
 
@@ -22,6 +23,8 @@ pub enum ConfigCommand {
 /// Says what keeps a node from starting, or the others from reaching it. `eigenshift run` does not ask: a node without other members
 /// may work.
 pub(crate) fn node(text: &str, node: &NodeConfig) -> Vec<String> {
+    const NOWHERE: &str = "the others cannot reach this address: write this machine's name or address";
+    let is_nowhere = |url: &Option<String>| url.iter().any(|url| url.contains("//0.0.0.0:") || url.contains("//[::]:"));
     let is_plain = node.raft_url.as_ref().map_or(node.insecure_dev, |url| url.starts_with("http://"));
     let mistakes = [
         (is_plain && !node.insecure_dev, "raft-url", "members use TLS: begin with https://"),
@@ -31,7 +34,10 @@ pub(crate) fn node(text: &str, node: &NodeConfig) -> Vec<String> {
             "insecure-dev",
             "it needs raft on 127.0.0.1; or delete this line",
         ),
-        (node.data_dir.is_file(), "data-dir", "this is a file: name a folder"),
+        (node.data_dir.ancestors().any(Path::is_file), "data-dir", "this is a file, or below one: name a folder"),
+        (node.data_dir.as_os_str().is_empty(), "data-dir", "name a folder, like \"data\""),
+        (is_nowhere(&node.raft_url), "raft-url", NOWHERE),
+        (is_nowhere(&node.http_url), "http-url", NOWHERE),
     ];
     let line = |key| written::toml::line_of(text, &format!("node.{key}")).unwrap_or_default();
     mistakes
@@ -41,9 +47,32 @@ pub(crate) fn node(text: &str, node: &NodeConfig) -> Vec<String> {
         .collect()
 }
 
-/// Reads all files that an AVS's configuration names, as `eigenshift run` does. Returns what is wrong with them, each mistake
-/// after its key in the configuration. Blocks: decrypting the keys takes seconds.
-pub(crate) fn files(avs: &AvsConfig) -> Result<Files, Vec<String>> {
+/// Reads the files of all AVSs, as `eigenshift run` does. Returns what is wrong with them, each mistake after its key in the configuration.
+/// Blocks: decrypting the keys takes seconds.
+pub(crate) fn files(config: &Config) -> Vec<Result<Files, Vec<String>>> {
+    let mut keys: Vec<(&AvsConfig, OperatorId)> = Vec::new();
+    let read = |avs| {
+        let files = files_of(avs)?;
+        let key = files.keys().1.operator_id();
+        let sharing = keys.iter().find(|(other, known)| *known == key && !(other.share_bls_key && avs.share_bls_key));
+        if let Some((other, _)) = sharing {
+            let cure = "give each AVS its own, or set share-bls-key = true for both";
+            return Err(vec![format!("bls-key: {} has the same key: {cure}", other.id)]);
+        }
+        keys.push((avs, key));
+        Ok(files)
+    };
+    config.avss.iter().map(read).collect()
+}
+
+/// Says so if an AVS cannot join its cluster without a statement, and has none.
+pub(crate) fn missing_statement(avs: &AvsConfig, node: &NodeConfig) -> Option<String> {
+    let is_needed = avs.operator.is_some() && !config::has_run(&node.data_dir, &avs.id);
+    (is_needed && matches!(statement::of(avs), Ok(None)))
+        .then(|| "the node needs a signed statement in `operator-join`: run `eigenshift operator statement`".to_owned())
+}
+
+fn files_of(avs: &AvsConfig) -> Result<Files, Vec<String>> {
     let mut mistakes = Vec::new();
     match manifest(&avs.manifest) {
         Ok(manifest) => {
@@ -60,10 +89,7 @@ pub(crate) fn files(avs: &AvsConfig) -> Result<Files, Vec<String>> {
             return Err(mistakes);
         }
     };
-    if !files.bundle.component().starts_with(b"\0asm\x0d\0\x01\0") {
-        mistakes
-            .push("component: this is no WebAssembly component: name the file of `eigenshift plugin build`".to_owned());
-    }
+    mistakes.extend(files::fault_of(files.bundle.component()).map(|why| format!("component: {why}")));
     if mistakes.is_empty() {
         mistakes.extend(refusal(avs, &files).map(|why| format!("manifest: {why}")));
     }
@@ -81,7 +107,7 @@ fn refusal(avs: &AvsConfig, files: &Files) -> Option<String> {
 }
 
 fn manifest(path: &Path) -> Result<Manifest, FileError> {
-    Manifest::parse_new(&files::manifest(path)?).map_err(|error| file(path, error))
+    Manifest::parse_new(&files::manifest(path)?).map_err(|error| file(path, error.without_file()))
 }
 
 /// Looks at each file for itself, so that no mistake hides another.
@@ -106,9 +132,11 @@ pub fn run(command: &ConfigCommand) -> Result<(), CliError> {
     let mut found = mistakes::find(&text, &config);
     found.extend(mistakes::find_new(&text, &config, |_| false));
     found.extend(node(&text, &config.node));
-    for (index, avs) in config.avss.iter().enumerate() {
-        let in_files = files(avs).err().unwrap_or_default();
-        found.extend(in_files.iter().map(|why| mistakes::place_in_avs(&text, index, avs, why)));
+    for (index, (avs, files)) in config.avss.iter().zip(files(&config)).enumerate() {
+        let wrong = files.err().into_iter().flatten().chain(missing_statement(avs, &config.node));
+        found.extend(wrong.map(|why| mistakes::place_in_avs(&text, index, avs, &why)));
+        // A node runs with them.
+        avs.secret_files().into_iter().filter_map(exposed).for_each(|warning| eprintln!("warning: {warning}"));
     }
     if found.is_empty() {
         say("The configuration is good.");

@@ -80,7 +80,7 @@ impl NodeClient {
 
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, CliError> {
         let base = format!("http://{}", self.config.node.http);
-        self.http.get(&base, path, TIMEOUT).await.map_err(|error| failed(&error, "http"))
+        self.http.get(&base, path, TIMEOUT).await.map_err(|error| failed(error, "http"))
     }
 
     /// Reads the admin token from the node's data directory.
@@ -116,7 +116,7 @@ impl AdminClient {
 
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, CliError> {
         let answer = self.http.get_with(&self.base, path, &[self.header()], TIMEOUT).await;
-        answer.map_err(|error| failed(&error, "admin"))
+        answer.map_err(|error| failed(error, "admin"))
     }
 
     pub async fn post<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> Result<T, CliError> {
@@ -136,13 +136,13 @@ impl AdminClient {
             Err(error @ (PostError::Timeout { .. } | PostError::Refused { status: 503, .. })) => {
                 Err(CliError::Message(format!("{error}; with `--key {key}`, a second try makes no second task")))
             }
-            answer => answer.map_err(|error| failed(&error, "admin")),
+            answer => answer.map_err(|error| failed(error, "admin")),
         }
     }
 
     pub async fn post_bytes<T: DeserializeOwned>(&self, path: &str, body: Bytes) -> Result<T, CliError> {
         let answer = self.http.post_bytes(&self.base, path, &[self.header()], body.0, TIMEOUT).await;
-        answer.map_err(|error| failed(&error, "admin"))
+        answer.map_err(|error| failed(error, "admin"))
     }
 
     async fn post_with<T: DeserializeOwned>(
@@ -152,7 +152,7 @@ impl AdminClient {
         body: &impl Serialize,
     ) -> Result<T, CliError> {
         let answer = self.http.post_with(&self.base, path, headers, body, TIMEOUT).await;
-        answer.map_err(|error| failed(&error, "admin"))
+        answer.map_err(|error| failed(error, "admin"))
     }
 
     fn header(&self) -> (&str, &str) {
@@ -161,11 +161,11 @@ impl AdminClient {
 }
 
 /// If the node refused the request, returns the node's message. If the node did not answer, adds what to check.
-fn failed(error: &PostError, listener: &str) -> CliError {
-    CliError::Message(match error {
-        PostError::Unreachable { .. } | PostError::Timeout { .. } => {
-            format!("{error}; is the node running (`eigenshift run`), and is {listener} in its [node] the same?")
-        }
-        _ => error.to_string(),
-    })
+fn failed(error: PostError, listener: &str) -> CliError {
+    match error {
+        PostError::Unreachable { .. } | PostError::Timeout { .. } => CliError::Message(format!(
+            "{error}; is the node running (`eigenshift run`), and is {listener} in its [node] the same?"
+        )),
+        _ => CliError::Refused(error),
+    }
 }

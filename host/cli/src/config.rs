@@ -411,9 +411,6 @@ impl TryFrom<toml::Value> for Endpoints {
             toml::Value::Array(urls) => urls.iter().map(|url| url.as_str().map(str::to_owned)).collect(),
             _ => None,
         };
-        if urls.iter().flatten().any(|url| ["/${", "=${"].iter().any(|variable| url.contains(variable))) {
-            return Err("variables like ${KEY} are not filled in here: write the whole URL".to_owned());
-        }
         let urls = urls.unwrap_or_default().into_iter().map(|url| url.parse());
         let mut urls = urls.collect::<Result<Vec<RpcUrl>, _>>().map_err(|error| error.to_string())?.into_iter();
         let first = urls.next().ok_or("give a URL, or a list of URLs")?;

@@ -116,6 +116,9 @@ pub(crate) enum CliError {
     Key(#[from] keys::KeyError),
     #[error(transparent)]
     Devkit(#[from] eigenshift_devkit::Error),
+    /// A node has refused a request, or has answered with something else.
+    #[error(transparent)]
+    Refused(eigenshift_engine::http::PostError),
     #[error("{0}")]
     Message(String),
     /// The next step is not possible yet.

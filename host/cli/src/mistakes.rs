@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use eigenshift_bls::Curve;
+use eigenshift_chain::RpcUrl;
 use eigenshift_consensus::Timing;
 use eigenshift_plugin::written;
 use eigenshift_plugin::written::toml::{What, keys};
@@ -34,9 +35,15 @@ pub fn explain(mistake: &written::toml::Mistake) -> String {
     let name = mistake.key.rsplit('.').next().unwrap_or_default();
     let home =
         sections().into_iter().find(|(_, keys)| matches!(mistake.what, What::Unknown(_)) && keys.contains(&name));
-    match home {
-        Some((section, _)) => format!("line {}: the key `{name}` belongs under {section}: move it there", mistake.line),
-        None => mistake.to_string(),
+    let heading = sections().into_iter().find(|(heading, _)| heading.trim_matches(['[', ']']) == format!("avs.{name}"));
+    match (home, heading) {
+        (Some(_), Some((heading, _))) => {
+            format!("line {}: write `{name}` as a section with the heading {heading}", mistake.line)
+        }
+        (Some((section, _)), _) => {
+            format!("line {}: the key `{name}` belongs under {section}: move it there", mistake.line)
+        }
+        (None, _) => mistake.to_string(),
     }
 }
 
@@ -111,7 +118,10 @@ fn of_node(node: &NodeConfig) -> Vec<Mistake> {
     if node.admin.is_some_and(|admin| !admin.ip().is_loopback()) {
         found.push("admin: this listener is for this machine only; write 127.0.0.1 and a port".to_owned());
     }
-    let same = |one: SocketAddr, other: SocketAddr| one == other && one.port() != 0;
+    let covers = |one: SocketAddr, other: SocketAddr| one.ip().is_unspecified() && one.is_ipv4() == other.is_ipv4();
+    let same = |one: SocketAddr, other: SocketAddr| {
+        one.port() != 0 && one.port() == other.port() && (one == other || covers(one, other) || covers(other, one))
+    };
     if same(node.raft, node.http) {
         found.push("http: raft has the same address; give each listener its own port".to_owned());
     }
@@ -161,14 +171,29 @@ pub fn find_new(text: &str, config: &Config, goes_on: impl Fn(&AvsConfig) -> boo
         let functions = avs.transactions.iter().flat_map(|rule| rule.functions.iter().flatten());
         let of_function = functions.filter_map(|function| Some(format!("functions: {}", function.unknown_type()?)));
         let files = [("component", &avs.component), ("manifest", &avs.manifest), ("bls-key", &avs.bls_key)];
-        let optional = [("operator-key", &avs.operator_key), ("operator-join", &avs.operator_join)];
+        let optional = [
+            ("operator-key", &avs.operator_key),
+            ("operator-password", &avs.operator_password),
+            ("operator-join", &avs.operator_join),
+            ("sender-key", &avs.sender_key),
+            ("sender-password", &avs.sender_password),
+            ("bls-password", &avs.bls_password),
+        ];
         let of_files = files
             .into_iter()
             .chain(optional.into_iter().filter_map(|(key, path)| Some((key, path.as_ref()?))))
+            .chain(avs.secrets.values().map(|path| ("secrets", path)))
             .filter_map(|(key, path)| unfilled(key, path));
         let joined = avs.join.iter().filter(|url| is_url(url, &["http"]));
         let of_join = joined.filter_map(|url| Some(format!("join: {}", written::listener_url(url, &["http"]).err()?)));
-        found.extend(of_function.chain(of_files).chain(of_join).map(|why| place_in_avs(text, index, avs, &why)));
+        let endpoints = [("rpc", Some(&avs.rpc)), ("source-rpc", avs.source_rpc.as_ref())].into_iter();
+        let of_endpoints = endpoints
+            .filter(|(_, urls)| urls.is_some_and(|urls| urls.1.iter().chain([&urls.0]).any(RpcUrl::has_variable)))
+            .map(|(key, _)| format!("{key}: variables like ${{KEY}} are not filled in here: write the whole URL"));
+        let of_sender = (avs.sender_password.is_some() && avs.sender_key.is_none())
+            .then(|| "sender-password: it needs sender-key; name the key's file, or delete this line".to_owned());
+        let mistakes = of_function.chain(of_files).chain(of_join).chain(of_endpoints).chain(of_sender);
+        found.extend(mistakes.map(|why| place_in_avs(text, index, avs, &why)));
         let section = format!("avs[{index}].");
         let addresses = written::mistyped_addresses(text).into_iter();
         found.extend(addresses.filter(|mistake| mistake.key.starts_with(&section)).map(|mistake| mistake.to_string()));

@@ -195,7 +195,7 @@ fn sign(publisher: &Publisher, status: &AvsStatus, digest: B256, shadow: Option<
 async fn deploy(args: DeployArgs) -> Result<(), CliError> {
     let manifest = args.manifest.unwrap_or_else(|| args.component.with_extension("avs.toml"));
     let bundle = files::bundle(&args.component, &manifest)?;
-    let manifest = Manifest::parse_new(bundle.manifest()).map_err(|error| file(&manifest, error))?;
+    let manifest = Manifest::parse_new(bundle.manifest()).map_err(|error| file(&manifest, error.without_file()))?;
     let (node, avs) = args.avs.connect()?;
     let status = avs_status(&node, &avs).await?;
     let shadow = args.shadow.map(|tasks| Shadow { tasks, differences: args.differences });

@@ -161,7 +161,7 @@ async fn avs_options(avs: &AvsConfig, files: Files, shared: &Shared) -> Result<A
     let Shared { env, http_url, own_hosts, data_dir, registering, .. } = shared;
     if let (Ok(_), Err(why)) = (Manifest::parse(files.bundle.manifest()), Manifest::parse_new(files.bundle.manifest()))
     {
-        let why = format!("{}: {why}", avs.manifest.display());
+        let why = format!("{}: {}", avs.manifest.display(), why.without_file());
         // An existing cluster may have activated this bundle. Its members, also new ones, cannot change it.
         if shared.found.lock().contains(&avs.id) && !has_run(data_dir, &avs.id) {
             return Err(invalid(why));
@@ -177,7 +177,7 @@ async fn avs_options(avs: &AvsConfig, files: Files, shared: &Shared) -> Result<A
     let has_run = has_run(data_dir, &avs.id);
     if !avs.register.is_empty() && !has_run {
         // Two AVSs may have the same account. Their transactions must not take the same nonce.
-        let _turn = registering.lock().await;
+        let _registering = registering.lock().await;
         let operator = Operator {
             env: env.clone(),
             source: source.clone().unwrap_or_else(|| chain.clone()),

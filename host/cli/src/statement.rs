@@ -88,9 +88,7 @@ fn read(path: &Path) -> Result<(Join, Option<Bytes>), CliError> {
         "challenge": message("challenge"),
     });
     let read = serde_json::from_value(json!([join, typed.get("signature")]));
-    Ok(read.map_err(|_| {
-        file(path, "this is no file of `eigenshift operator statement`: choose another name, or delete it")
-    })?)
+    Ok(read.map_err(|_| file(path, "`eigenshift operator statement` did not write this file: name another one"))?)
 }
 
 fn write(path: &Path, join: &Join, signature: Option<&Bytes>) -> Result<(), CliError> {

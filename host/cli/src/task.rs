@@ -11,9 +11,11 @@ use eigenshift_chain::registry::{self, table};
 use eigenshift_chain::{Chain, EthereumChain, EthereumOptions};
 use eigenshift_devkit::author::Schema;
 use eigenshift_engine::Triggered;
+use eigenshift_engine::http::PostError;
 use eigenshift_engine::status::{AvsStatus, TaskStatus};
 use eigenshift_env::Env;
 use eigenshift_plugin::written::{self, Written};
+use eigenshift_types::logic::CallError;
 use eigenshift_types::{AvsId, B256, Bytes, Certificate, OperatorSet, Outcome, Registry, TaskIndex};
 
 use crate::client::{AdminClient, AvsArgs, NodeClient};
@@ -37,7 +39,7 @@ pub struct SendArgs {
     payload: String,
     /// Any text that names this task. If you repeat the command with the same key, no second task is created [default:
     /// random]
-    #[arg(long)]
+    #[arg(long, value_parser = key)]
     key: Option<String>,
     /// Wait until the task ends, and print its answer.
     #[arg(long)]
@@ -56,6 +58,13 @@ pub struct VerifyArgs {
     task: TaskIndex,
 }
 
+/// The key travels in an HTTP header.
+fn key(text: &str) -> Result<String, &'static str> {
+    let fits =
+        (1..=128).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic() || b" \t".contains(&byte));
+    fits.then(|| text.to_owned()).ok_or("write 1 to 128 ASCII characters")
+}
+
 /// Time between two looks at a task.
 const POLL: Duration = Duration::from_millis(500);
 
@@ -71,10 +80,9 @@ async fn send(args: SendArgs) -> Result<(), CliError> {
     let admin = args.avs.connect()?.0.admin()?;
     let AvsStatus { bundles, applied, .. } = node.get::<AvsStatus>(&format!("/v1/avs/{avs}/status")).await?;
     let schema = Schema::of(bundles.schema.as_deref().unwrap_or_default());
-    let request =
-        TaskRequest { payload: payload(&schema, &args.payload, bundles.reads_input).map_err(CliError::Message)? };
+    let payloads = payloads(&schema, &args.payload, bundles.reads_input).map_err(CliError::Message)?;
     let key = args.key.unwrap_or_else(|| hex::encode(Env::real().random_32()));
-    let task = match admin.post_once(&format!("/v1/avs/{avs}/tasks"), &key, &request).await? {
+    let task = match request(&admin, &avs, &key, payloads).await? {
         Triggered::Task { index } => index,
         Triggered::Planned { tx } => {
             say(&format!("planned: transaction {tx}, or one that replaces it, starts the task when it is confirmed"));
@@ -90,7 +98,7 @@ async fn send(args: SendArgs) -> Result<(), CliError> {
             let txs = RefCell::new(vec![tx]);
             let created = created(&node, &avs, &txs, applied, has_reverted);
             tokio::select! {
-                task = within(args.timeout, "the transaction is not confirmed", created) => task?,
+                task = within(args.timeout, "no task has begun", created) => task?,
                 never = follow(&admin, &avs, tx, &txs) => match never {},
             }
         }
@@ -110,10 +118,27 @@ async fn send(args: SendArgs) -> Result<(), CliError> {
     }
 }
 
-/// Encodes what somebody has typed. Bytes that do not fit the schema may fit the plugin: the node asks it.
-pub(crate) fn payload(schema: &Schema, text: &str, has_source: bool) -> Result<Bytes, String> {
-    let is_bytes = text.starts_with("0x") && written::checksums("address", text).is_ok();
-    schema.input(text, has_source).or_else(|why| text.parse().ok().filter(|_| is_bytes).ok_or(why))
+/// What a typed text can mean: its encoding by the schema, and then the bytes after `0x`. A plugin may read other bytes than its
+/// schema names.
+pub(crate) fn payloads(schema: &Schema, text: &str, has_source: bool) -> Result<(Bytes, Option<Bytes>), String> {
+    let raw = text.parse().ok().filter(|_| text.starts_with("0x") && written::checksums("address", text).is_ok());
+    let encoded = schema.input(text, has_source).or_else(|why| raw.clone().ok_or(why))?;
+    Ok((encoded.clone(), raw.filter(|raw| *raw != encoded)))
+}
+
+/// Asks for a task with the first payload. Uses the second one if the plugin cannot read the first.
+pub(crate) async fn request(
+    admin: &AdminClient,
+    avs: &AvsId,
+    key: &str,
+    (first, second): (Bytes, Option<Bytes>),
+) -> Result<Triggered, CliError> {
+    let post = async |payload| admin.post_once(&format!("/v1/avs/{avs}/tasks"), key, &TaskRequest { payload }).await;
+    let unreadable = CallError::InvalidTask(String::new()).code();
+    match (post(first).await, second) {
+        (Err(CliError::Refused(PostError::Refused { code, .. })), Some(raw)) if code == unreadable => post(raw).await,
+        (answer, _) => answer,
+    }
 }
 
 pub(crate) async fn within<T>(
@@ -125,7 +150,7 @@ pub(crate) async fn within<T>(
     tokio::select! {
         done = work => done,
         () = env.clock.sleep(limit) => {
-            Err(CliError::Message(format!("after {limit:?}, {late}: `eigenshift status` shows the newest tasks")))
+            Err(CliError::Message(format!("after {} s, {late}: `eigenshift status` and `eigenshift avs logs` say why", limit.as_secs_f64())))
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Read files with a limit on their length, and secrets into memory that is erased.
 
 use std::fmt::Display;
-use std::io::{Read, Write};
+use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
@@ -20,10 +20,22 @@ pub fn file(path: &Path, why: impl Display) -> FileError {
     FileError { path: path.to_owned(), why: why.to_string() }
 }
 
+/// Says what to do about a file that cannot be opened or read.
+#[must_use]
+pub fn unusable(path: &Path, error: &io::Error) -> FileError {
+    match error.kind() {
+        ErrorKind::NotFound | ErrorKind::NotADirectory => file(path, "there is no such file or folder: check the path"),
+        ErrorKind::IsADirectory => file(path, "this is a folder: name a file"),
+        ErrorKind::AlreadyExists => file(path, "this file exists already: choose another name"),
+        ErrorKind::PermissionDenied => file(path, "this user may not open it: check its owner and its rights"),
+        _ => file(path, error),
+    }
+}
+
 /// Reads at most `max` bytes, and fails on a longer file. Does not ask for the file's size: a device such as
 /// `/dev/zero` has none.
 fn read(open: std::fs::File, path: &Path, max: u64, into: &mut Vec<u8>) -> Result<(), FileError> {
-    open.take(max + 1).read_to_end(into).map_err(|error| file(path, error))?;
+    open.take(max + 1).read_to_end(into).map_err(|error| unusable(path, &error))?;
     if into.len() as u64 > max {
         return Err(file(path, format!("the file is too long: at most {max} bytes are allowed")));
     }
@@ -32,7 +44,7 @@ fn read(open: std::fs::File, path: &Path, max: u64, into: &mut Vec<u8>) -> Resul
 
 pub fn read_bounded(path: &Path, max: u64) -> Result<Vec<u8>, FileError> {
     let mut bytes = Vec::new();
-    read(std::fs::File::open(path).map_err(|error| file(path, error))?, path, max, &mut bytes)?;
+    read(std::fs::File::open(path).map_err(|error| unusable(path, &error))?, path, max, &mut bytes)?;
     Ok(bytes)
 }
 
@@ -91,12 +103,12 @@ pub fn read_erased(path: &Path, max: u64) -> Result<Zeroizing<Vec<u8>>, FileErro
     // notice the end of the file.
     let capacity = usize::try_from(max).unwrap_or(0).saturating_add(64);
     let mut bytes = Zeroizing::new(Vec::with_capacity(capacity));
-    read(std::fs::File::open(path).map_err(|error| file(path, error))?, path, max, &mut bytes)?;
+    read(std::fs::File::open(path).map_err(|error| unusable(path, &error))?, path, max, &mut bytes)?;
     Ok(bytes)
 }
 
 /// Writes a new text file that only its owner can read. Adds a line break at the end. Fails if the file exists.
-pub fn create_private(path: &Path, text: &str) -> std::io::Result<()> {
+pub fn create_private(path: &Path, text: &str) -> io::Result<()> {
     let mut new = std::fs::File::options().write(true).create_new(true).mode(0o600).open(path)?;
     let written = new.write_all(text.as_bytes()).and_then(|()| new.write_all(b"\n")).and_then(|()| new.sync_all());
     if written.is_err() {

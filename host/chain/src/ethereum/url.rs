@@ -56,6 +56,12 @@ impl RpcUrl {
         &self.whole
     }
 
+    /// Whether the URL has a variable of the shell, like `${KEY}`, in the place of an access key.
+    #[must_use]
+    pub fn has_variable(&self) -> bool {
+        ["/${", "=${"].iter().any(|variable| self.whole.contains(variable))
+    }
+
     pub(super) fn is_https(&self) -> bool {
         self.shown.starts_with("https:")
     }

@@ -12,10 +12,10 @@ use clap::Args;
 use eigenshift_api::health::LEAST_FREE;
 use eigenshift_chain::Chain;
 use eigenshift_devkit::author::{self, AuthorError};
-use eigenshift_engine::http::HttpClient;
+use eigenshift_engine::http::{HttpClient, PostError};
 use eigenshift_engine::status::{AvsStatus, MemberStatus};
 use eigenshift_env::Env;
-use eigenshift_env::files::{create_private, exposed, file};
+use eigenshift_env::files::{create_private, exposed, file, unusable};
 use eigenshift_ledger::command::Obstacle;
 use eigenshift_plugin::Manifest;
 use eigenshift_types::Address;
@@ -24,7 +24,7 @@ use crate::client::NodeArgs;
 use crate::config::{self, AvsConfig, Config, NodeConfig};
 use crate::operator::{Operator, sorted};
 use crate::run::Files;
-use crate::{CliError, check, keys, provided, say, statement};
+use crate::{CliError, check, keys, provided, say};
 
 #[derive(Args, Debug)]
 pub struct DoctorArgs {
@@ -157,7 +157,8 @@ async fn others(env: &Env, avs: &AvsConfig, account: Address, is_running: bool) 
     for url in &avs.join {
         let path = format!("/v1/avs/{}/status", avs.id);
         findings.push(match http.get::<AvsStatus>(url, &path, ANSWER).await {
-            Err(error) => Err(format!("{url} in `join` does not answer: {error}; check the URL and the firewalls")),
+            Err(error @ PostError::Refused { .. }) => Err(format!("{url} in `join` refuses: {error}; check the URL")),
+            Err(error) => Err(format!("a member in `join` does not answer: {error}; check the URL and the firewalls")),
             Ok(status) => match status.members.iter().find(|member| member.operator == account) {
                 Some(member) => match &member.trouble {
                     Some(trouble) => Err(format!("{url} says about this node: {trouble}{}", cure(member, is_running))),
@@ -200,12 +201,19 @@ async fn signer(avs: &AvsConfig) -> Option<Finding> {
     Some(health.map(|()| format!("{url} has the key of {}", sender.address())))
 }
 
-async fn look_at(env: &Env, avs: &AvsConfig, node: &NodeConfig, is_running: bool, report: &mut Report) {
+async fn look_at(
+    env: &Env,
+    avs: &AvsConfig,
+    files: Result<Files, Vec<String>>,
+    node: &NodeConfig,
+    is_running: bool,
+    report: &mut Report,
+) {
     let about = |what: &str| format!("{} {what}", avs.id);
     for finding in exposed_secrets(avs) {
         report.add(&about("files"), Err(finding));
     }
-    let files = match tokio::task::block_in_place(|| check::files(avs)) {
+    let files = match files {
         Ok(files) => files,
         Err(mistakes) => {
             for mistake in mistakes {
@@ -217,9 +225,9 @@ async fn look_at(env: &Env, avs: &AvsConfig, node: &NodeConfig, is_running: bool
     report.add(&about("files"), Ok("keys, plugin and secrets can be read".to_owned()));
     if let Some(advice) = key_on_machine(avs, files.keys().0.address()) {
         report.line("note", &about("operator key"), &advice);
-    } else if !config::has_run(&node.data_dir, &avs.id) && matches!(statement::of(avs), Ok(None)) {
-        let why = "the node needs a signed statement in `operator-join`: run `eigenshift operator statement`";
-        report.add(&about("statement"), Err(why.to_owned()));
+    }
+    if let Some(why) = check::missing_statement(avs, node) {
+        report.add(&about("statement"), Err(why));
     }
     if let Some(finding) = signer(avs).await {
         report.add(&about("signer"), finding);
@@ -285,12 +293,12 @@ pub async fn run(args: &DoctorArgs) -> Result<(), CliError> {
             }
         }
     }
-    for avs in &avss {
-        look_at(&env, avs, &node, is_running, &mut report).await;
+    for (avs, files) in avss.iter().zip(tokio::task::block_in_place(|| check::files(&config))) {
+        look_at(&env, avs, files, &node, is_running, &mut report).await;
     }
     if let Some(to) = &args.report {
         let text = report::collect(path, config, &report.text).await;
-        create_private(to, &text).map_err(|error| file(to, error))?;
+        create_private(to, &text).map_err(|error| unusable(to, &error))?;
         say(&format!("{} has the report: read it before you send it to somebody", to.display()));
     }
     match report.bad {

@@ -38,7 +38,7 @@ pub enum OperatorCommand {
     },
     /// Write the statement with which this node joins its cluster, for your wallet to sign. Then add the signature.
     Statement(statement::StatementArgs),
-    /// Leave the AVS's quorums.
+    /// Leave the AVS. With EigenLayer's middleware, --quorums leaves only some of its quorums.
     Deregister(StepArgs),
     /// Publish the node's URL in the registry of EigenLayer's middleware, even if the published socket is another
     /// program's.

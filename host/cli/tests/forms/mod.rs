@@ -27,7 +27,10 @@ fn with(line: &str) -> String {
 }
 
 const NODE: [&str; 5] = ["log", "raft-url", "http-url", "down-after", "insecure-dev"];
-const AVS: [&str; 15] = [
+const AVS: [&str; 18] = [
+    "sender-key",
+    "sender-password",
+    "secrets",
     "register",
     "cluster-id",
     "raft-urls",
@@ -134,7 +137,9 @@ const REFUSED: &[(&str, &str)] = &[
         "line N (avs[0].settings-pause): \"60\" is not a duration: write a whole number and ms, s, m, h or d, like 2s or 500ms",
     ),
     ("chain-id = \"main\"", "line N (avs[0].chain-id): write a whole number"),
-    ("retention = -1", "line N (avs[0].cluster.retention): write a whole number from 0 to 4294967295"),
+    ("retention = -1", "line N (avs[0].cluster.retention): write a number without a minus"),
+    ("thresholds = [\"67%\"]", "line N (avs[0].cluster.thresholds[0]): write a whole number"),
+    ("thresholds = [6700]", "line N (avs[0].cluster.thresholds[0]): write a smaller number"),
     (
         "expiry = 60",
         "line N (avs[0].cluster.expiry): \"60\" is not a duration: write a whole number and ms, s, m, h or d, like 2s or 500ms",
@@ -149,7 +154,7 @@ const REFUSED: &[(&str, &str)] = &[
     ("[ node ]", "line N: an earlier line has this key or heading already: delete one of the two"),
     (
         "rpc = \"https://rpc.example.org/${KEY}\"",
-        "line N (avs[0].rpc): variables like ${KEY} are not filled in here: write the whole URL",
+        "line N (rpc): variables like ${KEY} are not filled in here: write the whole URL",
     ),
     (
         "rpc = \"http://127.0.0.1:85450\"",
@@ -175,7 +180,25 @@ const REFUSED: &[(&str, &str)] = &[
     ("max-open-task = 7", "line N: there is no key `avs[0].cluster.max-open-task`; did you mean `max-open-tasks`?"),
     ("bls-password = \"x\"", "line N: the key `bls-password` belongs under [[avs]]: move it there"),
     ("replace-after = \"1h\"", "line N: the key `replace-after` belongs under [node]: move it there"),
+    ("[cluster]", "line N: write `cluster` as a section with the heading [avs.cluster]"),
+    ("[[timer]]", "line N: write `timer` as a section with the heading [[avs.timer]]"),
+    (
+        "sender-password = \"x\"",
+        "line N (sender-password): it needs sender-key; name the key's file, or delete this line",
+    ),
     // URLs and paths.
+    (
+        "sender-key = \"$HOME/key\"",
+        "line N (sender-key): variables like $HOME are not filled in here: write the whole path, or begin with ~",
+    ),
+    (
+        "secrets = { a = \"$HOME/a\" }",
+        "line N (secrets): variables like $HOME are not filled in here: write the whole path, or begin with ~",
+    ),
+    (
+        "http-allow = [\"127.0.0.1\"]",
+        "line N (avs[0].http-allow[0]): \"127.0.0.1\" is not a valid entry: write http:// or https:// first",
+    ),
     (
         "join = [\"http://10.0.0.1:8101/v1\"]",
         "line N (join): \"http://10.0.0.1:8101/v1\" has a path: other nodes take a URL with a host and a port only",
@@ -283,15 +306,20 @@ fn line_ends_and_marks_of_editors_change_nothing() {
 
 #[test]
 fn an_avs_that_runs_goes_on_with_a_mistake_that_release_0_1_took() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("eigenshift.toml");
-    std::fs::write(&path, with("registry = \"0x5FbDB2315678afecb367f032d93F642f64180aa4\"")).unwrap();
-    assert!(crate::config::read(&path).unwrap_err().to_string().contains("copy it again"));
-    let identity = folder.path().join("data/operator-1/avs/price-oracle/identity");
-    std::fs::create_dir_all(identity.parent().unwrap()).unwrap();
-    std::fs::write(identity, "").unwrap();
-    assert!(crate::config::read(&path).is_ok());
-    assert_eq!(crate::config::tolerated(&path).len(), 1);
+    for (line, cure) in [
+        ("registry = \"0x5FbDB2315678afecb367f032d93F642f64180aa4\"", "copy it again"),
+        ("rpc = [\"http://a.example\", \"http://b.example/?key=${KEY}\"]", "write the whole URL"),
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("eigenshift.toml");
+        std::fs::write(&path, with(line)).unwrap();
+        assert!(crate::config::read(&path).unwrap_err().to_string().contains(cure));
+        let identity = folder.path().join("data/operator-1/avs/price-oracle/identity");
+        std::fs::create_dir_all(identity.parent().unwrap()).unwrap();
+        std::fs::write(identity, "").unwrap();
+        assert!(crate::config::read(&path).is_ok());
+        assert_eq!(crate::config::tolerated(&path).len(), 1);
+    }
 }
 
 #[test]
@@ -382,6 +410,7 @@ fn values_that_cannot_work_together_are_named_with_their_line_and_the_cure() {
         (raft, "raft = \"0.0.0.0:7101\"", "(raft): the others cannot reach the address 0.0.0.0; add raft-url"),
         (http, "http = \"[::]:8101\"", "(http): the others cannot reach the address ::; add http-url"),
         (http, "http = \"127.0.0.1:7101\"", "(http): raft has the same address"),
+        (http, "http = \"0.0.0.0:7101\"", "(http): raft has the same address"),
         (admin, "admin = \"127.0.0.1:8101\"", "(admin): another listener has the same address"),
         (admin, "admin = \"10.0.0.1:9101\"", "(admin): this listener is for this machine only"),
         (admin, "raft-url = \"node:7101\"", "(raft-url): \"node:7101\" is no URL; begin with https://"),

@@ -3,14 +3,15 @@
 use std::cell::RefCell;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener};
+use std::sync::mpsc;
 use std::time::Duration;
 
 use eigenshift_devkit::author::Schema;
-use eigenshift_types::{AvsId, B256, BlockRef, NodeId, Outcome};
+use eigenshift_types::{AvsId, B256, BlockRef, Bytes, NodeId, Outcome};
 use serde_json::{Value, json};
 
 use crate::client::{AdminClient, NodeClient};
-use crate::task::{created, payload, wait, within};
+use crate::task::{created, payloads, request, wait, within};
 
 const LIMIT: Duration = Duration::from_secs(30);
 
@@ -54,9 +55,14 @@ fn serve(status: u16, mut answer: impl FnMut(&str) -> Value + Send + 'static) ->
 
 #[test]
 fn a_request_is_sent_as_the_schema_says_and_other_bytes_as_they_are() {
-    let sent = |types: &str, text| payload(&Schema::of(&format!("({types}) -> ()")), text, false).map(hex::encode);
-    assert_eq!(sent("uint256 number", "12"), Ok(format!("{:064x}", 12)));
-    assert_eq!(sent("uint8 a, uint8 b", "0x0c0d"), Ok("0c0d".to_owned()));
+    let sent = |types: &str, text| {
+        let (first, second) = payloads(&Schema::of(&format!("({types}) -> ()")), text, false)?;
+        Ok::<_, String>([first].into_iter().chain(second).map(hex::encode).collect::<Vec<_>>())
+    };
+    let twelve = format!("{:064x}", 12);
+    assert_eq!(sent("uint256 number", "12").unwrap(), [&*twelve]);
+    assert_eq!(sent("uint256 number", "0x0c").unwrap(), [&*twelve, "0c"]);
+    assert_eq!(sent("uint8 a, uint8 b", "0x0c0d").unwrap(), ["0c0d"]);
     assert!(sent("uint256 number", "abcd").unwrap_err().contains("write (uint256 number)"));
     assert!(sent("address who", "0x5FbDB2315678afecb367f032d93F642f64180aa4").unwrap_err().contains("copy it again"));
 }
@@ -76,7 +82,7 @@ async fn a_task_is_found_behind_a_full_page_of_newer_ones() {
 async fn the_wait_ends_when_the_transaction_reverts_or_is_never_mined() {
     let (node, avs) = node(|_| Vec::new());
     let txs = RefCell::new(vec![B256::repeat_byte(1), B256::ZERO]);
-    for (has_reverted, limit, said) in [(true, LIMIT, "reverted"), (false, Duration::from_millis(50), "50ms, late")] {
+    for (has_reverted, limit, said) in [(true, LIMIT, "reverted"), (false, Duration::from_millis(50), "0.05 s, late")] {
         let found = created(&node, &avs, &txs, 0, async |tx| has_reverted && tx == B256::ZERO);
         let why = within(limit, "late", found).await.unwrap_err().to_string();
         assert!(why.contains(said), "{why}");
@@ -90,14 +96,32 @@ async fn a_follower_is_asked_again_until_it_has_the_task() {
     within(LIMIT, "late", wait(&node, &avs, 7, &Schema::default())).await.unwrap();
 }
 
-#[tokio::test]
-async fn the_advice_to_try_again_names_the_key() {
-    let address = serve(503, |_| json!({ "code": "no-room", "message": "try again" }));
+fn admin(address: SocketAddr) -> AdminClient {
     let folder = tempfile::tempdir().unwrap();
     let (path, data) = (folder.path().join("eigenshift.toml"), folder.path().join("data/operator-1"));
     std::fs::write(&path, super::with(&format!("admin = \"{address}\""))).unwrap();
     std::fs::create_dir_all(&data).unwrap();
     std::fs::write(data.join("admin.token"), "token").unwrap();
-    let why = AdminClient::new(&path).unwrap().post_once::<Value>("/", "1f", &()).await.unwrap_err().to_string();
+    AdminClient::new(&path).unwrap()
+}
+
+#[tokio::test]
+async fn the_advice_to_try_again_names_the_key() {
+    let admin = admin(serve(503, |_| json!({ "code": "no-room", "message": "try again" })));
+    let why = admin.post_once::<Value>("/", "1f", &()).await.unwrap_err().to_string();
     assert!(why.ends_with("try again; with `--key 1f`, a second try makes no second task"), "{why}");
+}
+
+#[tokio::test]
+async fn the_typed_bytes_are_sent_only_if_the_plugin_cannot_read_their_encoding() {
+    for (code, tries) in [("plugin-invalid-task", 2), ("unauthorized", 1)] {
+        let (asked, requests) = mpsc::channel();
+        let admin = admin(serve(400, move |_| {
+            asked.send(()).unwrap();
+            json!({ "code": code, "message": "no" })
+        }));
+        let both = (Bytes::from_static(&[0; 32]), Some(Bytes::from_static(&[0])));
+        request(&admin, &"squares".parse().unwrap(), "key", both).await.unwrap_err();
+        assert_eq!(requests.try_iter().count(), tries, "{code}");
+    }
 }

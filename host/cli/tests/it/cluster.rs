@@ -216,6 +216,8 @@ async fn operators_whose_manifests_differ_only_in_line_ends_give_an_answer_that_
     place.save_manifest_again(2, |text| text.replace('\n', "\r\n"));
     place.save_manifest_again(3, |text| format!("\u{feff}{text}\n\n"));
     let cluster = Cluster::start_at(place).await;
+    let refused = cluster.place.command(4, &["task", "send", "eur/usd"]).refused();
+    assert!(refused.contains("creates the task: UnknownFeed; correct the request"), "{refused}");
     let said = cluster.place.command(4, &["task", "send", "EUR/USD", "--wait"]).good();
     assert!(said.contains("\ntask 0\n"), "{said}");
     let is_said = |number| cluster.place.written(number).contains("differs from the cluster's in line ends only");

@@ -41,6 +41,24 @@ const FORMS: &[(&str, &str, &str, i32, &str)] = &[
         1,
         "write a struct as its fields",
     ),
+    (
+        "avs.toml",
+        "+limts = 1",
+        "config check",
+        1,
+        "(manifest): avs.toml: line 5: there is no key limts; did you mean `limits`?",
+    ),
+    ("avs.toml", "+[limits]\npublisher = \"us\"", "config check", 1, "`publisher` belongs above the first heading"),
+    ("avs.toml", "+fuel = 1000", "config check", 1, "`fuel` belongs under [limits]"),
+    (
+        "avs.toml",
+        "+[[transactions]]\ncontract = \"0x5FbDB2315678afecb367f032d93F642f64180aa3\"",
+        "config check",
+        1,
+        "[[avs.transactions]]",
+    ),
+    ("plugin.wasm", "\0asm\r\0\x01\0\x01\x7f", "config check", 1, "(component): the file is cut off"),
+    ("plugin.wasm", "\0asm\r\0\x01\0\x01\x7f", "doctor", 1, "component: the file is cut off"),
     ("avs.toml", "+secrets = [\"api-key\"]", "config check", 1, "api-key"),
     ("eigenshift.toml", "+[avs.config]\nfede = \"EUR\"", "config check", 1, "fede"),
     // Options.
@@ -50,7 +68,21 @@ const FORMS: &[(&str, &str, &str, i32, &str)] = &[
     ("none", "", "plugin approve 0x123", 2, "copy the whole digest"),
     ("none", "", "plugin rollback 0x12 --publisher-key key", 2, "copy the whole digest"),
     ("none", "", "cluster approve yes", 2, "copy the whole digest"),
+    ("none", "", "task send 12 --key \u{fc}", 2, "1 to 128 ASCII characters"),
+    // Paths.
+    ("none", "", "keys show nope", 1, "nope: there is no such file or folder"),
+    ("none", "", "config check --config .", 1, "this is a folder: name a file"),
+    ("none", "", "doctor --report none", 1, "none: this file exists already"),
+    ("none", "", "plugin test nope", 1, "nope/avs.toml: there is no such file"),
     // Recorded tasks.
+    (
+        "tasks.toml",
+        "[[task]]\nname = \"edited\"\nrequest = \"13\"\n[[task.response]]\nkey = \"0\"\npayload = \"0x\"\n\
+         digest = \"0x0000000000000000000000000000000000000000000000000000000000000000\"",
+        "plugin test --record",
+        0,
+        "numberSquared 169",
+    ),
     (
         "tasks.toml",
         "[[task]]\nname = \"a\"\nrequest = \"12\"\nservice-manager = \"0x5FbDB2315678afecb367f032d93F642f64180aa4\"",
@@ -203,6 +235,9 @@ fn check_and_doctor_both_find_what_would_fail_after_the_start() {
             "(insecure-dev): it needs",
         ),
         ("data/operator-1", "avs.toml", "line 4 (data-dir): this is a file"),
+        ("data/operator-1", "avs.toml/data", "line 4 (data-dir): this is a file, or below one"),
+        ("data/operator-1", "", "line 4 (data-dir): name a folder"),
+        ("[node]", "[node]\nhttp-url = \"http://0.0.0.0\"", "line 4 (http-url): the others cannot reach"),
     ] {
         write(&path, &good.replace(from, to));
         for command in ["config check", "doctor"] {
@@ -211,4 +246,47 @@ fn check_and_doctor_both_find_what_would_fail_after_the_start() {
             assert!(said.contains("this is no WebAssembly component"), "{command}: {said}");
         }
     }
+}
+
+#[test]
+fn check_and_doctor_both_find_a_bls_key_of_two_avss_and_a_missing_statement() {
+    let folder = tempfile::tempdir().unwrap();
+    prepare(folder.path());
+    let path = folder.path().join("eigenshift.toml");
+    let good = fs::read_to_string(&path).unwrap();
+    let twice = good.clone() + &good[good.find("[[avs]]").unwrap()..].replace("id = \"price-oracle", "id = \"second");
+    let keyless =
+        good.replace("operator-key =", "operator = \"0x5FbDB2315678afecb367f032d93F642f64180aa3\"\nsender-key =");
+    for (text, part, is_said) in [
+        (twice.clone(), "price-oracle has the same key", true),
+        (twice.replace("[[avs]]", "[[avs]]\nshare-bls-key = true"), "same key", false),
+        (keyless, "run `eigenshift operator statement`", true),
+    ] {
+        write(&path, &text);
+        for command in ["config check", "doctor"] {
+            let (_, said) = run(folder.path(), command);
+            assert_eq!(said.contains(part), is_said, "{command}: {said}");
+        }
+    }
+}
+
+#[test]
+fn an_encrypted_key_opens_after_an_editor_has_saved_it() {
+    let folder = tempfile::tempdir().unwrap();
+    write(&folder.path().join("password"), "correct horse");
+    let address = |said: String| said.split_whitespace().find(|word| word.starts_with("0x")).map(str::to_owned);
+    let new = address(run(folder.path(), "keys new ecdsa key --password-file password").1);
+    let saved = format!("\u{feff}{}", fs::read_to_string(folder.path().join("key")).unwrap().replace('\n', "\r\n"));
+    write(&folder.path().join("key"), &saved);
+    assert!(new.is_some() && address(run(folder.path(), "keys show key").1) == new);
+}
+
+#[test]
+fn a_raft_port_that_is_taken_is_named() {
+    let (folder, taken) = (tempfile::tempdir().unwrap(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    prepare(folder.path());
+    let (path, address) = (folder.path().join("eigenshift.toml"), taken.local_addr().unwrap());
+    write(&path, &fs::read_to_string(&path).unwrap().replacen("raft = ", &format!("raft = \"{address}\" # "), 1));
+    let (_, said) = run(folder.path(), "run");
+    assert!(said.contains(&format!("cannot listen on {address}")), "{said}");
 }

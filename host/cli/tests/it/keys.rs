@@ -179,7 +179,7 @@ fn a_key_file_that_does_not_open_has_a_code_and_an_advice() {
         ("operator-key = \"bls\"\nbls-key = \"bls\"".to_owned(), "not-an-account-keystore", "Ethereum account's key"),
         (format!("{account}\nbls-key = \"account\""), "not-a-bls-keystore", "name the file of the BLS key"),
         // The keys are good: the next file is missing.
-        (format!("{account}\nbls-key = \"bls\"\nbls-password = \"good\""), "none.toml", "No such file"),
+        (format!("{account}\nbls-key = \"bls\"\nbls-password = \"good\""), "none.toml", "no such file"),
     ] {
         write("eigenshift.toml", &config(&keys));
         for command in [&["run"][..], &["operator", "status"]] {

@@ -29,3 +29,4 @@ mod modules;
 mod nodes;
 mod operators;
 mod process;
+mod requests;

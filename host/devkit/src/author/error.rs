@@ -35,7 +35,7 @@ pub enum AuthorError {
     #[error(transparent)]
     Build(#[from] BuildError),
     /// The plugin's `avs.toml` is not valid. The code is that of the mistake.
-    #[error("{path}: {error}", path = path.display())]
+    #[error("{path}: {why}", path = path.display(), why = error.without_file())]
     Manifest { path: PathBuf, error: ManifestError },
     /// A node would not load the plugin. The code is the one that the node would report.
     #[error("{path}: {error}", path = path.display())]

@@ -7,9 +7,10 @@ use eigenshift_types::Bytes;
 use http::{Request, Response};
 use toml_edit::{Table, value};
 
+use super::exchange::Exchange;
 use super::learned::Learned;
 use super::notes::Notes;
-use super::tasks::{Exchange, RecordedReads, Tasks, TextOrHex};
+use super::tasks::{RecordedReads, Tasks, TextOrHex};
 
 /// Longest body that a note about a missing exchange shows, in bytes.
 const MAX_SHOWN: usize = 1024;

@@ -35,7 +35,7 @@ pub fn show(args: &InspectArgs) -> Result<(), FileError> {
     println!("{report}");
     let Some(path) = &args.manifest else { return Ok(()) };
     let text = files::manifest(path)?;
-    let manifest = Manifest::parse(&text).map_err(|error| file(path, error))?;
+    let manifest = Manifest::parse(&text).map_err(|error| file(path, error.without_file()))?;
     println!("bundle {}: {} {}", Bundle::new(component, text).digest(), manifest.name, manifest.version);
     let grants = args.grants.as_ref().map_or_else(Grants::all, |grants| grants.iter().copied().collect());
     print_permissions(&report, &manifest, &grants);

@@ -6,7 +6,8 @@ use std::sync::{Mutex, PoisonError};
 use eigenshift_types::{Address, B256, EventLog};
 use toml_edit::{Array, Table, value};
 
-use super::tasks::{Block, Call, Exchange};
+use super::exchange::Exchange;
+use super::tasks::{Block, Call};
 
 /// A plugin's question for events.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! `eigenshift plugin new|build|test|inspect`: the commands for plugin authors.
 //!
 //! - `new` creates a project from the files in `template`. `project` finds a project's files, and `build` builds them.
-//! - `test` compares the results of recorded tasks; `runner` runs the tasks. `tasks` reads `tasks.toml`, and `record`
+//! - `test` compares the results of recorded tasks; `runner` runs the tasks. `tasks` and `exchange` read `tasks.toml`, and `record`
 //!   writes results into that file. `chain` and `hosts` answer the plugin from the recorded data; `notes` collects the
 //!   data that is missing, and `learned` what a real chain and real hosts answered. `schema` shows answers to people, and
 //!   `sources` finds the line of a crash. `observers` makes up the operators for a plugin that observes.
@@ -10,6 +10,7 @@
 mod build;
 mod chain;
 mod error;
+mod exchange;
 mod hosts;
 mod inspect;
 mod learned;

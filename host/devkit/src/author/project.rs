@@ -35,7 +35,7 @@ impl Project {
     /// Returns the paths for a project's folder or for a component. The manifest of a component `NAME.wasm` is
     /// `NAME.avs.toml` in the same folder, or `avs.toml` if that file does not exist.
     pub fn at(path: &Path) -> Self {
-        if path.is_dir() {
+        if path.is_dir() || (!path.exists() && path.extension().is_none()) {
             let [component, manifest, tasks, contract] =
                 [COMPONENT, MANIFEST, TASKS, CONTRACT].map(|name| path.join(name));
             return Self { component, manifest, tasks, contract };

@@ -284,7 +284,15 @@ pub async fn test_version(
     let plugin = host.load_for(&tenant, bundle, &grants).await;
     let plugin = plugin.map_err(|error| AuthorError::Refused { path: project.component.clone(), error })?;
     let schema = Schema::of(&plugin.descriptor().schema);
-    tasks.tasks.iter_mut().for_each(|task| task.encode(&schema));
+    let unreadable = TaskResult::Refused(CallError::InvalidTask(String::new()).code().to_owned());
+    for task in &mut tasks.tasks {
+        task.encode(&schema);
+        if let Some(request) = task.retyped(&schema)
+            && run(env, &plugin, outside, task).await.result == unreadable
+        {
+            task.task.request = request;
+        }
+    }
     // The golden tasks of `avs.toml` run only if no tasks are recorded.
     let golden = manifest.golden.iter().enumerate().filter(|_| tasks.tasks.is_empty());
     let golden: Vec<_> = golden.filter_map(|(number, golden)| RecordedTask::golden(number, golden)).collect();

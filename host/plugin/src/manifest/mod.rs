@@ -459,7 +459,7 @@ pub enum ManifestError {
     #[error("avs.toml line {line}: {message}")]
     Syntax { line: usize, message: String },
     /// `avs.toml` has a key that does not exist. It may be misspelt or in the wrong table.
-    #[error("avs.toml line {line}: there is no key {key}; there are {known}")]
+    #[error("avs.toml line {line}: there is no key {key}; {hint}", hint = read::hint(key, known))]
     UnknownKey {
         line: usize,
         key: String,
@@ -480,6 +480,12 @@ pub enum ManifestError {
 }
 
 impl ManifestError {
+    /// The message without the name `avs.toml`, for callers that name the file's path before it.
+    #[must_use]
+    pub fn without_file(&self) -> String {
+        self.to_string().trim_start_matches("avs.toml ").to_owned()
+    }
+
     /// Returns the stable, machine-readable name of the error.
     #[must_use]
     pub const fn code(&self) -> &'static str {

@@ -3,9 +3,9 @@
 use schemars::generate::SchemaSettings;
 use serde_json::Value;
 
-use super::{Import, MAX_MANIFEST_BYTES, Manifest, ManifestError};
+use super::{Http, Import, Keyvalue, Limits, MAX_MANIFEST_BYTES, Manifest, ManifestError};
 use crate::written::mistyped_addresses;
-use crate::written::toml::{Mistake, What, line_of, read_strict};
+use crate::written::toml::{Mistake, What, keys, line_of, nearest, read_strict};
 
 impl From<Mistake> for ManifestError {
     fn from(Mistake { line, key, what }: Mistake) -> Self {
@@ -16,6 +16,22 @@ impl From<Mistake> for ManifestError {
             What::Value(fix) => Self::Value { line, key, fix },
         }
     }
+}
+
+/// Says what somebody may have meant by a key that its section does not have. `known` lists the keys of that section.
+pub(super) fn hint(key: &str, known: &str) -> String {
+    let name = key.rsplit('.').next().unwrap_or(key);
+    let sections = [
+        ("above the first heading", keys::<Manifest>()),
+        ("under [limits]", keys::<Limits>()),
+        ("under [http]", keys::<Http>()),
+        ("under [keyvalue]", keys::<Keyvalue>()),
+    ];
+    if let Some((place, _)) = sections.iter().find(|(_, keys)| keys.contains(&name)) {
+        return format!("`{name}` belongs {place}: move it there");
+    }
+    let nearest = nearest(name, &known.split(", ").collect::<Vec<_>>());
+    nearest.map_or_else(|| format!("there are {known}"), |name| format!("did you mean `{name}`? There are {known}"))
 }
 
 impl Manifest {

@@ -17,7 +17,7 @@ use eigenshift_types::{Address, Amount, B256, ClusterId};
 use serde::{Deserialize, Deserializer, de};
 
 use self::toml::{Mistake, What, line};
-use crate::egress::{Rule, Target};
+use crate::egress::{Rule, RuleError, Target};
 
 /// A value that people write as text. The error says what to write instead.
 pub trait Written: Sized {
@@ -113,8 +113,17 @@ macro_rules! parsed {
     )*};
 }
 
-parsed!(Amount, Rule);
+parsed!(Amount);
 pub(crate) use parsed;
+
+impl Written for Rule {
+    fn read(text: &str) -> Result<Self, String> {
+        text.parse().map_err(|error| match error {
+            RuleError::Form { .. } => error.to_string(),
+            _ => format!("{text:?}: {error}"),
+        })
+    }
+}
 
 /// Reads an address, and leaves its checksum to [`mistyped_addresses`].
 impl Written for Address {

@@ -219,13 +219,15 @@ impl Node<'_> {
             DeValue::String(text) if self.file.is_free => text.trim().parse().ok(),
             _ => None,
         };
-        match number.filter(|number| (least..=most).contains(number)) {
+        // Most keys allow less than their type. So its limits are no advice.
+        match number {
+            None => Err(de::Error::custom("write a whole number")),
+            Some(number) if number < least => Err(de::Error::custom("write a number without a minus")),
+            Some(number) if number > most => Err(de::Error::custom("write a smaller number")),
             Some(number) => match u64::try_from(number) {
                 Ok(number) => visitor.visit_u64(number),
                 Err(_) => visitor.visit_i64(i64::try_from(number).unwrap_or_default()),
             },
-            None if most > u32::MAX.into() => Err(de::Error::custom("write a whole number")),
-            None => Err(de::Error::custom(format_args!("write a whole number from {least} to {most}"))),
         }
     }
 }

@@ -163,7 +163,8 @@ fn mistakes_are_named_with_their_line_and_the_fix() {
         (manifest("", "fuel = 1.5e9"), 6, "write a whole number"),
         (manifest("", "fuel = \"1\""), 6, "write a whole number"),
         (manifest("", "memory = 10"), 6, "no key limits.memory; there are fuel, memory-bytes, keys-per-task"),
-        (manifest("import = []", ""), 4, "no key import; there are name, version, world"),
+        (manifest("import = []", ""), 4, "no key import; did you mean `imports`?"),
+        (manifest("needs = []", ""), 4, "no key needs; there are name, version, world"),
         (manifest("imports = [\"wasi\"]", ""), 4, "write one of \"chain\", \"log\", \"config\""),
         (manifest("imports = [\n\"log\",\n\"log\"]", ""), 4, "\"log\" stands there twice"),
         (manifest("imports = \"log\"", ""), 4, "write a list between [ and ]"),
@@ -182,7 +183,7 @@ fn mistakes_are_named_with_their_line_and_the_fix() {
         (manifest("imports = [\"http\"]", "[http]\nallow = [\"https://127.1\"]"), 7, "four decimal numbers"),
         (manifest("imports = [\"http\"]", "[http]\ntimeout = \"5\""), 7, "write a duration in quotes"),
         (manifest("imports = [\"http\"]", "[http]\ntimeout = 5"), 7, "write a duration in quotes"),
-        (manifest("imports = [\"http\"]", "[http]\nfollow = true"), 7, "no key http.follow; there are allow"),
+        (manifest("imports = [\"http\"]", "[http]\nfollow = true"), 7, "no key http.follow; did you mean `allow`? There are allow"),
         (manifest("", "[keyvalue]"), 6, "has no effect without \"keyvalue\""),
         (
             manifest("imports = [\"keyvalue\"]", "[keyvalue]\nbytes = 4096\nvalue-bytes = 4097"),

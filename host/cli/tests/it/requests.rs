@@ -1,0 +1,50 @@
+//! What commands ask of running nodes, as people type it.
+
+use std::process::Stdio;
+
+use crate::cluster::Cluster;
+use crate::nodes::{OPERATORS, Place};
+use crate::process::{alone, components, eigenshift};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_founder_on_the_usual_port_leads_and_commands_say_what_one_member_cannot_do() {
+    let _alone = alone();
+    let place = Place::new().await;
+    place.edit(1, |config| config["node"]["raft-url"] = "https://127.4.4.3".into());
+    let _founder = place.start(1);
+    place.until("the founder leads", async || place.status(1).await.filter(|it| it.leader == Some(it.node))).await;
+    let refused = place.command(1, &["cluster", "rotate"]).refused();
+    assert!(refused.contains("no other member can take over"), "{refused}");
+
+    // As `eigenshift status | head -0` does.
+    for words in [&["status"][..], &["avs", "list"], &["plugin", "list"]] {
+        assert!(!place.command(1, words).good().is_empty());
+        let (reader, writer) = std::io::pipe().unwrap();
+        drop(reader);
+        let mut command = eigenshift(place.folder.path(), words);
+        let ended = command.arg("--config").arg(place.config(1)).stdout(writer).stderr(Stdio::piped()).output();
+        assert_eq!(String::from_utf8(ended.unwrap().stderr).unwrap(), "", "{words:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_typed_number_is_encoded_as_the_plugin_says_and_what_it_cannot_read_makes_no_task() {
+    let _alone = alone();
+    let place = Place::new().await;
+    let file = |ending: &str| format!("{}/incredible-squaring.{ending}", components().display());
+    for number in 1..=OPERATORS {
+        place.set(number, "component", file("wasm"));
+        place.set(number, "manifest", file("avs.toml"));
+        place.set(number, "secrets", toml::Table::new());
+    }
+    let cluster = Cluster::start_at(place).await;
+    let send = |text| cluster.place.command(2, &["task", "send", text, "--wait"]);
+    for (text, why) in [("twelve", "write (uint256 numberToBeSquared)"), ("0x", "uint256 numberToBeSquared")] {
+        let refused = send(text).refused();
+        assert!(refused.contains(why), "{refused}");
+    }
+    for (text, task) in [("12", "task 0\n"), ("0x0c", "task 1\n")] {
+        let said = send(text).good();
+        assert!(said.starts_with(task) && said.contains("numberSquared 144"), "{said}");
+    }
+}

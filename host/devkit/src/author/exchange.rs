@@ -1,0 +1,130 @@
+//! A recorded HTTP request in `tasks.toml`, with its answer.
+
+use std::collections::HashMap;
+
+use eigenshift_plugin::egress::Target;
+use eigenshift_types::Bytes;
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, Method, StatusCode};
+use serde::Deserialize;
+use toml_edit::{InlineTable, Table, value};
+
+use super::learned::number;
+use super::tasks::TextOrHex;
+
+/// `[[task.http]]`: a request to another host, and the host's answer.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ExchangeTable {
+    method: Option<String>,
+    url: String,
+    /// Body of the request. Without it, the entry fits any body.
+    body: Option<TextOrHex>,
+    status: Option<u16>,
+    #[serde(default)]
+    headers: HashMap<String, String>,
+    /// Body of the host's answer.
+    returns: Option<TextOrHex>,
+    /// Whether the host could not be reached.
+    #[serde(default)]
+    fails: bool,
+}
+
+/// A checked [`ExchangeTable`].
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "ExchangeTable")]
+pub(super) struct Exchange {
+    method: Method,
+    /// In the form in which the plugin host reports a request's URL.
+    url: String,
+    body: Option<Bytes>,
+    /// `None` if the host could not be reached.
+    answer: Option<HostAnswer>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct HostAnswer {
+    status: StatusCode,
+    headers: HeaderMap,
+    body: Bytes,
+}
+
+impl TryFrom<ExchangeTable> for Exchange {
+    type Error = String;
+
+    fn try_from(written: ExchangeTable) -> Result<Self, String> {
+        let ExchangeTable { method, url, body, status, headers, returns, fails } = written;
+        let method = method.map_or(Ok(Method::GET), |method| {
+            method.parse().map_err(|error| format!("the method {method:?}: {error}"))
+        })?;
+        let (target, after) = Target::of(&url).map_err(|why| format!("the url {url:?}: {why}"))?;
+        let answer = match (returns, fails) {
+            (Some(TextOrHex(body)), false) => {
+                let status = status.map_or(Ok(StatusCode::OK), StatusCode::from_u16);
+                let status = status.map_err(|error| format!("the status: {error}"))?;
+                let headers = HeaderMap::try_from(&headers).map_err(|error| format!("the headers: {error}"))?;
+                Some(HostAnswer { status, headers, body })
+            }
+            (None, true) if status.is_none() && headers.is_empty() => None,
+            (None, true) => return Err("with `fails = true` there is no status and no header".to_owned()),
+            _ => return Err("write either `returns`, the answer's body, or `fails = true`".to_owned()),
+        };
+        Ok(Self { method, url: target.url(after), body: body.map(|TextOrHex(body)| body), answer })
+    }
+}
+
+impl Exchange {
+    /// A request that went to the network, and what came back.
+    pub fn of(request: &http::Request<Bytes>, response: &http::Response<Bytes>) -> Self {
+        let kind = response.headers().get(CONTENT_TYPE);
+        let answer = HostAnswer {
+            status: response.status(),
+            headers: kind.map(|kind| (CONTENT_TYPE, kind.clone())).into_iter().collect(),
+            body: response.body().clone(),
+        };
+        let body = (!request.body().is_empty()).then(|| request.body().clone());
+        Self { method: request.method().clone(), url: request.uri().to_string(), body, answer: Some(answer) }
+    }
+
+    /// The entry of `tasks.toml`.
+    pub fn table(&self) -> Table {
+        let mut table = Table::new();
+        if self.method != Method::GET {
+            table.insert("method", value(self.method.as_str()));
+        }
+        table.insert("url", value(&self.url));
+        if let Some(body) = &self.body {
+            table.insert("body", value(TextOrHex(body.clone()).written()));
+        }
+        let Some(HostAnswer { status, headers, body }) = &self.answer else {
+            table.insert("fails", value(true));
+            return table;
+        };
+        if *status != StatusCode::OK {
+            table.insert("status", number(status.as_u16().into()));
+        }
+        let headers = headers.iter().filter_map(|(name, text)| Some((name.as_str(), text.to_str().ok()?)));
+        let headers: InlineTable = headers.collect();
+        if !headers.is_empty() {
+            table.insert("headers", value(headers));
+        }
+        table.insert("returns", value(TextOrHex(body.clone()).written()));
+        table
+    }
+
+    /// Whether this is the recorded exchange for a request.
+    pub fn is_for(&self, request: &http::Request<Bytes>) -> bool {
+        self.method == request.method()
+            && request.uri() == self.url.as_str()
+            && self.body.as_ref().is_none_or(|body| body == request.body())
+    }
+
+    /// Returns the recorded answer, or `None` if the host could not be reached.
+    pub fn response(&self) -> Option<http::Response<Bytes>> {
+        let HostAnswer { status, headers, body } = self.answer.as_ref()?;
+        let mut response = http::Response::new(body.clone());
+        *response.status_mut() = *status;
+        response.headers_mut().clone_from(headers);
+        Some(response)
+    }
+}
