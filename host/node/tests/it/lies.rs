@@ -51,28 +51,6 @@ async fn nobody_sends_a_transaction_that_its_own_plugin_does_not_give() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_plan_that_the_contract_refuses_ends_and_later_transactions_are_mined() {
-    let plan = Plan { timeouts: |timeouts| timeouts.retry_most = Duration::from_millis(200), ..Plan::of(1) };
-    let Alone { cluster, probe, .. } = Alone::prepare(plan).await.start().await;
-    let (account, registry) = (cluster.operators[0].keys.wallet.address(), cluster.registry.address());
-    // The registry has no such function.
-    probe.on_triggers(move |trigger| {
-        let to = if *trigger == Trigger::Request(Bytes::new()) { registry } else { Address::repeat_byte(9) };
-        Some(Ok(TriggerPlan::Transact(Transaction { to, data: Bytes::from_static(b"none"), value: U256::ZERO })))
-    });
-    // As after a crash between its announcement and its sending.
-    let (nonce, block) =
-        (cluster.chain.transaction_count(account).await.unwrap(), cluster.chain.head().await.unwrap().block);
-    let cause =
-        Cause { id: TriggerId::Request { key: "lost".to_owned() }, trigger: Trigger::Request(Bytes::new()), block };
-    cluster.lie(0, Command::PlanTask(Box::new(PlanTask { cause, sender: account, nonce, tx: B256::ZERO }))).await;
-    cluster.handle(0).request_task("later".to_owned(), Bytes::from_static(b"x")).await.unwrap();
-    wait(cluster.handle(0), "both plans end", |state| state.plans.is_empty().then_some(())).await;
-    assert_eq!(cluster.chain.transaction_count(account).await.unwrap(), nonce + 2);
-    cluster.end().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_plan_of_another_leader_is_sent_without_a_value_or_closed_and_waits_1000_blocks_for_the_plugin() {
     let Alone { cluster, probe, .. } = Alone::prepare(Plan::of(1)).await.start().await;
     let account = cluster.operators[0].keys.wallet.address();

@@ -37,6 +37,7 @@ mod links;
 mod logic;
 mod native;
 mod pauses;
+mod plans;
 mod responses;
 mod rhythm;
 mod rounds;

@@ -183,7 +183,11 @@ fn mistakes_are_named_with_their_line_and_the_fix() {
         (manifest("imports = [\"http\"]", "[http]\nallow = [\"https://127.1\"]"), 7, "four decimal numbers"),
         (manifest("imports = [\"http\"]", "[http]\ntimeout = \"5\""), 7, "write a duration in quotes"),
         (manifest("imports = [\"http\"]", "[http]\ntimeout = 5"), 7, "write a duration in quotes"),
-        (manifest("imports = [\"http\"]", "[http]\nfollow = true"), 7, "no key http.follow; did you mean `allow`? There are allow"),
+        (
+            manifest("imports = [\"http\"]", "[http]\nfollow = true"),
+            7,
+            "no key http.follow; did you mean `allow`? There are allow",
+        ),
         (manifest("", "[keyvalue]"), 6, "has no effect without \"keyvalue\""),
         (
             manifest("imports = [\"keyvalue\"]", "[keyvalue]\nbytes = 4096\nvalue-bytes = 4097"),
@@ -237,7 +241,7 @@ fn mistakes_are_named_with_their_line_and_the_fix() {
         (manifest("", "[[golden]]\nrequest = \"0x+1\""), 7, "in hexadecimal"),
         (manifest("golden = [1]", ""), 4, "(golden[0]): write a section"),
         (manifest("golden = 1", ""), 4, "(golden): write a list"),
-        (manifest("", "[runtime]\nfuel = 1"), 7, "no key runtime.fuel; there are reuse-calls"),
+        (manifest("", "[runtime]\nfuel = 1"), 7, "no key runtime.fuel; `fuel` belongs under [limits]"),
     ];
     for (text, line, message) in cases {
         let error = Manifest::parse(&text).expect_err(&text);

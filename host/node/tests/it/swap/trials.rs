@@ -7,7 +7,7 @@ use eigenshift_types::{B256, Outcome};
 use futures::future::join_all;
 
 use super::{deploy, fuel, start};
-use crate::cluster::{Cluster, Plan, until};
+use crate::cluster::{AVS, Cluster, Plan, until, within};
 use crate::rounds::{publisher, roll_back, wait_active};
 use crate::versions::{Work, noisy, trapping_at};
 
@@ -105,18 +105,46 @@ async fn among_1000_tasks_of_plugins_that_differ_by_chance_good_versions_stay_an
     cluster.end().await;
 }
 
+async fn hand_over(cluster: &Cluster, to: usize) {
+    within("a hand-over", async {
+        while let leader = cluster.leader().await
+            && leader != to
+        {
+            // It fails while the successor catches up.
+            drop(cluster.handle(leader).group().hand_over(cluster.handle(to).identity().node).await);
+            cluster.blocks(1).await;
+        }
+    })
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_version_that_its_publisher_rolled_back_does_not_return_when_the_one_before_it_fails() {
     let [oldest, older, unwanted] = [1, 2, 3].map(trapping_at);
-    let cluster = start(&oldest).await;
+    let mut cluster = start(&oldest).await;
     for version in [&older, &unwanted] {
         deploy(&cluster, 0, version).await;
         wait_active(&cluster, version.digest()).await;
     }
     roll_back(&cluster.service, cluster.handle(0), older.digest()).await;
     taken_back(&cluster, older.digest(), &format!("its publisher {}", publisher().address())).await;
+    // All nodes start again. One of them has lost the order of the versions, and then leads.
+    for number in 0..3 {
+        cluster.stop(number).await;
+    }
+    std::fs::remove_file(cluster.operators[0].directory.join("avs").join(AVS).join("versions.json")).unwrap();
+    for number in 0..3 {
+        cluster.run(number, Logic::plugin(oldest.clone(), Grants::all())).await;
+    }
+    for number in 0..3 {
+        until("all versions are loaded", || cluster.handle(number).status().bundles.loaded.len() == 3).await;
+    }
+    hand_over(&cluster, 0).await;
     // Both other versions answer this request.
     cluster.request("two bytes", [7; 2]).await;
+    let refusals = || cluster.handle(0).counters().get("bundle-activation", "not-approved");
+    until("the voters refuse again and again", || refusals() >= 6).await;
+    hand_over(&cluster, 1).await;
     taken_back(&cluster, oldest.digest(), "unreachable").await;
     assert_eq!(cluster.handle(0).read(|state| state.activations), 4, "no other version was active meanwhile");
     cluster.end().await;
