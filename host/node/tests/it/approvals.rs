@@ -104,3 +104,24 @@ async fn a_bundle_that_asks_for_more_needs_the_operators_word_and_what_was_appro
     }
     cluster.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_waiting_bundle_runs_when_the_operator_approves_an_earlier_one_that_asks_for_as_much() {
+    let (greedy, modest) = (keeper(0), keeper(1));
+    let mut cluster = Cluster::prepare(&two_of_three()).await;
+    for number in 0..3 {
+        cluster.run(number, Logic::plugin(numbered(0, 0), Grants::all())).await;
+    }
+    cluster.wait_voters(3).await;
+    deploy(&cluster, 0, &greedy).await;
+    for number in 0..2 {
+        approve(&cluster, number, &greedy).await;
+    }
+    wait_active(&cluster, greedy.digest()).await;
+    deploy(&cluster, 0, &modest).await;
+    wait_active(&cluster, modest.digest()).await;
+    until("both wait", || cluster.handle(2).status().bundles.unapproved.len() == 2).await;
+    approve(&cluster, 2, &greedy).await;
+    until("the newer one is loaded", || is_loaded(&cluster, 2, &modest)).await;
+    cluster.end().await;
+}

@@ -283,8 +283,12 @@ async fn cut_off(cluster: &Cluster) {
         }
     });
     within("many entries", join_all(lanes)).await;
-    handle.group().snapshot_now().await.unwrap();
-    until("the log is cut off", || handle.group().health().purged >= Some(applied)).await;
+    let last = handle.read(|state| state.applied);
+    for handle in cluster.live().map(|number| cluster.handle(number)) {
+        wait(handle, "it has all entries", |state| (state.applied >= last).then_some(())).await;
+        handle.group().snapshot_now().await.unwrap();
+        until("the log is cut off", || handle.group().health().purged >= Some(applied)).await;
+    }
     // The node looks for unused bundles when it applies the next entry.
     handle.rotate().await.unwrap();
 }
@@ -348,6 +352,9 @@ async fn a_bundle_is_kept_while_a_task_the_log_or_a_snapshot_refers_to_it_and_re
     for number in 5..=20 {
         assert!(is_kept(numbered(number, 0).digest()), "version {number} is active or was");
     }
+    swap(&cluster, 21).await;
+    let of_other = cluster.operators[1].directory.join("avs").join(crate::cluster::AVS).join("bundles");
+    assert!(of_other.join(format!("{:x}.bundle", first.digest())).exists(), "its operator has configured it");
     cluster.end().await;
 }
 
