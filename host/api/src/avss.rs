@@ -140,5 +140,9 @@ impl Avss {
 }
 
 pub(crate) fn unknown_avs() -> ApiError {
-    ApiError::new(404, "unknown-avs", "this node has no AVS with that id; GET /v1/avs lists those that run")
+    ApiError::new(
+        404,
+        "unknown-avs",
+        "this node has no AVS with that id; `eigenshift avs list` and GET /v1/avs name its AVSs",
+    )
 }

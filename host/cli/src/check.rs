@@ -6,6 +6,7 @@ use clap::Subcommand;
 use eigenshift_devkit::author;
 use eigenshift_env::Env;
 use eigenshift_env::files::{FileError, exposed, file};
+use eigenshift_plugin::inspect::{Report, inspect};
 use eigenshift_plugin::{Manifest, files, written};
 use eigenshift_types::OperatorId;
 
@@ -90,6 +91,11 @@ fn files_of(avs: &AvsConfig) -> Result<Files, Vec<String>> {
         }
     };
     mistakes.extend(files::fault_of(files.bundle.component()).map(|why| format!("component: {why}")));
+    let has_source =
+        |report: Report| report.exports.iter().any(|export| export.name.starts_with("eigenshift:avs/task-source@"));
+    if !avs.timers.is_empty() && inspect(files.bundle.component()).is_ok_and(|report| !has_source(report)) {
+        mistakes.push("timer: this plugin has no task-source, so timers make no tasks: delete the section".to_owned());
+    }
     if mistakes.is_empty() {
         mistakes.extend(refusal(avs, &files).map(|why| format!("manifest: {why}")));
     }

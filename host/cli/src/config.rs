@@ -25,7 +25,7 @@ use eigenshift_types::{Address, Amount, AvsId, ClusterId, NodeId, Registry, Regi
 use serde::Deserialize;
 
 use crate::provided::AddressException;
-pub use cluster::ClusterConfig;
+pub use cluster::{ClusterConfig, contradiction};
 #[cfg(test)]
 pub(crate) use file::parse;
 pub use file::{FILE, has_run, read, read_unchecked, tolerated};

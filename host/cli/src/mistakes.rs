@@ -16,7 +16,7 @@ use eigenshift_plugin::written::toml::{What, keys};
 use eigenshift_types::{Address, RegistryKind};
 use tracing_subscriber::filter::EnvFilter;
 
-use crate::config::{AvsConfig, ClusterConfig, Config, NodeConfig, TimerConfig, TransactionConfig};
+use crate::config::{AvsConfig, ClusterConfig, Config, NodeConfig, TimerConfig, TransactionConfig, contradiction};
 use crate::provided;
 
 /// Returns the keys of each section.
@@ -62,6 +62,13 @@ pub fn find(text: &str, config: &Config) -> Vec<String> {
             mistakes.push(format!("id: another AVS is called {}; give each its own id", avs.id));
         }
         found.extend(mistakes.iter().map(|why| place_in_avs(text, index, avs, why)));
+        let (mut names, before) = (BTreeSet::new(), config.avss.iter().take(index).flat_map(|avs| &avs.timers).count());
+        for (TimerConfig { name, every }, number) in avs.timers.iter().zip(before..) {
+            let zero = every.0.is_zero().then(|| format!("every: the timer {name:?} needs more than 0"));
+            let twice =
+                (!names.insert(name)).then(|| format!("name: two timers are called {name:?}; give each its own name"));
+            found.extend(zero.into_iter().chain(twice).map(|why| place(text, "[[avs.timer]]", number, &why)));
+        }
     }
     found
 }
@@ -192,7 +199,12 @@ pub fn find_new(text: &str, config: &Config, goes_on: impl Fn(&AvsConfig) -> boo
             .map(|(key, _)| format!("{key}: variables like ${{KEY}} are not filled in here: write the whole URL"));
         let of_sender = (avs.sender_password.is_some() && avs.sender_key.is_none())
             .then(|| "sender-password: it needs sender-key; name the key's file, or delete this line".to_owned());
-        let mistakes = of_function.chain(of_files).chain(of_join).chain(of_endpoints).chain(of_sender);
+        let settings = avs.cluster.clone().and_then(|cluster| cluster.settings(avs.registry(), avs.curve).ok());
+        let of_cluster = settings.as_ref().and_then(contradiction).map(|why| format!("cluster: {why}"));
+        let of_timers = avs.timers.iter().find(|timer| !(1..=64).contains(&timer.name.len()));
+        let of_timers = of_timers.map(|_| "timer: give each timer a name of 1 to 64 bytes".to_owned());
+        let of_keys = of_sender.into_iter().chain(of_cluster).chain(of_timers);
+        let mistakes = of_function.chain(of_files).chain(of_join).chain(of_endpoints).chain(of_keys);
         found.extend(mistakes.map(|why| place_in_avs(text, index, avs, &why)));
         let section = format!("avs[{index}].");
         let addresses = written::mistyped_addresses(text).into_iter();
@@ -284,15 +296,6 @@ fn of_avs(avs: &AvsConfig) -> Vec<Mistake> {
     }
     if avs.publishers().len() > 64 {
         found.push("publishers: give 64 at most".to_owned());
-    }
-    let mut names = BTreeSet::new();
-    for timer in &avs.timers {
-        if timer.every.0.is_zero() {
-            found.push(format!("every: the timer {:?} needs more than 0", timer.name));
-        }
-        if !names.insert(&timer.name) {
-            found.push(format!("name: two timers are called {:?}; give each its own name", timer.name));
-        }
     }
     found.extend(provided::check(avs).err());
     // The curve is checked above.

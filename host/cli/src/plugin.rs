@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use eigenshift_api::admin::{ApproveRequest, Deployed, RollbackRequest};
+use eigenshift_devkit::author::project::Project;
 use eigenshift_devkit::author::{self, AuthorCommand};
 use eigenshift_engine::logic::versions::Asks;
 use eigenshift_engine::status::{AvsStatus, BundlesStatus, ProposedStatus, ShadowStatus};
@@ -39,7 +40,7 @@ pub struct DeployArgs {
     avs: AvsArgs,
     /// The component, a .wasm file.
     component: PathBuf,
-    /// The component's manifest. [default: NAME.avs.toml beside NAME.wasm]
+    /// The component's manifest. [default: NAME.avs.toml beside NAME.wasm, or else avs.toml]
     #[arg(long, value_name = "FILE")]
     manifest: Option<PathBuf>,
     #[command(flatten)]
@@ -193,8 +194,11 @@ fn sign(publisher: &Publisher, status: &AvsStatus, digest: B256, shadow: Option<
 }
 
 async fn deploy(args: DeployArgs) -> Result<(), CliError> {
-    let manifest = args.manifest.unwrap_or_else(|| args.component.with_extension("avs.toml"));
+    let manifest = args.manifest.unwrap_or_else(|| Project::at(&args.component).manifest);
     let bundle = files::bundle(&args.component, &manifest)?;
+    if let Some(why) = files::fault_of(bundle.component()) {
+        return Err(file(&args.component, why).into());
+    }
     let manifest = Manifest::parse_new(bundle.manifest()).map_err(|error| file(&manifest, error.without_file()))?;
     let (node, avs) = args.avs.connect()?;
     let status = avs_status(&node, &avs).await?;

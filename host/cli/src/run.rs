@@ -200,6 +200,10 @@ async fn avs_options(avs: &AvsConfig, files: Files, shared: &Shared) -> Result<A
         }
         let cluster = avs.cluster.clone().unwrap_or_default();
         let start_block = match cluster.start_block {
+            Some(block) if !has_run && block > chain.heads().borrow().block.number => {
+                tracing::warn!(avs = %avs.id, "events make no tasks until the chain has block {block}: see `start-block`");
+                block
+            }
             Some(block) => block,
             None => chain.head().await.map_err(|error| NodeError::Chain(error.to_string()))?.block.number,
         };

@@ -11,7 +11,7 @@ use eigenshift_types::B256;
 
 use crate::CliError;
 use crate::client::AvsArgs;
-use crate::config::ClusterConfig;
+use crate::config::{ClusterConfig, contradiction};
 
 #[derive(Subcommand, Debug)]
 pub enum SettingsCommand {
@@ -168,13 +168,11 @@ fn changed(now: &Settings, changes: &[String]) -> Result<Settings, String> {
     }
     let Settings { ledger_version, max_request_bytes, max_response_bytes, fuel_schedule, registry, curve, .. } =
         now.clone();
-    Ok(Settings {
-        ledger_version,
-        max_request_bytes,
-        max_response_bytes,
-        fuel_schedule,
-        ..config.settings(registry, curve)?
-    })
+    let new = config.settings(registry, curve)?;
+    if let Some(why) = contradiction(&new).filter(|_| contradiction(now).is_none()) {
+        return Err(why.to_owned());
+    }
+    Ok(Settings { ledger_version, max_request_bytes, max_response_bytes, fuel_schedule, ..new })
 }
 
 /// Gives a value the quotes back that a shell has taken.

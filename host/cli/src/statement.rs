@@ -6,7 +6,7 @@ use clap::Args;
 use eigenshift_chain::{EthereumChain, EthereumOptions};
 use eigenshift_engine::Urls;
 use eigenshift_env::Env;
-use eigenshift_env::files::{file, read_text};
+use eigenshift_env::files::{file, read_text, unusable};
 use eigenshift_node::NodeError;
 use eigenshift_node::statement::Draft;
 use eigenshift_types::{Bytes, Join, SignedJoin};
@@ -92,7 +92,7 @@ fn read(path: &Path) -> Result<(Join, Option<Bytes>), CliError> {
 }
 
 fn write(path: &Path, join: &Join, signature: Option<&Bytes>) -> Result<(), CliError> {
-    Ok(std::fs::write(path, format!("{:#}\n", typed_data(join, signature))).map_err(|error| file(path, error))?)
+    Ok(std::fs::write(path, format!("{:#}\n", typed_data(join, signature))).map_err(|error| unusable(path, &error))?)
 }
 
 fn checked(avs: &AvsConfig, path: &Path, statement: SignedJoin) -> Result<SignedJoin, CliError> {

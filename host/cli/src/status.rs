@@ -84,9 +84,15 @@ fn print(status: &AvsStatus, tasks: &[TaskStatus], answers: &BTreeMap<TaskIndex,
         );
     }
     println!("\nmembers");
+    // The ledger has no stakes before the first task.
+    let unknown = if status.members.iter().any(|member| member.stake_percent.is_some()) {
+        "no stake"
+    } else {
+        "stake not known yet"
+    };
     for member in &status.members {
         let role = if member.voter { "voter" } else { "learner" };
-        let stake = member.stake_percent.map_or("no stake".to_owned(), |percent| format!("{percent} % of stake"));
+        let stake = member.stake_percent.map_or(unknown.to_owned(), |percent| format!("{percent} % of stake"));
         let silence = match member.silent_ms {
             _ if member.node == status.node => "this node".to_owned(),
             Some(ms) => format!("silent for {} s", ms / 1000),

@@ -135,7 +135,7 @@ pub enum NodeError {
     #[error("another operation on this AVS is under way; try again when it has ended")]
     Busy,
     /// Only a paused or failed AVS can be resumed or removed.
-    #[error("the AVS is {0}; pause it first")]
+    #[error("the AVS is {0}, so there is nothing to resume; to remove it, pause it first")]
     NotPaused(&'static str),
     /// The operator paused the AVS, maybe in an earlier process.
     #[error("the AVS is paused; `eigenshift avs resume` starts it again")]

@@ -159,6 +159,19 @@ fn set<T>(setting: &mut T, value: Option<T>) {
     }
 }
 
+/// Says why tasks would expire although nothing is wrong with them. The ledger takes such settings.
+pub fn contradiction(settings: &Settings) -> Option<&'static str> {
+    match settings.expiry {
+        Expiry::Blocks(blocks) if blocks <= settings.reference_lag => {
+            Some("tasks would expire before they begin: make expiry-blocks larger than reference-lag")
+        }
+        Expiry::Ms(ms) if ms <= settings.window_ms => {
+            Some("tasks would expire while the aggregator waits for signers: make window shorter than expiry")
+        }
+        _ => None,
+    }
+}
+
 impl ClusterConfig {
     /// Returns the settings for a new cluster. The error says which keys are wrong.
     pub fn settings(self, registry: Registry, curve: Curve) -> Result<Settings, String> {

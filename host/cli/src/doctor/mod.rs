@@ -257,6 +257,15 @@ async fn look_at(
     }
     if let Ok(head) = head {
         report.add(&about("clock"), clock(env.clock.unix_ms() / 1000, head.timestamp));
+        if let Some(start) =
+            avs.cluster.as_ref().and_then(|cluster| cluster.start_block).filter(|start| *start > head.block.number)
+        {
+            report.line(
+                "note",
+                &about("start-block"),
+                &format!("events make no tasks until the chain has block {start}"),
+            );
+        }
     }
     report.add(
         &about("registration"),

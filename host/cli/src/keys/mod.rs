@@ -13,7 +13,7 @@ use eigenshift_bls::keystore::{self, AccountKeystore, Kdf, Keystore, KeystoreErr
 use eigenshift_bls::{Curve, SecretKey};
 use eigenshift_chain::Wallet;
 use eigenshift_env::Env;
-use eigenshift_env::files::{create_private, file};
+use eigenshift_env::files::{create_private, file, unusable};
 use zeroize::Zeroizing;
 
 pub use error::KeyError;
@@ -175,9 +175,18 @@ fn given(from: Option<&Path>) -> Result<Zeroizing<[u8; 32]>, KeyError> {
         let typed = password::ask("Secret key, 64 hexadecimal digits or a decimal number", without)?;
         return open::plain_secret(Path::new("the key"), &typed);
     };
+    // An error about the file would show the key.
+    if !path.exists()
+        && path.to_str().is_some_and(|text| {
+            text.len() >= 64 && text.trim_start_matches("0x").bytes().all(|byte| byte.is_ascii_hexdigit())
+        })
+    {
+        let why = "name a file, or leave --from out and type the key; your shell's history may have the key now";
+        return Err(file(Path::new("--from"), why).into());
+    }
     match open::read(path)? {
         Content::Plain(secret) => Ok(secret),
-        Content::Encrypted(_) => Err(refused(path, KeystoreError::NotHex)),
+        Content::Encrypted(_) => Err(file(path, "this key is encrypted already: use the file as it is").into()),
     }
 }
 
@@ -189,7 +198,7 @@ fn encrypt(to: &NewFile, key: &Key, env: &Env) -> Result<(), KeyError> {
 fn write(path: &Path, key: &Key, text: &str) -> Result<(), KeyError> {
     create_private(path, text).map_err(|error| match error.kind() {
         std::io::ErrorKind::AlreadyExists => KeyError::Exists(path.to_owned()),
-        _ => file(path, error).into(),
+        _ => unusable(path, &error).into(),
     })?;
     say(&format!("wrote {}", path.display()));
     say(&key.public());
@@ -200,6 +209,9 @@ fn show(path: &Path, password: &PasswordArgs) -> Result<(), KeyError> {
     let json = match open::read(path)? {
         Content::Encrypted(json) => json,
         Content::Plain(secret) => {
+            if KeyType::value_variants().iter().all(|key_type| Key::from_bytes(*key_type, &secret).is_none()) {
+                return Err(KeyError::Number(path.to_owned()));
+            }
             say("encrypted  no");
             for key_type in KeyType::value_variants() {
                 if let (Some(name), Some(key)) = (key_type.to_possible_value(), Key::from_bytes(*key_type, &secret)) {

@@ -15,7 +15,7 @@ use eigenshift_bls::SecretKey;
 use eigenshift_chain::{EthereumChain, EthereumOptions, Signer};
 use eigenshift_env::Env;
 use eigenshift_plugin::written;
-use eigenshift_types::{Address, AvsId};
+use eigenshift_types::{Address, AvsId, RegistryKind};
 
 use self::steps::PUBLISH;
 use crate::config::{self, AvsConfig, Endpoints, NodeConfig};
@@ -140,6 +140,9 @@ impl Operator {
         let (Some(avs), None) = (chosen.next(), chosen.next()) else {
             return Err(message(format!("choose an AVS with --avs; the configuration has {}", names.join(", "))));
         };
+        if avs.registry_kind != RegistryKind::Middleware && args.quorums.iter().any(|quorum| *quorum != 0) {
+            eprintln!("warning: only with EigenLayer's middleware does an operator choose its quorums");
+        }
         let (wallet, bls) = tokio::task::block_in_place(|| keys::of_operator(&avs))?;
         Self::connect(&Env::real(), avs, (wallet, Arc::new(bls)), &config.node, sorted(args.quorums)).await
     }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use eigenshift_chain::TransactionRequest;
-use eigenshift_env::files::{FileError, file, read_bounded};
+use eigenshift_env::files::{FileError, file, read_bounded, unusable};
 use eigenshift_types::{Address, keccak256};
 use serde_json::{Value, json};
 
@@ -55,7 +55,7 @@ pub(super) fn write(path: &Path, batch: &Value) -> Result<(), FileError> {
             return Err(file(path, "the file exists, and is no batch for a Safe; choose another name"));
         }
     }
-    std::fs::write(path, format!("{batch:#}\n")).map_err(|error| file(path, error))
+    std::fs::write(path, format!("{batch:#}\n")).map_err(|error| unusable(path, &error))
 }
 
 #[cfg(test)]

@@ -438,6 +438,7 @@ fn values_that_cannot_work_together_are_named_with_their_line_and_the_cure() {
     }
     for (to, expected) in [
         ("[avs.cluster] # new\nthresholds = [40]", "(cluster): two answers can reach a threshold of 50 or less"),
+        ("[avs.cluster]\nwindow = \"2m\"", "(cluster): tasks would expire while the aggregator waits"),
         ("[avs.cluster]\nthresholds = [67, 67]", "(cluster): each quorum needs one threshold"),
     ] {
         let (error, line) = mistake("[avs.cluster]\nquorums = [0]\nthresholds = [67]", to);
@@ -445,7 +446,13 @@ fn values_that_cannot_work_together_are_named_with_their_line_and_the_cure() {
     }
     let timer = "[[avs.timer]]\nname = \"a\"\nevery = \"1s\"\n";
     let (error, _) = mistake("[avs.cluster]", &format!("{timer}{timer}[avs.cluster]"));
-    assert!(error.contains("two timers are called \"a\""), "{error}");
+    let second =
+        format!("line {} (name): two timers", GOOD.lines().position(|line| line == "[avs.cluster]").unwrap() + 5);
+    assert!(error.contains(&second), "{error}");
+    let (error, _) = mistake("[avs.cluster]", &format!("{}[avs.cluster]", timer.replace("\"a\"", "\"\"")));
+    assert!(error.contains("(timer): give each timer a name"), "{error}");
+    let (error, _) = mistake("expiry = \"60s\"", "expiry-blocks = 5\nreference-lag = 5");
+    assert!(error.contains("make expiry-blocks larger than reference-lag"), "{error}");
 }
 
 #[test]

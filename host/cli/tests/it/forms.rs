@@ -61,7 +61,17 @@ const FORMS: &[(&str, &str, &str, i32, &str)] = &[
     ("plugin.wasm", "\0asm\r\0\x01\0\x01\x7f", "doctor", 1, "component: the file is cut off"),
     ("avs.toml", "+secrets = [\"api-key\"]", "config check", 1, "api-key"),
     ("eigenshift.toml", "+[avs.config]\nfede = \"EUR\"", "config check", 1, "fede"),
+    ("eigenshift.toml", "+[[avs.timer]]\nname = \"a\"\nevery = \"1h\"", "config check", 1, "timers make no tasks"),
+    ("avs.toml", "+[observe]\nwait = 300", "config check", 1, "from \"0ms\" to \"10s\""),
+    (
+        "avs.toml",
+        "+[[transactions]]\ncontract = \"0x5FbDB2315678afecb367f032d93F642f64180aa4\"",
+        "plugin inspect plugin.wasm --manifest avs.toml",
+        0,
+        "copy it again",
+    ),
     // Options.
+    ("none", "", "plugin deploy avs.toml --publisher-key key", 1, "avs.toml: this is no WebAssembly component"),
     ("none", "", "operator name-sender --contract 0x5FbDB2315678afecb367f032d93F642f64180aa4", 2, "copy it again"),
     ("none", "", "operator status --quorums 0,x", 2, "like 0,1"),
     ("none", "", "task send 12 --wait --timeout 60", 2, "like 2s or 500ms"),
@@ -111,7 +121,15 @@ const FORMS: &[(&str, &str, &str, i32, &str)] = &[
         1,
         "0x and 64 hexadecimal digits",
     ),
+    (
+        "tasks.toml",
+        "[[task]]\nname = \"a\"\nrequest = \"12\"\nobservations = [\"1\"]",
+        "plugin test --record",
+        0,
+        "`observations` have no effect",
+    ),
     // Prices.
+    ("prices.csv", "unix_seconds;A/B@one\n1;1.234,5\n", "demo --prices prices.csv", 1, "\"1.234,5\" is not a price"),
     (
         "prices.csv",
         "\u{feff}unix_seconds,A/B@one\r\n1762527600,1.5\r\n",
@@ -120,6 +138,14 @@ const FORMS: &[(&str, &str, &str, i32, &str)] = &[
         "the prices have 1:",
     ),
     // Plain keys.
+    ("key", "ffffffffffffffffffffffffffffffffffffffffffffffffffffffffffffffff", "keys show key", 1, "not a secret key"),
+    (
+        "none",
+        "",
+        "keys import ecdsa new --from 0xac0974bec39a17e36ba4a6b4d238ff944bacb478cbed5efcae784d7bf4f2ff80",
+        1,
+        "file: --from: name a file",
+    ),
     (
         "key",
         "\u{feff}0xac0974bec39a17e36ba4a6b4d238ff944bacb478cbed5efcae784d7bf4f2ff80\r\n",

@@ -55,14 +55,15 @@ impl TryFrom<ExchangeTable> for Exchange {
     fn try_from(written: ExchangeTable) -> Result<Self, String> {
         let ExchangeTable { method, url, body, status, headers, returns, fails } = written;
         let method = method.map_or(Ok(Method::GET), |method| {
-            method.parse().map_err(|error| format!("the method {method:?}: {error}"))
+            method.to_uppercase().parse().map_err(|_| format!("{method:?} is no method: write one like GET or POST"))
         })?;
         let (target, after) = Target::of(&url).map_err(|why| format!("the url {url:?}: {why}"))?;
         let answer = match (returns, fails) {
             (Some(TextOrHex(body)), false) => {
                 let status = status.map_or(Ok(StatusCode::OK), StatusCode::from_u16);
-                let status = status.map_err(|error| format!("the status: {error}"))?;
-                let headers = HeaderMap::try_from(&headers).map_err(|error| format!("the headers: {error}"))?;
+                let status = status.map_err(|_| "the status: write 100 to 999")?;
+                let headers = HeaderMap::try_from(&headers)
+                    .map_err(|_| "the headers: write names without spaces, and values on one line")?;
                 Some(HostAnswer { status, headers, body })
             }
             (None, true) if status.is_none() && headers.is_empty() => None,

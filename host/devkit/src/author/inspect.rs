@@ -25,7 +25,7 @@ fn import(text: &str) -> Result<Import, String> {
     let known = || Import::ALL.map(|import| import.as_str()).join(", ");
     Import::ALL
         .into_iter()
-        .find(|import| import.as_str() == text)
+        .find(|import| import.as_str() == text.trim())
         .ok_or_else(|| format!("there is no import {text:?}; the imports are {}", known()))
 }
 
@@ -36,6 +36,10 @@ pub fn show(args: &InspectArgs) -> Result<(), FileError> {
     let Some(path) = &args.manifest else { return Ok(()) };
     let text = files::manifest(path)?;
     let manifest = Manifest::parse(&text).map_err(|error| file(path, error.without_file()))?;
+    // A cluster may run it all the same.
+    if let Err(why) = Manifest::parse_new(&text) {
+        eprintln!("warning: {}", file(path, why.without_file()));
+    }
     println!("bundle {}: {} {}", Bundle::new(component, text).digest(), manifest.name, manifest.version);
     let grants = args.grants.as_ref().map_or_else(Grants::all, |grants| grants.iter().copied().collect());
     print_permissions(&report, &manifest, &grants);

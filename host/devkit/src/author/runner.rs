@@ -286,6 +286,9 @@ pub async fn test_version(
     let schema = Schema::of(&plugin.descriptor().schema);
     let unreadable = TaskResult::Refused(CallError::InvalidTask(String::new()).code().to_owned());
     for task in &mut tasks.tasks {
+        if !task.observations.is_empty() && manifest.observe.is_none() {
+            eprintln!("warning: task {:?}: `observations` have no effect: avs.toml has no [observe]", task.name);
+        }
         task.encode(&schema);
         if let Some(request) = task.retyped(&schema)
             && run(env, &plugin, outside, task).await.result == unreadable

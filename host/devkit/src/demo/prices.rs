@@ -115,7 +115,7 @@ impl Prices {
             let (line, fields) = record?;
             // In a file with commas, "1,234" may mean 1234.
             let point = if separator == b';' { "." } else { "," };
-            let row = row(line, fields.iter().map(|field| field.replace(',', point)), columns.len())?;
+            let row = row(line, fields.iter().map(ToString::to_string), point, columns.len())?;
             if rows.last().is_some_and(|last| last.time >= row.time) {
                 return Err(bad(line, "the time must be later than in the row before"));
             }
@@ -140,7 +140,7 @@ impl Prices {
     }
 }
 
-fn row(line: usize, mut fields: impl Iterator<Item = String>, columns: usize) -> Result<Row, PricesError> {
+fn row(line: usize, mut fields: impl Iterator<Item = String>, point: &str, columns: usize) -> Result<Row, PricesError> {
     let time = fields.next().and_then(|field| field.parse().ok());
     let time = time.ok_or_else(|| bad(line, "the first field is not a time in seconds since 1970"))?;
     let fields: Vec<String> = fields.collect();
@@ -148,10 +148,10 @@ fn row(line: usize, mut fields: impl Iterator<Item = String>, columns: usize) ->
         return Err(bad(line, format!("there are {} prices for {columns} columns", fields.len())));
     }
     let parse = |field: &String| {
-        price(field).ok_or_else(|| {
+        price(&field.replace(',', point)).ok_or_else(|| {
             bad(
                 line,
-                format!("{field:?} is not a price: expected a number above zero with at most 8 decimals, like 1234.5"),
+                format!("{field:?} is not a price: expected a number above zero with at most 8 decimals and nothing between thousands, like 1234.5"),
             )
         })
     };

@@ -137,8 +137,13 @@ pub async fn dev(args: DevArgs) -> Result<(), Error> {
     tasks.add_secrets(&args.secrets)?;
     let beside = Some(&project.contract).filter(|path| path.is_file());
     let contract = args.contract.as_ref().or(beside).map(|path| Contract::read(path, &args.arguments)).transpose()?;
-    if let Some(contract) = &contract {
-        contract.explain_reverts();
+    match &contract {
+        Some(contract) => contract.explain_reverts(),
+        None if args.arguments.is_empty() => {}
+        None => eprintln!("warning: --argument has no effect: name the contract with --contract"),
+    }
+    for (name, _) in args.secrets.iter().filter(|(name, _)| !plugin.manifest.secrets.contains(name)) {
+        eprintln!("warning: the plugin does not get the secret {name:?}: add it to `secrets` in avs.toml");
     }
     let prices = Prices::read(None)?;
     let target = match &contract {
