@@ -58,6 +58,14 @@ impl Verdict {
         chain.map_or(Self::Dispute, |chain| Self::Agreed(near(chain).next().unwrap_or(middle)))
     }
 
+    /// A node whose fellow members leave keeps the time on which they agreed, while the chain confirms it.
+    fn after(self, before: Self, chain: Option<i64>) -> Self {
+        match (self, before) {
+            (Self::Alone, Self::Agreed(time)) if chain.is_some_and(|chain| chain.abs_diff(time) < TOLERANCE) => before,
+            _ => self,
+        }
+    }
+
     const fn holds_for(self) -> Duration {
         match self {
             Self::Agreed(_) => EVERY,
@@ -128,7 +136,7 @@ impl Clocks {
         }
     }
 
-    /// Asks the other voters that are up for their clocks, unless this node has done so lately. Takes up to a second.
+    /// Asks other voters for their clocks, unless this node has done so lately. Takes up to a second.
     pub async fn compare(&self, clock: &dyn Clock, group: &Group, others: Vec<NodeId>) {
         let _asking = self.asking.lock().await;
         let (now, own) = (clock.monotonic(), own(clock));
@@ -151,7 +159,8 @@ impl Clocks {
         let clocks: Vec<i64> = [own].into_iter().chain(answers.into_iter().flatten().flatten()).collect();
         let mut seen = self.seen.lock();
         let knows_nothing = clocks.len() == 1 && is_silent;
-        seen.verdict = if knows_nothing { Verdict::Dispute } else { Verdict::of(clocks, seen.chain) };
+        let verdict = if knows_nothing { Verdict::Dispute } else { Verdict::of(clocks, seen.chain) };
+        seen.verdict = verdict.after(seen.verdict, seen.chain);
         drop(seen);
         let complaint = self.complaint(clock);
         if std::mem::replace(&mut self.seen.lock().was_wrong, complaint.is_some()) != complaint.is_some() {
@@ -183,6 +192,14 @@ mod tests {
             assert_eq!(Verdict::of(vec![wrong, 10], None), Verdict::Dispute);
             assert!(is_right(&[10, 20], None) && is_right(&[10, 20], Some(wrong)));
         }
+    }
+
+    #[test]
+    fn the_last_member_keeps_the_agreed_time_while_the_chain_confirms_it() {
+        let agreed = Verdict::Agreed(0);
+        let verdicts = [Some(-4_999), Some(5_000), None].map(|chain| Verdict::Alone.after(agreed, chain));
+        assert_eq!(verdicts, [agreed, Verdict::Alone, Verdict::Alone]);
+        assert_eq!(Verdict::Dispute.after(agreed, Some(0)), Verdict::Dispute);
     }
 
     #[test]

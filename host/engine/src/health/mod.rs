@@ -90,7 +90,10 @@ impl Health {
         let desk = &self.desk;
         let others = desk.ledger.read(|state| {
             let is_up = |voter: &&NodeId| state.members.get(voter).is_some_and(|member| !member.down);
-            state.voters.iter().filter(|voter| **voter != desk.identity.node).filter(is_up).copied().collect()
+            let others = state.voters.iter().filter(|voter| **voter != desk.identity.node);
+            // If all are marked as down and this node leads, some of them answer. Its own clock must not count alone then.
+            let any_up = others.clone().any(|voter| is_up(&voter));
+            others.filter(|voter| !any_up || is_up(voter)).copied().collect()
         });
         self.clocks.compare(desk.env.clock.as_ref(), &desk.group, others).await;
     }
