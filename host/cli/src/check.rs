@@ -1,12 +1,13 @@
 //! `eigenshift config`: find mistakes in a configuration without starting the node.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use clap::Subcommand;
 use eigenshift_devkit::author;
 use eigenshift_env::Env;
 use eigenshift_env::files::{FileError, exposed, file};
-use eigenshift_plugin::inspect::{Report, inspect};
+use eigenshift_plugin::inspect::{Interface, inspect};
 use eigenshift_plugin::{Manifest, files, written};
 use eigenshift_types::OperatorId;
 
@@ -73,6 +74,13 @@ pub(crate) fn missing_statement(avs: &AvsConfig, node: &NodeConfig) -> Option<St
         .then(|| "the node needs a signed statement in `operator-join`: run `eigenshift operator statement`".to_owned())
 }
 
+/// Says so if an AVS has timers that its plugin cannot use. That is no mistake: a later version may use them.
+pub(crate) fn idle_timers(avs: &AvsConfig, files: &Files) -> Option<&'static str> {
+    let is_source = |export: &Interface| export.name.starts_with("eigenshift:avs/task-source@");
+    let is_idle = !avs.timers.is_empty() && !inspect(files.bundle.component()).ok()?.exports.iter().any(is_source);
+    is_idle.then_some("this plugin has no task-source, so timers make no tasks")
+}
+
 fn files_of(avs: &AvsConfig) -> Result<Files, Vec<String>> {
     let mut mistakes = Vec::new();
     match manifest(&avs.manifest) {
@@ -91,11 +99,6 @@ fn files_of(avs: &AvsConfig) -> Result<Files, Vec<String>> {
         }
     };
     mistakes.extend(files::fault_of(files.bundle.component()).map(|why| format!("component: {why}")));
-    let has_source =
-        |report: Report| report.exports.iter().any(|export| export.name.starts_with("eigenshift:avs/task-source@"));
-    if !avs.timers.is_empty() && inspect(files.bundle.component()).is_ok_and(|report| !has_source(report)) {
-        mistakes.push("timer: this plugin has no task-source, so timers make no tasks: delete the section".to_owned());
-    }
     if mistakes.is_empty() {
         mistakes.extend(refusal(avs, &files).map(|why| format!("manifest: {why}")));
     }
@@ -138,12 +141,16 @@ pub fn run(command: &ConfigCommand) -> Result<(), CliError> {
     let mut found = mistakes::find(&text, &config);
     found.extend(mistakes::find_new(&text, &config, |_| false));
     found.extend(node(&text, &config.node));
+    // A node runs with these.
+    let mut warnings = BTreeSet::new();
     for (index, (avs, files)) in config.avss.iter().zip(files(&config)).enumerate() {
+        warnings.extend(avs.secret_files().into_iter().filter_map(exposed));
+        warnings
+            .extend(files.iter().filter_map(|files| idle_timers(avs, files)).map(|why| format!("{}: {why}", avs.id)));
         let wrong = files.err().into_iter().flatten().chain(missing_statement(avs, &config.node));
         found.extend(wrong.map(|why| mistakes::place_in_avs(&text, index, avs, &why)));
-        // A node runs with them.
-        avs.secret_files().into_iter().filter_map(exposed).for_each(|warning| eprintln!("warning: {warning}"));
     }
+    warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
     if found.is_empty() {
         say("The configuration is good.");
         return Ok(());

@@ -226,6 +226,9 @@ async fn look_at(
     if let Some(advice) = key_on_machine(avs, files.keys().0.address()) {
         report.line("note", &about("operator key"), &advice);
     }
+    if let Some(why) = check::idle_timers(avs, &files) {
+        report.line("note", &about("timers"), why);
+    }
     if let Some(why) = check::missing_statement(avs, node) {
         report.add(&about("statement"), Err(why));
     }

@@ -26,6 +26,9 @@ pub enum KeyError {
     /// its operator believes.
     #[error("{}: the key is not encrypted, but a password is given; encrypt the key with `eigenshift keys import`, or give no password", .0.display())]
     NotEncrypted(PathBuf),
+    /// `eigenshift keys import` takes a plain key, and the file has an encrypted one.
+    #[error("{}: this key is encrypted already: use the file as it is", .0.display())]
+    Encrypted(PathBuf),
     /// The command needs a password or a key, and nobody is there to type it.
     #[error("there is no terminal to ask for {what}; give {instead}")]
     NoTerminal { what: &'static str, instead: &'static str },
@@ -58,6 +61,7 @@ impl KeyError {
             Self::Number(_) => "not-a-secret-key",
             Self::NoPassword { .. } => "password-missing",
             Self::NotEncrypted(_) => "not-encrypted",
+            Self::Encrypted(_) => "not-hex",
             Self::NoTerminal { .. } => "no-terminal",
             Self::Spaces(_) => "wrong-password",
             Self::PasswordsDiffer => "passwords-differ",

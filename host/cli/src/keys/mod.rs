@@ -186,7 +186,7 @@ fn given(from: Option<&Path>) -> Result<Zeroizing<[u8; 32]>, KeyError> {
     }
     match open::read(path)? {
         Content::Plain(secret) => Ok(secret),
-        Content::Encrypted(_) => Err(file(path, "this key is encrypted already: use the file as it is").into()),
+        Content::Encrypted(_) => Err(KeyError::Encrypted(path.to_owned())),
     }
 }
 

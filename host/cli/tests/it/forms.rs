@@ -61,7 +61,7 @@ const FORMS: &[(&str, &str, &str, i32, &str)] = &[
     ("plugin.wasm", "\0asm\r\0\x01\0\x01\x7f", "doctor", 1, "component: the file is cut off"),
     ("avs.toml", "+secrets = [\"api-key\"]", "config check", 1, "api-key"),
     ("eigenshift.toml", "+[avs.config]\nfede = \"EUR\"", "config check", 1, "fede"),
-    ("eigenshift.toml", "+[[avs.timer]]\nname = \"a\"\nevery = \"1h\"", "config check", 1, "timers make no tasks"),
+    ("eigenshift.toml", "+[[avs.timer]]\nname = \"a\"\nevery = \"1h\"", "config check", 0, "timers make no tasks"),
     ("avs.toml", "+[observe]\nwait = 300", "config check", 1, "from \"0ms\" to \"10s\""),
     (
         "avs.toml",

@@ -84,7 +84,7 @@ fn an_imported_key_is_the_same_key_and_its_password_may_come_from_the_environmen
         assert!(format!("{said:?}").contains(expected), "{said:?}");
     }
     let refused = keys(folder, "import ecdsa again.json --from operator.json").refused();
-    assert!(refused.contains("not-hex"), "{refused}");
+    assert!(refused.contains("not-hex: operator.json: this key is encrypted already"), "{refused}");
 }
 
 /// Runs a command on a terminal and answers its questions. Returns the result, and what the terminal showed of the answers.

@@ -150,7 +150,7 @@ fn a_configuration_with_every_key_of_0_1_is_good() {
     };
     let said = check().refused();
     assert!(said.contains("line 26 (avs[0].verifier)") && said.contains("line 33 (manifest)"), "{said}");
-    assert_eq!(said.lines().count(), 2, "{said}");
+    assert_eq!(said.lines().filter(|line| !line.starts_with("warning: ")).count(), 2, "{said}");
     let text = std::fs::read_to_string(&path).unwrap();
     let text = text.replace("7F9C33", "7f9C33").replace("max-value = \"0.1 ether\"", "max-value = \"0.5 ether\"");
     std::fs::write(&path, text).unwrap();
