@@ -1,5 +1,7 @@
 //! Operator sets whose tables go to other chains: EigenLayer's contracts of version 1.8.1, and an AVS that uses them.
 
+use std::time::Duration;
+
 use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
 use alloy_sol_types::{SolCall, SolValue, sol};
 use eigenshift_aggregation::table::{Tree, leaf, operator_info};
@@ -235,8 +237,12 @@ async fn new_time(to: &[(&Setup<'_>, Verifier)]) -> u32 {
         if now > last {
             return now;
         }
-        let (setup, _) = to.first().expect("a chain");
-        setup.chain.heads().changed().await.unwrap();
+        // Timestamps count seconds. Some chains make a block only for a transaction.
+        let (first, _) = to.first().expect("a chain");
+        first.env.clock.sleep(Duration::from_secs(1)).await;
+        for (setup, _) in to {
+            setup.send(setup.wallet.address(), Bytes::new()).await.unwrap();
+        }
     }
 }
 
