@@ -4,7 +4,7 @@
 //!
 //! # Layout
 //! - [`ids`]: identifiers. Each is a type of its own, so that the compiler finds mix-ups.
-//! - [`amount`]: amounts of the chain's coin, as people write them.
+//! - [`amount`], [`duration`]: amounts of the chain's coin, and durations, as people write them.
 //! - [`block`]: blocks, contract events, and the data that identifies an AVS.
 //! - [`bundle`]: a WebAssembly component with its `avs.toml`, and their digest.
 //! - [`operators`]: operator sets: keys and stakes of all operators at one block.
@@ -27,6 +27,7 @@
 pub mod amount;
 pub mod block;
 pub mod bundle;
+pub mod duration;
 pub mod frame;
 pub mod ids;
 pub mod join;

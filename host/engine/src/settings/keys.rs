@@ -5,10 +5,7 @@ use eigenshift_ledger::settings::{Expiry, Policy};
 use serde_json::{Value, json};
 
 fn duration(ms: u64) -> Value {
-    let units = [(3_600_000, "h"), (60_000, "m"), (1000, "s")];
-    let (length, unit) =
-        units.into_iter().find(|(length, _)| ms > 0 && ms.is_multiple_of(*length)).unwrap_or((1, "ms"));
-    json!(format!("{}{unit}", ms / length))
+    json!(eigenshift_types::duration::text(ms))
 }
 
 /// Returns the keys of `[avs.cluster]` with their values. A value's JSON text is TOML, too.

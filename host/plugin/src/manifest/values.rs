@@ -9,7 +9,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use alloy_primitives::FixedBytes;
-use eigenshift_types::Amount;
+use eigenshift_types::{Amount, duration};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 
@@ -205,13 +205,6 @@ impl<const LEAST: u64, const MOST: u64> Number<LEAST, MOST> {
     }
 }
 
-/// Milliseconds as people write them, in the largest unit that fits.
-fn shown(ms: u64) -> String {
-    let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1000, "s")];
-    let (unit, name) = units.into_iter().find(|(unit, _)| ms.is_multiple_of(*unit) && ms > 0).unwrap_or((1, "ms"));
-    format!("\"{}{name}\"", ms / unit)
-}
-
 /// A duration, with its limits in milliseconds.
 pub(super) struct Period<const LEAST: u64, const MOST: u64>;
 
@@ -219,7 +212,8 @@ impl<const LEAST: u64, const MOST: u64> Period<LEAST, MOST> {
     pub fn deserialize<'de, T: From<Duration>, D: Deserializer<'de>>(deserializer: D) -> Result<T, D::Error> {
         let time = String::deserialize(deserializer).ok().and_then(|text| parse_duration(&text).ok());
         let time = time.filter(|time| (u128::from(LEAST)..=MOST.into()).contains(&time.as_millis()));
-        let fix = || format!("write a duration in quotes, from {} to {}", shown(LEAST), shown(MOST));
+        let fix =
+            || format!("write a duration in quotes, from {:?} to {:?}", duration::text(LEAST), duration::text(MOST));
         time.map(Into::into).ok_or_else(|| de::Error::custom(fix()))
     }
 

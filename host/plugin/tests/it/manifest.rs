@@ -188,6 +188,7 @@ fn mistakes_are_named_with_their_line_and_the_fix() {
             7,
             "no key http.follow; did you mean `allow`? There are allow",
         ),
+        (manifest("", "[[trigger]]\ntype = \"timer\"\nname = \"a\"\nevery = \"1d\""), 9, "h\""),
         (manifest("", "[keyvalue]"), 6, "has no effect without \"keyvalue\""),
         (
             manifest("imports = [\"keyvalue\"]", "[keyvalue]\nbytes = 4096\nvalue-bytes = 4097"),

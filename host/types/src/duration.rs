@@ -1,0 +1,20 @@
+//! Durations as people write them in files: `90s`, `2h`.
+
+/// Returns the shortest text for so many milliseconds. It has no days: `avs.toml` and release 0.1 do not take them.
+#[must_use]
+pub fn text(ms: u64) -> String {
+    let units = [(3_600_000, "h"), (60_000, "m"), (1000, "s")];
+    let (length, unit) =
+        units.into_iter().find(|(length, _)| ms > 0 && ms.is_multiple_of(*length)).unwrap_or((1, "ms"));
+    format!("{}{unit}", ms / length)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_duration_has_the_largest_unit_that_leaves_a_whole_number() {
+        assert_eq!([0, 1500, 90_000, 120_000, 86_400_000].map(text), ["0ms", "1500ms", "90s", "2m", "24h"]);
+    }
+}
