@@ -235,7 +235,9 @@ impl fmt::Display for Obstacle {
             Self::Stopping => "its operator is stopping it",
             Self::ChainSilent => "its chain endpoint does not answer, or not what tasks need",
             Self::ChainBehind => "its chain endpoint lacks the newest blocks, or its clock is wrong",
-            Self::NoFunds => "its account cannot pay for transactions, or its chain endpoint refuses them",
+            Self::NoFunds => {
+                "its account cannot pay for transactions, or its configuration, signer or chain endpoint refuses them"
+            }
             Self::NoBundle => "it has not loaded the active bundle, or its operator has not approved it",
             Self::Unreachable => "the others cannot reach it",
         })

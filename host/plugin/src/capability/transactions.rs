@@ -8,7 +8,7 @@ use eigenshift_types::{Address, Amount};
 
 use super::Grants;
 use crate::error::LoadError;
-use crate::manifest::{Manifest, Receiver, TransactionRule, gives_rights};
+use crate::manifest::{Manifest, Receiver, TransactionRule, gives_rights, signature};
 
 /// The transactions that a plugin may send.
 #[derive(Clone, Debug)]
@@ -54,7 +54,11 @@ impl Transactions {
         let Some(selector) = transaction.data.first_chunk::<4>().copied() else {
             return Err(TransactionError::NotListed { call: format!("{to} that calls no function") });
         };
-        let call = || format!("{to}, function 0x{}", hex::encode(selector));
+        let call = || {
+            let known = signature(selector, self.listed.iter().chain(&self.granted));
+            let known = known.map(|signature| format!(" ({signature})")).unwrap_or_default();
+            format!("{to}, function 0x{}{known}", hex::encode(selector))
+        };
         let most = |rules: &[TransactionRule]| {
             let allowing = rules.iter().filter(|rule| rule.is_for(to, service_manager, selector));
             allowing.map(|rule| rule.max_value).max()

@@ -34,8 +34,8 @@ use serde::{Deserialize, Deserializer};
 use crate::egress::Rule;
 pub use asks::Ask;
 pub use read::schema;
-pub(crate) use transactions::gives_rights;
 pub use transactions::{Function, Receiver, TransactionRule};
+pub(crate) use transactions::{gives_rights, signature};
 pub use values::{ConfigValue, parse_duration};
 use values::{Fixed, Hex, Line, List, Name, Number, One, Period, entries};
 

@@ -20,9 +20,19 @@ const ANY: &str = "any";
 /// With these functions of `contracts/Submitters.sol` and `Owned.sol`, an account gives its rights to another account.
 const GIVING_RIGHTS: [&str; 2] = ["nameSubmitter(address,bool)", "transferOwnership(address)"];
 
+fn giving_rights(selector: [u8; 4]) -> Option<&'static str> {
+    GIVING_RIGHTS.into_iter().find(|function| keccak256(function).starts_with(&selector))
+}
+
+/// Returns the signature of the function with this selector, if the host knows it or one of the rules names it.
+pub(crate) fn signature<'a>(selector: [u8; 4], rules: impl Iterator<Item = &'a TransactionRule>) -> Option<&'a str> {
+    let mut named = rules.flat_map(|rule| rule.functions.iter().flatten());
+    giving_rights(selector).or_else(|| Some(&named.find(|function| function.selector == selector)?.signature))
+}
+
 /// Whether the function gives the caller's rights to another account. The other account keeps them when the plugin is gone.
 pub(crate) fn gives_rights(selector: [u8; 4]) -> bool {
-    GIVING_RIGHTS.iter().any(|function| keccak256(function).starts_with(&selector))
+    giving_rights(selector).is_some()
 }
 
 /// The contracts that a rule is for.

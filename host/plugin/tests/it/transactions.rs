@@ -90,6 +90,7 @@ async fn a_plugin_gives_the_operators_rights_away_only_when_manifest_and_operato
             let refused = plugin.check_transaction(&service(), &transaction).unwrap_err();
             assert_eq!(refused.code(), "transaction-gives-rights");
             assert!(refused.to_string().contains("`[[avs.transactions]]`"), "{refused}");
+            assert!(refused.to_string().contains(function), "{refused}");
         }
         for transactions in [vec![], vec![every]] {
             assert_eq!(load(&naming, transactions).await.unwrap_err().code(), "transactions-not-granted");
@@ -119,4 +120,12 @@ async fn a_bundle_that_may_send_more_than_its_operator_allows_is_not_loaded() {
     for rules in [other, paid, any, two.as_str()] {
         load(rules, vec![everything.clone()]).await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn a_refused_call_has_the_name_that_a_rule_gives_its_function() {
+    let plugin = load("", vec![rule(Receiver::Contract(OTHER), &["respond(uint32)"], "0 ether")]).await.unwrap();
+    let refused = |function| plugin.check_transaction(&service(), &call(OTHER, function, "0 ether")).unwrap_err();
+    assert!(refused("respond(uint32)").to_string().contains(" (respond(uint32)); "));
+    assert!(refused("leave()").to_string().contains("function 0xd66d9e19; "));
 }
