@@ -134,6 +134,11 @@ pub(crate) struct Operator {
 
 impl Operator {
     async fn open(args: OperatorArgs) -> Result<Self, CliError> {
+        Self::open_for(args, false).await
+    }
+
+    /// If the operator `leaves`, quorums without an effect are refused: it would leave more than it has named.
+    async fn open_for(args: OperatorArgs, leaves: bool) -> Result<Self, CliError> {
         let config = config::read(&args.config)?;
         let names: Vec<String> = config.avss.iter().map(|avs| avs.id.to_string()).collect();
         let mut chosen = config.avss.into_iter().filter(|avs| args.avs.as_ref().is_none_or(|id| *id == avs.id));
@@ -141,6 +146,11 @@ impl Operator {
             return Err(message(format!("choose an AVS with --avs; the configuration has {}", names.join(", "))));
         };
         if avs.registry_kind != RegistryKind::Middleware && args.quorums.iter().any(|quorum| *quorum != 0) {
+            if leaves {
+                return Err(message(
+                    "with this registry, an operator leaves the whole AVS or nothing: leave out --quorums",
+                ));
+            }
             eprintln!("warning: only with EigenLayer's middleware does an operator choose its quorums");
         }
         let (wallet, bls) = tokio::task::block_in_place(|| keys::of_operator(&avs))?;
@@ -197,7 +207,7 @@ pub async fn run(command: OperatorCommand) -> Result<(), CliError> {
         }
         OperatorCommand::Statement(args) => statement::run(args).await,
         OperatorCommand::Deregister(args) => {
-            let operator = Operator::open(args.operator).await?;
+            let operator = Operator::open_for(args.operator, true).await?;
             let step = operator.leaving().await?;
             let done = "The operator is in none of these quorums.";
             operator.take(("leave the AVS", done), &operator.source, step, &args.delivery).await

@@ -6,7 +6,7 @@ use eigenshift_chain::registry::members::{Allocation, SetContracts};
 use eigenshift_chain::registry::table;
 use eigenshift_chain::registry::waits::{Allocations, Wait};
 use eigenshift_chain::{Chain, TransactionRequest, registry};
-use eigenshift_types::{Address, Bytes, OperatorId, Registry, RegistryKind, TableRegistry};
+use eigenshift_types::{Address, Bytes, OperatorId, Registry, TableRegistry};
 
 use super::{Operator, message};
 use crate::CliError;
@@ -176,11 +176,6 @@ impl Operator {
 
     /// Returns the transaction with which the operator leaves its quorums. Returns `None` if it is in none of them.
     pub(super) async fn leaving(&self) -> Result<Option<TransactionRequest>, CliError> {
-        if self.avs.registry_kind != RegistryKind::Middleware && self.quorums.iter().any(|quorum| *quorum != 0) {
-            return Err(message(
-                "with this registry, an operator leaves the whole AVS or nothing: leave out --quorums",
-            ));
-        }
         match self.avs.registry() {
             Registry::OperatorRegistry(address) => {
                 return Ok(Some(TransactionRequest::call(address, registry::deregister_calldata())));

@@ -351,7 +351,8 @@ async fn an_operator_joins_an_operator_set_and_sees_when_it_is_in_the_operator_t
     assert_eq!(run(&["update-table"]).good(), "The AVS's chain has the newest operator table.\n");
     let said = run(&["status"]).good();
     assert!(said.contains("newest operator table  0 hours old, valid\noperator in that table  yes"), "{said}");
-    assert!(run(&["deregister", "--quorums", "5"]).refused().contains("leave out --quorums"));
+    let refused = run(&["deregister", "--quorums", "5"]).refused();
+    assert!(refused.contains("leave out --quorums") && !refused.contains("warning"), "{refused}");
     assert!(run(&["deregister"]).good().contains("leave the AVS: done"));
     assert!(run(&["status"]).good().contains("member of operator set 5  no"));
 }
