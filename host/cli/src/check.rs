@@ -140,6 +140,7 @@ pub fn run(command: &ConfigCommand) -> Result<(), CliError> {
     let (text, config) = config::read_unchecked(path)?;
     let mut found = mistakes::find(&text, &config);
     found.extend(mistakes::find_new(&text, &config, |_| false));
+    found.extend(mistakes::find_slight(&text, &config));
     found.extend(node(&text, &config.node));
     // A node runs with these.
     let mut warnings = BTreeSet::new();

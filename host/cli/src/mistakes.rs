@@ -197,18 +197,27 @@ pub fn find_new(text: &str, config: &Config, goes_on: impl Fn(&AvsConfig) -> boo
         let of_endpoints = endpoints
             .filter(|(_, urls)| urls.is_some_and(|urls| urls.1.iter().chain([&urls.0]).any(RpcUrl::has_variable)))
             .map(|(key, _)| format!("{key}: variables like ${{KEY}} are not filled in here: write the whole URL"));
+        let mistakes = of_function.chain(of_files).chain(of_join).chain(of_endpoints);
+        found.extend(mistakes.map(|why| place_in_avs(text, index, avs, &why)));
+        let section = format!("avs[{index}].");
+        let addresses = written::mistyped_addresses(text).into_iter();
+        found.extend(addresses.filter(|mistake| mistake.key.starts_with(&section)).map(|mistake| mistake.to_string()));
+    }
+    found
+}
+
+/// Finds what release 0.1 takes although it is wrong, and what does not keep an AVS from working. Every AVS runs with it.
+pub fn find_slight(text: &str, config: &Config) -> Vec<String> {
+    let mut found = Vec::new();
+    for (index, avs) in config.avss.iter().enumerate() {
         let of_sender = (avs.sender_password.is_some() && avs.sender_key.is_none())
             .then(|| "sender-password: it needs sender-key; name the key's file, or delete this line".to_owned());
         let settings = avs.cluster.clone().and_then(|cluster| cluster.settings(avs.registry(), avs.curve).ok());
         let of_cluster = settings.as_ref().and_then(contradiction).map(|why| format!("cluster: {why}"));
         let of_timers = avs.timers.iter().find(|timer| !(1..=64).contains(&timer.name.len()));
         let of_timers = of_timers.map(|_| "timer: give each timer a name of 1 to 64 bytes".to_owned());
-        let of_keys = of_sender.into_iter().chain(of_cluster).chain(of_timers);
-        let mistakes = of_function.chain(of_files).chain(of_join).chain(of_endpoints).chain(of_keys);
+        let mistakes = of_sender.into_iter().chain(of_cluster).chain(of_timers);
         found.extend(mistakes.map(|why| place_in_avs(text, index, avs, &why)));
-        let section = format!("avs[{index}].");
-        let addresses = written::mistyped_addresses(text).into_iter();
-        found.extend(addresses.filter(|mistake| mistake.key.starts_with(&section)).map(|mistake| mistake.to_string()));
     }
     found
 }

@@ -401,7 +401,7 @@ pub async fn run(args: RunArgs) -> Result<(), CliError> {
     let filter = config.node.log.as_deref().unwrap_or("info");
     crate::logs::install(filter, config.node.log_format, logs.clone(), Some(trail));
     for why in config::tolerated(&args.config) {
-        tracing::warn!("the configuration has a mistake, and this node goes on as before: {why}");
+        tracing::warn!("the configuration has a mistake, and this node runs with it: {why}");
     }
     // Read the files first: if no AVS has usable files, stop before the node creates its data directory.
     let read = || config.avss.iter().map(|avs| (avs.clone(), Files::read(avs))).collect();

@@ -18,10 +18,10 @@ pub fn read(path: &Path) -> Result<Config, FileError> {
     checked(&text, config).map_err(|why| file(path, why))
 }
 
-/// Returns the mistakes with which this node has run before.
+/// Returns the mistakes with which [`read`] may take the file.
 pub fn tolerated(path: &Path) -> Vec<String> {
-    let known = read_unchecked(path).map(|(text, config)| mistakes::find_new(&text, &config, |_| false));
-    known.unwrap_or_default()
+    let Ok((text, config)) = read_unchecked(path) else { return Vec::new() };
+    [mistakes::find_new(&text, &config, |_| false), mistakes::find_slight(&text, &config)].concat()
 }
 
 /// The file that commands read when `--config` names none.

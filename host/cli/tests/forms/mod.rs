@@ -182,10 +182,6 @@ const REFUSED: &[(&str, &str)] = &[
     ("replace-after = \"1h\"", "line N: the key `replace-after` belongs under [node]: move it there"),
     ("[cluster]", "line N: write `cluster` as a section with the heading [avs.cluster]"),
     ("[[timer]]", "line N: write `timer` as a section with the heading [[avs.timer]]"),
-    (
-        "sender-password = \"x\"",
-        "line N (sender-password): it needs sender-key; name the key's file, or delete this line",
-    ),
     // URLs and paths.
     (
         "sender-key = \"$HOME/key\"",
@@ -438,7 +434,6 @@ fn values_that_cannot_work_together_are_named_with_their_line_and_the_cure() {
     }
     for (to, expected) in [
         ("[avs.cluster] # new\nthresholds = [40]", "(cluster): two answers can reach a threshold of 50 or less"),
-        ("[avs.cluster]\nwindow = \"2m\"", "(cluster): tasks would expire while the aggregator waits"),
         ("[avs.cluster]\nthresholds = [67, 67]", "(cluster): each quorum needs one threshold"),
     ] {
         let (error, line) = mistake("[avs.cluster]\nquorums = [0]\nthresholds = [67]", to);
@@ -449,10 +444,24 @@ fn values_that_cannot_work_together_are_named_with_their_line_and_the_cure() {
     let second =
         format!("line {} (name): two timers", GOOD.lines().position(|line| line == "[avs.cluster]").unwrap() + 5);
     assert!(error.contains(&second), "{error}");
-    let (error, _) = mistake("[avs.cluster]", &format!("{}[avs.cluster]", timer.replace("\"a\"", "\"\"")));
-    assert!(error.contains("(timer): give each timer a name"), "{error}");
-    let (error, _) = mistake("expiry = \"60s\"", "expiry-blocks = 5\nreference-lag = 5");
-    assert!(error.contains("make expiry-blocks larger than reference-lag"), "{error}");
+}
+
+#[test]
+fn a_mistake_that_release_0_1_ran_with_is_named_and_does_not_stop_a_new_node() {
+    for (from, to, expected) in [
+        ("[[avs]]", "[[avs]]\nsender-password = \"x\"", "(sender-password): it needs sender-key; name the key's file"),
+        ("expiry = \"60s\"", "window = \"2m\"", "(cluster): tasks would expire while the aggregator waits"),
+        ("expiry = \"60s\"", "expiry-blocks = 5\nreference-lag = 5", "make expiry-blocks larger than reference-lag"),
+        (
+            "[avs.cluster]",
+            "[[avs.timer]]\nname = \"\"\nevery = \"1s\"\n[avs.cluster]",
+            "(timer): give each timer a name",
+        ),
+    ] {
+        let text = GOOD.replacen(from, to, 1);
+        let found = crate::mistakes::find_slight(&text, &parse(&text).unwrap());
+        assert!(matches!(found.as_slice(), [why] if why.starts_with("line ") && why.contains(expected)), "{found:?}");
+    }
 }
 
 #[test]
