@@ -1,0 +1,298 @@
+//! Starts one cluster: its chain, its contracts, its settings and its operators.
+
+mod operating;
+mod operator;
+
+use std::future::Future;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use eigenshift_chain::{Chain, EmbeddedChain, EmbeddedOptions, Wallet};
+use eigenshift_env::Env;
+use eigenshift_env::sim::{Dice, Machine, World};
+use eigenshift_ledger::settings::{Expiry, Mode, Policy, RotationSettings};
+use eigenshift_ledger::{Settings, State};
+use eigenshift_node::local::{deploy_registry, register_operators, setup};
+use eigenshift_node::{Curve, OperatorKeys};
+use eigenshift_types::{Address, Quorums, Service};
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+use tokio::time::sleep;
+use tracing::Instrument;
+
+use crate::contract::{self, THRESHOLD};
+use crate::endpoint::Endpoint;
+use crate::neighbour::Neighbour;
+use crate::report::{fail, untested};
+use crate::truth::Truth;
+pub use operating::observe;
+pub use operator::{ALL_BUT_KEY, EVERYTHING, LOG, Operator, Order};
+
+pub const BLOCK: Duration = Duration::from_secs(1);
+const FINALITY: u64 = 4;
+/// As on Ethereum.
+pub const LATE_FINALITY: u64 = 64;
+
+/// The data directory of every node.
+const DATA: &str = "/data";
+
+/// What kind of cluster to start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// The seed determines the settings.
+    Drawn,
+    /// All operators vote, and the founder leads. It aggregates all tasks, or they are assigned in turn. Requests create tasks directly,
+    /// and the answers go to an account that takes every transaction.
+    Steady(Mode),
+    /// Like [`Kind::Steady`], but leadership moves after each task, too.
+    Rotating(Mode),
+    /// Like [`Kind::Drawn`], on a chain whose blocks become final late. Each node runs a second AVS, with the same account.
+    Shared,
+}
+
+impl Kind {
+    const fn is_drawn(self) -> bool {
+        matches!(self, Self::Drawn | Self::Shared)
+    }
+}
+
+pub struct Cluster {
+    pub world: World,
+    pub truth: Truth,
+    pub chain: EmbeddedChain,
+    /// Owns the contracts.
+    pub owner: Wallet,
+    pub publisher: Wallet,
+    pub env: Env,
+    pub service: Service,
+    /// Whether answers go to the contract.
+    pub submits: bool,
+    kind: Kind,
+    observes: bool,
+    pub settings: Settings,
+    pub operators: Vec<Operator>,
+    pub neighbour: Option<Neighbour>,
+    /// Whether the AVS's logic makes no faults, and timers no tasks.
+    pub calm: Arc<AtomicBool>,
+    /// Whether the AVS's logic gives another answer each time.
+    pub fickle: Arc<AtomicBool>,
+    /// Whether one answer of 40 is another one by chance.
+    pub noisy: Arc<AtomicBool>,
+    /// Whether a node has lost files that no crash takes.
+    has_lost: AtomicBool,
+    /// Files from a backup with which a node did not start.
+    pub refused_files: Mutex<Vec<PathBuf>>,
+    pub dice: Dice,
+}
+
+/// Waits until `holds` returns nothing. Ends the process if it still returns an obstacle after `limit`.
+pub async fn until(rule: &str, limit: Duration, holds: impl Fn() -> Option<String>) {
+    let deadline = tokio::time::Instant::now() + limit;
+    while let Some(obstacle) = holds() {
+        if tokio::time::Instant::now() >= deadline {
+            fail(rule, format_args!("still after {limit:?}: {obstacle}"));
+        }
+        sleep(Duration::from_millis(100)).await;
+    }
+}
+
+/// Ends the process if the set-up fails: no fault has begun yet.
+async fn set_up<T, E: std::fmt::Display>(what: &str, work: impl Future<Output = Result<T, E>>) -> T {
+    match work.await {
+        Ok(done) => done,
+        Err(error) => fail("a cluster starts", format_args!("{what}: {error}")),
+    }
+}
+
+/// Draws the settings of a cluster.
+fn settings(registry: Address, publisher: Address, dice: &Dice) -> Settings {
+    let mode = if dice.once_in(2) { Mode::Assignment } else { Mode::Leadership };
+    let policy = match dice.below(3) {
+        0 => Policy::AfterTask,
+        1 => Policy::Every(3),
+        _ => Policy::Sticky,
+    };
+    let defaults = Settings::new(registry);
+    Settings {
+        quorums: Quorums { numbers: vec![0], thresholds: vec![THRESHOLD] },
+        expiry: if dice.once_in(2) { Expiry::Ms(30_000) } else { Expiry::Blocks(30) },
+        confirmations: [Some(0), Some(1), Some(2), None].get(dice.below(4) as usize).copied().flatten(),
+        rotation: RotationSettings { policy, mode, ..defaults.rotation },
+        max_open_tasks: if mode == Mode::Assignment { 8 } else { 1 },
+        max_voters: if dice.once_in(2) { 3 } else { 7 },
+        publishers: vec![publisher],
+        ..defaults
+    }
+}
+
+/// The settings of [`Kind::Steady`].
+fn steady(mode: Mode, registry: Address, publisher: Address, nodes: u64) -> Settings {
+    let defaults = Settings::new(registry);
+    let policy = if mode == Mode::Leadership { Policy::Sticky } else { Policy::AfterTask };
+    Settings {
+        quorums: Quorums { numbers: vec![0], thresholds: vec![THRESHOLD] },
+        rotation: RotationSettings { policy, mode, ..defaults.rotation },
+        confirmations: Some(0),
+        max_voters: u32::try_from(nodes).unwrap_or(u32::MAX),
+        window_ms: 0,
+        max_open_tasks: if mode == Mode::Assignment { 8 } else { 1 },
+        publishers: vec![publisher],
+        ..defaults
+    }
+}
+
+/// Describes the members if not everybody is one and fit.
+pub fn missing_members(state: &State, everybody: usize) -> Option<String> {
+    let unfit = state.members.iter().filter(|(node, _)| !state.is_fit(**node));
+    let unfit: Vec<_> = unfit.map(|(node, member)| (node, member.down, &member.obstacles)).collect();
+    let (members, voters, leader) = (state.members.len(), &state.voters, state.leader);
+    (members != everybody || !unfit.is_empty()).then(|| {
+        format!(
+            "{members} of {everybody} members; unfit: {unfit:?}, voters: {voters:?}, leader: {leader}, {:?}",
+            state.rotation
+        )
+    })
+}
+
+impl Cluster {
+    /// Deploys the contracts, registers the operators and starts their nodes.
+    pub async fn start(kind: Kind, observes: bool, seed: u64, nodes: u64, world: World, truth: Truth) -> Arc<Self> {
+        let dice = Dice::new(seed.wrapping_add(1));
+        // The chain and its owner are on a machine that never fails.
+        let env = Machine::new(&world, 200).env();
+        let wallet = || async { Wallet::random(&env) };
+        let (owner, publisher) = (set_up("the owner", wallet()).await, set_up("the publisher", wallet()).await);
+        let stranger = set_up("a stranger", wallet()).await;
+        let mut keys = Vec::new();
+        for _ in 0..nodes {
+            keys.push(set_up("keys", async { OperatorKeys::random(&env, Curve::Bn254) }).await);
+        }
+        let accounts = keys.iter().map(|keys| keys.wallet.address()).chain([owner.address(), stranger.address()]);
+        let options = EmbeddedOptions {
+            block_interval: BLOCK,
+            finality_depth: if kind == Kind::Shared { LATE_FINALITY } else { FINALITY },
+            funded: accounts.collect(),
+            ..EmbeddedOptions::default()
+        };
+        let chain = set_up("the chain", async { EmbeddedChain::start(options, &env) }).await;
+        let by_owner = setup(&chain, &env, &owner);
+        let registry = set_up("the registry", deploy_registry(&by_owner, Curve::Bn254)).await;
+        let submits = kind != Kind::Drawn || !dice.once_in(3);
+        let service_manager = if kind.is_drawn() {
+            set_up("the contract", contract::deploy(&by_owner, registry)).await
+        } else {
+            Address::repeat_byte(5)
+        };
+        set_up("the operators", register_operators(&by_owner, registry, &keys)).await;
+        // A task's reference block is older than the head, and must know the operators.
+        sleep(BLOCK * 3).await;
+        let service = Service {
+            avs: set_up("a name", async { "oracle".parse() }).await,
+            chain_id: chain.chain_id(),
+            service_manager,
+        };
+        let mut orders = Vec::new();
+        let operator = |(number, keys): (u64, OperatorKeys)| {
+            let (sender, receiver) = mpsc::unbounded_channel();
+            orders.push(receiver);
+            Operator {
+                number,
+                keys,
+                endpoint: Endpoint::new(Arc::new(chain.clone()), stranger.clone()),
+                machine: Mutex::new(Machine::new(&world, number)),
+                clock_error: Mutex::default(),
+                running: Mutex::new(None),
+                node: Mutex::default(),
+                obstacle: Mutex::default(),
+                cluster_id: Mutex::default(),
+                sight: Arc::default(),
+                is_keyless: AtomicBool::new(seed % 3 == 2 && number > 1),
+                statement: Mutex::default(),
+                backup: Mutex::default(),
+                replaced: Mutex::default(),
+                orders: sender,
+            }
+        };
+        let operators = (1..).zip(keys).map(operator).collect();
+        let settings = match kind {
+            Kind::Drawn => settings(registry, publisher.address(), &dice),
+            Kind::Shared => Settings { confirmations: Some(1), ..settings(registry, publisher.address(), &dice) },
+            Kind::Steady(mode) => steady(mode, registry, publisher.address(), nodes),
+            Kind::Rotating(mode) => {
+                let steady = steady(mode, registry, publisher.address(), nodes);
+                Settings { rotation: RotationSettings { policy: Policy::AfterTask, ..steady.rotation }, ..steady }
+            }
+        };
+        let neighbour = (kind == Kind::Shared).then(|| {
+            let endpoints = (0..nodes).map(|_| Endpoint::new(Arc::new(chain.clone()), stranger.clone())).collect();
+            Neighbour { settings: steady(Mode::Assignment, registry, publisher.address(), nodes), endpoints }
+        });
+        let cluster = Arc::new(Self {
+            world,
+            truth,
+            chain: chain.clone(),
+            owner: owner.clone(),
+            publisher,
+            env: env.clone(),
+            service,
+            submits,
+            kind,
+            observes,
+            settings,
+            operators,
+            neighbour,
+            calm: Arc::new(AtomicBool::new(true)),
+            fickle: Arc::default(),
+            noisy: Arc::default(),
+            has_lost: AtomicBool::new(false),
+            refused_files: Mutex::default(),
+            dice,
+        });
+        for (at, orders) in orders.into_iter().enumerate() {
+            let operating = Arc::clone(&cluster);
+            let span = tracing::error_span!("operator", operator = at + 1);
+            tokio::spawn(async move { operating.operate(at, orders).await }.instrument(span));
+            cluster.until_running(at).await;
+        }
+        if kind == Kind::Shared {
+            // A reorganisation must not move events into blocks before the cluster's first one.
+            sleep(BLOCK * 64).await;
+        }
+        cluster.calm.store(!kind.is_drawn(), Ordering::Relaxed);
+        cluster
+    }
+
+    async fn until_running(&self, at: usize) {
+        until("a cluster starts", Duration::from_secs(60), || self.operators.get(at)?.missing()).await;
+    }
+
+    /// What an operator's node still lacks.
+    pub fn obstacle(&self) -> Option<String> {
+        let alone = |operator: &Operator| operator.handle()?.read(|state| missing_members(state, self.operators.len()));
+        let not_joined = || {
+            self.operators
+                .iter()
+                .find_map(|operator| Some(format!("operator {} sees {}", operator.number, alone(operator)?)))
+        };
+        self.operators.iter().find_map(Operator::missing).or_else(not_joined)
+    }
+
+    /// Waits until all operators are well, and all that may vote do. Returns the first three.
+    pub async fn settled(&self) -> [&Operator; 3] {
+        self.calm.store(true, Ordering::Relaxed);
+        let missing = || (!self.can_lose_one()).then(|| self.obstacle().unwrap_or_default());
+        until("everybody recovers", Duration::from_secs(150), missing).await;
+        // A change of voters may have one more step.
+        sleep(Duration::from_secs(2)).await;
+        let Some(first) = self.operators.first_chunk::<3>() else { untested("three operators run") };
+        first.each_ref()
+    }
+
+    /// Whether all operators are well, and at least three vote. No cluster survives the loss of half of its voters' disks.
+    pub fn can_lose_one(&self) -> bool {
+        let votes = |operator: &Operator| operator.handle().map_or(0, |handle| handle.read(|state| state.voters.len()));
+        self.obstacle().is_none() && self.operators.iter().all(|operator| votes(operator) > 2)
+    }
+}

@@ -1,0 +1,301 @@
+//! Keeps each operator's node running, as its service manager and a person do.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use eigenshift_chain::signer::sign_join;
+use eigenshift_chain::{Chain, Elsewhere};
+use eigenshift_consensus::Timing;
+use eigenshift_engine::{AvsHandle, Timeouts, Urls};
+use eigenshift_env::Env;
+use eigenshift_ledger::Settings;
+use eigenshift_node::local::loopback;
+use eigenshift_node::statement::Draft;
+use eigenshift_node::{AvsOptions, AvsSetup, Entrance, Logic, Node, NodeError, NodeOptions, Snapshots, Source};
+use eigenshift_types::{AvsId, SignedJoin};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::{Cluster, DATA, Operator, Order};
+use crate::logic::{Oracle, Versions, version};
+use crate::report::fail;
+use crate::truth::{SETTINGS_PAUSE, Truth};
+
+impl Cluster {
+    fn node_options(operator: &Operator) -> NodeOptions {
+        let ip = operator.machine.lock().ip();
+        NodeOptions {
+            raft: (ip, 9000).into(),
+            http: (ip, 9001).into(),
+            snapshots: Snapshots { every: 40, keep_logs: 20 },
+            timing: Timing::default(),
+            timeouts: Timeouts { stuck_after: Duration::from_secs(15), ..Timeouts::default() },
+            ..loopback(Path::new(DATA))
+        }
+    }
+
+    pub fn entrance(&self, operator: &Operator, is_founder: bool, settings: &Settings) -> Entrance {
+        if is_founder {
+            let start_block = self.chain.heads().borrow().block.number;
+            return Entrance::Found { settings: Box::new(settings.clone()), start_block };
+        }
+        let others = self.operators.iter().filter(|other| other.number != operator.number);
+        let urls = others.map(|other| format!("http://{}:9001", other.machine.lock().ip())).collect();
+        Entrance::Join { urls, registry: settings.registry }
+    }
+
+    fn avs_options(&self, operator: &Operator, env: &Env) -> AvsOptions {
+        // Once the founder has members, it can only come back to its cluster.
+        let is_founder = operator.number == 1 && self.truth.last_applied() == 0;
+        let entrance = self.entrance(operator, is_founder, &self.settings);
+        let chain: Arc<dyn Chain> = Arc::new(operator.endpoint.clone());
+        let oracle = self.oracle(operator, env, &chain);
+        let others = Arc::new(Versions { oracle: oracle.clone() });
+        let logic = Logic::NativeVersions { first: Arc::new(oracle), others };
+        let options = AvsOptions::new(self.service.clone(), entrance, operator.keys.clone(), chain, logic);
+        AvsOptions { publishers: vec![self.publisher.address()], share_bls_key: self.neighbour.is_some(), ..options }
+    }
+
+    pub fn oracle(&self, operator: &Operator, env: &Env, chain: &Arc<dyn Chain>) -> Oracle {
+        Oracle {
+            digest: version(0).digest(),
+            dice: self.dice.clone(),
+            calm: Arc::clone(&self.calm),
+            fickle: Arc::clone(&self.fickle),
+            noisy: Arc::clone(&self.noisy),
+            observes: self.observes,
+            sight: Arc::clone(&operator.sight),
+            env: env.clone(),
+            contract: self.submits.then_some(self.service.service_manager),
+            creates_on_chain: self.kind.is_drawn(),
+            chain: Arc::clone(chain),
+        }
+    }
+
+    fn avs_setup(&self, operator: &Operator, env: &Env) -> AvsSetup {
+        let mut setup = AvsSetup::from(self.avs_options(operator, env));
+        setup.cluster_id = *operator.cluster_id.lock();
+        setup.settings_pause = SETTINGS_PAUSE;
+        if operator.is_keyless.load(Ordering::Relaxed) {
+            let account = Arc::new(Elsewhere(operator.keys.wallet.address()));
+            // The contract takes transactions from operators only.
+            setup.options.transactions.sender = Some(std::mem::replace(&mut setup.options.wallet, account));
+            setup.statement.clone_from(&operator.statement.lock());
+        }
+        setup
+    }
+
+    /// The operator signs a new statement, as its node has asked.
+    async fn sign_statement(&self, operator: &Operator, node: &Node) -> Option<SignedJoin> {
+        let (env, wallet) = (operator.env(), &operator.keys.wallet);
+        let Entrance::Join { urls: members, .. } = self.avs_options(operator, &env).entrance else { return None };
+        let urls = Urls { raft: node.raft_url().to_owned(), http: node.http_url().to_owned() };
+        let draft = Draft {
+            data_dir: Path::new(DATA),
+            service: self.service.clone(),
+            operator: wallet.address(),
+            urls,
+            members: Some(&members),
+        };
+        sign_join(wallet, draft.message(&env, &self.chain).await.ok()?).await.ok()
+    }
+
+    async fn run(self: &Arc<Self>, operator: &Operator) -> Result<Node, NodeError> {
+        let env = operator.env();
+        let node = Node::start(env.clone(), Self::node_options(operator)).await?;
+        node.configured_by(Arc::new(Configuration {
+            cluster: Arc::clone(self),
+            operator: operator.number,
+            env: env.clone(),
+        }));
+        let options = || self.avs_setup(operator, &env);
+        let added = match node.add(options()).await {
+            Err(NodeError::Paused) => node.resume(options()).await,
+            Err(NodeError::Left) => node.rejoin(options()).await,
+            Err(NodeError::Removed { .. } | NodeError::LogLost { .. }) => {
+                match node.remove(&self.service.avs, true).await {
+                    Ok(()) => node.rejoin(options()).await,
+                    Err(error) => Err(error),
+                }
+            }
+            added => added,
+        };
+        // A process with other AVSs goes on.
+        if let Err(error) = added {
+            tracing::warn!("the AVS does not start: {error}");
+        }
+        Ok(node)
+    }
+
+    /// Keeps an operator's node running: does what its service manager does, and what the node asks a person to do.
+    pub(super) async fn operate(self: Arc<Self>, at: usize, mut orders: mpsc::UnboundedReceiver<Order>) {
+        let Some(operator) = self.operators.get(at) else { return };
+        loop {
+            let mut off = operator.disk().is_off();
+            let started = tokio::select! {
+                biased;
+                _ = off.wait_for(|off| *off) => None,
+                started = self.run(operator) => Some(started),
+            };
+            let node = match started {
+                Some(Ok(running)) => running,
+                Some(Err(error)) => {
+                    tracing::warn!("the node does not start: {error}");
+                    *operator.obstacle.lock() = error.to_string();
+                    self.refuse_old_file(operator);
+                    sleep(Duration::from_secs(1)).await;
+                    continue;
+                }
+                None => {
+                    operator.machine.lock().crash();
+                    continue;
+                }
+            };
+            let mut fatal = node.fatal();
+            *operator.node.lock() = Some(node.clone());
+            let order = tokio::select! {
+                biased;
+                _ = off.wait_for(|off| *off) => Order::Crash,
+                _ = fatal.wait_for(Option::is_some) => Order::Kill,
+                () = self.follow(&node, operator) => Order::Restart,
+                order = orders.recv() => order.unwrap_or(Order::Crash),
+            };
+            let loses =
+                matches!(order, Order::Lose(_)) && self.can_lose_one() && !self.has_lost.swap(true, Ordering::Relaxed);
+            operator.node.lock().take();
+            let member = operator.running.lock().take().map(|handle| handle.identity().node);
+            self.world.note((order, at));
+            tracing::info!("{order:?}");
+            let ended = node.clone();
+            let ending = async {
+                if order == Order::Leave
+                    && let Err(error) = self.leave(&ended).await
+                {
+                    tracing::info!("not left: {error}");
+                }
+                ended.retire().await;
+                ended.shutdown().await;
+            };
+            let is_dead = matches!(order, Order::Crash | Order::Kill | Order::Lose(_))
+                || tokio::select! {
+                    biased;
+                    _ = off.wait_for(|off| *off) => true,
+                    () = ending => false,
+                    // The operator loses patience.
+                    () = sleep(Duration::from_secs(60)) => true,
+                };
+            if is_dead {
+                node.kill();
+                let mut machine = operator.machine.lock();
+                if order == Order::Kill { machine.kill_processes() } else { machine.crash() }
+            }
+            match order {
+                Order::Lose(folders) if loses => {
+                    member.into_iter().for_each(|node| self.truth.has_lost_votes(node));
+                    folders.iter().for_each(|folder| operator.disk().lose(Path::new(folder)));
+                }
+                Order::BackUp => *operator.backup.lock() = operator.disk().files(),
+                Order::Restore { file } => operator.restore(file),
+                _ => {}
+            }
+            sleep(self.dice.between(Duration::from_millis(10), Duration::from_secs(3))).await;
+        }
+    }
+
+    /// Follows the AVS, which the node may give up and start again. Returns when the cluster has removed the node: then its message
+    /// tells a person to add the AVS anew. After other failures nobody helps.
+    async fn follow(&self, node: &Node, operator: &Operator) {
+        let mut observing = JoinSet::new();
+        loop {
+            if let Some(why) = node.list().into_iter().find_map(|entry| entry.failure) {
+                operator.running.lock().take();
+                observing.abort_all();
+                if why.code == "halted" {
+                    fail("no node halts", format_args!("operator {}: {}", operator.number, why.message));
+                }
+                *operator.obstacle.lock() = why.message;
+                if why.code == "no-statement" {
+                    *operator.statement.lock() = self.sign_statement(operator, node).await;
+                    return;
+                }
+                if why.code == "removed" || self.refuse_old_file(operator) {
+                    return;
+                }
+            } else if operator.handle().is_none()
+                && let Some(handle) = node.running(&self.service.avs)
+            {
+                self.truth.runs(handle.identity().node);
+                *operator.running.lock() = Some(handle.clone());
+                observing.spawn(observe(self.truth.clone(), handle, self.env.clone()));
+            }
+            sleep(Duration::from_millis(500)).await;
+        }
+    }
+
+    /// Takes the newer file again, if one was restored. Returns false if none was.
+    fn refuse_old_file(&self, operator: &Operator) -> bool {
+        let replaced = operator.replaced.lock().take();
+        let Some((path, newest)) = replaced else { return false };
+        operator.write(&path, &newest);
+        self.refused_files.lock().push(path);
+        true
+    }
+
+    async fn leave(&self, node: &Node) -> Result<(), NodeError> {
+        node.pause(&self.service.avs).await?;
+        match node.remove(&self.service.avs, false).await {
+            // The operator does what the message says.
+            Err(NodeError::NotLeft(_)) if self.has_majority() => node.remove(&self.service.avs, true).await,
+            left => left,
+        }
+    }
+
+    /// Whether the operators whose nodes run now can go on without the others.
+    fn has_majority(&self) -> bool {
+        let running: Vec<_> = self.operators.iter().filter_map(Operator::handle).collect();
+        let newest = running.iter().map(|handle| handle.read(|state| (state.applied, state.voters.clone()))).max();
+        let (_, voters) = newest.unwrap_or_default();
+        running.iter().filter(|handle| voters.contains(&handle.identity().node)).count() * 2 > voters.len()
+    }
+}
+
+/// What an operator's configuration file says.
+struct Configuration {
+    cluster: Arc<Cluster>,
+    operator: u64,
+    env: Env,
+}
+
+#[async_trait]
+impl Source for Configuration {
+    async fn check(&self, _: &AvsId) -> Result<(), NodeError> {
+        Ok(())
+    }
+
+    async fn options(&self, avs: &AvsId) -> Result<AvsOptions, NodeError> {
+        Err(NodeError::NotConfigured(avs.clone()))
+    }
+
+    async fn setup(&self, avs: &AvsId) -> Result<AvsSetup, NodeError> {
+        let operator = self.cluster.operators.iter().find(|operator| operator.number == self.operator);
+        let options = operator.map(|operator| self.cluster.avs_setup(operator, &self.env));
+        options.ok_or_else(|| NodeError::NotConfigured(avs.clone()))
+    }
+
+    fn found(&self, _: &AvsId) {}
+}
+
+/// Checks what a node sees, at each change.
+pub async fn observe(truth: Truth, handle: AvsHandle, env: Env) {
+    let (node, mut changes) = (handle.identity().node, handle.changes());
+    loop {
+        handle.read(|state| truth.check(node, state, env.clock.unix_ms()));
+        if changes.changed().await.is_err() {
+            return;
+        }
+    }
+}
