@@ -100,6 +100,11 @@ impl Endpoint {
         Ok(nonces.clone().any(|nonce| nonce > next) && nonces.all(|nonce| nonce != next))
     }
 
+    /// The nonces of the transactions that the operator sent first after `start`.
+    pub fn nonces_after(&self, start: Instant) -> BTreeSet<u64> {
+        self.sent.lock().values().filter(|(_, sent)| *sent >= start).map(|(nonce, _)| *nonce).collect()
+    }
+
     /// The highest nonce that the operator has sent a transaction with.
     pub fn last_nonce(&self) -> Option<u64> {
         self.sent.lock().values().map(|(nonce, _)| *nonce).max()

@@ -11,11 +11,12 @@ use eigenshift_ledger::command::Obstacle;
 use eigenshift_ledger::{Command, Phase, Settings};
 use eigenshift_node::{AvsOptions, Logic};
 use eigenshift_types::{Address, Amount, Outcome, Service, U256};
+use futures::future::join_all;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::Instrument;
 
-use crate::cluster::{Cluster, LATE_FINALITY, Operator, Order, missing_members, observe, until};
+use crate::cluster::{BLOCK, Cluster, LATE_FINALITY, Operator, Order, missing_members, observe, until};
 use crate::endpoint::{Endpoint, Health};
 use crate::logic::Oracle;
 use crate::report::{fail, untested};
@@ -179,6 +180,50 @@ impl Street {
         }
     }
 
+    /// Requests a task of the second AVS at each operator, all at the same time. Their numbers begin with `first`.
+    async fn request_everywhere(&self, first: u32) {
+        let requests = (first..).zip(&self.cluster.operators).map(async |(number, operator)| {
+            let Some(handle) = self.handle(operator) else { untested("the second AVS runs") };
+            drop(handle.request_task(format!("last-{number}"), task(number)).await);
+        });
+        join_all(requests).await;
+    }
+
+    /// Has both AVSs send in the same blocks. Fails if one of them takes a nonce of the other.
+    async fn send_together(&self) {
+        let (cluster, start) = (&self.cluster, Instant::now());
+        let first = async {
+            for number in 0..3 {
+                storm::request(Arc::clone(cluster), 1, format!("together-{number}"), Acknowledged::default()).await;
+            }
+        };
+        let second = async {
+            for block in 0..8 {
+                futures::join!(self.request_everywhere(2_000 + block * 100), sleep(BLOCK));
+            }
+        };
+        futures::join!(first, second);
+        until("every task ends in time", RECOVERY, || self.unfinished()).await;
+        storm::recover(cluster).await;
+        for operator in &cluster.operators {
+            let both = &operator.endpoint.nonces_after(start) & &self.endpoint(operator).nonces_after(start);
+            if !both.is_empty() {
+                let number = operator.number;
+                fail("two AVSs take different nonces", format_args!("both have sent {both:?} at operator {number}"));
+            }
+        }
+    }
+
+    /// Has the second AVS leave gaps that no later task fills.
+    async fn skip_nonces(&self) {
+        let set = |health| self.neighbour().endpoints.iter().for_each(|endpoint| endpoint.set(health));
+        set(Health::Ahead);
+        self.request_everywhere(3_000).await;
+        sleep(BLOCK * 2).await;
+        set(Health::Good);
+        until("every task ends in time", RECOVERY, || self.unfinished()).await;
+    }
+
     /// Fails if a transaction that either AVS has sent waits for a nonce that nobody uses.
     async fn check_nonces(&self) {
         for operator in &self.cluster.operators {
@@ -220,12 +265,14 @@ pub async fn shared_account(cluster: Arc<Cluster>) {
             street.fault(*kind).await;
         }
     });
-    futures::future::join_all(lanes).await;
+    join_all(lanes).await;
     working.abort_all();
 
     storm::recover(&cluster).await;
     storm::finish_one(&cluster).await;
     street.answer_tasks().await;
+    street.send_together().await;
+    street.skip_nonces().await;
     storm::check_end(&cluster, &acknowledged).await;
     street.check_nonces().await;
 }
