@@ -1,8 +1,8 @@
 //! Finds mistakes in a configuration: text that cannot be read, and values that cannot work together.
 //!
 //! Each error names the line and the key, and says what to write there. `eigenshift run` refuses such a file before the node
-//! starts. `eigenshift config check` shows the first text that cannot be read, or else all mistakes, also those in the files
-//! that the configuration names.
+//! starts, unless its mistakes are slight. `eigenshift config check` shows the first text that cannot be read, or else all
+//! mistakes, also those in the files that the configuration names.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -11,6 +11,7 @@ use std::path::Path;
 use eigenshift_bls::Curve;
 use eigenshift_chain::RpcUrl;
 use eigenshift_consensus::Timing;
+use eigenshift_ledger::settings::Expiry;
 use eigenshift_plugin::written;
 use eigenshift_plugin::written::toml::{What, keys};
 use eigenshift_types::{Address, RegistryKind};
@@ -197,7 +198,8 @@ pub fn find_new(text: &str, config: &Config, goes_on: impl Fn(&AvsConfig) -> boo
         let of_endpoints = endpoints
             .filter(|(_, urls)| urls.is_some_and(|urls| urls.1.iter().chain([&urls.0]).any(RpcUrl::has_variable)))
             .map(|(key, _)| format!("{key}: variables like ${{KEY}} are not filled in here: write the whole URL"));
-        let mistakes = of_function.chain(of_files).chain(of_join).chain(of_endpoints);
+        let of_cluster = of_expiry(avs, |expiry| matches!(expiry, Expiry::Blocks(_)));
+        let mistakes = of_function.chain(of_files).chain(of_join).chain(of_endpoints).chain(of_cluster);
         found.extend(mistakes.map(|why| place_in_avs(text, index, avs, &why)));
         let section = format!("avs[{index}].");
         let addresses = written::mistyped_addresses(text).into_iter();
@@ -212,14 +214,20 @@ pub fn find_slight(text: &str, config: &Config) -> Vec<String> {
     for (index, avs) in config.avss.iter().enumerate() {
         let of_sender = (avs.sender_password.is_some() && avs.sender_key.is_none())
             .then(|| "sender-password: it needs sender-key; name the key's file, or delete this line".to_owned());
-        let settings = avs.cluster.clone().and_then(|cluster| cluster.settings(avs.registry(), avs.curve).ok());
-        let of_cluster = settings.as_ref().and_then(contradiction).map(|why| format!("cluster: {why}"));
+        // Tasks end in time while all operators sign.
+        let of_cluster = of_expiry(avs, |expiry| matches!(expiry, Expiry::Ms(_)));
         let of_timers = avs.timers.iter().find(|timer| !(1..=64).contains(&timer.name.len()));
         let of_timers = of_timers.map(|_| "timer: give each timer a name of 1 to 64 bytes".to_owned());
         let mistakes = of_sender.into_iter().chain(of_cluster).chain(of_timers);
         found.extend(mistakes.map(|why| place_in_avs(text, index, avs, &why)));
     }
     found
+}
+
+/// Says why the AVS's tasks would expire, if their expiry is of this kind.
+fn of_expiry(avs: &AvsConfig, is_of_kind: impl Fn(&Expiry) -> bool) -> Option<Mistake> {
+    let settings = avs.cluster.clone()?.settings(avs.registry(), avs.curve).ok()?;
+    contradiction(&settings).filter(|_| is_of_kind(&settings.expiry)).map(|why| format!("cluster: {why}"))
 }
 
 /// Says what to do about a path with a variable of the shell, unless there is a folder or file of that name.

@@ -444,6 +444,8 @@ fn values_that_cannot_work_together_are_named_with_their_line_and_the_cure() {
     let second =
         format!("line {} (name): two timers", GOOD.lines().position(|line| line == "[avs.cluster]").unwrap() + 5);
     assert!(error.contains(&second), "{error}");
+    let (error, _) = mistake("expiry = \"60s\"", "expiry-blocks = 5\nreference-lag = 5");
+    assert!(error.contains("make expiry-blocks larger than reference-lag"), "{error}");
 }
 
 #[test]
@@ -451,7 +453,6 @@ fn a_mistake_that_release_0_1_ran_with_is_named_and_does_not_stop_a_new_node() {
     for (from, to, expected) in [
         ("[[avs]]", "[[avs]]\nsender-password = \"x\"", "(sender-password): it needs sender-key; name the key's file"),
         ("expiry = \"60s\"", "window = \"2m\"", "(cluster): tasks would expire while the aggregator waits"),
-        ("expiry = \"60s\"", "expiry-blocks = 5\nreference-lag = 5", "make expiry-blocks larger than reference-lag"),
         (
             "[avs.cluster]",
             "[[avs.timer]]\nname = \"\"\nevery = \"1s\"\n[avs.cluster]",
