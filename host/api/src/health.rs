@@ -16,15 +16,15 @@ use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
-use crate::avss::{AvsState, Phase, unknown_avs};
+use crate::avss::{AvsEntry, AvsState, Phase, unknown_avs};
 use crate::{ApiError, Avss};
 
 /// With less free space than this, a node soon cannot store what it acknowledges.
 pub const LEAST_FREE: u64 = 1 << 30;
 
-/// How long an answer without problems counts. So any number of requests cost no more than one each second.
+/// How long the condition of a running AVS counts. So any number of requests ask its members once a second.
 const FRESH: Duration = Duration::from_secs(1);
-/// How long an answer that names problems counts. They may be over soon, above all after a start.
+/// The same if it has problems. They may be over soon, above all after a start.
 const FRESH_PROBLEMS: Duration = Duration::from_millis(100);
 
 /// The version of EigenLayer's AVS Node API.
@@ -36,6 +36,8 @@ struct Condition {
     phase: Phase,
     problems: Vec<String>,
     warnings: Vec<String>,
+    /// The condition is reused until this time (monotonic).
+    fresh_until: Duration,
 }
 
 /// What a look at the node found.
@@ -44,18 +46,14 @@ pub(crate) struct Findings {
     avss: BTreeMap<AvsId, Condition>,
     /// Free space on the disk with the node's data, in bytes. None if it is not known.
     pub disk_free: Option<u64>,
+    /// When the look ended (monotonic).
+    at: Duration,
 }
 
 impl Findings {
     /// Number of problems of each AVS.
     pub fn problems(&self) -> impl Iterator<Item = (&AvsId, usize)> {
         self.avss.iter().map(|(avs, condition)| (avs, condition.problems.len()))
-    }
-
-    /// How long they count.
-    fn fresh(&self) -> Duration {
-        let is_well = self.avss.values().all(|condition| condition.problems.is_empty());
-        if is_well { FRESH } else { FRESH_PROBLEMS }
     }
 
     /// What keeps the node from all its duties.
@@ -77,7 +75,7 @@ pub(crate) struct Checkup {
     data_dir: Arc<Path>,
     /// Threads that may wait for the disk.
     io_pool: Pool,
-    last: Arc<Mutex<Option<(Duration, Findings)>>>,
+    last: Arc<Mutex<Findings>>,
 }
 
 /// The answer to `GET /readyz`.
@@ -102,33 +100,41 @@ impl Checkup {
 
     /// Finds out how well the node and its AVSs are. Takes up to a second if a member does not answer.
     pub async fn look(&self) -> Findings {
-        let mut last = self.last.lock().await;
         let now = self.env.clock.monotonic();
-        if let Some((_, found)) = last.as_ref().filter(|(since, found)| now.saturating_sub(*since) < found.fresh()) {
-            return found.clone();
+        let mut last = self.last.lock().await;
+        // All requests that have waited for a look share it.
+        if now < last.at {
+            return last.clone();
         }
         let looks = self.avss.entries().into_iter().map(async |entry| {
-            let mut warnings = Vec::new();
-            let problems = match self.avss.state(&entry.avs) {
-                Some(AvsState::Running(avs)) => {
-                    warnings = avs.warnings();
-                    avs.problems().await
-                }
-                Some(AvsState::Starting) => vec!["it is starting".to_owned()],
-                Some(AvsState::Failed(failure)) => vec![format!("{}: {}", failure.code, failure.message)],
-                _ => Vec::new(),
-            };
-            (entry.avs, Condition { phase: entry.phase, problems, warnings })
+            let fresh = last.avss.get(&entry.avs).filter(|known| now < known.fresh_until);
+            let condition = self.condition(&entry, fresh).await;
+            (entry.avs, condition)
         });
         let (disk, data_dir) = (self.env.disk.clone(), Arc::clone(&self.data_dir));
         let (avss, disk) = join(join_all(looks), self.io_pool.run(move || disk.free(&data_dir))).await;
         let disk_free = disk.ok().and_then(Result::ok).flatten();
-        let found = Findings { avss: avss.into_iter().collect(), disk_free };
-        // A starting AVS is soon ready, and asking it costs nothing.
-        if !found.avss.is_empty() && found.avss.values().all(|condition| condition.phase != Phase::Starting) {
-            *last = Some((self.env.clock.monotonic(), found.clone()));
-        }
-        found
+        *last = Findings { avss: avss.into_iter().collect(), disk_free, at: self.env.clock.monotonic() };
+        last.clone()
+    }
+
+    /// Only a running AVS asks its members. An AVS that starts, or has problems, does not make the others ask more often.
+    async fn condition(&self, entry: &AvsEntry, fresh: Option<&Condition>) -> Condition {
+        let (phase, clock) = (entry.phase, &self.env.clock);
+        let problems = match self.avss.state(&entry.avs) {
+            Some(AvsState::Running(avs)) => {
+                if let Some(fresh) = fresh {
+                    return fresh.clone();
+                }
+                let (warnings, problems) = (avs.warnings(), avs.problems().await);
+                let fresh_until = clock.monotonic() + if problems.is_empty() { FRESH } else { FRESH_PROBLEMS };
+                return Condition { phase: Phase::Running, problems, warnings, fresh_until };
+            }
+            Some(AvsState::Starting) => vec!["it is starting".to_owned()],
+            Some(AvsState::Failed(failure)) => vec![format!("{}: {}", failure.code, failure.message)],
+            _ => Vec::new(),
+        };
+        Condition { phase, problems, warnings: Vec::new(), fresh_until: Duration::ZERO }
     }
 }
 

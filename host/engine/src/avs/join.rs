@@ -374,8 +374,8 @@ pub(super) async fn probe(env: &Env, http: &HttpClient, raft_url: &str, http_url
         Some(Err(error)) => return Err(unreachable(raft_url, &error)),
         None => return Err(unreachable(raft_url, &"no answer")),
     }
-    match http.get::<serde_json::Value>(http_url, "/readyz", PROBE).await {
-        // A node is not ready as long as it has not joined.
+    // Not `/readyz`: for that, the node asks the members of all its AVSs.
+    match http.get::<serde_json::Value>(http_url, "/eigen/node", PROBE).await {
         Ok(_) | Err(PostError::Refused { .. }) => Ok(()),
         Err(error) => Err(unreachable(http_url, &error)),
     }

@@ -37,6 +37,26 @@ async fn join(cluster: &Cluster, number: usize, through: usize) -> AvsOptions {
     another(cluster, number, Entrance::Join { urls: vec![cluster.http_url(through)], registry: cluster.registry }).await
 }
 
+/// Starts a cluster whose AVS lets a second one use its keys.
+async fn sharing(operators: usize) -> Cluster {
+    let plan = Plan { settings: keep_leader, ..Plan::of(operators) };
+    let mut cluster = Cluster::prepare(&plan).await;
+    for number in 0..operators {
+        let (node, handle) = {
+            let directory = cluster.operators[number].directory.clone();
+            let node = eigenshift_node::Node::start(cluster.env.clone(), cluster.node_options(number, &directory));
+            let node = node.await.unwrap();
+            let native = cluster.native(number);
+            let options = AvsOptions { share_bls_key: true, ..cluster.avs_options(number, native).await };
+            let handle = within("the first AVS", node.add(options)).await.unwrap();
+            (node, handle)
+        };
+        cluster.operators[number].running = Some((node, handle));
+    }
+    cluster.wait_voters(operators).await;
+    cluster
+}
+
 fn entry(cluster: &Cluster, number: usize, avs: &str) -> Option<AvsEntry> {
     cluster.node(number).list().into_iter().find(|entry| entry.avs == id(avs))
 }
@@ -72,21 +92,7 @@ async fn voters(handle: &AvsHandle, count: usize) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tasks_of_one_avs_go_on_while_another_is_added_paused_resumed_and_removed() {
-    let plan = Plan { settings: keep_leader, ..Plan::of(4) };
-    let mut cluster = Cluster::prepare(&plan).await;
-    for number in 0..4 {
-        let (node, handle) = {
-            let directory = cluster.operators[number].directory.clone();
-            let node = eigenshift_node::Node::start(cluster.env.clone(), cluster.node_options(number, &directory));
-            let node = node.await.unwrap();
-            let native = cluster.native(number);
-            let options = AvsOptions { share_bls_key: true, ..cluster.avs_options(number, native).await };
-            let handle = within("the first AVS", node.add(options)).await.unwrap();
-            (node, handle)
-        };
-        cluster.operators[number].running = Some((node, handle));
-    }
-    cluster.wait_voters(4).await;
+    let cluster = sharing(4).await;
     let term = cluster.handle(0).status().term;
     let (over, ended) = (AtomicBool::new(false), AtomicUsize::new(0));
     let steady = async {
@@ -407,5 +413,40 @@ async fn a_cluster_does_not_end_by_mistake() {
     node.pause(&id(AVS)).await.unwrap();
     within("a removal", node.remove(&id(AVS), true)).await.unwrap();
     assert!(matches!(node.add(cluster.avs_options(0, cluster.native(0)).await).await, Err(NodeError::Left)));
+    cluster.end().await;
+}
+
+/// Counts how often a node is asked how slow its disk is. Only a look at the node's health asks that.
+fn count_health_questions(handle: &AvsHandle) -> Arc<AtomicUsize> {
+    let questions = Arc::new(AtomicUsize::new(0));
+    let counted = Arc::clone(&questions);
+    handle.group().on_ask(Arc::new(move |_, question, _| {
+        counted.fetch_add(usize::from(question == "disk"), Ordering::Relaxed);
+        Box::pin(async { Ok("0".into()) })
+    }));
+    questions
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_join_and_an_avs_that_starts_do_not_make_the_other_avss_ask_their_members() {
+    let cluster = sharing(2).await;
+    let questions = count_health_questions(cluster.handle(0));
+    cluster.node(0).add(found(&cluster, 0).await).await.unwrap();
+    cluster.node(1).add(join(&cluster, 1, 0).await).await.unwrap();
+    assert_eq!(questions.load(Ordering::Relaxed), 0, "the members only try the newcomer's URL");
+
+    let node = cluster.node(1).clone();
+    tokio::spawn(async move { node.add_with(&id("third"), std::future::pending()).await.map(drop) });
+    until("the third AVS starts", || phase(&cluster, 1, "third") == Some(Phase::Starting)).await;
+    let start = cluster.env.clock.monotonic();
+    for _ in 0..20 {
+        let answer = ask(&cluster.env, &cluster.http_url(1), "GET", "/readyz", &[], b"").await;
+        assert_eq!(answer.body["problems"]["third"][0], "it is starting");
+    }
+    let tenths = (cluster.env.clock.monotonic() - start).as_millis() as usize / 100;
+    assert!(
+        (1..=tenths + 1).contains(&questions.load(Ordering::Relaxed)),
+        "{questions:?} in {tenths} tenths of a second"
+    );
     cluster.end().await;
 }
