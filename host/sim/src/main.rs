@@ -9,6 +9,7 @@
 //!   contract. `logic`: the AVS's logic.
 //! - `storm`: the faults, the work, and the checks at the end. `scenarios`: situations with a name instead of a seed.
 //! - `settings`: proposals and approvals of other settings. `statements`: joins without the operator's key.
+//! - `votes`: whether a vote outlasts a crash.
 //! - `observer`: logic whose operators see different values. `observations`: what liars can do to it.
 //! - `versions`: whether good versions of the logic stay, and bad ones go.
 //! - `neighbour`: two AVSs with one account, workers that end, and deep reorganisations.
@@ -32,6 +33,7 @@ mod statements;
 mod storm;
 mod truth;
 mod versions;
+mod votes;
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};

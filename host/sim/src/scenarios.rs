@@ -20,7 +20,7 @@ use crate::contract;
 use crate::endpoint::Health;
 use crate::report::{fail, untested};
 use crate::storm::{Acknowledged, break_links_for_long, check_events, finish_one, isolate, leader, recover, request};
-use crate::{neighbour, observations, settings, statements};
+use crate::{neighbour, observations, settings, statements, votes};
 
 pub type Scenario = fn(Arc<Cluster>) -> BoxFuture<'static, ()>;
 
@@ -48,7 +48,7 @@ pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("event-left-out", |cluster| event_left_out(cluster).boxed()),
     ("answer-copied", |cluster| answer_copied(cluster).boxed()),
     ("former-leader", |cluster| former_leader(cluster).boxed()),
-    ("voter-restarts", |cluster| voter_restarts(cluster).boxed()),
+    ("voter-restarts", |cluster| votes::voter_restarts(cluster).boxed()),
     ("aggregator-cut-off", |cluster| aggregator_cut_off(cluster).boxed()),
     ("certified-twice", |cluster| certified_twice(cluster).boxed()),
     ("power-fails-after-signing", |cluster| power_fails_after_signing(cluster).boxed()),
@@ -185,19 +185,19 @@ async fn answer_copied(cluster: Arc<Cluster>) {
 }
 
 /// The operator whose node believes that it leads, other than `former`. Its followers may not know yet.
-fn elected(cluster: &Cluster, former: Option<u64>) -> Option<&Operator> {
+pub fn elected(cluster: &Cluster, former: Option<u64>) -> Option<&Operator> {
     let leads = |handle: AvsHandle| handle.group().health().role == Role::Leader;
     let mut others = cluster.operators.iter().filter(|operator| Some(operator.number) != former);
     others.find(|operator| operator.handle().is_some_and(leads))
 }
 
 /// Proposes a harmless command, and does not wait for it.
-fn rotate(handle: AvsHandle) {
+pub fn rotate(handle: AvsHandle) {
     tokio::spawn(async move { drop(handle.propose(&Command::Rotate).await) });
 }
 
 /// Mends the link between two operators.
-fn mend(cluster: &Cluster, one: u64, other: u64) {
+pub fn mend(cluster: &Cluster, one: u64, other: u64) {
     cluster.world.cut(one, other, false);
     cluster.world.cut(other, one, false);
 }
@@ -232,29 +232,6 @@ async fn former_leader(cluster: Arc<Cluster>) {
     .await;
     isolate(&cluster, former.number, 0, false);
     recover(&cluster).await;
-}
-
-/// A voter restarts just after it has elected a new leader. Then it reaches only the former leader, which does not know of the
-/// election.
-async fn voter_restarts(cluster: Arc<Cluster>) {
-    for _ in 0..8 {
-        // Otherwise two are not enough for an election.
-        found("everybody votes", || cluster.can_lose_one().then_some(())).await;
-        let leading = found("an operator leads", || elected(&cluster, None)).await;
-        let (former, Some(handle)) = (leading.number, leading.handle()) else { return };
-        isolate(&cluster, former, 0, true);
-        let next = found("the others elect a leader", || elected(&cluster, Some(former))).await.number;
-        isolate(&cluster, next, 0, true);
-        for voter in cluster.operators.iter().filter(|operator| ![former, next].contains(&operator.number)) {
-            voter.order(Order::Crash);
-            mend(&cluster, former, voter.number);
-        }
-        let last = cluster.truth.last_applied();
-        rotate(handle);
-        found("the others go on", || (cluster.truth.last_applied() > last).then_some(())).await;
-        isolate(&cluster, next, 0, false);
-        recover(&cluster).await;
-    }
 }
 
 /// The aggregator of a task is cut off until another one has finished the task.
