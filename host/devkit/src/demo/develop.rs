@@ -13,9 +13,10 @@ use eigenshift_chain::{Chain, EthereumChain, EthereumOptions, RpcUrl};
 use eigenshift_env::Env;
 use eigenshift_node::OperatorKeys;
 use eigenshift_plugin::written;
+use serde_json::json;
 
 use super::contracts::{self, Deployment};
-use super::prices::{self, Prices};
+use super::prices::{self, Prices, Row};
 use crate::{Error, author};
 
 #[derive(Args, Debug)]
@@ -72,7 +73,13 @@ pub async fn develop(
         println!("registry         {}", deployment.registry.address());
         println!("service manager  {}", deployment.oracle);
     }
-    contracts::write_row(&chain, &env, &owner, &expected, row).await?;
+    // While anvil mines each transaction at once, the account's next ones may stay in its queue for ever.
+    let mines_at_once = chain.raw_request("anvil_getAutomine", json!([])).await.is_ok_and(|is_on| is_on == true);
+    let together = if mines_at_once { 1 } else { usize::MAX };
+    for (feeds, prices) in expected.feeds.chunks(together).zip(row.prices.chunks(together)) {
+        let part = Deployment { feeds: feeds.to_vec(), ..expected.clone() };
+        contracts::write_row(&chain, &env, &owner, &part, &Row { time: row.time, prices: prices.to_vec() }).await?;
+    }
     for (column, price) in prices.columns.iter().zip(&row.prices) {
         println!("{}@{}  {}", column.feed, column.source, prices::display(*price));
     }
