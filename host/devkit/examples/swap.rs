@@ -2,25 +2,12 @@
 //!
 //! Runs twenty swaps and five roll-backs at fifty tasks per second. A test does the same with less load. The program
 //! fails if a task is lost, fails, or is answered by another version than its own.
-#![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "shared with the tests")]
-#![allow(clippy::expect_used, dead_code, reason = "the tests use the rest")]
 
 use std::process::ExitCode;
 use std::time::Duration;
 
-#[path = "../../node/tests/it/cluster.rs"]
-mod cluster;
-#[path = "../../node/tests/it/forgetful.rs"]
-mod forgetful;
-#[path = "../../node/tests/it/logic.rs"]
-mod logic;
-#[path = "../../node/tests/it/rounds.rs"]
-mod rounds;
-#[path = "../../node/tests/it/versions.rs"]
-mod versions;
-
 use eigenshift_plugin::Compiler;
-use rounds::Scale;
+use eigenshift_testing::cluster::rounds::{self, Scale};
 
 /// The argument with which this program is started to compile a plugin, as a node does.
 const COMPILE: &str = "compile-plugin";

@@ -56,11 +56,6 @@ mod outbox;
 pub mod replica;
 mod requests;
 pub mod settings;
-#[cfg(test)]
-#[allow(dead_code, unreachable_pub, reason = "the ledger's own tests use the rest")]
-#[allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests stop at the first surprise")]
-#[path = "../../ledger/tests/it/sim.rs"]
-mod sim;
 mod since;
 pub mod spending;
 pub mod status;

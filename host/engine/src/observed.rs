@@ -207,7 +207,7 @@ mod tests {
     use eigenshift_types::Stake;
 
     use super::*;
-    use crate::sim::Sim;
+    use eigenshift_testing::ledger::Sim;
 
     const NOW: u64 = 1_800_000_000_000;
 

@@ -379,7 +379,7 @@ pub struct AvsStatus {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sim::Sim;
+    use eigenshift_testing::ledger::Sim;
 
     #[test]
     fn a_task_with_several_keys_shows_the_signers_of_one_whole_certificate() {

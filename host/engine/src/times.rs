@@ -165,7 +165,7 @@ impl Times {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sim::Sim;
+    use eigenshift_testing::ledger::Sim;
 
     #[test]
     fn the_steps_of_a_slow_task_count_once_while_many_others_end() {

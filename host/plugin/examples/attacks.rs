@@ -15,18 +15,8 @@
     clippy::expect_used,
     clippy::panic,
     clippy::indexing_slicing,
-    dead_code,
-    reason = "a bench stops at the first surprise; the helpers are shared with the tests"
+    reason = "a bench stops at the first surprise"
 )]
-
-#[path = "../tests/it/fixtures.rs"]
-mod fixtures;
-#[path = "../tests/it/guest.rs"]
-mod guest;
-#[path = "../tests/it/attacks/stage.rs"]
-mod stage;
-#[path = "../tests/it/attacks/table.rs"]
-mod table;
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -34,10 +24,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use eigenshift_plugin::Compiler;
-
-use fixtures::{chain, task};
-use stage::Stage;
-use table::{Attack, attacks};
+use eigenshift_testing::sandbox::attacks::{Attack, attacks};
+use eigenshift_testing::sandbox::fixtures::{chain, task};
+use eigenshift_testing::sandbox::stage::Stage;
 
 /// Calls of the other tenant during one attack.
 const CALLS: usize = 300;

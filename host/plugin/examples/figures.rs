@@ -64,8 +64,7 @@ fn percentile(times: &mut [Duration], percent: usize) -> f64 {
 }
 
 fn bundle(name: &str) -> Option<Bundle> {
-    let folder = std::env::var_os("EIGENSHIFT_COMPONENTS")
-        .map_or_else(|| PathBuf::from("plugins/target/components"), PathBuf::from);
+    let folder = eigenshift_testing::components();
     let component = std::fs::read(folder.join(format!("{name}.wasm"))).ok()?;
     let manifest = std::fs::read_to_string(folder.join(format!("{name}.avs.toml"))).unwrap();
     Some(Bundle::new(component, manifest))

@@ -1,6 +1,7 @@
 //! The contracts' creation code, and how it is deployed.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use alloy_primitives::{Address, Bytes, address};
 use alloy_sol_types::abi::TokenSeq;
@@ -25,7 +26,13 @@ impl Contracts {
     pub fn from_env() -> Self {
         let path = std::env::var("EIGENSHIFT_EIGENLAYER");
         let path = path.expect("set EIGENSHIFT_EIGENLAYER to the path that `cargo xtask eigenlayer` prints");
-        let text = std::fs::read(&path).unwrap_or_else(|error| panic!("{path}: {error}"));
+        Self::read(Path::new(&path))
+    }
+
+    /// Reads a JSON file with the creation code of each contract.
+    #[must_use]
+    pub fn read(path: &Path) -> Self {
+        let text = std::fs::read(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
         Self(serde_json::from_slice(&text).expect("a JSON object with creation codes"))
     }
 

@@ -4,9 +4,10 @@ use alloy_primitives::{Address, B256, Bytes, U256};
 use eigenshift_chain::ethereum::anvil::{self, AnvilNode, AnvilOptions, Mining};
 use eigenshift_chain::{Chain, Error, EthereumOptions};
 use eigenshift_env::Env;
+use eigenshift_testing::anvil_program;
 use serde_json::json;
 
-use crate::world::{anvil_program, price, quick, wallet};
+use crate::world::{price, quick, wallet};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_endpoint_of_another_chain_is_refused() {

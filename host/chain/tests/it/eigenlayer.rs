@@ -9,7 +9,7 @@ use eigenshift_chain::registry::ProofForm;
 use eigenshift_chain::registry::enrol::Coordinator;
 use eigenshift_chain::{TransactionRequest, Wallet, registry};
 use eigenshift_testing_eigenlayer::code::Deployer;
-use eigenshift_testing_eigenlayer::{Contracts, Core, Middleware, Quorum};
+use eigenshift_testing_eigenlayer::{Core, Middleware, Quorum};
 use eigenshift_types::{Bitmap, BlockRef, Certificate, OperatorSet, Quorums, Registry, ResponseKey};
 
 use crate::world::{Blocks, PATIENCE, World, wallet};
@@ -59,7 +59,7 @@ impl Avs {
             })
             .collect();
         let world = World::embedded_with(Blocks::OnTimer, members.iter().map(|member| member.wallet.address())).await;
-        let contracts = Contracts::from_env();
+        let contracts = eigenshift_testing::chain::eigenlayer();
         let owner = world.setup();
         let deployer = Deployer::new(&owner, &contracts).await;
         let core = Core::deploy(&deployer).await;

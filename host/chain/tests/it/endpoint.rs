@@ -7,11 +7,11 @@ use std::time::Duration;
 use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
 use eigenshift_chain::{Chain, Endpoints, Error, EthereumChain, EthereumOptions, LogFilter, RpcUrl, SignedTransaction};
 use eigenshift_env::Env;
+use eigenshift_testing::chain::endpoint::{Reply, serve};
 use serde_json::{Value, json};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls;
 
-use crate::fake::{Reply, serve};
 use crate::world::{PATIENCE, answer_at, price, wallet, within};
 
 /// An access key, which no error may show.

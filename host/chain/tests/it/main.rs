@@ -11,7 +11,6 @@ mod anvil;
 mod eigenlayer;
 mod embedded;
 mod endpoint;
-mod fake;
 mod layout;
 mod operators;
 mod properties;

@@ -9,7 +9,6 @@ use eigenshift_chain::registry::members::SetContracts;
 use eigenshift_chain::registry::table::{self, Table};
 use eigenshift_chain::registry::{self, ProofForm};
 use eigenshift_chain::{Error, Wallet};
-use eigenshift_testing_eigenlayer::Contracts;
 use eigenshift_testing_eigenlayer::code::Deployer;
 use eigenshift_testing_eigenlayer::tables::{Source, Verifier, abi, transport};
 use eigenshift_types::{
@@ -60,7 +59,7 @@ impl Avs {
 
     /// The members' accounts must have funds.
     async fn on(world: World, members: Vec<Wallet>) -> Self {
-        let (contracts, owner) = (Contracts::from_env(), world.setup());
+        let (contracts, owner) = (eigenshift_testing::chain::eigenlayer(), world.setup());
         let deployer = Deployer::new(&owner, &contracts).await;
         let source = Source::deploy(&deployer).await;
         let verifier = Verifier::deploy(&deployer).await;
@@ -78,7 +77,7 @@ impl Avs {
 
     /// Creates an operator set with the first members. Each allocates a tenth of its stake.
     async fn set(&self, id: u32, members: usize, max_staleness: u32) -> TableRegistry {
-        let (contracts, owner) = (Contracts::from_env(), self.world.setup());
+        let (contracts, owner) = (eigenshift_testing::chain::eigenlayer(), self.world.setup());
         let deployer = Deployer::new(&owner, &contracts).await;
         let strategies = vec![self.source.core.strategy];
         let set = self.source.create_set(&deployer, self.verifier, id, strategies, max_staleness).await;
@@ -225,7 +224,8 @@ async fn a_certificate_is_good_on_every_chain_and_after_the_next_table() {
     let avs = Avs::start(4).await;
     let far = World::embedded_on(8453, Blocks::OnTimer, []).await;
     let (near_owner, far_owner) = (avs.world.setup(), far.setup());
-    let far_verifier = Verifier::deploy(&Deployer::new(&far_owner, &Contracts::from_env()).await).await;
+    let far_verifier =
+        Verifier::deploy(&Deployer::new(&far_owner, &eigenshift_testing::chain::eigenlayer()).await).await;
     let set = avs.set(0, 3, NEVER_STALE).await;
     let far_set = TableRegistry { verifier: far_verifier.verifier, ..set };
     let to = [(&near_owner, avs.verifier), (&far_owner, far_verifier)];
@@ -374,7 +374,7 @@ async fn an_operator_that_is_slashed_during_a_task_has_its_old_weight_until_the_
 #[tokio::test]
 async fn a_key_counts_once_also_with_several_types_of_weight() {
     let avs = Avs::start(3).await;
-    let (contracts, owner) = (Contracts::from_env(), avs.world.setup());
+    let (contracts, owner) = (eigenshift_testing::chain::eigenlayer(), avs.world.setup());
     let deployer = Deployer::new(&owner, &contracts).await;
     let second = avs.source.core.with_strategy(&deployer).await;
     second.deposit(&avs.setup(0), DEPOSIT).await;

@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use alloy_primitives::{Address, B256, Bytes, U256};
@@ -14,11 +13,11 @@ use eigenshift_chain::{
     TransactionRequest, Wallet,
 };
 use eigenshift_env::Env;
+use eigenshift_testing::anvil_program;
+use eigenshift_testing::chain::endpoint::{self, Reply};
 use eigenshift_types::BlockRef;
 use futures::executor::block_on;
 use serde_json::json;
-
-use crate::fake::{self, Reply};
 
 sol! {
     function update(int256 answer, uint256 updatedAt) external;
@@ -67,14 +66,6 @@ pub struct World {
     pub other: Wallet,
 }
 
-pub fn anvil_program() -> PathBuf {
-    let path = std::env::var_os("ANVIL").expect(
-        "ANVIL must name Foundry's anvil: `cargo xtask setup` installs it, `cargo xtask test` sets the variable; \
-         by hand: ANVIL=/path/to/anvil cargo test -p eigenshift-chain",
-    );
-    PathBuf::from(path)
-}
-
 pub fn wallet(seed: u8) -> Wallet {
     Wallet::from_bytes(&[seed; 32]).unwrap()
 }
@@ -116,7 +107,7 @@ impl World {
         let world = Self::embedded(blocks).await;
         let Kind::Embedded(embedded) = world.kind else { unreachable!() };
         let asked = embedded.clone();
-        let address = fake::serve(None, move |method, params| {
+        let address = endpoint::serve(None, move |method, params| {
             let request = json!({ "jsonrpc": "2.0", "id": 1, "method": method, "params": params });
             let mut answer = block_on(asked.answer(request.to_string().as_bytes()));
             match answer.get_mut("error") {

@@ -9,10 +9,14 @@ use std::time::Duration;
 
 use eigenshift_chain::ethereum::anvil::{AnvilNode, AnvilOptions};
 use eigenshift_env::Env;
+use eigenshift_testing::process::{Finished, finish};
+use eigenshift_testing::sandbox::asking::asking;
+use eigenshift_testing::sandbox::guest::{
+    ADDRESS, ANSWER, DIGEST, Guest, IMPORT_CALL, IMPORT_KEYVALUE, KEY, KEYVALUE, SCRATCH, result,
+};
+use eigenshift_testing::{anvil_program, components};
 
-use crate::asking::asking;
-use crate::guest::{ADDRESS, ANSWER, DIGEST, Guest, IMPORT_CALL, IMPORT_KEYVALUE, KEY, KEYVALUE, SCRATCH, result};
-use crate::process::{Finished, anvil_program, components, eigenshift, finish};
+use crate::program::eigenshift;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -159,7 +163,7 @@ fn an_answer_that_depends_on_other_tasks_is_found() {
     let mut guest = Guest { imports: IMPORT_KEYVALUE.to_owned(), ..Guest::default() };
     guest.extra = "(data (i32.const 9000) \"count\")".to_owned();
     guest.world.push_str(&format!("import {KEYVALUE};"));
-    guest.manifest = crate::guest::manifest("imports = [\"keyvalue\"]", "");
+    guest.manifest = eigenshift_testing::sandbox::guest::manifest("imports = [\"keyvalue\"]", "");
     let answer = result(&[0, SCRATCH + 12, 1, ANSWER, 4]);
     // The plugin answers only if its store is empty, and then writes into the store. So the second run fails.
     let body = format!(
@@ -192,7 +196,7 @@ fn an_answer_that_depends_on_other_tasks_is_found() {
     guest.extra = "(global $asked (mut i32) (i32.const 0))".to_owned();
     handmade(place.path(), &guest);
     failed(&plugin(place.path(), &["test"]), "not-recorded");
-    guest.manifest = crate::guest::manifest("", "[runtime]\nreuse-calls = 5");
+    guest.manifest = eigenshift_testing::sandbox::guest::manifest("", "[runtime]\nreuse-calls = 5");
     handmade(place.path(), &guest);
     let finished = plugin(place.path(), &["test"]);
     failed(&finished, "nondeterministic");

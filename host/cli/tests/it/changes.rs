@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use eigenshift_chain::Wallet;
 use eigenshift_engine::status::AvsStatus;
+use eigenshift_testing::docs::markdown;
+use eigenshift_testing::{components, root};
 
 use crate::cluster::Cluster;
-use crate::documents::markdown;
 use crate::nodes::{OPERATORS, Place};
-use crate::process::{PROGRAM, components, root};
+use crate::program::PROGRAM;
 
 const ALL: [usize; OPERATORS] = [1, 2, 3, 4];
 const DEPLOY: &str = "eigenshift plugin deploy plugin.wasm --manifest avs.toml --publisher-key new.key";

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use eigenshift_engine::status::TaskStatus;
+use eigenshift_testing::process::{Running, alone};
 use eigenshift_types::{Certificate, NodeId, Outcome};
 use serde_json::Value;
 
 use crate::nodes::{OPERATORS, Operator, Place};
-use crate::process::{Running, alone, eigenshift};
+use crate::program::eigenshift;
 
 const FEEDS: [&str; 3] = ["EUR/USD", "EUR/GBP", "EUR/JPY"];
 

@@ -5,7 +5,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use crate::process::{Finished, Running, components, eigenshift, finish, free_port, root};
+use eigenshift_testing::process::{Finished, Running, finish, free_port};
+use eigenshift_testing::{components, root};
+
+use crate::program::eigenshift;
 
 const LIMIT: Duration = Duration::from_secs(60);
 

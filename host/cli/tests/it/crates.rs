@@ -5,9 +5,9 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use eigenshift_testing::process::finish;
+use eigenshift_testing::root;
 use serde_json::Value;
-
-use crate::process::{finish, root};
 
 /// A crate may depend only on those before it; `docs/architecture.md` has the same list.
 const ORDER: [&str; 15] = [

@@ -4,7 +4,10 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::process::{Finished, alone, anvil_program, eigenshift, finish};
+use eigenshift_testing::anvil_program;
+use eigenshift_testing::process::{Finished, alone, finish};
+
+use crate::program::eigenshift;
 
 const LIMIT: Duration = Duration::from_secs(240);
 

@@ -9,10 +9,12 @@ use eigenshift_chain::deploy::send_and_wait;
 use eigenshift_chain::ethereum::anvil;
 use eigenshift_chain::{Chain, EthereumChain, EthereumOptions, TransactionRequest};
 use eigenshift_env::Env;
+use eigenshift_testing::process::{Running, alone, finish};
+use eigenshift_testing::{components, root};
 use eigenshift_types::{Address, U256, keccak256};
 
 use crate::author::{built, observing};
-use crate::process::{Running, alone, components, eigenshift, finish, root};
+use crate::program::eigenshift;
 
 const LIMIT: Duration = Duration::from_secs(50);
 

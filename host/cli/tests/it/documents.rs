@@ -9,14 +9,11 @@ use std::process::Command;
 use std::time::Duration;
 
 use eigenshift_plugin::Manifest;
+use eigenshift_testing::docs::{command_line, markdown};
+use eigenshift_testing::process::finish;
+use eigenshift_testing::root;
 
-use crate::process::{eigenshift, finish, root};
-
-#[path = "../../../../xtask/src/docs/command_line.rs"]
-mod command_line;
-#[allow(dead_code, reason = "xtask uses the rest")]
-#[path = "../../../../xtask/src/docs/markdown.rs"]
-pub mod markdown;
+use crate::program::eigenshift;
 
 const LIMIT: Duration = Duration::from_secs(300);
 const CONFIGURATION: &str = "docs/reference/configuration.md";

@@ -5,8 +5,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
 
+use eigenshift_testing::components;
+use eigenshift_testing::process::finish;
+
 use crate::commands::config;
-use crate::process::{components, eigenshift, finish};
+use crate::program::eigenshift;
 
 const IMPORTS: &str = r#"["log", "keyvalue", "secrets", "config"]"#;
 

@@ -1,7 +1,8 @@
 //! `eigenshift avs`: several AVSs in one process.
 
+use eigenshift_testing::process::alone;
+
 use crate::nodes::Place;
-use crate::process::alone;
 
 const FIRST: &str = "price-oracle";
 const SECOND: &str = "second";

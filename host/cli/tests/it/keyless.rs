@@ -12,9 +12,11 @@ use eigenshift_engine::http::HttpClient;
 use eigenshift_engine::status::{AvsStatus, TaskStatus};
 use eigenshift_env::Env;
 use eigenshift_node::local::setup;
+use eigenshift_testing::components;
+use eigenshift_testing::process::{Finished, Running, alone, compiled, finish, free_port, private_folder};
 use eigenshift_testing_eigenlayer::code::Deployer;
 use eigenshift_testing_eigenlayer::middleware::create_squaring_task;
-use eigenshift_testing_eigenlayer::{Contracts, Core, Middleware, Quorum};
+use eigenshift_testing_eigenlayer::{Core, Middleware, Quorum};
 use eigenshift_types::{NodeId, Outcome};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -22,7 +24,7 @@ use tokio::task::JoinSet;
 
 use crate::nodes::STEP_TIMEOUT;
 use crate::operators::{FORWARDER, printed, start_chain, write};
-use crate::process::{Finished, Running, alone, compiled, components, eigenshift, finish, free_port, private_folder};
+use crate::program::eigenshift;
 
 /// Time between two looks at another process.
 const TICK: Duration = Duration::from_millis(50);
@@ -153,7 +155,7 @@ impl Place {
         let env = Env::real();
         let (node, chain, owner, _) = start_chain(&env).await;
         let by_owner = setup(&chain, &env, &owner);
-        let contracts = Contracts::from_env();
+        let contracts = eigenshift_testing::chain::eigenlayer();
         let deployer = Deployer::new(&by_owner, &contracts).await;
         let core = Core::deploy(&deployer).await;
         let avs =

@@ -13,10 +13,11 @@ use eigenshift_bls::keystore::{Kdf, new_key_file};
 use eigenshift_bls::{Curve, SecretKey};
 use eigenshift_chain::Wallet;
 use eigenshift_env::Env;
+use eigenshift_testing::process::{Finished, finish};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{LocalModes, tcgetattr};
 
-use crate::process::{Finished, eigenshift, finish};
+use crate::program::eigenshift;
 
 const LIMIT: Duration = Duration::from_secs(60);
 const CHEAP: Kdf = Kdf::Scrypt { n: 2, r: 8, p: 1 };

@@ -7,9 +7,6 @@
     reason = "tests fail by panicking"
 )]
 
-#[allow(dead_code, reason = "the plugin host's tests use the rest")]
-#[path = "../../../plugin/tests/it/asking.rs"]
-mod asking;
 mod author;
 mod changes;
 mod cluster;
@@ -19,14 +16,11 @@ mod demo;
 mod dev;
 mod documents;
 mod forms;
-#[allow(dead_code, reason = "the plugin host's tests use the rest")]
-#[path = "../../../plugin/tests/it/guest.rs"]
-mod guest;
 mod hosting;
 mod keyless;
 mod keys;
 mod modules;
 mod nodes;
 mod operators;
-mod process;
+mod program;
 mod requests;

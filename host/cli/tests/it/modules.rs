@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use crate::process::root;
+use eigenshift_testing::root;
 
 /// The crates that are checked.
 const CRATES: [&str; 2] = ["plugin", "engine"];

@@ -19,16 +19,15 @@ use eigenshift_engine::http::{HttpClient, PostError};
 use eigenshift_engine::status::{AvsStatus, TaskStatus};
 use eigenshift_env::Env;
 use eigenshift_node::OperatorKeys;
+use eigenshift_testing::process::{Finished, Running, compiled, finish, free_port, of_release, private_folder};
+use eigenshift_testing::{anvil_program, components, root};
 use eigenshift_types::{B256, Stake};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::process::{
-    Finished, PROGRAM, Running, anvil_program, compiled, components, eigenshift, finish, free_port, of_release,
-    private_folder, root,
-};
+use crate::program::{PROGRAM, eigenshift};
 
 /// The example has four operators.
 pub const OPERATORS: usize = 4;

@@ -12,12 +12,14 @@ use eigenshift_chain::registry::members::SetContracts;
 use eigenshift_chain::{Chain, EthereumChain, EthereumOptions, TransactionRequest, Wallet};
 use eigenshift_env::Env;
 use eigenshift_node::local::setup;
+use eigenshift_testing::process::{Finished, Running, finish, free_port};
+use eigenshift_testing::{anvil_program, components, root};
 use eigenshift_testing_eigenlayer::code::Deployer;
 use eigenshift_testing_eigenlayer::tables::{Source, Verifier, transport};
-use eigenshift_testing_eigenlayer::{Contracts, Core, Middleware, Quorum};
+use eigenshift_testing_eigenlayer::{Core, Middleware, Quorum};
 use serde_json::{Value, json};
 
-use crate::process::{Finished, Running, anvil_program, components, eigenshift, finish, free_port, root};
+use crate::program::eigenshift;
 
 pub const FORWARDER: &str = include_str!("../../../../contracts/out/AggregatorForwarder.json");
 
@@ -126,7 +128,7 @@ impl Place {
         let env = Env::real();
         let (node, chain, owner, operator) = start_chain(&env).await;
         let owner = setup(&chain, &env, &owner);
-        let contracts = Contracts::from_env();
+        let contracts = eigenshift_testing::chain::eigenlayer();
         let deployer = Deployer::new(&owner, &contracts).await;
         let core = Core::deploy(&deployer).await;
         let quorum = Quorum { multiplier: 10_u128.pow(18), minimum_stake: 10 };
@@ -276,7 +278,7 @@ async fn an_operator_that_must_wait_for_eigenlayer_learns_until_when() {
     let env = Env::real();
     let (node, chain, owner, operator) = start_chain(&env).await;
     let owner = setup(&chain, &env, &owner);
-    let contracts = Contracts::from_env();
+    let contracts = eigenshift_testing::chain::eigenlayer();
     let deployer = Deployer::new(&owner, &contracts).await;
     let (source, verifier) = (Source::deploy_with(&deployer, [40, 30]).await, Verifier::deploy(&deployer).await);
     let set = source.create_set(&deployer, verifier, 5, vec![source.core.strategy], 3600).await;
@@ -317,7 +319,7 @@ async fn an_operator_joins_an_operator_set_and_sees_when_it_is_in_the_operator_t
     let env = Env::real();
     let (node, chain, owner, operator) = start_chain(&env).await;
     let owner = setup(&chain, &env, &owner);
-    let contracts = Contracts::from_env();
+    let contracts = eigenshift_testing::chain::eigenlayer();
     let deployer = Deployer::new(&owner, &contracts).await;
     let (source, verifier) = (Source::deploy(&deployer).await, Verifier::deploy(&deployer).await);
     let set = source.create_set(&deployer, verifier, 5, vec![source.core.strategy], 3600).await;
@@ -410,7 +412,7 @@ async fn without_the_key_the_sender_can_bring_the_operator_table() {
     let env = Env::real();
     let (node, chain, owner, operator) = start_chain(&env).await;
     let owner = setup(&chain, &env, &owner);
-    let contracts = Contracts::from_env();
+    let contracts = eigenshift_testing::chain::eigenlayer();
     let deployer = Deployer::new(&owner, &contracts).await;
     let (source, verifier) = (Source::deploy(&deployer).await, Verifier::deploy(&deployer).await);
     let set = source.create_set(&deployer, verifier, 5, vec![source.core.strategy], 3600).await;

@@ -2,9 +2,12 @@
 
 use std::process::Stdio;
 
+use eigenshift_testing::components;
+use eigenshift_testing::process::alone;
+
 use crate::cluster::Cluster;
 use crate::nodes::{OPERATORS, Place};
-use crate::process::{alone, components, eigenshift};
+use crate::program::eigenshift;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_founder_on_the_usual_port_leads_and_commands_say_what_one_member_cannot_do() {

@@ -11,14 +11,13 @@
 
 mod answers;
 mod node;
-#[allow(dead_code, reason = "the other tests use the rest")]
-#[path = "../it/process.rs"]
-mod process;
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
+
+use eigenshift_testing::{process, root};
 
 use node::{Answered, Chain, Node};
 
@@ -34,7 +33,7 @@ fn eigenshift<A: AsRef<OsStr>>(folder: &Path, arguments: impl IntoIterator<Item 
 
 /// The files of the release.
 fn frozen() -> PathBuf {
-    process::root().join("testing/releases").join(RELEASE)
+    root().join("testing/releases").join(RELEASE)
 }
 
 fn run(command: &mut Command) {

@@ -9,11 +9,12 @@ use eigenshift_chain::ethereum::anvil::{AnvilNode, AnvilOptions, DEVELOPMENT_ACC
 use eigenshift_chain::registry::set_stakes_calldata;
 use eigenshift_chain::{EthereumChain, EthereumOptions};
 use eigenshift_env::Env;
+use eigenshift_testing::process::{Running, finish, free_port};
+use eigenshift_testing::{anvil_program, components, root};
 use eigenshift_types::{Address, Bundle, Stake};
 use serde_json::{Value, json};
 
 use crate::eigenshift;
-use crate::process::{Running, anvil_program, components, finish, free_port, root};
 
 const LIMIT: Duration = Duration::from_secs(60);
 const TICK: Duration = Duration::from_millis(50);

@@ -3,14 +3,6 @@
 //! Arguments choose groups of figures. Without arguments, both groups run.
 
 mod cluster;
-#[allow(
-    dead_code,
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "shared with a bench that stops at the first surprise, and measures memory too"
-)]
-#[path = "../hosting/process.rs"]
-mod process;
 mod scale;
 
 use std::error::Error;

@@ -7,9 +7,10 @@ use eigenshift_bls::{Curve, SecretKey};
 use eigenshift_env::Env;
 use eigenshift_ledger::State;
 use eigenshift_ledger::settings::Policy;
+use eigenshift_testing::usage;
 
 use crate::cluster::{Cluster, Outcome, request, wait};
-use crate::{default_timers, millis, percentile, print, process};
+use crate::{default_timers, millis, percentile, print};
 
 const SIZES: [usize; 4] = [4, 16, 64, 200];
 const TASKS: u32 = 20;
@@ -74,10 +75,10 @@ fn operators_cpu() -> Outcome<Duration> {
         // A thread may have ended since.
         let stat = std::fs::read_to_string(thread?.path().join("stat")).unwrap_or_default();
         if stat.contains("(embedded-chain") {
-            chain += process::cpu_in(&stat);
+            chain += usage::cpu_in(&stat);
         }
     }
-    Ok(process::cpu().saturating_sub(chain))
+    Ok(usage::cpu().saturating_sub(chain))
 }
 
 /// The least that an operator must compute for a task: it signs its answer, and checks the certificate.

@@ -6,11 +6,11 @@ use eigenshift_env::Env;
 use eigenshift_ledger::Settings;
 use eigenshift_node::Curve;
 use eigenshift_node::local::{register_operators, setup};
+use eigenshift_testing::chain::anvil::{anvil, keep_time};
+use eigenshift_testing::cluster::{Cluster, Plan};
 use eigenshift_types::{Outcome, Stake};
 use serde_json::json;
 
-use crate::cluster::{Cluster, Plan};
-use crate::rhythm::{anvil, keep_time};
 use crate::{MANY, new_operators, print_snapshot, quick};
 
 /// Number of operators that run a node.

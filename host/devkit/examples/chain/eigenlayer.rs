@@ -7,7 +7,7 @@ use eigenshift_chain::registry::{self, table};
 use eigenshift_node::{Curve, OperatorKeys};
 use eigenshift_testing_eigenlayer::code::Deployer;
 use eigenshift_testing_eigenlayer::tables::{Source, Verifier, transport};
-use eigenshift_testing_eigenlayer::{Contracts, Core, Middleware, Quorum};
+use eigenshift_testing_eigenlayer::{Core, Middleware, Quorum};
 use eigenshift_types::{Address, BlockRef, OperatorSet, Registry, TableRegistry};
 
 const MIDDLEWARE_CHECKER: &str = include_str!("../../../../contracts/out/MiddlewareChecker.json");
@@ -27,7 +27,7 @@ pub enum Avs {
 
 impl Avs {
     pub async fn deploy(owner: &Setup<'_>, kind: Kind) -> Self {
-        let codes = Contracts::from_env();
+        let codes = eigenshift_testing::chain::eigenlayer();
         let deployer = Deployer::new(owner, &codes).await;
         match kind {
             Kind::Middleware => {

@@ -1,8 +1,7 @@
 //! `cargo xtask bench chain`: measures what an AVS asks of its chain. Prints one figure on each line: `name value unit`.
 //!
 //! Each kind of operator registry has an anvil of its own: this project's registry, EigenLayer's middleware, and an
-//! operator table of EigenLayer. `ANVIL` and `EIGENSHIFT_EIGENLAYER` must be set, see `cargo xtask anvil` and
-//! `cargo xtask eigenlayer`.
+//! operator table of EigenLayer.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -12,23 +11,8 @@
 )]
 
 mod calls;
-#[allow(dead_code, reason = "shared with the tests")]
-#[path = "../../../node/tests/it/cluster.rs"]
-mod cluster;
 mod eigenlayer;
-#[allow(dead_code, reason = "shared with the tests")]
-#[path = "../../../node/tests/it/forgetful.rs"]
-mod forgetful;
-#[allow(dead_code, reason = "shared with the tests")]
-#[path = "../../../node/tests/it/logic.rs"]
-mod logic;
-#[allow(dead_code, unused_imports, reason = "shared with the tests")]
-#[path = "../../../node/tests/it/rhythm.rs"]
-mod rhythm;
 mod submission;
-#[allow(dead_code, unused_imports, reason = "shared with the tests")]
-#[path = "../../../node/tests/it/tasks.rs"]
-mod tasks;
 
 use std::time::{Duration, Instant};
 

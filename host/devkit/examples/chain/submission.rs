@@ -6,14 +6,14 @@ use eigenshift_env::Env;
 use eigenshift_node::Logic;
 use eigenshift_node::local::setup;
 use eigenshift_plugin::Grants;
+use eigenshift_testing::chain::anvil::anvil;
+use eigenshift_testing::cluster::{Cluster, Plan, within};
+use eigenshift_testing::sandbox::shipped;
 use eigenshift_types::{Address, B256, Bytes, Outcome, U256};
 use futures::{StreamExt, stream};
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, Plan, within};
 use crate::eigenlayer::{Avs, Kind};
-use crate::rhythm::anvil;
-use crate::tasks::shipped;
 use crate::{MANY, new_operators, print_snapshot, quick};
 use eigenshift_devkit::demo::contracts::{self, Deployment};
 use eigenshift_devkit::demo::prices::Prices;

@@ -19,17 +19,14 @@
     reason = "a bench stops at the first surprise"
 )]
 
-#[allow(dead_code, reason = "shared with the plugin host's tests")]
-#[path = "../../../plugin/tests/it/guest.rs"]
-mod guest;
 mod load;
-mod process;
 mod stage;
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use eigenshift_env::Env;
+use eigenshift_testing::usage;
 
 use load::{Load, Times};
 use stage::{Kind, NODES, Stage};
@@ -50,9 +47,9 @@ fn mib(bytes: u64) -> f64 {
 /// Returns the processor time of an idle node, in percent of one core.
 async fn idle_percent() -> f64 {
     tokio::time::sleep(SETTLE).await;
-    let (start, before) = (Instant::now(), process::cpu());
+    let (start, before) = (Instant::now(), usage::cpu());
     tokio::time::sleep(IDLE).await;
-    (process::cpu() - before).as_secs_f64() / start.elapsed().as_secs_f64() * 100.0 / NODES as f64
+    (usage::cpu() - before).as_secs_f64() / start.elapsed().as_secs_f64() * 100.0 / NODES as f64
 }
 
 fn print_times(prefix: &str, times: &Times) {
@@ -68,7 +65,7 @@ fn print_times(prefix: &str, times: &Times) {
 async fn bench(count: usize, rate: f64, seconds: u64) {
     let env = Env::real();
     let mut stage = Stage::set(&env, count).await;
-    let base = process::resident();
+    let base = usage::resident();
     print("base_rss_mib_per_node", mib(base) / NODES as f64, "MiB");
     print("base_idle_cpu_percent", idle_percent().await, "%");
     let start = Instant::now();
@@ -77,7 +74,7 @@ async fn bench(count: usize, rate: f64, seconds: u64) {
     print("avs_count", count as f64, "AVSs");
     let idle = idle_percent().await;
     let per_avs = |resident: u64| mib(resident.saturating_sub(base)) / (NODES * count) as f64;
-    let resident = process::resident();
+    let resident = usage::resident();
     print("rss_mib_per_node", mib(resident) / NODES as f64, "MiB");
     print("rss_mib_per_avs_and_node", per_avs(resident), "MiB");
     print("idle_cpu_percent", idle, "%");
@@ -87,7 +84,7 @@ async fn bench(count: usize, rate: f64, seconds: u64) {
     load.run("warm-up").await;
     let quiet = load.run("quiet").await;
     print_times("", &quiet);
-    print("loaded_rss_mib_per_avs_and_node", per_avs(process::resident()), "MiB");
+    print("loaded_rss_mib_per_avs_and_node", per_avs(usage::resident()), "MiB");
     let attack = load::Attack::start(&stage).await;
     let attacked = load.run("attacked").await;
     print("attack_calls_failed", attack.stop() as f64, "calls");

@@ -13,11 +13,12 @@ use eigenshift_ledger::settings::{Expiry, Mode};
 use eigenshift_node::local::{deploy_registry, loopback, register_operators, setup};
 use eigenshift_node::{AvsOptions, Curve, Entrance, Logic, Node, NodeOptions, OperatorKeys, PluginHost};
 use eigenshift_plugin::{Compiler, Grants};
+use eigenshift_testing::sandbox::guest::{ANSWER, Guest, SCRATCH, result};
+use eigenshift_testing::sandbox::shipped;
 use eigenshift_types::{Address, Bundle, Service};
 use futures::future::{join_all, try_join_all};
 use tokio::sync::watch;
 
-use crate::guest::{ANSWER, Guest, SCRATCH, result};
 use eigenshift_devkit::demo::contracts;
 use eigenshift_devkit::demo::prices::Prices;
 
@@ -56,22 +57,11 @@ impl Kind {
 
     fn bundle(self) -> Bundle {
         match self {
-            Self::Squaring => built("incredible-squaring"),
-            Self::Oracle => built("price-oracle"),
+            Self::Squaring => shipped("incredible-squaring"),
+            Self::Oracle => shipped("price-oracle"),
             Self::Hand => hand_written(),
         }
     }
-}
-
-fn built(name: &str) -> Bundle {
-    let folder = std::env::var_os("EIGENSHIFT_COMPONENTS")
-        .map_or_else(|| PathBuf::from("plugins/target/components"), PathBuf::from);
-    let read = |name: String| {
-        let path = folder.join(name);
-        std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}; run `cargo xtask setup`", path.display()))
-    };
-    let manifest = String::from_utf8(read(format!("{name}.avs.toml"))).unwrap();
-    Bundle::new(read(format!("{name}.wasm")), manifest)
 }
 
 /// Commands to the hand-written plugin. They are the first byte of a request.

@@ -113,7 +113,7 @@ mod tests {
     use eigenshift_ledger::settings::Mode;
 
     use super::*;
-    use crate::sim::Sim;
+    use eigenshift_testing::ledger::Sim;
 
     #[test]
     fn a_version_that_the_cluster_has_left_for_an_older_one_never_comes_back_by_itself() {

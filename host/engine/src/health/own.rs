@@ -111,7 +111,7 @@ impl Own {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sim::block;
+    use eigenshift_testing::ledger::block;
 
     const fn at(ms: u64) -> Duration {
         Duration::from_millis(ms)

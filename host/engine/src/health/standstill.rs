@@ -86,7 +86,7 @@ mod tests {
     #[test]
     fn tasks_give_a_leader_more_time_only_if_they_end_its_turn() {
         let changes = |mode| {
-            let mut sim = crate::sim::Sim::new(mode);
+            let mut sim = eigenshift_testing::ledger::Sim::new(mode);
             let before = Progress::of(sim.state());
             sim.log_as(0, &sim.create(0, false));
             before != Progress::of(sim.state())

@@ -8,13 +8,13 @@ use eigenshift_consensus::{Peer, PeerHealth};
 use eigenshift_ledger::command::Obstacle;
 use eigenshift_ledger::settings::{Expiry, Mode, Order, Policy, Settings};
 use eigenshift_ledger::{Command, State};
+use eigenshift_testing::ledger::{Sim, block};
 use eigenshift_types::{B256, NodeId, Outcome};
 
 use super::membership::{Change, Group, missing_changes};
 use super::next::{Memory, Seen, next, next_look};
 use crate::desk::Timeouts;
 use crate::replica::peer;
-use crate::sim::{Sim, block};
 
 const TIMEOUTS: Timeouts = Timeouts {
     down_after: Duration::from_secs(3),

@@ -118,7 +118,7 @@ mod tests {
     use eigenshift_types::{Bytes, U256};
 
     use super::*;
-    use crate::sim::Sim;
+    use eigenshift_testing::ledger::Sim;
 
     /// A transaction that was signed at second 10.
     fn announced(hash: B256, nonce: u64) -> Announced {
@@ -165,7 +165,7 @@ mod tests {
     fn the_last_256_transactions_can_be_sent_again_each_once() {
         let mut records = Records::default();
         for nonce in (0..300).chain([299, 298]) {
-            records.note_sent(&announced(crate::sim::block(nonce).hash, nonce).signed);
+            records.note_sent(&announced(eigenshift_testing::ledger::block(nonce).hash, nonce).signed);
         }
         let nonces = |mined| records.unmined(mined).iter().map(|signed| signed.nonce).collect::<Vec<_>>();
         assert_eq!((nonces(0), nonces(298)), ((44..300).collect(), vec![298, 299]));

@@ -72,7 +72,7 @@ pub(crate) async fn run(outbox: Arc<Outbox>, replaced: watch::Sender<()>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sim::block;
+    use eigenshift_testing::ledger::block;
 
     #[test]
     fn transactions_are_sent_again_at_eight_heads_after_the_old_height_has_another_hash() {

@@ -161,7 +161,7 @@ mod tests {
     use eigenshift_types::{Address, Quorums};
 
     use super::*;
-    use crate::sim::Sim;
+    use eigenshift_testing::ledger::Sim;
 
     fn verdict(sim: &Sim, revision: u64, change: impl FnOnce(&mut Settings)) -> &'static str {
         let mut settings = sim.state().settings.clone().unwrap();

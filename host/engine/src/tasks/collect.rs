@@ -475,7 +475,11 @@ mod tests {
         let mut open = OpenTask::default();
         let mut after = |sender: u64| {
             for number in 0..40 {
-                open.remember(NodeId(sender), crate::sim::block(sender * 40 + number).hash, &Err(Rejection::Stopping));
+                open.remember(
+                    NodeId(sender),
+                    eigenshift_testing::ledger::block(sender * 40 + number).hash,
+                    &Err(Rejection::Stopping),
+                );
             }
             open.derived.len()
         };

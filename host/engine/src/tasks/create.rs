@@ -419,7 +419,7 @@ impl TaskCreator {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sim::Sim;
+    use eigenshift_testing::ledger::Sim;
 
     #[test]
     fn no_task_begins_before_members_have_the_stake_to_certify_it() {

@@ -290,7 +290,7 @@ pub(super) async fn complain(desk: &Desk, kind: ComplaintKind, task: Option<Task
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sim::{Sim, digest, key};
+    use eigenshift_testing::ledger::{Sim, digest, key};
 
     #[test]
     fn each_certificate_is_checked_once_and_none_from_before_the_start() {
@@ -321,7 +321,10 @@ mod tests {
         let mut checked = Checked::all_of(&state);
         let mut new = |tx, assignment_epoch| {
             let task = state.tasks.get_mut(&0).unwrap();
-            task.phase = Phase::Closed(Outcome::Finalized { tx: B256::repeat_byte(tx), block: crate::sim::block(20) });
+            task.phase = Phase::Closed(Outcome::Finalized {
+                tx: B256::repeat_byte(tx),
+                block: eigenshift_testing::ledger::block(20),
+            });
             task.assignment_epoch = assignment_epoch;
             checked.new_subjects(task).len()
         };
@@ -344,7 +347,7 @@ mod tests {
         sim.log_as(0, &sim.create(0, true));
         let mut state = sim.state().clone();
         assert!(receipts_after(&state, 0).is_empty());
-        let outcome = Outcome::Finalized { tx: B256::ZERO, block: crate::sim::block(20) };
+        let outcome = Outcome::Finalized { tx: B256::ZERO, block: eigenshift_testing::ledger::block(20) };
         state.tasks.get_mut(&0).unwrap().phase = Phase::Closed(outcome);
         assert_eq!([19, 20].map(|number| receipts_after(&state, number).len()), [1, 0]);
         state.tasks.get_mut(&0).unwrap().disputed = true;

@@ -6,10 +6,10 @@ use eigenshift_bls::{Curve, SecretKey};
 use eigenshift_ledger::command::{Cause, Claim, ComplaintKind, PlanTask};
 use eigenshift_ledger::settings::{Expiry, Mode, Policy};
 use eigenshift_ledger::{Command, TriggerId};
+use eigenshift_testing::ledger::{Sim, block, key, outcome, sign_hash};
 use eigenshift_types::logic::Trigger;
 use eigenshift_types::{Address, NodeId, OperatorRecord, OperatorSet, Outcome, Stake};
 
-use crate::sim::{Sim, block, key, outcome, sign_hash};
 use crate::table::{certified, must, open, run};
 
 /// A removal without approvals.

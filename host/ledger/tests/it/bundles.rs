@@ -7,11 +7,11 @@ use eigenshift_ledger::apply::bundles::check_activation;
 use eigenshift_ledger::command::{Claim, ProposeBundle, Publication, Shadow, activation_hash, shadow_hash};
 use eigenshift_ledger::settings::{Mode, TrialSettings};
 use eigenshift_ledger::{Command, Machine};
+use eigenshift_testing::ledger::{Sim, digest, key, outcome, service, sign_hash};
 use eigenshift_types::Outcome;
 use proptest::prelude::*;
 
 use crate::authors::with;
-use crate::sim::{Sim, digest, key, outcome, service, sign_hash};
 use crate::table::must;
 
 const NEW: B256 = B256::repeat_byte(0xb1);

@@ -4,9 +4,9 @@ use alloy_primitives::{B256, Bytes};
 use eigenshift_ledger::command::ComplaintKind;
 use eigenshift_ledger::settings::Mode;
 use eigenshift_ledger::{Command, Phase};
+use eigenshift_testing::ledger::{Sim, block};
 use eigenshift_types::Outcome;
 
-use crate::sim::{Sim, block};
 use crate::table::{certified, close, failed, finalized, must, open, run, submitting};
 
 #[test]

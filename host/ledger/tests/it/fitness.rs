@@ -3,9 +3,9 @@
 use eigenshift_ledger::command::Obstacle;
 use eigenshift_ledger::settings::Mode;
 use eigenshift_ledger::{Command, Payload};
+use eigenshift_testing::ledger::{Sim, outcome};
 use eigenshift_types::NodeId;
 
-use crate::sim::{Sim, outcome};
 use crate::table::{must, open};
 
 fn report(sim: &mut Sim, author: usize, about: usize, obstacle: Option<Obstacle>) {

@@ -9,12 +9,12 @@ use eigenshift_ledger::command::{
 };
 use eigenshift_ledger::settings::{Expiry, Mode, Order, Policy};
 use eigenshift_ledger::{Accepted, Command, Reply, Settings, State, TriggerId};
+use eigenshift_testing::ledger::{Sim, block, digest, key, service, sign_hash};
 use eigenshift_types::logic::Trigger;
 use eigenshift_types::{NodeId, NodeSignature, OperatorId, Outcome, frame};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::sim::{Sim, block, digest, key, service, sign_hash};
 use crate::table::must;
 
 type Case<T> = (&'static str, T, &'static str);

@@ -4,10 +4,10 @@ use alloy_primitives::{Address, B256};
 use eigenshift_ledger::command::{Claim, ComplaintKind};
 use eigenshift_ledger::settings::{LEDGER_VERSIONS, Mode, Order, Policy};
 use eigenshift_ledger::{Accepted, Command, Halt, Payload, Phase, Reply, RestoreError, Settings, TriggerId};
+use eigenshift_testing::ledger::{CLUSTER, EPOCH, Sim, outcome};
 use eigenshift_types::{CommandId, NodeId, Outcome, Stake};
 
 use crate::authors::with;
-use crate::sim::{CLUSTER, EPOCH, Sim, outcome};
 use crate::table::must;
 
 /// Runs one task under the current leader, from its creation to its end. Returns the aggregator.

@@ -15,7 +15,6 @@ mod golden;
 mod lives;
 mod properties;
 mod reorganisations;
-mod sim;
 mod table;
 mod takeover;
 mod units;

@@ -6,10 +6,9 @@ use alloy_primitives::B256;
 use eigenshift_ledger::command::ComplaintKind;
 use eigenshift_ledger::settings::Mode;
 use eigenshift_ledger::{Command, Machine, Phase, State};
+use eigenshift_testing::ledger::{Sim, block};
 use eigenshift_types::{Outcome, ResponseKey, TaskIndex};
 use proptest::prelude::*;
-
-use crate::sim::{Sim, block};
 
 #[derive(Clone, Copy, Debug)]
 enum Step {

@@ -4,9 +4,9 @@ use alloy_primitives::B256;
 use eigenshift_ledger::command::CreateTask;
 use eigenshift_ledger::settings::Mode;
 use eigenshift_ledger::{Command, Phase, TriggerId};
+use eigenshift_testing::ledger::{Sim, outcome};
 use eigenshift_types::{BlockRef, Outcome};
 
-use crate::sim::{Sim, outcome};
 use crate::table::{finalized, must};
 
 const FIRST: B256 = B256::repeat_byte(0x11);

@@ -3,9 +3,8 @@
 use alloy_primitives::B256;
 use eigenshift_ledger::Command;
 use eigenshift_ledger::settings::Mode;
+use eigenshift_testing::ledger::{Sim, block, outcome};
 use eigenshift_types::Outcome;
-
-use crate::sim::{Sim, block, outcome};
 
 /// Name of the case; function that prepares the cluster and returns an operator and its command; expected result.
 pub type Case = (&'static str, fn(&mut Sim) -> (usize, Command), &'static str);

@@ -4,11 +4,10 @@ use alloy_primitives::{Address, B256, Bytes};
 use eigenshift_ledger::command::{Cause, ComplaintKind, CreateTask, Obstacle, PlanTask};
 use eigenshift_ledger::settings::Mode;
 use eigenshift_ledger::{Command, Payload, TriggerId};
+use eigenshift_testing::ledger::{Sim, outcome, service};
 use eigenshift_types::logic::Trigger;
 use eigenshift_types::{BlockRef, NodeId, OperatorSet, Outcome, Stake};
 use proptest::prelude::*;
-
-use crate::sim::{Sim, outcome, service};
 
 /// A number that a liar would choose.
 fn number() -> impl Strategy<Value = u64> {

@@ -6,10 +6,9 @@ use alloy_primitives::{hex, keccak256};
 use eigenshift_ledger::settings::{Mode, Order, Policy, Settings};
 use eigenshift_ledger::window::{Seen, Window};
 use eigenshift_ledger::{Command, State};
+use eigenshift_testing::ledger::Sim;
 use eigenshift_types::CommandId;
 use proptest::prelude::*;
-
-use crate::sim::Sim;
 
 proptest! {
     #[test]

@@ -2,12 +2,12 @@
 
 use eigenshift_node::{Logic, identity};
 use eigenshift_plugin::Grants;
+use eigenshift_testing::cluster::{Cluster, Plan, shared_plugins};
+use eigenshift_testing::sandbox::shipped;
 use eigenshift_types::{Bytes, Outcome, U256};
 use serde_json::json;
 
-use crate::cluster::{Cluster, Plan, shared_plugins};
 use crate::http::{Answer, ask};
-use crate::tasks::shipped;
 
 async fn alone() -> (Cluster, String, String) {
     with_admin(Cluster::start(Plan { admin: true, ..Plan::of(1) }).await)

@@ -3,10 +3,9 @@
 use eigenshift_chain::TransactionRequest;
 use eigenshift_engine::answers::Answer;
 use eigenshift_ledger::settings::Expiry;
+use eigenshift_testing::cluster::logic::{Probe, order, payload};
+use eigenshift_testing::cluster::{Cluster, Plan, wait, within};
 use eigenshift_types::{Address, Bytes, Outcome, TaskIndex};
-
-use crate::cluster::{Cluster, Plan, wait, within};
-use crate::logic::{Probe, order, payload};
 
 fn signed(answer: &Answer) -> Option<&Bytes> {
     match answer {

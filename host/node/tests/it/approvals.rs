@@ -4,13 +4,13 @@ use eigenshift_ledger::State;
 use eigenshift_ledger::command::Obstacle;
 use eigenshift_node::{Approval, Logic};
 use eigenshift_plugin::Grants;
+use eigenshift_testing::cluster::rounds::wait_active;
+use eigenshift_testing::cluster::versions::{keeper, version as numbered};
+use eigenshift_testing::cluster::{AVS, Cluster, until, wait};
 use eigenshift_types::{Bundle, Outcome};
 
-use crate::cluster::{AVS, Cluster, until, wait};
 use crate::http::text;
-use crate::rounds::wait_active;
 use crate::swap::{deploy, start, two_of_three};
-use crate::versions::{keeper, version as numbered};
 
 /// Approves a bundle when the node says that it waits for its operator. Returns what the bundle asks for that is new.
 pub async fn approve(cluster: &Cluster, number: usize, bundle: &Bundle) -> Vec<String> {

@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use eigenshift_ledger::settings::Mode;
 use eigenshift_ledger::{Settings, State};
+use eigenshift_testing::cluster::{Cluster, Plan, wait, within};
 use eigenshift_types::Outcome;
-
-use crate::cluster::{Cluster, Plan, wait, within};
 
 fn assignment(settings: &mut Settings) {
     settings.rotation.mode = Mode::Assignment;
@@ -105,13 +104,14 @@ async fn an_aggregator_that_lives_and_does_nothing_is_replaced() {
 async fn a_task_that_is_assigned_anew_is_counted_anew_and_gets_its_responses_at_once() {
     // Only the new assignment can make an operator send its response again.
     let timeouts = |timeouts: &mut eigenshift_engine::Timeouts| timeouts.resend = Duration::from_secs(600);
-    let cluster = Cluster::start(Plan { settings: crate::cluster::keep_leader, timeouts, ..Plan::of(3) }).await;
+    let cluster =
+        Cluster::start(Plan { settings: eigenshift_testing::cluster::keep_leader, timeouts, ..Plan::of(3) }).await;
     let leader = cluster.leader().await;
     let (handle, late) = (cluster.handle(leader), &cluster.operators[(leader + 1) % 3].probe);
     late.hold_answers();
     let index = cluster.request("anew", *b"task").await;
     let counted = || handle.counters().get("response", "counted");
-    crate::cluster::until("two are counted", || counted() >= 2).await;
+    eigenshift_testing::cluster::until("two are counted", || counted() >= 2).await;
     let aggregator = handle.identity().node;
     let assign = eigenshift_ledger::Command::Assign { task: index, aggregator, assignment_epoch: 1, idle: true };
     handle.propose(&assign).await.unwrap();

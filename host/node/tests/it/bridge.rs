@@ -9,14 +9,14 @@ use eigenshift_node::Logic;
 use eigenshift_node::local::setup;
 use eigenshift_plugin::Grants;
 use eigenshift_plugin::egress::Policy;
+use eigenshift_testing::cluster::{Cluster, Plan, shared_plugins, until};
+use eigenshift_testing::sandbox::shipped;
 use eigenshift_testing_eigenlayer::middleware::create_squaring_task;
 use eigenshift_types::{Bundle, Bytes, Outcome, U256};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::cluster::{Cluster, Plan, shared_plugins, until};
 use crate::eigenlayer;
-use crate::tasks::shipped;
 
 /// What a service answers to a question.
 type Work = fn(&Value) -> Value;

@@ -7,11 +7,10 @@ use eigenshift_engine::{AvsHandle, Triggered};
 use eigenshift_ledger::{Phase, Settings, State};
 use eigenshift_node::local::{deploy_registry, register_operators, setup};
 use eigenshift_node::{AvsOptions, Curve, Entrance, Logic, OperatorKeys};
+use eigenshift_testing::cluster::forgetful::{Forgetful, Sight};
+use eigenshift_testing::cluster::logic::Probe;
+use eigenshift_testing::cluster::{Cluster, Plan, keep_leader, wait, within};
 use eigenshift_types::{Address, Outcome, Service, TaskIndex};
-
-use crate::cluster::{Cluster, Plan, keep_leader, wait, within};
-use crate::forgetful::{Forgetful, Sight};
-use crate::logic::Probe;
 
 /// Chain id of the second chain.
 const OTHER: u64 = 77;

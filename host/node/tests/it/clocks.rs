@@ -6,9 +6,8 @@ use std::time::Duration;
 use eigenshift_engine::Timer;
 use eigenshift_env::{Clock, Env};
 use eigenshift_ledger::{State, TriggerId};
+use eigenshift_testing::cluster::{Cluster, Plan, until, wait};
 use eigenshift_types::TaskIndex;
-
-use crate::cluster::{Cluster, Plan, until, wait};
 
 const SLOT: u64 = 500;
 const TASKS: TaskIndex = 12;

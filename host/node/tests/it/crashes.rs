@@ -8,12 +8,12 @@ use eigenshift_ledger::settings::Mode;
 use eigenshift_ledger::{Phase, Settings, State};
 use eigenshift_node::Logic;
 use eigenshift_plugin::Grants;
+use eigenshift_testing::cluster::rounds::{deploy, publisher, roll_back, wait_active};
+use eigenshift_testing::cluster::versions::{digest, version};
+use eigenshift_testing::cluster::{Cluster, Plan, until, until_free, wait, within};
 use eigenshift_types::{B256, Bundle, Outcome, TaskIndex};
 
-use crate::cluster::{Cluster, Plan, until, until_free, wait, within};
 use crate::gates::{Gates, Step};
-use crate::rounds::{deploy, publisher, roll_back, wait_active};
-use crate::versions::{digest, version};
 
 const OPERATORS: usize = 3;
 
@@ -172,8 +172,11 @@ async fn a_proposer_killed_before_it_keeps_the_bytes_leaves_a_proposal_that_can_
     let next = world.make_version(1);
     let (_, proposer, other) = world.leader_and_followers().await;
     world.hold_at(proposer, Step::Fetched);
-    let (sequence, signature) =
-        crate::rounds::signature(&world.cluster.service, world.cluster.handle(proposer), next.digest());
+    let (sequence, signature) = eigenshift_testing::cluster::rounds::signature(
+        &world.cluster.service,
+        world.cluster.handle(proposer),
+        next.digest(),
+    );
     let handle = world.cluster.handle(proposer).clone();
     let bytes = next.to_bytes();
     let proposing =

@@ -10,9 +10,8 @@ use eigenshift_env::Disk;
 use eigenshift_env::sim::disk::DiskFault;
 use eigenshift_env::sim::{Machine, World};
 use eigenshift_node::{Logic, Node, NodeError, identity};
+use eigenshift_testing::cluster::{AVS, Cluster, Plan, until, within};
 use eigenshift_types::{Address, Outcome};
-
-use crate::cluster::{AVS, Cluster, Plan, until, within};
 
 fn refused<T>(result: Result<T, NodeError>) -> NodeError {
     result.err().expect("the node must not start")

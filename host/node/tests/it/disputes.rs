@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use eigenshift_ledger::{Phase, State};
+use eigenshift_testing::cluster::{Cluster, Plan, keep_leader, wait, within};
 use eigenshift_types::{B256, Outcome, TaskIndex};
-
-use crate::cluster::{Cluster, Plan, keep_leader, wait, within};
 
 fn receipt(state: &State, index: TaskIndex) -> Option<B256> {
     match state.tasks.get(&index)?.phase {

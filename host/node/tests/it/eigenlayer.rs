@@ -9,15 +9,14 @@ use eigenshift_ledger::{Phase, State};
 use eigenshift_node::Logic;
 use eigenshift_node::local::setup;
 use eigenshift_plugin::Grants;
+use eigenshift_testing::chain::anvil::{anvil, reorganise};
+use eigenshift_testing::cluster::{Cluster, Plan, shared_plugins, wait, within};
+use eigenshift_testing::sandbox::shipped;
 use eigenshift_testing_eigenlayer::code::Deployer;
 use eigenshift_testing_eigenlayer::middleware::create_squaring_task;
 use eigenshift_testing_eigenlayer::tables::{Source, Verifier, transport};
-use eigenshift_testing_eigenlayer::{Contracts, Core, Middleware, Quorum};
+use eigenshift_testing_eigenlayer::{Core, Middleware, Quorum};
 use eigenshift_types::{Address, B256, Bytes, Outcome, Quorums, Registry};
-
-use crate::cluster::{Cluster, Plan, shared_plugins, wait, within};
-use crate::rhythm::{anvil, reorganise};
-use crate::tasks::shipped;
 
 sol! {
     function setAggregator(address aggregator);
@@ -43,7 +42,7 @@ const FORWARDER: &str = include_str!("../../../../contracts/out/AggregatorForwar
 
 /// Deploys EigenLayer's contracts and registers the cluster's operators. The last operator is only in quorum 0.
 async fn deploy(cluster: &Cluster) -> Middleware {
-    let contracts = Contracts::from_env();
+    let contracts = eigenshift_testing::chain::eigenlayer();
     let owner = setup(cluster.chain.as_ref(), &cluster.env, &cluster.owner);
     let deployer = Deployer::new(&owner, &contracts).await;
     let core = Core::deploy(&deployer).await;
@@ -165,7 +164,7 @@ async fn the_price_oracle_has_its_prices_checked_with_eigenlayers_operator_table
     let chain = std::sync::Arc::clone(&cluster.chain);
     let (env, wallet) = (cluster.env.clone(), cluster.owner.clone());
     let owner = setup(chain.as_ref(), &env, &wallet);
-    let contracts = Contracts::from_env();
+    let contracts = eigenshift_testing::chain::eigenlayer();
     let deployer = Deployer::new(&owner, &contracts).await;
     let (source, verifier) = (Source::deploy(&deployer).await, Verifier::deploy(&deployer).await);
     let set = source.create_set(&deployer, verifier, 0, vec![source.core.strategy], 3600).await;

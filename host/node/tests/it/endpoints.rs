@@ -12,6 +12,8 @@ use eigenshift_engine::Timer;
 use eigenshift_env::Env;
 use eigenshift_ledger::{Phase, State};
 use eigenshift_node::local::setup;
+use eigenshift_testing::chain::endpoint::{Reply, serve};
+use eigenshift_testing::cluster::{Cluster, Plan, keep_leader, until, wait, within};
 use eigenshift_types::{Address, B256, Bytes, Outcome};
 use futures::StreamExt;
 use futures::future::join_all;
@@ -19,9 +21,7 @@ use futures::stream;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, Plan, keep_leader, until, wait, within};
 use crate::events::EMITTER;
-use crate::fake::{Reply, serve};
 
 /// How much longer a task may take while a good endpoint is in the list.
 const LATER: Duration = Duration::from_secs(5);

@@ -7,11 +7,11 @@ use eigenshift_chain::TransactionRequest;
 use eigenshift_ledger::command::CreateTask;
 use eigenshift_ledger::{Command, Settings, State, TriggerId};
 use eigenshift_node::local::setup;
+use eigenshift_testing::cluster::logic::Probe;
+use eigenshift_testing::cluster::{Cluster, Plan, until, wait};
 use eigenshift_types::logic::{CallError, Trigger, TriggerPlan};
 use eigenshift_types::{Address, B256, Bytes};
 
-use crate::cluster::{Cluster, Plan, until, wait};
-use crate::logic::Probe;
 use crate::waiting::Alone;
 
 /// Init code of a contract that emits an event whenever it is called.

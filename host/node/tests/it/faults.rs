@@ -2,10 +2,9 @@
 
 use eigenshift_engine::answers::Answer;
 use eigenshift_ledger::settings::Expiry;
+use eigenshift_testing::cluster::logic::{self, Probe, order};
+use eigenshift_testing::cluster::{Cluster, Plan};
 use eigenshift_types::Outcome;
-
-use crate::cluster::{Cluster, Plan};
-use crate::logic::{self, Probe, order};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_operator_that_lies_fails_or_panics_stops_nobody() {
@@ -41,7 +40,7 @@ async fn signatures_over_different_digests_are_never_added_up() {
     let index = cluster.request("split", order::LIE.to_vec()).await;
     let aggregator = cluster.handle(0).read(|state| state.tasks[&index].aggregator);
     let counters = cluster.handle(cluster.number_of(aggregator).unwrap()).counters().clone();
-    crate::cluster::until("all four are counted", || counters.get("response", "counted") >= 4).await;
+    eigenshift_testing::cluster::until("all four are counted", || counters.get("response", "counted") >= 4).await;
     let (task, outcome) = cluster.ended(index).await;
     assert_eq!(outcome, Outcome::Expired);
     assert!(task.certificates.is_empty());
@@ -55,7 +54,7 @@ async fn signatures_over_different_digests_are_never_added_up() {
 async fn an_operator_signs_no_digest_that_its_own_logic_does_not_derive_from_the_answer() {
     let cluster = Cluster::start(Plan { last_obeys: true, ..Plan::of(1) }).await;
     let (handle, index) = (cluster.handle(0), cluster.request("forge", order::FORGE.to_vec()).await);
-    crate::cluster::until("it gives up", || handle.counters().get("no-answer", "given-up") == 1).await;
+    eigenshift_testing::cluster::until("it gives up", || handle.counters().get("no-answer", "given-up") == 1).await;
     let answer = handle.answers(index).await.remove(&handle.identity().node);
     assert!(matches!(&answer, Some(Answer::Missing { why }) if why.contains("does not derive")), "{answer:?}");
     cluster.end().await;

@@ -7,10 +7,9 @@ use eigenshift_engine::Timeouts;
 use eigenshift_ledger::State;
 use eigenshift_ledger::command::Obstacle;
 use eigenshift_ledger::settings::{Mode, Settings};
+use eigenshift_testing::cluster::forgetful::Refuses;
+use eigenshift_testing::cluster::{Cluster, Plan, keep_leader, until, wait, within};
 use eigenshift_types::Outcome;
-
-use crate::cluster::{Cluster, Plan, keep_leader, until, wait, within};
-use crate::forgetful::Refuses;
 
 /// The leader stays the same, and each task gets the next aggregator.
 pub fn take_turns(settings: &mut Settings) {

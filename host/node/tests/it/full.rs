@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use eigenshift_node::Phase;
+use eigenshift_testing::cluster::{Cluster, Plan, until, within};
 use eigenshift_types::Outcome;
 
-use crate::cluster::{Cluster, Plan, until, within};
 use crate::gates::Gates;
 
 const OPERATORS: usize = 3;

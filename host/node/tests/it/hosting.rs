@@ -8,11 +8,11 @@ use eigenshift_engine::{AvsHandle, Triggered};
 use eigenshift_ledger::{Phase as TaskPhase, State};
 use eigenshift_node::{AvsEntry, AvsOptions, Entrance, Logic, NodeError, OperatorKeys, Phase, identity};
 use eigenshift_plugin::Grants;
+use eigenshift_testing::cluster::logic::Probe;
+use eigenshift_testing::cluster::{AVS, Cluster, Plan, keep_leader, until, wait, within};
 use eigenshift_types::{Address, AvsId, Bundle, Bytes, NodeId, Outcome, Service, TaskIndex, U256};
 
-use crate::cluster::{AVS, Cluster, Plan, keep_leader, until, wait, within};
 use crate::http::{ask, text};
-use crate::logic::Probe;
 use crate::tasks::squaring;
 
 const SECOND: &str = "second";

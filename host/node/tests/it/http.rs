@@ -1,11 +1,10 @@
 //! Sends HTTP requests without any client library.
 
 use eigenshift_env::Env;
+use eigenshift_testing::cluster::within;
 use serde::Serialize;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-
-use crate::cluster::within;
 
 /// Status and body of an answer. The body is `Null` if it is not JSON.
 #[derive(Debug, Clone, PartialEq)]

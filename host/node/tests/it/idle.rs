@@ -6,8 +6,7 @@ use std::time::Duration;
 use eigenshift_engine::Timer;
 use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::{Settings, State, TriggerId};
-
-use crate::cluster::{Cluster, Plan, keep_leader, wait};
+use eigenshift_testing::cluster::{Cluster, Plan, keep_leader, wait};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_falls_silent_while_nothing_happens_is_marked_down_and_up_again_when_it_is_back() {

@@ -4,10 +4,10 @@ use eigenshift_chain::Wallet;
 use eigenshift_chain::signer::sign_join;
 use eigenshift_engine::avs::join::Challenge;
 use eigenshift_node::{Node, NodeOptions};
+use eigenshift_testing::cluster::{Cluster, Plan, within};
 use eigenshift_types::{Address, B256, BlockRef, ClusterId, Join, NodeId, NodeKey, Outcome, SignedJoin};
 use serde_json::Value;
 
-use crate::cluster::{Cluster, Plan, within};
 use crate::http::{Answer, ask, post};
 
 /// How often a join is tried again because its block became too old on the way.

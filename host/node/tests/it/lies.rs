@@ -7,14 +7,14 @@ use eigenshift_ledger::settings::{Expiry, Order};
 use eigenshift_ledger::{Command, State, TriggerId};
 use eigenshift_node::{Approval, Logic};
 use eigenshift_plugin::Grants;
+use eigenshift_testing::cluster::rounds::wait_active;
+use eigenshift_testing::cluster::versions::version;
+use eigenshift_testing::cluster::{Cluster, Plan, keep_leader, until, wait};
 use eigenshift_types::logic::{CallError, Transaction, Trigger, TriggerPlan};
 use eigenshift_types::{Address, B256, BlockRef, Bytes, Outcome, Stake, TaskSpec, U256};
 
 use crate::approvals::approve;
-use crate::cluster::{Cluster, Plan, keep_leader, until, wait};
-use crate::rounds::wait_active;
 use crate::swap::{deploy, two_of_three};
-use crate::versions::version;
 use crate::waiting::Alone;
 
 impl Cluster {

@@ -10,12 +10,12 @@ use eigenshift_engine::Timeouts;
 use eigenshift_env::net::{Listener, Net, Stream};
 use eigenshift_ledger::command::Obstacle;
 use eigenshift_ledger::{Command, State};
+use eigenshift_testing::cluster::{Cluster, Plan, until, wait};
 use eigenshift_types::{Outcome, TaskIndex};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 
-use crate::cluster::{Cluster, Plan, until, wait};
 use crate::fitness::take_turns;
 use crate::pauses::{FIRST, pauses_begin_anew};
 use crate::skipping::Skipping;

@@ -7,11 +7,10 @@ use eigenshift_node::native::{
     ManagerError, NativeAvs, ObserveCallbacks, OperatorRaftConfig, Rejection, SignedTaskResponse,
     TaskConsensusCallbacks, TaskConsensusManager, median, new_avs_consensus_engine,
 };
+use eigenshift_testing::cluster::logic::key;
+use eigenshift_testing::cluster::{Cluster, Plan, until_free, within};
 use eigenshift_types::keccak256;
 use futures::{FutureExt, StreamExt};
-
-use crate::cluster::{Cluster, Plan, until_free, within};
-use crate::logic::key;
 
 /// Callbacks of an AVS that has no tasks.
 fn callbacks() -> TaskConsensusCallbacks<u32, u32, SignedTaskResponse<u32>> {

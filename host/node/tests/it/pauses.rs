@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use eigenshift_engine::Timeouts;
 use eigenshift_ledger::Command;
+use eigenshift_testing::cluster::forgetful::Refuses;
+use eigenshift_testing::cluster::{Plan, until};
 
-use crate::cluster::{Plan, until};
 use crate::events::listening;
-use crate::forgetful::Refuses;
 use crate::skipping::Skipping;
 use crate::waiting::{Alone, create};
 

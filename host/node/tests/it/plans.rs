@@ -6,12 +6,12 @@ use eigenshift_engine::{Timeouts, Triggered};
 use eigenshift_ledger::command::{Cause, PlanTask};
 use eigenshift_ledger::state::{MAX_ANNOUNCED, PlannedTask};
 use eigenshift_ledger::{Command, State, TriggerId};
+use eigenshift_testing::cluster::forgetful::Refuses;
+use eigenshift_testing::cluster::logic::Probe;
+use eigenshift_testing::cluster::{Cluster, Plan, keep_leader, until, wait, within};
 use eigenshift_types::logic::{Transaction, Trigger, TriggerPlan};
 use eigenshift_types::{Address, B256, Bytes, U256};
 
-use crate::cluster::{Cluster, Plan, keep_leader, until, wait, within};
-use crate::forgetful::Refuses;
-use crate::logic::Probe;
 use crate::waiting::Alone;
 
 const LONG: Duration = Duration::from_secs(600);

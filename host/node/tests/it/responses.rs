@@ -2,14 +2,14 @@
 
 use eigenshift_engine::Identity;
 use eigenshift_node::identity;
+use eigenshift_testing::cluster::logic;
+use eigenshift_testing::cluster::{AVS, Cluster, Plan, keep_leader, until, within};
 use eigenshift_types::{
     B256, Bytes, ClusterId, Epoch, NodeId, NodeKey, NodeSignature, Outcome, ResponseEnvelope, ResponseKey, TaskIndex,
 };
 use serde_json::json;
 
-use crate::cluster::{AVS, Cluster, Plan, keep_leader, until, within};
 use crate::http::{Answer, ask, post, text};
-use crate::logic;
 
 /// The ids and keys of one operator, with which a test makes that operator's responses.
 struct Sender {

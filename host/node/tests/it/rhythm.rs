@@ -2,48 +2,19 @@
 
 use std::time::Duration;
 
-use eigenshift_chain::ethereum::anvil::{AnvilNode, AnvilOptions, Mining};
-use eigenshift_chain::{Chain, EthereumChain, EthereumOptions};
+use eigenshift_chain::Chain;
 use eigenshift_engine::Timer;
 use eigenshift_env::Env;
 use eigenshift_ledger::{Phase, Settings, State};
+use eigenshift_testing::chain::anvil::{anvil, keep_time, reorganise};
+use eigenshift_testing::cluster::{Cluster, Plan, wait};
 use eigenshift_types::Outcome;
-use serde_json::json;
-
-use crate::cluster::{Cluster, Plan, wait};
-
-const BLOCK: Duration = Duration::from_secs(1);
 
 /// Time between two tasks: 15 seconds on Ethereum.
 const SLOT: Duration = Duration::from_millis(1250);
 
 /// Tasks that must be answered in a row. `cargo xtask endurance` asks for 200.
 const TASKS: u32 = 16;
-
-fn anvil_program() -> std::path::PathBuf {
-    std::env::var_os("ANVIL").expect("ANVIL must name Foundry's anvil: ANVIL=\"$(cargo xtask anvil)\"").into()
-}
-
-/// Starts an anvil that also makes a block for each transaction, until [`keep_time`].
-pub async fn anvil(env: &Env) -> (AnvilNode, EthereumChain) {
-    let options =
-        AnvilOptions { mining: Mining::Mixed(BLOCK), slots_in_an_epoch: 32, ..AnvilOptions::new(anvil_program()) };
-    let node = AnvilNode::start(&options, env).await.unwrap();
-    let options = EthereumOptions { poll_interval: BLOCK / 12, ..EthereumOptions::default() };
-    let chain = node.connect(options, env).await.unwrap();
-    (node, chain)
-}
-
-/// From now on there is one block per second.
-pub async fn keep_time(chain: &EthereumChain) {
-    chain.raw_request("evm_setAutomine", json!([false])).await.unwrap();
-    chain.raw_request("evm_setIntervalMining", json!([BLOCK.as_secs()])).await.unwrap();
-}
-
-/// Replaces the newest blocks by empty ones.
-pub async fn reorganise(chain: &EthereumChain, blocks: u64) {
-    chain.raw_request("anvil_reorg", json!([blocks, []])).await.unwrap();
-}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_slots_task_is_answered_on_chain_through_a_reorganisation() {

@@ -5,14 +5,14 @@ use eigenshift_ledger::State;
 use eigenshift_ledger::command::{Shadow, shadow_hash};
 use eigenshift_node::{Approval, Logic, identity};
 use eigenshift_plugin::Grants;
+use eigenshift_testing::cluster::rounds::{publisher, wait_active};
+use eigenshift_testing::cluster::versions::{keeper, observer, same_answers, scribbler, version as numbered};
+use eigenshift_testing::cluster::{Cluster, Plan, until, wait};
 use eigenshift_types::{Bundle, Outcome};
 use serde_json::json;
 
-use crate::cluster::{Cluster, Plan, until, wait};
 use crate::http::ask;
-use crate::rounds::{publisher, wait_active};
 use crate::swap::start;
-use crate::versions::{keeper, observer, same_answers, scribbler, version as numbered};
 
 async fn deploy_shadowed(cluster: &Cluster, bundle: &Bundle, shadow: Shadow) {
     let sequence = cluster.handle(0).read(|state| state.activations);

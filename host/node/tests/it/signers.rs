@@ -7,9 +7,9 @@ use eigenshift_bls::any::{ContractKey, PublicKey};
 use eigenshift_bls::{SecretKey, Signature};
 use eigenshift_chain::Web3Signer;
 use eigenshift_node::{BlsKey, BlsSigner};
+use eigenshift_testing::cluster::{Cluster, Plan, keep_leader, until, within};
 use eigenshift_types::{B256, Outcome};
 
-use crate::cluster::{Cluster, Plan, keep_leader, until, within};
 use crate::http::text;
 
 /// Fails in three ways, then works.

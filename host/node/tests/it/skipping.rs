@@ -5,10 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_env::Clock;
+use eigenshift_testing::cluster::{Cluster, until};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-
-use crate::cluster::{Cluster, until};
 
 pub struct Skipping {
     real: Arc<dyn Clock>,

@@ -10,10 +10,11 @@ use eigenshift_engine::avs::statement::ProvenJoin;
 use eigenshift_env::Env;
 use eigenshift_node::identity::node_key;
 use eigenshift_node::statement::Draft;
+use eigenshift_testing::anvil_program;
+use eigenshift_testing::cluster::{Cluster, Plan, until, wait, within};
 use eigenshift_types::{Address, B256, ClusterId, Join, NodeId, NodeKey, SignedJoin};
 use serde_json::json;
 
-use crate::cluster::{Cluster, Plan, until, wait, within};
 use crate::http::post;
 
 type Change = fn(&mut Join);
@@ -43,7 +44,7 @@ fn take_key_away(cluster: &mut Cluster, number: usize, statement: Option<SignedJ
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_take_a_statement_once_within_a_week_from_its_own_node_for_their_own_cluster() {
     let env = Env::real();
-    let anvil = AnvilNode::start(&AnvilOptions::new(std::env::var_os("ANVIL").unwrap()), &env).await.unwrap();
+    let anvil = AnvilNode::start(&AnvilOptions::new(anvil_program()), &env).await.unwrap();
     let options = EthereumOptions { poll_interval: std::time::Duration::from_millis(20), ..EthereumOptions::default() };
     let chain = anvil.connect(options, &env).await.unwrap();
     chain.raw_request("evm_setIntervalMining", json!([1])).await.unwrap();

@@ -8,12 +8,11 @@ use eigenshift_chain::{Chain, Wallet};
 use eigenshift_engine::avs::join::{Challenge, Joined};
 use eigenshift_engine::http::HttpClient;
 use eigenshift_env::Env;
+use eigenshift_testing::cluster::{Cluster, Plan, keep_leader};
 use eigenshift_types::{Join, NodeKey, Outcome};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
-
-use crate::cluster::{Cluster, Plan, keep_leader};
 
 /// Connections of one kind that strangers open to a listener. No listener keeps more than 512.
 const EACH: usize = 550;

@@ -8,14 +8,14 @@ use eigenshift_env::Env;
 use eigenshift_ledger::command::Intent;
 use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::{Command, State};
+use eigenshift_testing::chain::anvil::{anvil, reorganise};
+use eigenshift_testing::cluster::forgetful::Refuses;
+use eigenshift_testing::cluster::{Cluster, Plan, until, wait, within};
 use eigenshift_types::logic::{Transaction, TriggerPlan};
 use eigenshift_types::{Address, B256, Bytes, Outcome, TaskIndex, U256};
 
-use crate::cluster::{Cluster, Plan, until, wait, within};
 use crate::events::{emit, listening};
 use crate::fitness::take_turns;
-use crate::forgetful::Refuses;
-use crate::rhythm::{anvil, reorganise};
 use crate::skipping::Skipping;
 use crate::waiting::{Alone, create};
 

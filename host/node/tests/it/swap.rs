@@ -10,14 +10,14 @@ use eigenshift_ledger::State;
 use eigenshift_ledger::settings::{Expiry, Mode};
 use eigenshift_node::Logic;
 use eigenshift_plugin::{Compiler, Grants, Host, HostOptions, Import};
+use eigenshift_testing::cluster::rounds::{self, Scale, publisher, roll_back, wait_active};
+use eigenshift_testing::cluster::versions::{keeper, opinion, settable, version as numbered};
+use eigenshift_testing::cluster::{Cluster, Plan, until, wait, within};
 use eigenshift_types::{B256, BlockRef, Bundle, Outcome, U256};
 use futures::future::join_all;
 
 use crate::approvals::approve;
-use crate::cluster::{Cluster, Plan, until, wait, within};
-use crate::rounds::{self, Scale, publisher, roll_back, wait_active};
 use crate::tasks::squaring;
-use crate::versions::{keeper, opinion, settable, version as numbered};
 
 /// The same component with another manifest, which makes it another bundle. A higher `number` asks for less, so no operator
 /// needs to approve it.
@@ -201,7 +201,7 @@ async fn fuel(bundle: &Bundle, cluster: &Cluster) -> (u64, u64) {
         reference_block: BlockRef::default(),
         reference_time: 0,
     };
-    let answers = plugin.on_task_request(&task, crate::cluster::no_chain()).await.unwrap();
+    let answers = plugin.on_task_request(&task, eigenshift_testing::cluster::no_chain()).await.unwrap();
     let answering = plugin.totals().fuel - describing;
     assert_eq!(answers.len(), 1);
     (describing, answering)
@@ -316,7 +316,7 @@ async fn a_bundle_is_kept_while_a_task_the_log_or_a_snapshot_refers_to_it_and_re
         cluster.run(number, Logic::plugin(first.clone(), Grants::all())).await;
     }
     cluster.wait_voters(2).await;
-    let bundles = cluster.operators[0].directory.join("avs").join(crate::cluster::AVS).join("bundles");
+    let bundles = cluster.operators[0].directory.join("avs").join(eigenshift_testing::cluster::AVS).join("bundles");
     let is_kept = |digest: B256| bundles.join(format!("{digest:x}.bundle")).exists();
     // One of two operators is no quorum, so this task stays open.
     let behind = (cluster.leader().await + 1) % 2;
@@ -353,7 +353,7 @@ async fn a_bundle_is_kept_while_a_task_the_log_or_a_snapshot_refers_to_it_and_re
         assert!(is_kept(numbered(number, 0).digest()), "version {number} is active or was");
     }
     swap(&cluster, 21).await;
-    let of_other = cluster.operators[1].directory.join("avs").join(crate::cluster::AVS).join("bundles");
+    let of_other = cluster.operators[1].directory.join("avs").join(eigenshift_testing::cluster::AVS).join("bundles");
     assert!(of_other.join(format!("{:x}.bundle", first.digest())).exists(), "its operator has configured it");
     cluster.end().await;
 }

@@ -1,17 +1,16 @@
 //! Tasks from request to end: rotation, failing leaders, many at once, restarts, a plugin.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 
 use eigenshift_ledger::State;
 use eigenshift_ledger::settings::{Mode, Order};
 use eigenshift_node::{Curve, Logic, OperatorKeys};
 use eigenshift_plugin::Grants;
+use eigenshift_testing::cluster::logic;
+use eigenshift_testing::cluster::{Cluster, Plan, keep_leader, until, wait, within};
+use eigenshift_testing::sandbox::shipped;
 use eigenshift_types::{Bundle, Outcome, U256};
 use futures::future::join_all;
-
-use crate::cluster::{Cluster, Plan, keep_leader, until, wait, within};
-use crate::logic;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_duty_goes_round_with_every_task() {
@@ -229,20 +228,6 @@ async fn a_restarted_cluster_finishes_the_task_that_was_open() {
 
 pub fn squaring() -> Bundle {
     shipped("incredible-squaring")
-}
-
-/// A plugin that comes with the project.
-pub fn shipped(name: &str) -> Bundle {
-    let folder = std::env::var_os("EIGENSHIFT_COMPONENTS").map_or_else(
-        || PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../plugins/target/components"),
-        PathBuf::from,
-    );
-    let read = |ending: &str| {
-        let path = folder.join(format!("{name}{ending}"));
-        std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}; run `cargo xtask setup`", path.display()))
-    };
-    let manifest = String::from_utf8(read(".avs.toml")).unwrap();
-    Bundle::new(read(".wasm"), manifest)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

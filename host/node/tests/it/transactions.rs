@@ -10,13 +10,13 @@ use eigenshift_ledger::command::Obstacle;
 use eigenshift_node::Logic;
 use eigenshift_node::local::setup;
 use eigenshift_plugin::{Grants, Import};
+use eigenshift_testing::cluster::versions::{obedient, wish};
+use eigenshift_testing::cluster::{Cluster, Plan, wait, within};
 use eigenshift_types::logic::Transaction;
 use eigenshift_types::{Address, Amount, Bytes, Outcome, U256, keccak256};
 
-use crate::cluster::{Cluster, Plan, wait, within};
 use crate::eigenlayer::answer_prices;
 use crate::fitness::{take_turns, until_seen};
-use crate::versions::{obedient, wish};
 
 /// Imports, and the transactions that every operator grants.
 fn usual() -> Grants {

@@ -8,14 +8,14 @@ use eigenshift_engine::logic::wasm::WasmCallbacks;
 use eigenshift_env::Env;
 use eigenshift_ledger::{Phase, State, TriggerId};
 use eigenshift_plugin::{Grants, Host, HostOptions};
+use eigenshift_testing::cluster::rounds::{signature, wait_active};
+use eigenshift_testing::cluster::versions::triggered;
+use eigenshift_testing::cluster::{Cluster, Plan, wait};
 use eigenshift_types::logic::EventFilter;
 use eigenshift_types::{Address, B256, Outcome};
 
 use crate::approvals::approve;
-use crate::cluster::{Cluster, Plan, wait};
-use crate::rounds::{signature, wait_active};
 use crate::swap;
-use crate::versions::triggered;
 
 const OFTEN: &str = "[[trigger]]\ntype = \"timer\"\nname = \"often\"\nevery = \"1s\"";
 

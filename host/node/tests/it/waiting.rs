@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use eigenshift_engine::{RequestError, Timer, Triggered};
 use eigenshift_ledger::settings::Order;
+use eigenshift_testing::cluster::logic::Probe;
+use eigenshift_testing::cluster::{Cluster, Plan, keep_leader, until, wait, within};
 use eigenshift_types::Bytes;
 use eigenshift_types::logic::{CallError, NewTask, TriggerPlan};
 
-use crate::cluster::{Cluster, Plan, keep_leader, until, wait, within};
 use crate::events::prepare_listening;
-use crate::logic::Probe;
 use crate::skipping::Skipping;
 
 const MINUTE: Duration = Duration::from_secs(60);

@@ -6,9 +6,8 @@ use std::path::{Path, PathBuf};
 
 use eigenshift_env::Env;
 use eigenshift_plugin::{Grants, Host, HostError, HostOptions, Origin, Plugin};
-
-use crate::fixtures::{chain, options, task};
-use crate::guest::{Guest, SCRATCH, result};
+use eigenshift_testing::sandbox::fixtures::{chain, options, task};
+use eigenshift_testing::sandbox::guest::{Guest, SCRATCH, result};
 
 fn host(directory: &Path) -> Host {
     Host::new(HostOptions { cache_dir: Some(directory.join("compiled")), ..options() }, &Env::real()).unwrap()

@@ -1,20 +1,19 @@
 //! Values go into the callbacks and come out unchanged. Invalid results are refused.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use eigenshift_env::Env;
 use eigenshift_plugin::{Grants, Host, Plugin};
+use eigenshift_testing::sandbox;
+use eigenshift_testing::sandbox::fixtures::{BLOCK, chain, load, options, peer, service, task};
+use eigenshift_testing::sandbox::guest::{
+    ADDRESS, ANSWER, DIGEST, DIRECTORY, Guest, KEY, ONE, ROTATION, SCRATCH, SOURCE, SUBMISSION, result,
+};
 use eigenshift_types::logic::{
     AggregateKey, CallError, Candidate, EventFilter, NewTask, PeerResponse, ProcessError, SubmissionCertificate,
     SubmissionDecision, Transaction, Trigger, TriggerPlan,
 };
 use eigenshift_types::{Address, B256, Bundle, Bytes, EventLog, OperatorId, ResponseKey, U256};
-
-use crate::fixtures::{BLOCK, chain, load, options, peer, service, task};
-use crate::guest::{
-    ADDRESS, ANSWER, DIGEST, DIRECTORY, Guest, KEY, ONE, ROTATION, SCRATCH, SOURCE, SUBMISSION, result,
-};
 
 fn key(bytes: &'static [u8]) -> ResponseKey {
     ResponseKey::new(Bytes::from_static(bytes)).unwrap()
@@ -260,19 +259,9 @@ async fn a_plan_or_a_transaction_that_exceeds_a_limit_is_refused() {
     }
 }
 
-/// Returns a bundle that `cargo xtask guests` has built from `plugins/` with the Rust SDK.
-fn shipped_bundle(name: &str) -> Bundle {
-    let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../plugins");
-    let folder = std::env::var_os("EIGENSHIFT_COMPONENTS").map_or_else(|| root.join("target/components"), Into::into);
-    let path = folder.join(format!("{name}.wasm"));
-    let component = std::fs::read(&path)
-        .unwrap_or_else(|error| panic!("{}: {error}; build it with `cargo xtask guests`", path.display()));
-    Bundle::new(component, std::fs::read_to_string(root.join(name).join("avs.toml")).unwrap())
-}
-
 async fn shipped(name: &str) -> Plugin {
     let host = Host::new(options(), &Env::real()).unwrap();
-    let plugin = host.load(shipped_bundle(name), &Grants::all()).await.unwrap();
+    let plugin = host.load(sandbox::shipped(name), &Grants::all()).await.unwrap();
     assert_eq!(plugin.descriptor().name, name);
     plugin
 }
@@ -313,7 +302,7 @@ fn initial_memory(component: &[u8]) -> u64 {
 /// Growing memory is expensive: the system changes page protections and waits for the other cores.
 #[tokio::test]
 async fn a_typical_call_of_a_plugin_made_with_the_sdk_does_not_grow_its_memory() {
-    let initial = initial_memory(shipped_bundle("incredible-squaring").component());
+    let initial = initial_memory(sandbox::shipped("incredible-squaring").component());
     let plugin = shipped("incredible-squaring").await;
     let mut task = task();
     task.request = U256::from(12).to_be_bytes_vec().into();

@@ -6,15 +6,14 @@ use std::time::Duration;
 use async_trait::async_trait;
 use eigenshift_env::Env;
 use eigenshift_plugin::{BlockHeader, ChainReadError, ChainReader, Grants, Host, HostOptions, Plugin};
+use eigenshift_testing::sandbox::fixtures::{chain, load, options, task};
+use eigenshift_testing::sandbox::guest::{
+    ADDRESS, ANSWER, DIGEST, Guest, IMPORT_CALL, IMPORT_HEADER, IMPORT_LOGS, KEY, SCRATCH, manifest, result,
+};
 use eigenshift_types::logic::CallError;
 use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
-
-use crate::fixtures::{chain, load, options, task};
-use crate::guest::{
-    ADDRESS, ANSWER, DIGEST, Guest, IMPORT_CALL, IMPORT_HEADER, IMPORT_LOGS, KEY, SCRATCH, manifest, result,
-};
 
 /// Address in the guest's memory to which imported functions write their results.
 const OUT: u32 = 8192;
@@ -181,7 +180,8 @@ async fn a_pure_callback_has_no_chain() {
     let plugin = load(&guest).await.unwrap();
     let items = plugin.on_submit_task_to_leader(&task(), &[]).await.unwrap();
     assert_eq!(items[0].payload[..], ACCESS_DENIED);
-    let counts = plugin.on_leader_process_task_response(&task(), &crate::fixtures::peer()).await.unwrap();
+    let counts =
+        plugin.on_leader_process_task_response(&task(), &eigenshift_testing::sandbox::fixtures::peer()).await.unwrap();
     assert_eq!(counts.key.as_bytes(), ACCESS_DENIED);
     assert_eq!(plugin.totals().chain_reads, 0);
 }

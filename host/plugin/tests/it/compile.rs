@@ -8,11 +8,15 @@ use std::time::{Duration, Instant};
 use eigenshift_env::processes::{Command, Ending, Finished, OsProcesses, Scripted};
 use eigenshift_env::{Env, Processes};
 use eigenshift_plugin::{CompileLimits, Compiler, Grants, Host, HostOptions, LoadError, Origin};
+use eigenshift_testing::sandbox::fixtures::{Busy, chain, options, task, until};
+use eigenshift_testing::sandbox::guest::{Guest, beside, bomb};
 use eigenshift_types::Bundle;
 use parking_lot::Mutex;
 
-use crate::fixtures::{Busy, chain, child, options, task, until};
-use crate::guest::{Guest, beside, bomb};
+/// Returns a compiler in a child process, as a node uses it.
+fn child() -> Compiler {
+    Compiler::Child { program: env!("CARGO_BIN_EXE_eigenshift-compiler").into(), args: Vec::new() }
+}
 
 const MIB: u64 = 1024 * 1024;
 

@@ -5,12 +5,11 @@ use std::collections::BTreeMap;
 use eigenshift_plugin::capability::Verdict;
 use eigenshift_plugin::inspect::inspect;
 use eigenshift_plugin::{Grants, Import, LoadError, Manifest, Plugin};
-use eigenshift_types::logic::{NewTask, Trigger, TriggerPlan};
-
-use crate::fixtures::{BLOCK, chain, host, peer, service, task};
-use crate::guest::{
+use eigenshift_testing::sandbox::fixtures::{BLOCK, chain, host, peer, service, task};
+use eigenshift_testing::sandbox::guest::{
     ANSWER, DIGEST, Guest, IMPORT_CONFIG_ALL, IMPORT_CONFIG_GET, KEY, SCRATCH, SOURCE, manifest, result,
 };
+use eigenshift_types::logic::{NewTask, Trigger, TriggerPlan};
 
 const STORE: &str = "wasi:config/store@0.2.0-rc.1";
 /// Address in the guest's memory to which imported functions write their results. The third and fourth word are the

@@ -1,11 +1,10 @@
 //! Golden tasks: tasks in `avs.toml` with a known digest. The host runs them when it loads a bundle.
 
 use eigenshift_plugin::{GoldenError, LoadError};
+use eigenshift_testing::sandbox::fixtures::load;
+use eigenshift_testing::sandbox::guest::{ADDRESS, ANSWER, Guest, IMPORT_CALL, KEY, SCRATCH, manifest, result};
 use eigenshift_types::B256;
 use eigenshift_types::logic::CallError;
-
-use crate::fixtures::load;
-use crate::guest::{ADDRESS, ANSWER, Guest, IMPORT_CALL, KEY, SCRATCH, manifest, result};
 
 /// Returns a golden task. Its digest has 32 times the same byte.
 fn golden(index: u32, request: &str, byte: &str) -> String {

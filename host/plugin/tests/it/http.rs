@@ -7,16 +7,15 @@ use std::sync::{Arc, Mutex};
 
 use eigenshift_env::{Env, Listener, Net, Stream};
 use eigenshift_plugin::{Answers, Grants, Host, HttpPolicy, Import, LoadError, Plugin, TenantOptions};
+use eigenshift_testing::sandbox::asking::{OUT, ask, asking, listed};
+use eigenshift_testing::sandbox::fixtures::{chain, options, peer, task};
+use eigenshift_testing::sandbox::guest::{Guest, SCRATCH, manifest, result};
 use eigenshift_types::Bytes;
 use eigenshift_types::logic::{CallError, Task};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-
-use crate::asking::{OUT, ask, asking, listed};
-use crate::fixtures::{chain, options, peer, task};
-use crate::guest::{Guest, SCRATCH, manifest, result};
 
 /// A network in memory that records every request. Names that begin with `inside` have the address 127.0.0.1, all
 /// others a public one. Every response is `answer`.

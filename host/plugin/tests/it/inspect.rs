@@ -5,10 +5,9 @@ use std::collections::BTreeSet;
 use eigenshift_plugin::capability::Verdict;
 use eigenshift_plugin::inspect::{Limit, inspect};
 use eigenshift_plugin::{Grants, Import, LoadError, Manifest};
+use eigenshift_testing::sandbox::fixtures::host;
+use eigenshift_testing::sandbox::guest::{Guest, IMPORT_CALL, IMPORT_LOG, LIFECYCLE, leb, manifest};
 use eigenshift_types::Bundle;
-
-use crate::fixtures::host;
-use crate::guest::{Guest, IMPORT_CALL, IMPORT_LOG, LIFECYCLE, leb, manifest};
 
 fn component(text: &str) -> Vec<u8> {
     wat::parse_str(format!("(component {text})")).unwrap_or_else(|error| panic!("{error}"))

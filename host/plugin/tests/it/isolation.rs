@@ -7,12 +7,11 @@ use std::time::Duration;
 use eigenshift_env::threads::Job;
 use eigenshift_env::{Env, Pool, Threads, sim};
 use eigenshift_plugin::{Grants, Host, HostOptions, Origin, Plugin, TenantOptions};
+use eigenshift_testing::sandbox::fixtures::{Busy, chain, options, task, until};
+use eigenshift_testing::sandbox::guest::{ANSWER, Guest, SCRATCH, result};
 use eigenshift_types::Bytes;
 use eigenshift_types::logic::CallError;
 use tokio::task::JoinHandle;
-
-use crate::fixtures::{Busy, chain, options, task, until};
-use crate::guest::{ANSWER, Guest, SCRATCH, result};
 
 fn answer() -> String {
     result(&[0, SCRATCH + 12, 1, ANSWER, 4])
@@ -141,7 +140,7 @@ async fn waiting_calls_get_slots_in_turn() {
 
 #[tokio::test]
 async fn a_plugin_outlives_its_host_handle() {
-    let plugin = crate::fixtures::load(&Guest::default()).await.unwrap();
+    let plugin = eigenshift_testing::sandbox::fixtures::load(&Guest::default()).await.unwrap();
     // `load` has already dropped its host.
     plugin.on_task_request(&task(), chain()).await.unwrap();
 }

@@ -8,10 +8,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use eigenshift_plugin::{Grants, Host, Plugin};
+use eigenshift_testing::sandbox::fixtures::{chain, host, peer, task};
 use eigenshift_types::logic::{AggregateKey, PeerResponse, Signable, Task};
 use eigenshift_types::{Bundle, Bytes, ResponseKey, U256, keccak256};
-
-use crate::fixtures::{chain, host, peer, task};
 
 /// The same plugin in Rust, JavaScript and Python.
 const PLUGINS: [&str; 3] = ["incredible-squaring", "incredible-squaring-js", "incredible-squaring-py"];
@@ -186,8 +185,7 @@ async fn load(host: &Host, folder: &Path, name: &str, more: &str) -> (Plugin, us
 #[tokio::test]
 #[ignore = "needs the plugins in JavaScript and Python: run `cargo xtask test languages`"]
 async fn every_language_gives_the_same_bytes_and_refusals_for_the_same_fuel_each_time() {
-    let folder = std::env::var_os("EIGENSHIFT_COMPONENTS")
-        .map_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../plugins/target/components"), Into::into);
+    let folder = eigenshift_testing::components();
     let host = host();
     let cases = cases();
     let mut report = String::new();

@@ -1,11 +1,12 @@
 //! The exact value of each limit. `attacks` tests that the limits hold against hostile guests.
 
 use eigenshift_plugin::{LoadError, Plugin};
+use eigenshift_testing::sandbox::fixtures::{chain, load, task};
+use eigenshift_testing::sandbox::guest::{
+    Guest, IMPORT_CONFIG_GET, IMPORT_KEYVALUE, IMPORT_LOG, IMPORT_SECRETS, SCRATCH, manifest, result,
+};
 use eigenshift_types::Bytes;
 use eigenshift_types::logic::CallError;
-
-use crate::fixtures::{chain, load, task};
-use crate::guest::{Guest, IMPORT_CONFIG_GET, IMPORT_KEYVALUE, IMPORT_LOG, IMPORT_SECRETS, SCRATCH, manifest, result};
 
 const FOREVER: &str = "(loop $l (br $l)) unreachable";
 

@@ -2,11 +2,10 @@ use std::time::Duration;
 
 use eigenshift_env::Env;
 use eigenshift_plugin::{CompileLimits, Grants, Host, HostError, HostOptions, Import, LoadError, Origin};
+use eigenshift_testing::sandbox::fixtures::{host, load, options};
+use eigenshift_testing::sandbox::guest::{ANSWER, Guest, IMPORT_CALL, LIFECYCLE, SOURCE, manifest, result, wit_text};
 use eigenshift_types::Bundle;
 use eigenshift_types::logic::CallError;
-
-use crate::fixtures::{host, load, options};
-use crate::guest::{ANSWER, Guest, IMPORT_CALL, LIFECYCLE, SOURCE, manifest, result, wit_text};
 
 async fn refusal(bytes: impl Into<Vec<u8>>) -> LoadError {
     host().load(Bundle::new(bytes.into(), Guest::default().manifest), &Grants::all()).await.unwrap_err()

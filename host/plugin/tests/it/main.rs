@@ -8,16 +8,13 @@
     reason = "tests: what fails here is to fail the test"
 )]
 
-mod asking;
 mod cache;
 mod calls;
 mod chain;
 mod compile;
 mod config;
 mod egress;
-mod fixtures;
 mod golden;
-mod guest;
 mod http;
 mod inspect;
 mod isolation;

@@ -4,10 +4,9 @@ use eigenshift_plugin::manifest::{
     ConfigType, Golden, Keyvalue, MAX_MANIFEST_BYTES, Receiver, TransactionRule, Trigger, schema,
 };
 use eigenshift_plugin::{Import, Limits, Manifest, ManifestError};
+use eigenshift_testing::sandbox::guest::manifest;
 use eigenshift_types::{Address, B256, Bytes};
 use serde_json::Value;
-
-use crate::guest::manifest;
 
 /// A manifest with every key.
 const EVERYTHING: &str = r#"

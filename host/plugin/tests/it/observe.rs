@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use eigenshift_plugin::{Grants, Manifest, SecretValue, TenantOptions};
+use eigenshift_testing::sandbox::fixtures::{BLOCK, chain, host, load, service, task};
+use eigenshift_testing::sandbox::guest::{
+    ADDRESS, ANSWER, Guest, IMPORT_CALL, IMPORT_SECRETS, KEY, SCRATCH, SECRETS, manifest, result,
+};
 use eigenshift_types::logic::{CallError, Observation, ObserveSettings, Question};
 use eigenshift_types::{B256, Bytes, OperatorId, U256};
 use zeroize::Zeroizing;
-
-use crate::fixtures::{BLOCK, chain, host, load, service, task};
-use crate::guest::{ADDRESS, ANSWER, Guest, IMPORT_CALL, IMPORT_SECRETS, KEY, SCRATCH, SECRETS, manifest, result};
 
 fn question() -> Question {
     Question { request: Bytes::new(), service: service(), reference_block: BLOCK, reference_time: 1_700_000_000 }

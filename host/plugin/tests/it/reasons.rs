@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use eigenshift_plugin::{BlockHeader, ChainReadError, ChainReader};
+use eigenshift_testing::sandbox::asking::{OUT, ask, asking};
+use eigenshift_testing::sandbox::fixtures::{chain, load, task};
+use eigenshift_testing::sandbox::guest::{ADDRESS, ANSWER, Guest, IMPORT_CALL, IMPORT_LOG, manifest, result};
 use eigenshift_types::logic::CallError;
 use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog};
-
-use crate::asking::{OUT, ask, asking};
-use crate::fixtures::{chain, load, task};
-use crate::guest::{ADDRESS, ANSWER, Guest, IMPORT_CALL, IMPORT_LOG, manifest, result};
 
 /// Ends a callback with the error `other`. Its text is the name in the guest's fixed data.
 fn failed() -> String {

@@ -2,10 +2,9 @@
 
 use eigenshift_env::Env;
 use eigenshift_plugin::{Grants, Host, HostOptions, Plugin, TenantOptions};
+use eigenshift_testing::sandbox::fixtures::{self, chain, load, options, task};
+use eigenshift_testing::sandbox::guest::{ANSWER, Guest, SCRATCH, manifest, result};
 use eigenshift_types::Bundle;
-
-use crate::fixtures::{self, chain, load, options, task};
-use crate::guest::{ANSWER, Guest, SCRATCH, manifest, result};
 
 /// Returns a guest that runs `after` and returns how many calls its instance has served.
 fn counting(after: &str, limits: &str, calls: u32) -> Guest {

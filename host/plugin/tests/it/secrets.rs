@@ -1,11 +1,13 @@
 //! Secrets: which callbacks get them, and that no log line or error contains one.
 
 use eigenshift_plugin::{Grants, Import, LoadError, Plugin, SecretValue, Secrets, TenantOptions};
+use eigenshift_testing::sandbox::fixtures::{chain, host, peer, task};
+use eigenshift_testing::sandbox::guest::{
+    ANSWER, DIGEST, Guest, IMPORT_LOG, IMPORT_SECRETS, KEY, SCRATCH, SECRETS, manifest, result,
+};
 use eigenshift_types::Bytes;
 use eigenshift_types::logic::{CallError, PeerResponse, ProcessError};
 
-use crate::fixtures::{chain, host, peer, task};
-use crate::guest::{ANSWER, DIGEST, Guest, IMPORT_LOG, IMPORT_SECRETS, KEY, SCRATCH, SECRETS, manifest, result};
 use crate::lines;
 
 const VALUE: &str = "s3cr3t-value-of-the-operator";

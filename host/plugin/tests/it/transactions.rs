@@ -2,11 +2,10 @@
 
 use eigenshift_plugin::manifest::{Receiver, TransactionRule};
 use eigenshift_plugin::{Grants, Import, LoadError, Plugin};
+use eigenshift_testing::sandbox::fixtures::{host, service};
+use eigenshift_testing::sandbox::guest::{Guest, manifest};
 use eigenshift_types::logic::Transaction;
 use eigenshift_types::{Address, Amount, Bytes, U256, keccak256};
-
-use crate::fixtures::{host, service};
-use crate::guest::{Guest, manifest};
 
 const OTHER: Address = Address::repeat_byte(0x44);
 

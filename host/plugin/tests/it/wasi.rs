@@ -3,11 +3,11 @@
 use eigenshift_plugin::capability::Verdict;
 use eigenshift_plugin::inspect::inspect;
 use eigenshift_plugin::{Grants, Host, HostOptions, LoadError, Manifest, Plugin};
+use eigenshift_testing::sandbox::fixtures::{chain, host, load, options, task};
+use eigenshift_testing::sandbox::guest::{ANSWER, DIGEST, Guest, KEY, SCRATCH, manifest, result};
 use eigenshift_types::Bytes;
 use eigenshift_types::logic::{CallError, Task};
 
-use crate::fixtures::{chain, host, load, options, task};
-use crate::guest::{ANSWER, DIGEST, Guest, KEY, SCRATCH, manifest, result};
 use crate::lines;
 
 /// Address in the guest's memory to which imported functions write their results.

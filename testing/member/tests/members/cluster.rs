@@ -19,6 +19,7 @@ use eigenshift_ledger::command::Claim;
 use eigenshift_ledger::{Command as LedgerCommand, Settings};
 use eigenshift_node::OperatorKeys;
 use eigenshift_node::local::{deploy_registry, register_operators, setup};
+use eigenshift_testing::anvil_program;
 use eigenshift_types::{NodeId, NodeKey, NodeSignature, frame};
 use serde_json::{Value, json};
 
@@ -72,8 +73,7 @@ impl Cluster {
     /// Registers operators 1 to `operators` on a new chain. Starts none of them.
     pub async fn new(operators: u8, options: impl Fn(u8, [u16; 3]) -> Value + 'static) -> Self {
         let env = Env::real();
-        let program = std::env::var_os("ANVIL").expect("ANVIL names Foundry's anvil: `cargo xtask anvil` prints it");
-        let anvil = AnvilNode::start(&AnvilOptions::new(program), &env).await.unwrap();
+        let anvil = AnvilNode::start(&AnvilOptions::new(anvil_program()), &env).await.unwrap();
         let poll = EthereumOptions { poll_interval: Duration::from_millis(20), ..EthereumOptions::default() };
         let chain = anvil.connect(poll, &env).await.unwrap();
         let keys = |operator| OperatorKeys {

@@ -8,9 +8,6 @@
 )]
 
 mod random;
-#[path = "../../../../host/ledger/tests/it/sim.rs"]
-#[allow(dead_code, reason = "the ledger's own tests use all of it")]
-mod sim;
 
 use std::collections::BTreeSet;
 use std::io::Write;

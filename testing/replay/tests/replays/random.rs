@@ -9,13 +9,12 @@ use eigenshift_ledger::command::{
 };
 use eigenshift_ledger::settings::{Expiry, Mode, Order, Policy};
 use eigenshift_ledger::{Command, LedgerEntry, Payload, Reply, SignedCommand, TriggerId};
+use eigenshift_testing::ledger::{CLUSTER, EPOCH, Sim, block, digest, key, service, sign_hash};
 use eigenshift_types::logic::Trigger;
 use eigenshift_types::{CommandId, NodeId, Outcome, Stake, TaskIndex, frame};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
-
-use crate::sim::{CLUSTER, EPOCH, Sim, block, digest, key, service, sign_hash};
 
 /// Text that the ledger signs before a command (`SignedCommand::signed_bytes`).
 const DOMAIN: &str = "eigenshift command v1";

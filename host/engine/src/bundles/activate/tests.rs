@@ -130,7 +130,7 @@ fn a_leader_logs_an_operator_set_when_a_proposal_has_none_whose_stakes_count() {
     state.proposals.insert(NEW, proposed(1));
     assert_eq!(next(&state, &leading), [Action::LogOperatorSet]);
     assert_eq!(next(&state, &local(&[OLD, NEW])), [], "a follower waits");
-    let mut sim = crate::sim::Sim::with(|_| {});
+    let mut sim = eigenshift_testing::ledger::Sim::with(|_| {});
     sim.log_as(0, &sim.create(0, false));
     let mut state = State { bundle: OLD, proposals: state.proposals, ..sim.state().clone() };
     assert!(!next(&state, &leading).contains(&Action::LogOperatorSet));
@@ -160,7 +160,7 @@ fn a_voter_refuses_a_version_that_was_left_and_one_whose_new_trial_it_has_not_pa
 
 /// A cluster of four that runs `OLD`, and in which `NEW` is proposed. All members have reported both.
 fn ready() -> State {
-    let mut state = State { bundle: OLD, ..crate::sim::Sim::with(|_| {}).state().clone() };
+    let mut state = State { bundle: OLD, ..eigenshift_testing::ledger::Sim::with(|_| {}).state().clone() };
     state.proposals.insert(NEW, proposed(1));
     for digest in [OLD, NEW] {
         state.bundle_reports.entry(digest).or_default().ready = state.voters.clone();
@@ -232,8 +232,8 @@ fn a_trial_begins_once_when_its_bundle_is_loaded() {
 #[test]
 fn nobody_tries_activates_or_approves_a_bundle_whose_publisher_the_settings_have_lost() {
     let mut state = State { settings_revision: 1, ..ready() };
-    let stranger = &crate::sim::Sim::empty().operators.remove(0).account;
-    state.proposals.get_mut(&NEW).unwrap().publication.signature = crate::sim::sign_hash(stranger, NEW);
+    let stranger = &eigenshift_testing::ledger::Sim::empty().operators.remove(0).account;
+    state.proposals.get_mut(&NEW).unwrap().publication.signature = eigenshift_testing::ledger::sign_hash(stranger, NEW);
     assert_eq!(leaders_action(&state, &leading(&[OLD, NEW])), None);
     assert!(objection(&state, NEW, ME, true, false).is_some());
     state.proposals.get_mut(&NEW).unwrap().publication.shadow = Some(TERMS);

@@ -4,11 +4,11 @@ use eigenshift_ledger::command::{Cause, PlanTask};
 use eigenshift_ledger::settings::Mode;
 use eigenshift_ledger::state::PlannedTask;
 use eigenshift_ledger::{Command, Phase};
+use eigenshift_testing::ledger::{Sim, block};
 use eigenshift_types::logic::Trigger;
 use eigenshift_types::{Address, B256, Bytes, Outcome};
 
 use super::*;
-use crate::sim::{Sim, block};
 
 /// What the test's nodes know besides the ledger.
 #[derive(Default)]

@@ -1,7 +1,8 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "tests stop at the first surprise")]
 
+use eigenshift_testing::ledger::{Sim, block};
+
 use super::*;
-use crate::sim::{Sim, block};
 
 const TX: B256 = B256::repeat_byte(7);
 
@@ -89,7 +90,7 @@ fn the_plugin_is_asked_once_for_each_number_of_certificates_and_once_before_the_
     assert_eq!(open.next(), Step::Wait(Pause::Tick));
     open.read = Read::default();
     let first = open.task.certificates.values().next().unwrap().clone();
-    open.task.certificates.insert(crate::sim::key("second"), first);
+    open.task.certificates.insert(eigenshift_testing::ledger::key("second"), first);
     assert_eq!(open.next(), Step::Read(Question::Plugin { is_final: false }));
     open.read.plugin = Some(Decision::NotYet);
     assert_eq!(open.next(), Step::Wait(Pause::Tick));

@@ -3,13 +3,13 @@
 use eigenshift_ledger::settings::Mode;
 use eigenshift_node::Logic;
 use eigenshift_plugin::Grants;
+use eigenshift_testing::cluster::rounds::{publisher, roll_back, wait_active};
+use eigenshift_testing::cluster::versions::{Work, noisy, trapping_at};
+use eigenshift_testing::cluster::{AVS, Cluster, Plan, until, within};
 use eigenshift_types::{B256, Outcome};
 use futures::future::join_all;
 
 use super::{deploy, fuel, start};
-use crate::cluster::{AVS, Cluster, Plan, until, within};
-use crate::rounds::{publisher, roll_back, wait_active};
-use crate::versions::{Work, noisy, trapping_at};
 
 /// Tasks after each deployment.
 const TASKS: usize = 125;

@@ -2,14 +2,13 @@
 
 use eigenshift_env::{Env, Pool};
 use eigenshift_plugin::{Grants, Host, Import, KeyValueStore, LoadError, Plugin, Tenant, TenantOptions};
-use eigenshift_types::logic::{CallError, Candidate, NewTask, Trigger, TriggerPlan};
-use eigenshift_types::{B256, OperatorId, U256};
-
-use crate::fixtures::{BLOCK, chain, host, peer, service, task};
-use crate::guest::{
+use eigenshift_testing::sandbox::fixtures::{BLOCK, chain, host, peer, service, task};
+use eigenshift_testing::sandbox::guest::{
     ANSWER, ATOMICS, DIGEST, Guest, IMPORT_ATOMICS, IMPORT_KEYVALUE, KEY, KEYVALUE, ROTATION, SCRATCH, SOURCE,
     manifest, result,
 };
+use eigenshift_types::logic::{CallError, Candidate, NewTask, Trigger, TriggerPlan};
+use eigenshift_types::{B256, OperatorId, U256};
 
 mod store;
 

@@ -8,9 +8,9 @@ use eigenshift_env::Env;
 use eigenshift_plugin::{CompileLimits, Compiler, Grants, Host, HostOptions, LoadError, Plugin, Tenant, TenantOptions};
 use eigenshift_types::Bytes;
 
-use crate::fixtures::{chain, options, task};
-use crate::guest::Guest;
-use crate::table::{Attack, FINE};
+use super::attacks::{Attack, FINE};
+use super::fixtures::{chain, options, task};
+use super::guest::Guest;
 
 /// Pause between loads of a bundle that is refused. On a real host, operators must approve each load.
 const BETWEEN_LOADS: Duration = Duration::from_millis(20);

@@ -6,7 +6,8 @@ use anyhow::{Context, Result, bail, ensure};
 use eigenshift_build::{Library, TARGET, encode};
 use wit_component::DecodedWasm;
 
-use crate::place::{self, Place};
+use super::place::{self, Place};
+use super::sources;
 
 const PACKAGE: &str = "eigenshift:avs";
 
@@ -81,17 +82,39 @@ const GUESTS: &[Guest] = &[
     },
 ];
 
-/// Builds all plugins, and writes their components and manifests into [`Place::components`].
+/// Everything that the components depend on, besides the compiler's standard library.
+const SOURCES: [&str; 6] =
+    ["plugins", "sdk-guest/rust", "wit", "host/build", "rust-toolchain.toml", "testing/support/src/setup/guests.rs"];
+
+/// Builds all plugins, and writes their components and manifests into [`Place::components`]. Does nothing if they are up to date.
 pub fn build(place: &Place) -> Result<()> {
+    let folder = place.components();
+    let stamp = folder.join("sources.sha256");
+    let hash = sources::hash(&place.root, &SOURCES)?;
+    let is_current = || {
+        let exists = |guest: &Guest| {
+            ["wasm", "avs.toml"].iter().all(|end| folder.join(format!("{}.{end}", guest.name)).is_file())
+        };
+        std::fs::read_to_string(&stamp).is_ok_and(|built| built == hash) && GUESTS.iter().all(exists)
+    };
+    if is_current() {
+        return Ok(());
+    }
+    let _lock = place::lock(&place.plugins().join("target/components.lock"), "building the plugins")?;
+    if is_current() {
+        return Ok(());
+    }
+    // Without the stamp, an interrupted build is repeated even if the sources change back.
+    drop(std::fs::remove_file(&stamp));
     let library = Library::find(&place.cache, &place.root)?;
     eprintln!("setup: compiling the plugins for {TARGET} with the {}", library.origin());
     compile(place, &library)?;
-    std::fs::create_dir_all(place.components())?;
+    std::fs::create_dir_all(&folder)?;
     for guest in GUESTS {
         let built = guest.finish(place)?;
         eprintln!("setup: plugin {} is {built}", guest.name);
     }
-    Ok(())
+    place::write_if_changed(&stamp, hash.as_bytes()).map(drop)
 }
 
 fn compile(place: &Place, library: &Library) -> Result<()> {

@@ -14,7 +14,7 @@ use eigenshift_types::{Address, B256, BlockRef, Bytes, OperatorId, ResponseKey, 
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::forgetful::Forgetful;
+use super::forgetful::Forgetful;
 
 /// Requests that make a bad operator panic, fail, trap or lie. Honest operators answer them as usual.
 pub mod order {

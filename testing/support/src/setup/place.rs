@@ -2,6 +2,7 @@
 
 use std::ffi::OsStr;
 use std::fmt;
+use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 
@@ -16,10 +17,9 @@ pub struct Place {
 
 impl Place {
     pub fn find() -> Result<Self> {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().context("xtask has no parent folder")?;
         let cache = eigenshift_build::cache_folder()
             .context("neither XDG_CACHE_HOME nor HOME is set, so there is no cache folder")?;
-        Ok(Self { root: root.to_owned(), cache })
+        Ok(Self { root: crate::root(), cache })
     }
 
     /// The workspace of the plugins.
@@ -46,7 +46,7 @@ impl Place {
     pub fn child(&self, program: impl AsRef<OsStr>, folder: &Path) -> Command {
         let mut child = Command::new(program);
         child.current_dir(folder);
-        // `cargo run` sets these for xtask. Some build scripts read them, and would run again after every change.
+        // Cargo sets these for the programs and tests that it runs. Some build scripts read them, and would run again after every change.
         for (name, _) in std::env::vars_os() {
             let text = name.to_string_lossy();
             if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") || text == "CARGO_BIN_NAME" {
@@ -54,6 +54,31 @@ impl Place {
             }
         }
         child
+    }
+}
+
+/// Takes an exclusive lock, which is released when the file is dropped or the process ends. If another process holds the lock, says
+/// `what` that process is doing, and waits.
+pub fn lock(path: &Path, what: &str) -> Result<File> {
+    let cannot_lock = || format!("cannot lock {}: check the folder's permissions and free space", path.display());
+    std::fs::create_dir_all(path.parent().unwrap_or(path)).with_context(cannot_lock)?;
+    let file = File::options().create(true).append(true).open(path).with_context(cannot_lock)?;
+    match file.try_lock() {
+        Err(TryLockError::WouldBlock) => {
+            eprintln!("waiting for another process that is {what}");
+            file.lock()
+        }
+        result => result.map_err(Into::into),
+    }
+    .with_context(cannot_lock)?;
+    Ok(file)
+}
+
+/// Removes a folder with its content, if it exists.
+pub fn remove_folder(folder: &Path) -> Result<()> {
+    match std::fs::remove_dir_all(folder) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        result => result.with_context(|| format!("cannot remove {}", folder.display())),
     }
 }
 
@@ -75,18 +100,23 @@ impl std::error::Error for Failed {}
 
 /// Runs a command. Its output is shown.
 pub fn run(command: &mut Command, what: &str) -> Result<()> {
-    let status = command.status().with_context(|| format!("{what}: cannot start {:?}", command.get_program()))?;
+    let status = command.status().with_context(|| cannot_start(command, what))?;
     succeeded(status, what)
 }
 
 /// Runs a command and returns its output, which is shown only if the command fails.
 pub fn run_quietly(command: &mut Command, what: &str) -> Result<String> {
-    let output = command.output().with_context(|| format!("{what}: cannot start {:?}", command.get_program()))?;
+    let output = command.output().with_context(|| cannot_start(command, what))?;
     let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
     if !output.status.success() {
         eprintln!("{said}");
     }
     succeeded(output.status, what).map(|()| said.into_owned())
+}
+
+/// The message for a program that is missing.
+pub fn cannot_start(command: &Command, what: &str) -> String {
+    format!("{what}: cannot start {:?}; install it, or add it to PATH", command.get_program())
 }
 
 fn succeeded(status: ExitStatus, what: &str) -> Result<()> {
@@ -95,38 +125,6 @@ fn succeeded(status: ExitStatus, what: &str) -> Result<()> {
     }
     let code = status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(1);
     Err(Failed { what: what.to_owned(), code }.into())
-}
-
-/// A program that cargo installs.
-pub struct Tool {
-    /// Name of the crate and of its program.
-    pub name: &'static str,
-    pub version: &'static str,
-    /// Further arguments of `cargo install`, such as features.
-    pub options: &'static [&'static str],
-    /// Shown when it is installed: "checks licences".
-    pub purpose: &'static str,
-}
-
-/// Returns the path of a program in exactly this version. Installs it into the cache folder if it is missing.
-pub fn cargo_tool(place: &Place, tool: &Tool) -> Result<PathBuf> {
-    let Tool { name, version, options, purpose } = tool;
-    let folder = place.cache.join(format!("{name}-{version}"));
-    let program = folder.join("bin").join(name);
-    if !program.is_file() {
-        eprintln!("setup: installing {name} {version} ({purpose}) into {}", folder.display());
-        let mut install = place.cargo(&place.root);
-        install.args(["install", "--locked", "--quiet", name, "--version", &format!("={version}"), "--root"]);
-        // The tools run for a second, so a fast build matters more than a fast program.
-        install
-            .arg(&folder)
-            .args(*options)
-            .env("CARGO_PROFILE_RELEASE_LTO", "off")
-            .env("CARGO_PROFILE_RELEASE_OPT_LEVEL", "1");
-        install.env("CARGO_PROFILE_RELEASE_CODEGEN_UNITS", "16");
-        run(&mut install, &format!("installing {name}"))?;
-    }
-    Ok(program)
 }
 
 /// Returns the path of a program in cargo's messages (`--message-format json`).
@@ -146,7 +144,7 @@ pub fn write_if_changed(path: &Path, bytes: &[u8]) -> Result<bool> {
     }
     // A process that reads meanwhile gets the old file or the new one, never a part.
     let mut partial = path.as_os_str().to_owned();
-    partial.push(".tmp");
+    partial.push(format!(".{}.tmp", std::process::id()));
     std::fs::write(&partial, bytes)
         .and_then(|()| std::fs::rename(&partial, path))
         .with_context(|| format!("cannot write {}", path.display()))?;

@@ -1,6 +1,6 @@
 //! Guests that send HTTP requests. A guest is a plugin that a test builds.
 
-use crate::guest::{ANSWER, DIGEST, Guest, KEY, SCRATCH, manifest, result};
+use super::guest::{ANSWER, DIGEST, Guest, KEY, SCRATCH, manifest, result};
 
 /// Address in the guest's memory to which imported functions write their results.
 pub const OUT: u32 = 8192;

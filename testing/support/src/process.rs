@@ -1,6 +1,5 @@
-//! Run the binary to its end, or in the background.
+//! Run programs to their end or in the background, and share ports and cores between tests.
 
-use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs::{DirBuilder, File};
 use std::io::{Read, Seek, Write};
@@ -12,32 +11,10 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crate::setup::place::Place;
+
 /// Time between two looks whether a process has ended: the standard library has no wait with a time limit.
 const TICK: Duration = Duration::from_millis(20);
-
-/// The repository's folder.
-pub fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap().to_owned()
-}
-
-/// The folder of the built plugins.
-pub fn components() -> PathBuf {
-    let folder = std::env::var_os("EIGENSHIFT_COMPONENTS")
-        .map_or_else(|| root().join("plugins/target/components"), PathBuf::from);
-    assert!(
-        folder.join("price-oracle.wasm").is_file(),
-        "{} has no price-oracle.wasm: build the plugins with `cargo xtask setup`",
-        folder.display()
-    );
-    folder
-}
-
-/// The path of Foundry's anvil.
-pub fn anvil_program() -> PathBuf {
-    const HOW: &str = "`cargo xtask test` sets it; by hand: ANVIL=\"$(cargo xtask anvil)\" cargo test -p eigenshift";
-    let path = std::env::var_os("ANVIL").unwrap_or_else(|| panic!("ANVIL must name Foundry's anvil: {HOW}"));
-    PathBuf::from(path)
-}
 
 /// Creates a folder that only this user can read, if it does not exist.
 pub fn private_folder(path: &Path) {
@@ -46,7 +23,7 @@ pub fn private_folder(path: &Path) {
 
 /// A folder in which the tests keep compiled plugins for each other: compiling one takes seconds.
 pub fn compiled() -> PathBuf {
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("cache/eigenshift/compiled");
+    let folder = Place::find().unwrap().target().join("tmp/cache/eigenshift/compiled");
     private_folder(&folder);
     // Of several programs of release 0.1 that make this key at the same time, only one starts.
     let turn = shared("cache-key");
@@ -57,10 +34,12 @@ pub fn compiled() -> PathBuf {
     folder
 }
 
-/// Opens a file that all tests of this target folder share, in whichever process they run. Its lock ends when it is
+/// Opens a file that all tests of this user share, also those of other clones. Its lock ends when it is
 /// dropped, also by the end of the process.
 fn shared(name: &str) -> File {
-    let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+    let folder = Place::find().unwrap().cache.join("locks");
+    std::fs::create_dir_all(&folder).unwrap();
+    let path = folder.join(name);
     File::options().create(true).truncate(false).read(true).write(true).open(path).unwrap()
 }
 
@@ -104,14 +83,6 @@ pub fn free_port() -> u16 {
     port
 }
 
-#[test]
-fn tests_that_run_at_once_get_different_ports() {
-    // Locks of files are between openings, so threads are as good as processes here.
-    let asking: Vec<_> = (0..8).map(|_| thread::spawn(|| [(); 20].map(|()| free_port()))).collect();
-    let ports: BTreeSet<u16> = asking.into_iter().flat_map(|asked| asked.join().unwrap()).collect();
-    assert_eq!(ports.len(), 8 * 20);
-}
-
 /// The result of a process.
 #[derive(Debug)]
 pub struct Finished {
@@ -135,17 +106,14 @@ impl Finished {
     }
 }
 
-pub const PROGRAM: &str = env!("CARGO_BIN_EXE_eigenshift");
-
-/// The binary under test, to be run in `folder`.
-pub fn eigenshift<A: AsRef<OsStr>>(folder: &Path, arguments: impl IntoIterator<Item = A>) -> Command {
-    of_release(Path::new(PROGRAM), folder, arguments)
-}
-
-/// The same for the binary of any release.
+/// A command that runs the `eigenshift` program of any release in `folder`.
 pub fn of_release<A: AsRef<OsStr>>(program: &Path, folder: &Path, arguments: impl IntoIterator<Item = A>) -> Command {
     let mut command = Command::new(program);
-    command.args(arguments).current_dir(folder).env_remove("RUST_LOG").env("EIGENSHIFT_COMPONENTS", components());
+    command
+        .args(arguments)
+        .current_dir(folder)
+        .env_remove("RUST_LOG")
+        .env("EIGENSHIFT_COMPONENTS", crate::components());
     // The user's cache folder stays as it is.
     command.env("XDG_CACHE_HOME", compiled().ancestors().nth(2).unwrap());
     command
@@ -221,5 +189,20 @@ impl Running {
 impl Drop for Running {
     fn drop(&mut self) {
         self.kill();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn tests_that_run_at_once_get_different_ports() {
+        // Locks of files are between openings, so threads are as good as processes here.
+        let asking: Vec<_> = (0..8).map(|_| thread::spawn(|| [(); 20].map(|()| free_port()))).collect();
+        let ports: BTreeSet<u16> = asking.into_iter().flat_map(|asked| asked.join().unwrap()).collect();
+        assert_eq!(ports.len(), 8 * 20);
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use eigenshift_types::Bundle;
 use wit_component::StringEncoding;
 
-use crate::guest::{
+use super::guest::{
     ANSWER, Guest, IMPORT_CALL, IMPORT_CONFIG_GET, IMPORT_HEADER, IMPORT_KEYVALUE, IMPORT_LOG, IMPORT_LOGS,
     IMPORT_SECRETS, KEYVALUE, SCRATCH, SECRETS, beside, bomb, manifest, result, wit_text,
 };

@@ -1,7 +1,4 @@
 //! Write `docs/reference/command-line.md` from the texts of `--help`.
-//!
-//! Uses the standard library only, because a test of `eigenshift` includes this file: it compares the page with the
-//! binary that the tests have built anyway.
 
 /// Path of the page in the repository.
 pub const PAGE: &str = "docs/reference/command-line.md";

@@ -6,13 +6,11 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use eigenshift_env::Env;
-use eigenshift_plugin::{
-    BlockHeader, ChainReadError, ChainReader, Compiler, Grants, Host, HostOptions, LoadError, Plugin,
-};
+use eigenshift_plugin::{BlockHeader, ChainReadError, ChainReader, Grants, Host, HostOptions, LoadError, Plugin};
 use eigenshift_types::logic::{PeerResponse, Task};
 use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, OperatorId, Service};
 
-use crate::guest::Guest;
+use super::guest::Guest;
 
 pub fn options() -> HostOptions {
     HostOptions {
@@ -24,14 +22,6 @@ pub fn options() -> HostOptions {
         slot_wait: Duration::from_secs(300),
         ..HostOptions::default()
     }
-}
-
-/// Returns a compiler in a child process, as a node uses it.
-pub fn child() -> Compiler {
-    let Some(program) = option_env!("CARGO_BIN_EXE_eigenshift-compiler") else {
-        panic!("only tests have it: cargo builds it for them");
-    };
-    Compiler::Child { program: program.into(), args: Vec::new() }
 }
 
 pub fn host() -> Host {

@@ -1,5 +1,10 @@
 //! A cluster of nodes in this process.
 
+pub mod forgetful;
+pub mod logic;
+pub mod rounds;
+pub mod versions;
+
 use std::future::Future;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -24,8 +29,8 @@ use futures::FutureExt;
 use futures::future::select_all;
 use tempfile::TempDir;
 
-use crate::forgetful::{Forgetful, Sight};
-use crate::logic::Probe;
+use self::forgetful::{Forgetful, Sight};
+use self::logic::Probe;
 
 /// Longest wait for one step. No step takes nearly this long. A test that hangs fails here and names the step.
 const LIMIT: Duration = Duration::from_secs(50);
@@ -109,7 +114,7 @@ pub struct Plan {
     /// Whether the aggregator answers each task with a transaction.
     pub submits: bool,
     pub timeouts: fn(&mut Timeouts),
-    /// Whether the last operator obeys the orders in [`crate::logic::order`].
+    /// Whether the last operator obeys the orders in [`logic::order`].
     pub last_obeys: bool,
     /// Timers that every node has.
     pub timers: Vec<Timer>,
@@ -166,8 +171,7 @@ pub struct Cluster {
 /// A plugin host for all nodes of a test. It keeps compiled plugins for the next test: compiling one that comes with the
 /// project takes seconds.
 pub fn shared_plugins(env: &Env) -> PluginHost {
-    // Examples, which share this file, have no such folder.
-    let cache_dir = option_env!("CARGO_TARGET_TMPDIR").map(|folder| Path::new(folder).join("compiled"));
+    let cache_dir = Some(crate::process::compiled());
     let options = HostOptions { cache_dir, compiler: Compiler::InThisProcess, ..HostOptions::default() };
     PluginHost::Shared(Host::new(options, env).unwrap())
 }

@@ -3,11 +3,7 @@
 use eigenshift_types::logic::Transaction;
 use eigenshift_types::{B256, Bundle, Bytes};
 
-#[path = "../../../plugin/tests/it/guest.rs"]
-#[allow(dead_code, reason = "the plugin host's tests use the rest")]
-mod guest;
-
-use guest::{
+use crate::sandbox::guest::{
     ANSWER, ATOMICS, DIGEST, Guest, IMPORT_CONFIG_GET, IMPORT_KEYVALUE, KEY, KEYVALUE, SCRATCH, SOURCE, SUBMISSION,
     manifest, result,
 };

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 
-use crate::packages;
-use crate::place::{self, Place};
+use super::packages;
+use super::place::{self, Place};
 
 /// The packages, with the folder that has the contracts and the name that tests use.
 const PACKAGES: [(&str, &str, &str); 2] =
@@ -22,7 +22,7 @@ const COORDINATOR: &str = "SlashingRegistryCoordinator";
 pub fn contracts(place: &Place) -> Result<PathBuf> {
     let source = place.root.join("xtask/eigenlayer");
     let what = "EigenLayer's contracts (for tests) from crates.io";
-    let folder = packages::once(place, &source.join("Cargo.toml"), "eigenlayer", what, |folder| {
+    let folder = packages::pinned(place, &source.join("Cargo.toml"), "eigenlayer", what, |folder| {
         std::fs::create_dir(folder.join("src"))?;
         std::fs::write(folder.join("src/lib.rs"), "")?;
         std::fs::copy(source.join("Cargo.toml"), folder.join("Cargo.toml"))?;

@@ -258,7 +258,7 @@ impl Guest {
 }
 
 pub fn wit_folder() -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../wit/v0.1")
+    crate::root().join("wit/v0.1")
 }
 
 /// Returns the released WIT package as one text.

@@ -1,6 +1,4 @@
 //! Read Markdown as the checks of the documentation need it: code blocks, code spans, anchors and links.
-//!
-//! Uses the standard library only, because the tests of `eigenshift` include this file too.
 
 use std::io;
 use std::path::{Path, PathBuf};

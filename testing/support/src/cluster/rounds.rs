@@ -17,8 +17,8 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 use tokio::time::MissedTickBehavior;
 
-use crate::cluster::{Cluster, Plan, wait, within};
-use crate::versions::{answer, digest, version};
+use super::versions::{answer, digest, version};
+use super::{Cluster, Plan, wait, within};
 
 /// How much one run does.
 pub struct Scale {

@@ -1,4 +1,4 @@
-//! Run every attack of `table.rs` against a plugin host. Each must end with its error code, and the host must free its
+//! Run every attack of `eigenshift_testing::sandbox::attacks` against a plugin host. Each must end with its error code, and the host must free its
 //! memory.
 //!
 //! This is a test binary of its own, because it measures the memory of its process. `cargo xtask bench attacks`
@@ -10,26 +10,19 @@
     clippy::expect_used,
     clippy::panic,
     clippy::indexing_slicing,
-    dead_code,
-    reason = "tests: what fails here is to fail the test; the helpers are shared with other tests"
+    reason = "tests: what fails here is to fail the test"
 )]
-
-#[path = "../fixtures.rs"]
-mod fixtures;
-#[path = "../guest.rs"]
-mod guest;
-mod stage;
-mod table;
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use eigenshift_plugin::Compiler;
+use eigenshift_testing::sandbox::attacks::{Attack, attacks};
+use eigenshift_testing::sandbox::fixtures::{chain, task};
+use eigenshift_testing::sandbox::stage::Stage;
 use eigenshift_types::logic::CallError;
-use fixtures::{chain, child, task};
-use stage::Stage;
-use table::{Attack, attacks};
 
 /// Most bytes that a round of all attacks may leave allocated.
 const LEFT_IN_HEAP: usize = 256 * 1024;
@@ -102,6 +95,11 @@ fn resident() -> u64 {
     // The second field is the resident memory, in pages of 4 KiB.
     let pages: u64 = std::fs::read_to_string("/proc/self/statm").unwrap().split(' ').nth(1).unwrap().parse().unwrap();
     pages * 4 / 1024
+}
+
+/// Returns a compiler in a child process, as a node uses it.
+fn child() -> Compiler {
+    Compiler::Child { program: env!("CARGO_BIN_EXE_eigenshift-compiler").into(), args: Vec::new() }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,0 +1,48 @@
+//! The releases that this checkout must stay compatible with.
+
+use std::path::PathBuf;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Release {
+    /// Major and minor version, which name the release's folder in `testing/releases`.
+    pub version: &'static str,
+    pub commit: &'static str,
+}
+
+pub const V0_1: Release = Release { version: "0.1", commit: "0fdcba58cf63618498d1cbb09a2f9cee16b1178a" };
+pub const V0_2: Release = Release { version: "0.2", commit: "8e179ea41745e0c2d21351cff9f49e18815c2b6d" };
+
+/// Oldest first.
+pub const RELEASES: [Release; 2] = [V0_1, V0_2];
+
+/// The release before this checkout.
+pub const PREVIOUS: Release = RELEASES[RELEASES.len() - 1];
+
+/// The variable with which `cargo xtask` names the release for tests that run its programs.
+pub const RELEASE_VARIABLE: &str = "EIGENSHIFT_RELEASE";
+/// The variable with which `cargo xtask` names the folder of that release's programs.
+pub const PROGRAMS_VARIABLE: &str = "EIGENSHIFT_RELEASE_PROGRAMS";
+
+const ADVICE: &str = "this test needs the programs of a release: run `cargo xtask mixed`";
+
+impl Release {
+    pub fn named(version: &str) -> Option<Self> {
+        RELEASES.into_iter().find(|release| release.version == version)
+    }
+
+    /// The release that `cargo xtask mixed` or `cargo xtask freeze` has selected.
+    pub fn selected() -> Self {
+        let version = std::env::var(RELEASE_VARIABLE).expect(ADVICE);
+        Self::named(&version).unwrap_or_else(|| panic!("{RELEASE_VARIABLE}: there is no release {version:?}"))
+    }
+
+    /// The folder with the files that the release wrote.
+    pub fn frozen(&self) -> PathBuf {
+        crate::root().join("testing/releases").join(self.version)
+    }
+}
+
+/// A program of the [selected](Release::selected) release: `eigenshift`, `member` or `replay`.
+pub fn program(name: &str) -> PathBuf {
+    PathBuf::from(std::env::var_os(PROGRAMS_VARIABLE).expect(ADVICE)).join(name)
+}

@@ -1,0 +1,52 @@
+//! Builds or finds what tests need besides Rust crates.
+//!
+//! The submodules return errors, for `cargo xtask`. The functions here are for tests: they panic with the error, which names the fix.
+//! Each takes its result from an environment variable if that is set.
+
+pub mod chain_tools;
+pub mod eigenlayer;
+pub mod guests;
+pub mod packages;
+pub mod place;
+pub mod sources;
+
+use std::path::PathBuf;
+use std::sync::OnceLock;
+
+use anyhow::Result;
+
+use place::Place;
+
+/// The folder with the components and manifests of the Rust plugins. Variable: `EIGENSHIFT_COMPONENTS`.
+pub fn components() -> PathBuf {
+    static FOLDER: Provided = OnceLock::new();
+    provide(&FOLDER, "EIGENSHIFT_COMPONENTS", |place| guests::build(place).map(|()| place.components()))
+}
+
+/// Foundry's anvil. Variable: `ANVIL`.
+pub fn anvil_program() -> PathBuf {
+    static PROGRAM: Provided = OnceLock::new();
+    provide(&PROGRAM, "ANVIL", |place| Ok(chain_tools::install(place)?.anvil))
+}
+
+/// The JSON file with the creation code of EigenLayer's contracts. Variable: `EIGENSHIFT_EIGENLAYER`.
+pub fn eigenlayer_contracts() -> PathBuf {
+    static FILE: Provided = OnceLock::new();
+    provide(&FILE, "EIGENSHIFT_EIGENLAYER", eigenlayer::contracts)
+}
+
+/// A failure is kept too, so that the other tests of the process fail at once instead of repeating the setup.
+type Provided = OnceLock<Result<PathBuf>>;
+
+fn provide(provided: &Provided, variable: &str, make: impl FnOnce(&Place) -> Result<PathBuf>) -> PathBuf {
+    let path = provided.get_or_init(|| match std::env::var_os(variable).filter(|value| !value.is_empty()) {
+        Some(path) => Ok(path.into()),
+        None => make(&Place::find()?),
+    });
+    match path {
+        Ok(path) => path.clone(),
+        Err(error) => {
+            panic!("test setup failed: {error:#}\n(if you have the result already, set {variable} to its path)")
+        }
+    }
+}
