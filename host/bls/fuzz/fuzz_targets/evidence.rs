@@ -1,19 +1,3 @@
-//! Parse evidence, which is JSON.
 #![no_main]
 
-use eigenshift_aggregation::Evidence;
-use libfuzzer_sys::fuzz_target;
-
-fuzz_target!(|input: &[u8]| {
-    let Ok(evidence) = serde_json::from_slice::<Evidence>(input) else { return };
-    let json = serde_json::to_vec(&evidence).unwrap_or_default();
-    assert_eq!(serde_json::from_slice(&json).ok().as_ref(), Some(&evidence));
-
-    if evidence.holds() {
-        let (first, second) = (evidence.second.clone(), evidence.first.clone());
-        let swapped = Evidence { first, second, ..evidence.clone() };
-        assert!(swapped.holds(), "the order of the responses must not matter");
-        let once = Evidence { second: evidence.first.clone(), ..evidence };
-        assert!(!once.holds(), "one digest is no evidence");
-    }
-});
+libfuzzer_sys::fuzz_target!(|input: &[u8]| eigenshift_testing_fuzz::evidence::check(input));

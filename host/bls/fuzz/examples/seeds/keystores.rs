@@ -3,7 +3,7 @@
 use eigenshift_bls::bn254::SecretKey;
 use eigenshift_bls::keystore::{Format, Kdf, NewKeystore, bn254_keystore};
 use eigenshift_bls::{Curve, bls12381};
-use eigenshift_bls_fuzz::PASSWORD;
+use eigenshift_testing_fuzz::PASSWORD;
 use serde_json::{Value, json};
 
 use super::{Seeds, number};

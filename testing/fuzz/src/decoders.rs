@@ -1,4 +1,4 @@
-//! Helpers of the fuzz targets.
+//! Checks that apply to the point decoders of both curves.
 
 use std::fmt::Debug;
 
@@ -29,6 +29,3 @@ pub fn point<P: Debug + PartialEq, const N: usize>(
 pub fn reads_back<P: Debug + PartialEq>(decoded: Result<P, DecodeError>, point: &P) {
     assert_eq!(decoded.as_ref(), Ok(point));
 }
-
-/// The password of all key files in the corpus.
-pub const PASSWORD: &str = "correct horse";

@@ -1,0 +1,15 @@
+//! The checks of the fuzz targets: one module for each target, with a function `check` that takes arbitrary bytes.
+//!
+//! The libFuzzer binaries in `host/bls/fuzz` call them with generated inputs. `tests/corpora.rs` calls them with the
+//! committed corpora, so `cargo test` replays those without libFuzzer or a sanitizer.
+
+pub mod any_points;
+pub mod bls12381_points;
+pub mod bn254_points;
+mod decoders;
+pub mod evidence;
+pub mod keystores;
+pub mod secrets;
+
+/// The password of all key files in the corpus.
+pub const PASSWORD: &str = "correct horse";
