@@ -14,7 +14,8 @@
 #   web     Debian bookworm's rustc-web with its own sources, compiled once
 #   trixie  Debian trixie's rustc with its prebuilt library, run with trixie's libc
 # EIGENSHIFT_NO_RUSTUP=1 skips the first way, even if the library is installed. Use it on machines that may reach only
-# package registries, and to test the other ways.
+# package registries, and to test the other ways. With RUSTUP_AUTO_INSTALL=0, the first way uses an installed library
+# but does not install one. With either variable, rustup is never asked to install anything.
 set -euo pipefail
 
 wasm=wasm32-unknown-unknown
@@ -23,9 +24,23 @@ say() { echo "wasm-std: $*" >&2; }
 fail() { say "$*"; exit 1; }
 has_std() { compgen -G "$1/lib/rustlib/$target/lib/libstd-*.rlib" >/dev/null; }
 
+# need PACKAGE PROGRAM...: fails, and names what to install, if one of the programs is missing.
+need() {
+  local package=$1 program
+  shift
+  for program; do command -v "$program" >/dev/null || fail "$program is missing: install $package"; done
+}
+
+# This also keeps rustup's proxies for rustc and cargo from installing a toolchain.
+if [ "${EIGENSHIFT_NO_RUSTUP:-0}" = 1 ]; then export RUSTUP_AUTO_INSTALL=0; fi
+
 # bash ignores `set -e` in a function that is called in a condition. So each way runs as a process of its own.
 if [ "${1:-}" != --one-way ]; then
   cache=${1:-${XDG_CACHE_HOME:-$HOME/.cache}/eigenshift}/wasm-std
+  need "the package coreutils" mkdir rm
+  need "the package util-linux" flock
+  need "the package sed" sed
+  need "Rust, for example from https://rustup.rs" rustc cargo
   mkdir -p "$cache"
   exec 9>"$cache/.lock"
   flock 9
@@ -94,6 +109,9 @@ apt() {
 
 use_suites() {
   command -v apt-get >/dev/null && command -v dpkg-deb >/dev/null || fail "$way: this is not a Debian machine"
+  need "the package mawk" awk
+  need "the package findutils" find
+  need "the package tar" tar
   [ "$(uname -m)" = x86_64 ] || fail "$way: works only on x86_64"
   mkdir -p "$work/apt/lists/partial" "$work/apt/cache/archives/partial" "$work/debs"
   local suite
@@ -153,7 +171,9 @@ foreign_rustc() {
 case $way in
   rustup)
     if ! has_std "$sysroot"; then
-      command -v rustup >/dev/null || fail "rustup: not installed"
+      [ "${RUSTUP_AUTO_INSTALL:-1}" != 0 ] || fail "rustup: $target is not installed, and automatic installation is off"
+      need "it from https://rustup.rs" rustup
+      need "the package coreutils" timeout
       say "rustup: adding the target $target to the toolchain"
       timeout 300 rustup target add $target >&2 || fail "rustup: could not add the target"
       has_std "$sysroot" || fail "rustup: added the target, but $sysroot has no libstd for it"

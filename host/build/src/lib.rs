@@ -11,7 +11,8 @@
 //! # Guarantees
 //! - Equal sources give equal bytes. Paths of this machine are replaced, and a build never uses objects that were
 //!   compiled with another standard library.
-//! - Only `rustup target add` installs anything outside the cache folder.
+//! - Only `rustup target add` installs anything outside the cache folder. `RUSTUP_AUTO_INSTALL=0` and
+//!   `EIGENSHIFT_NO_RUSTUP=1` each forbid it.
 //!
 //! # Not here
 //! `eigenshift-plugin` checks a component's imports, and runs the component.
