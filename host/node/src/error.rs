@@ -10,6 +10,7 @@ use eigenshift_types::{AvsId, ClusterId, NodeId};
 
 /// Why a node, or an AVS on it, does not run.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum NodeError {
     /// Two processes must never share a data directory: they would sign different answers.
     #[error("the data directory {0} is in use by another process; stop that one, or give this one its own directory")]

@@ -46,6 +46,7 @@ pub struct NativeAvs {
 
 /// Why a call of [`TaskConsensusManager`] failed.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum ManagerError {
     /// The node does not start.
     #[error(transparent)]
