@@ -10,6 +10,7 @@ use eigenshift_api::admin::TaskRequest;
 use eigenshift_chain::registry::{self, table};
 use eigenshift_chain::{Chain, EthereumChain, EthereumOptions};
 use eigenshift_devkit::author::Schema;
+use eigenshift_devkit::author::tasks::TextOrHex;
 use eigenshift_engine::Triggered;
 use eigenshift_engine::http::PostError;
 use eigenshift_engine::status::{AvsStatus, TaskStatus};
@@ -37,6 +38,9 @@ pub struct SendArgs {
     /// The request as the plugin describes it, such as 12 for a number; or its encoding in hexadecimal after 0x. If the plugin has
     /// a `task-source`, its input: text, or hexadecimal after 0x.
     payload: String,
+    /// Send the payload as it is, without encoding it for the plugin: the bytes after 0x, or else the text.
+    #[arg(long)]
+    raw: bool,
     /// Any text that names this task. If you repeat the command with the same key, no second task is created [default:
     /// random]
     #[arg(long, value_parser = key)]
@@ -47,6 +51,18 @@ pub struct SendArgs {
     /// Longest wait for the task's start, and then for its end.
     #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = <Duration as Written>::read)]
     timeout: Duration,
+}
+
+impl SendArgs {
+    /// Returns the payload to send, and the one to retry with if the plugin cannot read it.
+    pub(crate) fn payloads(&self, schema: &Schema, has_source: bool) -> Result<(Bytes, Option<Bytes>), String> {
+        if self.raw {
+            // Scripts written for release 0.1 rely on exactly these bytes.
+            let TextOrHex(bytes) = self.payload.parse::<TextOrHex>()?;
+            return Ok((bytes, None));
+        }
+        payloads(schema, &self.payload, has_source)
+    }
 }
 
 #[derive(Args, Debug)]
@@ -80,7 +96,7 @@ async fn send(args: SendArgs) -> Result<(), CliError> {
     let admin = args.avs.connect()?.0.admin()?;
     let AvsStatus { bundles, applied, .. } = node.get::<AvsStatus>(&format!("/v1/avs/{avs}/status")).await?;
     let schema = Schema::of(bundles.schema.as_deref().unwrap_or_default());
-    let payloads = payloads(&schema, &args.payload, bundles.reads_input).map_err(CliError::Message)?;
+    let payloads = args.payloads(&schema, bundles.reads_input).map_err(CliError::Message)?;
     let key = args.key.unwrap_or_else(|| hex::encode(Env::real().random_32()));
     let task = match request(&admin, &avs, &key, payloads).await? {
         Triggered::Task { index } => index,

@@ -6,12 +6,14 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::mpsc;
 use std::time::Duration;
 
+use clap::Parser;
 use eigenshift_devkit::author::Schema;
 use eigenshift_types::{AvsId, B256, BlockRef, Bytes, NodeId, Outcome};
 use serde_json::{Value, json};
 
 use crate::client::{AdminClient, NodeClient};
-use crate::task::{created, payloads, request, wait, within};
+use crate::task::{TaskCommand, created, payloads, request, wait, within};
+use crate::{Cli, Command};
 
 const LIMIT: Duration = Duration::from_secs(30);
 
@@ -65,6 +67,25 @@ fn a_request_is_sent_as_the_schema_says_and_other_bytes_as_they_are() {
     assert_eq!(sent("uint8 a, uint8 b", "0x0c0d").unwrap(), ["0c0d"]);
     assert!(sent("uint256 number", "abcd").unwrap_err().contains("write (uint256 number)"));
     assert!(sent("address who", "0x5FbDB2315678afecb367f032d93F642f64180aa4").unwrap_err().contains("copy it again"));
+}
+
+#[test]
+fn a_raw_payload_is_sent_once_with_the_bytes_of_release_0_1() {
+    let schema = Schema::of("(uint256 number) -> ()");
+    let sent = |text: &str| {
+        let cli = Cli::try_parse_from(["eigenshift", "task", "send", "--raw", text]).unwrap();
+        let Command::Task { command: TaskCommand::Send(args) } = cli.command else { panic!("expected `task send`") };
+        args.payloads(&schema, false)
+    };
+    for (text, bytes) in [("0x0c", "0c"), ("0x", ""), ("12", "3132"), ("EUR", "455552"), ("0X0c", "30583063")] {
+        let (first, second) = sent(text).unwrap();
+        assert_eq!(hex::encode(first), bytes, "{text}");
+        assert_eq!(second, None, "{text}");
+    }
+    for text in ["0xc", "0xzz"] {
+        let why = sent(text).unwrap_err();
+        assert!(why.contains("write two digits from 0 to f for each byte"), "{why}");
+    }
 }
 
 #[tokio::test]
