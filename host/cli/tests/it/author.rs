@@ -18,12 +18,10 @@ use eigenshift_testing::{anvil_program, components};
 
 use crate::program::eigenshift;
 
-const LIMIT: Duration = Duration::from_secs(60);
+const LIMIT: Duration = Duration::from_secs(180);
 
 fn plugin(folder: &Path, words: &[&str]) -> Finished {
-    let mut command = eigenshift(folder, ["plugin"]);
-    // The compiled plugins go into the test's own folder, not into the user's cache.
-    finish(command.args(words).env("XDG_CACHE_HOME", folder.join(".cache")), LIMIT)
+    finish(eigenshift(folder, ["plugin"]).args(words), LIMIT)
 }
 
 /// Checks the error's code, and returns standard error. The command may have printed a table before.

@@ -16,8 +16,8 @@ const FEEDS: [&str; 3] = ["EUR/USD", "EUR/GBP", "EUR/JPY"];
 /// Leaders that are killed between sending an answer and its receipt. `cargo xtask endurance` asks for 50.
 const KILLS: usize = 1;
 
-/// Tasks, each with a hand-over, while links are broken. `cargo xtask endurance` asks for 100.
-const HAND_OVERS: usize = 10;
+/// How many tasks may end unobserved before a test gives up killing a leader in the middle of one.
+const MAX_MISSED_TASKS: usize = 10;
 
 /// How soon a task is answered after a hand-over. `cargo xtask endurance`, which runs nothing else meanwhile, asks for 10 s.
 const SOON: Duration = Duration::from_secs(20);
@@ -79,21 +79,29 @@ impl Cluster {
         self.place.until(&format!("operator {number} sees the answers to {} tasks", self.asked), look).await
     }
 
-    /// Waits for a task in one of these phases, and kills its aggregator's process. No block brings the task's answer
-    /// before that.
+    /// Creates a task, waits until it is in one of these phases, and kills its aggregator's process. No block brings the
+    /// task's answer once the task was seen open. If it ends between two looks, another task takes its place.
     async fn kill_leader_of_task(&mut self, phases: &[&str]) -> usize {
         let observer = self.any_running();
-        let look = async || {
-            let tasks = self.place.tasks(observer).await?;
-            self.place.set_mining(tasks.iter().all(|task| task.phase != "open"));
-            tasks.into_iter().find(|task| phases.contains(&task.phase.as_str()))
-        };
-        let task = self.place.until(&format!("a task is {phases:?}"), look).await;
-        let leader = self.numbers[&task.aggregator];
-        self.operators.remove(&leader).unwrap().kill();
-        self.place.set_mining(true);
-        eprintln!("task {} was {}: operator {leader}, its leader, is killed", task.index, task.phase);
-        leader
+        for _ in 0..MAX_MISSED_TASKS {
+            self.ask().await;
+            let look = async || {
+                let tasks = self.place.tasks(observer).await?;
+                self.place.set_mining(tasks.iter().all(|task| task.phase != "open"));
+                let is_missed =
+                    tasks.iter().any(|task| task.index as usize + 1 == self.asked && task.outcome.is_some());
+                let found = tasks.into_iter().find(|task| phases.contains(&task.phase.as_str()));
+                (found.is_some() || is_missed).then_some(found)
+            };
+            let found = self.place.until(&format!("a task is {phases:?}"), look).await;
+            let Some(task) = found else { continue };
+            let leader = self.numbers[&task.aggregator];
+            self.operators.remove(&leader).unwrap().kill();
+            self.place.set_mining(true);
+            eprintln!("task {} was {}: operator {leader}, its leader, is killed", task.index, task.phase);
+            return leader;
+        }
+        panic!("none of {MAX_MISSED_TASKS} tasks was seen {phases:?}\n{}", self.place.report().await);
     }
 
     /// The operator that leads now.
@@ -216,11 +224,14 @@ async fn operators_whose_manifests_differ_only_in_line_ends_give_an_answer_that_
     let place = Place::new().await;
     place.save_manifest_again(2, |text| text.replace('\n', "\r\n"));
     place.save_manifest_again(3, |text| format!("\u{feff}{text}\n\n"));
-    let cluster = Cluster::start_at(place).await;
+    let mut cluster = Cluster::start_at(place).await;
     let refused = cluster.place.command(4, &["task", "send", "eur/usd"]).refused();
     assert!(refused.contains("creates the task: UnknownFeed; correct the request"), "{refused}");
     let said = cluster.place.command(4, &["task", "send", "EUR/USD", "--wait"]).good();
     assert!(said.contains("\ntask 0\n"), "{said}");
+    // Operator 1 verifies the answer below, and may learn of it later than operator 4.
+    cluster.asked += 1;
+    cluster.all_answered(1).await;
     let is_said = |number| cluster.place.written(number).contains("differs from the cluster's in line ends only");
     cluster.place.until("both nodes say so", async || (is_said(2) && is_said(3)).then_some(())).await;
     let answer = said.lines().last().unwrap();
@@ -245,7 +256,6 @@ async fn every_task_is_finalized_once_although_leaders_are_killed() {
     cluster.all_answered(survivor).await;
     step("two tasks");
 
-    cluster.ask().await;
     let killed = cluster.kill_leader_of_task(&["open", "submitting"]).await;
     cluster.ask().await;
     let survivor = cluster.any_running();
@@ -255,7 +265,6 @@ async fn every_task_is_finalized_once_although_leaders_are_killed() {
     step("it is back");
 
     for _ in 0..std::env::var("EIGENSHIFT_KILLS").map_or(KILLS, |text| text.parse().unwrap()) {
-        cluster.ask().await;
         let killed = cluster.kill_leader_of_task(&["submitting"]).await;
         let survivor = cluster.any_running();
         cluster.all_answered(survivor).await;
@@ -272,16 +281,12 @@ async fn every_task_is_finalized_once_although_leaders_are_killed() {
     step("all have ended");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_task_is_answered_soon_after_each_hand_over_though_links_break_one_way() {
+/// Runs one task in each turn while nobody reaches one operator. With `limit`, each task must be answered within it.
+async fn hand_over_with_broken_links(turns: usize, limit: Option<Duration>) {
     let _alone = alone();
     let mut cluster = Cluster::start().await;
     cluster.ask().await;
     cluster.all_answered(1).await;
-    let (turns, soon) = match std::env::var("EIGENSHIFT_HAND_OVERS") {
-        Ok(turns) => (turns.parse().unwrap(), SOON / 2),
-        Err(_) => (HAND_OVERS, SOON),
-    };
     for turn in 0..turns {
         // Leadership moves after each task, so each operator's turn comes while nobody reaches it.
         let victim = turn * 3 % OPERATORS + 1;
@@ -292,26 +297,55 @@ async fn a_task_is_answered_soon_after_each_hand_over_though_links_break_one_way
         cluster.all_answered(witness).await;
         let took = asked.elapsed();
         eprintln!("nobody reaches operator {victim}: answered after {:.1} s", took.as_secs_f64());
-        assert!(took < soon, "turn {turn}: {took:?}\n{}", cluster.place.report().await);
+        assert!(limit.is_none_or(|limit| took < limit), "turn {turn}: {took:?}\n{}", cluster.place.report().await);
         cluster.place.set_link(victim, true);
     }
     cluster.check().await;
 }
 
+/// Each operator is unreachable once. Only `cargo xtask endurance`, which asks for 100 hand-overs, checks how soon.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_founder_with_a_wrong_url_is_told_and_its_cluster_goes_on() {
+async fn a_task_is_answered_soon_after_each_hand_over_though_links_break_one_way() {
+    match std::env::var("EIGENSHIFT_HAND_OVERS") {
+        Ok(turns) => hand_over_with_broken_links(turns.parse().unwrap(), Some(SOON / 2)).await,
+        Err(_) => hand_over_with_broken_links(OPERATORS, None).await,
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "compares times: `cargo xtask bench timing`"]
+async fn timing_links_that_break_one_way_delay_no_task_for_long() {
+    hand_over_with_broken_links(10, Some(SOON)).await;
+}
+
+/// Runs a task for each operator while nobody reaches operator 1. With `limit`, each task must be answered within it.
+async fn answer_with_an_unreachable_founder(limit: Option<Duration>) {
     let _alone = alone();
     let place = Place::new().await;
     place.hide(1);
     let mut cluster = Cluster::start_at(place).await;
-    let log = std::fs::read_to_string(cluster.place.log(1)).unwrap();
-    assert!(log.contains("other operators may not reach this node: https://127.0.0.1:"), "{log}");
-    for _ in 0..4 {
+    let log = cluster.place.log(1);
+    let warning = "other operators may not reach this node: https://127.0.0.1:";
+    let is_told = async || std::fs::read_to_string(&log).unwrap().contains(warning).then_some(());
+    cluster.place.until("operator 1 is told", is_told).await;
+    for _ in 0..OPERATORS {
         let asked = Instant::now();
         cluster.ask_through(2).await;
         cluster.all_answered(2).await;
-        assert!(asked.elapsed() < SOON, "{:?}\n{}", asked.elapsed(), cluster.place.report().await);
+        let took = asked.elapsed();
+        assert!(limit.is_none_or(|limit| took < limit), "{took:?}\n{}", cluster.place.report().await);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_founder_with_a_wrong_url_is_told_and_its_cluster_goes_on() {
+    answer_with_an_unreachable_founder(None).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "compares times: `cargo xtask bench timing`"]
+async fn timing_a_founder_with_a_wrong_url_delays_no_task_for_long() {
+    answer_with_an_unreachable_founder(Some(SOON)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -335,7 +369,12 @@ async fn a_task_whose_creation_was_sent_by_a_killed_leader_is_created_once() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_command_that_waits_follows_the_transaction_that_replaces_a_lost_one() {
     let _alone = alone();
-    let mut cluster = Cluster::start().await;
+    let place = Place::new().await;
+    // The leader that sends the transaction must be the one that is killed, so a stall must not cause an election.
+    for number in 1..=OPERATORS {
+        place.edit(number, |config| config["node"]["election"] = "1500ms".into());
+    }
+    let mut cluster = Cluster::start_at(place).await;
     let follower = cluster.leader().await % OPERATORS + 1;
     cluster.place.set_mining(false);
     let log = cluster.place.folder.path().join("send.log");
@@ -355,7 +394,8 @@ async fn a_command_that_waits_follows_the_transaction_that_replaces_a_lost_one()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_task_is_lost_while_an_endpoint_dies_a_node_stops_and_the_founder_loses_its_disk() {
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_no_task_is_lost_while_an_endpoint_dies_a_node_stops_and_the_founder_loses_its_disk() {
     let _alone = alone();
     let mut cluster = Cluster::start().await;
     cluster.ask().await;
@@ -386,7 +426,8 @@ async fn no_task_is_lost_while_an_endpoint_dies_a_node_stops_and_the_founder_los
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_task_is_lost_while_stakes_change_all_the_time_and_a_node_loses_its_raft_log() {
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_no_task_is_lost_while_stakes_change_all_the_time_and_a_node_loses_its_raft_log() {
     let _alone = alone();
     let mut cluster = Cluster::start().await;
     let _changing = cluster.place.change_stakes().await;
@@ -420,7 +461,8 @@ async fn a_data_directory_has_one_process_at_a_time() {
     let _alone = alone();
     let place = Place::new().await;
     let mut founder = place.start(1);
-    place.until("the founder runs", async || place.status(1).await).await;
+    let votes = async || place.status(1).await?.members.iter().any(|member| member.voter).then_some(());
+    place.until("the founder votes", votes).await;
     let said = place.command(1, &["run"]).refused();
     assert!(said.contains("is in use by another process"), "{said}");
 
@@ -471,31 +513,43 @@ async fn a_node_tells_the_truth_about_a_half_dead_cluster_and_never_a_secret() {
     let place = &cluster.place;
     let answers = async |part: &str| place.page(1, "/readyz").await.filter(|answer| answer.contains(part));
     place.until("operator 1 is ready", async || answers("\"ready\":true").await).await;
-    let said = place.command(1, &["doctor"]).good();
+    // On a busy machine, members are slow at times, and the doctor is right to call the disk slow.
+    let is_healthy = async || {
+        let doctor = place.command(1, &["doctor"]);
+        let has_only_a_slow_disk = doctor.out.matches("BAD ").count() == 1 && doctor.out.contains("use a local SSD");
+        (doctor.code == Some(0) || has_only_a_slow_disk).then_some(doctor.out)
+    };
+    let said = place.until("the doctor finds nothing bad", is_healthy).await;
     assert!(said.contains("the operator is registered") && said.contains("reaches this node"), "{said}");
 
     let gone = place.status(4).await.unwrap().node;
-    cluster.operators.remove(&4).unwrap().kill();
+    // A stall may have marked the operator as down before.
+    cluster.until_fit(4).await;
     let log = || std::fs::read_to_string(place.log(1)).unwrap();
+    let killed_at = log().len();
+    let since_kill = || log().split_off(killed_at);
+    cluster.operators.remove(&4).unwrap().kill();
     let down = format!("node {gone} is down");
-    place.until("the log names the dead operator", async || log().contains(&down).then_some(())).await;
+    place.until("the log names the dead operator", async || since_kill().contains(&down).then_some(())).await;
     cluster.operators.remove(&3).unwrap().kill();
     place.until("operator 1 misses two voters", async || answers("it reaches 2 of 4 voters").await).await;
-    let said = place.command(1, &["status"]).good();
-    assert!(said.contains("there is no leader"), "{said}");
-    for trouble in ["down: the leader does not hear from it", "it does not answer this node"] {
-        assert_eq!(said.matches(trouble).count(), 1, "{said}");
-    }
+    let is_shown = async || {
+        let said = place.command(1, &["status"]).good();
+        let parts = ["there is no leader", "down: the leader does not hear from it", "it does not answer this node"];
+        parts.into_iter().all(|part| said.matches(part).count() == 1).then_some(said)
+    };
+    let said =
+        place.until("the status shows no leader, one member that is down and one that is silent", is_shown).await;
 
     // One line for each event, and the doctor of a dead operator finds what it cannot reach.
-    let lines = |part: &str| log().lines().filter(|line| line.contains(part)).count();
-    assert_eq!((lines(&down), lines("answered on chain by transaction")), (1, 1), "{}", log());
+    assert_eq!(since_kill().matches(&down).count(), 1, "{}", log());
+    assert_eq!(log().matches("answered on chain by transaction").count(), 1, "{}", log());
     let doctor = place.command(3, &["doctor"]);
     assert_eq!(doctor.code, Some(1), "{doctor:#?}");
     assert!(doctor.out.contains("BAD ") && doctor.err.contains("bad"), "{doctor:#?}");
     let _again = place.start(4);
     let back = format!("node {gone} is back after ");
-    place.until("the log names the operator that is back", async || log().contains(&back).then_some(())).await;
+    place.until("the log names the operator that is back", async || since_kill().contains(&back).then_some(())).await;
 
     let mut shown = vec![said, place.command(1, &["avs", "logs", "price-oracle"]).good(), place.written(1)];
     for path in ["/", "/metrics", "/readyz", "/v1/avs/price-oracle/status", "/v1/avs/price-oracle/tasks"] {

@@ -10,7 +10,7 @@ use eigenshift_testing::{components, root};
 
 use crate::program::eigenshift;
 
-const LIMIT: Duration = Duration::from_secs(60);
+const LIMIT: Duration = Duration::from_secs(180);
 
 /// The example's first configuration with an endpoint that does not exist.
 pub fn config() -> String {
@@ -18,8 +18,9 @@ pub fn config() -> String {
     let text = std::fs::read_to_string(example.join("operator-1.toml")).unwrap();
     let text = text.replace("keys/", &format!("{}/keys/", example.display()));
     let mut text = text.replace("../../plugins/target/components", components().to_str().unwrap());
-    for port in ["7101", "8101", "9101", "8545"] {
-        text = text.replace(port, &free_port().to_string());
+    // Without the colon, a later replacement would match inside a new port such as 18101.
+    for port in [":7101", ":8101", ":8102", ":8103", ":9101", ":8545"] {
+        text = text.replace(port, &format!(":{}", free_port()));
     }
     text
 }

@@ -4,12 +4,12 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use eigenshift_testing::anvil_program;
 use eigenshift_testing::process::{Finished, alone, finish};
+use eigenshift_testing::{anvil_program, eigenlayer_contracts};
 
-use crate::program::eigenshift;
+use crate::program::{PROGRAM, eigenshift};
 
-const LIMIT: Duration = Duration::from_secs(240);
+const LIMIT: Duration = Duration::from_secs(600);
 
 fn demo(folder: &Path, arguments: &[&str]) -> Finished {
     let mut command = eigenshift(folder, ["demo", "--every", "100ms"]);
@@ -136,7 +136,8 @@ fn the_binary_alone_runs_the_demo() {
     let _alone = alone();
     let folder = tempfile::tempdir().unwrap();
     let binary = folder.path().join("eigenshift");
-    std::fs::copy(env!("CARGO_BIN_EXE_eigenshift"), &binary).unwrap();
+    // If this process wrote the copy, a child of another test could inherit the open file, and the copy would not start (ETXTBSY).
+    finish(Command::new("cp").arg(PROGRAM).arg(&binary), LIMIT).good();
     let mut command = Command::new(&binary);
     command.args(["demo", "--every", "100ms", "--tasks", "2", "--operators", "2"]);
     let out = finish(command.current_dir(folder.path()).env_clear(), LIMIT).good();
@@ -180,7 +181,7 @@ fn the_demo_runs_on_eigenlayers_contracts() {
     let _alone = alone();
     let folder = tempfile::tempdir().unwrap();
     let mut command = eigenshift(folder.path(), ["demo", "--every", "100ms", "--eigenlayer"]);
-    command.args(["--tasks", "3", "--operators", "3"]);
+    command.args(["--tasks", "3", "--operators", "3"]).env("EIGENSHIFT_EIGENLAYER", eigenlayer_contracts());
     let out = finish(&mut command, LIMIT).good();
     assert_good(&out, 3);
     assert!(out.contains("with EigenLayer's contracts"), "{out}");

@@ -183,7 +183,7 @@ fn write(path: &Path, text: &str) {
 }
 
 fn run(folder: &Path, command: &str) -> (Option<i32>, String) {
-    let finished = finish(&mut eigenshift(folder, command.split(' ')), Duration::from_secs(60));
+    let finished = finish(&mut eigenshift(folder, command.split(' ')), Duration::from_secs(180));
     (finished.code, finished.out + &finished.err)
 }
 

@@ -33,6 +33,7 @@ async fn avss_are_added_paused_resumed_and_removed_while_the_process_runs() {
     change(&place, |avss| set(&mut avss[0], "share-bls-key", true));
     let mut operator = place.start(1);
     place.until("the first runs", async || place.status(1).await.filter(|status| status.leads)).await;
+    place.until("the first has started", async || (started(&place) == 1).then_some(())).await;
     assert_eq!(listed(&place, FIRST), [FIRST, "running"]);
     let avs = |words: &[&str]| place.command(1, &[&["avs"], words].concat());
     let refused = |words: &[&str], code: &str| {
@@ -76,7 +77,7 @@ async fn avss_are_added_paused_resumed_and_removed_while_the_process_runs() {
     // An AVS stays paused after a restart.
     assert_eq!(operator.stop(), Some(0));
     let mut operator = place.start(1);
-    place.until("the list is there", async || (listed_now(&place) == 2).then_some(())).await;
+    place.until("both have started", async || (started(&place) == 2).then_some(())).await;
     assert_eq!((listed(&place, FIRST)[1].as_str(), listed(&place, SECOND)[1].as_str()), ("paused", "paused"));
     assert_eq!(avs(&["resume", FIRST]).good(), "price-oracle is running\n");
     place.until("the first leads", async || place.status(1).await.filter(|status| status.leads)).await;
@@ -89,8 +90,8 @@ async fn avss_are_added_paused_resumed_and_removed_while_the_process_runs() {
     assert_eq!(operator.stop(), Some(0));
 }
 
-/// Number of AVSs that a node lists; 0 while it does not answer.
-fn listed_now(place: &Place) -> usize {
+/// Number of AVSs that a node lists and that are no longer starting; 0 while it does not answer.
+fn started(place: &Place) -> usize {
     let said = place.command(1, &["avs", "list"]);
-    if said.code == Some(0) { said.out.lines().count() } else { 0 }
+    if said.code == Some(0) { said.out.lines().filter(|line| !line.contains("starting")).count() } else { 0 }
 }

@@ -219,7 +219,7 @@ impl Place {
             contract = "{forwarder}"
 
             [avs.cluster]
-            window = "20s"      # ends when all operators have signed
+            window = "50s"      # ends when all operators have signed
             "#,
             raft = free_port(),
             admin = free_port(),
@@ -301,7 +301,8 @@ impl Place {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn operators_register_join_answer_restart_move_and_leave_with_their_keys_on_no_node() {
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_operators_register_join_answer_restart_move_and_leave_with_their_keys_on_no_node() {
     let _alone = alone();
     let place = Place::new().await;
     let ports = [(); 4].map(|()| free_port());

@@ -19,7 +19,7 @@ use rustix::termios::{LocalModes, tcgetattr};
 
 use crate::program::eigenshift;
 
-const LIMIT: Duration = Duration::from_secs(60);
+const LIMIT: Duration = Duration::from_secs(180);
 const CHEAP: Kdf = Kdf::Scrypt { n: 2, r: 8, p: 1 };
 
 /// The first account of Foundry's anvil.

@@ -32,8 +32,11 @@ use crate::program::{PROGRAM, eigenshift};
 /// The example has four operators.
 pub const OPERATORS: usize = 4;
 
-/// Longest wait for one step of a test. A task needs a second.
-pub const STEP_TIMEOUT: Duration = Duration::from_secs(60);
+/// Longest wait for one step of a test. It only ends a test that hangs: on an idle machine, a task needs a second.
+pub const STEP_TIMEOUT: Duration = Duration::from_secs(180);
+
+/// Longest wait for a node's reply to one request.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Time between two blocks of the chain.
 const BLOCK: Duration = Duration::from_millis(250);
@@ -127,7 +130,7 @@ impl Place {
             &env,
         )
         .await
-        .expect("ANVIL names a program that does not start");
+        .expect("anvil does not start");
         let options = EthereumOptions { poll_interval: Duration::from_millis(100), ..EthereumOptions::default() };
         let chain = anvil.connect(options, &env).await.unwrap();
         // The chain still makes a block for each transaction. So this takes a second instead of half a minute.
@@ -362,7 +365,7 @@ impl Place {
     pub fn command(&self, number: usize, words: &[&str]) -> Finished {
         let config = self.config(number);
         let mut command = eigenshift(self.folder.path(), words);
-        finish(command.arg("--config").arg(config), Duration::from_secs(90))
+        finish(command.arg("--config").arg(config), STEP_TIMEOUT)
     }
 
     /// `eigenshift run`, in the background. The first start of operator 1 founds the cluster.
@@ -392,7 +395,7 @@ impl Place {
     }
 
     async fn get<T: for<'de> serde::Deserialize<'de>>(&self, number: usize, what: &str) -> Result<T, PostError> {
-        self.http.get(&self.url(number), &format!("/v1/avs/price-oracle/{what}"), Duration::from_secs(5)).await
+        self.http.get(&self.url(number), &format!("/v1/avs/price-oracle/{what}"), REPLY_TIMEOUT).await
     }
 
     /// Returns what the public listener answers, whatever its form.
@@ -490,7 +493,7 @@ impl Operator {
     /// Sends SIGTERM, and returns the exit code.
     pub fn stop(&mut self) -> Option<i32> {
         self.process.terminate();
-        let status = self.process.wait(Duration::from_secs(20));
-        status.unwrap_or_else(|| panic!("operator {} still runs 20 s after SIGTERM", self.number)).code()
+        let status = self.process.wait(STEP_TIMEOUT);
+        status.unwrap_or_else(|| panic!("operator {} still runs {STEP_TIMEOUT:?} after SIGTERM", self.number)).code()
     }
 }

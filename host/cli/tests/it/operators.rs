@@ -12,7 +12,7 @@ use eigenshift_chain::registry::members::SetContracts;
 use eigenshift_chain::{Chain, EthereumChain, EthereumOptions, TransactionRequest, Wallet};
 use eigenshift_env::Env;
 use eigenshift_node::local::setup;
-use eigenshift_testing::process::{Finished, Running, finish, free_port};
+use eigenshift_testing::process::{Finished, Running, compiled, finish, free_port, private_folder};
 use eigenshift_testing::{anvil_program, components, root};
 use eigenshift_testing_eigenlayer::code::Deployer;
 use eigenshift_testing_eigenlayer::tables::{Source, Verifier, transport};
@@ -24,7 +24,7 @@ use crate::program::eigenshift;
 pub const FORWARDER: &str = include_str!("../../../../contracts/out/AggregatorForwarder.json");
 
 /// Longest wait for one command.
-const LIMIT: Duration = Duration::from_secs(60);
+const LIMIT: Duration = Duration::from_secs(180);
 
 fn middleware_config(rpc: &str, avs: &Middleware, http: u16) -> String {
     let registry = format!("registry = \"{}\"\nregistry-kind = \"middleware\"", avs.coordinator);
@@ -251,6 +251,9 @@ async fn a_node_registers_its_operator_when_it_starts() {
     let text = text.replace("\"avs.toml\"", &format!("\"{}.avs.toml\"", component.display()));
     let text = text.replace("bls-key", "register = [1]\nbls-key");
     place.write("eigenshift.toml", &format!("{text}\n[[avs.transactions]]\ncontract = \"service-manager\"\n"));
+    let data = place.folder.path().join("data");
+    private_folder(&data);
+    std::os::unix::fs::symlink(compiled(), data.join("plugins")).unwrap();
     let log = place.folder.path().join("log");
     let node = Running::start(&mut eigenshift(place.folder.path(), ["run", "--found", "squares"]), &log);
     let start = std::time::Instant::now();
