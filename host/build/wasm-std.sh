@@ -3,6 +3,7 @@
 # that of another processor: then only the first two ways are tried.
 #
 #   wasm-std.sh [CACHE_DIR]
+#   wasm-std.sh --compilers CACHE_DIR    only prints `rustc -vV` of the compilers that would build a plugin
 #
 # Standard output has KEY=VALUE lines for `Library`: ORIGIN, and SYSROOT or RUSTC if the build must use one. Messages
 # for people go to standard error. The script needs no root. Only `rustup target add` changes anything outside
@@ -34,6 +35,35 @@ need() {
 # This also keeps rustup's proxies for rustc and cargo from installing a toolchain.
 if [ "${EIGENSHIFT_NO_RUSTUP:-0}" = 1 ]; then export RUSTUP_AUTO_INSTALL=0; fi
 
+choose_ways() {
+  choice=${EIGENSHIFT_WASM_STD:-auto}
+  case $choice in
+    auto) if [ "${EIGENSHIFT_NO_RUSTUP:-0}" = 1 ]; then ways="src web trixie"; else ways="rustup src web trixie"; fi ;;
+    rustup | src | web | trixie) ways=$choice ;;
+    *) fail "EIGENSHIFT_WASM_STD=$choice is not one of auto, rustup, src, web, trixie" ;;
+  esac
+  if [ $target != $wasm ]; then ways=${ways/ web trixie/}; fi
+}
+
+# The toolchain's compiler runs a plugin's tests. Debian's builds the component if an earlier run fell back to it. This
+# neither downloads nor writes anything, so it cannot foresee the first fallback.
+if [ "${1:-}" = --compilers ]; then
+  export RUSTUP_AUTO_INSTALL=0
+  cache=$2/wasm-std
+  choose_ways
+  "${RUSTC:-rustc}" -vV
+  version=$(rustc -vV | sed -n 's/^release: //p')
+  for way in $ways; do
+    case $way in
+      rustup) if has_std "$(rustc --print sysroot)"; then exit 0; fi ;;
+      src) if has_std "$cache/src-$version"; then exit 0; fi ;;
+      *) if has_std "$cache/$way-for-$version/usr"; then exec "$cache/$way-for-$version/rustc" -vV; fi ;;
+    esac
+  done
+  case $ways in web | trixie) fail "$ways: the compiler is not downloaded yet" ;; esac
+  exit 0
+fi
+
 # bash ignores `set -e` in a function that is called in a condition. So each way runs as a process of its own.
 if [ "${1:-}" != --one-way ]; then
   cache=${1:-${XDG_CACHE_HOME:-$HOME/.cache}/eigenshift}/wasm-std
@@ -44,13 +74,7 @@ if [ "${1:-}" != --one-way ]; then
   mkdir -p "$cache"
   exec 9>"$cache/.lock"
   flock 9
-  choice=${EIGENSHIFT_WASM_STD:-auto}
-  case $choice in
-    auto) if [ "${EIGENSHIFT_NO_RUSTUP:-0}" = 1 ]; then ways="src web trixie"; else ways="rustup src web trixie"; fi ;;
-    rustup | src | web | trixie) ways=$choice ;;
-    *) fail "EIGENSHIFT_WASM_STD=$choice is not one of auto, rustup, src, web, trixie" ;;
-  esac
-  if [ $target != $wasm ]; then ways=${ways/ web trixie/}; fi
+  choose_ways
   for way in $ways; do
     if bash "$0" --one-way "$way" "$cache"; then exit 0; fi
     say "$way: failed"

@@ -6,6 +6,7 @@
 //! # Layout
 //! - [`Library`]: the standard library for WebAssembly. `wasm-std.sh` finds it or makes it.
 //! - [`cache_folder`]: the folder for libraries that were downloaded or made.
+//! - [`rust_version`]: the version of Rust that a plugin must compile with on this machine.
 //! - [`encode`]: converts a compiled module to a component.
 //!
 //! # Guarantees
@@ -88,6 +89,41 @@ pub fn cache_folder() -> Option<PathBuf> {
         _ => return None,
     };
     Some(cache.join("eigenshift"))
+}
+
+/// A release of Rust, without its patch number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RustVersion {
+    pub major: u32,
+    pub minor: u32,
+}
+
+impl std::fmt::Display for RustVersion {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "{}.{}", self.major, self.minor)
+    }
+}
+
+/// Returns the version of Rust that a plugin in `folder` must compile with: that of the toolchain, or that of Debian's
+/// compiler if it is older and [`Library::find`] has fallen back to it before. `None` if there is no compiler to ask.
+///
+/// Downloads and installs nothing.
+#[must_use]
+pub fn rust_version(cache: &Path, folder: &Path) -> Option<RustVersion> {
+    let mut bash = Command::new("bash");
+    bash.env("EIGENSHIFT_STD_TARGET", TARGET);
+    bash.args(["-c", SCRIPT, "wasm-std.sh", "--compilers"]).arg(cache).current_dir(folder).stdin(Stdio::null());
+    let output = bash.output().ok().filter(|output| output.status.success())?;
+    oldest_release(&String::from_utf8_lossy(&output.stdout))
+}
+
+/// Parses what `rustc -vV` printed for one or more compilers.
+fn oldest_release(text: &str) -> Option<RustVersion> {
+    let release = |line: &str| {
+        let mut numbers = line.strip_prefix("release: ")?.split('.');
+        Some(RustVersion { major: numbers.next()?.parse().ok()?, minor: numbers.next()?.parse().ok()? })
+    };
+    text.lines().filter_map(release).min()
 }
 
 /// The standard library for the plugins' target.
@@ -284,6 +320,16 @@ mod tests {
         assert_eq!(library, Library { origin: "a = b".into(), sysroot: Some("/with blank".into()), rustc: None });
         assert_eq!(Library::read(b"SYSROOT=/x\n"), None);
         assert_eq!(Library::read(b"ORIGIN=\xff\n"), None);
+    }
+
+    #[test]
+    fn the_oldest_compiler_counts() {
+        let oldest = |text: &str| oldest_release(text).map(|version| version.to_string());
+        assert_eq!(oldest("rustc 1.90.0-nightly\nrelease: 1.90.0-nightly\n").as_deref(), Some("1.90"));
+        assert_eq!(oldest("release: 1.100.0\nLLVM version: 22.1.0\nrelease: 1.85.1\n").as_deref(), Some("1.85"));
+        for unknown in ["", "release: 1", "release: one.two"] {
+            assert_eq!(oldest(unknown), None, "{unknown}");
+        }
     }
 
     #[test]

@@ -4,7 +4,10 @@ name=${0##*/}
 echo "$name $*" >>"$FAKE/calls"
 case "$name $*" in
   "rustc --print sysroot") echo "$FAKE/sysroot" ;;
-  "rustc -vV") printf 'host: x86_64-unknown-linux-gnu\nrelease: 1.95.0\n' ;;
+  "rustc -vV")
+    echo "host: x86_64-unknown-linux-gnu"
+    case $0 in */trixie-for-1.95.0/rustc) echo "release: 1.85.0" ;; *) echo "release: 1.95.0" ;; esac
+    ;;
   "rustup target add "*)
     mkdir -p "$FAKE/sysroot/lib/rustlib/$3/lib"
     : >"$FAKE/sysroot/lib/rustlib/$3/lib/libstd-0.rlib"

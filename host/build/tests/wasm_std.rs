@@ -92,3 +92,29 @@ fn a_missing_tool_is_named_with_its_fix() {
         assert!(!output.status.success() && line.is_some_and(|line| line.contains(fix)), "{tool}: {output:?}");
     }
 }
+
+#[test]
+fn the_compilers_include_a_fallback_only_while_it_is_used() {
+    let machine = Machine::new();
+    let uses_trixie = || {
+        let output = machine.run(&["--compilers"], &[]);
+        let versions = String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.success() && versions.contains("release: 1.95.0"), "{output:?}");
+        versions.contains("release: 1.85.0")
+    };
+    let add_library = |sysroot: &str| {
+        let folder = machine.path(sysroot).join("lib/rustlib/wasm32-unknown-unknown/lib");
+        std::fs::create_dir_all(&folder).unwrap();
+        std::fs::write(folder.join("libstd-0.rlib"), "").unwrap();
+    };
+    assert!(!uses_trixie());
+    assert!(!machine.run(&["--compilers"], &[("EIGENSHIFT_WASM_STD", "trixie")]).status.success());
+    assert!(machine.rustup_calls().is_empty() && !machine.path("cache").exists());
+
+    add_library("cache/wasm-std/trixie-for-1.95.0/usr");
+    symlink(source("tests/fake-tool.sh"), machine.path("cache/wasm-std/trixie-for-1.95.0/rustc")).unwrap();
+    assert!(uses_trixie());
+
+    add_library("sysroot");
+    assert!(!uses_trixie());
+}

@@ -18,6 +18,7 @@ use super::error::AuthorError;
 use super::inspect::print_permissions;
 use super::project::{self, COMPONENT, Project, ProjectBundle};
 use super::python;
+use super::ruint;
 use super::sources::ROOT;
 use super::template::Language;
 
@@ -102,7 +103,10 @@ fn rust(folder: &Path) -> Result<(), AuthorError> {
     library.configure_cargo(&mut cargo, &target(folder), folder, ROOT)?;
     // The component gets no line numbers. `plugin test` and `dev` read them in the module.
     cargo.env("CARGO_PROFILE_RELEASE_DEBUG", "line-tables-only").env("CARGO_PROFILE_RELEASE_STRIP", "none");
-    run(&mut cargo, "cargo build", RUST_ADVICE)?;
+    run(&mut cargo, "cargo build", RUST_ADVICE).map_err(|error| {
+        let manifest = read_text(&folder.join("Cargo.toml"), MAX_LOCK).unwrap_or_default();
+        ruint::compiler_too_old(&manifest, ruint::compiler(folder)).unwrap_or(error)
+    })?;
     let bytes = std::fs::read(&module).map_err(|error| {
         file(&module, format!("{error}; does Cargo.toml have crate-type = [\"cdylib\", \"rlib\"] in its [lib]?"))
     })?;

@@ -1,6 +1,7 @@
 //! `eigenshift plugin new|build|test|inspect`: the commands for plugin authors.
 //!
 //! - `new` creates a project from the files in `template`. `project` finds a project's files, and `build` builds them.
+//!   `ruint` chooses the version of that crate for a project in Rust.
 //! - `test` compares the results of recorded tasks; `runner` runs the tasks. `tasks` and `exchange` read `tasks.toml`, and `record`
 //!   writes results into that file. `chain` and `hosts` answer the plugin from the recorded data; `notes` collects the
 //!   data that is missing, and `learned` what a real chain and real hosts answered. `schema` shows answers to people, and
@@ -21,6 +22,7 @@ mod observers;
 pub mod project;
 mod python;
 mod record;
+mod ruint;
 mod runner;
 mod schema;
 mod sources;

@@ -8,6 +8,7 @@ use clap::Args;
 use eigenshift_env::files::file;
 
 use super::error::AuthorError;
+use super::ruint::{self, Ruint};
 use super::template::{self, Language, Template};
 
 #[derive(Args, Debug)]
@@ -88,13 +89,18 @@ pub fn new(args: &NewArgs) -> Result<(), AuthorError> {
         return Err(AuthorError::Usage("the template `onchain` is in Rust only: use --lang rust".to_owned()));
     }
     let folder = args.path.clone().unwrap_or_else(|| PathBuf::from(&args.name));
-    write(&folder, &template::project(args.lang, args.template, &args.name))?;
+    let is_rust = args.lang == Language::Rust;
+    let ruint = if is_rust { Ruint::for_compiler(ruint::compiler(&folder)) } else { Ruint::Compatible };
+    write(&folder, &template::project(args.lang, args.template, &args.name, ruint))?;
     let what = match args.template {
         Template::Plain => "a plugin that squares numbers",
         Template::Onchain => "a contract that asks for squares, and the plugin that answers",
         Template::Observe => "a plugin whose operators agree on the median of their temperatures",
     };
     println!("{} is {what}; its README.md says how to change it", folder.display());
+    if is_rust && ruint == Ruint::Compatible {
+        crate::say(ruint::UNFIXED_NOTE);
+    }
     crate::say("");
     println!("  cd {}", folder.display());
     println!("  eigenshift plugin build   # build plugin.wasm");

@@ -2,6 +2,8 @@
 
 use clap::ValueEnum;
 
+use super::ruint::Ruint;
+
 /// Programming language of a plugin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Language {
@@ -116,8 +118,8 @@ impl Language {
     }
 }
 
-/// Returns the files of a new project: pairs of path and text.
-pub fn project(language: Language, template: Template, name: &str) -> Vec<(String, String)> {
+/// Returns the files of a new project: pairs of path and text. `ruint` matters only in Rust.
+pub fn project(language: Language, template: Template, name: &str, ruint: Ruint) -> Vec<(String, String)> {
     let mut files: Vec<(String, String)> = Vec::new();
     let mut add = |folder: &str, from: Files| {
         for (path, text) in from {
@@ -174,8 +176,8 @@ pub fn project(language: Language, template: Template, name: &str) -> Vec<(Strin
     }
     let ignored = match language {
         Language::Rust => {
-            files.push(("Cargo.toml".to_owned(), crate_manifest(name)));
-            files.push(("Cargo.lock".to_owned(), lock(name)));
+            files.push(("Cargo.toml".to_owned(), crate_manifest(name, ruint)));
+            files.push(("Cargo.lock".to_owned(), ruint.lock(lock(name))));
             IGNORED_RUST
         }
         Language::Js => IGNORED_JS,
@@ -211,22 +213,24 @@ fn renamed(text: &str, name: &str) -> String {
 }
 
 /// The project's `Cargo.toml`, with the lints and the profile of the plugins in this repository.
-fn crate_manifest(name: &str) -> String {
+fn crate_manifest(name: &str, ruint: Ruint) -> String {
     let (_, settings) = WORKSPACE.split_once("[workspace.lints.rust]").unwrap_or_default();
     let settings = settings.replace("[workspace.lints.", "[lints.");
+    let rust_version = ruint.rust_version();
+    let requirement = ruint.requirement();
     format!(
         "[workspace]\n\n\
          [package]\n\
          name = \"{name}\"\n\
          version = \"0.1.0\"\n\
          edition = \"2024\"\n\
-         rust-version = \"1.85\"\n\
+         rust-version = \"{rust_version}\"\n\
          publish = false\n\n\
          [lib]\n\
          crate-type = [\"cdylib\", \"rlib\"]\n\n\
          [dependencies]\n\
          eigenshift-guest = {{ path = \"{VENDORED}/sdk-guest/rust\" }}\n\n\
-         [lints.rust]{settings}"
+         {requirement}[lints.rust]{settings}"
     )
 }
 
@@ -298,7 +302,7 @@ mod tests {
             .flat_map(|language| [(language, Template::Plain), (language, Template::Observe)])
             .chain([onchain])
         {
-            let files = project(language, template, "my-own-avs");
+            let files = project(language, template, "my-own-avs", Ruint::Fixed);
             for (path, text) in &files {
                 assert!(Path::new(path).is_relative() && !path.contains("//"), "{path}");
                 if !path.starts_with(VENDORED) && path != "README.md" {
@@ -316,7 +320,33 @@ mod tests {
                 assert!(text(name).is_none_or(|text| text.parse::<toml::Table>().is_ok()), "{name}");
             }
         }
-        let manifest: toml::Table = crate_manifest("a").parse().unwrap();
+        let manifest: toml::Table = crate_manifest("a", Ruint::Compatible).parse().unwrap();
         assert!(manifest["profile"]["release"]["lto"].as_bool().unwrap() && manifest["lints"].get("clippy").is_some());
+    }
+
+    #[test]
+    fn manifest_and_lock_agree_on_ruint_and_the_lock_is_complete() {
+        for (ruint, rust_version, locked) in [(Ruint::Compatible, "1.85", "1.17.2"), (Ruint::Fixed, "1.90", "1.21.1")] {
+            let manifest: toml::Table = crate_manifest("a", ruint).parse().unwrap();
+            assert_eq!(manifest["package"]["rust-version"].as_str(), Some(rust_version));
+            assert_eq!(manifest.contains_key("target"), ruint == Ruint::Fixed);
+
+            let file: toml::Table = ruint.lock(lock("a")).parse().unwrap();
+            let packages = file["package"].as_array().unwrap();
+            let id = |package: &toml::Value| {
+                format!("{} {}", package["name"].as_str().unwrap(), package["version"].as_str().unwrap())
+            };
+            let ids: Vec<String> = packages.iter().map(id).collect();
+            // A lock file refers to a package by its name, and adds the version if that is ambiguous.
+            let count = |reference: &str| {
+                ids.iter().filter(|id| id.as_str() == reference || id.split(' ').next() == Some(reference)).count()
+            };
+            assert_eq!(count(&format!("ruint {locked}")), 1, "{ruint:?}");
+            for dependencies in packages.iter().filter_map(|package| package.get("dependencies")) {
+                for reference in dependencies.as_array().unwrap() {
+                    assert_eq!(count(reference.as_str().unwrap()), 1, "{ruint:?}: {reference:?}");
+                }
+            }
+        }
     }
 }
