@@ -21,7 +21,6 @@
     reason = "a bench stops at the first surprise"
 )]
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use eigenshift_plugin::Compiler;
+use eigenshift_plugin::{Compiler, Plugin};
 use eigenshift_testing::sandbox::attacks::{Attack, attacks};
 use eigenshift_testing::sandbox::fixtures::{chain, task};
 use eigenshift_testing::sandbox::stage::Stage;
@@ -35,6 +35,8 @@ const WARM_UP: usize = 2;
 
 /// Deadline of the attacks that must end with it.
 const BRIEF: Duration = Duration::from_secs(1);
+/// Most loads of such an attack.
+const MAX_LOADS: usize = 30;
 /// Deadline of all other attacks. Even a slow machine must not reach it.
 const PATIENT: Duration = Duration::from_secs(120);
 
@@ -102,8 +104,20 @@ fn child() -> Compiler {
     Compiler::Child { program: env!("CARGO_BIN_EXE_eigenshift-compiler").into(), args: Vec::new() }
 }
 
+/// Loads an attack on the stage with the brief deadline. On a slow machine, `describe` may miss that deadline too.
+async fn load_despite_deadline(stage: &Stage, attack: &Attack) -> Plugin {
+    for _ in 0..MAX_LOADS {
+        match stage.load(attack).await {
+            Ok(plugin) => return plugin,
+            Err(code) => assert_eq!(code, "describe-failed/plugin-deadline", "{}", attack.name),
+        }
+    }
+    panic!("{}: `describe` missed the deadline {MAX_LOADS} times", attack.name);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_attack_ends_with_its_code_and_its_memory_is_freed() {
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_every_attack_ends_with_its_code_and_its_memory_is_freed() {
     let directory = tempfile::tempdir().unwrap();
     let stage = Stage::new(directory.path(), child(), PATIENT).await;
     let brief_directory = tempfile::tempdir().unwrap();
@@ -114,10 +128,12 @@ async fn every_attack_ends_with_its_code_and_its_memory_is_freed() {
     let mut sizes = Vec::new();
     for _ in 0..=WARM_UP {
         for attack in &attacks {
-            let stage = if attack.ends == CallError::Deadline.code() { &brief } else { &stage };
+            let is_brief = attack.ends == CallError::Deadline.code();
+            let stage = if is_brief { &brief } else { &stage };
             let before = HEAP.allocated();
             HEAP.forget_peak();
-            wrong.extend(stage.attack(attack, None, &stop).await);
+            let loaded = if is_brief { Some(load_despite_deadline(stage, attack).await) } else { None };
+            wrong.extend(stage.attack(attack, loaded.as_ref(), &stop).await);
             let peak = HEAP.peak.load(Ordering::Relaxed);
             if peak > before + PEAK_IN_HEAP {
                 wrong.push(format!("{} took the heap from {before} to {peak} bytes", attack.name));

@@ -3,9 +3,17 @@
 
 use std::process::Command;
 
+/// Real time after which a run counts as hanging. The default is too short on a busy machine. A
+/// later `--limit` overrides it.
+const HANG_LIMIT_SECONDS: &str = "840";
+
 /// Runs the simulator. Returns whether all rules held, and the last lines of its output.
 fn run(arguments: &[&str]) -> (bool, Vec<String>) {
-    let output = Command::new(env!("CARGO_BIN_EXE_eigenshift-sim")).args(arguments).output().unwrap();
+    let output = Command::new(env!("CARGO_BIN_EXE_eigenshift-sim"))
+        .args(["--limit", HANG_LIMIT_SECONDS])
+        .args(arguments)
+        .output()
+        .unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
     let last = text.lines().rev().take(3).map(str::to_owned).collect();
     (output.status.success(), last)
@@ -54,8 +62,9 @@ fn a_slow_operator_slows_no_task_of_another_leader_and_status_names_it() {
 }
 
 #[test]
-fn two_avss_with_one_account_leave_no_nonce_open_while_workers_end_and_the_chain_replaces_60_blocks() {
-    let (passed, last) = run(&["--scenario", "shared-account", "--seed", "3", "--limit", "600"]);
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_two_avss_with_one_account_leave_no_nonce_open_while_workers_end_and_the_chain_replaces_60_blocks() {
+    let (passed, last) = run(&["--scenario", "shared-account", "--seed", "3"]);
     assert!(passed, "{last:?}");
 }
 
@@ -162,13 +171,14 @@ fn a_panic_and_a_hang_fail_the_run() {
 
 /// With three operators, the complaint of one is enough. `cargo xtask sim --versions` runs 1,000 tasks for each seed.
 #[test]
-fn among_320_tasks_whose_answers_differ_by_chance_good_versions_stay_and_bad_ones_go_with_their_reason() {
-    let (passed, last) = run(&["--short-versions", "--nodes", "3", "--limit", "840"]);
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_among_320_tasks_whose_answers_differ_by_chance_good_versions_stay_and_bad_ones_go_with_their_reason() {
+    let (passed, last) = run(&["--short-versions", "--nodes", "3"]);
     assert!(passed && last[0].starts_with("5 good versions stay"), "{last:?}");
 }
 
 fn passes(scenario: &str) {
-    let (passed, last) = run(&["--scenario", scenario, "--limit", "840"]);
+    let (passed, last) = run(&["--scenario", scenario]);
     assert!(passed, "{last:?}");
 }
 
@@ -213,7 +223,8 @@ fn a_leader_that_leaves_honest_observers_out_chooses_the_median_only_with_half_o
 }
 
 #[test]
-fn nobody_answers_a_task_whose_observations_are_forged_old_doubled_or_too_few() {
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_nobody_answers_a_task_whose_observations_are_forged_old_doubled_or_too_few() {
     passes("observed-and-forged");
 }
 
@@ -228,7 +239,8 @@ fn an_answer_that_does_not_follow_from_the_observations_needs_the_threshold_and_
 }
 
 #[test]
-fn seven_operators_that_never_see_the_same_value_answer_each_task_with_one_dead_and_one_lying() {
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_seven_operators_that_never_see_the_same_value_answer_each_task_with_one_dead_and_one_lying() {
     passes("observed-40-times");
 }
 

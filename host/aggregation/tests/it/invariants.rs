@@ -8,6 +8,7 @@ use eigenshift_aggregation::{Event, Response};
 use eigenshift_bls::Curve;
 use eigenshift_types::ResponseKey;
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 
 use crate::fixture::{Cluster, ms, quorums};
 
@@ -51,7 +52,7 @@ fn input() -> impl Strategy<Value = Input> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(96))]
+    #![proptest_config(ProptestConfig { cases: 96, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     #[test]
     fn a_key_ends_once_and_its_certificate_holds_over_bn254(

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
 use eigenshift_chain::{Chain, Endpoints, Error, EthereumChain, EthereumOptions, LogFilter, RpcUrl, SignedTransaction};
-use eigenshift_env::Env;
+use eigenshift_env::{Clock, Env};
 use eigenshift_testing::chain::endpoint::{Reply, serve};
+use futures::future::BoxFuture;
 use serde_json::{Value, json};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls;
@@ -455,6 +456,26 @@ async fn reads_name_their_block_by_hash_and_require_it_to_be_canonical() {
 /// What the first of two endpoints does with everything that it is asked.
 type Fault = fn(&str) -> Reply;
 
+/// A clock that stands still, so a failed endpoint is not retried. If its flag is set, the first attempt times
+/// out early. A short timeout for all attempts would also hit the healthy endpoint on a slow machine.
+struct FirstAttemptExpires(AtomicBool);
+
+impl Clock for FirstAttemptExpires {
+    fn unix_ms(&self) -> u64 {
+        eigenshift_env::sim::WALL_START_MS
+    }
+
+    fn monotonic(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
+        // Each of several endpoints gets a part of the request's timeout.
+        let expires = duration < PATIENCE && self.0.swap(false, Ordering::SeqCst);
+        Box::pin(tokio::time::sleep(if expires { Duration::from_millis(100) } else { duration }))
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_good_endpoint_answers_whatever_the_first_one_does() {
     let faults: [(&str, Fault); 14] = [
@@ -484,12 +505,13 @@ async fn a_good_endpoint_answers_whatever_the_first_one_does() {
             method => healthy(method),
         });
         let options = EthereumOptions {
-            request_timeout: Duration::from_secs(2),
             max_response_bytes: 64 * 1024,
             fallbacks: vec![at(&format!("http://{}", second.await))],
             ..idle()
         };
-        let chain = EthereumChain::connect(&at(&format!("http://{first}")), options, &Env::real()).await;
+        let is_silent = matches!(fault("eth_chainId"), Reply::Silence);
+        let env = Env { clock: Arc::new(FirstAttemptExpires(AtomicBool::new(is_silent))), ..Env::real() };
+        let chain = EthereumChain::connect(&at(&format!("http://{first}")), options, &env).await;
         let chain = chain.unwrap_or_else(|error| panic!("{name}: {error}"));
         assert_eq!(chain.head().await.unwrap().block.number, 100, "{name}");
         let read = chain.call(Address::ZERO, Bytes::new(), B256::repeat_byte(1)).await;

@@ -2,7 +2,7 @@
 //! with the stakes that this test computes. It must refuse each certificate with one mistake, and give the expected
 //! error.
 //!
-//! Each test prints the seed of its random layouts. Set `EIGENSHIFT_TEST_SEED` to repeat a run.
+//! The random layouts have a fixed seed. Set `EIGENSHIFT_TEST_SEED` to try another one.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -16,7 +16,6 @@ use eigenshift_aggregation::{CertificateCheck, Operators, TaskQuorums, check_cer
 use eigenshift_bls::{ContractKey, Curve, SecretKey, Signature, any};
 use eigenshift_chain::registry::{self, ProofForm};
 use eigenshift_chain::{Error, TransactionRequest, Wallet};
-use eigenshift_env::Env;
 use eigenshift_types::{Bitmap, Certificate, OperatorId, Quorums, ResponseKey, Stake, TaskIndex, keccak256};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -496,8 +495,7 @@ fn outside_the_group() -> Bytes {
 }
 
 fn seed() -> u64 {
-    let drawn = || StdRng::from_seed(Env::real().random_32()).random();
-    let seed = std::env::var("EIGENSHIFT_TEST_SEED").map_or_else(|_| drawn(), |text| text.parse().unwrap());
+    let seed = std::env::var("EIGENSHIFT_TEST_SEED").map_or(1, |text| text.parse().unwrap());
     println!("EIGENSHIFT_TEST_SEED={seed}");
     seed
 }

@@ -1,4 +1,6 @@
 //! Members and leaders that lie.
+//!
+//! Most tests run in a simulated world with a paused clock. In real time, a stall would start an election.
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -6,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use eigenshift_env::Env;
+use eigenshift_env::sim::{Slowness, World};
 use eigenshift_types::{B256, ClusterId, Epoch, NodeId, NodeKey};
 use futures::future::join_all;
 use openraft::network::RPCOption;
@@ -32,6 +35,8 @@ const TIMING: Timing = Timing {
     election_max: Duration::from_millis(1600),
 };
 const LIMIT: Duration = Duration::from_secs(10);
+/// How long a message or a thread's work takes. With zero, a retry loop could stop the paused clock.
+const LATENCY: Duration = Duration::from_millis(1);
 
 #[derive(Default)]
 struct Approved {
@@ -73,17 +78,28 @@ impl StateMachine for Told {
     }
 }
 
-async fn start(node: u8, directory: &Path, told: &Told) -> (Group, Peer) {
-    let [group] = start_groups(["oracle"], node, directory, told).await;
+fn machine(world: &World, node: u8) -> Env {
+    world.slow_down(node.into(), Slowness { disk: LATENCY, ..Slowness::default() });
+    Env::simulated(world, node.into())
+}
+
+async fn start(node: u8, world: &World, told: &Told) -> (Group, Peer) {
+    let [group] = start_groups(["oracle"], node, &machine(world, node), Path::new("/raft"), TIMING, told).await;
     group
 }
 
 /// Starts groups that share a node's store and connections.
-async fn start_groups<const N: usize>(names: [&str; N], node: u8, directory: &Path, told: &Told) -> [(Group, Peer); N] {
-    let env = Env::real();
-    let store = Store::open(&env, &directory.join(node.to_string())).unwrap();
+async fn start_groups<const N: usize>(
+    names: [&str; N],
+    node: u8,
+    env: &Env,
+    directory: &Path,
+    timing: Timing,
+    told: &Told,
+) -> [(Group, Peer); N] {
+    let store = Store::open(env, &directory.join(node.to_string())).unwrap();
     let options = TransportOptions { listen: "127.0.0.1:0".parse().unwrap(), security: Security::InsecureLoopback };
-    let transport = Transport::start(options, &env).await.unwrap();
+    let transport = Transport::start(options, env).await.unwrap();
     let key = NodeKey::from_seed(&[node; 32]).public();
     let peer = Peer { node: NodeId(node.into()), raft_url: transport.local_url(), key };
     let options = |name: &str| GroupOptions {
@@ -92,18 +108,18 @@ async fn start_groups<const N: usize>(names: [&str; N], node: u8, directory: &Pa
         epoch: Epoch(0),
         node: peer.node,
         has_voted: false,
-        timing: TIMING,
+        timing,
         snapshot_every: 1000,
         keep_logs: 1000,
         peers: PeerBook::default(),
     };
-    let groups = join_all(names.map(|name| Group::start(options(name), &store, &transport, told.clone(), &env))).await;
+    let groups = join_all(names.map(|name| Group::start(options(name), &store, &transport, told.clone(), env))).await;
     groups.into_iter().map(|group| (group.unwrap(), peer.clone())).collect::<Vec<_>>().try_into().ok().unwrap()
 }
 
 /// Three voters whose members are approved. The first leads.
-async fn three(directory: &Path, told: &Told) -> [(Group, Peer); 3] {
-    let nodes = [start(1, directory, told).await, start(2, directory, told).await, start(3, directory, told).await];
+async fn three(world: &World, told: &Told) -> [(Group, Peer); 3] {
+    let nodes = [start(1, world, told).await, start(2, world, told).await, start(3, world, told).await];
     let peers: Vec<Peer> = nodes.iter().map(|(_, peer)| peer.clone()).collect();
     let [(leader, first), (second, _), (third, _)] = &nodes;
     leader.bootstrap(first.clone()).await.unwrap();
@@ -118,7 +134,9 @@ async fn three(directory: &Path, told: &Told) -> [(Group, Peer); 3] {
         }
     }
     told.0.lock().members = Some(peers);
+    let whole = *leader.applied_index().borrow();
     for group in [second, third] {
+        group.applied_index().wait_for(|applied| *applied >= whole).await.unwrap();
         group.leadership().wait_for(|seen| seen.leader == Some(first.node)).await.unwrap();
     }
     nodes
@@ -137,12 +155,12 @@ async fn refusal(from: &Group, to: &Peer, lane: Lane, call: Call) -> String {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_term_that_no_election_reaches_changes_nothing() {
-    let directory = TempDir::new().unwrap();
+    let world = World::steady(LATENCY);
     let told = Told::default();
-    let (leader, to) = start(1, directory.path(), &told).await;
-    let (liar, peer) = start(2, directory.path(), &told).await;
+    let (leader, to) = start(1, &world, &told).await;
+    let (liar, peer) = start(2, &world, &told).await;
     leader.bootstrap(to.clone()).await.unwrap();
     let before = *leader.leadership().wait_for(|seen| seen.ready).await.unwrap();
     leader.add_learner(peer).await.unwrap();
@@ -161,10 +179,10 @@ async fn a_term_that_no_election_reaches_changes_nothing() {
     assert_eq!(*leader.leadership().borrow(), before);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_member_that_was_not_elected_leads_nobody() {
-    let directory = TempDir::new().unwrap();
-    let [(_leader, first), (follower, second), (liar, _)] = three(directory.path(), &Told::default()).await;
+    let world = World::steady(LATENCY);
+    let [(_leader, first), (follower, second), (liar, _)] = three(&world, &Told::default()).await;
     let vote = VoteRecord { term: 5, node: 3, committed: true };
     let calls = [
         Call::Append(AppendCall { vote, prev: None, entries: Vec::new(), commit: None }),
@@ -182,11 +200,11 @@ async fn a_member_that_was_not_elected_leads_nobody() {
     assert_eq!(follower.leadership().borrow().leader, Some(first.node));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_new_member_takes_many_changes_of_members_in_one_message() {
-    let directory = TempDir::new().unwrap();
-    let [(leader, first), (second, _), _third] = three(directory.path(), &Told::default()).await;
-    let (newcomer, to) = start(4, directory.path(), &Told::default()).await;
+    let world = World::steady(LATENCY);
+    let [(leader, first), (second, _), _third] = three(&world, &Told::default()).await;
+    let (newcomer, to) = start(4, &world, &Told::default()).await;
     newcomer.peers().set(0, vec![first.clone(), to.clone()]);
     let vote = VoteRecord { committed: true, ..second.0.endpoint.elections.vote() };
     let id = |index| LogIdRecord { term: vote.term, node: vote.node, index };
@@ -201,11 +219,11 @@ async fn a_new_member_takes_many_changes_of_members_in_one_message() {
     assert!(matches!(reply, Ok(CallReply::Append(AppendReply::Success))), "{reply:?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_changes_members_without_their_approval_is_replaced() {
-    let directory = TempDir::new().unwrap();
-    let [(leader, _), (second, _), (third, _)] = three(directory.path(), &Told::default()).await;
-    let (_stranger, peer) = start(4, directory.path(), &Told::default()).await;
+    let world = World::steady(LATENCY);
+    let [(leader, _), (second, _), (third, _)] = three(&world, &Told::default()).await;
+    let (_stranger, peer) = start(4, &world, &Told::default()).await;
     let adding = leader.add_learner(peer.clone());
     let (added, _) = tokio::join!(adding, another_leads(&second));
     assert!(added.is_err(), "the stranger was added");
@@ -215,21 +233,21 @@ async fn a_leader_that_changes_members_without_their_approval_is_replaced() {
     assert_eq!(known(&third), [1, 2, 3]);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_cannot_take_the_vote_of_a_member_that_lives() {
-    let directory = TempDir::new().unwrap();
-    let [(leader, _), (second, _), (third, _)] = three(directory.path(), &Told::default()).await;
+    let world = World::steady(LATENCY);
+    let [(leader, _), (second, _), (third, _)] = three(&world, &Told::default()).await;
     let (demoted, _) = tokio::join!(leader.demote(NodeId(3)), another_leads(&second));
     assert!(demoted.is_err());
     another_leads(&third).await;
     assert!(third.health().members.values().all(|member| member.voter));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_can_neither_rewrite_committed_entries_nor_replace_the_state() {
-    let directory = TempDir::new().unwrap();
+    let world = World::steady(LATENCY);
     let told = Told::default();
-    let [(leader, first), (second, to), _third] = three(directory.path(), &told).await;
+    let [(leader, first), (second, to), _third] = three(&world, &told).await;
     leader.propose(Bytes::from_static(b"committed")).await.unwrap();
     let vote = VoteRecord { committed: true, ..second.0.endpoint.elections.vote() };
     let id = |index| LogIdRecord { term: vote.term, node: vote.node, index };
@@ -266,12 +284,13 @@ async fn a_leader_can_neither_rewrite_committed_entries_nor_replace_the_state() 
 }
 
 /// Neither of them can say what the members have approved.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn two_new_members_take_the_snapshot_of_the_only_voter() {
-    let (directory, told) = (TempDir::new().unwrap(), Told::default());
-    let (leader, first) = start(1, directory.path(), &told).await;
-    let (second, to) = start(2, directory.path(), &told).await;
-    let (third, other) = start(3, directory.path(), &told).await;
+    let world = World::steady(LATENCY);
+    let told = Told::default();
+    let (leader, first) = start(1, &world, &told).await;
+    let (second, to) = start(2, &world, &told).await;
+    let (third, other) = start(3, &world, &told).await;
     leader.bootstrap(first.clone()).await.unwrap();
     leader.leadership().wait_for(|seen| seen.ready).await.unwrap();
     for group in [&second, &third] {
@@ -293,10 +312,10 @@ async fn two_new_members_take_the_snapshot_of_the_only_voter() {
     assert!(matches!(answer, Ok(CallReply::Snapshot(_))), "{answer:?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_member_that_claims_a_higher_term_does_not_end_the_leaders_turn() {
-    let directory = TempDir::new().unwrap();
-    let [(leader, first), (second, _), (liar, _)] = three(directory.path(), &Told::default()).await;
+    let world = World::steady(LATENCY);
+    let [(leader, first), (second, _), (liar, _)] = three(&world, &Told::default()).await;
     let before = *leader.leadership().borrow();
     let whole = *leader.applied_index().borrow();
     liar.applied_index().wait_for(|applied| *applied >= whole).await.unwrap();
@@ -313,10 +332,10 @@ async fn a_member_that_claims_a_higher_term_does_not_end_the_leaders_turn() {
     assert_eq!(second.leadership().borrow().leader, Some(first.node));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_member_that_most_would_elect_is_elected_though_the_leader_comes_back() {
-    let directory = TempDir::new().unwrap();
-    let [(leader, _), (second, to), (third, _)] = three(directory.path(), &Told::default()).await;
+    let world = World::steady(LATENCY);
+    let [(leader, _), (second, to), (third, _)] = three(&world, &Told::default()).await;
     let whole = *leader.applied_index().borrow();
     for group in [&second, &third] {
         group.applied_index().wait_for(|applied| *applied >= whole).await.unwrap();
@@ -344,20 +363,20 @@ async fn a_member_that_most_would_elect_is_elected_though_the_leader_comes_back(
     assert!(granted(ask(Call::Vote(call)).await), "the promise was broken");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn voters_replace_a_leader_that_they_leave() {
-    let directory = TempDir::new().unwrap();
-    let [_first, (second, _), (third, _)] = three(directory.path(), &Told::default()).await;
+    let world = World::steady(LATENCY);
+    let [_first, (second, _), (third, _)] = three(&world, &Told::default()).await;
     second.leave_leader();
     third.leave_leader();
     let seen = another_leads(&second).await;
     assert_eq!(another_leads(&third).await.leader, seen.leader);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn all_follow_the_node_that_leadership_is_handed_to_though_they_left_it_before() {
-    let directory = TempDir::new().unwrap();
-    let [(first, _), (second, _), (third, _)] = three(directory.path(), &Told::default()).await;
+    let world = World::steady(LATENCY);
+    let [(first, _), (second, _), (third, _)] = three(&world, &Told::default()).await;
     for group in [&first, &third] {
         group.0.endpoint.elections.stop_following(NodeId(2));
     }
@@ -368,10 +387,10 @@ async fn all_follow_the_node_that_leadership_is_handed_to_though_they_left_it_be
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_candidate_that_missed_an_election_can_follow_the_leader_of_that_term() {
-    let directory = TempDir::new().unwrap();
-    let [(leader, first), _second, (third, _)] = three(directory.path(), &Told::default()).await;
+    let world = World::steady(LATENCY);
+    let [(leader, first), _second, (third, _)] = three(&world, &Told::default()).await;
     let term = leader.leadership().borrow().term;
     let option = RPCOption::new(LIMIT);
     for own in [term, term + 1] {
@@ -410,8 +429,14 @@ async fn forward(from: TcpStream, to: TcpStream, requests: Arc<AtomicUsize>) -> 
 async fn a_member_without_a_vote_gets_an_entry_and_its_commit_in_one_message() {
     const COMMANDS: usize = 50;
     let directory = TempDir::new().unwrap();
-    let (leader, first) = start(1, directory.path(), &Told::default()).await;
-    let (learner, second) = start(2, directory.path(), &Told::default()).await;
+    // Heartbeats are requests too, and an entry waits for its commit only until the next one. So they must be rare.
+    let timing = Timing { heartbeat: Duration::from_secs(2), election_min: LIMIT, election_max: LIMIT * 2 };
+    let start_real = async |node: u8| {
+        let [group] = start_groups(["oracle"], node, &Env::real(), directory.path(), timing, &Told::default()).await;
+        group
+    };
+    let (leader, first) = start_real(1).await;
+    let (learner, second) = start_real(2).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let raft_url = format!("http://{}", listener.local_addr().unwrap());
     let behind = second.raft_url.trim_start_matches("http://").to_owned();
@@ -437,15 +462,18 @@ async fn a_member_without_a_vote_gets_an_entry_and_its_commit_in_one_message() {
     assert!((COMMANDS..COMMANDS * 3 / 2).contains(&most), "{most} messages for {COMMANDS} commands");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_slow_group_does_not_delay_the_heartbeats_of_another() {
-    let directory = TempDir::new().unwrap();
-    let names = ["slow", "quick"];
-    let [(slow, first), (quick, _)] = start_groups(names, 1, directory.path(), &Told::default()).await;
-    let [(second_slow, second), (second_quick, _)] = start_groups(names, 2, directory.path(), &Told::default()).await;
+    let world = World::steady(LATENCY);
+    let start_both = async |node: u8| {
+        let env = machine(&world, node);
+        start_groups(["slow", "quick"], node, &env, Path::new("/raft"), TIMING, &Told::default()).await
+    };
+    let [(slow, first), (quick, _)] = start_both(1).await;
+    let [(second_slow, second), (second_quick, _)] = start_both(2).await;
     // The second node asks this member who was elected, and gets no answer.
-    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let raft_url = format!("http://{}", silent.local_addr().unwrap());
+    let silent = machine(&world, 3).net.listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
+    let raft_url = format!("http://{}", silent.local_addr());
     let third = Peer { node: NodeId(3), raft_url, key: NodeKey::from_seed(&[3; 32]).public() };
     second_slow.peers().set(0, vec![first.clone(), second.clone(), third]);
     second_quick.peers().set(0, vec![first, second.clone()]);

@@ -12,7 +12,7 @@ use eigenshift_consensus::{
     StateMachine, Store, Timing, Transport, TransportOptions,
 };
 use eigenshift_env::Env;
-use eigenshift_env::sim::World;
+use eigenshift_env::sim::{Slowness, World};
 use eigenshift_types::{AvsId, B256, ClusterId, Epoch, NodeId, NodeKey, frame};
 use parking_lot::Mutex;
 use tempfile::TempDir;
@@ -26,6 +26,19 @@ pub const TIMING: Timing = Timing {
     election_min: Duration::from_millis(800),
     election_max: Duration::from_millis(1600),
 };
+
+/// For real clusters whose leader must stay: no stall of the machine is as long as an election timeout.
+pub const NO_ELECTIONS: Timing = Timing {
+    heartbeat: Duration::from_millis(500),
+    election_min: Duration::from_secs(30),
+    election_max: Duration::from_secs(60),
+};
+
+/// How long a simulated message or disk write takes. With zero, a retry loop could stop the paused clock.
+const LATENCY: Duration = Duration::from_millis(1);
+
+/// A simulated node listens on this port plus its id. A free port could be that of a crashed node.
+const BASE_PORT: u16 = 7000;
 
 /// A command that the state machine's check refuses.
 pub const INVALID: &[u8] = b"invalid";
@@ -109,6 +122,7 @@ pub struct ClusterOptions {
     pub snapshot_every: u64,
     pub keep_logs: u64,
     pub secure: bool,
+    pub timing: Timing,
     /// `None` uses real files, sockets and clocks.
     pub world: Option<World>,
 }
@@ -122,8 +136,16 @@ impl Default for ClusterOptions {
             snapshot_every: 1000,
             keep_logs: 1000,
             secure: true,
+            timing: TIMING,
             world: None,
         }
+    }
+}
+
+impl ClusterOptions {
+    /// For a test with a paused clock.
+    pub fn simulated() -> Self {
+        Self { world: Some(World::steady(LATENCY)), ..Self::default() }
     }
 }
 
@@ -142,6 +164,7 @@ pub struct Node {
     pub group: Group,
     pub history: Arc<Mutex<History>>,
     seed: u8,
+    env: Env,
     store: Store,
     transport: Transport,
     directory: PathBuf,
@@ -150,6 +173,8 @@ pub struct Node {
 pub struct StoppedNode {
     id: NodeId,
     seed: u8,
+    /// Holds the files of a simulated node.
+    env: Env,
     options: ClusterOptions,
     address: SocketAddr,
     directory: PathBuf,
@@ -161,11 +186,32 @@ impl Node {
         options: &ClusterOptions,
         id: u64,
         seed: u8,
+        mut listen: SocketAddr,
+        directory: &Path,
+        book: PeerBook,
+    ) -> Self {
+        let env = match &options.world {
+            Some(world) => {
+                world.slow_down(id, Slowness { disk: LATENCY, ..Slowness::default() });
+                if listen.port() == 0 {
+                    listen.set_port(BASE_PORT + u16::try_from(id).unwrap());
+                }
+                Env::simulated(world, id)
+            }
+            None => Env::real(),
+        };
+        Self::start_in(env, options, id, seed, listen, directory, book).await
+    }
+
+    async fn start_in(
+        env: Env,
+        options: &ClusterOptions,
+        id: u64,
+        seed: u8,
         listen: SocketAddr,
         directory: &Path,
         book: PeerBook,
     ) -> Self {
-        let env = options.world.as_ref().map_or_else(Env::real, |world| Env::simulated(world, id));
         let store = Store::open(&env, directory).unwrap();
         let key = key_of(seed);
         let security = if options.secure { Security::Tls(&key) } else { Security::InsecureLoopback };
@@ -177,7 +223,7 @@ impl Node {
             epoch: options.epoch,
             node: NodeId(id),
             has_voted: false,
-            timing: TIMING,
+            timing: options.timing,
             snapshot_every: options.snapshot_every,
             keep_logs: options.keep_logs,
             peers: book,
@@ -190,6 +236,7 @@ impl Node {
             group,
             history,
             seed,
+            env,
             store,
             transport,
             directory: directory.to_owned(),
@@ -252,19 +299,22 @@ impl Node {
 
     /// Stops the node as a crash would: at once and without telling the others.
     pub async fn crash(self) -> StoppedNode {
-        let Self { id, options, group, seed, store, transport, directory, .. } = self;
+        let Self { id, options, group, seed, env, store, transport, directory, .. } = self;
         let address = transport.local_addr();
         transport.stop();
         group.kill();
+        // A restart needs the address.
+        soon("closing the listener", transport.shutdown()).await;
         drop((group, transport));
         soon("closing the files", store.close()).await;
-        StoppedNode { id, seed, options, address, directory }
+        StoppedNode { id, seed, env, options, address, directory }
     }
 }
 
 impl StoppedNode {
     pub async fn restart(self) -> Node {
-        Node::start(&self.options, self.id.0, self.seed, self.address, &self.directory, PeerBook::default()).await
+        let Self { id, seed, env, options, address, directory } = self;
+        Node::start_in(env, &options, id.0, seed, address, &directory, PeerBook::default()).await
     }
 }
 

@@ -2,14 +2,13 @@
 
 use bytes::Bytes;
 use eigenshift_consensus::{Error, HandOverError, MAX_COMMAND_BYTES, ProposeError, Role};
-use eigenshift_env::sim::World;
 use eigenshift_types::NodeId;
 
-use crate::cluster::{Cluster, ClusterOptions, INVALID, Node, soon};
+use crate::cluster::{Cluster, ClusterOptions, INVALID, NO_ELECTIONS, Node, soon};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_nodes_apply_the_same_commands_in_the_same_order() {
-    let cluster = Cluster::new(ClusterOptions::default());
+    let cluster = Cluster::new(ClusterOptions { timing: NO_ELECTIONS, ..ClusterOptions::default() });
     let [first, second, third] = cluster.three().await;
     for number in 1..=5 {
         let applied = first.group.propose(Bytes::from(format!("c{number}"))).await.unwrap();
@@ -24,7 +23,13 @@ async fn three_nodes_apply_the_same_commands_in_the_same_order() {
         node.applied(applied.index).await;
         assert_eq!(node.commands(), ["c1", "c2", "c3", "c4", "c5", "c6"]);
     }
-    assert!(first.group.confirm_leadership().await);
+    // An attempt fails if the replies take longer than a heartbeat.
+    soon("a confirmation", async {
+        while !first.group.confirm_leadership().await {
+            tokio::time::sleep(NO_ELECTIONS.heartbeat).await;
+        }
+    })
+    .await;
     assert!(!second.group.confirm_leadership().await);
 
     let large = Bytes::from(vec![0; MAX_COMMAND_BYTES + 1]);
@@ -42,14 +47,9 @@ async fn three_nodes_apply_the_same_commands_in_the_same_order() {
 }
 
 /// The group uses clocks, files and sockets only through its environment.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_group_runs_in_a_simulation() {
-    let cluster = Cluster::new(ClusterOptions {
-        world: Some(World::default()),
-        snapshot_every: 5,
-        keep_logs: 2,
-        ..ClusterOptions::default()
-    });
+    let cluster = Cluster::new(ClusterOptions { snapshot_every: 5, keep_logs: 2, ..ClusterOptions::simulated() });
     let [first, second, third] = cluster.three().await;
     for number in 0..12 {
         third.propose(&number.to_string()).await;
@@ -63,9 +63,9 @@ async fn a_group_runs_in_a_simulation() {
 }
 
 /// The second node hears the first one, but cannot reach it. So it never gets enough votes.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_whose_successor_cannot_win_leads_again() {
-    let cluster = Cluster::new(ClusterOptions::default());
+    let cluster = Cluster::new(ClusterOptions::simulated());
     let first = cluster.first_at(Some("https://127.0.0.1:1")).await;
     let second = cluster.voter(2, &first).await;
     first.propose("before").await;
@@ -75,9 +75,9 @@ async fn a_leader_whose_successor_cannot_win_leads_again() {
     second.applied(last).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_killed_leader_is_replaced_loses_nothing_and_catches_up_from_its_disk() {
-    let cluster = Cluster::new(ClusterOptions::default());
+    let cluster = Cluster::new(ClusterOptions::simulated());
     let [first, second, third] = cluster.three().await;
     for number in 0..5 {
         first.propose(&format!("before {number}")).await;
@@ -150,9 +150,9 @@ async fn a_learner_far_behind_gets_a_snapshot_and_then_the_rest() {
     assert_eq!(second.commands(), first.commands());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn without_a_quorum_nothing_is_confirmed() {
-    let cluster = Cluster::new(ClusterOptions::default());
+    let cluster = Cluster::new(ClusterOptions::simulated());
     let [first, second, third] = cluster.three().await;
     let stopped: Vec<_> = [second.crash().await, third.crash().await].into();
     assert!(!first.group.confirm_leadership().await);

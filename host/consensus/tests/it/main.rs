@@ -1,4 +1,7 @@
-//! Groups of real nodes: real files, real TLS on loopback, real threads.
+//! Groups of nodes that talk TLS.
+//!
+//! Tests that depend on who leads run in a simulated world with a paused clock: in real time, a stall would
+//! start an election. The others use real files, sockets and threads.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

@@ -8,13 +8,13 @@ use eigenshift_consensus::{AskError, HandOverError, MembershipError};
 use eigenshift_types::NodeId;
 use futures::FutureExt;
 
-use crate::cluster::{Cluster, ClusterOptions, is_true, soon};
+use crate::cluster::{Cluster, ClusterOptions, TIMING, is_true, soon};
 
 const LIMIT: Duration = Duration::from_secs(10);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_node_joins_as_learner_and_becomes_a_voter() {
-    let cluster = Cluster::new(ClusterOptions::default());
+    let cluster = Cluster::new(ClusterOptions::simulated());
     let first = cluster.first().await;
     first.propose("early").await;
     let second = cluster.learner(2, &first).await;
@@ -40,9 +40,9 @@ async fn a_node_joins_as_learner_and_becomes_a_voter() {
     assert_eq!(memberships.last().unwrap(), &(vec![1, 2], vec![]));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_learner_that_is_down_is_not_promoted() {
-    let cluster = Cluster::new(ClusterOptions::default());
+    let cluster = Cluster::new(ClusterOptions::simulated());
     let first = cluster.first().await;
     let second = cluster.learner(2, &first).await;
     let stopped = second.crash().await;
@@ -51,9 +51,9 @@ async fn a_learner_that_is_down_is_not_promoted() {
     drop(stopped);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn leadership_is_handed_to_the_chosen_voter_and_back() {
-    let cluster = Cluster::new(ClusterOptions::default());
+    let cluster = Cluster::new(ClusterOptions::simulated());
     let [first, second, third] = cluster.three().await;
     for round in 0..3 {
         first.group.hand_over(NodeId(3)).await.unwrap();
@@ -68,9 +68,9 @@ async fn leadership_is_handed_to_the_chosen_voter_and_back() {
     assert_eq!(second.commands().len(), 7);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn leadership_is_handed_only_to_live_voters() {
-    let cluster = Cluster::new(ClusterOptions::default());
+    let cluster = Cluster::new(ClusterOptions::simulated());
     let [first, second, third] = cluster.three().await;
     let learner = cluster.learner(4, &first).await;
     assert_eq!(first.group.hand_over(learner.id).await, Err(HandOverError::NotVoter(NodeId(4))));
@@ -87,9 +87,9 @@ async fn leadership_is_handed_only_to_live_voters() {
     assert_eq!(first.group.health().term, term);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_removed_node_is_told_and_refused() {
-    let cluster = Cluster::new(ClusterOptions::default());
+    let cluster = Cluster::new(ClusterOptions::simulated());
     let [first, second, third] = cluster.three().await;
     let learner = cluster.learner(4, &first).await;
     first.group.on_ask(Arc::new(|from, kind, body| {
@@ -115,12 +115,12 @@ async fn a_removed_node_is_told_and_refused() {
     assert_eq!(first.group.remove(NodeId(2)).await, Err(MembershipError::Unknown(NodeId(2))));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_was_removed_while_it_was_down_is_told_even_if_all_others_restarted_since() {
-    let cluster = Cluster::new(ClusterOptions { snapshot_every: 5, keep_logs: 2, ..ClusterOptions::default() });
+    let cluster = Cluster::new(ClusterOptions { snapshot_every: 5, keep_logs: 2, ..ClusterOptions::simulated() });
     let [first, second, third] = cluster.three().await;
     let third = third.crash().await;
-    // On a slow machine, leadership may move meanwhile.
+    // Leadership may move meanwhile.
     soon("the removal", async {
         loop {
             let leader = first.leadership("a leader", |seen| seen.leader.is_some()).await.leader;
@@ -128,7 +128,7 @@ async fn a_node_that_was_removed_while_it_was_down_is_told_even_if_all_others_re
             if let Ok(()) | Err(MembershipError::Unknown(_)) = leader.group.remove(NodeId(3)).await {
                 return;
             }
-            tokio::task::yield_now().await;
+            tokio::time::sleep(TIMING.heartbeat).await;
         }
     })
     .await;
@@ -144,9 +144,9 @@ async fn a_node_that_was_removed_while_it_was_down_is_told_even_if_all_others_re
 }
 
 /// A member that joined after the removal does not know the removed node's key. It must ask the others.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_removed_node_is_told_even_if_its_other_voters_have_joined_again_since() {
-    let cluster = Cluster::new(ClusterOptions::default());
+    let cluster = Cluster::new(ClusterOptions::simulated());
     let [first, second, third] = cluster.three().await;
     let third = third.crash().await;
     first.group.remove(NodeId(3)).await.unwrap();
@@ -158,9 +158,9 @@ async fn a_removed_node_is_told_even_if_its_other_voters_have_joined_again_since
     is_true("telling the removed node", third.group.removed()).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn after_a_leader_removes_itself_the_others_elect_a_new_one() {
-    let cluster = Cluster::new(ClusterOptions::default());
+    let cluster = Cluster::new(ClusterOptions::simulated());
     let [first, second, third] = cluster.three().await;
     first.group.remove(NodeId(1)).await.unwrap();
     is_true("knowing of its own removal", first.group.removed()).await;
@@ -170,9 +170,9 @@ async fn after_a_leader_removes_itself_the_others_elect_a_new_one() {
 }
 
 /// The node does not know the key of the new leader. It must ask the members that it knows.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_was_away_accepts_a_leader_that_joined_since() {
-    let cluster = Cluster::new(ClusterOptions::default());
+    let cluster = Cluster::new(ClusterOptions::simulated());
     let [first, second, third] = cluster.three().await;
     let stopped = third.crash().await;
     let fourth = cluster.voter(4, &first).await;

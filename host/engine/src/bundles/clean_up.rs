@@ -64,6 +64,7 @@ impl CleanUp {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
 
     use super::*;
 
@@ -114,6 +115,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
         /// Each step is one log entry. It has the bundles in [`References::run`] after the entry, and the index up to
         /// which the log is purged.
         #[test]

@@ -107,6 +107,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
 
     use super::*;
 
@@ -162,6 +163,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
         /// Workers take nonces, and then announce them or end. The chain mines what it can.
         #[test]
         fn no_nonce_is_used_twice_or_stays_open_in_any_order_of_workers_and_blocks(

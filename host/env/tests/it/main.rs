@@ -15,10 +15,24 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
 
 use eigenshift_env::sim::{SimDisk, World};
 use eigenshift_env::{Disk, Env, real};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+/// Longest wait until a dropped file or socket is closed. A child process of another test holds copies of all
+/// descriptors between its `fork` and its `exec`.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_millis(5);
+
+fn assert_unlocked(disk: &dyn Disk, directory: &Path) {
+    let start = Instant::now();
+    while disk.lock(directory).unwrap().is_none() {
+        assert!(start.elapsed() < CLOSE_TIMEOUT, "the directory is still locked");
+        std::thread::sleep(RETRY_INTERVAL);
+    }
+}
 
 fn disks() -> Vec<(Box<dyn Disk>, tempfile::TempDir)> {
     vec![
@@ -80,7 +94,7 @@ fn a_directory_has_one_lock_at_a_time() {
         let held = disk.lock(dir.path()).unwrap().expect("free");
         assert!(disk.lock(dir.path()).unwrap().is_none());
         drop(held);
-        assert!(disk.lock(dir.path()).unwrap().is_some());
+        assert_unlocked(disk.as_ref(), dir.path());
     }
 }
 
@@ -91,7 +105,7 @@ fn a_directory_stays_locked_when_its_lock_file_is_deleted() {
     std::fs::remove_file(dir.path().join("lock")).unwrap();
     assert!(disk.lock(dir.path()).unwrap().is_none());
     drop(held);
-    assert!(disk.lock(dir.path()).unwrap().is_some());
+    assert_unlocked(&disk, dir.path());
 }
 
 #[test]
@@ -150,7 +164,11 @@ async fn streams_carry_bytes_both_ways() {
         stream.read_exact(&mut bytes).await.unwrap();
         assert_eq!(&bytes, b"ping");
         server.await.unwrap();
-        assert!(env.net.connect(&address.to_string()).await.is_err(), "the listener is closed");
+        let start = Instant::now();
+        while env.net.connect(&address.to_string()).await.is_ok() {
+            assert!(start.elapsed() < CLOSE_TIMEOUT, "the listener is still open");
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
         assert!(env.net.dial(address).await.is_err());
         assert!(env.net.resolve("no name", 1).await.is_err());
     }
@@ -199,7 +217,7 @@ fn simulated_randomness_is_a_function_of_the_seed() {
 async fn simulated_time_follows_the_paused_runtime() {
     let env = Env::simulated(&World::default(), 1);
     let before = (env.clock.monotonic(), env.clock.unix_ms());
-    env.clock.sleep(std::time::Duration::from_secs(3600)).await;
+    env.clock.sleep(Duration::from_secs(3600)).await;
     assert_eq!((env.clock.monotonic() - before.0).as_secs(), 3600);
     assert_eq!(env.clock.unix_ms() - before.1, 3_600_000);
 }

@@ -10,6 +10,7 @@ use eigenshift_ledger::{Command, Machine};
 use eigenshift_testing::ledger::{Sim, digest, key, outcome, service, sign_hash};
 use eigenshift_types::Outcome;
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 
 use crate::authors::with;
 use crate::table::must;
@@ -358,7 +359,7 @@ fn against(reports: &[Report], certified: u32) -> [usize; 4] {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 48, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     #[test]
     fn a_former_bundle_comes_back_exactly_when_a_third_of_the_stake_disagrees(

@@ -9,6 +9,7 @@ use eigenshift_ledger::{Command, Machine, Phase, State};
 use eigenshift_testing::ledger::{Sim, block};
 use eigenshift_types::{Outcome, ResponseKey, TaskIndex};
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
@@ -138,7 +139,7 @@ fn check_finality(state: &State, seen: &mut Seen) -> Result<(), TestCaseError> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 24, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     #[test]
     fn outcomes_and_certificates_are_final_and_a_snapshot_replaces_the_log_before_it(

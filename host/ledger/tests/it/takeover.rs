@@ -8,6 +8,7 @@ use eigenshift_testing::ledger::{Sim, outcome, service};
 use eigenshift_types::logic::Trigger;
 use eigenshift_types::{BlockRef, NodeId, OperatorSet, Outcome, Stake};
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 
 /// A number that a liar would choose.
 fn number() -> impl Strategy<Value = u64> {
@@ -169,7 +170,7 @@ fn finish_a_task(sim: &mut Sim) -> Result<(), TestCaseError> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 64, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     #[test]
     fn after_any_commands_of_one_leader_the_next_one_finishes_tasks(

@@ -9,8 +9,11 @@ use eigenshift_ledger::{Command, State};
 use eigenshift_testing::ledger::Sim;
 use eigenshift_types::CommandId;
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 
 proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
     #[test]
     fn a_window_accepts_each_id_once(ids in proptest::collection::vec(prop_oneof![0..3000_u64, any::<u64>()], 1..200)) {
         let mut window = Window::default();

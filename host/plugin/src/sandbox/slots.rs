@@ -180,6 +180,7 @@ impl CallSlots {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
 
     use super::*;
 
@@ -257,6 +258,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
         #[test]
         fn limits_hold_and_no_call_waits_that_could_be_served(steps in proptest::collection::vec((0..4_u64, 0..3_u8), 1..200)) {
             let all = limited(5, 3, 14, 9);

@@ -513,6 +513,39 @@ mod tests {
         assert!(rested.iter().all(|name| name.as_deref() != Some("guest-0")), "{rested:?}");
     }
 
+    /// Advances by [`STARVED`] whenever it is read, so each turn seems to take that long.
+    #[derive(Default)]
+    struct Starving(Mutex<Duration>);
+
+    impl env::Clock for Starving {
+        fn unix_ms(&self) -> u64 {
+            0
+        }
+
+        fn monotonic(&self) -> Duration {
+            let mut now = self.0.lock();
+            *now += STARVED;
+            *now
+        }
+    }
+
+    #[tokio::test]
+    async fn a_slow_call_that_is_starved_continues_on_the_thread_that_shares_the_cores() {
+        let env = Env { clock: Arc::new(Starving::default()), ..Env::real() };
+        let threads = GuestThreads::start(&env, &Engine::default(), 1).unwrap();
+        let tenant = Arc::new(SandboxTenant::new(TenantId(1)));
+        let work = async {
+            // The first turn makes it a long call, and the second one is starved.
+            compute(FAST).await;
+            tokio::task::yield_now().await;
+            tokio::task::yield_now().await;
+            std::thread::current().name().map(str::to_owned)
+        };
+        let totals = Arc::default();
+        let name = threads.run(&tenant, Duration::MAX, &totals, work).await.unwrap();
+        assert_eq!(name.as_deref(), Some("guest-starved"));
+    }
+
     #[tokio::test]
     async fn the_caller_of_a_call_that_panics_is_told() {
         let threads = GuestThreads::start(&Env::real(), &Engine::default(), 1).unwrap();

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use eigenshift_env::Env;
-use eigenshift_plugin::{Grants, Host, Plugin};
+use eigenshift_plugin::{Grants, Host, HostOptions, Plugin};
+use eigenshift_testing::process::compiled;
 use eigenshift_testing::sandbox;
 use eigenshift_testing::sandbox::fixtures::{BLOCK, chain, load, options, peer, service, task};
 use eigenshift_testing::sandbox::guest::{
@@ -13,7 +14,7 @@ use eigenshift_types::logic::{
     AggregateKey, CallError, Candidate, EventFilter, NewTask, PeerResponse, ProcessError, SubmissionCertificate,
     SubmissionDecision, Transaction, Trigger, TriggerPlan,
 };
-use eigenshift_types::{Address, B256, Bundle, Bytes, EventLog, OperatorId, ResponseKey, U256};
+use eigenshift_types::{Address, B256, Bytes, EventLog, OperatorId, ResponseKey, U256};
 
 fn key(bytes: &'static [u8]) -> ResponseKey {
     ResponseKey::new(Bytes::from_static(bytes)).unwrap()
@@ -260,7 +261,7 @@ async fn a_plan_or_a_transaction_that_exceeds_a_limit_is_refused() {
 }
 
 async fn shipped(name: &str) -> Plugin {
-    let host = Host::new(options(), &Env::real()).unwrap();
+    let host = Host::new(HostOptions { cache_dir: Some(compiled()), ..options() }, &Env::real()).unwrap();
     let plugin = host.load(sandbox::shipped(name), &Grants::all()).await.unwrap();
     assert_eq!(plugin.descriptor().name, name);
     plugin

@@ -1,12 +1,10 @@
 //! Chain reads from inside the sandbox: which callbacks may use them, and their limits.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
-use eigenshift_env::Env;
-use eigenshift_plugin::{BlockHeader, ChainReadError, ChainReader, Grants, Host, HostOptions, Plugin};
-use eigenshift_testing::sandbox::fixtures::{chain, load, options, task};
+use eigenshift_plugin::{BlockHeader, ChainReadError, ChainReader, Grants, Host, Plugin};
+use eigenshift_testing::sandbox::fixtures::{DeadlineClock, chain, load, options, task};
 use eigenshift_testing::sandbox::guest::{
     ADDRESS, ANSWER, DIGEST, Guest, IMPORT_CALL, IMPORT_HEADER, IMPORT_LOGS, KEY, SCRATCH, manifest, result,
 };
@@ -269,12 +267,15 @@ async fn a_readers_errors_keep_their_meaning() {
 
 #[tokio::test]
 async fn a_read_that_never_ends_is_dropped_at_the_deadline() {
-    let options = HostOptions { call_deadline: Duration::from_millis(100), ..options() };
-    let host = Host::new(options, &Env::real()).unwrap();
+    let (env, clock) = DeadlineClock::env();
+    let host = Host::new(options(), &env).unwrap();
     let plugin = host.load(caller(None, 4).bundle(), &Grants::all()).await.unwrap();
     let (tell, told) = oneshot::channel();
     let reader = Arc::new(Fixed(Mutex::default(), Mutex::new(Some(tell))));
-    assert_eq!(plugin.on_task_request(&task(), reader).await, Err(CallError::Deadline));
+    let task = task();
+    let call = plugin.on_task_request(&task, Arc::clone(&reader) as Arc<dyn ChainReader>);
+    // A read takes the sender when it begins.
+    assert_eq!(clock.expire(call, || reader.1.lock().is_none()).await, Err(CallError::Deadline));
     told.await.unwrap();
 }
 

@@ -3,6 +3,7 @@
 use std::io::{self, Read, Write};
 use std::process::Stdio;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use eigenshift_env::processes::{Command, Ending, Finished, OsProcesses, Scripted};
@@ -19,6 +20,9 @@ fn child() -> Compiler {
 }
 
 const MIB: u64 = 1024 * 1024;
+
+/// How a child ends that may use only idle cores and finds none.
+const NO_IDLE_CORE: Ending = Ending::Code(66);
 
 /// Limits that no component here reaches. A test lowers the limit that it checks.
 const ROOMY: CompileLimits =
@@ -55,7 +59,10 @@ async fn goes_on(host: &Host) {
 
 /// Runs real processes and records how each ended.
 #[derive(Default)]
-struct Watched(Mutex<Vec<Finished>>);
+struct Watched {
+    started: AtomicBool,
+    endings: Mutex<Vec<Ending>>,
+}
 
 impl Watched {
     fn env() -> (Env, Arc<Self>) {
@@ -66,8 +73,12 @@ impl Watched {
 
 impl Processes for Watched {
     fn run(&self, command: Command) -> io::Result<Finished> {
+        self.started.store(true, Ordering::SeqCst);
         let finished = OsProcesses.run(command)?;
-        self.0.lock().push(finished.clone());
+        // On a busy machine, the host replaces the first child.
+        if finished.ending != NO_IDLE_CORE {
+            self.endings.lock().push(finished.ending);
+        }
         Ok(finished)
     }
 }
@@ -103,7 +114,7 @@ async fn a_component_that_takes_too_long_is_killed() {
     let start = Instant::now();
     let error = refusal(&host, large()).await;
     assert_eq!(error.code(), "compile-too-slow", "{error}");
-    assert_eq!(watched.0.lock()[0].ending, Ending::Late);
+    assert_eq!(*watched.endings.lock(), [Ending::Late]);
     assert!(start.elapsed() < Duration::from_secs(60), "{:?}", start.elapsed());
 }
 
@@ -209,7 +220,7 @@ async fn loads_at_the_same_time_start_one_child() {
     let (bundle, grants) = (Guest::default().bundle(), Grants::all());
     let loads = (0..8).map(|_| host.load(bundle.clone(), &grants));
     futures::future::try_join_all(loads).await.unwrap();
-    assert_eq!(watched.0.lock().len(), 1);
+    assert_eq!(*watched.endings.lock(), [Ending::Code(0)]);
 }
 
 #[tokio::test]
@@ -217,15 +228,33 @@ async fn a_cancelled_load_stops_its_child() {
     let (env, watched) = Watched::env();
     let host = with(child(), ROOMY, &env);
     let grants = Grants::all();
-    let load = host.load(large(), &grants);
-    tokio::time::timeout(Duration::from_millis(500), load).await.unwrap_err();
-    until("the child has ended", || !watched.0.lock().is_empty()).await;
-    assert_eq!(watched.0.lock()[0].ending, Ending::Cancelled);
+    tokio::select! {
+        result = host.load(large(), &grants) => panic!("the load has ended: {result:?}"),
+        () = until("the child starts", || watched.started.load(Ordering::SeqCst)) => {}
+    }
+    until("the child has ended", || !watched.endings.lock().is_empty()).await;
+    assert_eq!(*watched.endings.lock(), [Ending::Cancelled]);
     goes_on(&host).await;
 }
 
 #[tokio::test]
-async fn a_component_compiles_while_other_programs_keep_all_cores_busy() {
+async fn a_child_that_finds_no_idle_core_is_replaced_by_one_that_shares_the_cores() {
+    let programs = Scripted::default();
+    let env = Env { processes: Arc::new(programs.clone()), ..Env::real() };
+    programs.install("/compiler", |command: &Command| {
+        // The last argument is 1 if the child may use only idle cores.
+        if command.args.last().is_some_and(|only_idle| only_idle == "1") {
+            return Ok(Finished { ending: NO_IDLE_CORE, output: Vec::new(), errors: Vec::new() });
+        }
+        let Compiler::Child { program, .. } = child() else { unreachable!() };
+        OsProcesses.run(Command { program, ..command.clone() })
+    });
+    goes_on(&with(program("/compiler", &[]), ROOMY, &env)).await;
+}
+
+#[tokio::test]
+#[ignore = "compares times: `cargo xtask bench timing`"]
+async fn timing_a_component_compiles_while_other_programs_keep_all_cores_busy() {
     let host = with(child(), CompileLimits { time: Duration::from_secs(50), ..ROOMY }, &Env::real());
     let busy = Busy::start();
     host.load(with_bomb(100_000), &Grants::all()).await.unwrap();

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use eigenshift_env::{Env, Listener, Net, Stream};
 use eigenshift_plugin::{Answers, Grants, Host, HttpPolicy, Import, LoadError, Plugin, TenantOptions};
 use eigenshift_testing::sandbox::asking::{OUT, ask, asking, listed};
-use eigenshift_testing::sandbox::fixtures::{chain, options, peer, task};
+use eigenshift_testing::sandbox::fixtures::{DeadlineClock, chain, options, peer, task};
 use eigenshift_testing::sandbox::guest::{Guest, SCRATCH, manifest, result};
 use eigenshift_types::Bytes;
 use eigenshift_types::logic::{CallError, Task};
@@ -255,11 +255,12 @@ async fn a_request_without_a_response_ends_with_the_calls_deadline() {
         }
     }
     let net = Silent(Arc::default());
-    let env = Env { net: Arc::new(net.clone()), ..Env::real() };
-    let options = eigenshift_plugin::HostOptions { call_deadline: std::time::Duration::from_millis(300), ..options() };
-    let host = Host::new(options, &env).unwrap();
+    let (env, clock) = DeadlineClock::env();
+    let env = Env { net: Arc::new(net.clone()), ..env };
+    let host = Host::new(options(), &env).unwrap();
     let plugin = host.load(asking("api.example.org").bundle(), &Grants::all()).await.unwrap();
-    let error = plugin.on_task_request(&task(), chain()).await.unwrap_err();
+    let is_connected = || !net.0.lock().unwrap().is_empty();
+    let error = clock.expire(plugin.on_task_request(&task(), chain()), is_connected).await.unwrap_err();
     assert_eq!(error, CallError::Deadline);
     // The connection is closed with the call.
     let mut far = net.0.lock().unwrap().pop().unwrap();

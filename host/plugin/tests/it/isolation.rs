@@ -62,7 +62,8 @@ async fn a_plugin_that_spins_does_not_stop_another_on_the_same_thread() {
 }
 
 #[tokio::test]
-async fn a_long_call_ends_while_other_programs_keep_all_cores_busy() {
+#[ignore = "compares times: `cargo xtask bench timing`"]
+async fn timing_a_long_call_ends_while_other_programs_keep_all_cores_busy() {
     let body = format!(
         "(local $i i32) (loop $l (local.set $i (i32.add (local.get $i) (i32.const 1)))
          (br_if $l (i32.lt_u (local.get $i) (i32.const 100_000_000)))) {}",

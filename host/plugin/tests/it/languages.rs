@@ -4,7 +4,7 @@
 //! runs this test, and fails if it wrote no figures.
 
 use std::fmt::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use eigenshift_plugin::{Grants, Host, Plugin};

@@ -46,7 +46,11 @@ impl Subscriber for Keep {
 
 /// Starts recording the lines of all threads.
 pub fn keep() {
-    INSTALLED.call_once(|| tracing::subscriber::set_global_default(Keep).unwrap());
+    INSTALLED.call_once(|| {
+        tracing::subscriber::set_global_default(Keep).unwrap();
+        // A call site that another test first reached during the installation is cached as disabled.
+        tracing::callsite::rebuild_interest_cache();
+    });
 }
 
 /// Returns the recorded lines that contain `text`.

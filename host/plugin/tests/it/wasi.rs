@@ -2,8 +2,8 @@
 
 use eigenshift_plugin::capability::Verdict;
 use eigenshift_plugin::inspect::inspect;
-use eigenshift_plugin::{Grants, Host, HostOptions, LoadError, Manifest, Plugin};
-use eigenshift_testing::sandbox::fixtures::{chain, host, load, options, task};
+use eigenshift_plugin::{Grants, Host, LoadError, Manifest, Plugin};
+use eigenshift_testing::sandbox::fixtures::{DeadlineClock, chain, host, load, options, task};
 use eigenshift_testing::sandbox::guest::{ANSWER, DIGEST, Guest, KEY, SCRATCH, manifest, result};
 use eigenshift_types::Bytes;
 use eigenshift_types::logic::{CallError, Task};
@@ -154,11 +154,13 @@ async fn exit_and_excessive_requests_are_traps() {
 async fn a_short_sleep_works_and_a_long_one_ends_at_the_deadline() {
     let plugin = load(&guest(&format!("(call $block (call $after (i64.const 1000000))) {}", answer(ANSWER, 4)))).await;
     plugin.unwrap().on_task_request(&task(), chain()).await.unwrap();
-    let options = HostOptions { call_deadline: std::time::Duration::from_millis(200), ..options() };
-    let host = Host::new(options, &eigenshift_env::Env::real()).unwrap();
+    let (env, clock) = DeadlineClock::env();
+    let host = Host::new(options(), &env).unwrap();
     let sleeper = guest("(call $block (call $after (i64.const 0x7fffffffffffffff))) unreachable");
     let plugin = host.load(sleeper.bundle(), &Grants::all()).await.unwrap();
-    let error = plugin.on_task_request(&task(), chain()).await.unwrap_err();
+    let calls = plugin.totals().calls;
+    let error =
+        clock.expire(plugin.on_task_request(&task(), chain()), || plugin.totals().calls > calls).await.unwrap_err();
     assert_eq!(error, CallError::Deadline);
 }
 

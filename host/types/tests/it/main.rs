@@ -15,6 +15,7 @@ use eigenshift_types::{
     ResponseEnvelope, ResponseKey, Service, SignedJoin, Stake, TableRegistry, certificate_digest,
 };
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 
 fn key() -> NodeKey {
     NodeKey::from_seed(&[7; 32])
@@ -223,6 +224,8 @@ fn ids_are_checked() {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
     #[test]
     fn a_bitmap_holds_what_it_was_given(present in proptest::collection::vec(any::<bool>(), 0..80)) {
         let bitmap = Bitmap::from_fn(present.len(), |position| present[position]);

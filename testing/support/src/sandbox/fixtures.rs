@@ -5,20 +5,23 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use eigenshift_env::Env;
+use eigenshift_env::real::SystemClock;
+use eigenshift_env::{Clock, Env};
 use eigenshift_plugin::{BlockHeader, ChainReadError, ChainReader, Grants, Host, HostOptions, LoadError, Plugin};
 use eigenshift_types::logic::{PeerResponse, Task};
 use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, OperatorId, Service};
 
 use super::guest::Guest;
 
+/// Much longer than any test needs, so that tests do not fail on a slow machine.
+const CALL_DEADLINE: Duration = Duration::from_secs(300);
+
 pub fn options() -> HostOptions {
     HostOptions {
         call_slots: 4,
         slots_per_tenant: 4,
         guest_threads: 2,
-        // Much longer than any test needs, so that tests do not fail on a slow machine.
-        call_deadline: Duration::from_secs(300),
+        call_deadline: CALL_DEADLINE,
         slot_wait: Duration::from_secs(300),
         ..HostOptions::default()
     }
@@ -37,11 +40,50 @@ pub async fn until(what: &str, holds: impl Fn() -> bool) {
     let start = Instant::now();
     while !holds() {
         assert!(start.elapsed() < Duration::from_secs(120), "this still does not hold: {what}");
-        tokio::task::yield_now().await;
+        // Spinning would take a core from the threads and processes that the test waits for.
+        tokio::time::sleep(Duration::from_millis(2)).await;
     }
 }
 
-/// Keeps all cores busy until this is dropped.
+/// The system's clock, which jumps past the call deadline of [`options`] when the test says so.
+///
+/// A short real deadline would also end the calls that a load makes, on a slow machine.
+#[derive(Default)]
+pub struct DeadlineClock {
+    real: SystemClock,
+    expired: AtomicBool,
+}
+
+impl DeadlineClock {
+    /// Returns a real environment with such a clock, and the clock.
+    pub fn env() -> (Env, Arc<Self>) {
+        let clock = Arc::new(Self::default());
+        (Env { clock: Arc::clone(&clock) as Arc<dyn Clock>, ..Env::real() }, clock)
+    }
+
+    /// Runs `call`, and lets its deadline expire as soon as `is_waiting` returns true. Works once for each clock.
+    pub async fn expire<T>(&self, call: impl Future<Output = T>, is_waiting: impl Fn() -> bool) -> T {
+        let jump = async {
+            until("the call waits", is_waiting).await;
+            self.expired.store(true, Ordering::SeqCst);
+        };
+        let (result, ()) = tokio::join!(call, jump);
+        result
+    }
+}
+
+impl Clock for DeadlineClock {
+    fn unix_ms(&self) -> u64 {
+        self.real.unix_ms()
+    }
+
+    fn monotonic(&self) -> Duration {
+        let skipped = if self.expired.load(Ordering::SeqCst) { CALL_DEADLINE } else { Duration::ZERO };
+        self.real.monotonic() + skipped
+    }
+}
+
+/// Keeps all cores busy until this is dropped. Only for `timing_` tests, which run alone.
 pub struct Busy(Arc<AtomicBool>);
 
 impl Busy {

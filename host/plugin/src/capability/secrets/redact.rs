@@ -156,7 +156,14 @@ mod tests {
     }
 
     #[test]
-    fn a_long_text_is_read_only_as_far_as_it_is_shown() {
+    fn a_long_text_is_shortened() {
+        let text = "y".repeat(4 * MAX_TEXT);
+        assert_eq!(redactor(&["0123456789abcdef"]).text(&text).len(), MAX_TEXT);
+    }
+
+    #[test]
+    #[ignore = "compares times: `cargo xtask bench timing`"]
+    fn timing_a_long_text_is_read_only_as_far_as_it_is_shown() {
         let redactor = redactor(&["0123456789abcdef"]);
         let text = "y".repeat(64 * 1024 * 1024);
         let start = std::time::Instant::now();

@@ -7,6 +7,7 @@ use eigenshift_env::sim::World;
 use eigenshift_plugin::capability::keyvalue::{KeyValueError, KeyValueStore, MAX_KEY_BYTES, Swap};
 use eigenshift_plugin::manifest::Keyvalue;
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 
 use super::open;
 
@@ -189,7 +190,12 @@ fn put(model: &mut Model, key: &str, value: Vec<u8>, quota: Keyvalue) -> bool {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 64,
+        failure_persistence: None,
+        rng_seed: RngSeed::Fixed(1),
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn any_operations_have_the_results_of_a_simple_map(ops in prop::collection::vec(op(), 1..60)) {
