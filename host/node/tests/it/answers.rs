@@ -1,11 +1,14 @@
 //! Every node can say why a task has no answer, for each operator.
 
+use std::time::Duration;
+
 use eigenshift_chain::TransactionRequest;
 use eigenshift_engine::answers::Answer;
-use eigenshift_ledger::settings::Expiry;
 use eigenshift_testing::cluster::logic::{Probe, order, payload};
-use eigenshift_testing::cluster::{Cluster, Plan, wait, within};
+use eigenshift_testing::cluster::{Cluster, EXPIRY, Plan, keep_leader, until, wait};
 use eigenshift_types::{Address, Bytes, Outcome, TaskIndex};
+
+use crate::skipping::Skipping;
 
 fn signed(answer: &Answer) -> Option<&Bytes> {
     match answer {
@@ -16,45 +19,49 @@ fn signed(answer: &Answer) -> Option<&Bytes> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn operators_that_differ_fail_or_are_gone_are_told_apart() {
-    // The operators send each response again after a second. One that arrives as the task ends would be refused.
-    let plan = Plan { settings: |settings| settings.expiry = Expiry::Ms(2_500), last_obeys: true, ..Plan::of(3) };
+    let plan = Plan {
+        settings: keep_leader,
+        // A response that is sent again as its task ends would be refused.
+        timeouts: |timeouts| timeouts.resend = Duration::from_secs(600),
+        last_obeys: true,
+        failover: true,
+        ..Plan::of(3)
+    };
     let mut cluster = Cluster::start(plan).await;
     let nodes: Vec<_> = (0..3).map(|number| cluster.handle(number).identity().node).collect();
-    let expired = async |cluster: &Cluster, order: &[u8]| -> TaskIndex {
-        let index = cluster.request(&String::from_utf8_lossy(order), order.to_vec()).await;
+    let expire = async |cluster: &Cluster, index: TaskIndex| {
+        cluster.expire(index).await;
         assert_eq!(cluster.ended(index).await.1, Outcome::Expired);
-        index
     };
 
+    // No response comes before the aggregator knows the task, so none is sent twice.
+    cluster.hold_answers();
+    let index = cluster.request("lie", order::LIE.to_vec()).await;
+    cluster.release_answers();
+    let counted = |number| cluster.handle(number).counters().get("response", "counted");
+    until("all are counted", || cluster.live().map(counted).sum::<u64>() >= 3).await;
+    cluster.blocks(3).await;
     // Nobody can copy an answer while the task is open.
-    let index = cluster.request("open", order::LIE.to_vec()).await;
-    let has_signed = |answer: &Answer| matches!(answer, Answer::Signed { .. });
-    let open = within("all have signed", async {
-        loop {
-            let answers = cluster.handle(0).answers(index).await;
-            if answers.values().all(has_signed) {
-                return answers;
-            }
-        }
-    });
-    for answer in open.await.values() {
+    let has_signed = |answer: &Answer| matches!(answer, Answer::Signed { refused: None, .. });
+    let open = cluster.answers_when("all have signed", index, |answers| answers.values().all(has_signed)).await;
+    for answer in open.values() {
         assert_eq!(*answer, Answer::Signed { responses: Vec::new(), refused: None });
     }
-    assert_eq!(cluster.ended(index).await.1, Outcome::Expired);
-
-    let index = expired(&cluster, order::LIE).await;
-    let answers = cluster.handle(0).answers(index).await;
+    expire(&cluster, index).await;
+    let answers = cluster.answers_when("all reply", index, |answers| answers.values().all(has_signed)).await;
     let (honest, lie) = (payload(index, 0, order::LIE), payload(index, 1, order::LIE));
     let found: Vec<_> = nodes.iter().map(|node| signed(&answers[node]).cloned()).collect();
     assert_eq!(found, [Some(honest.clone()), Some(honest), Some(lie)]);
 
-    let index = expired(&cluster, order::FAIL).await;
-    let answers = cluster.handle(0).answers(index).await;
-    let why = "the plugin refuses the task: as the test asked".to_owned();
-    assert_eq!(answers[&nodes[2]], Answer::Missing { why });
+    let index = cluster.request("fail", order::FAIL.to_vec()).await;
+    let missing = Answer::Missing { why: "the plugin refuses the task: as the test asked".to_owned() };
+    cluster.answers_when("the plugin refuses", index, |answers| answers[&nodes[2]] == missing).await;
+    expire(&cluster, index).await;
+    cluster.answers_when("the reason outlasts the task", index, |answers| answers[&nodes[2]] == missing).await;
 
     cluster.kill(2);
-    let index = expired(&cluster, b"without the last").await;
+    let index = cluster.request("without the last", *b"task").await;
+    expire(&cluster, index).await;
     wait(cluster.handle(0), "it is down", |state| state.members[&nodes[2]].down.then_some(())).await;
     assert_eq!(cluster.handle(0).answers(index).await[&nodes[2]], Answer::Unknown { why: "it is down".to_owned() });
     cluster.end().await;
@@ -62,12 +69,20 @@ async fn operators_that_differ_fail_or_are_gone_are_told_apart() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_aggregator_says_why_the_contract_refuses_an_answer() {
-    let plan = Plan { settings: |settings| settings.expiry = Expiry::Ms(3_000), ..Plan::of(1) };
-    let mut cluster = Cluster::prepare(&plan).await;
+    let mut cluster = Cluster::prepare(&Plan::of(1)).await;
+    let clock = Skipping::of(&mut cluster, 0);
     // The registry has no function for answers, so it reverts.
     cluster.operators[0].probe = Probe::new(false).submitting_to(cluster.registry.address());
     cluster.run(0, cluster.native(0)).await;
     let index = cluster.request("refused", *b"task").await;
+    let is_refused =
+        |answer: &Answer| matches!(answer, Answer::Signed { refused: Some(why), .. } if why.contains("contract"));
+    cluster.answers_when("the contract refuses", index, |answers| answers.values().all(is_refused)).await;
+    let has_expired = || {
+        clock.skip(EXPIRY / 10);
+        cluster.handle(0).read(|state| !state.tasks[&index].is_live())
+    };
+    until("the task expires", has_expired).await;
     let (task, outcome) = cluster.ended(index).await;
     assert_eq!((outcome, task.certificates.len()), (Outcome::Expired, 1));
     let refused = Some("the contract refuses the answer: no reason given".to_owned());

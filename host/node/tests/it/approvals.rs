@@ -6,7 +6,7 @@ use eigenshift_node::{Approval, Logic};
 use eigenshift_plugin::Grants;
 use eigenshift_testing::cluster::rounds::wait_active;
 use eigenshift_testing::cluster::versions::{keeper, version as numbered};
-use eigenshift_testing::cluster::{AVS, Cluster, until, wait};
+use eigenshift_testing::cluster::{AVS, Cluster, Plan, until, wait};
 use eigenshift_types::{Bundle, Outcome};
 
 use crate::http::text;
@@ -29,7 +29,7 @@ fn is_loaded(cluster: &Cluster, number: usize, bundle: &Bundle) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_of_an_unapproved_bundle_runs_even_when_it_is_active_and_after_the_approval_the_node_answers_again() {
     let (first, second) = (numbered(0, 0), numbered(1, 0));
-    let mut cluster = Cluster::prepare(&two_of_three()).await;
+    let mut cluster = Cluster::prepare(&Plan { failover: true, ..two_of_three() }).await;
     cluster.operators[2].approval = Approval::Manual;
     for number in 0..3 {
         cluster.run(number, Logic::plugin(first.clone(), Grants::all())).await;

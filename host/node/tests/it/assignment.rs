@@ -16,7 +16,7 @@ fn assignment(settings: &mut Settings) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_aggregator_is_replaced_and_its_task_is_done_once() {
-    let mut cluster = Cluster::start(Plan { settings: assignment, ..Plan::of(4) }).await;
+    let mut cluster = Cluster::start(Plan { settings: assignment, failover: true, ..Plan::of(4) }).await;
     let leader = cluster.leader().await;
     cluster.hold_answers();
     // The operators take turns, so at least one of two tasks in a row goes to an operator that does not lead.

@@ -79,7 +79,13 @@ async fn while_one_avss_chain_is_away_those_on_another_chain_answer_as_ever() {
         let index = request(first.handle(0), &format!("alone-{number}")).await;
         answered(first.handle(0), index).await;
     }
-    assert_eq!(first.handle(0).problems().await, Vec::<String>::new());
+    // A member that stalls for a second counts as unreachable until the next question.
+    within("the first AVS has no problems", async {
+        while !first.handle(0).problems().await.is_empty() {
+            first.blocks(1).await;
+        }
+    })
+    .await;
     sight.kill(false);
     answered(&second[0], waiting).await;
     let index = request(&second[0], "after its return").await;

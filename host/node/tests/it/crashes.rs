@@ -34,7 +34,7 @@ fn settings(settings: &mut Settings) {
 impl World {
     /// Starts all nodes with version 0.
     async fn start(settings: fn(&mut Settings)) -> Self {
-        let mut cluster = Cluster::prepare(&Plan { settings, ..Plan::of(OPERATORS) }).await;
+        let mut cluster = Cluster::prepare(&Plan { settings, failover: true, ..Plan::of(OPERATORS) }).await;
         let gates = Gates::new(Arc::clone(&cluster.env.disk), cluster.directory.path());
         cluster.env.disk = Arc::new(gates.clone());
         let mut world = Self { cluster, gates, numbers: BTreeMap::new(), asked: 0 };

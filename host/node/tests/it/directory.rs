@@ -9,7 +9,7 @@ use eigenshift_engine::guard::GuardError;
 use eigenshift_env::Disk;
 use eigenshift_env::sim::disk::DiskFault;
 use eigenshift_env::sim::{Machine, World};
-use eigenshift_node::{Logic, Node, NodeError, identity};
+use eigenshift_node::{Node, NodeError, identity};
 use eigenshift_testing::cluster::{AVS, Cluster, Plan, until, within};
 use eigenshift_types::{Address, Outcome};
 
@@ -17,27 +17,24 @@ fn refused<T>(result: Result<T, NodeError>) -> NodeError {
     result.err().expect("the node must not start")
 }
 
-impl Cluster {
-    fn file(&self, number: usize, name: &str) -> PathBuf {
-        self.operators[number].directory.join(name)
-    }
+fn file(cluster: &Cluster, number: usize, name: &str) -> PathBuf {
+    cluster.operators[number].directory.join(name)
+}
 
-    fn identity_file(&self) -> PathBuf {
-        self.file(0, &format!("avs/{AVS}/identity"))
-    }
+fn identity_file(cluster: &Cluster) -> PathBuf {
+    file(cluster, 0, &format!("avs/{AVS}/identity"))
+}
 
-    async fn refused(&self) -> NodeError {
-        refused(self.try_run(0, self.native(0)).await)
-    }
+async fn start_error(cluster: &Cluster) -> NodeError {
+    refused(cluster.try_run(0, cluster.native(0)).await)
+}
 
-    /// Starts operator 0 again after its files were restored. It must complete a task.
-    async fn works(mut self) {
-        let logic: Logic = self.native(0);
-        self.run(0, logic).await;
-        let index = self.request("works", *b"works").await;
-        assert_eq!(self.ended(index).await.1, Outcome::Done);
-        self.end().await;
-    }
+/// Starts operator 0 again after its files were restored. It must complete a task.
+async fn works(mut cluster: Cluster) {
+    cluster.run(0, cluster.native(0)).await;
+    let index = cluster.request("works", *b"works").await;
+    assert_eq!(cluster.ended(index).await.1, Outcome::Done);
+    cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -49,7 +46,7 @@ async fn a_directory_is_used_by_one_node_at_a_time() {
     let index = cluster.request("undisturbed", *b"x").await;
     assert_eq!(cluster.ended(index).await.1, Outcome::Done);
     cluster.stop(0).await;
-    cluster.works().await;
+    works(cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -73,13 +70,13 @@ async fn corrupt_files_stop_the_start_and_stay_as_they_are() {
     let guard = format!("avs/{AVS}/guard.redb");
     let record = format!("avs/{AVS}/identity");
     for name in [record.as_str(), "raft/raft.redb", guard.as_str(), "node.key"] {
-        let path = cluster.file(0, name);
+        let path = file(&cluster, 0, name);
         let sound = std::fs::read(&path).unwrap();
         let mut flipped = sound.clone();
         flipped[0] ^= 0xff;
         for corrupt in [flipped, sound[..sound.len() / 2].to_vec(), vec![0x5a; sound.len() + 1]] {
             std::fs::write(&path, &corrupt).unwrap();
-            let error = cluster.refused().await;
+            let error = start_error(&cluster).await;
             let expected = match &error {
                 NodeError::Directory { path: named, .. } => *named == path,
                 NodeError::Consensus(_) => name == "raft/raft.redb",
@@ -93,14 +90,14 @@ async fn corrupt_files_stop_the_start_and_stay_as_they_are() {
         }
         std::fs::write(&path, &sound).unwrap();
     }
-    let guard = cluster.file(0, &guard);
+    let guard = file(&cluster, 0, &guard);
     let sound = std::fs::read(&guard).unwrap();
     std::fs::remove_file(&guard).unwrap();
-    let error = cluster.refused().await;
+    let error = start_error(&cluster).await;
     assert!(matches!(error, NodeError::Engine(StartError::Guard(GuardError::Missing))), "{error:?}");
     assert!(!guard.exists());
     std::fs::write(&guard, sound).unwrap();
-    cluster.works().await;
+    works(cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -123,7 +120,7 @@ async fn a_full_disk_is_no_reason_to_join_again() {
 async fn a_start_removes_what_a_crash_has_left_half_written() {
     let cluster = Cluster::prepare(&Plan::of(1)).await;
     let left = ["raft/snapshots/snap-x-7.tmp", "avs/x/evidence.json.tmp", "avs/x/bundles/7.bundle.tmp"];
-    let left = left.map(|name| cluster.file(0, name));
+    let left = left.map(|name| file(&cluster, 0, name));
     for path in &left {
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(path, b"half").unwrap();
@@ -138,16 +135,16 @@ async fn a_start_removes_what_a_crash_has_left_half_written() {
 async fn another_avs_under_the_same_name_is_refused() {
     let mut cluster = Cluster::start(Plan::of(1)).await;
     cluster.stop(0).await;
-    let before = std::fs::read(cluster.identity_file()).unwrap();
+    let before = std::fs::read(identity_file(&cluster)).unwrap();
     let right = cluster.service.clone();
     cluster.service.service_manager = Address::repeat_byte(0x77);
-    assert!(matches!(cluster.refused().await, NodeError::OtherRecord));
+    assert!(matches!(start_error(&cluster).await, NodeError::OtherRecord));
     cluster.service = right.clone();
     cluster.service.chain_id += 1;
-    assert!(matches!(cluster.refused().await, NodeError::OtherRecord));
+    assert!(matches!(start_error(&cluster).await, NodeError::OtherRecord));
     cluster.service = right;
-    assert!(std::fs::read(cluster.identity_file()).unwrap() == before);
-    cluster.works().await;
+    assert!(std::fs::read(identity_file(&cluster)).unwrap() == before);
+    works(cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -163,10 +160,10 @@ async fn the_same_avs_twice_on_one_node_is_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_lost_its_raft_log_does_not_vote_and_can_join_again() {
-    let mut cluster = Cluster::start(Plan::of(3)).await;
+    let mut cluster = Cluster::start(Plan { failover: true, ..Plan::of(3) }).await;
     let lost = cluster.handle(2).identity().node;
     cluster.stop(2).await;
-    std::fs::remove_dir_all(cluster.file(2, "raft")).unwrap();
+    std::fs::remove_dir_all(file(&cluster, 2, "raft")).unwrap();
     let options = cluster.node_options(2, &cluster.operators[2].directory);
     let node = Node::start(cluster.env.clone(), options).await.unwrap();
     let error = refused(node.add(cluster.avs_options(2, cluster.native(2)).await).await);

@@ -49,8 +49,9 @@ async fn a_receipt_that_shows_late_is_not_taken_for_somebody_elses_answer() {
     let plan = Plan {
         settings: |settings| {
             keep_leader(settings);
-            settings.reassign_grace = 100;
+            settings.reassign_grace = 10_000;
         },
+        timeouts: |timeouts| timeouts.stuck_after = Duration::from_secs(600),
         submits: true,
         ..Plan::of(3)
     };

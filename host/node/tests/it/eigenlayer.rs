@@ -9,8 +9,8 @@ use eigenshift_ledger::{Phase, State};
 use eigenshift_node::Logic;
 use eigenshift_node::local::setup;
 use eigenshift_plugin::Grants;
-use eigenshift_testing::chain::anvil::{anvil, reorganise};
-use eigenshift_testing::cluster::{Cluster, Plan, shared_plugins, wait, within};
+use eigenshift_testing::chain::anvil::{anvil, reorganise_from};
+use eigenshift_testing::cluster::{Cluster, Plan, shared_plugins, wait, within, within_long};
 use eigenshift_testing::sandbox::shipped;
 use eigenshift_testing_eigenlayer::code::Deployer;
 use eigenshift_testing_eigenlayer::middleware::create_squaring_task;
@@ -82,7 +82,7 @@ async fn prepared_on(anvil: Option<EthereumChain>) -> (Cluster, Middleware) {
         settings.quorums = Quorums { numbers: vec![0, 1], thresholds: vec![67, 60] };
     };
     let mut cluster = Cluster::prepare(&Plan { settings: quorums, anvil, ..Plan::of(4) }).await;
-    let avs = within("the contracts", deploy(&cluster)).await;
+    let avs = within_long("the contracts", deploy(&cluster)).await;
     cluster.registry = Registry::Middleware { address: avs.coordinator };
     cluster.settings.registry = cluster.registry;
     (cluster, avs)
@@ -205,13 +205,12 @@ async fn a_task_that_a_reorganisation_replaces_is_answered_again() {
     run(&mut cluster, "task-manager").await;
 
     let owner = setup(&chain, &cluster.env, &cluster.owner);
-    let before = chain.head().await.unwrap().block.number;
-    owner.send(avs.task_manager, create_squaring_task(5, 60, &[0, 1])).await.unwrap();
+    let created = owner.send(avs.task_manager, create_squaring_task(5, 60, &[0, 1])).await.unwrap();
     cluster.ended(0).await;
     assert_eq!(squares(&chain, avs.task_manager).await, [(5, 25)]);
 
     // The contract forgets the task, and gives its number to the next one.
-    reorganise(&chain, chain.head().await.unwrap().block.number - before).await;
+    reorganise_from(&chain, created.block.number).await;
     assert_eq!(squares(&chain, avs.task_manager).await, []);
     owner.send(avs.task_manager, create_squaring_task(9, 60, &[0, 1])).await.unwrap();
     for number in cluster.live() {

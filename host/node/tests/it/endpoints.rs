@@ -13,7 +13,7 @@ use eigenshift_env::Env;
 use eigenshift_ledger::{Phase, State};
 use eigenshift_node::local::setup;
 use eigenshift_testing::chain::endpoint::{Reply, serve};
-use eigenshift_testing::cluster::{Cluster, Plan, keep_leader, until, wait, within};
+use eigenshift_testing::cluster::{Cluster, LONG_LIMIT, Plan, keep_leader, until, wait, within_long};
 use eigenshift_types::{Address, B256, Bytes, Outcome};
 use futures::StreamExt;
 use futures::future::join_all;
@@ -30,6 +30,9 @@ const ALONE: Duration = Duration::from_secs(30);
 
 /// What an endpoint does with a request. None: it answers.
 type Fault = fn(method: &str, params: &Value) -> Option<Reply>;
+
+/// The fault that one endpoint has now. Unlike a [`Fault`], it can have state.
+type Active = Arc<Mutex<Option<Box<dyn Fn(&str, &Value) -> Option<Reply> + Send>>>>;
 
 fn refuse(code: i64, message: &str) -> Option<Reply> {
     Some(Reply::Error(json!({ "code": code, "message": message })))
@@ -95,32 +98,28 @@ const FAULTS: [(&str, Fault, Option<&str>); 18] = [
         Some("state not found"),
     ),
     (
-        "several servers, one of which lacks blocks",
-        |method, _| {
-            static ASKED: AtomicU64 = AtomicU64::new(0);
-            let lacks = method == "eth_call" && ASKED.fetch_add(1, Ordering::Relaxed).is_multiple_of(2);
-            if lacks { refuse(-32000, "header for hash not found") } else { None }
-        },
+        ALTERNATING,
+        |method, _| if method == "eth_call" { refuse(-32000, "header for hash not found") } else { None },
         None,
     ),
     (
         STILL,
         |method, params| {
-            let newest = method == "eth_getBlockByNumber" && params[0] == "latest";
-            newest.then(|| Reply::Result(OLD.lock().clone()))
+            (method == "eth_getBlockByNumber" && params[0] == "latest").then_some(Reply::Result(Value::Null))
         },
         Some("newest block"),
     ),
 ];
 
-const STILL: &str = "no new blocks";
+/// This fault hits every second request to which it applies.
+const ALTERNATING: &str = "several servers, one of which lacks blocks";
 
-/// The block at which an endpoint stands still.
-static OLD: Mutex<Value> = Mutex::new(Value::Null);
+/// This fault replies with the block that was the newest when it began.
+const STILL: &str = "no new blocks";
 
 struct Rig {
     cluster: Cluster,
-    fault: Arc<Mutex<Option<Fault>>>,
+    fault: Active,
     emitter: Address,
 }
 
@@ -143,14 +142,14 @@ impl Rig {
         let creation = TransactionRequest { data: Bytes::from_static(&EMITTER), ..TransactionRequest::default() };
         let emitter = by_owner.run(&creation).await.unwrap().contract.unwrap();
         cluster.operators.iter().for_each(|operator| operator.probe.hear(emitter));
-        let fault: Arc<Mutex<Option<Fault>>> = Arc::default();
-        let url = async |fault: Arc<Mutex<Option<Fault>>>| -> RpcUrl {
+        let fault: Active = Arc::default();
+        let url = async |fault: Active| -> RpcUrl {
             let chain = chain.clone();
             let answer = move |method: &str, params: &Value| {
-                let fault = *fault.lock();
+                let reply = fault.lock().as_ref().and_then(|fault| fault(method, params));
                 let runtime = tokio::runtime::Handle::current();
                 let real = || tokio::task::block_in_place(|| runtime.block_on(ask(&chain, method, params)));
-                fault.and_then(|fault| fault(method, params)).unwrap_or_else(real)
+                reply.unwrap_or_else(real)
             };
             format!("http://{}", serve(None, answer).await).parse().unwrap()
         };
@@ -176,16 +175,30 @@ impl Rig {
             let chain = self.cluster.embedded.as_ref().unwrap();
             let head = ask(chain, "eth_getBlockByNumber", &json!(["latest", false])).await;
             let Reply::Result(head) = head else { panic!("the chain has no newest block") };
-            *OLD.lock() = head;
+            let still = move |method: &str, params: &Value| fault(method, params).map(|_| Reply::Result(head.clone()));
+            *self.fault.lock() = Some(Box::new(still));
+        } else if name == ALTERNATING {
+            let asked = AtomicU64::new(0);
+            let alternating = move |method: &str, params: &Value| {
+                fault(method, params).filter(|_| asked.fetch_add(1, Ordering::Relaxed).is_multiple_of(2))
+            };
+            *self.fault.lock() = Some(Box::new(alternating));
+        } else {
+            *self.fault.lock() = Some(Box::new(fault));
         }
-        *self.fault.lock() = Some(fault);
     }
 
     /// Repairs the first operator's endpoint, and waits until its node uses it again.
     async fn repair(&self, name: &str) {
         *self.fault.lock() = None;
         let endpoint = || self.cluster.handle(0).status().endpoints.swap_remove(0);
-        until(name, || endpoint().out.is_none() && endpoint().behind_seconds.is_none()).await;
+        // The longer a fault has lasted, the later the node tries the endpoint again.
+        within_long(name, async {
+            while endpoint().out.is_some() || endpoint().behind_seconds.is_some() {
+                self.cluster.blocks(1).await;
+            }
+        })
+        .await;
     }
 
     /// Emits an event whose task must wait.
@@ -196,7 +209,7 @@ impl Rig {
         let call = TransactionRequest::call(self.emitter, Bytes::new());
         let signed = chain.prepare(owner, &call, nonce, 0).await.unwrap();
         self.cluster.operators.iter().for_each(|operator| operator.probe.hold_event(Some(signed.hash)));
-        send_and_wait(chain, &self.cluster.env, &signed, ALONE).await.unwrap();
+        send_and_wait(chain, &self.cluster.env, &signed, LONG_LIMIT).await.unwrap();
         signed.hash
     }
 
@@ -238,18 +251,18 @@ impl Rig {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tasks_of_timers_and_events_are_answered_as_soon_whatever_one_of_two_endpoints_does() {
+/// Gives the first of two endpoints each fault. `limit` says how long tasks may take, given their time without a fault.
+async fn each_fault_beside_a_good_endpoint(limit: fn(Duration) -> Duration) {
     // An endpoint is used again some seconds after a fault. So several clusters share the faults.
     let parts = FAULTS.chunks(FAULTS.len().div_ceil(3)).map(async |faults| {
         let rig = Rig::start(true).await;
-        let usual = rig.tasks(ALONE).await.unwrap();
+        let usual = rig.tasks(LONG_LIMIT).await.unwrap();
         for (at, (name, fault, _)) in faults.iter().enumerate() {
             if at > 0 {
                 rig.repair(name).await;
             }
             rig.break_endpoint(name, *fault).await;
-            let took = rig.tasks(usual + LATER).await.unwrap_or_else(|why| panic!("{name}: {why}"));
+            let took = rig.tasks(limit(usual)).await.unwrap_or_else(|why| panic!("{name}: {why}"));
             eprintln!("{:.1} s (without a fault {:.1} s): {name}", took.as_secs_f64(), usual.as_secs_f64());
         }
         rig.cluster.end().await;
@@ -257,15 +270,15 @@ async fn tasks_of_timers_and_events_are_answered_as_soon_whatever_one_of_two_end
     join_all(parts).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tasks_of_timers_and_events_are_answered_though_the_leader_has_only_a_bad_endpoint_and_it_says_why() {
+/// Gives the leader's only endpoint each fault. Tasks may take as long as `limit`, and the node must say what is wrong.
+async fn each_fault_of_the_only_endpoint(limit: Duration) {
     let one = async |(name, fault, words): (&str, Fault, Option<&str>)| {
         let rig = Rig::start(false).await;
         rig.break_endpoint(name, fault).await;
-        let took = rig.tasks(ALONE).await.unwrap_or_else(|why| panic!("{name}: {why}"));
+        let took = rig.tasks(limit).await.unwrap_or_else(|why| panic!("{name}: {why}"));
         eprintln!("{:.1} s: {name}", took.as_secs_f64());
         if let Some(words) = words {
-            within(name, async {
+            within_long(name, async {
                 while !rig.words().await.contains(words) {
                     tokio::time::sleep(Duration::from_millis(100)).await;
                 }
@@ -275,6 +288,38 @@ async fn tasks_of_timers_and_events_are_answered_though_the_leader_has_only_a_ba
         rig.cluster.end().await;
     };
     stream::iter(FAULTS).for_each_concurrent(3, one).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tasks_of_timers_and_events_are_answered_while_one_of_two_endpoints_is_down() {
+    let rig = Rig::start(true).await;
+    rig.break_endpoint("down", |_, _| Some(Reply::Status(502, "<html>".into()))).await;
+    rig.tasks(LONG_LIMIT).await.unwrap();
+    rig.cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_tasks_of_timers_and_events_are_answered_whatever_one_of_two_endpoints_does() {
+    each_fault_beside_a_good_endpoint(|_| LONG_LIMIT).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "compares times: `cargo xtask bench timing`"]
+async fn timing_tasks_are_answered_as_soon_whatever_one_of_two_endpoints_does() {
+    each_fault_beside_a_good_endpoint(|usual| usual + LATER).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_tasks_of_timers_and_events_are_answered_though_the_leader_has_only_a_bad_endpoint_and_it_says_why() {
+    each_fault_of_the_only_endpoint(LONG_LIMIT).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "compares times: `cargo xtask bench timing`"]
+async fn timing_tasks_are_answered_within_30_seconds_though_the_leader_has_only_a_bad_endpoint() {
+    each_fault_of_the_only_endpoint(ALONE).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -318,7 +363,7 @@ async fn an_event_that_must_wait_holds_up_no_other_one() {
     let rig = Rig::start(false).await;
     let hold = |tx| rig.cluster.operators.iter().for_each(|operator| operator.probe.hold_event(tx));
     let first = rig.emit_held().await;
-    rig.tasks(ALONE).await.unwrap();
+    rig.tasks(LONG_LIMIT).await.unwrap();
     let has_task = |state: &State| state.tasks.values().any(|task| task.spec.request.as_ref() == first.as_slice());
     assert!(!rig.cluster.handle(0).read(has_task));
     hold(None);

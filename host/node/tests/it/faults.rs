@@ -1,27 +1,34 @@
 //! Operators whose logic misbehaves.
 
+use std::time::Duration;
+
 use eigenshift_engine::answers::Answer;
-use eigenshift_ledger::settings::Expiry;
 use eigenshift_testing::cluster::logic::{self, Probe, order};
-use eigenshift_testing::cluster::{Cluster, Plan};
+use eigenshift_testing::cluster::{Cluster, Plan, until};
 use eigenshift_types::Outcome;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_operator_that_lies_fails_or_panics_stops_nobody() {
     let cluster = Cluster::start(Plan { last_obeys: true, ..Plan::of(4) }).await;
+    let counters = cluster.handle(3).counters();
     // Eight tasks for four operators that take turns, so the bad operator also aggregates some of them.
     for order in
         [order::LIE, order::FAIL, order::PANIC, order::TRAP, order::PANIC, order::LIE, order::TRAP, order::FAIL]
     {
         let what = String::from_utf8_lossy(order);
         let tasks = cluster.handle(0).read(|state| state.tasks.len());
+        let code = if order == order::FAIL { "given-up" } else { "will-retry" };
+        let before = counters.get("no-answer", code);
+        // The bad operator goes first. Otherwise the task could end before it is asked.
+        cluster.operators[..3].iter().for_each(|operator| operator.probe.hold_answers());
         let index = cluster.request(&format!("{what}-{tasks}"), order.to_vec()).await;
+        until("the bad operator fails", || order == order::LIE || counters.get("no-answer", code) > before).await;
+        cluster.release_answers();
         let (task, outcome) = cluster.ended(index).await;
         assert_eq!(outcome, Outcome::Done, "{what}");
         assert_eq!(task.certificates[&logic::key()].payload, logic::payload(index, 0, order), "{what}: the truth");
         assert_eq!(cluster.signers(&task), [0, 1, 2], "{what}");
     }
-    let counters = cluster.handle(3).counters();
     assert_eq!(counters.get("no-answer", "given-up"), 2, "a refusal is final");
     assert!(counters.get("no-answer", "will-retry") >= 4, "a trap or a panic is not, and is counted");
     cluster.end().await;
@@ -29,7 +36,9 @@ async fn one_operator_that_lies_fails_or_panics_stops_nobody() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn signatures_over_different_digests_are_never_added_up() {
-    let plan = Plan { settings: |settings| settings.expiry = Expiry::Ms(4_000), last_obeys: true, ..Plan::of(4) };
+    // No response is counted again because it was resent.
+    let plan =
+        Plan { timeouts: |timeouts| timeouts.resend = Duration::from_secs(600), last_obeys: true, ..Plan::of(4) };
     let mut cluster = Cluster::prepare(&plan).await;
     cluster.operators[2].probe = Probe::new(true);
     for number in 0..4 {
@@ -40,7 +49,9 @@ async fn signatures_over_different_digests_are_never_added_up() {
     let index = cluster.request("split", order::LIE.to_vec()).await;
     let aggregator = cluster.handle(0).read(|state| state.tasks[&index].aggregator);
     let counters = cluster.handle(cluster.number_of(aggregator).unwrap()).counters().clone();
-    eigenshift_testing::cluster::until("all four are counted", || counters.get("response", "counted") >= 4).await;
+    until("all four are counted", || counters.get("response", "counted") >= 4).await;
+    cluster.blocks(5).await;
+    cluster.expire(index).await;
     let (task, outcome) = cluster.ended(index).await;
     assert_eq!(outcome, Outcome::Expired);
     assert!(task.certificates.is_empty());
@@ -54,7 +65,7 @@ async fn signatures_over_different_digests_are_never_added_up() {
 async fn an_operator_signs_no_digest_that_its_own_logic_does_not_derive_from_the_answer() {
     let cluster = Cluster::start(Plan { last_obeys: true, ..Plan::of(1) }).await;
     let (handle, index) = (cluster.handle(0), cluster.request("forge", order::FORGE.to_vec()).await);
-    eigenshift_testing::cluster::until("it gives up", || handle.counters().get("no-answer", "given-up") == 1).await;
+    until("it gives up", || handle.counters().get("no-answer", "given-up") == 1).await;
     let answer = handle.answers(index).await.remove(&handle.identity().node);
     assert!(matches!(&answer, Some(Answer::Missing { why }) if why.contains("does not derive")), "{answer:?}");
     cluster.end().await;

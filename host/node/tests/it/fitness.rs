@@ -31,28 +31,35 @@ async fn until_leads_not(cluster: &Cluster, number: usize) {
     until("another operator leads", || others.iter().any(|other| cluster.handle(*other).leads())).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_whose_chain_endpoint_is_dead_or_behind_hands_over_in_both_modes() {
-    for mode in [keep_leader as fn(&mut Settings), take_turns] {
-        let cluster = Cluster::start(Plan { settings: mode, ..Plan::of(4) }).await;
-        let leader = cluster.leader().await;
-        cluster.operators[leader].sight.kill(true);
-        until_seen(&cluster, leader, Some(Obstacle::ChainSilent)).await;
-        until_leads_not(&cluster, leader).await;
-        let index = cluster.request("without it", vec![1]).await;
-        let (task, _) = cluster.ended(index).await;
-        assert_ne!(cluster.number_of(task.aggregator), Some(leader));
-        cluster.operators[leader].sight.kill(false);
-        until_seen(&cluster, leader, None).await;
+async fn hands_over_when_its_endpoint_is_dead_or_behind(mode: fn(&mut Settings)) {
+    let cluster = Cluster::start(Plan { settings: mode, ..Plan::of(4) }).await;
+    let leader = cluster.leader().await;
+    cluster.operators[leader].sight.kill(true);
+    until_seen(&cluster, leader, Some(Obstacle::ChainSilent)).await;
+    until_leads_not(&cluster, leader).await;
+    let index = cluster.request("without it", vec![1]).await;
+    let (task, _) = cluster.ended(index).await;
+    assert_ne!(cluster.number_of(task.aggregator), Some(leader));
+    cluster.operators[leader].sight.kill(false);
+    until_seen(&cluster, leader, None).await;
 
-        let leader = cluster.leader().await;
-        cluster.operators[leader].sight.lag(100);
-        until_seen(&cluster, leader, Some(Obstacle::ChainBehind)).await;
-        until_leads_not(&cluster, leader).await;
-        cluster.operators[leader].sight.lag(0);
-        until_seen(&cluster, leader, None).await;
-        cluster.end().await;
-    }
+    let leader = cluster.leader().await;
+    cluster.operators[leader].sight.lag(100);
+    until_seen(&cluster, leader, Some(Obstacle::ChainBehind)).await;
+    until_leads_not(&cluster, leader).await;
+    cluster.operators[leader].sight.lag(0);
+    until_seen(&cluster, leader, None).await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_whose_chain_endpoint_is_dead_or_behind_hands_over_in_the_mode_leadership() {
+    hands_over_when_its_endpoint_is_dead_or_behind(keep_leader).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_whose_chain_endpoint_is_dead_or_behind_hands_over_in_the_mode_assignment() {
+    hands_over_when_its_endpoint_is_dead_or_behind(take_turns).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -117,7 +124,7 @@ async fn a_leader_without_a_task_for_long_loses_its_turn() {
     let node = cluster.handle(leader).identity().node;
     let mut leadership = cluster.handle((leader + 1) % 3).group().leadership();
     let others = leadership.wait_for(|seen| seen.leader.is_some_and(|now| now != node));
-    tokio::time::timeout(Duration::from_secs(30), others).await.expect("it still leads").unwrap();
+    within("another leader", others).await.unwrap();
     let index = cluster.request("under the next leader", vec![1]).await;
     assert_eq!(cluster.ended(index).await.1, Outcome::Done);
     cluster.end().await;
@@ -148,6 +155,7 @@ async fn a_learner_gets_the_vote_of_a_voter_that_is_down_for_long() {
         timeouts: |timeouts| timeouts.replace_after = Duration::from_secs(1),
         enrolled: 4,
         running: 3,
+        failover: true,
         ..Plan::of(4)
     };
     let mut cluster = Cluster::start(plan).await;
@@ -184,7 +192,7 @@ async fn others_remove_a_member_only_when_its_operator_has_left_the_registry() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_comes_back_at_other_urls_is_found_there() {
-    let mut cluster = Cluster::start(Plan::of(3)).await;
+    let mut cluster = Cluster::start(Plan { failover: true, ..Plan::of(3) }).await;
     cluster.stop(2).await;
     cluster.operators[2].addresses = None;
     let logic = cluster.native(2);

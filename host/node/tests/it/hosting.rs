@@ -9,7 +9,7 @@ use eigenshift_ledger::{Phase as TaskPhase, State};
 use eigenshift_node::{AvsEntry, AvsOptions, Entrance, Logic, NodeError, OperatorKeys, Phase, identity};
 use eigenshift_plugin::Grants;
 use eigenshift_testing::cluster::logic::Probe;
-use eigenshift_testing::cluster::{AVS, Cluster, Plan, keep_leader, until, wait, within};
+use eigenshift_testing::cluster::{AVS, Cluster, Plan, keep_leader, shared_plugins, until, wait, within, within_long};
 use eigenshift_types::{Address, AvsId, Bundle, Bytes, NodeId, Outcome, Service, TaskIndex, U256};
 
 use crate::http::{ask, text};
@@ -221,7 +221,10 @@ async fn a_leader_that_is_paused_hands_over_and_brings_its_task_to_an_end_first(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_that_does_not_start_says_why_leaves_nothing_open_and_starts_when_it_is_mended() {
-    let cluster = Cluster::start(Plan::of(1)).await;
+    let mut cluster = Cluster::prepare(&Plan::of(1)).await;
+    cluster.plugins = shared_plugins(&cluster.env);
+    cluster.run(0, cluster.native(0)).await;
+    cluster.wait_voters(1).await;
     let node = cluster.node(0);
     let nobody = || id("nobody");
     for refused in [node.pause(&nobody()).await, node.remove(&nobody(), true).await] {
@@ -251,7 +254,7 @@ async fn one_that_does_not_start_says_why_leaves_nothing_open_and_starts_when_it
         assert!(matches!(refused, Err(NodeError::Plugin(_))));
         assert_eq!(failure(&cluster, 0, SECOND), "plugin-refused");
     }
-    let handle = within("a start", node.resume(with(good).await)).await.unwrap();
+    let handle = within_long("a start", node.resume(with(good).await)).await.unwrap();
     assert_eq!(phase(&cluster, 0, SECOND), Some(Phase::Running));
     let refused = node.resume(found(&cluster, 0).await).await;
     assert!(matches!(refused, Err(NodeError::NotPaused("running"))));
@@ -356,9 +359,13 @@ async fn what_was_signed_outlives_a_removal_and_binds_whoever_joins_in_its_place
     let leader = cluster.leader().await;
     let away = (1..4).find(|number| *number != leader).unwrap();
     let through = (0..4).find(|number| *number != away).unwrap();
-    let signed = cluster.request("signed by all", *b"task").await;
-    assert_eq!(cluster.ended(signed).await.1, Outcome::Done);
-    until("it has signed", || cluster.operators[away].probe.calls() == 1).await;
+    // Without another operator's answer, the quorum needs that of the one that will leave.
+    cluster.operators[through].probe.hold_answers();
+    let signed = cluster.request("signed before", *b"task").await;
+    let (ended, outcome) = cluster.ended(signed).await;
+    assert_eq!((outcome, cluster.operators[away].probe.calls()), (Outcome::Done, 1));
+    assert!(cluster.signers(&ended).contains(&away));
+    cluster.release_answers();
     let (host, handle) = cluster.operators[away].running.take().unwrap();
     let old = handle.identity().node;
     drop(handle);

@@ -10,7 +10,7 @@ use eigenshift_testing::cluster::{Cluster, Plan, keep_leader, wait};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_falls_silent_while_nothing_happens_is_marked_down_and_up_again_when_it_is_back() {
-    let mut cluster = Cluster::start(Plan { settings: keep_leader, ..Plan::of(3) }).await;
+    let mut cluster = Cluster::start(Plan { settings: keep_leader, failover: true, ..Plan::of(3) }).await;
     let leader = cluster.leader().await;
     let away = (leader + 1) % 3;
     let node = cluster.handle(away).identity().node;
@@ -27,13 +27,13 @@ async fn a_member_that_falls_silent_while_nothing_happens_is_marked_down_and_up_
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_timer_makes_one_task_a_slot_at_whoever_leads() {
-    let timers = vec![Timer { name: "often".to_owned(), every: Duration::from_millis(1_500) }];
+    let timers = vec![Timer { name: "often".to_owned(), every: Duration::from_millis(500) }];
     let settings = |settings: &mut Settings| {
         keep_leader(settings);
         // The first task starts before other operators have joined to answer it. It expires soon.
         settings.expiry = Expiry::Ms(1_000);
     };
-    let mut cluster = Cluster::start(Plan { settings, timers, ..Plan::of(3) }).await;
+    let mut cluster = Cluster::start(Plan { settings, timers, failover: true, ..Plan::of(3) }).await;
     let slots = |state: &State| -> Vec<u64> {
         let slot = |trigger: &TriggerId| match trigger {
             TriggerId::Timer { start, .. } => Some(*start),

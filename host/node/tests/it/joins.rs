@@ -131,8 +131,9 @@ async fn every_bad_join_has_its_code_and_lets_nobody_in() {
     let unregistered = |join: &mut Join| join.operator = stranger.address();
     door.refused("unregistered", &stranger, unregistered, (403, "not-registered")).await;
 
-    let mut heads = door.cluster.chain.heads();
-    heads.wait_for(|head| head.block.number >= 20).await.unwrap();
+    for _ in 0..20 {
+        door.cluster.embedded.as_ref().unwrap().mine_now().await.unwrap();
+    }
     let old = door.cluster.chain.header_by_number(1).await.unwrap().unwrap().block;
     door.refused("unknown challenge", &own, |join| join.challenge = B256::repeat_byte(1), (403, "unknown-challenge"))
         .await;

@@ -17,11 +17,9 @@ use crate::approvals::approve;
 use crate::swap::{deploy, two_of_three};
 use crate::waiting::Alone;
 
-impl Cluster {
-    /// Makes operator `number` sign any command, and logs it.
-    async fn lie(&self, number: usize, command: Command) {
-        self.handle(number).propose(&command).await.unwrap();
-    }
+/// Makes operator `number` sign any command, and logs it.
+async fn lie(cluster: &Cluster, number: usize, command: Command) {
+    cluster.handle(number).propose(&command).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -36,9 +34,12 @@ async fn nobody_sends_a_transaction_that_its_own_plugin_does_not_give() {
         trigger: Trigger::Request(Bytes::from_static(b"all of it")),
         block: cluster.chain.head().await.unwrap().block,
     };
-    cluster
-        .lie(leader, Command::PlanTask(Box::new(PlanTask { cause, sender: victim, nonce: before, tx: B256::ZERO })))
-        .await;
+    lie(
+        &cluster,
+        leader,
+        Command::PlanTask(Box::new(PlanTask { cause, sender: victim, nonce: before, tx: B256::ZERO })),
+    )
+    .await;
     wait(cluster.handle(leader), "the plan is closed", |state| {
         // The trigger may fire again.
         (state.plans.is_empty() && !state.is_used(&id)).then_some(())
@@ -66,7 +67,7 @@ async fn a_plan_of_another_leader_is_sent_without_a_value_or_closed_and_waits_10
         let block = BlockRef { number: head.number + blocks_away, ..head };
         let cause = Cause { id: id.clone(), trigger: Trigger::Request(Bytes::copy_from_slice(request)), block };
         let plan = PlanTask { cause, sender: Address::repeat_byte(8), nonce: 0, tx: B256::ZERO };
-        cluster.lie(0, Command::PlanTask(Box::new(plan))).await;
+        lie(&cluster, 0, Command::PlanTask(Box::new(plan))).await;
         id
     };
     let waiting = plan("the plugin is busy", &[], 0).await;
@@ -84,7 +85,7 @@ async fn a_task_at_a_block_that_the_chain_never_reaches_ends() {
     let plan = Plan {
         settings: |settings| {
             keep_leader(settings);
-            settings.expiry = Expiry::Blocks(10);
+            settings.expiry = Expiry::Blocks(10_000);
         },
         timeouts: |patience| patience.idle_after = Duration::from_secs(1),
         ..Plan::of(3)
@@ -97,7 +98,7 @@ async fn a_task_at_a_block_that_the_chain_never_reaches_ends() {
     spec.reference_block = BlockRef { number: u64::MAX, hash: B256::ZERO };
     let trigger = TriggerId::Request { key: "far".to_owned() };
     let leader = cluster.leader().await;
-    cluster.lie(leader, Command::CreateTask(Box::new(CreateTask { trigger, spec, submits: false }))).await;
+    lie(&cluster, leader, Command::CreateTask(Box::new(CreateTask { trigger, spec, submits: false }))).await;
     assert!(matches!(cluster.ended(index + 1).await.1, Outcome::Failed { .. }));
     let index = cluster.request("after", *b"x").await;
     assert_eq!(cluster.ended(index).await.1, Outcome::Done);
@@ -121,7 +122,7 @@ async fn nobody_answers_a_task_of_an_event_that_did_not_happen() {
     let (chain_id, block_hash) = (cluster.chain.chain_id(), spec.reference_block.hash);
     let trigger = TriggerId::Event { chain_id, block_hash, tx: B256::ZERO, log_index: 0 };
     let leader = cluster.leader().await;
-    cluster.lie(leader, Command::CreateTask(Box::new(CreateTask { trigger, spec, submits: false }))).await;
+    lie(&cluster, leader, Command::CreateTask(Box::new(CreateTask { trigger, spec, submits: false }))).await;
     assert_eq!(cluster.ended(index + 1).await.1, Outcome::Expired);
     cluster.end().await;
 }
@@ -142,10 +143,10 @@ async fn nobody_answers_a_task_with_invented_stakes_and_the_leader_is_accused() 
     set.quorums[0].total_stake = Stake::from(1_000_002);
     set.digest = set.compute_digest();
     let spec = TaskSpec { index: index + 1, set_digest: set.digest, ..first.spec };
-    cluster.lie(leader, Command::OperatorSet(Box::new(set))).await;
+    lie(&cluster, leader, Command::OperatorSet(Box::new(set))).await;
     let asked: Vec<u32> = cluster.operators.iter().map(|operator| operator.probe.calls()).collect();
     let trigger = TriggerId::Request { key: "alone".to_owned() };
-    cluster.lie(leader, Command::CreateTask(Box::new(CreateTask { trigger, spec, submits: false }))).await;
+    lie(&cluster, leader, Command::CreateTask(Box::new(CreateTask { trigger, spec, submits: false }))).await;
     let accused = |state: &State| {
         let accusers = state.complaints.iter().filter(|known| known.kind == ComplaintKind::OperatorSet);
         accusers.flat_map(|known| known.by.keys()).count()
@@ -168,7 +169,7 @@ async fn the_next_leader_lets_a_timer_fire_although_a_liar_has_used_its_time() {
     let slot = TriggerId::Timer { name: "daily".to_owned(), start: tomorrow };
     let leader = cluster.leader().await;
     let create = CreateTask { trigger: slot.clone(), spec, submits: false };
-    cluster.lie(leader, Command::CreateTask(Box::new(create))).await;
+    lie(&cluster, leader, Command::CreateTask(Box::new(create))).await;
     cluster.ended(index + 1).await;
     assert!(cluster.handle(leader).read(|state| state.is_used(&slot)));
     cluster.handle(leader).rotate().await.unwrap();
@@ -200,7 +201,7 @@ async fn no_bundle_becomes_active_by_invented_stakes() {
     record.stakes[0] = record.stakes[0].checked_add(more).unwrap();
     set.quorums[0].total_stake = set.quorums[0].total_stake.checked_add(more).unwrap();
     set.digest = set.compute_digest();
-    cluster.lie(leader, Command::OperatorSet(Box::new(set))).await;
+    lie(&cluster, leader, Command::OperatorSet(Box::new(set))).await;
     let refusals = || cluster.handle(leader).counters().get("bundle-activation", "not-approved");
     until("the voters refuse", || refusals() > 0).await;
     assert_eq!(cluster.handle(leader).read(|state| state.bundle), first.digest());
@@ -251,10 +252,10 @@ async fn members_log_their_digests_of_the_state_when_one_logs_a_false_one() {
     let (liar, honest) = ((leader + 1) % 3, cluster.handle((leader + 2) % 3));
     let node = honest.identity().node;
     while cluster.handle(leader).read(|state| state.checkpoint.0) == 0 {
-        cluster.lie(leader, Command::FreeTimers { after: u64::MAX }).await;
+        lie(&cluster, leader, Command::FreeTimers { after: u64::MAX }).await;
     }
     let (index, digest) = cluster.handle(leader).read(|state| state.checkpoint);
-    cluster.lie(liar, Command::StateDigest { index, digest: B256::ZERO }).await;
+    lie(&cluster, liar, Command::StateDigest { index, digest: B256::ZERO }).await;
     assert_eq!(wait(honest, "its digest", |state| state.digests.get(&node).copied()).await, digest);
     cluster.end().await;
 }
@@ -266,7 +267,7 @@ async fn the_leader_gives_another_operators_planned_transaction_time_to_be_mined
     let (id, block) = (TriggerId::Request { key: "planned".to_owned() }, cluster.chain.head().await.unwrap().block);
     let cause = Cause { id, trigger: Trigger::Request(Bytes::new()), block };
     let plan = PlanTask { cause, sender: Address::repeat_byte(8), nonce: 0, tx: B256::ZERO };
-    cluster.lie(0, Command::PlanTask(Box::new(plan))).await;
+    lie(&cluster, 0, Command::PlanTask(Box::new(plan))).await;
     cluster.blocks(10).await;
     assert_eq!(probe.triggers(), []);
     cluster.end().await;

@@ -17,7 +17,8 @@ const SLOT: Duration = Duration::from_millis(1250);
 const TASKS: u32 = 16;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_slots_task_is_answered_on_chain_through_a_reorganisation() {
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_each_slots_task_is_answered_on_chain_through_a_reorganisation() {
     let tasks = std::env::var("EIGENSHIFT_TASKS").map_or(TASKS, |text| text.parse().unwrap());
     let env = Env::real();
     let (_node, chain) = anvil(&env).await;

@@ -47,8 +47,11 @@ async fn members_take_a_statement_once_within_a_week_from_its_own_node_for_their
     let anvil = AnvilNode::start(&AnvilOptions::new(anvil_program()), &env).await.unwrap();
     let options = EthereumOptions { poll_interval: std::time::Duration::from_millis(20), ..EthereumOptions::default() };
     let chain = anvil.connect(options, &env).await.unwrap();
+    let mut cluster = Cluster::prepare(&Plan { anvil: Some(chain.clone()), ..Plan::of(2) }).await;
+    // Only now, so that no transaction of the setup waits for a block.
     chain.raw_request("evm_setIntervalMining", json!([1])).await.unwrap();
-    let cluster = Cluster::start(Plan { running: 1, anvil: Some(chain.clone()), ..Plan::of(2) }).await;
+    cluster.run(0, cluster.native(0)).await;
+    cluster.wait_voters(1).await;
     let pass = async |days: u64| {
         let later = cluster.chain.head().await.unwrap().timestamp + days * 86_400;
         chain.raw_request("evm_increaseTime", json!([days * 86_400])).await.unwrap();

@@ -138,13 +138,49 @@ async fn task_time(cluster: &Cluster, when: &str) -> Duration {
     times[TASKS / 2]
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_task_takes_at_most_twice_as_long_under_each_attack_and_an_operator_joins_under_all() {
+/// Starts two of three operators, which are a quorum.
+async fn start() -> Cluster {
     let settings = |settings: &mut eigenshift_ledger::Settings| {
         keep_leader(settings);
         settings.quorums.thresholds = vec![60];
     };
-    let mut cluster = Cluster::start(Plan { running: 2, settings, ..Plan::of(3) }).await;
+    Cluster::start(Plan { running: 2, settings, ..Plan::of(3) }).await
+}
+
+/// Lets the third operator join under all attacks at once. Returns how long its start took.
+async fn join_under_all_attacks(cluster: &mut Cluster) -> Duration {
+    let mut strangers = JoinSet::new();
+    for attack in ATTACKS {
+        begin(attack, cluster, &mut strangers).await;
+    }
+    let since = Instant::now();
+    let logic = cluster.native(2);
+    cluster.run(2, logic).await;
+    let took = since.elapsed();
+    cluster.wait_voters(3).await;
+    strangers.shutdown().await;
+    took
+}
+
+/// This opens thousands of connections, which would slow down the tests beside it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_tasks_are_answered_under_each_attack_and_an_operator_joins_under_all() {
+    let mut cluster = start().await;
+    for attack in ATTACKS {
+        let mut strangers = JoinSet::new();
+        begin(attack, &cluster, &mut strangers).await;
+        task_time(&cluster, &format!("during {attack:?}")).await;
+        strangers.shutdown().await;
+    }
+    join_under_all_attacks(&mut cluster).await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "compares times: `cargo xtask bench timing`"]
+async fn timing_a_task_takes_at_most_twice_as_long_under_each_attack_and_an_operator_joins_soon_under_all() {
+    let mut cluster = start().await;
     for attack in ATTACKS {
         // Other programs only make tasks slower. So the quickest round counts.
         let (mut before, mut during) = (Duration::MAX, Duration::MAX);
@@ -161,14 +197,8 @@ async fn a_task_takes_at_most_twice_as_long_under_each_attack_and_an_operator_jo
         }
         assert!(during <= 2 * before, "{attack:?}: a task took {before:?} before it, and {during:?} during it");
     }
-    let mut strangers = JoinSet::new();
-    for attack in ATTACKS {
-        begin(attack, &cluster, &mut strangers).await;
-    }
-    let joined = tokio::time::timeout(JOIN, cluster.try_run(2, cluster.native(2))).await;
-    let joined = joined.expect("the operator did not get in").unwrap();
-    cluster.operators[2].running = Some(joined);
-    cluster.wait_voters(3).await;
-    strangers.shutdown().await;
+    let took = join_under_all_attacks(&mut cluster).await;
+    eprintln!("all attacks: a join took {took:?}");
+    assert!(took <= JOIN, "a join took {took:?}");
     cluster.end().await;
 }

@@ -8,7 +8,7 @@ use eigenshift_env::Env;
 use eigenshift_ledger::command::Intent;
 use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::{Command, State};
-use eigenshift_testing::chain::anvil::{anvil, reorganise};
+use eigenshift_testing::chain::anvil::{fast_anvil, reorganise_from};
 use eigenshift_testing::cluster::forgetful::Refuses;
 use eigenshift_testing::cluster::{Cluster, Plan, until, wait, within};
 use eigenshift_types::logic::{Transaction, TriggerPlan};
@@ -38,8 +38,7 @@ async fn certified(cluster: &Cluster, index: TaskIndex) {
 /// Replaces the block of a transaction, and all later ones, by empty blocks.
 async fn take_back(chain: &EthereumChain, tx: B256) {
     let block = chain.receipt(tx).await.unwrap().unwrap().block.number;
-    // The chain may make one more block meanwhile.
-    reorganise(chain, chain.head().await.unwrap().block.number + 2 - block).await;
+    reorganise_from(chain, block).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -109,10 +108,18 @@ async fn responses_end_with_the_certificate_and_the_logic_must_decide_before_the
     let index = cluster.request("task", []).await;
     certified(&cluster, index).await;
     let responses = || cluster.handle(0).counters().get("response", "counted");
-    let before = responses();
-    cluster.blocks(10).await;
-    // The worker may not have seen the certificate yet.
-    assert!(responses() <= before + 3 && intents(&cluster, index, 0).await.is_empty());
+    // The worker sees the certificate some time after the ledger.
+    within("the responses end", async {
+        loop {
+            let before = responses();
+            cluster.blocks(5).await;
+            if responses() == before {
+                break;
+            }
+        }
+    })
+    .await;
+    assert!(intents(&cluster, index, 0).await.is_empty());
     clock.skip(LONG * 3 / 4);
     assert!(matches!(cluster.ended(index).await.1, Outcome::Finalized { .. }));
     cluster.end().await;
@@ -149,7 +156,7 @@ async fn a_new_aggregator_counts_the_time_from_the_tasks_beginning() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transaction_that_a_reorganisation_drops_is_sent_again() {
-    let (_node, chain) = anvil(&Env::real()).await;
+    let (_node, chain) = fast_anvil(&Env::real()).await;
     let Alone { cluster, probe, .. } =
         Alone::prepare(Plan { anvil: Some(chain.clone()), ..Plan::of(1) }).await.start().await;
     let call = Transaction { to: Address::repeat_byte(9), data: Bytes::new(), value: U256::ZERO };
@@ -169,7 +176,7 @@ async fn a_transaction_that_a_reorganisation_drops_is_sent_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_looks_for_receipts_again_after_a_reorganisation() {
-    let (_node, chain) = anvil(&Env::real()).await;
+    let (_node, chain) = fast_anvil(&Env::real()).await;
     let cluster = Cluster::start(Plan { anvil: Some(chain.clone()), ..submitting() }).await;
     let index = cluster.request("task", []).await;
     let (_, Outcome::Finalized { tx, .. }) = cluster.ended(index).await else { panic!("the task has no answer") };
@@ -181,7 +188,7 @@ async fn a_node_looks_for_receipts_again_after_a_reorganisation() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_task_fails_when_the_chain_drops_its_event() {
-    let (_node, chain) = anvil(&Env::real()).await;
+    let (_node, chain) = fast_anvil(&Env::real()).await;
     let plan = Plan { anvil: Some(chain.clone()), settings: |settings| settings.reassign_grace = 1, ..submitting() };
     let (Alone { cluster, .. }, [contract, _]) = listening(plan).await;
     cluster.operators[0].sight.refuse(Some(Refuses::Transactions));

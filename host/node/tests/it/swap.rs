@@ -5,14 +5,14 @@ mod trials;
 use std::collections::BTreeSet;
 
 use eigenshift_engine::Publication;
-use eigenshift_env::Env;
+use eigenshift_engine::answers::Answer;
 use eigenshift_ledger::State;
-use eigenshift_ledger::settings::{Expiry, Mode};
+use eigenshift_ledger::settings::Mode;
 use eigenshift_node::Logic;
-use eigenshift_plugin::{Compiler, Grants, Host, HostOptions, Import};
+use eigenshift_plugin::{Compiler, Grants, Import};
 use eigenshift_testing::cluster::rounds::{self, Scale, publisher, roll_back, wait_active};
 use eigenshift_testing::cluster::versions::{keeper, opinion, settable, version as numbered};
-use eigenshift_testing::cluster::{Cluster, Plan, until, wait, within};
+use eigenshift_testing::cluster::{Cluster, Plan, caching_host, shared_plugins, until, wait, within_long};
 use eigenshift_types::{B256, BlockRef, Bundle, Outcome, U256};
 use futures::future::join_all;
 
@@ -27,7 +27,7 @@ fn version(bundle: &Bundle, number: u32) -> Bundle {
     Bundle::new(bundle.component().clone(), manifest)
 }
 
-pub async fn start(bundle: &Bundle) -> Cluster {
+async fn prepare() -> Cluster {
     let plan = Plan {
         settings: |settings| {
             settings.publishers = vec![publisher().address()];
@@ -36,12 +36,26 @@ pub async fn start(bundle: &Bundle) -> Cluster {
         },
         ..Plan::of(3)
     };
-    let mut cluster = Cluster::prepare(&plan).await;
+    Cluster::prepare(&plan).await
+}
+
+async fn run(mut cluster: Cluster, bundle: &Bundle) -> Cluster {
     for number in 0..3 {
         cluster.run(number, Logic::plugin(bundle.clone(), Grants::all())).await;
     }
     cluster.wait_voters(3).await;
     cluster
+}
+
+pub async fn start(bundle: &Bundle) -> Cluster {
+    run(prepare().await, bundle).await
+}
+
+/// Like [`start`], for a plugin that takes seconds to compile.
+async fn start_cached(bundle: &Bundle) -> Cluster {
+    let mut cluster = prepare().await;
+    cluster.plugins = shared_plugins(&cluster.env);
+    run(cluster, bundle).await
 }
 
 async fn square(cluster: &Cluster, key: String, number: u64) -> B256 {
@@ -61,6 +75,7 @@ pub async fn deploy(cluster: &Cluster, at: usize, bundle: &Bundle) {
 async fn a_node_runs_no_bundle_of_a_publisher_that_its_own_operator_does_not_name() {
     let plan = Plan { settings: |settings| settings.publishers = vec![publisher().address()], ..Plan::of(3) };
     let mut cluster = Cluster::prepare(&plan).await;
+    cluster.plugins = shared_plugins(&cluster.env);
     cluster.operators[2].trusting = false;
     let first = squaring();
     for number in 0..3 {
@@ -85,7 +100,7 @@ fn signature(cluster: &Cluster, digest: B256) -> (u64, eigenshift_types::Bytes) 
 async fn swaps_and_a_roll_back_while_tasks_run_lose_none_and_each_task_has_one_version() {
     const SWAPS: u32 = 4;
     let first = squaring();
-    let cluster = start(&first).await;
+    let cluster = start_cached(&first).await;
     let steady = async {
         let lanes = (0..4_u64).map(async |lane| {
             let mut versions = Vec::new();
@@ -139,7 +154,7 @@ async fn swaps_and_a_roll_back_while_tasks_run_lose_none_and_each_task_has_one_v
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_roll_back_to_a_version_that_is_not_loaded_any_more_moves_no_leadership() {
     let first = squaring();
-    let cluster = start(&first).await;
+    let cluster = start_cached(&first).await;
     let versions: Vec<Bundle> = (1..=5).map(|number| version(&first, number)).collect();
     for next in &versions {
         deploy(&cluster, 0, next).await;
@@ -161,7 +176,7 @@ async fn a_roll_back_to_a_version_that_is_not_loaded_any_more_moves_no_leadershi
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bundle_that_somebody_cannot_run_is_refused_with_the_reason_and_does_not_become_active() {
     let first = squaring();
-    let cluster = start(&first).await;
+    let cluster = start_cached(&first).await;
     // A bundle that wants more fuel than these hosts grant.
     let greedy = first.manifest().replacen("200_000_000", "900_000_000_000", 1);
     let greedy = Bundle::new(first.component().clone(), greedy);
@@ -191,7 +206,7 @@ async fn a_bundle_that_somebody_cannot_run_is_refused_with_the_reason_and_does_n
 
 /// Returns the fuel for `describe`, and the fuel for one task.
 async fn fuel(bundle: &Bundle, cluster: &Cluster) -> (u64, u64) {
-    let host = Host::new(HostOptions::default(), &Env::real()).unwrap();
+    let host = caching_host(&cluster.env);
     let plugin = host.load(bundle.clone(), &Grants::all()).await.unwrap();
     let describing = plugin.totals().fuel;
     let task = eigenshift_types::logic::Task {
@@ -210,7 +225,7 @@ async fn fuel(bundle: &Bundle, cluster: &Cluster) -> (u64, u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bundle_that_gives_no_answers_is_rolled_back_by_those_who_get_none() {
     let first = squaring();
-    let cluster = start(&first).await;
+    let cluster = start_cached(&first).await;
     assert_eq!(square(&cluster, "before".to_owned(), 5).await, first.digest());
     let (describing, answering) = fuel(&first, &cluster).await;
     assert!(describing < answering, "describe takes {describing}, a task {answering}");
@@ -230,7 +245,8 @@ async fn a_bundle_that_gives_no_answers_is_rolled_back_by_those_who_get_none() {
 /// On a slow machine, the rate of tasks drops. `cargo xtask bench swap` does the same with more code in each version,
 /// with a second between two swaps, and at the full rate.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_task_is_lost_failed_or_answered_by_another_version_in_many_swaps_and_roll_backs_under_load() {
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_no_task_is_lost_failed_or_answered_by_another_version_in_many_swaps_and_roll_backs_under_load() {
     let scale =
         Scale { operators: 3, tasks_per_second: 50, open: 8, swaps: 20, roll_backs: 5, functions: 0, between: 3 };
     let figures = rounds::run(&scale, Compiler::InThisProcess).await;
@@ -260,6 +276,7 @@ async fn what_a_plugin_keeps_survives_a_swap_a_roll_back_and_a_restart() {
     for number in 0..3 {
         cluster.stop(number).await;
     }
+    cluster.failover = true;
     for number in 0..3 {
         cluster.run(number, Logic::plugin(first.clone(), Grants::all())).await;
     }
@@ -282,7 +299,7 @@ async fn cut_off(cluster: &Cluster) {
             handle.rotate().await.unwrap();
         }
     });
-    within("many entries", join_all(lanes)).await;
+    within_long("many entries", join_all(lanes)).await;
     let last = handle.read(|state| state.applied);
     for handle in cluster.live().map(|number| cluster.handle(number)) {
         wait(handle, "it has all entries", |state| (state.applied >= last).then_some(())).await;
@@ -300,7 +317,8 @@ async fn swap(cluster: &Cluster, number: u8) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bundle_is_kept_while_a_task_the_log_or_a_snapshot_refers_to_it_and_removed_after() {
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_a_bundle_is_kept_while_a_task_the_log_or_a_snapshot_refers_to_it_and_removed_after() {
     let plan = Plan {
         settings: |settings| {
             settings.publishers = vec![publisher().address()];
@@ -308,6 +326,7 @@ async fn a_bundle_is_kept_while_a_task_the_log_or_a_snapshot_refers_to_it_and_re
             settings.max_open_tasks = 8;
             settings.retention = 1;
         },
+        failover: true,
         ..Plan::of(2)
     };
     let mut cluster = Cluster::prepare(&plan).await;
@@ -403,7 +422,7 @@ async fn a_leader_that_refuses_what_the_others_run_leads_no_more() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_comes_after_the_activation_says_that_it_has_the_bundle() {
     let (first, second) = (numbered(0, 0), numbered(1, 0));
-    let mut cluster = Cluster::prepare(&two_of_three()).await;
+    let mut cluster = Cluster::prepare(&Plan { failover: true, ..two_of_three() }).await;
     for number in 0..3 {
         cluster.run(number, Logic::plugin(first.clone(), Grants::all())).await;
     }
@@ -428,7 +447,6 @@ async fn a_bundle_on_whose_answers_operators_differ_is_rolled_back() {
             settings.publishers = vec![publisher().address()];
             settings.rotation.mode = Mode::Assignment;
             settings.max_open_tasks = 8;
-            settings.expiry = Expiry::Ms(1_000);
             settings.trial.disagreements = 2;
         },
         ..Plan::of(3)
@@ -445,6 +463,10 @@ async fn a_bundle_on_whose_answers_operators_differ_is_rolled_back() {
     wait_active(&cluster, second.digest()).await;
     let ask = async |key: &str| {
         let index = cluster.request(key, [7; 32]).await;
+        let has_signed = |answer: &Answer| matches!(answer, Answer::Signed { .. });
+        cluster.answers_when("all have signed", index, |answers| answers.values().all(has_signed)).await;
+        cluster.blocks(3).await;
+        cluster.expire(index).await;
         let (task, outcome) = cluster.ended(index).await;
         assert_eq!((task.spec.bundle_digest, outcome), (second.digest(), Outcome::Expired), "{key}");
     };

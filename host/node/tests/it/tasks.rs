@@ -7,7 +7,7 @@ use eigenshift_ledger::settings::{Mode, Order};
 use eigenshift_node::{Curve, Logic, OperatorKeys};
 use eigenshift_plugin::Grants;
 use eigenshift_testing::cluster::logic;
-use eigenshift_testing::cluster::{Cluster, Plan, keep_leader, until, wait, within};
+use eigenshift_testing::cluster::{Cluster, Plan, keep_leader, shared_plugins, until, wait, within};
 use eigenshift_testing::sandbox::shipped;
 use eigenshift_types::{Bundle, Outcome, U256};
 use futures::future::join_all;
@@ -33,7 +33,7 @@ async fn the_duty_goes_round_with_every_task() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_over_bls12_381_certifies_fails_over_and_refuses_keys_of_the_other_curve() {
-    let mut cluster = Cluster::start(Plan { curve: Curve::Bls12381, ..Plan::of(4) }).await;
+    let mut cluster = Cluster::start(Plan { curve: Curve::Bls12381, failover: true, ..Plan::of(4) }).await;
     for number in 0..2 {
         let index = cluster.request(&format!("task-{number}"), vec![number]).await;
         let (task, outcome) = cluster.ended(index).await;
@@ -97,7 +97,7 @@ async fn operators_take_turns_when_the_logics_own_order_of_duty_fails() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_killed_with_a_task_open_loses_no_task_and_ends_none_twice() {
-    let mut cluster = Cluster::start(Plan::of(4)).await;
+    let mut cluster = Cluster::start(Plan { failover: true, ..Plan::of(4) }).await;
     cluster.hold_answers();
     let index = cluster.request("task", *b"open").await;
     let leader = cluster.leader().await;
@@ -172,8 +172,11 @@ async fn a_restarted_node_catches_up() {
     // `ended` also checks that all nodes have the same task and outcome.
     assert_eq!(cluster.ended(last).await.1, Outcome::Done);
     assert_eq!(cluster.operators[away].probe.calls(), 0, "ended tasks are not worked on");
+    // Otherwise the other three could end the task before this one is asked.
+    cluster.hold_answers();
     let next = cluster.request("next", *b"next").await;
     within("it answers again", cluster.operators[away].probe.wait_calls(1)).await;
+    cluster.release_answers();
     assert_eq!(cluster.ended(next).await.1, Outcome::Done);
     cluster.end().await;
 }
@@ -214,6 +217,7 @@ async fn a_restarted_cluster_finishes_the_task_that_was_open() {
     for number in 0..3 {
         cluster.stop(number).await;
     }
+    cluster.failover = true;
     cluster.operators[late].probe.release_answers();
     for number in 0..3 {
         cluster.run(number, cluster.native(number)).await;
@@ -233,9 +237,8 @@ pub fn squaring() -> Bundle {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_plugin_squares_numbers_and_refuses_what_overflows() {
     let bundle = squaring();
-    let plan =
-        Plan { settings: |settings| settings.expiry = eigenshift_ledger::settings::Expiry::Ms(15_000), ..Plan::of(3) };
-    let mut cluster = Cluster::prepare(&plan).await;
+    let mut cluster = Cluster::prepare(&Plan::of(3)).await;
+    cluster.plugins = shared_plugins(&cluster.env);
     for number in 0..3 {
         cluster.run(number, Logic::plugin(bundle.clone(), Grants::all())).await;
     }
@@ -251,6 +254,7 @@ async fn a_plugin_squares_numbers_and_refuses_what_overflows() {
     for number in cluster.live() {
         until("every operator gives up", || cluster.handle(number).counters().get("no-answer", "given-up") == 1).await;
     }
+    cluster.expire(too_large).await;
     let (task, outcome) = cluster.ended(too_large).await;
     assert_eq!((outcome, task.certificates.len()), (Outcome::Expired, 0));
     let next = cluster.request("next", U256::from(3).to_be_bytes::<32>()).await;

@@ -118,6 +118,7 @@ async fn members_leave_a_leader_that_does_not_hand_over_when_it_is_due() {
     let plan = Plan {
         settings: |settings| settings.rotation.order = Order::Plugin,
         timeouts: |timeouts| timeouts.overdue = Duration::from_secs(2),
+        failover: true,
         ..Plan::of(3)
     };
     let cluster = Cluster::start(plan).await;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use eigenshift_chain::ethereum::anvil::{AnvilNode, AnvilOptions, Mining};
-use eigenshift_chain::{EthereumChain, EthereumOptions};
+use eigenshift_chain::{Chain, EthereumChain, EthereumOptions};
 use eigenshift_env::Env;
 use serde_json::json;
 
@@ -14,8 +14,17 @@ pub const BLOCK: Duration = Duration::from_secs(1);
 
 /// Starts an anvil that also makes a block for each transaction, until [`keep_time`].
 pub async fn anvil(env: &Env) -> (AnvilNode, EthereumChain) {
+    start(BLOCK, env).await
+}
+
+/// Like [`anvil`], with four blocks per second, for tests that wait for blocks.
+pub async fn fast_anvil(env: &Env) -> (AnvilNode, EthereumChain) {
+    start(BLOCK / 4, env).await
+}
+
+async fn start(block: Duration, env: &Env) -> (AnvilNode, EthereumChain) {
     let options =
-        AnvilOptions { mining: Mining::Mixed(BLOCK), slots_in_an_epoch: 32, ..AnvilOptions::new(anvil_program()) };
+        AnvilOptions { mining: Mining::Mixed(block), slots_in_an_epoch: 32, ..AnvilOptions::new(anvil_program()) };
     let node = AnvilNode::start(&options, env).await.unwrap();
     let options = EthereumOptions { poll_interval: BLOCK / 12, ..EthereumOptions::default() };
     let chain = node.connect(options, env).await.unwrap();
@@ -31,4 +40,17 @@ pub async fn keep_time(chain: &EthereumChain) {
 /// Replaces the newest blocks by empty ones.
 pub async fn reorganise(chain: &EthereumChain, blocks: u64) {
     chain.raw_request("anvil_reorg", json!([blocks, []])).await.unwrap();
+}
+
+/// Replaces block `number`, which must have a transaction, and all later blocks by empty ones.
+pub async fn reorganise_from(chain: &EthereumChain, number: u64) {
+    let hash = async || {
+        let block = chain.raw_request("eth_getBlockByNumber", json!([format!("{number:#x}"), false])).await.unwrap();
+        block["hash"].as_str().unwrap().to_owned()
+    };
+    let old = hash().await;
+    // Anvil takes a depth, which is too small if it makes another block meanwhile.
+    while hash().await == old {
+        reorganise(chain, chain.head().await.unwrap().block.number + 1 - number).await;
+    }
 }

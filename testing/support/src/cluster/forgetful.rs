@@ -15,7 +15,10 @@ use tokio::sync::watch;
 /// Hides parts of the chain from one operator. Without receipts, its chain looks reorganised. Without a block, its
 /// endpoint seems to be behind.
 #[derive(Clone, Default)]
-pub struct Sight(Arc<Mutex<Hidden>>);
+pub struct Sight(Arc<Mutex<Hidden>>, Arc<Mutex<Sent>>);
+
+/// Hashes of all transactions that the operators of one cluster have sent, by the hash of their calldata.
+type Sent = BTreeMap<B256, BTreeSet<B256>>;
 
 #[derive(Default)]
 struct Hidden {
@@ -52,6 +55,11 @@ pub enum Refuses {
 }
 
 impl Sight {
+    /// A view that hides nothing yet, for another operator of the same cluster.
+    pub fn for_another_operator(&self) -> Self {
+        Self(Arc::default(), Arc::clone(&self.1))
+    }
+
     pub fn witness(&self, witness: impl Fn(B256) + Send + 'static) {
         self.0.lock().witness = Some(Box::new(witness));
     }
@@ -119,9 +127,6 @@ impl Sight {
     }
 }
 
-/// Hashes of all transactions that the operators of these tests have sent, by the hash of their calldata.
-static SENT: Mutex<BTreeMap<B256, Vec<B256>>> = Mutex::new(BTreeMap::new());
-
 /// The embedded chain, without the parts that `sight` hides.
 #[derive(Clone)]
 pub struct Forgetful {
@@ -132,7 +137,7 @@ pub struct Forgetful {
 impl Forgetful {
     /// Whether the operator sees a successful transaction with this calldata.
     pub async fn has_mined(&self, calldata: &[u8]) -> bool {
-        let sent = SENT.lock().get(&keccak256(calldata)).cloned().unwrap_or_default();
+        let sent = self.sight.1.lock().get(&keccak256(calldata)).cloned().unwrap_or_default();
         for tx in sent {
             if self.receipt(tx).await.is_ok_and(|receipt| receipt.is_some_and(|receipt| receipt.success)) {
                 return true;
@@ -223,7 +228,7 @@ impl Chain for Forgetful {
         if let Some(witness) = &self.sight.0.lock().witness {
             witness(transaction.hash);
         }
-        SENT.lock().entry(transaction.calldata_hash).or_default().push(transaction.hash);
+        self.sight.1.lock().entry(transaction.calldata_hash).or_default().insert(transaction.hash);
         self.chain.send(transaction).await
     }
 

@@ -5,6 +5,7 @@ pub mod logic;
 pub mod rounds;
 pub mod versions;
 
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -13,27 +14,37 @@ use std::time::Duration;
 
 use eigenshift_chain::ethereum::anvil::fund;
 use eigenshift_chain::{Chain, EmbeddedChain, EmbeddedOptions, EthereumChain, Wallet};
+use eigenshift_engine::answers::Answer;
 use eigenshift_engine::logic::Callbacks;
 use eigenshift_engine::{AvsHandle, Timeouts, Timer, Triggered};
 use eigenshift_env::{Clock, Env};
-use eigenshift_ledger::settings::{Policy, RotationSettings};
-use eigenshift_ledger::{Phase, Settings, State, Task};
+use eigenshift_ledger::settings::{Expiry, Policy, RotationSettings};
+use eigenshift_ledger::{Command, Phase, Settings, State, Task};
 use eigenshift_node::local::{deploy_registry, loopback, register_operators, setup};
 use eigenshift_node::{
     Approval, AvsOptions, AvsSetup, Curve, Entrance, Logic, Node, NodeError, NodeOptions, OperatorKeys, PluginHost,
     TransactionOptions,
 };
 use eigenshift_plugin::{BlockHeader, ChainReadError, ChainReader, Compiler, Host, HostOptions};
-use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, Outcome, Registry, Service, TaskIndex, U256};
+use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, NodeId, Outcome, Registry, Service, TaskIndex, U256};
 use futures::FutureExt;
 use futures::future::select_all;
+use serde_json::json;
 use tempfile::TempDir;
 
 use self::forgetful::{Forgetful, Sight};
 use self::logic::Probe;
 
 /// Longest wait for one step. No step takes nearly this long. A test that hangs fails here and names the step.
+///
+/// It stays below a minute: some tests show that a node does not wait for one of its timers of that length.
 const LIMIT: Duration = Duration::from_secs(50);
+
+/// Longest wait for a step whose duration grows with the load on the machine, such as compiling a plugin.
+pub const LONG_LIMIT: Duration = Duration::from_secs(300);
+
+/// No task expires while a test runs, unless the test wants that.
+pub const EXPIRY: Duration = Duration::from_secs(600);
 
 /// Pause between two checks of a condition that no channel announces.
 const LOOK: Duration = Duration::from_millis(20);
@@ -44,6 +55,11 @@ pub const AVS: &str = "echo";
 
 pub async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
     tokio::time::timeout(LIMIT, future).await.unwrap_or_else(|_| panic!("{what}: not within {LIMIT:?}"))
+}
+
+/// Like [`within`], with [`LONG_LIMIT`].
+pub async fn within_long<T>(what: &str, future: impl Future<Output = T>) -> T {
+    tokio::time::timeout(LONG_LIMIT, future).await.unwrap_or_else(|_| panic!("{what}: not within {LONG_LIMIT:?}"))
 }
 
 /// Polls a condition that no channel announces, until it is true.
@@ -124,6 +140,9 @@ pub struct Plan {
     pub anvil: Option<EthereumChain>,
     /// Time between two blocks of the chain in this process.
     pub block: Duration,
+    /// Whether the test waits for an election, or until a member is marked as down. Both then take about three seconds.
+    /// Otherwise they take about ten, so that a stalled machine causes neither.
+    pub failover: bool,
 }
 
 impl Plan {
@@ -141,6 +160,7 @@ impl Plan {
             compiler: Compiler::InThisProcess,
             anvil: None,
             block: BLOCK,
+            failover: false,
         }
     }
 }
@@ -166,14 +186,21 @@ pub struct Cluster {
     timeouts: fn(&mut Timeouts),
     timers: Vec<Timer>,
     pub plugins: PluginHost,
+    /// See [`Plan::failover`]. Change it only while no node runs.
+    pub failover: bool,
 }
 
 /// A plugin host for all nodes of a test. It keeps compiled plugins for the next test: compiling one that comes with the
 /// project takes seconds.
 pub fn shared_plugins(env: &Env) -> PluginHost {
+    PluginHost::Shared(caching_host(env))
+}
+
+/// A plugin host with the tests' disk cache of compiled plugins.
+pub fn caching_host(env: &Env) -> Host {
     let cache_dir = Some(crate::process::compiled());
     let options = HostOptions { cache_dir, compiler: Compiler::InThisProcess, ..HostOptions::default() };
-    PluginHost::Shared(Host::new(options, env).unwrap())
+    Host::new(options, env).unwrap()
 }
 
 /// A random address of 127.0.0.0/8, but not 127.0.0.1.
@@ -203,10 +230,11 @@ impl Cluster {
             let probe = if plan.timers.is_empty() { probe } else { probe.timed() };
             if plan.submits { probe.submitting() } else { probe }
         };
+        let sight = Sight::default();
         let operator = |number: usize| Operator {
             keys: OperatorKeys::random(&env, plan.curve).unwrap(),
             probe: probe(number),
-            sight: Sight::default(),
+            sight: sight.for_another_operator(),
             directory: directory.path().join(format!("operator-{number}")),
             approval: Approval::default(),
             running: None,
@@ -221,7 +249,7 @@ impl Cluster {
         let operators: Vec<Operator> = (0..plan.enrolled).map(operator).collect();
         let mut funded: Vec<Address> = operators.iter().map(|operator| operator.keys.wallet.address()).collect();
         funded.push(owner.address());
-        let (chain, embedded): (Arc<dyn Chain>, _) = if let Some(anvil) = &plan.anvil {
+        let (chain, embedded): (Arc<dyn Chain>, Option<EmbeddedChain>) = if let Some(anvil) = &plan.anvil {
             fund(anvil, &funded, U256::from(10).pow(U256::from(21))).await.unwrap();
             (Arc::new(anvil.clone()), None)
         } else {
@@ -234,12 +262,20 @@ impl Cluster {
         let registry = within("the registry", deploy_registry(&by_owner, plan.curve)).await.unwrap();
         let keys: Vec<OperatorKeys> = operators.iter().map(|operator| operator.keys.clone()).collect();
         within("the operators' registration", register_operators(&by_owner, registry, &keys)).await.unwrap();
-        // A task's reference block is older than the head. Wait until the stakes are known at that block too.
+        // A task's reference block is older than the head. The stakes must be known at that block too.
         let known = chain.head().await.unwrap().block.number + 2;
+        if let Some(anvil) = &plan.anvil {
+            anvil.raw_request("anvil_mine", json!(["0x2"])).await.unwrap();
+        }
+        if let Some(embedded) = &embedded {
+            embedded.mine_now().await.unwrap();
+            embedded.mine_now().await.unwrap();
+        }
         let mut heads = chain.heads();
         within("blocks", heads.wait_for(|head| head.block.number >= known)).await.unwrap();
         let mut settings = Settings { curve: plan.curve, ..Settings::new(registry) };
         settings.confirmations = Some(1);
+        settings.expiry = Expiry::Ms(EXPIRY.as_secs() * 1000);
         (plan.settings)(&mut settings);
         let service =
             Service { avs: AVS.parse().unwrap(), chain_id: chain.chain_id(), service_manager: Address::repeat_byte(5) };
@@ -257,11 +293,18 @@ impl Cluster {
             timeouts: plan.timeouts,
             timers: plan.timers.clone(),
             plugins: PluginHost::Own(plan.compiler.clone()),
+            failover: plan.failover,
         }
     }
 
     pub fn node_options(&self, number: usize, directory: &Path) -> NodeOptions {
         let mut options = NodeOptions { plugins: self.plugins.clone(), ..loopback(directory) };
+        let milliseconds = if self.failover { [250, 1_000, 2_000, 3_000] } else { [500, 4_000, 6_000, 10_000] };
+        let [heartbeat, election_min, election_max, down_after] = milliseconds.map(Duration::from_millis);
+        options.timing.heartbeat = heartbeat;
+        options.timing.election_min = election_min;
+        options.timing.election_max = election_max;
+        options.timeouts.down_after = down_after;
         (self.timeouts)(&mut options.timeouts);
         let free = SocketAddr::from((self.operators[number].host, 0));
         (options.raft, options.http) = self.operators[number].addresses.unwrap_or((free, free));
@@ -327,7 +370,7 @@ impl Cluster {
                 }
             }
         };
-        within("a node's start", start).await
+        within_long("a node's start", start).await
     }
 
     /// Shuts down an operator's node. It can run again at the same addresses.
@@ -406,7 +449,7 @@ impl Cluster {
     }
 
     /// Returns the number of the operator that runs `node`.
-    pub fn number_of(&self, node: eigenshift_types::NodeId) -> Option<usize> {
+    pub fn number_of(&self, node: NodeId) -> Option<usize> {
         self.live().find(|number| self.handle(*number).identity().node == node)
     }
 
@@ -440,6 +483,31 @@ impl Cluster {
             seen = Some(found);
         }
         seen.unwrap()
+    }
+
+    /// Has the leader close an open task as expired. A short expiry would race with the work that the test waits for.
+    pub async fn expire(&self, index: TaskIndex) {
+        let close = Command::Close { task: index, outcome: Outcome::Expired, at: None };
+        self.handle(self.leader().await).propose(&close).await.unwrap();
+    }
+
+    /// Asks all members what they did with a task, until `holds` accepts their replies. Returns those.
+    pub async fn answers_when(
+        &self,
+        what: &str,
+        index: TaskIndex,
+        holds: impl Fn(&BTreeMap<NodeId, Answer>) -> bool,
+    ) -> BTreeMap<NodeId, Answer> {
+        let handle = self.handle(self.live().next().unwrap());
+        let deadline = tokio::time::Instant::now() + LIMIT;
+        loop {
+            let answers = handle.answers(index).await;
+            if holds(&answers) {
+                return answers;
+            }
+            assert!(tokio::time::Instant::now() < deadline, "{what}: not within {LIMIT:?}: {answers:?}");
+            tokio::time::sleep(LOOK).await;
+        }
     }
 
     /// Returns the numbers of the operators that signed the task's only certificate.

@@ -4,8 +4,8 @@ use eigenshift_types::logic::Transaction;
 use eigenshift_types::{B256, Bundle, Bytes};
 
 use crate::sandbox::guest::{
-    ANSWER, ATOMICS, DIGEST, Guest, IMPORT_CONFIG_GET, IMPORT_KEYVALUE, KEY, KEYVALUE, SCRATCH, SOURCE, SUBMISSION,
-    manifest, result,
+    self, ANSWER, ATOMICS, DIGEST, Guest, IMPORT_CONFIG_GET, IMPORT_KEYVALUE, KEY, KEYVALUE, SCRATCH, SOURCE,
+    SUBMISSION, manifest, result,
 };
 
 /// The answer that version `number` gives.

@@ -45,7 +45,8 @@ async fn taken_back(cluster: &Cluster, to: B256, words: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn among_1000_tasks_of_plugins_that_differ_by_chance_good_versions_stay_and_bad_ones_go_with_their_reason() {
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_among_1000_tasks_of_plugins_that_differ_by_chance_good_versions_stay_and_bad_ones_go_with_their_reason() {
     let plan = Plan {
         settings: |settings| {
             settings.publishers = vec![publisher().address()];
@@ -132,6 +133,7 @@ async fn a_version_that_its_publisher_rolled_back_does_not_return_when_the_one_b
     for number in 0..3 {
         cluster.stop(number).await;
     }
+    cluster.failover = true;
     std::fs::remove_file(cluster.operators[0].directory.join("avs").join(AVS).join("versions.json")).unwrap();
     for number in 0..3 {
         cluster.run(number, Logic::plugin(oldest.clone(), Grants::all())).await;
