@@ -1,4 +1,4 @@
-//! Runs the example, and the one of release 0.1, and checks that they succeed.
+//! Runs the example, and that of each release, and checks that they succeed.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::process::Command;
@@ -18,4 +18,9 @@ fn the_example_succeeds() {
 #[test]
 fn a_program_that_was_written_for_release_0_1_succeeds() {
     succeeds(env!("CARGO_BIN_EXE_native-callbacks-0-1"));
+}
+
+#[test]
+fn a_program_that_was_written_for_release_0_2_succeeds() {
+    succeeds(env!("CARGO_BIN_EXE_native-callbacks-0-2"));
 }

@@ -1,10 +1,12 @@
-//! The page *Change and upgrade a cluster*, with four processes that begin as release 0.1 and answer tasks all the time.
+//! The page *Change and upgrade a cluster*, with four processes that begin as an earlier release and answer tasks all the time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use eigenshift_chain::Wallet;
 use eigenshift_engine::status::AvsStatus;
 use eigenshift_testing::docs::markdown;
+use eigenshift_testing::process::alone;
+use eigenshift_testing::releases::{self, Release, V0_1};
 use eigenshift_testing::{components, root};
 
 use crate::cluster::Cluster;
@@ -32,9 +34,9 @@ struct Readers {
 }
 
 impl Readers {
-    async fn with_release_0_1() -> Self {
+    async fn with_selected_release() -> Self {
         let mut place = Place::new().await;
-        place.program = std::env::var_os("EIGENSHIFT_OLD_PROGRAM").expect("`cargo xtask mixed` sets it").into();
+        place.program = releases::program("eigenshift");
         place.edit(1, |config| {
             let settings = config["avs"][0]["cluster"].as_table_mut().unwrap();
             settings.insert("publishers".to_owned(), vec![account(OLD)].into());
@@ -178,33 +180,41 @@ impl Readers {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program of release 0.1: `cargo xtask mixed`"]
-async fn operators_upgrade_from_0_1_and_change_threshold_publisher_and_all_addresses_as_the_page_says() {
-    let mut readers = Readers::with_release_0_1().await;
+#[ignore = "needs the program of another release: `cargo xtask mixed`"]
+async fn operators_upgrade_and_change_threshold_publisher_and_all_addresses_as_the_page_says() {
+    let release = Release::selected();
+    let old_version = format!("{}.0", release.version);
+    let _alone = alone();
+    let mut readers = Readers::with_selected_release().await;
     for number in [1, 2, 3] {
         readers.upgrade_node(number).await;
     }
     let place = &readers.cluster.place;
-    let old =
-        |status: &AvsStatus| status.members.iter().filter(|member| member.release.as_deref() != Some("0.2.0")).count();
+    let old = |status: &AvsStatus| {
+        status.members.iter().filter(|member| member.release.as_deref() != Some(env!("CARGO_PKG_VERSION"))).count()
+    };
     place.until("three releases are new", async || place.status(1).await.filter(|status| old(status) == 1)).await;
     let said = readers.run(1, "eigenshift cluster status");
-    assert_eq!(said.matches("release 0.1.0").count(), 1, "{said}");
+    assert_eq!(said.matches(&format!("release {old_version}")).count(), 1, "{said}");
     assert!(said.contains("is active because the cluster began with it"), "{said}");
-    // Operator 4 applies these with release 0.1.
+    // Operator 4 applies these with the old release.
     readers.change("eigenshift cluster set 'thresholds=[75]' expiry=5m", "thresholds: [67] -> [75]", 1).await;
     readers.replace_publisher().await;
 
     let said = readers.run(1, "eigenshift cluster upgrade");
-    assert!(said.contains("ledger version: 2 -> 3") && said.contains("release 0.1 cannot"), "{said}");
-    let place = &readers.cluster.place;
-    let waits =
-        async || place.status(2).await?.proposed_settings.pop()?.waits.filter(|why| why.contains("knows the version"));
-    place.until("the others wait for the old member", waits).await;
+    let is_raised = |status: &AvsStatus| status.settings.as_ref().is_some_and(|now| now.ledger_version == 3);
+    if release == V0_1 {
+        assert!(said.contains("ledger version: 2 -> 3") && said.contains("release 0.1 cannot"), "{said}");
+        let place = &readers.cluster.place;
+        let waits = async || {
+            place.status(2).await?.proposed_settings.pop()?.waits.filter(|why| why.contains("knows the version"))
+        };
+        place.until("the others wait for the old member", waits).await;
+    } else {
+        readers.until_all("the version rises beside the old member", is_raised).await;
+    }
     readers.upgrade_node(4).await;
-    readers
-        .until_all("the version rises", |status| status.settings.as_ref().is_some_and(|now| now.ledger_version == 3))
-        .await;
+    readers.until_all("the version rises", is_raised).await;
 
     readers.move_all().await;
     let tasks = readers.cluster.all_answered(1).await;
@@ -218,7 +228,7 @@ async fn operators_upgrade_from_0_1_and_change_threshold_publisher_and_all_addre
         trail.iter().filter(|line| line["event"] == event && line[field].to_string().contains(text)).count()
     };
     assert_eq!(["settings-approval", "settings-active"].map(|event| about(event, "changes", "[67] -> [75]")), [3, 1]);
-    assert!(about("member-release", "release", "0.1.0") > 0);
+    assert!(about("member-release", "release", &old_version) > 0);
 
     readers.deploy_again().await;
     let page = std::fs::read_to_string(root().join("docs/change-a-cluster.md")).unwrap();
@@ -229,7 +239,8 @@ async fn operators_upgrade_from_0_1_and_change_threshold_publisher_and_all_addre
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program of release 0.1: `cargo xtask mixed`"]
 async fn members_of_0_1_are_named_when_they_cannot_observe_or_take_a_statement_and_they_apply_such_a_join() {
-    let mut readers = Readers::with_release_0_1().await;
+    let _alone = alone();
+    let mut readers = Readers::with_selected_release().await;
     readers.upgrade_node(1).await;
     let place = &readers.cluster.place;
     let node = |number| readers.cluster.numbers.iter().find(|(_, known)| **known == number).unwrap().0.to_string();

@@ -1,11 +1,11 @@
 //! The shape of all HTTP answers, and the metrics.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::node::Node;
 
 /// Listener, method, path and body of requests. They change nothing that another one needs.
-const REQUESTS: [(bool, &str, &str, &str); 22] = [
+const REQUESTS: [(bool, &str, &str, &str); 26] = [
     (false, "GET", "/healthz", ""),
     (false, "GET", "/readyz", ""),
     (false, "GET", "/eigen/node", ""),
@@ -17,14 +17,19 @@ const REQUESTS: [(bool, &str, &str, &str); 22] = [
     (false, "GET", "/v1/avs/price-oracle/tasks", ""),
     (false, "GET", "/v1/avs/price-oracle/tasks/0", ""),
     (false, "GET", "/v1/avs/price-oracle/tasks/0/answers", ""),
+    (false, "GET", "/v1/avs/price-oracle/tasks/0/observations", ""),
     (false, "GET", "/v1/avs/price-oracle/certificates", ""),
     (false, "GET", "/v1/avs/price-oracle/evidence", ""),
     (false, "POST", "/v1/avs/price-oracle/join/challenge", "null"),
+    (false, "POST", "/v1/avs/price-oracle/join/challenge", r#"{"ledger": 3}"#),
     (false, "POST", "/v1/avs/price-oracle/join", "{}"),
+    (false, "POST", "/v1/avs/price-oracle/join/statement", "{}"),
     (false, "POST", "/v1/avs/price-oracle/responses", "{}"),
     (true, "GET", "/v1/avs", ""),
     (true, "GET", "/v1/avs/price-oracle/logs", ""),
     (true, "POST", "/v1/avs/price-oracle/tasks", r#"{"payload": "0x"}"#),
+    // With a valid hash, the node would wait 30 seconds for a replacement.
+    (true, "GET", "/v1/avs/price-oracle/replacements/0x", ""),
     (true, "POST", "/v1/avs/price-oracle/rotate", ""),
     (true, "POST", "/v1/avs/price-oracle/members/remove", r#"{"node": 1}"#),
     (true, "POST", "/v1/avs/price-oracle/bundles/approve", r#"{"digest": "0x"}"#),
@@ -41,6 +46,8 @@ fn shape(path: &str, value: &Value, lines: &mut Vec<String>) {
             items.iter().for_each(|item| shape(&format!("{path}[]"), item, lines));
             "list"
         }
+        // Their entries depend on timing: the chain refuses a repeated transaction if it has mined the first copy.
+        Value::Object(_) if path.ends_with(".refuses") || path.ends_with(".warnings") => "object",
         Value::Object(fields) => {
             for (name, field) in fields {
                 // Ids of nodes, digests and codes are data, not names.
@@ -66,18 +73,31 @@ fn metrics(text: &str, lines: &mut Vec<String>) {
     }
 }
 
+/// Sends a request, and adds the lines of its reply. Returns the reply.
+fn record(node: &Node, is_admin: bool, method: &str, path: &str, body: &str, lines: &mut Vec<String>) -> String {
+    let (status, answer) = node.ask(is_admin, method, path, body).unwrap();
+    let listener = if is_admin { "admin" } else { "public" };
+    let start = format!("{listener} {method} {path} {status} ");
+    match serde_json::from_str(&answer) {
+        Ok(answer) => shape(&start, &answer, lines),
+        Err(_) => lines.push(start.trim_end().to_owned()),
+    }
+    answer
+}
+
 /// Returns what programs can read from a node that has answered a task, a line for each field and each metric.
 pub fn lines(node: &Node) -> Vec<String> {
     let mut lines = Vec::new();
     for (is_admin, method, path, body) in REQUESTS {
-        let (status, answer) = node.ask(is_admin, method, path, body).unwrap();
-        let listener = if is_admin { "admin" } else { "public" };
-        let start = format!("{listener} {method} {path} {status} ");
-        match serde_json::from_str(&answer) {
-            Ok(answer) => shape(&start, &answer, &mut lines),
-            Err(_) => lines.push(start.trim_end().to_owned()),
-        }
+        record(node, is_admin, method, path, body, &mut lines);
     }
+    let status = node.status();
+    let mut settings = status["settings"].clone();
+    settings["retention"] = json!(2000);
+    let proposal = json!({ "revision": status["settings_revision"].as_u64().unwrap() + 1, "settings": settings });
+    let digest = record(node, true, "POST", "/v1/avs/price-oracle/settings", &proposal.to_string(), &mut lines);
+    record(node, true, "POST", "/v1/avs/price-oracle/settings/approve", &digest, &mut lines);
+    record(node, true, "POST", "/v1/avs/price-oracle/settings/withdraw", "", &mut lines);
     let (_, text) = node.ask(false, "GET", "/metrics", "").unwrap();
     metrics(&text, &mut lines);
     lines.sort();

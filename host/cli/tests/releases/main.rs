@@ -12,123 +12,232 @@
 mod answers;
 mod node;
 
-use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use eigenshift_testing::{process, root};
+use eigenshift_testing::process::{Finished, alone, finish, of_release};
+use eigenshift_testing::releases::{self, Release, V0_1, V0_2};
+use serde_json::{Value, json};
 
 use node::{Answered, Chain, Node};
 
-const RELEASE: &str = "0.1";
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The program of this checkout, or of the release whose files are written.
-fn eigenshift<A: AsRef<OsStr>>(folder: &Path, arguments: impl IntoIterator<Item = A>) -> Command {
-    let program = std::env::var_os("EIGENSHIFT_PROGRAM").unwrap_or_else(|| env!("CARGO_BIN_EXE_eigenshift").into());
-    let mut command = Command::new(program);
-    command.args(arguments).current_dir(folder).env_remove("RUST_LOG");
-    command
-}
-
-/// The files of the release.
-fn frozen() -> PathBuf {
-    root().join("testing/releases").join(RELEASE)
+/// The program of this checkout.
+fn current() -> &'static Path {
+    Path::new(env!("CARGO_BIN_EXE_eigenshift"))
 }
 
 fn run(command: &mut Command) {
     assert!(command.status().unwrap().success(), "{command:?}");
 }
 
-/// Packs the data of a node, and what a test needs beside them. A plugin's machine code belongs to the processor, and is made again.
-fn pack(folder: &Path, archive: &str) {
+/// Packs files of a folder. A plugin's machine code belongs to the processor, and is made again.
+fn pack(folder: &Path, files: &[&str], archive: &Path) {
     let mut tar = Command::new("tar");
     tar.args(["--sort=name", "--owner=0", "--group=0", "--exclude=data/plugins", "-I", "gzip -9", "-C"]).arg(folder);
-    run(tar.arg("-cf").arg(frozen().join(archive)).args(["answered.json", "chain.json", "data"]));
+    run(tar.arg("-cf").arg(archive).args(files));
+}
+
+fn read_json(path: &Path) -> Value {
+    serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap()
+}
+
+/// Bootstraps a cluster of one node that uses the features of `release`, and lets it answer a task.
+async fn bootstrap(program: &Path, release: Release, folder: &Path, chain: &Chain) -> Node {
+    let mut node = Node::new(program, release, folder, chain);
+    if release != V0_1 {
+        node.sign_statement();
+    }
+    node.start(&["--found", "price-oracle"]).await;
+    node.answer("request-0").await;
+    if release != V0_1 {
+        node.command(&["cluster", "upgrade"]).good();
+        node.until("the ledger version rises", |node| (node.status()["settings"]["ledger_version"] == 3).then_some(()))
+            .await;
+        // The pause after the upgrade keeps this proposal open.
+        node.command(&["cluster", "set", "expiry=5m"]).good();
+        node.until("the proposal is shown", proposal).await;
+    }
+    node
+}
+
+/// The digest of the open settings proposal.
+fn proposal(node: &Node) -> Option<String> {
+    node.status()["proposed_settings"][0]["digest"].as_str().map(str::to_owned)
+}
+
+/// The state of a node besides its first `tasks` tasks, for releases from 0.2 on.
+fn state(node: &Node, tasks: usize) -> Value {
+    let status = node.status();
+    let observations: Vec<Value> = (0..tasks).map(|task| node.get(&format!("tasks/{task}/observations"))).collect();
+    json!({
+        "cluster_id": status["cluster_id"],
+        "settings": status["settings"],
+        "settings_revision": status["settings_revision"],
+        "proposal": proposal(node),
+        "observations": observations,
+    })
+}
+
+/// Whether `now` has all that `before` has. Objects may have gained fields.
+fn includes(now: &Value, before: &Value) -> bool {
+    match (now, before) {
+        (Value::Object(now), Value::Object(before)) => {
+            before.iter().all(|(name, before)| now.get(name).is_some_and(|now| includes(now, before)))
+        }
+        (Value::Array(now), Value::Array(before)) => {
+            now.len() == before.len() && now.iter().zip(before).all(|(now, before)| includes(now, before))
+        }
+        _ => now == before,
+    }
+}
+
+/// Writes down what a node has, ends it with `end`, and packs its data with the chain.
+async fn freeze_node(node: &mut Node, end: fn(&mut Node), chain: &Chain, folder: &Path, archive: &str) {
+    let answered = node.answered();
+    std::fs::write(folder.join("state.json"), state(node, answered.len()).to_string()).unwrap();
+    std::fs::write(folder.join("answered.json"), serde_json::to_vec(&answered).unwrap()).unwrap();
+    end(node);
+    std::fs::write(folder.join("chain.json"), chain.dump().await).unwrap();
+    let files = ["answered.json", "chain.json", "data", "join.json", "state.json"];
+    pack(folder, &files, &Release::selected().frozen().join(archive));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "`cargo xtask freeze` runs this with the program of a release"]
 async fn leaves_the_files_of_a_node() {
-    for name in PLUGINS {
-        std::fs::write(plugin(name).join("tested.txt"), tested(name)).unwrap();
-    }
+    let _alone = alone();
+    let program = releases::program("eigenshift");
     let folder = tempfile::tempdir().unwrap();
-    let chain = Chain::start(None).await;
-    chain.leave_stake_only_to_the_first().await;
-    let mut node = Node::new(folder.path(), &chain);
-    node.start(&["--found", "price-oracle"]);
-    for number in 0..4 {
+    let chain = Chain::new(&program).await;
+    let mut node = bootstrap(&program, Release::selected(), folder.path(), &chain).await;
+    for number in 1..4 {
         node.answer(&format!("request-{number}")).await;
     }
-    std::fs::write(frozen().join("answers.txt"), answers::lines(&node).join("\n") + "\n").unwrap();
-    let keep = async |archive: &str, answered: Vec<Answered>| {
-        std::fs::write(folder.path().join("chain.json"), chain.dump().await).unwrap();
-        std::fs::write(folder.path().join("answered.json"), serde_json::to_vec(&answered).unwrap()).unwrap();
-        pack(folder.path(), archive);
-    };
-    let answered = node.answered();
-    node.stop();
-    keep("stopped.tar.gz", answered).await;
-    node.start(&[]);
+    freeze_node(&mut node, Node::stop, &chain, folder.path(), "stopped.tar.gz").await;
+    node.start(&[]).await;
+    node.until("it has its tasks", |node| (node.answered().len() == 4).then_some(())).await;
     for number in 4..7 {
         node.answer(&format!("request-{number}")).await;
     }
-    let answered = node.answered();
-    node.kill();
-    keep("killed.tar.gz", answered).await;
+    node.until("the proposal is shown", proposal).await;
+    // The engine's test of the guard reads the signatures there.
+    let audit = folder.path().join("data/audit/00000001.jsonl");
+    let signatures = || std::fs::read_to_string(&audit).unwrap().matches(r#""event":"signature""#).count();
+    node.until("the audit trail has all signatures", |_| (signatures() == 7).then_some(())).await;
+    freeze_node(&mut node, Node::kill, &chain, folder.path(), "killed.tar.gz").await;
 }
 
 /// Starts today's program on the files of a node, which was the only one of its cluster.
-async fn goes_on(archive: &str) {
-    let _alone = process::alone();
-    let folder = tempfile::tempdir().unwrap();
-    run(Command::new("tar").arg("-xzf").arg(frozen().join(archive)).arg("-C").arg(folder.path()));
-    let chain = Chain::start(Some(&folder.path().join("chain.json"))).await;
-    let answered: Vec<Answered> =
-        serde_json::from_slice(&std::fs::read(folder.path().join("answered.json")).unwrap()).unwrap();
-    let mut node = Node::new(folder.path(), &chain);
-    node.start(&[]);
-    node.until("it leads", |node| node.status()["leads"].as_bool().filter(|leads| *leads)).await;
+async fn goes_on(release: Release, archive: &str) {
+    let _alone = alone();
+    let temporary = tempfile::tempdir().unwrap();
+    let folder = temporary.path();
+    run(Command::new("tar").arg("-xzf").arg(release.frozen().join(archive)).arg("-C").arg(folder));
+    if release != V0_1 {
+        for journal in ["data/raft/raft.journal", "data/avs/price-oracle/guard.journal"] {
+            let has_version_2 = std::fs::read(folder.join(journal)).unwrap().starts_with(b"EIGENJNL\0\0\0\x02");
+            assert!(has_version_2, "{journal}");
+        }
+    }
+    let chain = Chain::load(&folder.join("chain.json")).await;
+    let answered: Vec<Answered> = serde_json::from_value(read_json(&folder.join("answered.json"))).unwrap();
+    let mut node = Node::new(current(), release, folder, &chain);
+    node.start(&[]).await;
+    node.until("it has its tasks", |node| (node.answered().len() >= answered.len()).then_some(())).await;
     // The node can go on with a request that the release had no time for. So there may be a newer task already.
     let are_kept = |node: &Node| {
         let mut now = node.answered();
         let now = now.split_off(now.len().saturating_sub(answered.len()));
-        let is_kept = |(now, before): (&Answered, &Answered)| {
-            let fields = before.as_object().unwrap();
-            fields.iter().all(|(name, value)| now.get(name) == Some(value))
-        };
-        assert!(now.len() == answered.len() && now.iter().zip(&answered).all(is_kept), "{now:#?}\n{answered:#?}");
+        assert!(includes(&json!(now), &json!(answered)), "{now:#?}\n{answered:#?}");
     };
     are_kept(&node);
     node.answer("another-request").await;
     are_kept(&node);
+    if release != V0_1 {
+        node.until("the proposal is shown", proposal).await;
+        let now = state(&node, answered.len());
+        let before = read_json(&folder.join("state.json"));
+        assert!(includes(&now, &before), "{now:#}\n{before:#}");
+        assert_eq!(now["settings"]["ledger_version"], 3);
+        assert!(now["observations"].as_array().unwrap().iter().all(|task| task[0]["value"].is_string()), "{now:#}");
+        // The node has another port now. Without the operator's key, its membership still rests on the statement.
+        let statement = read_json(&folder.join("join.json"));
+        assert_eq!(node.status()["members"][0]["http_url"], statement["message"]["httpUrl"]);
+    }
     node.stop();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_of_0_1_that_was_stopped_goes_on() {
-    goes_on("stopped.tar.gz").await;
+    goes_on(V0_1, "stopped.tar.gz").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_of_0_1_that_was_killed_goes_on() {
-    goes_on("killed.tar.gz").await;
+    goes_on(V0_1, "killed.tar.gz").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_of_0_2_that_was_stopped_goes_on() {
+    goes_on(V0_2, "stopped.tar.gz").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_of_0_2_that_was_killed_goes_on() {
+    goes_on(V0_2, "killed.tar.gz").await;
+}
+
+/// The shape of the HTTP answers of a node that uses the features of `release`.
+async fn http_answers(program: &Path, release: Release) -> Vec<String> {
+    let _alone = alone();
+    let folder = tempfile::tempdir().unwrap();
+    let chain = Chain::new(program).await;
+    let node = bootstrap(program, release, folder.path(), &chain).await;
+    answers::lines(&node)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "`cargo xtask freeze` runs this with the program of a release"]
+async fn leaves_the_http_answers() {
+    let release = Release::selected();
+    let lines = http_answers(&releases::program("eigenshift"), release).await;
+    std::fs::write(release.frozen().join("answers.txt"), lines.join("\n") + "\n").unwrap();
+}
+
+async fn compare_http_answers(release: Release) {
+    let before = std::fs::read_to_string(release.frozen().join("answers.txt")).unwrap();
+    let now = http_answers(current(), release).await;
+    let gone: Vec<&str> = before.lines().filter(|line| !answers::has(&now, line)).collect();
+    assert!(gone.is_empty(), "programs that read the answers lose:\n{}", gone.join("\n"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn http_answers_have_all_fields_and_metrics_of_0_1() {
-    let _alone = process::alone();
-    let folder = tempfile::tempdir().unwrap();
-    let chain = Chain::start(None).await;
-    chain.leave_stake_only_to_the_first().await;
-    let mut node = Node::new(folder.path(), &chain);
-    node.start(&["--found", "price-oracle"]);
-    node.answer("request").await;
-    let now = answers::lines(&node);
-    let before = std::fs::read_to_string(frozen().join("answers.txt")).unwrap();
-    let gone: Vec<&str> = before.lines().filter(|line| !answers::has(&now, line)).collect();
-    assert!(gone.is_empty(), "programs that read the answers lose:\n{}", gone.join("\n"));
+    compare_http_answers(V0_1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn http_answers_have_all_fields_and_metrics_of_0_2() {
+    compare_http_answers(V0_2).await;
+}
+
+/// Copies a release's configuration into a folder, beside a link to its plugins. Returns the path of the file with every key.
+fn copy_configuration(release: Release, folder: &Path) -> PathBuf {
+    std::os::unix::fs::symlink(release.frozen().join("plugins"), folder.join("plugins")).unwrap();
+    std::fs::create_dir(folder.join("config")).unwrap();
+    for entry in std::fs::read_dir(release.frozen().join("config")).unwrap() {
+        let entry = entry.unwrap();
+        std::fs::copy(entry.path(), folder.join("config").join(entry.file_name())).unwrap();
+    }
+    folder.join("config/every-key.toml")
+}
+
+fn check_configuration(path: &Path) -> Finished {
+    let mut check = of_release(current(), path.parent().unwrap(), ["config", "check", "--config"]);
+    finish(check.arg(path), COMMAND_TIMEOUT)
 }
 
 /// The configuration has every key of the release. Two values were called good, although one is mistyped, and no node took the
@@ -136,42 +245,80 @@ async fn http_answers_have_all_fields_and_metrics_of_0_1() {
 #[test]
 fn a_configuration_with_every_key_of_0_1_is_good() {
     let folder = tempfile::tempdir().unwrap();
-    std::os::unix::fs::symlink(frozen().join("plugins"), folder.path().join("plugins")).unwrap();
-    std::fs::create_dir(folder.path().join("config")).unwrap();
-    for entry in std::fs::read_dir(frozen().join("config")).unwrap() {
-        let entry = entry.unwrap();
-        std::fs::copy(entry.path(), folder.path().join("config").join(entry.file_name())).unwrap();
-    }
-    let path = folder.path().join("config/every-key.toml");
-    let check = || {
-        let mut check = eigenshift(folder.path(), ["config", "check", "--config"]);
-        process::finish(check.arg(&path), Duration::from_secs(60))
-    };
-    let said = check().refused();
+    let path = copy_configuration(V0_1, folder.path());
+    let said = check_configuration(&path).refused();
     assert!(said.contains("line 26 (avs[0].verifier)") && said.contains("line 33 (manifest)"), "{said}");
     assert_eq!(said.lines().filter(|line| !line.starts_with("warning: ")).count(), 2, "{said}");
     let text = std::fs::read_to_string(&path).unwrap();
     let text = text.replace("7F9C33", "7f9C33").replace("max-value = \"0.1 ether\"", "max-value = \"0.5 ether\"");
     std::fs::write(&path, text).unwrap();
-    assert_eq!(check().good(), "The configuration is good.\n");
+    assert_eq!(check_configuration(&path).good(), "The configuration is good.\n");
 }
 
-const PLUGINS: [&str; 2] = ["incredible-squaring", "onchain-squares"];
+#[test]
+fn a_configuration_with_every_key_of_0_2_is_good() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = copy_configuration(V0_2, folder.path());
+    assert_eq!(check_configuration(&path).good(), "The configuration is good.\n");
+}
 
-fn plugin(name: &str) -> PathBuf {
-    frozen().join("plugins").join(name)
+/// The folders of a release's plugins.
+fn plugins(release: Release) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(release.frozen().join("plugins")).unwrap();
+    let folders: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
+    assert!(!folders.is_empty(), "release {} has no plugins", release.version);
+    folders
 }
 
 /// Runs a plugin's recorded tasks. Returns what is printed about them, without the time that each took: the answers and the fuel.
-fn tested(name: &str) -> String {
-    let said = process::finish(&mut eigenshift(&plugin(name), ["plugin", "test"]), Duration::from_secs(120)).good();
+fn tested(program: &Path, plugin: &Path) -> String {
+    let said = finish(&mut of_release(program, plugin, ["plugin", "test"]), COMMAND_TIMEOUT).good();
     let lines = said.lines().map(|line| line.rsplit_once("  memory ").map_or(line, |(line, _)| line));
     lines.map(|line| format!("{line}\n")).collect()
 }
 
 #[test]
-fn a_plugin_of_0_1_gives_the_same_answers_for_the_same_fuel() {
-    for name in PLUGINS {
-        assert_eq!(tested(name), std::fs::read_to_string(plugin(name).join("tested.txt")).unwrap(), "{name}");
+#[ignore = "`cargo xtask freeze` runs this with the program of a release"]
+fn leaves_the_results_of_its_plugins() {
+    for plugin in plugins(Release::selected()) {
+        std::fs::write(plugin.join("tested.txt"), tested(&releases::program("eigenshift"), &plugin)).unwrap();
     }
+}
+
+fn compare_plugins(release: Release) {
+    for plugin in plugins(release) {
+        let before = std::fs::read_to_string(plugin.join("tested.txt")).unwrap();
+        assert_eq!(tested(current(), &plugin), before, "{}", plugin.display());
+    }
+}
+
+#[test]
+fn a_plugin_of_0_1_gives_the_same_answers_for_the_same_fuel() {
+    compare_plugins(V0_1);
+}
+
+#[test]
+fn a_plugin_of_0_2_gives_the_same_answers_for_the_same_fuel() {
+    compare_plugins(V0_2);
+}
+
+/// Folder, language and template of each new project.
+const PROJECTS: [(&str, &str, &str); 5] = [
+    ("js", "js", "plain"),
+    ("python", "python", "plain"),
+    ("rust", "rust", "plain"),
+    ("rust-observe", "rust", "observe"),
+    ("rust-onchain", "rust", "onchain"),
+];
+
+/// `cargo xtask projects` builds and runs them.
+#[test]
+#[ignore = "`cargo xtask freeze` runs this with the program of a release"]
+fn leaves_new_projects() {
+    let folder = tempfile::tempdir().unwrap();
+    for (path, language, template) in PROJECTS {
+        let new = ["plugin", "new", "my-avs", "--lang", language, "--template", template, "--path", path];
+        finish(&mut of_release(&releases::program("eigenshift"), folder.path(), new), COMMAND_TIMEOUT).good();
+    }
+    pack(folder.path(), &PROJECTS.map(|(path, ..)| path), &Release::selected().frozen().join("projects.tar.gz"));
 }

@@ -193,9 +193,9 @@ pub(crate) type CallResult = Result<CallReply, Refusal>;
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
-    use std::path::Path;
     use std::process::Command;
 
+    use eigenshift_testing::releases::{Release, V0_1, V0_2};
     use eigenshift_types::frame;
     use serde::de::DeserializeOwned;
 
@@ -206,10 +206,19 @@ mod tests {
         frame::encode(WIRE_VERSION, &frame::decode::<T>(WIRE_VERSION, bytes, MAX_BODY_BYTES).unwrap())
     }
 
-    /// `testing/releases/0.1/messages.gz` has a line for each message of real nodes: its name, the request and the reply.
     #[test]
     fn messages_of_release_0_1_are_read_and_written_unchanged() {
-        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../testing/releases/0.1/messages.gz");
+        check_messages(V0_1);
+    }
+
+    #[test]
+    fn messages_of_release_0_2_are_read_and_written_unchanged() {
+        check_messages(V0_2);
+    }
+
+    /// A release's `messages.gz` has a line for each message of real nodes: its name, the request and the reply.
+    fn check_messages(release: Release) {
+        let file = release.frozen().join("messages.gz");
         let unpacked = Command::new("gzip").arg("-dc").arg(file).output().unwrap();
         let text = String::from_utf8(unpacked.stdout).unwrap();
         let mut names = BTreeMap::<&str, u32>::new();

@@ -302,3 +302,6 @@ impl AvsHandle {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

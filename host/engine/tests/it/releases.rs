@@ -1,17 +1,27 @@
-//! The signing guard of a node of release 0.1 that was killed: its newest records are only in the journal.
+//! The signing guard of a killed node of each release: its newest records are only in the journal.
 
-use std::path::Path;
 use std::process::Command;
 
 use eigenshift_engine::guard::{Guard, GuardError, GuardedTask, Owner, SignedResponse};
 use eigenshift_env::Env;
+use eigenshift_testing::releases::{Release, V0_1, V0_2};
 use eigenshift_types::{B256, NodeId, NodeKey, Service, TaskIndex};
 use serde_json::Value;
 
 #[test]
 fn no_answer_that_release_0_1_signed_gets_a_second_digest() {
+    // The last of seven signatures was not in the audit trail when the node was killed.
+    refuses_second_digests(V0_1, 6);
+}
+
+#[test]
+fn no_answer_that_release_0_2_signed_gets_a_second_digest() {
+    refuses_second_digests(V0_2, 7);
+}
+
+fn refuses_second_digests(release: Release, audited_signatures: usize) {
     let folder = tempfile::tempdir().unwrap();
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../testing/releases/0.1/killed.tar.gz");
+    let archive = release.frozen().join("killed.tar.gz");
     assert!(Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(folder.path()).status().unwrap().success());
     let data = folder.path().join("data");
     let key = NodeKey::from_seed(&std::fs::read(data.join("node.key")).unwrap().try_into().unwrap());
@@ -28,8 +38,7 @@ fn no_answer_that_release_0_1_signed_gets_a_second_digest() {
     let audit = std::fs::read_to_string(data.join("audit/00000001.jsonl")).unwrap();
     let lines = audit.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
     let signatures: Vec<Value> = lines.filter(|line| line["event"] == "signature").collect();
-    // The last one was not written when the node was killed.
-    assert_eq!(signatures.len(), 6);
+    assert_eq!(signatures.len(), audited_signatures);
     for line in signatures {
         let index = TaskIndex::try_from(line["task"].as_u64().unwrap()).unwrap();
         let [block] = guard.event_blocks(index).unwrap()[..] else { panic!("task {index} has another block") };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::sync::Arc;
@@ -19,7 +19,8 @@ use eigenshift_ledger::command::Claim;
 use eigenshift_ledger::{Command as LedgerCommand, Settings};
 use eigenshift_node::OperatorKeys;
 use eigenshift_node::local::{deploy_registry, register_operators, setup};
-use eigenshift_testing::anvil_program;
+use eigenshift_testing::process::{Alone, alone, free_port};
+use eigenshift_testing::{anvil_program, releases};
 use eigenshift_types::{NodeId, NodeKey, NodeSignature, frame};
 use serde_json::{Value, json};
 
@@ -32,15 +33,9 @@ pub fn new_release() -> PathBuf {
     env!("CARGO_BIN_EXE_member").into()
 }
 
-/// The program of the other release.
+/// The program of the selected release.
 pub fn old_release() -> PathBuf {
-    std::env::var_os("EIGENSHIFT_MEMBER").expect("EIGENSHIFT_MEMBER names the other release's program").into()
-}
-
-/// Returns ports that are free now, below those for outgoing connections.
-fn free_ports(count: usize) -> Vec<u16> {
-    let start = 30_000 + u16::try_from(std::process::id() % 1_000).unwrap();
-    (start..32_000).filter(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).take(count).collect()
+    releases::program("member")
 }
 
 struct Process {
@@ -67,11 +62,13 @@ pub struct Cluster {
     pub asked: usize,
     /// Options that differ from test to test: `plain`, `raft_url`, `snapshot_every`.
     options: Box<dyn Fn(u8, [u16; 3]) -> Value>,
+    _alone: Alone,
 }
 
 impl Cluster {
     /// Registers operators 1 to `operators` on a new chain. Starts none of them.
     pub async fn new(operators: u8, options: impl Fn(u8, [u16; 3]) -> Value + 'static) -> Self {
+        let permit = alone();
         let env = Env::real();
         let anvil = AnvilNode::start(&AnvilOptions::new(anvil_program()), &env).await.unwrap();
         let poll = EthereumOptions { poll_interval: Duration::from_millis(20), ..EthereumOptions::default() };
@@ -90,18 +87,17 @@ impl Cluster {
         // A task's reference block is older than the head, and must know all stakes.
         chain.raw_request("anvil_mine", json!(["0x3"])).await.unwrap();
         chain.raw_request("evm_setIntervalMining", json!([1])).await.unwrap();
-        let ports = free_ports(usize::from(operators) * 3);
-        let member =
-            |(operator, ports): (u8, &[u16])| (operator, Member { ports: ports.try_into().unwrap(), process: None });
+        let member = |operator: u8| (operator, Member { ports: [(); 3].map(|()| free_port()), process: None });
         Self {
             http: HttpClient::new(&env),
             env,
             anvil,
             registry,
             folder: tempfile::tempdir().unwrap(),
-            members: (1..=operators).zip(ports.chunks(3)).map(member).collect(),
+            members: (1..=operators).map(member).collect(),
             asked: 0,
             options: Box::new(options),
+            _alone: permit,
         }
     }
 

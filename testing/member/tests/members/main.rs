@@ -1,4 +1,6 @@
 //! Nodes of two releases run side by side. `cargo xtask mixed` runs this with the programs of both.
+//!
+//! Tests with `_0_1` in their names run only with release 0.1.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -9,8 +11,10 @@
 
 mod cluster;
 mod messages;
+mod operators;
 
 use eigenshift_ledger::settings::Expiry;
+use eigenshift_testing::releases::{Release, V0_1};
 use serde_json::json;
 
 use cluster::{Cluster, new_release, old_release};
@@ -29,7 +33,7 @@ async fn half_and_half() -> Cluster {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the program of another release: `cargo xtask mixed`"]
-async fn members_of_two_releases_answer_tasks_while_they_are_killed_upgraded_and_taken_back() {
+async fn members_of_two_releases_answer_tasks_while_they_are_killed_upgraded_and_rolled_back() {
     let (old, new) = (old_release(), new_release());
     let mut cluster = half_and_half().await;
     for _ in 0..8 {
@@ -45,6 +49,12 @@ async fn members_of_two_releases_answer_tasks_while_they_are_killed_upgraded_and
         cluster.until_voters(4).await;
         cluster.answer().await;
     }
+    // Release 0.1 knows neither ledger version 3 nor journal version 2.
+    let knows_formats = Release::selected() != V0_1;
+    if knows_formats {
+        cluster.change_settings(1, &[1, 2, 3, 4], |settings| settings.ledger_version = 3).await;
+        cluster.answer().await;
+    }
     // One after the other gets the new release.
     for operator in [1, 2] {
         cluster.stop(operator);
@@ -58,12 +68,14 @@ async fn members_of_two_releases_answer_tasks_while_they_are_killed_upgraded_and
     cluster.start(3, &old);
     cluster.until_voters(4).await;
     cluster.answer().await;
-    // After a crash, only the new release knows what the journal has.
+    // After a crash, that takes a release that can read the journal.
     cluster.kill(4);
     cluster.start(4, &old);
-    let said = cluster.refusal(4);
-    assert!(said.contains("its journal is missing, or has another length"), "{said}");
-    cluster.start(4, &new);
+    if !knows_formats {
+        let said = cluster.refusal(4);
+        assert!(said.contains("its journal is missing, or has another length"), "{said}");
+        cluster.start(4, &new);
+    }
     cluster.until_voters(4).await;
     cluster.answer().await;
     cluster.check_signatures();
@@ -88,8 +100,8 @@ async fn upgrade_the_last(mut cluster: Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the program of another release: `cargo xtask mixed`"]
-async fn a_new_ledger_version_halts_only_the_member_that_does_not_know_it() {
+#[ignore = "needs the program of release 0.1: `cargo xtask mixed`"]
+async fn ledger_version_3_halts_only_the_member_of_0_1() {
     let mut cluster = all_but_one_upgraded().await;
     cluster.change_settings(1, &[1, 3, 4], |settings| settings.ledger_version = 3).await;
     let halts = "sets ledger version 3, which this version of EigenShift does not support; upgrade this node";
@@ -100,8 +112,8 @@ async fn a_new_ledger_version_halts_only_the_member_that_does_not_know_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the program of another release: `cargo xtask mixed`"]
-async fn an_old_member_refuses_a_snapshot_of_a_new_ledger_version() {
+#[ignore = "needs the program of release 0.1: `cargo xtask mixed`"]
+async fn a_member_of_0_1_refuses_a_snapshot_of_ledger_version_3() {
     let mut cluster = all_but_one_upgraded().await;
     cluster.stop(2);
     cluster.change_settings(1, &[1, 3, 4], |settings| settings.ledger_version = 3).await;

@@ -1,6 +1,6 @@
 //! Record what the nodes of a release say to each other.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use alloy_primitives::hex;
 use bytes::Bytes;
 use eigenshift_ledger::settings::Expiry;
+use eigenshift_testing::releases::Release;
 use eigenshift_types::frame;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
@@ -21,9 +22,7 @@ use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::cluster::{Cluster, old_release};
-
-/// As many examples of each message are kept.
-const EXAMPLES: usize = 2;
+use crate::operators::Operators;
 
 /// The parts of a request that name it.
 #[derive(Deserialize)]
@@ -55,8 +54,50 @@ impl Call {
     }
 }
 
-/// Pairs of request and reply, by name.
-type Seen = Arc<Mutex<BTreeMap<String, Vec<(Bytes, Bytes)>>>>;
+/// A request and its reply.
+type Exchange = (Bytes, Bytes);
+
+/// The first and the longest exchange, by name and by whether the reply is a refusal. The longest has the most optional fields.
+type Seen = Arc<Mutex<BTreeMap<(String, bool), [Exchange; 2]>>>;
+
+fn remember(seen: &Seen, question: Bytes, answer: Bytes) {
+    let name = match frame::decode::<Request>(1, &question, usize::MAX) {
+        Ok(request) => request.call.name(),
+        Err(_) => "heartbeats".to_owned(),
+    };
+    let is_refusal = matches!(frame::decode::<Result<IgnoredAny, IgnoredAny>>(1, &answer, usize::MAX), Ok(Err(_)));
+    let exchange = (question, answer);
+    let length = |exchange: &Exchange| exchange.0.len() + exchange.1.len();
+    let mut seen = seen.lock().unwrap();
+    let [_, longest] = seen.entry((name, is_refusal)).or_insert_with(|| [exchange.clone(), exchange.clone()]);
+    if length(&exchange) > length(longest) {
+        *longest = exchange;
+    }
+}
+
+/// Returns a line for each exchange: name, request and reply. Each of `expected` must have had a reply that is no refusal.
+fn lines(seen: &Seen, expected: &[&str]) -> BTreeSet<String> {
+    let seen = seen.lock().unwrap();
+    for name in expected {
+        assert!(seen.contains_key(&((*name).to_owned(), false)), "no {name} among {:?}", seen.keys());
+    }
+    let mut lines = BTreeSet::new();
+    for ((name, _), exchanges) in seen.iter() {
+        for (question, answer) in exchanges {
+            lines.insert(format!("{name} {} {}\n", hex::encode(question), hex::encode(answer)));
+        }
+    }
+    lines
+}
+
+/// Starts a proxy that records the messages to a node's Raft port. Returns its URL.
+fn recording_proxy(node: u16, seen: &Seen) -> String {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(record(TcpListener::from_std(listener).unwrap(), node, Arc::clone(seen)));
+    url
+}
 
 /// Passes messages on to a node, and remembers them.
 async fn record(listener: TcpListener, node: u16, seen: Seen) {
@@ -77,15 +118,7 @@ async fn record(listener: TcpListener, node: u16, seen: Seen) {
                         sender.send_request(hyper::Request::from_parts(head, Full::new(question.clone()))).await?;
                     let (head, body) = response.into_parts();
                     let answer = body.collect().await?.to_bytes();
-                    let name = match frame::decode::<Request>(1, &question, usize::MAX) {
-                        Ok(request) => request.call.name(),
-                        Err(_) => "heartbeats".to_owned(),
-                    };
-                    let mut seen = seen.lock().unwrap();
-                    let examples = seen.entry(name).or_default();
-                    if examples.len() < EXAMPLES {
-                        examples.push((question, answer.clone()));
-                    }
+                    remember(&seen, question, answer.clone());
                     Ok::<_, hyper::Error>(hyper::Response::from_parts(head, Full::new(answer)))
                 }
             });
@@ -99,25 +132,16 @@ async fn record(listener: TcpListener, node: u16, seen: Seen) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "`cargo xtask freeze` runs this with the program of a release"]
-async fn leaves_the_messages_between_nodes() {
+/// The messages of Raft, and those of nodes with native logic.
+async fn of_members() -> BTreeSet<String> {
     let seen = Seen::default();
-    let listeners: Arc<Mutex<Vec<(u8, u16)>>> = Arc::default();
     let recorded = Arc::clone(&seen);
-    let known = Arc::clone(&listeners);
-    // Each node is reached only through a listener that records.
+    let proxies = Mutex::new(BTreeMap::<u8, String>::new());
+    // Each node is reached only through its proxy.
     let through = move |operator: u8, ports: [u16; 3]| {
-        let mut known = known.lock().unwrap();
-        let port = known.iter().find(|(number, _)| *number == operator).map(|(_, port)| *port).unwrap_or_else(|| {
-            let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-            listener.set_nonblocking(true).unwrap();
-            let port = listener.local_addr().unwrap().port();
-            tokio::spawn(record(TcpListener::from_std(listener).unwrap(), ports[0], Arc::clone(&recorded)));
-            known.push((operator, port));
-            port
-        });
-        json!({ "plain": true, "raft_url": format!("http://127.0.0.1:{port}"), "snapshot_every": 16 })
+        let mut proxies = proxies.lock().unwrap();
+        let url = proxies.entry(operator).or_insert_with(|| recording_proxy(ports[0], &recorded)).clone();
+        json!({ "plain": true, "raft_url": url, "snapshot_every": 16 })
     };
     let program = old_release();
     let mut cluster = Cluster::new(4, through).await;
@@ -146,21 +170,39 @@ async fn leaves_the_messages_between_nodes() {
     let leader = cluster.leader().await;
     cluster.kill(leader);
     cluster.answer().await;
+    lines(
+        &seen,
+        &["Append", "Vote", "PreVote", "Transfer", "Snapshot", "Propose", "Ask-join", "Probe", "LastVote", "Approved"],
+    )
+}
 
-    let seen = seen.lock().unwrap();
-    let names: Vec<&str> = seen.keys().map(String::as_str).collect();
-    for expected in
-        ["Append", "Vote", "PreVote", "Transfer", "Snapshot", "Propose", "Ask-join", "Probe", "LastVote", "Approved"]
-    {
-        assert!(names.contains(&expected), "no {expected} among {names:?}");
-    }
-    let line = |(name, (question, answer)): (&String, &(Bytes, Bytes))| {
-        format!("{name} {} {}\n", hex::encode(question), hex::encode(answer))
-    };
-    let lines: String =
-        seen.iter().flat_map(|(name, examples)| examples.iter().map(move |one| (name, one))).map(line).collect();
-    let folder = std::path::PathBuf::from(std::env::var_os("EIGENSHIFT_FROZEN").unwrap());
-    let file = std::fs::File::create(folder.join("messages.gz")).unwrap();
+/// The messages about statements, observations and settings. The `member` program has only the API of release 0.1, so these need the
+/// `eigenshift` program.
+async fn of_operators() -> BTreeSet<String> {
+    let seen = Seen::default();
+    let mut operators = Operators::new(|port| recording_proxy(port, &seen)).await;
+    operators.start(1, &["--found", "price-oracle"]).await;
+    operators.start(2, &[]).await;
+    // Operator 2 forwards the statement to the leader, which needs the approval of operator 2.
+    operators.sign_statement(3);
+    operators.start(3, &[]).await;
+
+    operators.command(2, &["task", "send", "EUR/USD", "--wait"]);
+    operators.get(1, "/v1/avs/price-oracle/tasks/0/answers").await.unwrap();
+    operators.command(1, &["cluster", "set", "expiry=5m"]);
+    lines(
+        &seen,
+        &["Ask-join-statement", "Ask-approve-statement", "Ask-observe", "Ask-stance", "Ask-time", "Ask-answer"],
+    )
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "`cargo xtask freeze` runs this with the programs of a release"]
+async fn leaves_the_messages_between_nodes() {
+    let mut all = of_members().await;
+    all.extend(of_operators().await);
+    let lines: String = all.into_iter().collect();
+    let file = std::fs::File::create(Release::selected().frozen().join("messages.gz")).unwrap();
     let mut gzip = Command::new("gzip").args(["-9", "-n"]).stdin(Stdio::piped()).stdout(file).spawn().unwrap();
     gzip.stdin.take().unwrap().write_all(lines.as_bytes()).unwrap();
     assert!(gzip.wait().unwrap().success());

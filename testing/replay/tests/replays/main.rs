@@ -11,13 +11,19 @@ mod random;
 
 use std::collections::BTreeSet;
 use std::io::Write;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+
+use eigenshift_testing::releases::{self, Release, V0_1, V0_2};
 
 use random::Log;
 
 /// The commands that a cluster accepts after its bootstrap. A log that leaves one out shows nothing about it.
 const COMMANDS: usize = 26;
+
+/// The rules that ledger version 3 adds.
+const RULES_OF_VERSION_3: usize = 2;
 
 /// What a program makes of a log: a line for each entry.
 fn replay(program: &Path, log: &str) -> Vec<String> {
@@ -44,32 +50,41 @@ fn compare(what: &str, log: &str, expected: &[String]) {
     assert_eq!((log.lines().count(), expected.len()), (found.len(), found.len()), "{what}: answers are missing");
 }
 
-/// Random logs, and the commands that were accepted in them.
-fn logs(seeds: std::ops::Range<u64>, steps: usize) -> (Vec<Log>, BTreeSet<&'static str>) {
-    let logs: Vec<Log> = seeds.map(|seed| Log::new(seed, steps)).collect();
-    let accepted = logs.iter().flat_map(|log| log.accepted.iter().copied()).collect();
-    (logs, accepted)
+/// The highest ledger version that a release knows.
+fn newest_version(release: Release) -> u32 {
+    if release == V0_1 { 2 } else { 3 }
 }
 
-fn of_other_release() -> PathBuf {
-    std::env::var_os("EIGENSHIFT_REPLAY").expect("EIGENSHIFT_REPLAY names the other release's program").into()
+fn logs(seeds: Range<u64>, steps: usize, newest_version: u32) -> Vec<Log> {
+    seeds.map(|seed| Log::new(seed, steps, newest_version)).collect()
+}
+
+fn accepted(logs: &[Log]) -> BTreeSet<&'static str> {
+    logs.iter().flat_map(|log| log.accepted.iter().copied()).collect()
+}
+
+fn rules_of_version_3(logs: &[Log]) -> BTreeSet<&'static str> {
+    logs.iter().flat_map(|log| log.rules_of_version_3.iter().copied()).collect()
 }
 
 #[test]
 #[ignore = "needs the program of another release: `cargo xtask mixed`"]
 fn two_releases_make_the_same_of_random_and_damaged_commands() {
-    let other = of_other_release();
-    let (logs, accepted) = logs(0..16, 600);
-    assert_eq!(accepted.len(), COMMANDS, "{accepted:?}");
-    for (seed, log) in logs.iter().enumerate() {
+    let mut all = logs(0..16, 600, 2);
+    assert_eq!(accepted(&all).len(), COMMANDS, "{:?}", accepted(&all));
+    if newest_version(Release::selected()) >= 3 {
+        all.extend(logs(16..22, 600, 3));
+        assert_eq!(rules_of_version_3(&all).len(), RULES_OF_VERSION_3, "{:?}", rules_of_version_3(&all));
+    }
+    for (seed, log) in all.iter().enumerate() {
         let text = log.text();
-        compare(&format!("seed {seed}"), &text, &replay(&other, &text));
+        compare(&format!("seed {seed}"), &text, &replay(&releases::program("replay"), &text));
     }
 }
 
-/// The log of a release, and what that release made of it.
-fn frozen(release: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../releases").join(release).join("ledger.tar.gz")
+/// The logs of a release, and what that release made of them.
+fn frozen(release: Release) -> PathBuf {
+    release.frozen().join("ledger.tar.gz")
 }
 
 fn tar(arguments: &[&str], archive: &Path, folder: &Path) {
@@ -84,30 +99,41 @@ fn tar(arguments: &[&str], archive: &Path, folder: &Path) {
 #[test]
 #[ignore = "`cargo xtask freeze` runs this with the program of a release"]
 fn leaves_a_log_and_the_answers_to_it() {
+    let release = Release::selected();
     let folder = tempfile::tempdir().unwrap();
-    let tries = (0..).step_by(4).map(|seed| logs(seed..seed + 4, 500));
-    let (logs, _) = tries.into_iter().find(|(_, accepted)| accepted.len() == COMMANDS).unwrap();
+    let mut tries = (0..400).step_by(4).map(|seed| logs(seed..seed + 4, 500, newest_version(release)));
+    let logs = tries
+        .find(|logs| accepted(logs).len() == COMMANDS && rules_of_version_3(logs).len() == RULES_OF_VERSION_3)
+        .expect("no four logs have all commands and rules");
     for (number, log) in logs.iter().enumerate() {
         let text = log.text();
-        let answers = replay(&of_other_release(), &text).join("\n");
+        let answers = replay(&releases::program("replay"), &text).join("\n");
         std::fs::write(folder.path().join(format!("{number}.log")), text).unwrap();
         std::fs::write(folder.path().join(format!("{number}.answers")), answers).unwrap();
     }
-    let release = std::env::var("EIGENSHIFT_RELEASE").unwrap();
     tar(
         &["--sort=name", "--mtime=@0", "--owner=0", "--group=0", "-I", "gzip -9", "-cf"],
-        &frozen(&release),
+        &frozen(release),
         folder.path(),
     );
 }
 
-#[test]
-fn the_log_of_0_1_has_the_answers_and_digests_of_0_1() {
+fn compare_frozen_logs(release: Release) {
     let folder = tempfile::tempdir().unwrap();
-    tar(&["-xzf"], &frozen("0.1"), folder.path());
+    tar(&["-xzf"], &frozen(release), folder.path());
     for number in 0..4 {
         let read = |kind: &str| std::fs::read_to_string(folder.path().join(format!("{number}.{kind}"))).unwrap();
         let answers: Vec<String> = read("answers").lines().map(str::to_owned).collect();
         compare(&format!("log {number}"), &read("log"), &answers);
     }
+}
+
+#[test]
+fn the_log_of_0_1_has_the_answers_and_digests_of_0_1() {
+    compare_frozen_logs(V0_1);
+}
+
+#[test]
+fn the_log_of_0_2_has_the_answers_and_digests_of_0_2() {
+    compare_frozen_logs(V0_2);
 }

@@ -8,7 +8,7 @@ use eigenshift_ledger::command::{
     Cause, Claim, ComplaintKind, Obstacle, PlanTask, ProposeBundle, Publication, Shadow, activation_hash, shadow_hash,
 };
 use eigenshift_ledger::settings::{Expiry, Mode, Order, Policy};
-use eigenshift_ledger::{Command, LedgerEntry, Payload, Reply, SignedCommand, TriggerId};
+use eigenshift_ledger::{Command, LedgerEntry, Payload, Reply, Settings, SignedCommand, TriggerId};
 use eigenshift_testing::ledger::{CLUSTER, EPOCH, Sim, block, digest, key, service, sign_hash};
 use eigenshift_types::logic::Trigger;
 use eigenshift_types::{CommandId, NodeId, Outcome, Stake, TaskIndex, frame};
@@ -24,8 +24,12 @@ const BUNDLES: [u8; 3] = [0xb0, 0xb1, 0xb2];
 pub struct Log {
     sim: Sim,
     dice: StdRng,
+    /// The highest ledger version to which the log may upgrade.
+    newest_version: u32,
     /// The commands that were accepted.
     pub accepted: BTreeSet<&'static str>,
+    /// The rules of ledger version 3 that decided a command.
+    pub rules_of_version_3: BTreeSet<&'static str>,
 }
 
 fn triggers(sim: &Sim, task: TaskIndex, kind: u8) -> TriggerId {
@@ -43,7 +47,7 @@ fn triggers(sim: &Sim, task: TaskIndex, kind: u8) -> TriggerId {
 
 impl Log {
     /// Makes a log of this length. Equal seeds give equal logs.
-    pub fn new(seed: u64, steps: usize) -> Self {
+    pub fn new(seed: u64, steps: usize, newest_version: u32) -> Self {
         let mut dice = StdRng::seed_from_u64(seed);
         let publishers = vec![Sim::empty().operators[3].address()];
         let sim = Sim::with(|settings| {
@@ -57,7 +61,8 @@ impl Log {
             settings.rotation.policy =
                 *[Policy::AfterTask, Policy::Every(2), Policy::Sticky].choose(&mut dice).unwrap();
         });
-        let mut log = Self { sim, dice, accepted: BTreeSet::new() };
+        let mut log =
+            Self { sim, dice, newest_version, accepted: BTreeSet::new(), rules_of_version_3: BTreeSet::new() };
         (0..steps).for_each(|_| log.step());
         log
     }
@@ -134,12 +139,29 @@ impl Log {
             }
             _ => {
                 let (kind, author, command) = self.command();
+                let before = self.settings_now();
                 let reply =
                     if self.once_in(8) { self.log_damaged(author, &command) } else { self.log(author, &command) };
                 if matches!(reply, Reply::Accepted(_)) {
                     self.accepted.insert(kind);
                 }
+                if before.ledger_version >= 3 {
+                    self.note_rules_of_version_3(&before, &reply);
+                }
             }
+        }
+    }
+
+    fn settings_now(&self) -> Settings {
+        self.sim.state().settings.clone().unwrap()
+    }
+
+    fn note_rules_of_version_3(&mut self, before: &Settings, reply: &Reply) {
+        if self.settings_now().registry != before.registry {
+            self.rules_of_version_3.insert("the registry can change");
+        }
+        if format!("{reply:?}").contains("the ledger version cannot go back") {
+            self.rules_of_version_3.insert("the version cannot go back");
         }
     }
 
@@ -265,10 +287,7 @@ impl Log {
                 let digest = if self.dice.random() { right } else { self.hash() };
                 ("StateDigest", anyone, Command::StateDigest { index, digest })
             }
-            _ => {
-                let settings = self.sim.state().settings.clone().unwrap();
-                ("Bootstrap", leader, self.sim.bootstrap(settings))
-            }
+            _ => ("Bootstrap", leader, self.sim.bootstrap(self.settings_now())),
         };
         (name, if self.once_in(10) { anyone } else { author }, command)
     }
@@ -317,16 +336,20 @@ impl Log {
         }))
     }
 
-    /// Settings of the ledger version that the cluster has.
+    /// Other settings, of a ledger version that the log may have.
     fn settings(&mut self) -> Command {
-        let mut settings = self.sim.state().settings.clone().unwrap();
-        match self.dice.random_range(0..6) {
+        let mut settings = self.settings_now();
+        let cases = if self.newest_version >= 3 { 11 } else { 6 };
+        match self.dice.random_range(0..cases) {
             0 => settings.quorums.thresholds = vec![self.dice.random_range(40..102)],
             1 => settings.expiry = Expiry::Ms(self.dice.random_range(0..3)),
             2 => settings.retention = self.dice.random_range(4..20),
             3 => settings.registry = Address::repeat_byte(8).into(),
             4 => settings.max_open_tasks = self.dice.random_range(0..9),
-            _ => settings.trial.disagreements = self.dice.random_range(0..4),
+            5 => settings.trial.disagreements = self.dice.random_range(0..4),
+            6..8 => settings.registry = Address::repeat_byte(self.dice.random_range(1..8)).into(),
+            // An upgrade, or an attempt to go back.
+            _ => settings.ledger_version = if settings.ledger_version == 2 { 3 } else { 2 },
         }
         let revision = self.sim.state().settings_revision + u64::from(!self.once_in(8));
         let approvals = self.sim.approvals(Claim::Settings { revision, digest: settings.digest() });

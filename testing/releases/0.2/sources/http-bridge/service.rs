@@ -1,0 +1,84 @@
+//! The conversation with the service: what it gets, and how its answers are read.
+
+use std::fmt::Arguments;
+
+use eigenshift_guest::alloy_primitives::hex;
+use eigenshift_guest::http::Request;
+use eigenshift_guest::{OutsideError, Task, TaskError, warn};
+use serde_json::json;
+use serde_json::value::RawValue;
+
+use crate::abi;
+use crate::settings::{Answer, Question, Settings};
+
+/// Longest answer that the host accepts, in bytes.
+const MAX_ANSWER: usize = 16 * 1024;
+
+/// Asks the service for the answers to a task.
+pub fn ask(settings: &Settings, task: &Task<Question>) -> Result<Vec<Answer>, TaskError> {
+    let request = Request::post(&settings.url, question(task)).header("content-type", "application/json");
+    let response = request.send().map_err(|OutsideError { why, .. }| {
+        let url = &settings.url;
+        later(
+            "service-unreachable",
+            format_args!(
+                "{url}: {why}; start the service, and allow its address with http-addresses in eigenshift.toml"
+            ),
+        )
+    })?;
+    if !(200..300).contains(&response.status) {
+        return Err(later(
+            "service-status",
+            format_args!("the service returned the status {}; see its log", response.status),
+        ));
+    }
+    answers(settings, task.index, &response.body)
+}
+
+/// Returns what the service gets.
+pub fn question(task: &Task<Question>) -> String {
+    json!({
+        "task": task.index,
+        "block": { "number": task.reference_block.number, "hash": task.reference_block.hash.to_string() },
+        "time": task.reference_time,
+        "request": task.request.fields,
+        "raw": hex::encode_prefixed(&task.request.bytes),
+    })
+    .to_string()
+}
+
+/// Reads what the service returned: an answer, or a list of answers with different response keys.
+pub fn answers(settings: &Settings, task: u32, body: &[u8]) -> Result<Vec<Answer>, TaskError> {
+    let unusable = |why: String| later("service-answer", format_args!("{why}; correct the service"));
+    let one = |json| answer(settings, task, json).map_err(unusable);
+    match serde_json::from_slice::<Vec<&RawValue>>(body) {
+        Ok(list) if list.is_empty() => Err(TaskError::NotApplicable("the service has no answer".to_owned())),
+        Ok(list) if list.len() > 1 && !settings.has_keys() => {
+            Err(unusable("several answers need config.key in avs.toml".to_owned()))
+        }
+        Ok(list) => list.into_iter().map(one).collect(),
+        Err(_) => {
+            let wrong = |_| unusable("the answer is not JSON: check the service, and its URL".to_owned());
+            let json = serde_json::from_slice(body).map_err(wrong)?;
+            Ok(vec![one(json)?])
+        }
+    }
+}
+
+fn answer(settings: &Settings, task: u32, json: &RawValue) -> Result<Answer, String> {
+    let bytes = abi::from_json(&settings.answer, json)?.abi_encode();
+    if bytes.len() > MAX_ANSWER {
+        return Err(format!("the answer has {} bytes, more than {MAX_ANSWER}", bytes.len()));
+    }
+    let answer = settings.answer(&bytes).map_err(|error| error.to_string())?;
+    // The cluster would blame the plugin for an answer that it refuses, and take its version back.
+    answer.check(task).map_err(|rejection| rejection.to_string())?;
+    Ok(answer)
+}
+
+/// Makes the host ask again, until the task ends. The host writes the reason only to detailed logs, so it is logged here
+/// too.
+fn later(code: &str, why: Arguments<'_>) -> TaskError {
+    warn!("{code}: {why}");
+    TaskError::Other(format!("{code}: {why}"))
+}
