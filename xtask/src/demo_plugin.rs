@@ -3,21 +3,23 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
-use sha2::{Digest, Sha256};
-
-use crate::guests;
-use crate::place::{self, Place};
+use eigenshift_testing::setup::guests;
+use eigenshift_testing::setup::place::{self, Place};
+use eigenshift_testing::setup::sources;
 
 /// All that the plugin is made from. Its tests are not.
-const SOURCES: [&str; 8] = [
+const SOURCES: [&str; 11] = [
     "plugins/price-oracle/Cargo.toml",
     "plugins/price-oracle/avs.toml",
     "plugins/price-oracle/src",
     "plugins/price-oracle-live",
     "plugins/Cargo.toml",
     "plugins/Cargo.lock",
-    "sdk-guest/rust",
-    "wit/*.wit",
+    "sdk-guest/rust/Cargo.toml",
+    "sdk-guest/rust/src",
+    "wit/v0.1",
+    "wit/observation-v0.1",
+    "wit/deps",
 ];
 const FILES: [&str; 4] =
     ["price-oracle.wasm", "price-oracle.avs.toml", "price-oracle-live.wasm", "price-oracle-live.avs.toml"];
@@ -29,16 +31,7 @@ fn folder(place: &Place) -> PathBuf {
 }
 
 fn hash(place: &Place) -> Result<String> {
-    let mut list = place.child("git", &place.root);
-    list.args(["ls-files", "--cached", "--others", "--exclude-standard", "--"]).args(SOURCES);
-    let mut hasher = Sha256::new();
-    for path in place::run_quietly(&mut list, "git ls-files")?.lines() {
-        // A file that was deleted, but not yet in git.
-        let Ok(bytes) = std::fs::read(place.root.join(path)) else { continue };
-        hasher.update(format!("{path} {}\n", bytes.len()));
-        hasher.update(bytes);
-    }
-    Ok(hasher.finalize().iter().map(|byte| format!("{byte:02x}")).collect())
+    sources::hash(&place.root, &SOURCES)
 }
 
 /// Builds the plugin, and stores it with the sources.

@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail, ensure};
+use eigenshift_testing::setup::place::{self, Place};
 
-use crate::place::{self, Place};
-use crate::suite;
+use crate::checks;
 
 /// What cargo-fuzz passes to the compiler: libFuzzer learns which code an input has reached, and the address sanitizer finds wrong
 /// accesses to memory.
@@ -26,24 +26,20 @@ const FLAGS: [&str; 9] = [
 const TIMEOUT_SECONDS: u32 = 20;
 const MEMORY_MB: u32 = 2048;
 
-/// Time for each target in `cargo xtask test`.
+/// Time for each target in the stage `fuzz`.
 const SHORT_SECONDS: u32 = 5;
 
 /// Time for each target in `cargo xtask fuzz`, if no other is given.
 const LONG_SECONDS: u32 = 600;
 
-/// Cargo's profiles for long runs, and for `cargo xtask test`. There, the build takes longer than the runs.
+/// Cargo's profiles for long runs, and for the stage `fuzz`. There, the build takes longer than the runs.
 const LONG: &str = "release";
 const SHORT: &str = "short";
-
-/// Builds all targets for [`stage`].
-pub fn build(place: &Place) -> Result<()> {
-    Targets::build(place, SHORT, None).map(drop)
-}
 
 /// Runs each target for a short time. New inputs are deleted, so that every run starts from the
 /// committed corpus.
 pub fn stage(place: &Place) -> Result<()> {
+    checks::lints(place, &folder(place))?;
     let targets = Targets::build(place, SHORT, None)?;
     let scratch = targets.output.join("scratch");
     for name in &targets.names {
@@ -132,7 +128,6 @@ impl Targets {
         let output = place.root.join("target/fuzz");
         let triple = host_triple()?;
         let mut build = place.cargo(&folder);
-        suite::lint(&mut build)?;
         // With `--target`, build scripts and macros do without the flags.
         build
             .args(["build", "--profile", profile, "--locked", "--quiet", "--target", &triple, "--target-dir"])

@@ -3,8 +3,7 @@
 use std::process::Command;
 
 use anyhow::{Context, Result};
-
-use crate::place::{self, Place};
+use eigenshift_testing::setup::place::{self, Place};
 
 pub fn check(place: &Place) -> Result<()> {
     let folder = place.target().join("installed");

@@ -5,12 +5,11 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::{Context, Result};
+use eigenshift_testing::setup::guests::Guest;
+use eigenshift_testing::setup::packages;
+use eigenshift_testing::setup::place::{self, Place};
 
-use crate::guests::Guest;
-use crate::packages;
-use crate::place::{self, Place};
-use crate::suite::Suite;
-use crate::walkthroughs;
+use crate::suite::{Group, Options, Suite};
 
 /// A plugin, and how to build it.
 struct Plugin {
@@ -140,19 +139,18 @@ fn python(place: &Place, source: &Path, folder: &Path) -> Result<()> {
     place::run_quietly(&mut componentize, "componentize-py").map(drop)
 }
 
-/// Builds the plugins, compares them with the one in Rust, and runs the walkthroughs of the documentation.
+/// Builds the plugins, and compares them with the one in Rust.
 pub fn stage(place: &Place) -> Result<()> {
     build(place)?;
     let report = place.root.join("target/xtask/languages.txt");
     std::fs::create_dir_all(report.parent().unwrap_or(&place.root))?;
     drop(std::fs::remove_file(&report));
-    let variables = [("EIGENSHIFT_LANGUAGES", &report)];
-    let filter = "test(/^languages::/) | test(/^author::the_template_that_observes/)";
-    Suite::build(place)?.run_ignored("the plugins in every language", filter, 2, variables)?;
+    let options = Options { variables: vec![("EIGENSHIFT_LANGUAGES", report.clone())], ..Options::default() };
+    Suite::build(place)?.run_group(Group::Languages, |_| true, &options)?;
     let figures =
         std::fs::read_to_string(&report).context("the test of the languages did not run: it left no figures")?;
     print!("{figures}");
-    walkthroughs::run(place)
+    Ok(())
 }
 
 #[cfg(test)]

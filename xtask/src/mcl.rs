@@ -3,9 +3,8 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
-
-use crate::packages;
-use crate::place::{self, Place};
+use eigenshift_testing::setup::packages;
+use eigenshift_testing::setup::place::{self, Place};
 
 /// The crate that measures. It is a workspace of its own.
 pub fn folder(place: &Place) -> PathBuf {

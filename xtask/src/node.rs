@@ -11,9 +11,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-
-use crate::chain_tools;
-use crate::place::{self, Place};
+use eigenshift_testing::setup::chain_tools;
+use eigenshift_testing::setup::place::{self, Place};
 
 /// The chain's port. The usual one may belong to another program.
 const CHAIN: &str = "18545";

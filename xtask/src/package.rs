@@ -8,10 +8,9 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 use eigenshift_build::Library;
+use eigenshift_testing::setup::packages::{self, Tool};
+use eigenshift_testing::setup::place::{self, Place};
 use sha2::{Digest, Sha256};
-
-use crate::packages;
-use crate::place::{self, Place, Tool};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -149,7 +148,7 @@ impl<'a> Parts<'a> {
         let licences = place.target().join(format!("xtask/package/licences-{lock}.txt"));
         if !licences.exists() {
             let packaging = place.root.join("packaging");
-            let mut about = Command::new(place::cargo_tool(place, &ABOUT)?);
+            let mut about = Command::new(packages::cargo_tool(place, &ABOUT)?);
             about.current_dir(&place.root).args([
                 "generate",
                 "--frozen",
@@ -305,7 +304,7 @@ impl<'a> Parts<'a> {
 
     /// Lists all dependencies in CycloneDX's format.
     fn dependencies(&self) -> Result<PathBuf> {
-        let program = place::cargo_tool(self.place, &CYCLONEDX)?;
+        let program = packages::cargo_tool(self.place, &CYCLONEDX)?;
         let mut list = self.place.child(program, &self.place.root.join("host/cli"));
         list.env("SOURCE_DATE_EPOCH", &self.date).args(["cyclonedx", "--format", "json"]);
         place::run_quietly(list.args(["--override-filename", "eigenshift-dependencies"]), "cargo cyclonedx")?;

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
+use eigenshift_testing::setup::place::{self, Place};
 
 use crate::package::{self, Processor, debian, image};
-use crate::place::{self, Place};
 
 /// Runs as root in the fresh system, when it has started.
 const SCRIPT: &str = include_str!("packaged.sh");

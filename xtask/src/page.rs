@@ -5,14 +5,16 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
+use eigenshift_testing::setup::guests;
+use eigenshift_testing::setup::packages;
+use eigenshift_testing::setup::place::{self, Place};
 
-use crate::packages;
-use crate::place::{self, Place};
+use crate::suite::Suite;
 
 /// Files in `docs/monitoring` that name metrics.
 const MONITORING: [&str; 2] = ["alerts.yml", "dashboard.json"];
 
-/// The stage of `cargo xtask test`. The stage `build` has built the program.
+/// The stage `page`.
 pub fn stage(place: &Place) -> Result<()> {
     let folder = place.root.join("target/xtask/page");
     look(place, &folder)?;
@@ -22,8 +24,6 @@ pub fn stage(place: &Place) -> Result<()> {
 
 /// Runs the stage's test, and copies its picture into the documentation.
 pub fn command(place: &Place) -> Result<()> {
-    let mut build = place.cargo(&place.root);
-    place::run(build.args(["build", "--quiet", "--locked", "--package", "eigenshift"]), "building eigenshift")?;
     let folder = place.root.join("target/xtask/page");
     look(place, &folder)?;
     let picture = place.root.join("docs/images/page.png");
@@ -34,6 +34,8 @@ pub fn command(place: &Place) -> Result<()> {
 
 /// Opens the page of a node in Chromium while the demo runs.
 fn look(place: &Place, folder: &Path) -> Result<()> {
+    guests::build(place)?;
+    Suite::build(place)?;
     let source = place.root.join("xtask/page");
     let modules = packages::npm(place, &source, "page", "Chromium and puppeteer (to look at the page)")?;
     let library = modules.join("node_modules/htm/preact/standalone.module.js");
@@ -100,19 +102,13 @@ fn promtool(place: &Place) -> Result<PathBuf> {
     if asked.is_ok_and(|status| status.success()) {
         return Ok("promtool".into());
     }
-    let program = place.cache.join("promtool");
-    if !program.is_file() {
-        eprintln!("setup: installing promtool (checks metrics and alerts) into {}", place.cache.display());
-        let folder = place.cache.join(format!("promtool.{}", std::process::id()));
-        std::fs::create_dir_all(&folder)?;
-        let script = "apt-get download prometheus && dpkg-deb --extract prometheus_*.deb .";
-        let mut fetch = Command::new("sh");
-        let fetched = place::run_quietly(fetch.args(["-c", script]).current_dir(&folder), "fetching promtool")
-            .and_then(|_| Ok(std::fs::rename(folder.join("usr/bin/promtool"), &program)?));
-        std::fs::remove_dir_all(&folder)?;
-        fetched.context(ADVICE)?;
-    }
-    Ok(program)
+    let fetch = |folder: &Path| {
+        let script = "apt-get download prometheus && dpkg-deb --fsys-tarfile prometheus_*.deb | tar -x ./usr/bin/promtool && rm *.deb";
+        place::run_quietly(Command::new("sh").args(["-c", script]).current_dir(folder), "fetching promtool").map(drop)
+    };
+    let folder =
+        packages::cached(place, "prometheus", "promtool (checks metrics and alerts)", fetch).context(ADVICE)?;
+    Ok(folder.join("usr/bin/promtool"))
 }
 
 #[cfg(test)]

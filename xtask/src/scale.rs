@@ -5,9 +5,8 @@ use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use eigenshift_testing::setup::place::Place;
 use plotters::prelude::*;
-
-use crate::place::Place;
 
 /// Title of a chart, its curves, and the name that the bench gives to the figures of each curve.
 type Chart = (&'static str, &'static [(&'static str, &'static str, RGBColor)]);
@@ -29,7 +28,7 @@ const FONT: &str = "system-ui, Helvetica, Arial, sans-serif";
 type Curve = BTreeMap<u32, f64>;
 
 pub fn command(place: &Place) -> Result<()> {
-    let mut bench = crate::bench_command(place, "eigenshift-node", "bench");
+    let mut bench = crate::bench::example(place, "eigenshift-devkit", "bench");
     let mut running = bench.arg("scale").stdout(Stdio::piped()).spawn().context("cannot start cargo")?;
     let mut curves = BTreeMap::new();
     for line in BufReader::new(running.stdout.take().context("the bench has no output")?).lines() {

@@ -3,34 +3,47 @@
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::{Mutex, mpsc};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+use eigenshift_testing::setup::place::{self, Place};
 
-use crate::place::{self, Place};
+use crate::parallel;
 use crate::suite::Suite;
 
 mod planted;
 
 pub use planted::{check_patches, find as find_planted};
 
-/// What `cargo xtask sim` was asked for.
-#[derive(Clone, Default)]
-struct Options {
+#[derive(Args, Clone, Default)]
+pub struct Options {
+    /// Number of seeds
+    #[arg(long, value_name = "N", default_value_t = 200)]
     seeds: u64,
+    /// First seed
+    #[arg(long, value_name = "S", default_value_t = 0)]
     from: u64,
+    /// Operators in each cluster [default: chosen by the seed]
+    #[arg(long, value_parser = clap::value_parser!(u64).range(3..=9))]
     nodes: Option<u64>,
-    /// Runs this seed alone.
+    /// Run only this seed
+    #[arg(long, value_name = "S")]
     seed: Option<u64>,
+    /// Print all log lines
+    #[arg(long)]
     verbose: bool,
-    /// Publishes good and bad versions of the logic, instead of making faults.
+    /// Publish good and bad versions of the logic, instead of injecting faults
+    #[arg(long)]
     versions: bool,
-    /// Runs this scenario, instead of making faults.
+    /// Run a scenario of docs/simulation.md, instead of injecting faults
+    #[arg(long, value_name = "NAME")]
     scenario: Option<String>,
-    /// Looks for planted bugs.
+    /// Plant bugs into a copy of the sources, and check that the simulator finds them
+    #[arg(long)]
     planted: bool,
-    /// Names of planted bugs. Empty: all.
+    /// The bugs to plant [default: all]
+    #[arg(requires = "planted")]
     names: Vec<String>,
 }
 
@@ -40,39 +53,12 @@ impl Options {
     }
 }
 
-fn parse(arguments: &[String]) -> Result<Options> {
-    let mut options = Options { seeds: 200, ..Options::default() };
-    let mut rest = arguments.iter();
-    while let Some(argument) = rest.next() {
-        let mut number = || -> Result<u64> {
-            let value = rest.next().with_context(|| format!("{argument} needs a number"))?;
-            value.parse().with_context(|| format!("{argument} needs a number, not {value:?}"))
-        };
-        match argument.as_str() {
-            "--seeds" => options.seeds = number()?,
-            "--from" => options.from = number()?,
-            "--nodes" => options.nodes = Some(number()?),
-            "--seed" => options.seed = Some(number()?),
-            "--verbose" => options.verbose = true,
-            "--versions" => options.versions = true,
-            "--scenario" => options.scenario = Some(rest.next().context("--scenario needs a name")?.clone()),
-            "--planted" => options.planted = true,
-            name if options.planted && !name.starts_with('-') => options.names.push(name.to_owned()),
-            other => bail!("sim does not take {other:?}; see `cargo xtask help`"),
-        }
-    }
-    ensure!(options.nodes.is_none_or(|nodes| (3..=9).contains(&nodes)), "--nodes must be 3 to 9");
-    Ok(options)
-}
-
 /// Arguments of cargo that build the simulator alone, optimised.
 const OPTIMISED: [&str; 5] = ["build", "--profile", "sim", "--package", "eigenshift-sim"];
 
 /// Builds the simulator from the sources in `root`, and returns its path.
 fn build(place: &Place, root: &Path, arguments: &[&str]) -> Result<PathBuf> {
-    let mut cargo = place.cargo(root);
-    // The copy with planted bugs has the same dependencies: they are built once.
-    cargo.env("CARGO_TARGET_DIR", place.target());
+    let mut cargo = if root == place.root { place.cargo(root) } else { place.cargo_in_copy(root) };
     cargo.args(arguments).args(["--locked", "--quiet", "--message-format", "json-render-diagnostics"]);
     let output = cargo.stderr(Stdio::inherit()).output().context("cannot start cargo")?;
     ensure!(output.status.success(), "building the simulator failed");
@@ -117,47 +103,27 @@ impl Ended {
 /// Runs the simulator for each item, as many times at once as there are cores. Calls `report` with each item and its result,
 /// and stops when that returns false.
 fn run_all<T: Send>(runs: impl Iterator<Item = (T, Command)>, mut report: impl FnMut(T, Ended) -> bool) -> Result<()> {
-    let runs = Mutex::new(runs.collect::<Vec<_>>().into_iter());
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    std::thread::scope(|scope| {
-        let (sender, results) = mpsc::channel();
-        for _ in 0..cores {
-            let (runs, sender) = (&runs, sender.clone());
-            scope.spawn(move || {
-                loop {
-                    let next = runs.lock().ok().and_then(|mut runs| runs.next());
-                    let Some((item, mut run)) = next else { return };
-                    let ended = run.output().map(|output| {
-                        let text = String::from_utf8_lossy(&output.stdout).into_owned();
-                        (item, Ended { passed: output.status.success(), output: text })
-                    });
-                    // Nobody listens any more after the last wanted result.
-                    if sender.send(ended).is_err() {
-                        return;
-                    }
-                }
-            });
-        }
-        drop(sender);
-        for ended in results {
-            let (item, ended) = ended.context("cannot start the simulator")?;
-            if !report(item, ended) {
-                break;
-            }
-        }
-        Ok(())
-    })
+    parallel::for_each(
+        cores,
+        runs.collect(),
+        |(item, mut run)| (item, run.output()),
+        |(item, output)| {
+            let output = output.context("cannot start the simulator")?;
+            let text = String::from_utf8_lossy(&output.stdout).into_owned();
+            Ok(report(item, Ended { passed: output.status.success(), output: text }))
+        },
+    )
 }
 
-pub fn command(place: &Place, arguments: &[String]) -> Result<()> {
-    let options = parse(arguments)?;
+pub fn command(place: &Place, options: &Options) -> Result<()> {
     if options.planted {
-        return planted::command(place, &options);
+        return planted::command(place, options);
     }
     let program = build(place, &place.root, &OPTIMISED)?;
     match options.seed {
-        Some(seed) => place::run(&mut start(&program, seed, &options), &format!("seed {seed}")),
-        None => check(&program, options.range(), &options),
+        Some(seed) => place::run(&mut start(&program, seed, options), &format!("seed {seed}")),
+        None => check(&program, options.range(), options),
     }
 }
 
@@ -196,11 +162,11 @@ pub fn rounds(place: &Place) -> Result<()> {
     Ok(())
 }
 
-/// Seeds that every run of `cargo xtask test` takes, and the number of new ones.
+/// Seeds that every run of the stage `sim` takes, and the number of new ones.
 const FIXED_SEEDS: u64 = 8;
 const NEW_SEEDS: u64 = 6;
 
-/// The stage of `cargo xtask test`. It runs the program that the simulator's own tests need, too: that one is slow, but an optimised
+/// The stage `sim`. It runs the program that the simulator's own tests need, too: that one is slow, but an optimised
 /// one takes longer to build than these seeds save.
 pub fn stage(place: &Place) -> Result<()> {
     Suite::build(place)?;
@@ -210,4 +176,9 @@ pub fn stage(place: &Place) -> Result<()> {
     let first = now.as_secs() * NEW_SEEDS;
     println!("sim: seeds 0 to {}, and {first} to {}", FIXED_SEEDS - 1, first + NEW_SEEDS - 1);
     check(&program, (0..FIXED_SEEDS).chain(first..first + NEW_SEEDS), &Options::default())
+}
+
+/// The stage `seeds`.
+pub fn release_stage(place: &Place) -> Result<()> {
+    command(place, &Options { seeds: 1_000, ..Options::default() })
 }

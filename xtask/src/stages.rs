@@ -1,114 +1,157 @@
-//! The stages of `cargo xtask test`. The first failure ends the run.
+//! The stages of `cargo xtask test`, in three tiers. The first failure ends the run.
 
 use std::fs::File;
 use std::path::PathBuf;
-use std::process::{Child, Command};
+use std::process::Child;
 use std::time::Instant;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+use clap::builder::PossibleValuesParser;
+use eigenshift_testing::setup::place::{self, Place};
+use eigenshift_testing::setup::{chain_tools, eigenlayer, guests};
 
-use crate::chain_tools::ChainTools;
-use crate::place::{self, Place};
-use crate::suite::{self, Suite};
-use crate::{demo_plugin, docs, fuzz, languages, mcl, page, releases, sim};
+use crate::package::{self, Processor};
+use crate::suite::{Group, Options, Suite};
+use crate::{checks, contracts, demo_plugin, docs, fuzz, languages, page, releases, sim, walkthroughs};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Tier {
+    /// Before each change. Needs Rust and npm only.
+    First,
+    /// What CI adds.
+    Extended,
+    /// What a release adds.
+    Release,
+}
 
 struct Stage {
     name: &'static str,
-    /// What it takes on two quiet cores with an empty target folder.
-    seconds: u64,
-    /// Whether it runs with a low priority beside the stage `test`, which mostly waits. It must have no time limits.
-    beside: bool,
-    run: fn(&Place, &ChainTools) -> Result<()>,
+    tier: Tier,
+    /// Runs with low priority beside the stage before it, which leaves cores idle. It must have no time limits.
+    background: bool,
+    run: fn(&Place) -> Result<()>,
 }
 
-const fn stage(name: &'static str, seconds: u64, run: fn(&Place, &ChainTools) -> Result<()>) -> Stage {
-    Stage { name, seconds, beside: false, run }
+const fn stage(tier: Tier, name: &'static str, run: fn(&Place) -> Result<()>) -> Stage {
+    Stage { name, tier, background: false, run }
 }
 
-const fn beside(name: &'static str, seconds: u64, run: fn(&Place, &ChainTools) -> Result<()>) -> Stage {
-    Stage { name, seconds, beside: true, run }
+const fn background(tier: Tier, name: &'static str, run: fn(&Place) -> Result<()>) -> Stage {
+    Stage { name, tier, background: true, run }
 }
 
-/// The quick ones come first.
+/// In each tier, the quick ones come first.
 const STAGES: &[Stage] = &[
-    stage("fmt", 2, |place, _| formatting(place)),
-    stage("planted", 1, |place, _| sim::check_patches(place)),
-    stage("releases", 1, |place, _| releases::check_surface(place)),
-    stage("docs", 5, |place, _| docs::stage(place)),
-    stage("contracts", 10, |place, tools| tools.check_contracts(place)),
-    stage("licences", 10, |place, _| licences(place)),
-    stage("guests", 60, |place, _| guests(place)),
-    stage("build", 600, |place, _| Suite::build(place).map(drop)),
-    stage("mixed", 150, releases::mixed),
-    stage("page", 20, |place, _| page::stage(place)),
-    stage("found", 140, |place, _| sim::find_planted(place)),
-    stage("sim", 40, |place, _| sim::stage(place)),
-    beside("prepare", 500, |place, _| prepare(place)),
-    stage("test", 400, tests),
-    stage("fuzz", 30, |place, _| fuzz::stage(place)),
-    stage("languages", 700, |place, _| languages::stage(place)),
+    stage(Tier::First, "fmt", checks::formatting),
+    stage(Tier::First, "releases", releases::check_surface),
+    stage(Tier::First, "docs", docs::stage),
+    stage(Tier::First, "setup", setup),
+    stage(Tier::First, "build", |place| Suite::build(place).map(drop)),
+    background(Tier::First, "plugins", guests::build),
+    stage(Tier::First, "test", |place| Suite::build(place)?.run_default()),
+    background(Tier::First, "doctests", doctests),
+    background(Tier::First, "lints", |place| checks::lints(place, &place.root)),
+    background(Tier::First, "guests", guest_tests),
+    stage(Tier::Extended, "planted", sim::check_patches),
+    stage(Tier::Extended, "contracts", contracts::check),
+    stage(Tier::Extended, "licences", checks::licences),
+    stage(Tier::Extended, "sim", sim::stage),
+    stage(Tier::Extended, "page", page::stage),
+    stage(Tier::Extended, "long", |place| Suite::build(place)?.run_group(Group::Long, |_| true, &Options::default())),
+    background(Tier::Extended, "prepare", |place| releases::prepare(place).and_then(|()| languages::build(place))),
+    stage(Tier::Extended, "mixed", releases::previous),
+    background(Tier::Extended, "book", docs::book),
+    stage(Tier::Extended, "languages", languages::stage),
+    stage(Tier::Extended, "walkthroughs", walkthroughs::run),
+    stage(Tier::Release, "advisories", checks::advisories),
+    stage(Tier::Release, "found", sim::find_planted),
+    stage(Tier::Release, "all-releases", releases::all),
+    stage(Tier::Release, "projects", walkthroughs::projects::of_releases),
+    stage(Tier::Release, "nextest", nextest),
+    stage(Tier::Release, "timing", crate::bench::timing),
+    stage(Tier::Release, "fuzz", fuzz::stage),
+    stage(Tier::Release, "seeds", sim::release_stage),
+    stage(Tier::Release, "packages", |place| package::write(place, Processor::OWN)),
 ];
 
-/// Runs all stages, or those in `only`.
-pub fn test(place: &Place, only: &[String]) -> Result<()> {
-    let known = |name: &str| STAGES.iter().any(|stage| stage.name == name);
-    if let Some(unknown) = only.iter().find(|name| !known(name)) {
-        let names: Vec<&str> = STAGES.iter().map(|stage| stage.name).collect();
-        bail!("there is no stage {unknown:?}; the stages are {}", names.join(", "));
+#[derive(Args)]
+pub struct TestArgs {
+    /// Run only these stages
+    #[arg(value_parser = PossibleValuesParser::new(STAGES.iter().map(|stage| stage.name)), conflicts_with_all = ["extended", "all"])]
+    stages: Vec<String>,
+    /// Run the stages that CI adds to the first tier
+    #[arg(long, conflicts_with = "all")]
+    extended: bool,
+    /// Run all three tiers, as before a release
+    #[arg(long)]
+    all: bool,
+    /// This process runs background stages for another one, which holds the lock.
+    #[arg(long, hide = true)]
+    background: bool,
+}
+
+impl TestArgs {
+    fn selects(&self, stage: &Stage) -> bool {
+        if !self.stages.is_empty() {
+            return self.stages.iter().any(|name| name == stage.name);
+        }
+        self.all || stage.tier == if self.extended { Tier::Extended } else { Tier::First }
     }
-    let is_wanted = |stage: &&Stage| only.is_empty() || only.iter().any(|wanted| wanted == stage.name);
-    let wanted: Vec<&Stage> = STAGES.iter().filter(is_wanted).collect();
-    // Alone, these stages need not wait for anything.
-    let (aside, here): (Vec<&Stage>, Vec<&Stage>) = wanted.iter().partition(|stage| stage.beside && only.is_empty());
-    let seconds: u64 = here.iter().map(|stage| stage.seconds).sum();
-    println!(
-        "{} stages. Two quiet cores need {} minutes for them, and less the second time",
-        wanted.len(),
-        seconds / 60 + 1
-    );
-    let mut times = Times { count: here.len() + 1, ..Times::default() };
-    let tools = times.stage("setup", || crate::setup_tools(place))?;
-    for stage in here {
-        let others = (stage.name == "test" && !aside.is_empty()).then(|| Beside::start(place, &aside)).transpose()?;
-        times.stage(stage.name, || (stage.run)(place, &tools))?;
-        if let Some(mut others) = others {
-            times.stage("the others", || others.finish())?;
+}
+
+/// Keeps other runs out of this clone's `target/xtask` until the result is dropped.
+pub fn exclusive(place: &Place) -> Result<File> {
+    place::lock(&place.root.join("target/xtask/lock"), "running `cargo xtask` in this clone")
+}
+
+pub fn test(place: &Place, arguments: &TestArgs) -> Result<()> {
+    let _lock = (!arguments.background).then(|| exclusive(place)).transpose()?;
+    let selected: Vec<&Stage> = STAGES.iter().filter(|stage| arguments.selects(stage)).collect();
+    let mut times = Times::default();
+    // Stages that the caller has named all run in the foreground.
+    for group in selected.chunk_by(|_, next| next.background && arguments.stages.is_empty()) {
+        let Some((stage, others)) = group.split_first() else { continue };
+        let background = (!others.is_empty()).then(|| Background::start(place, others)).transpose()?;
+        times.stage(stage.name, || (stage.run)(place))?;
+        if let Some(mut background) = background {
+            times.stage("background", || background.finish())?;
         }
     }
-    times.print();
+    if !arguments.background {
+        times.print();
+    }
     Ok(())
 }
 
 /// Stages that run in a process of their own.
-struct Beside {
+struct Background {
     child: Child,
     log: PathBuf,
 }
 
-impl Beside {
+impl Background {
     fn start(place: &Place, stages: &[&Stage]) -> Result<Self> {
-        let log = place.root.join("target/xtask/beside.log");
+        let log = place.root.join("target/xtask/background.log");
         let output = File::create(&log).with_context(|| format!("cannot write {}", log.display()))?;
-        let names = stages.iter().map(|stage| stage.name);
-        println!(
-            "beside the tests run {}; their output follows at the end",
-            names.clone().collect::<Vec<_>>().join(", ")
-        );
+        let names: Vec<&str> = stages.iter().map(|stage| stage.name).collect();
+        println!("== in the background: {}; output follows at the end", names.join(", "));
         let mut child = place.child("nice", &place.root);
-        child.args(["-n", "19"]).arg(place.target().join("debug/xtask")).arg("test").args(names);
+        // This path stays valid when cargo replaces the program.
+        child.args(["-n", "19", &format!("/proc/{}/exe", std::process::id()), "test", "--background"]).args(names);
         child.stdout(output.try_clone()?).stderr(output);
-        Ok(Self { child: child.spawn().context("cannot start nice")?, log })
+        Ok(Self { child: child.spawn().with_context(|| place::cannot_start(&child, "background stages"))?, log })
     }
 
     fn finish(&mut self) -> Result<()> {
         let status = self.child.wait()?;
         print!("{}", String::from_utf8_lossy(&std::fs::read(&self.log)?));
-        ensure!(status.success(), "one of them failed");
+        ensure!(status.success(), "see the output above");
         Ok(())
     }
 }
 
-impl Drop for Beside {
+impl Drop for Background {
     fn drop(&mut self) {
         // These fail if the process has ended already.
         let _ = self.child.kill();
@@ -120,13 +163,11 @@ impl Drop for Beside {
 #[derive(Default)]
 struct Times {
     done: Vec<(&'static str, u64)>,
-    /// All stages of this process.
-    count: usize,
 }
 
 impl Times {
     fn stage<T>(&mut self, name: &'static str, work: impl FnOnce() -> Result<T>) -> Result<T> {
-        println!("== stage {} of {}: {name}", self.done.len() + 1, self.count.max(self.done.len() + 1));
+        println!("== stage {name}");
         let start = Instant::now();
         let result = work();
         let seconds = start.elapsed().as_secs();
@@ -139,76 +180,62 @@ impl Times {
     }
 
     fn print(&self) {
-        println!("\n{:<12}{:>8}", "stage", "seconds");
+        println!("\n{:<14}{:>8}", "stage", "seconds");
         for (name, seconds) in &self.done {
-            println!("{name:<12}{seconds:>8}");
+            println!("{name:<14}{seconds:>8}");
         }
-        println!("{:<12}{:>8}", "total", self.done.iter().map(|(_, seconds)| seconds).sum::<u64>());
+        println!("{:<14}{:>8}", "total", self.done.iter().map(|(_, seconds)| seconds).sum::<u64>());
     }
 }
 
-fn formatting(place: &Place) -> Result<()> {
-    for folder in [&place.root, &place.plugins(), &fuzz::folder(place), &mcl::folder(place)] {
-        let what = format!("cargo fmt in {} (run `cargo fmt --all` there)", folder.display());
-        place::run(place.cargo(folder).args(["fmt", "--all", "--check"]), &what)?;
+/// Installs what the tests need, so that a missing tool is reported before the build.
+fn setup(place: &Place) -> Result<()> {
+    checks::require_clippy(place)?;
+    if std::env::var_os("ANVIL").is_none() {
+        chain_tools::install(place)?;
     }
-    Ok(())
+    eigenlayer::contracts(place).map(drop)
+}
+
+fn doctests(place: &Place) -> Result<()> {
+    let mut cargo = place.cargo(&place.root);
+    place::run_quietly(cargo.args(["test", "--workspace", "--locked", "--doc"]), "the examples in comments").map(drop)
 }
 
 /// Lints and tests the plugins natively: their logic does not need WebAssembly.
-fn guests(place: &Place) -> Result<()> {
+fn guest_tests(place: &Place) -> Result<()> {
     demo_plugin::check(place)?;
-    let mut tests = place.cargo(&place.plugins());
-    suite::lint(&mut tests)?;
-    place::run(tests.args(["test", "--workspace", "--locked", "--quiet"]), "the plugins' tests")
+    checks::lints(place, &place.plugins())?;
+    let mut cargo = place.cargo(&place.plugins());
+    place::run_quietly(cargo.args(["test", "--workspace", "--locked"]), "the plugins' tests").map(drop)
 }
 
-/// Builds what the last stages run, and the book.
-fn prepare(place: &Place) -> Result<()> {
-    fuzz::build(place)?;
-    languages::build(place)?;
-    docs::book(place)
-}
-
-fn licences(place: &Place) -> Result<()> {
-    let deny = suite::tools(place)?.join("cargo-deny");
-    for folder in [&place.root, &place.plugins()] {
-        let mut check = Command::new(&deny);
-        check.current_dir(folder).arg("--locked").arg("--manifest-path").arg(folder.join("Cargo.toml"));
-        check.arg("--config").arg(place.root.join("deny.toml")).args(["check", "licenses", "bans", "sources"]);
-        place::run(&mut check, &format!("cargo-deny in {}", folder.display()))?;
-    }
-    Ok(())
-}
-
-fn tests(place: &Place, tools: &ChainTools) -> Result<()> {
-    let suite = Suite::build(place)?;
-    place::run(suite.command()?.env("ANVIL", &tools.anvil), "the tests")?;
-    // cargo-nextest leaves out the examples in comments.
-    let mut comments = place.cargo(&place.root);
-    suite::lint(&mut comments)?;
-    place::run(comments.args(["test", "--workspace", "--locked", "--quiet", "--doc"]), "the examples in comments")
+/// Runs the first tier's tests with cargo-nextest, each in a process of its own.
+fn nextest(place: &Place) -> Result<()> {
+    let mut nextest = place.child(checks::tool(place, "cargo-nextest")?, &place.root);
+    place::run(nextest.args(["nextest", "run", "--workspace", "--locked"]), "cargo nextest run")
 }
 
 /// Name, test, variable that says how long it runs, and its value.
-const LONG_TESTS: [(&str, &str, &str, &str); 3] = [
+const ENDURANCE: [(&str, &str, &str, &str); 3] = [
     ("rhythm", "each_slots_task_is_answered_on_chain", "EIGENSHIFT_TASKS", "200"),
     ("kills", "every_task_is_finalized_once", "EIGENSHIFT_KILLS", "50"),
     ("hand-overs", "soon_after_each_hand_over", "EIGENSHIFT_HAND_OVERS", "100"),
 ];
 
+#[derive(Args)]
+pub struct EnduranceArgs {
+    /// Run only these: 200 tasks in a row, 50 killed leaders, 100 hand-overs while links are broken
+    #[arg(value_parser = ENDURANCE.map(|(name, ..)| name))]
+    names: Vec<String>,
+}
+
 /// Runs the long forms of tests.
-pub fn endurance(place: &Place, only: &[String]) -> Result<()> {
-    if let Some(unknown) = only.iter().find(|wanted| LONG_TESTS.iter().all(|(name, ..)| name != wanted)) {
-        bail!("there is no long test {unknown:?}; there are rhythm, kills and hand-overs");
-    }
-    let tools = crate::setup_tools(place)?;
+pub fn endurance(place: &Place, EnduranceArgs { names }: &EnduranceArgs) -> Result<()> {
     let suite = Suite::build(place)?;
-    for (name, test, variable, value) in LONG_TESTS {
-        if only.is_empty() || only.iter().any(|wanted| wanted == name) {
-            let mut run = suite.command()?;
-            run.args(["--profile", "endurance", "--no-capture", test]).env(variable, value).env("ANVIL", &tools.anvil);
-            place::run(&mut run, name)?;
+    for (name, test, variable, value) in ENDURANCE {
+        if names.is_empty() || names.iter().any(|wanted| wanted == name) {
+            suite.run_named(test, &Options { variables: vec![(variable, value.into())], serial: true })?;
         }
     }
     Ok(())
@@ -216,6 +243,8 @@ pub fn endurance(place: &Place, only: &[String]) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use anyhow::bail;
+
     use super::*;
 
     #[test]

@@ -1,90 +1,237 @@
-//! Build the host's tests, and run them with cargo-nextest: each in a process of its own, several at once, with a time limit.
-//! `.config/nextest.toml` says which ones run alone.
+//! Build the workspace's tests, and run them.
+//!
+//! The test programs are those of `cargo test --workspace`, so each command reuses what the other has built. Cargo would run them one
+//! after the other. Most of their tests wait, so this runs several programs at once.
 
-use std::ffi::OsStr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
+use std::sync::OnceLock;
+use std::time::Instant;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
+use eigenshift_testing::setup::place::{self, Place};
 
-use crate::eigenlayer;
-use crate::packages;
-use crate::place::{self, Place};
+use crate::parallel;
 
-/// Returns the folder with cargo-deny and cargo-nextest.
-pub fn tools(place: &Place) -> Result<PathBuf> {
-    let what = "cargo-deny (checks licences) and cargo-nextest (runs tests)";
-    Ok(packages::python(place, &place.root.join("xtask/tools"), "tools", what)?.join("bin"))
+const PROGRAMS_AT_ONCE: usize = 2;
+const THREADS_PER_PROGRAM: usize = 4;
+
+/// Ends a test program that hangs. Its output then names the tests that were running.
+const PROGRAM_TIMEOUT: &str = "40m";
+const TIMED_OUT: i32 = 124;
+
+/// The kinds of ignored tests. A stage or a command runs each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Group {
+    Long,
+    /// Comparisons of times, which depend on the machine.
+    Timing,
+    /// Writes the frozen files of a release.
+    Freeze,
+    /// Runs the programs of a release.
+    Mixed,
+    Languages,
 }
 
-/// Makes a cargo command lint each crate of the workspace while it compiles it. A warning is an error. `cargo clippy` sets the same
-/// variables, but compiles everything a second time.
-pub fn lint(cargo: &mut Command) -> Result<()> {
-    let output = Command::new("rustc").args(["--print", "sysroot"]).output().context("cannot start rustc")?;
-    let sysroot = String::from_utf8_lossy(&output.stdout).trim().to_owned();
-    let driver = Path::new(&sysroot).join("bin/clippy-driver");
-    ensure!(driver.is_file(), "{} is missing: `rustup component add clippy`", driver.display());
-    cargo.env("RUSTC_WORKSPACE_WRAPPER", driver);
-    cargo.env("CLIPPY_ARGS", "-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__");
-    Ok(())
+impl Group {
+    fn of(package: &str, test: &str) -> Option<Self> {
+        let function = test.rsplit("::").next().unwrap_or(test);
+        if test.split("::").any(|part| part.starts_with("timing_")) {
+            Some(Self::Timing)
+        } else if function.starts_with("long_") {
+            Some(Self::Long)
+        } else if function.starts_with("leaves_") {
+            Some(Self::Freeze)
+        } else if ["testing/member", "testing/replay"].contains(&package) || test.starts_with("changes::") {
+            Some(Self::Mixed)
+        } else if test.starts_with("languages::") || test.starts_with("author::the_template_that_observes") {
+            Some(Self::Languages)
+        } else {
+            None
+        }
+    }
+}
+
+/// A test program.
+struct Program {
+    /// The package's folder, relative to the repository.
+    package: String,
+    target: String,
+    is_integration: bool,
+    path: PathBuf,
+}
+
+impl Program {
+    /// Reads one of cargo's JSON messages.
+    fn from_message(place: &Place, line: &str) -> Option<Self> {
+        let message: serde_json::Value = serde_json::from_str(line).ok()?;
+        let text = |pointer: &str| message.pointer(pointer)?.as_str();
+        let manifest = PathBuf::from(text("/manifest_path")?);
+        let program = Self {
+            package: manifest.parent()?.strip_prefix(&place.root).ok()?.to_str()?.to_owned(),
+            target: text("/target/name")?.to_owned(),
+            is_integration: text("/target/kind/0")? == "test",
+            path: text("/executable")?.into(),
+        };
+        (message.pointer("/profile/test")? == true).then_some(program)
+    }
+
+    fn name(&self) -> String {
+        let kind = if self.is_integration { &self.target } else { "unit tests" };
+        format!("{} ({kind})", self.package)
+    }
+}
+
+/// How tests run.
+#[derive(Default)]
+pub struct Options {
+    pub variables: Vec<(&'static str, PathBuf)>,
+    /// Runs one test at a time, and shows what it prints.
+    pub serial: bool,
 }
 
 /// The built tests.
 pub struct Suite<'a> {
     place: &'a Place,
-    nextest: PathBuf,
-    binaries: PathBuf,
-    metadata: PathBuf,
+    programs: &'static [Program],
 }
 
 impl<'a> Suite<'a> {
-    /// Lints and builds the whole workspace.
-    pub fn build(place: &'a Place) -> Result<Self> {
-        let folder = place.root.join("target/xtask/tests");
-        std::fs::create_dir_all(&folder)?;
-        let (nextest, binaries, metadata) =
-            (tools(place)?.join("cargo-nextest"), folder.join("binaries.json"), folder.join("metadata.json"));
-        let mut build = place.child(&nextest, &place.root);
-        lint(&mut build)?;
-        build.args(["nextest", "list", "--workspace", "--locked", "--cargo-quiet", "--list-type", "binaries-only"]);
-        build.args(["--message-format", "json"]);
-        save(&mut build, &binaries, "building the tests")?;
-        let mut describe = place.cargo(&place.root);
-        describe.args(["metadata", "--format-version", "1", "--locked"]);
-        save(&mut describe, &metadata, "cargo metadata")?;
-        Ok(Self { place, nextest, binaries, metadata })
-    }
-
-    /// Returns the command that runs tests. The caller adds which ones.
+    /// Builds all tests and the programs that they run. Benchmarks are only linted.
     ///
-    /// It builds nothing. So the tests do not see the variables of [`lint`], and may run cargo themselves.
-    pub fn command(&self) -> Result<Command> {
-        let mut run = self.place.child(&self.nextest, &self.place.root);
-        run.args(["nextest", "run", "--binaries-metadata"])
-            .arg(&self.binaries)
-            .arg("--cargo-metadata")
-            .arg(&self.metadata);
-        run.env("EIGENSHIFT_COMPONENTS", self.place.components());
-        run.env("EIGENSHIFT_EIGENLAYER", eigenlayer::contracts(self.place)?);
-        Ok(run)
+    /// Only the first call asks cargo: later, a background stage may hold cargo's lock for minutes.
+    pub fn build(place: &'a Place) -> Result<Self> {
+        static BUILT: OnceLock<Vec<Program>> = OnceLock::new();
+        let programs = match BUILT.get() {
+            Some(programs) => programs,
+            None => {
+                let programs = Self::compile(place)?;
+                BUILT.get_or_init(|| programs)
+            }
+        };
+        Ok(Self { place, programs })
     }
 
-    /// Runs tests that need something special, and that a usual run leaves out. So many of them run `at_once`.
-    pub fn run_ignored<K: AsRef<OsStr>, V: AsRef<OsStr>>(
-        &self,
-        what: &str,
-        filter: &str,
-        at_once: u8,
-        variables: impl IntoIterator<Item = (K, V)>,
-    ) -> Result<()> {
-        let mut run = self.command()?;
-        run.args(["--run-ignored", "only", "--test-threads", &at_once.to_string(), "-E", filter]).envs(variables);
-        place::run(&mut run, what)
+    fn compile(place: &Place) -> Result<Vec<Program>> {
+        let mut cargo = place.cargo(&place.root);
+        cargo.args(["test", "--workspace", "--tests", "--no-run", "--locked", "--quiet"]);
+        cargo.args(["--message-format", "json-render-diagnostics"]).stderr(Stdio::inherit());
+        let output = cargo.output().with_context(|| place::cannot_start(&cargo, "building the tests"))?;
+        ensure!(output.status.success(), "building the tests failed");
+        let messages = String::from_utf8_lossy(&output.stdout);
+        let mut programs: Vec<Program> =
+            messages.lines().filter_map(|line| Program::from_message(place, line)).collect();
+        ensure!(!programs.is_empty(), "cargo named no test program in {}", place.root.display());
+        // The longest ones start first, so that no core is idle at the end.
+        let has_clusters = |program: &Program| ["host/cli", "host/node"].contains(&program.package.as_str());
+        programs.sort_by_key(|program| (!program.is_integration, !has_clusters(program), program.name()));
+        Ok(programs)
+    }
+
+    fn command(&self, program: &Program) -> Command {
+        let mut command = self.place.child("timeout", &self.place.root.join(&program.package));
+        command.args(["--foreground", PROGRAM_TIMEOUT]).arg(&program.path);
+        command
+    }
+
+    /// Returns the names of a program's tests: all, or the ignored ones.
+    fn list(&self, program: &Program, only_ignored: bool) -> Result<Vec<String>> {
+        let mut list = self.command(program);
+        list.args(["--list", "--format", "terse"]).args(only_ignored.then_some("--ignored"));
+        let listed = place::run_quietly(&mut list, &format!("listing the tests of {}", program.name()))?;
+        Ok(listed.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
+    }
+
+    /// Runs the tests that are not ignored. Fails if no stage would run one of the others.
+    pub fn run_default(&self) -> Result<()> {
+        for program in self.programs {
+            if let Some(test) =
+                self.list(program, true)?.iter().find(|test| Group::of(&program.package, test).is_none())
+            {
+                bail!(
+                    "no stage runs the ignored test {test} of {}: see \"Add a test\" in CONTRIBUTING.md",
+                    program.name()
+                );
+            }
+        }
+        self.run(self.programs.iter().map(|program| (program, Vec::new())).collect(), &Options::default())
+    }
+
+    /// Runs the ignored tests of a group whose names `is_wanted` accepts.
+    pub fn run_group(&self, group: Group, is_wanted: impl Fn(&str) -> bool, options: &Options) -> Result<()> {
+        self.run_matching(true, |package, test| Group::of(package, test) == Some(group) && is_wanted(test), options)
+    }
+
+    /// Runs the tests with `text` in their names, ignored or not.
+    pub fn run_named(&self, text: &str, options: &Options) -> Result<()> {
+        self.run_matching(false, |_, test| test.contains(text), options)
+    }
+
+    fn run_matching(&self, only_ignored: bool, matches: impl Fn(&str, &str) -> bool, options: &Options) -> Result<()> {
+        let mut runs = Vec::new();
+        for program in self.programs {
+            let mut tests = self.list(program, only_ignored)?;
+            tests.retain(|test| matches(&program.package, test));
+            if !tests.is_empty() {
+                tests.extend(["--exact", "--include-ignored"].map(str::to_owned));
+                runs.push((program, tests));
+            }
+        }
+        ensure!(!runs.is_empty(), "no test is selected: were tests renamed?");
+        self.run(runs, options)
+    }
+
+    /// Runs programs with their arguments. A failure does not stop the others.
+    fn run(&self, runs: Vec<(&Program, Vec<String>)>, options: &Options) -> Result<()> {
+        let (programs, threads) = if options.serial { (1, 1) } else { (PROGRAMS_AT_ONCE, THREADS_PER_PROGRAM) };
+        let run = |(program, arguments): (&Program, Vec<String>)| {
+            let mut command = self.command(program);
+            command.args(arguments).args(["--test-threads", &threads.to_string()]);
+            command.args(options.serial.then_some("--nocapture")).envs(options.variables.iter().cloned());
+            let start = Instant::now();
+            let output = command.output().with_context(|| place::cannot_start(&command, "running tests"));
+            (program.name(), output, start.elapsed())
+        };
+        let mut failed = Vec::new();
+        parallel::for_each(programs, runs, run, |(name, output, took)| {
+            let output = output?;
+            let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+            if options.serial || !output.status.success() {
+                println!("{text}");
+            }
+            let summary = text.lines().rev().find_map(|line| line.strip_prefix("test result: "));
+            let result = match summary.and_then(|summary| summary.split(';').next()) {
+                _ if output.status.code() == Some(TIMED_OUT) => format!("still running after {PROGRAM_TIMEOUT}"),
+                Some(passed) => passed.to_owned(),
+                None => output.status.to_string(),
+            };
+            println!("{name:<44}{:>4} s  {result}", took.as_secs());
+            if !output.status.success() {
+                failed.push(name);
+            }
+            Ok(true)
+        })?;
+        ensure!(failed.is_empty(), "tests failed in {}", failed.join(", "));
+        Ok(())
     }
 }
 
-fn save(command: &mut Command, file: &Path, what: &str) -> Result<()> {
-    let output = command.stderr(Stdio::inherit()).output().with_context(|| format!("{what}: cannot start it"))?;
-    ensure!(output.status.success(), "{what} failed");
-    place::write_if_changed(file, &output.stdout).map(drop)
+#[cfg(test)]
+mod tests {
+    use super::Group;
+
+    #[test]
+    fn an_ignored_test_belongs_to_the_group_that_its_name_or_package_says() {
+        for (package, test, group) in [
+            ("host/node", "swap::long_twenty_swaps", Some(Group::Long)),
+            ("host/sim", "long_seeds", Some(Group::Long)),
+            ("host/node", "strangers::timing_a_task_takes_as_long_under_attack", Some(Group::Timing)),
+            ("testing/member", "messages::leaves_the_messages", Some(Group::Freeze)),
+            ("testing/member", "two_releases", Some(Group::Mixed)),
+            ("host/plugin", "languages::every_language", Some(Group::Languages)),
+            ("host/node", "tasks::a_task_takes_as_long_as_it_must", None),
+        ] {
+            assert_eq!(Group::of(package, test), group, "{test}");
+        }
+    }
 }

@@ -5,10 +5,12 @@ pub mod projects;
 use std::ffi::OsString;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use eigenshift_testing::docs::markdown;
+use eigenshift_testing::setup::chain_tools;
+use eigenshift_testing::setup::guests;
+use eigenshift_testing::setup::place::{self, Place};
 
-use crate::chain_tools;
-use crate::docs::markdown;
-use crate::place::{self, Place};
+use crate::suite::Suite;
 
 /// Every command on these pages runs.
 const PAGES: [&str; 7] = [
@@ -133,12 +135,16 @@ grep -rq '"why":"the cluster began with it"' data/audit
 
 /// Runs all walkthroughs with the `eigenshift` that the tests built, and looks whether a crash has its source line.
 pub fn run(place: &Place) -> Result<()> {
+    guests::build(place)?;
+    Suite::build(place)?;
     // Most of their tools use one core.
     std::thread::scope(|scope| {
         let libraries = scope.spawn(|| projects::with_libraries(place));
         let pages = write_plugins(place);
         libraries.join().map_err(|_| anyhow!("the thread for libraries panicked"))?.and(pages)
     })?;
+    // These pages name their ports, so only one clone can follow them at a time.
+    let _ports = place::lock(&place.cache.join("locks/walkthroughs"), "following the operators' pages")?;
     operate(place)?;
     deploy(place)
 }

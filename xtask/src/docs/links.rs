@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-
-use super::markdown;
+use eigenshift_testing::docs::markdown;
 
 /// The folders whose paths in code spans must exist.
 const FOLDERS: [&str; 8] = ["contracts/", "docs/", "examples/", "host/", "plugins/", "sdk-guest/", "wit/", "xtask/"];

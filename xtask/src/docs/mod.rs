@@ -1,18 +1,15 @@
 //! The documentation: pages made from the sources, and checks of all pages.
 //!
-//! - `configuration`, `errors` with `in_place` and `message`, `manifest`, `interfaces`, `command_line`: a page of
+//! - `configuration`, `errors` with `in_place` and `message`, `manifest`, `interfaces`: a page of
 //!   `docs/reference` each.
-//! - `links`: checks that everything exists that Markdown files refer to. `markdown` reads them, `rust` reads the
-//!   host's sources.
+//! - `links`: checks that everything exists that Markdown files refer to. `rust` reads the host's sources.
 
-mod command_line;
 mod configuration;
 mod errors;
 mod in_place;
 mod interfaces;
 mod links;
 mod manifest;
-pub mod markdown;
 mod message;
 mod rust;
 
@@ -20,8 +17,10 @@ use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
+use eigenshift_testing::docs::command_line;
+use eigenshift_testing::setup::packages::{self, Tool};
+use eigenshift_testing::setup::place::{self, Place};
 
-use crate::place::{self, Place, Tool};
 use crate::suite::Suite;
 
 /// Builds the book. It is installed without its web server.
@@ -91,7 +90,7 @@ pub fn stage(place: &Place) -> Result<()> {
 
 /// Builds the book into `target/book`. A warning fails.
 pub fn book(place: &Place) -> Result<()> {
-    let mdbook = place::cargo_tool(place, &MDBOOK)?;
+    let mdbook = packages::cargo_tool(place, &MDBOOK)?;
     let said = place::run_quietly(place.child(mdbook, &place.root).args(["build", "docs"]), "mdbook build docs")?;
     ensure!(!said.contains("WARN") && !said.contains("ERROR"), "mdbook warns:\n{said}");
     println!("docs: the book is in target/book");

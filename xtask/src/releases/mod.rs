@@ -1,123 +1,69 @@
-//! Compare this checkout with the releases whose users it must not disappoint.
+//! Compare this checkout with earlier releases.
 //!
 //! `testing/releases` has what each release wrote and offered. Their programs are built from the clone's history.
 
+mod programs;
 mod surface;
 
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
+use eigenshift_testing::releases::{PREVIOUS, PROGRAMS_VARIABLE, RELEASE_VARIABLE, RELEASES, Release};
+use eigenshift_testing::setup::place::{self, Place};
 
-use crate::chain_tools::ChainTools;
-use crate::place::{self, Place};
-use crate::suite::Suite;
+use self::programs::Libraries;
+use crate::suite::{Group, Options, Suite};
 
-pub struct Release {
-    pub version: &'static str,
-    commit: &'static str,
-}
-
-/// The releases that still count, oldest first.
-pub const RELEASES: [Release; 1] = [Release { version: "0.1", commit: "0fdcba58cf63618498d1cbb09a2f9cee16b1178a" }];
-
-/// Programs that are built with the crates of each release, with the test target that builds them.
-const PROGRAMS: [(&str, &str); 2] = [("replay", "replays"), ("member", "members")];
-
-impl Release {
-    /// The folder with the files that this release has left.
-    pub fn frozen(&self, place: &Place) -> PathBuf {
-        place.root.join("testing/releases").join(self.version)
-    }
-
-    /// Returns the folder with the release's sources, or none if the clone has no history.
-    fn sources(&self, place: &Place) -> Result<Option<PathBuf>> {
-        let mut known = place.child("git", &place.root);
-        known.args(["cat-file", "-e", &format!("{}^{{commit}}", self.commit)]).stderr(Stdio::null());
-        if !known.status().is_ok_and(|status| status.success()) {
-            return Ok(None);
-        }
-        let folder = place.root.join("target/releases").join(self.version);
-        if !folder.join("Cargo.toml").is_file() {
-            std::fs::create_dir_all(&folder)?;
-            let mut unpack = place.child("sh", &place.root);
-            unpack.args(["-c", "git archive \"$1\" | tar -x -C \"$2\"", "sh", self.commit]).arg(&folder);
-            place::run(&mut unpack, &format!("unpacking the sources of {}", self.version))?;
-        }
-        for (program, _) in PROGRAMS {
-            copy(&place.root.join("testing").join(program), &folder.join("testing").join(program))?;
-        }
-        Ok(Some(folder))
-    }
-
-    /// Builds programs of the release, and returns their paths. Returns none if the clone has no history.
-    ///
-    /// The packages from the registry are those that the tests use, so that they are built once.
-    pub fn build(&self, place: &Place, programs: &[&str]) -> Result<Option<Vec<PathBuf>>> {
-        // Cargo tells the crates of two folders apart by their versions only.
-        ensure!(!env!("CARGO_PKG_VERSION").starts_with(self.version), "raise the version of this checkout first");
-        let Some(folder) = self.sources(place)? else { return Ok(None) };
-        let mut cargo = place.cargo(&folder);
-        cargo.env("CARGO_TARGET_DIR", place.target());
-        cargo.args(["build", "--workspace", "--quiet", "--message-format", "json-render-diagnostics"]);
-        for program in programs {
-            cargo.args(["--bin", program]);
-        }
-        for (_, test) in PROGRAMS.iter().filter(|(program, _)| programs.contains(program)) {
-            cargo.args(["--test", test]);
-        }
-        let output = cargo.stderr(Stdio::inherit()).output().context("cannot start cargo")?;
-        ensure!(output.status.success(), "building {} failed", self.version);
-        let messages = String::from_utf8_lossy(&output.stdout);
-        let built = programs.iter().map(|program| {
-            let path = place::executable(&messages, program).with_context(|| format!("cargo built no {program}"))?;
-            // The next build of this checkout replaces it.
-            let kept = folder.join("target").join(program);
-            std::fs::create_dir_all(folder.join("target"))?;
-            std::fs::copy(&path, &kept).with_context(|| format!("cannot copy {}", path.display()))?;
-            Ok(kept)
-        });
-        built.collect::<Result<Vec<PathBuf>>>().map(Some)
-    }
-}
+/// Plugins whose components are frozen.
+const PLUGINS: [&str; 3] = ["incredible-squaring", "median-weather", "onchain-squares"];
 
 /// Programs that were written for a release, and their folders in `sources`. They are targets of the packages that they come from.
-const SOURCES: [(&str, &str); 4] = [
+const SOURCES: [(&str, &str); 5] = [
     ("examples/native-callbacks/src", "native-callbacks"),
     ("plugins/http-bridge/src", "http-bridge"),
+    ("plugins/median-weather/src", "median-weather"),
     ("plugins/onchain-squares/src", "onchain-squares"),
     ("plugins/price-oracle/src", "price-oracle"),
 ];
 
 const NO_HISTORY: &str =
-    "the clone has no history, so the sources of the release are missing; clone the whole repository";
+    "its commit is not in this folder's git history; clone the repository, or run `git fetch --unshallow`";
 
-/// Compares the ledger with that of each release on random commands, and runs nodes of each release beside new ones. Says what it
-/// leaves out if the clone has no history.
-pub fn mixed(place: &Place, tools: &ChainTools) -> Result<()> {
-    for release in &RELEASES {
-        let Some(built) = release.build(place, &["replay", "member", "eigenshift"])? else {
-            println!("left out: the comparison with {}. {NO_HISTORY}", release.version);
-            continue;
-        };
-        let [replay, member, program] = built.as_slice() else { bail!("not all programs were built") };
-        let variables = [
-            ("EIGENSHIFT_OLD_PROGRAM", program),
-            ("EIGENSHIFT_REPLAY", replay),
-            ("EIGENSHIFT_MEMBER", member),
-            ("ANVIL", &tools.anvil),
-        ];
-        let filter = "(package(eigenshift-testing-replay) | package(eigenshift-testing-member) | test(/^changes::/)) - test(leaves_)";
-        Suite::build(place)?.run_ignored("ledgers and nodes of two releases", filter, 1, variables)?;
-    }
-    Ok(())
+fn variables(release: Release, programs: PathBuf) -> Vec<(&'static str, PathBuf)> {
+    vec![(RELEASE_VARIABLE, release.version.into()), (PROGRAMS_VARIABLE, programs)]
 }
 
-/// Writes the files of a new release: what its program stores, says and offers. Do this once for each release.
-pub fn freeze(place: &Place, tools: &ChainTools, version: &str) -> Result<()> {
-    let release = RELEASES.iter().find(|release| release.version == version);
-    let release = release.with_context(|| format!("there is no release {version:?}: add it to RELEASES first"))?;
-    let frozen = release.frozen(place);
+/// Builds what [`previous`] runs.
+pub fn prepare(place: &Place) -> Result<()> {
+    programs::find(place, PREVIOUS, Libraries::Shared).map(drop)
+}
+
+/// Runs the previous release beside this checkout.
+pub fn previous(place: &Place) -> Result<()> {
+    mixed(place, PREVIOUS, Libraries::Shared)
+}
+
+/// Runs each release beside this checkout, with exactly the libraries that it was released with.
+pub fn all(place: &Place) -> Result<()> {
+    RELEASES.into_iter().try_for_each(|release| mixed(place, release, Libraries::Locked))
+}
+
+/// Compares the ledger with that of a release on random commands, and runs its nodes beside new ones.
+fn mixed(place: &Place, release: Release, libraries: Libraries) -> Result<()> {
+    let Some(programs) = programs::find(place, release, libraries)? else {
+        println!("skipped: the comparison with release {}, because {NO_HISTORY}", release.version);
+        return Ok(());
+    };
+    // A test with `_0_1` in its name is about release 0.1 alone.
+    let is_about = |test: &str, release: &Release| test.contains(&format!("_{}", release.version.replace('.', "_")));
+    let applies = |test: &str| RELEASES.iter().all(|other| *other == release || !is_about(test, other));
+    let options = Options { variables: variables(release, programs), ..Options::default() };
+    Suite::build(place)?.run_group(Group::Mixed, applies, &options)
+}
+
+/// Writes the files of a new release: what its program stores, sends and offers. Do this once for each release.
+pub fn freeze(place: &Place, release: Release) -> Result<()> {
+    let frozen = release.frozen();
     let done = frozen.join("surface.txt");
     ensure!(!done.exists(), "{} exists: what a release has left never changes", done.display());
     ensure!(
@@ -125,13 +71,13 @@ pub fn freeze(place: &Place, tools: &ChainTools, version: &str) -> Result<()> {
         "{} has no config/every-key.toml: copy that of the last release, and add the new keys",
         frozen.display()
     );
-    let built = release.build(place, &["eigenshift", "replay", "member"])?.context(NO_HISTORY)?;
-    let [program, replay, member] = built.as_slice() else { bail!("not all programs were built") };
-    let sources = release.sources(place)?.context(NO_HISTORY)?;
+    let programs = programs::find(place, release, Libraries::Locked)?;
+    let programs = programs.with_context(|| format!("cannot build release {}: {NO_HISTORY}", release.version))?;
+    let sources = programs::unpack(place, release)?;
     // The plugins of the release, which its own tool builds.
-    place::run(place.cargo(&sources).args(["xtask", "guests"]), "building the release's plugins")?;
+    place::run(place.cargo_in_copy(&sources).args(["xtask", "guests"]), "building the release's plugins")?;
     let components = sources.join("plugins/target/components");
-    for name in ["incredible-squaring", "onchain-squares"] {
+    for name in PLUGINS {
         let folder = frozen.join("plugins").join(name);
         std::fs::create_dir_all(&folder)?;
         std::fs::copy(components.join(format!("{name}.wasm")), folder.join("plugin.wasm"))?;
@@ -147,20 +93,13 @@ pub fn freeze(place: &Place, tools: &ChainTools, version: &str) -> Result<()> {
         if config.join(file).exists() {
             continue;
         }
-        let mut keys = place.child(program, &config);
+        let mut keys = place.child(programs.join("eigenshift"), &config);
         keys.args(["keys", "new", "--password-file", "password", kind, file]);
         place::run(&mut keys, "making a key file")?;
     }
-    let variables = [
-        ("EIGENSHIFT_PROGRAM", program.as_path()),
-        ("EIGENSHIFT_REPLAY", replay),
-        ("EIGENSHIFT_MEMBER", member),
-        ("EIGENSHIFT_COMPONENTS", &components),
-        ("EIGENSHIFT_RELEASE", Path::new(release.version)),
-        ("EIGENSHIFT_FROZEN", &frozen),
-        ("ANVIL", &tools.anvil),
-    ];
-    Suite::build(place)?.run_ignored("writing the files of the release", "test(leaves_)", 1, variables)?;
+    let mut variables = variables(release, programs);
+    variables.push(("EIGENSHIFT_COMPONENTS", components));
+    Suite::build(place)?.run_group(Group::Freeze, |_| true, &Options { variables, serial: true })?;
     let offered: Vec<String> = surface::of(&sources)?.into_iter().collect();
     std::fs::write(&done, offered.join("\n") + "\n").with_context(|| format!("cannot write {}", done.display()))
 }
@@ -184,7 +123,7 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
 pub fn check_surface(place: &Place) -> Result<()> {
     let now = surface::of(&place.root)?;
     for release in &RELEASES {
-        let path = release.frozen(place).join("surface.txt");
+        let path = release.frozen().join("surface.txt");
         let offered = std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
         let gone: Vec<&str> = offered.lines().filter(|line| !now.contains(*line)).collect();
         ensure!(gone.is_empty(), "users of {} lose:\n  {}", release.version, gone.join("\n  "));

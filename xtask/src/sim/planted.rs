@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
+use eigenshift_testing::setup::place::{self, Place};
+use eigenshift_testing::setup::sources;
 
 use super::{OPTIMISED, Options, build, check, run_all, start};
-use crate::place::{self, Place};
 
 /// The variable that names a run's bug. `switch.rs` reads it.
 const VARIABLE: &str = "EIGENSHIFT_PLANTED";
@@ -125,46 +126,26 @@ fn with_own_version(text: &str) -> String {
 /// Brings the copy up to date. A file that has not changed keeps its time, so that little is built again.
 fn copy_sources(place: &Place, bugs: &[Bug]) -> Result<PathBuf> {
     let (copy, changed) = (place.root.join(COPY), changed_files(place, bugs)?);
-    let mut list = place.child("git", &place.root);
-    let files =
-        place::run_quietly(list.args(["ls-files", "--cached", "--others", "--exclude-standard"]), "git ls-files")?;
+    let files = sources::list(&place.root, &[""])?;
     let mut kept = BTreeSet::new();
-    for file in files.lines().filter(|file| !changed.contains_key(*file)) {
-        // A file that was deleted, but not yet in git.
-        let Ok(bytes) = std::fs::read(place.root.join(file)) else { continue };
-        write(&copy.join(file), &bytes)?;
+    for file in files.iter().filter(|file| !changed.contains_key(*file)) {
+        write(&copy.join(file), &read(&place.root.join(file))?)?;
         kept.insert(copy.join(file));
     }
     for (file, bytes) in &changed {
         write(&copy.join(file), bytes)?;
         kept.insert(copy.join(file));
     }
-    remove_others(&copy, &kept)?;
-    Ok(copy)
-}
-
-/// Removes files that the product no longer has. Cargo would find crates and tests among them.
-fn remove_others(folder: &Path, kept: &BTreeSet<PathBuf>) -> Result<()> {
-    for entry in folder.read_dir().with_context(|| format!("cannot read {}", folder.display()))? {
-        let entry = entry?;
-        let path = entry.path();
-        if entry.file_type()?.is_dir() {
-            remove_others(&path, kept)?;
-        } else if !kept.contains(&path) {
-            std::fs::remove_file(&path).with_context(|| format!("cannot remove {}", path.display()))?;
-        }
+    // Cargo would find crates and tests among files that the product no longer has.
+    for stale in sources::list(&copy, &[""])?.iter().map(|file| copy.join(file)).filter(|path| !kept.contains(path)) {
+        std::fs::remove_file(&stale).with_context(|| format!("cannot remove {}", stale.display()))?;
     }
-    Ok(())
+    Ok(copy)
 }
 
 /// Builds the simulator with all bugs.
 fn build_copy(place: &Place, bugs: &[Bug], arguments: &[&str]) -> Result<PathBuf> {
-    let copy = copy_sources(place, bugs)?;
-    let program = build(place, &copy, arguments)?;
-    // The next build of the product puts its own program there.
-    let own = place.root.join(PATCHED).join("eigenshift-sim");
-    std::fs::copy(&program, &own).with_context(|| format!("cannot copy {}", program.display()))?;
-    Ok(own)
+    build(place, &copy_sources(place, bugs)?, arguments)
 }
 
 /// Most runs for each bug in the tests.

@@ -1,10 +1,10 @@
 //! Build, test and run projects that no page shows: with libraries, and as former releases made them.
 
 use anyhow::Result;
+use eigenshift_testing::releases::RELEASES;
+use eigenshift_testing::setup::place::Place;
 
 use super::{follow, follow_in};
-use crate::place::Place;
-use crate::releases::RELEASES;
 use crate::suite::Suite;
 
 /// Shell functions for [`NPM`] and [`PYPI`]. `services` gives a project HTTP, state and configuration.
@@ -105,11 +105,12 @@ with regex
 refused build "native code, which cannot be part of a component: .*regex"
 "#;
 
-/// `$archive` has a folder for each language, as `eigenshift plugin new my-avs --lang LANGUAGE --path LANGUAGE` of a release wrote it.
+/// `$archive` has a folder for each language and some templates, as `eigenshift plugin new` of a release wrote it.
 const FORMER: &str = r#"
 tar -xzf "$archive"
 builds=()
-for language in rust js python; do
+for language in */; do
+    language=${language%/}
     (cd $language; eigenshift plugin build; eigenshift plugin test) > $language.log 2>&1 &
     builds+=($!)
 done
@@ -132,12 +133,11 @@ pub fn with_libraries(place: &Place) -> Result<()> {
 
 /// Builds, tests and runs the projects that each release has made.
 pub fn of_releases(place: &Place) -> Result<()> {
-    crate::setup_tools(place)?;
     Suite::build(place)?;
     for release in &RELEASES {
         let what = format!("the projects of release {}", release.version);
         println!("building {what}");
-        let archive = release.frozen(place).join("projects.tar.gz");
+        let archive = release.frozen().join("projects.tar.gz");
         follow(place, &what, &format!("archive='{}'{FORMER}", archive.display()))?;
     }
     Ok(())

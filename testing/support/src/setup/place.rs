@@ -37,6 +37,14 @@ impl Place {
         self.child(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()), folder)
     }
 
+    /// Returns a cargo command for a copy of the workspace with another version. It reuses the workspace's compiled dependencies, and
+    /// leaves its programs in the copy's own `target`, so that they do not replace those that tests are running.
+    pub fn cargo_in_copy(&self, copy: &Path) -> Command {
+        let mut cargo = self.cargo(copy);
+        cargo.env("CARGO_BUILD_BUILD_DIR", self.target()).env("CARGO_TARGET_DIR", copy.join("target"));
+        cargo
+    }
+
     /// The folder in which cargo builds the workspace.
     pub fn target(&self) -> PathBuf {
         self.root.join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))

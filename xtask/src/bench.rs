@@ -1,0 +1,64 @@
+//! Run the benchmarks.
+
+use std::process::Command;
+
+use anyhow::Result;
+use clap::Args;
+use clap::builder::PossibleValuesParser;
+use eigenshift_testing::setup::guests;
+use eigenshift_testing::setup::place::{self, Place};
+
+use crate::suite::{Group, Options, Suite};
+use crate::{mcl, node, sim};
+
+/// Package, example that prints figures, names of its groups.
+const BENCHES: [(&str, &str, &[&str]); 7] = [
+    ("eigenshift-aggregation", "figures", &["bls", "aggregation"]),
+    ("eigenshift-plugin", "figures", &["plugin"]),
+    ("eigenshift-plugin", "attacks", &["attacks"]),
+    ("eigenshift-devkit", "bench", &["cluster", "scale"]),
+    ("eigenshift-devkit", "swap", &["swap"]),
+    ("eigenshift-devkit", "hosting", &["hosting"]),
+    ("eigenshift-devkit", "chain", &["chain"]),
+];
+
+type Bench = fn(&Place) -> Result<()>;
+/// Groups of figures that need other programs.
+const OTHER_BENCHES: [(&str, Bench); 4] =
+    [("node", node::bench), ("rounds", sim::rounds), ("mcl", mcl::bench), ("timing", timing)];
+
+/// Builds and runs an example that prints figures. The caller adds the groups.
+pub fn example(place: &Place, package: &str, example: &str) -> Command {
+    let mut bench = place.cargo(&place.root);
+    bench.args(["run", "--quiet", "--release", "--locked", "--package", package, "--example", example, "--"]);
+    bench
+}
+
+#[derive(Args)]
+pub struct BenchArgs {
+    /// Run only these groups
+    #[arg(value_parser = PossibleValuesParser::new(groups()))]
+    groups: Vec<String>,
+}
+
+fn groups() -> impl Iterator<Item = &'static str> {
+    let examples = BENCHES.iter().flat_map(|(_, _, groups)| groups.iter().copied());
+    examples.chain(OTHER_BENCHES.iter().map(|(name, _)| *name))
+}
+
+pub fn command(place: &Place, BenchArgs { groups: names }: &BenchArgs) -> Result<()> {
+    let is_wanted = |group: &str| names.is_empty() || names.iter().any(|name| name == group);
+    guests::build(place)?;
+    for (package, name, groups) in BENCHES {
+        let wanted: Vec<&str> = groups.iter().copied().filter(|group| is_wanted(group)).collect();
+        if !wanted.is_empty() {
+            place::run(example(place, package, name).args(wanted), "the bench")?;
+        }
+    }
+    OTHER_BENCHES.iter().filter(|(name, _)| is_wanted(name)).try_for_each(|(_, bench)| bench(place))
+}
+
+/// Runs the tests that compare times, one at a time. They need a quiet machine.
+pub fn timing(place: &Place) -> Result<()> {
+    Suite::build(place)?.run_group(Group::Timing, |_| true, &Options { serial: true, ..Options::default() })
+}
