@@ -146,8 +146,17 @@ impl Threads for OsThreads {
 #[derive(Debug)]
 pub struct FileSystem;
 
-struct Locked(#[allow(dead_code, reason = "closing the files releases the locks")] [File; 2]);
+struct Locked([File; 2]);
 impl Lock for Locked {}
+
+impl Drop for Locked {
+    fn drop(&mut self) {
+        // Closing is not enough: a child process that is being spawned shares the descriptors until it calls `exec`.
+        for file in &self.0 {
+            let _ = file.unlock();
+        }
+    }
+}
 
 impl RandomAccess for File {
     fn len(&self) -> io::Result<u64> {
