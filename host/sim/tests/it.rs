@@ -19,19 +19,36 @@ fn run(arguments: &[&str]) -> (bool, Vec<String>) {
     (output.status.success(), last)
 }
 
+fn repeats_itself(seed: &str) {
+    let fingerprint = |last: Vec<String>| last[0].split("fingerprint ").nth(1).unwrap()[..16].to_owned();
+    let (passed, fast) = run(&["--seed", seed]);
+    assert!(passed, "seed {seed}: {fast:?}");
+    let (_, slow) = run(&["--seed", seed, "--verbose"]);
+    assert_eq!(fingerprint(fast), fingerprint(slow), "seed {seed}");
+}
+
 #[test]
 fn a_seed_does_the_same_again_even_when_the_log_slows_it_down() {
-    for seed in ["1", "2", "6"] {
-        let fingerprint = |last: Vec<String>| last[0].split("fingerprint ").nth(1).unwrap()[..16].to_owned();
-        let (passed, fast) = run(&["--seed", seed]);
-        assert!(passed, "seed {seed}: {fast:?}");
-        let (_, slow) = run(&["--seed", seed, "--verbose"]);
-        assert_eq!(fingerprint(fast), fingerprint(slow), "seed {seed}");
+    repeats_itself("1");
+}
+
+#[test]
+fn seeds_with_faults_break_no_rule() {
+    for seed in ["2", "6"] {
+        let (passed, last) = run(&["--seed", seed]);
+        assert!(passed, "seed {seed}: {last:?}");
     }
 }
 
 #[test]
-fn a_task_takes_as_few_round_trips_with_seven_voters_as_with_three() {
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_more_seeds_do_the_same_again() {
+    ["2", "6"].into_iter().for_each(repeats_itself);
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_task_takes_as_few_round_trips_with_seven_voters_as_with_three() {
     for nodes in [3, 5, 7] {
         let (passed, last) = run(&["--rounds", "--nodes", &nodes.to_string()]);
         let expected = [format!("transaction_rounds_{nodes} 3 rounds"), format!("certificate_rounds_{nodes} 3 rounds")];
@@ -40,13 +57,15 @@ fn a_task_takes_as_few_round_trips_with_seven_voters_as_with_three() {
 }
 
 #[test]
-fn an_assigned_task_takes_one_round_trip_more() {
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_an_assigned_task_takes_one_round_trip_more() {
     let (passed, last) = run(&["--rounds-of-assigned", "--nodes", "4"]);
     assert!(passed && last == ["transaction_rounds_4 4 rounds", "certificate_rounds_4 3.5 rounds"], "{last:?}");
 }
 
 #[test]
-fn a_slow_operator_slows_no_task_of_another_leader_and_status_names_it() {
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_slow_operator_slows_no_task_of_another_leader_and_status_names_it() {
     for (what, trouble) in [
         ("link", "slow: it needs 0.4 s"),
         ("loss", "of its last 16 answers came late"),
@@ -69,12 +88,14 @@ fn long_two_avss_with_one_account_leave_no_nonce_open_while_workers_end_and_the_
 }
 
 #[test]
-fn a_leader_that_fails_while_voters_change_stops_nobody() {
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_leader_that_fails_while_voters_change_stops_nobody() {
     assert!(run(&["--scenario", "voters-half-changed"]).0);
 }
 
 #[test]
-fn a_node_that_wants_to_leave_hands_over_even_while_voters_change() {
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_node_that_wants_to_leave_hands_over_even_while_voters_change() {
     assert!(run(&["--scenario", "half-changed-and-leaving"]).0);
 }
 
@@ -94,7 +115,8 @@ fn a_task_ends_when_somebody_else_has_submitted_its_answer() {
 }
 
 #[test]
-fn operators_sign_again_after_their_disks_were_full() {
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_operators_sign_again_after_their_disks_were_full() {
     assert!(run(&["--scenario", "disks-full-for-a-moment"]).0);
 }
 
@@ -107,7 +129,8 @@ fn a_former_leader_with_an_entry_of_its_own_learns_from_a_follower_that_another_
 }
 
 #[test]
-fn a_voter_that_restarts_does_not_vote_twice() {
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_voter_that_restarts_does_not_vote_twice() {
     assert!(run(&["--scenario", "voter-restarts"]).0);
 }
 
@@ -132,32 +155,38 @@ fn a_leader_that_nobody_follows_stops_leading() {
 }
 
 #[test]
-fn tasks_are_answered_while_links_stay_broken_whoever_is_to_lead() {
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_tasks_are_answered_while_links_stay_broken_whoever_is_to_lead() {
     assert!(run(&["--scenario", "links-broken-for-long"]).0);
 }
 
 #[test]
-fn an_operator_goes_on_by_itself_after_its_disk_was_full_for_long() {
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_an_operator_goes_on_by_itself_after_its_disk_was_full_for_long() {
     assert!(run(&["--scenario", "disk-full-for-long"]).0);
 }
 
 #[test]
-fn an_operator_forgets_nothing_on_a_disk_that_fails_each_minute() {
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_an_operator_forgets_nothing_on_a_disk_that_fails_each_minute() {
     assert!(run(&["--scenario", "disk-fails-each-minute"]).0);
 }
 
 #[test]
-fn an_operator_forgets_nothing_when_its_disk_loses_pages_of_databases() {
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_an_operator_forgets_nothing_when_its_disk_loses_pages_of_databases() {
     assert!(run(&["--scenario", "databases-not-written"]).0);
 }
 
 #[test]
-fn timers_follow_the_time_though_the_leaders_clock_is_minutes_off() {
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_timers_follow_the_time_though_the_leaders_clock_is_minutes_off() {
     assert!(run(&["--scenario", "clocks-minutes-off"]).0);
 }
 
 #[test]
-fn a_node_refuses_a_database_of_yesterday_and_survives_any_other_old_file() {
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_node_refuses_a_database_of_yesterday_and_survives_any_other_old_file() {
     assert!(run(&["--scenario", "a-file-of-yesterday"]).0);
 }
 
@@ -198,7 +227,8 @@ fn a_liar_gets_its_settings_neither_with_an_upgrade_nor_with_forged_signatures()
 }
 
 #[test]
-fn a_member_that_is_away_for_long_delays_an_upgrade_and_follows_it_later() {
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_member_that_is_away_for_long_delays_an_upgrade_and_follows_it_later() {
     passes("upgrade-while-away");
 }
 
@@ -213,7 +243,8 @@ fn an_operator_without_a_disk_joins_no_cluster_with_another_id() {
 }
 
 #[test]
-fn one_observer_that_sends_nothing_garbage_or_a_wild_value_neither_moves_nor_stops_the_median() {
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_one_observer_that_sends_nothing_garbage_or_a_wild_value_neither_moves_nor_stops_the_median() {
     passes("observed-with-one-liar");
 }
 
@@ -229,12 +260,14 @@ fn long_nobody_answers_a_task_whose_observations_are_forged_old_doubled_or_too_f
 }
 
 #[test]
-fn a_leader_gets_one_value_however_often_it_asks_and_is_replaced_if_it_drops_the_result() {
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_leader_gets_one_value_however_often_it_asks_and_is_replaced_if_it_drops_the_result() {
     passes("observed-and-dropped");
 }
 
 #[test]
-fn an_answer_that_does_not_follow_from_the_observations_needs_the_threshold_and_is_noticed() {
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_an_answer_that_does_not_follow_from_the_observations_needs_the_threshold_and_is_noticed() {
     passes("observed-and-ignored");
 }
 
@@ -251,7 +284,8 @@ fn a_slow_or_failing_service_holds_up_only_the_tasks_of_its_own_events() {
 }
 
 #[test]
-fn a_task_with_observations_takes_four_round_trips() {
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_task_with_observations_takes_four_round_trips() {
     let (passed, last) = run(&["--rounds", "--observe", "--nodes", "4"]);
     assert!(passed && last == ["transaction_rounds_4 4 rounds", "certificate_rounds_4 4 rounds"], "{last:?}");
 }

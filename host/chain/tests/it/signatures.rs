@@ -560,9 +560,15 @@ async fn the_contract_agrees(curve: Curve, sizes: &[usize], cases: usize, tamper
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_certificate_over_bn254_is_accepted_and_no_tampered_one() {
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_every_certificate_over_bn254_is_accepted_and_no_tampered_one() {
     let sizes = [1, 2, 3, 50, 5, 20, 8, 35, 13, 50, 27, 10];
     the_contract_agrees(Curve::Bn254, &sizes, 26, 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn certificates_of_small_sets_over_bn254_are_accepted_and_no_tampered_one() {
+    the_contract_agrees(Curve::Bn254, &[1, 3, 12, 7, 5, 8], 13, 3).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -743,7 +749,8 @@ async fn gas(world: &World, enrolled: &Enrolled, question: &Question) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn checking_signatures_costs_no_more_gas_than_before() {
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_checking_signatures_costs_no_more_gas_than_before() {
     // Each row has the number of quorums, the number of operators, and two cases. Each case has the number of
     // non-signers, the most gas over BN254, and the most gas over BLS12-381.
     let table = [

@@ -1,6 +1,6 @@
 //! `eigenshift plugin new|build|test`: from a new project to recorded answers, and every error on the way.
 //!
-//! `cargo xtask test languages` builds projects in each language, because that takes minutes and downloads packages.
+//! `cargo xtask test walkthroughs` builds projects in each language, because that takes minutes and downloads packages.
 
 use std::io::{Read, Write};
 use std::net::TcpListener;

@@ -243,7 +243,8 @@ async fn operators_whose_manifests_differ_only_in_line_ends_give_an_answer_that_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_task_is_finalized_once_although_leaders_are_killed() {
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_every_task_is_finalized_once_although_leaders_are_killed() {
     let _alone = alone();
     let began = Instant::now();
     let step = |what: &str| eprintln!("{:>5.1} s: {what}", began.elapsed().as_secs_f64());
@@ -305,7 +306,8 @@ async fn hand_over_with_broken_links(turns: usize, limit: Option<Duration>) {
 
 /// Each operator is unreachable once. Only `cargo xtask endurance`, which asks for 100 hand-overs, checks how soon.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_task_is_answered_soon_after_each_hand_over_though_links_break_one_way() {
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_a_task_is_answered_soon_after_each_hand_over_though_links_break_one_way() {
     match std::env::var("EIGENSHIFT_HAND_OVERS") {
         Ok(turns) => hand_over_with_broken_links(turns.parse().unwrap(), Some(SOON / 2)).await,
         Err(_) => hand_over_with_broken_links(OPERATORS, None).await,
@@ -338,7 +340,8 @@ async fn answer_with_an_unreachable_founder(limit: Option<Duration>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_founder_with_a_wrong_url_is_told_and_its_cluster_goes_on() {
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_a_founder_with_a_wrong_url_is_told_and_its_cluster_goes_on() {
     answer_with_an_unreachable_founder(None).await;
 }
 
@@ -367,7 +370,8 @@ async fn a_task_whose_creation_was_sent_by_a_killed_leader_is_created_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_command_that_waits_follows_the_transaction_that_replaces_a_lost_one() {
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_a_command_that_waits_follows_the_transaction_that_replaces_a_lost_one() {
     let _alone = alone();
     let place = Place::new().await;
     // The leader that sends the transaction must be the one that is killed, so a stall must not cause an election.

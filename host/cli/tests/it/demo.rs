@@ -61,7 +61,8 @@ fn one_operator_is_enough_for_a_demo() {
 }
 
 #[test]
-fn the_default_demo_stops_the_leader_after_the_tenth_task_and_finalizes_all_sixteen() {
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_the_default_demo_stops_the_leader_after_the_tenth_task_and_finalizes_all_sixteen() {
     let _alone = alone();
     let folder = tempfile::tempdir().unwrap();
     let out = demo(folder.path(), &[]).good();
@@ -145,7 +146,8 @@ fn the_binary_alone_runs_the_demo() {
 }
 
 #[test]
-fn the_picture_names_every_operator_and_marks_the_stopped_one() {
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_the_picture_names_every_operator_and_marks_the_stopped_one() {
     let _alone = alone();
     let folder = tempfile::tempdir().unwrap();
     let out = demo(folder.path(), &["--tasks", "6", "--picture", "run.svg"]).good();
@@ -177,7 +179,8 @@ fn the_demo_runs_on_anvil() {
 }
 
 #[test]
-fn the_demo_runs_on_eigenlayers_contracts() {
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_the_demo_runs_on_eigenlayers_contracts() {
     let _alone = alone();
     let folder = tempfile::tempdir().unwrap();
     let mut command = eigenshift(folder.path(), ["demo", "--every", "100ms", "--eigenlayer"]);
@@ -191,7 +194,8 @@ fn the_demo_runs_on_eigenlayers_contracts() {
 }
 
 #[test]
-fn differing_prices_give_an_honest_median_on_chain_also_after_a_crash() {
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_differing_prices_give_an_honest_median_on_chain_also_after_a_crash() {
     let _alone = alone();
     let folder = tempfile::tempdir().unwrap();
     // Without the variable, the demo takes the plugin that is in the program.

@@ -194,7 +194,8 @@ fn after<'a>(said: &'a str, label: &str) -> &'a str {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tools_can_use_its_chain_and_contracts_keep_their_addresses() {
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_tools_can_use_its_chain_and_contracts_keep_their_addresses() {
     let _alone = alone();
     let place = tempfile::tempdir().unwrap();
     onchain(place.path());
@@ -224,7 +225,8 @@ async fn tools_can_use_its_chain_and_contracts_keep_their_addresses() {
 }
 
 #[test]
-fn a_contract_that_refuses_the_answer_is_quoted_with_its_own_error() {
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_contract_that_refuses_the_answer_is_quoted_with_its_own_error() {
     let _alone = alone();
     let place = tempfile::tempdir().unwrap();
     onchain(place.path());
@@ -253,7 +255,8 @@ fn bridge(service: &str, tasks: &str, words: &[&str]) -> String {
 }
 
 #[test]
-fn recorded_answers_take_the_place_of_a_service() {
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_recorded_answers_take_the_place_of_a_service() {
     let tasks = format!(
         "[[task]]\nname = \"twelve\"\nrequest = \"0x{:064x}\"\n\
          [[task.http]]\nmethod = \"POST\"\nurl = \"http://{SERVICE}/\"\n\
@@ -290,7 +293,8 @@ fn serve_squares(listener: &TcpListener) {
 }
 
 #[test]
-fn one_of_three_operators_that_differs_stops_nobody() {
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_one_of_three_operators_that_differs_stops_nobody() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let service = listener.local_addr().unwrap().to_string();
     std::thread::spawn(move || serve_squares(&listener));

@@ -1,7 +1,7 @@
 //! Compares the documentation with the binary: the commands exist, the binary accepts the configurations, and the
 //! reference is complete.
 //!
-//! `cargo xtask test languages` runs the walkthroughs of `examples/plugin-*`. `cargo xtask test docs` checks links.
+//! `cargo xtask test walkthroughs` runs the walkthroughs of `examples/plugin-*`. `cargo xtask test docs` checks links.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -182,7 +182,7 @@ fn the_first_steps_of_the_guide_are_steps_that_are_run() {
         let lines = blocks.iter().filter(|block| block.info == "sh").flat_map(|block| &block.lines);
         lines.map(|line| line.split(" #").next().unwrap().trim().to_owned()).collect()
     };
-    // `cargo xtask test languages` runs this README.
+    // `cargo xtask test walkthroughs` runs this README.
     let run = commands("examples/plugin-rust/README.md");
     let guide = commands("docs/write-a-plugin.md");
     assert!(guide.len() >= 5, "the guide's commands were not seen: {guide:?}");

@@ -230,7 +230,8 @@ async fn registering_leaves_the_socket_of_other_software_until_it_is_told_to_rep
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_registration_that_a_reorg_took_back_can_be_repeated() {
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_a_registration_that_a_reorg_took_back_can_be_repeated() {
     let place = Place::new().await;
     place.deposit(100).await;
     place.run(&["register"]).good();

@@ -10,7 +10,8 @@ use crate::nodes::{OPERATORS, Place};
 use crate::program::eigenshift;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_founder_on_the_usual_port_leads_and_commands_say_what_one_member_cannot_do() {
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_a_founder_on_the_usual_port_leads_and_commands_say_what_one_member_cannot_do() {
     let _alone = alone();
     let place = Place::new().await;
     place.edit(1, |config| config["node"]["raft-url"] = "https://127.4.4.3".into());

@@ -68,7 +68,8 @@ fn tasks_go_on_after_more_changes_of_stakes_than_sets_are_kept() {
 }
 
 #[test]
-fn a_snapshot_stays_below_its_limit_however_large_the_tasks_are() {
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_snapshot_stays_below_its_limit_however_large_the_tasks_are() {
     let mut sim = Sim::with(|settings| {
         settings.retention = 1024;
         settings.max_request_bytes = 256 * 1024;

@@ -203,7 +203,8 @@ fn majority(all: &mut Settings) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_killed_with_a_bundle_ready_or_just_activated_leaves_one_version_active() {
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_a_leader_killed_with_a_bundle_ready_or_just_activated_leaves_one_version_active() {
     let mut world = World::start(majority).await;
 
     // Only the leader has the bundle ready when it is killed. The others activate the bundle without it.

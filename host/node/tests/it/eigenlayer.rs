@@ -151,7 +151,8 @@ pub async fn answer_prices(mut cluster: Cluster, checker: Address, quorums: &'st
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_price_oracle_has_its_prices_checked_by_eigenlayer() {
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_the_price_oracle_has_its_prices_checked_by_eigenlayer() {
     let (cluster, avs) = prepared().await;
     let owner = setup(cluster.chain.as_ref(), &cluster.env, &cluster.owner);
     let checker = owner.deploy(CHECKER, &(avs.coordinator, avs.task_manager).abi_encode_params()).await.unwrap();
@@ -159,7 +160,8 @@ async fn the_price_oracle_has_its_prices_checked_by_eigenlayer() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_price_oracle_has_its_prices_checked_with_eigenlayers_operator_tables() {
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_the_price_oracle_has_its_prices_checked_with_eigenlayers_operator_tables() {
     let mut cluster = Cluster::prepare(&Plan::of(4)).await;
     let chain = std::sync::Arc::clone(&cluster.chain);
     let (env, wallet) = (cluster.env.clone(), cluster.owner.clone());
@@ -198,7 +200,8 @@ async fn a_task_manager_on_eigenlayer_gets_its_tasks_answered_without_its_aggreg
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_task_that_a_reorganisation_replaces_is_answered_again() {
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_a_task_that_a_reorganisation_replaces_is_answered_again() {
     let (_node, chain) = anvil(&Env::real()).await;
     let (mut cluster, avs) = prepared_on(Some(chain.clone())).await;
     cluster.service.service_manager = avs.task_manager;

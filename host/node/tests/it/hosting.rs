@@ -220,7 +220,8 @@ async fn a_leader_that_is_paused_hands_over_and_brings_its_task_to_an_end_first(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_that_does_not_start_says_why_leaves_nothing_open_and_starts_when_it_is_mended() {
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_one_that_does_not_start_says_why_leaves_nothing_open_and_starts_when_it_is_mended() {
     let mut cluster = Cluster::prepare(&Plan::of(1)).await;
     cluster.plugins = shared_plugins(&cluster.env);
     cluster.run(0, cluster.native(0)).await;

@@ -194,7 +194,8 @@ async fn a_voter_reports_an_aggregator_that_it_cannot_reach_until_it_can() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_aggregator_proposes_its_certificate_until_a_leader_takes_it() {
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_an_aggregator_proposes_its_certificate_until_a_leader_takes_it() {
     let rig = Rig::start(false).await;
     let Rig { cluster, leader, aggregator, third, .. } = &rig;
     rig.links[*aggregator].set(&[leader, third].map(|number| cluster.node(*number).raft_url()));
