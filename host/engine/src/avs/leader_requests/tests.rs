@@ -70,6 +70,8 @@ fn checks(kind: &str) -> [Check; 2] {
         requests::REACHES => [json::<NodeId>, json::<bool>],
         requests::STANCE => [json::<Stance>, json::<Stance>],
         requests::APPLIED | requests::DISK | requests::HEAD | requests::TIME => [ignored, json::<u64>],
+        // The consensus crate answers this one itself.
+        "reaches-voters" => [ignored, json::<bool>],
         other => panic!("no types are listed for the request {other:?}"),
     }
 }
