@@ -117,6 +117,7 @@ async fn submit(env: &Env, chain: &dyn Chain, wallet: &dyn Signer, digest: B256)
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     // All TLS connections of this process use this provider. A second call would have no effect.
+    #[allow(deprecated, reason = "ring has no post-quantum key exchange, but it is the only provider in this build")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let env = Env::real();
     let folder = tempfile::tempdir()?;

@@ -149,6 +149,7 @@ fn main() -> ExitCode {
 
 async fn command() -> ExitCode {
     // Chooses the cryptography for all TLS in this process. The call fails only if the choice is made already.
+    #[allow(deprecated, reason = "ring has no post-quantum key exchange, but it is the only provider in this build")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let done = match Cli::parse().command {
         Command::Demo(args) => match demo::run(args).await {

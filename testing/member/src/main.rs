@@ -1,6 +1,6 @@
 //! Run the node of an operator whose AVS has native logic: an answer is the task's request.
 //!
-//! Tests build these sources twice: with the crates of this checkout, and with those of a release (`xtask/src/releases.rs`). So use
+//! Tests build these sources twice: with the crates of this checkout, and with those of a release (`xtask/src/releases`). So use
 //! only what release 0.1 has.
 //!
 //! The only argument has the [`Options`].
@@ -115,6 +115,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         serde_json::from_str(&std::env::args().nth(1).ok_or("the argument with the options is missing")?)?;
     tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(false).with_env_filter("info,openraft=off").init();
     // All TLS connections of this process use this provider. A second call would have no effect.
+    #[allow(deprecated, reason = "ring has no post-quantum key exchange, but it is the only provider in this build")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let env = Env::real();
     let url: RpcUrl = options.rpc.parse()?;

@@ -1,6 +1,6 @@
 //! Apply a log from standard input to the ledger, and print each reply and the state's digest.
 //!
-//! Tests build these sources twice: with the crates of this checkout, and with those of a release (`xtask/src/releases.rs`). So use
+//! Tests build these sources twice: with the crates of this checkout, and with those of a release (`xtask/src/releases`). So use
 //! only what release 0.1 has.
 //!
 //! A log is text. Each line is an entry: index, term, leader, kind and content, with a space between them. The kind is `blank`,

@@ -159,6 +159,7 @@ fn client(url: &RpcUrl, extra_roots_pem: Option<&str>) -> Result<Client, Error> 
 /// Prepares a client that talks to `url` only. It trusts the `extra` root certificates besides those of the system.
 pub(crate) fn client_builder(url: &RpcUrl, extra: Vec<Certificate>) -> ClientBuilder {
     // reqwest uses the TLS provider of the process. An error means that the process has one already.
+    #[allow(deprecated, reason = "ring has no post-quantum key exchange, but it is the only provider in this build")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let builder = Client::builder()
         // A redirect could make the node send requests into its own network.

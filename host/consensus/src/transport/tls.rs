@@ -41,6 +41,10 @@ impl Credentials {
         let pair = rcgen::KeyPair::try_from(&pkcs8).map_err(tls)?;
         let parameters = rcgen::CertificateParams::new(vec![NAME.to_owned()]).map_err(tls)?;
         let certificate = parameters.self_signed(&pair).map_err(tls)?.der().clone();
+        #[allow(
+            deprecated,
+            reason = "ring has no post-quantum key exchange, but it is the only provider in this build"
+        )]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         Ok(Self { provider, certificate, key: PrivateKeyDer::Pkcs8(pkcs8) })
     }

@@ -51,6 +51,10 @@ impl Roots {
         if added == 0 {
             return Err(RootsError::None(format!("{ignored} are malformed")));
         }
+        #[allow(
+            deprecated,
+            reason = "ring has no post-quantum key exchange, but it is the only provider in this build"
+        )]
         let mut config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()
             .map_err(|error| RootsError::Tls(error.to_string()))?
