@@ -36,7 +36,7 @@ pub fn example(place: &Place, package: &str, example: &str) -> Command {
 
 #[derive(Args)]
 pub struct BenchArgs {
-    /// Run only these groups
+    /// Run only these groups; `timing`, the tests that compare times, runs only when it is named
     #[arg(value_parser = PossibleValuesParser::new(groups()))]
     groups: Vec<String>,
 }
@@ -47,7 +47,7 @@ fn groups() -> impl Iterator<Item = &'static str> {
 }
 
 pub fn command(place: &Place, BenchArgs { groups: names }: &BenchArgs) -> Result<()> {
-    let is_wanted = |group: &str| names.is_empty() || names.iter().any(|name| name == group);
+    let is_wanted = |group: &str| (names.is_empty() && group != "timing") || names.iter().any(|name| name == group);
     guests::build(place)?;
     for (package, name, groups) in BENCHES {
         let wanted: Vec<&str> = groups.iter().copied().filter(|group| is_wanted(group)).collect();

@@ -145,9 +145,17 @@ fn main() -> ExitCode {
 }
 
 fn run(place: &Place, command: Command) -> Result<()> {
+    // Not `setup` or `anvil`: the walkthroughs run these while a test run holds the lock.
     let uses_scratch_folders = matches!(
         command,
-        Command::Mixed | Command::Projects | Command::Page | Command::Freeze { .. } | Command::Contracts
+        Command::Mixed
+            | Command::Projects
+            | Command::Page
+            | Command::Freeze { .. }
+            | Command::Contracts
+            | Command::Package { .. }
+            | Command::Guests { all_languages: true }
+            | Command::Sim(sim::Options { planted: true, .. })
     );
     let _lock = uses_scratch_folders.then(|| stages::exclusive(place)).transpose()?;
     match command {

@@ -84,12 +84,19 @@ struct Parts<'a> {
     licences: PathBuf,
 }
 
-/// Writes all packages for a processor into [`folder`].
-pub fn write(place: &Place, processor: Processor) -> Result<()> {
+/// Fails if packages cannot be built here, and names the fix.
+pub fn require_tools(place: &Place, processor: Processor) -> Result<()> {
+    ensure!(place.root.join(".git").exists(), "packages get the date of their commit: build them in a git clone");
     let linker = Some(ARM64_LINKER).filter(|_| processor != Processor::OWN);
     for (program, package) in PROGRAMS.into_iter().chain(linker) {
         ensure!(is_there(program), "{program} is missing: `apt-get install {package}`");
     }
+    Ok(())
+}
+
+/// Writes all packages for a processor into [`folder`].
+pub fn write(place: &Place, processor: Processor) -> Result<()> {
+    require_tools(place, processor)?;
     let parts = Parts::build(place, processor)?;
     let written =
         [parts.archive()?, parts.debian()?, parts.image()?, parts.dependencies()?, parts.compose()?].map(|path| {

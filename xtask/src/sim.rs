@@ -41,7 +41,7 @@ pub struct Options {
     scenario: Option<String>,
     /// Plant bugs into a copy of the sources, and check that the simulator finds them
     #[arg(long)]
-    planted: bool,
+    pub planted: bool,
     /// The bugs to plant [default: all]
     #[arg(requires = "planted")]
     names: Vec<String>,

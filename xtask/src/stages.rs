@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::path::PathBuf;
 use std::process::Child;
-use std::time::Instant;
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
@@ -108,6 +108,10 @@ pub fn exclusive(place: &Place) -> Result<File> {
 pub fn test(place: &Place, arguments: &TestArgs) -> Result<()> {
     let _lock = (!arguments.background).then(|| exclusive(place)).transpose()?;
     let selected: Vec<&Stage> = STAGES.iter().filter(|stage| arguments.selects(stage)).collect();
+    if selected.iter().any(|stage| stage.name == "packages") {
+        // That stage is the last one, hours from now.
+        package::require_tools(place, Processor::OWN)?;
+    }
     let mut times = Times::default();
     // Stages that the caller has named all run in the foreground.
     for group in selected.chunk_by(|_, next| next.background && arguments.stages.is_empty()) {
@@ -210,9 +214,14 @@ fn guest_tests(place: &Place) -> Result<()> {
     place::run_quietly(cargo.args(["test", "--workspace", "--locked"]), "the plugins' tests").map(drop)
 }
 
-/// Runs the first tier's tests with cargo-nextest, each in a process of its own.
+/// Runs the first tier's tests with cargo-nextest, each in a process of its own. Property tests get a new seed.
 fn nextest(place: &Place) -> Result<()> {
     let mut nextest = place.child(checks::tool(place, "cargo-nextest")?, &place.root);
+    let seed = SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is before 1970")?.as_secs();
+    for variable in ["PROPTEST_RNG_SEED", "EIGENSHIFT_TEST_SEED"] {
+        println!("{variable}={seed}");
+        nextest.env(variable, seed.to_string());
+    }
     place::run(nextest.args(["nextest", "run", "--workspace", "--locked"]), "cargo nextest run")
 }
 

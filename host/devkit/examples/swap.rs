@@ -2,6 +2,7 @@
 //!
 //! Runs twenty swaps and five roll-backs at fifty tasks per second. A test does the same with less load. The program
 //! fails if a task is lost, fails, or is answered by another version than its own.
+#![allow(clippy::expect_used, reason = "a bench stops at the first surprise")]
 
 use std::process::ExitCode;
 use std::time::Duration;

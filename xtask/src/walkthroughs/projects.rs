@@ -108,12 +108,15 @@ refused build "native code, which cannot be part of a component: .*regex"
 /// `$archive` has a folder for each language and some templates, as `eigenshift plugin new` of a release wrote it.
 const FORMER: &str = r#"
 tar -xzf "$archive"
+check() { (cd "$1"; eigenshift plugin build; eigenshift plugin test) > "$1.log" 2>&1; }
 builds=()
-for language in */; do
-    language=${language%/}
-    (cd $language; eigenshift plugin build; eigenshift plugin test) > $language.log 2>&1 &
+for language in js python; do
+    check $language &
     builds+=($!)
 done
+# The projects in Rust have one name and one target folder, so they take turns.
+for project in rust*/; do check "${project%/}"; done &
+builds+=($!)
 failed=0
 for build in "${builds[@]}"; do wait $build || failed=1; done
 cat ./*.log

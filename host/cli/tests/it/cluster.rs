@@ -352,6 +352,21 @@ async fn timing_a_founder_with_a_wrong_url_delays_no_task_for_long() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "compares times: `cargo xtask bench timing`"]
+async fn timing_each_node_stops_before_a_service_manager_would_kill_it() {
+    const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+    let _alone = alone();
+    let mut cluster = Cluster::start().await;
+    cluster.ask().await;
+    for (number, operator) in &mut cluster.operators {
+        let start = Instant::now();
+        assert_eq!(operator.stop(), Some(0));
+        println!("operator {number} stopped in {:?}", start.elapsed());
+        assert!(start.elapsed() < STOP_TIMEOUT);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_task_whose_creation_was_sent_by_a_killed_leader_is_created_once() {
     let _alone = alone();
     let mut cluster = Cluster::start().await;
