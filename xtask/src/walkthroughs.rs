@@ -133,7 +133,7 @@ grep -q 'is active: the cluster began with it' "$logs/eigenshift.toml.log"
 grep -rq '"why":"the cluster began with it"' data/audit
 "#;
 
-/// Runs all walkthroughs with the `eigenshift` that the tests built, and looks whether a crash has its source line.
+/// Follows the pages for plugin authors with the `eigenshift` that the tests built, and looks whether a crash has its source line.
 pub fn run(place: &Place) -> Result<()> {
     guests::build(place)?;
     Suite::build(place)?;
@@ -142,9 +142,14 @@ pub fn run(place: &Place) -> Result<()> {
         let libraries = scope.spawn(|| projects::with_libraries(place));
         let pages = write_plugins(place);
         libraries.join().map_err(|_| anyhow!("the thread for libraries panicked"))?.and(pages)
-    })?;
-    // These pages name their ports, so only one clone can follow them at a time.
-    let _ports = place::lock(&place.cache.join("locks/walkthroughs"), "following the operators' pages")?;
+    })
+}
+
+/// Follows the pages that start a chain and nodes.
+pub fn operators(place: &Place) -> Result<()> {
+    guests::build(place)?;
+    Suite::build(place)?;
+    let _ports = eigenshift_testing::process::default_ports();
     operate(place)?;
     deploy(place)
 }

@@ -50,6 +50,9 @@ mod tasks {
     }
 }
 
+/// The task manager refuses a later response. Test chains make ten blocks a second, however slow the machine is.
+const RESPONSE_WINDOW_BLOCKS: u32 = 1_000_000;
+
 /// A quorum of the AVS. An operator's stake in the quorum is its delegated tokens times `multiplier`, divided by 10^18.
 #[derive(Clone, Copy, Debug)]
 pub struct Quorum {
@@ -103,7 +106,7 @@ impl Middleware {
         let new = deployer.create("middleware/SquaringServiceManager", &[], arguments).await;
         let initialize = service::initializeCall { owner, rewardsInitiator: owner };
         deployer.fill(service_manager, new, Some(initialize.abi_encode())).await;
-        let new = deployer.create("middleware/SquaringTask", &[], (coordinator, 100_u32)).await;
+        let new = deployer.create("middleware/SquaringTask", &[], (coordinator, RESPONSE_WINDOW_BLOCKS)).await;
         let initialize = tasks::initializeCall { aggregator: owner, generator: owner, owner };
         deployer.fill(task_manager, new, Some(initialize.abi_encode())).await;
 

@@ -65,6 +65,15 @@ pub fn alone() -> Alone {
     }
 }
 
+/// Waits until no test runs a cluster, and keeps them all waiting. For work on the default ports, which `eigenshift dev` takes too.
+pub fn default_ports() -> [Alone; CLUSTERS] {
+    std::array::from_fn(|place| {
+        let place = shared(&format!("cluster-{place}"));
+        place.lock().unwrap();
+        Alone { _place: place }
+    })
+}
+
 /// Returns a free loopback port. Other tests get other ports, also in other processes. It is below the ports for outgoing
 /// connections, so a restarted node finds it free again.
 pub fn free_port() -> u16 {

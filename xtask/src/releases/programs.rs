@@ -68,7 +68,7 @@ fn build(place: &Place, release: Release, libraries: Libraries, into: &Path) -> 
     cargo.args(["build", "--workspace", "--quiet"]).args(programs.iter().flat_map(|program| ["--bin", program]));
     // With a test target, libraries get the features that they have in this checkout's tests.
     cargo.args(HELPERS.iter().flat_map(|(_, test)| ["--test", test]));
-    place::run(&mut cargo, &format!("building release {}", release.version))?;
+    place::run_quietly(&mut cargo, &format!("building release {}", release.version))?;
     for program in programs {
         let built = folder.join("target/debug").join(program);
         std::fs::copy(&built, into.join(program)).with_context(|| format!("cannot copy {}", built.display()))?;

@@ -1,6 +1,5 @@
 //! The chain, the contracts, the nodes and the AVSs on them.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
