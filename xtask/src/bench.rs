@@ -13,7 +13,7 @@ use crate::{mcl, node, sim};
 
 /// Package, example that prints figures, names of its groups.
 const BENCHES: [(&str, &str, &[&str]); 7] = [
-    ("eigenshift-aggregation", "figures", &["bls", "aggregation"]),
+    ("eigenshift-aggregation", "signatures", &["bls", "aggregation"]),
     ("eigenshift-plugin", "figures", &["plugin"]),
     ("eigenshift-plugin", "attacks", &["attacks"]),
     ("eigenshift-devkit", "bench", &["cluster", "scale"]),

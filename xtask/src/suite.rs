@@ -13,7 +13,7 @@ use eigenshift_testing::setup::place::{self, Place};
 
 use crate::parallel;
 
-const PROGRAMS_AT_ONCE: usize = 2;
+const PROGRAMS_AT_ONCE: usize = 3;
 const THREADS_PER_PROGRAM: usize = 4;
 
 /// Ends a test program that hangs. Its output then names the tests that were running.
@@ -123,8 +123,8 @@ impl<'a> Suite<'a> {
             messages.lines().filter_map(|line| Program::from_message(place, line)).collect();
         ensure!(!programs.is_empty(), "cargo named no test program in {}", place.root.display());
         // The longest ones start first, so that no core is idle at the end.
-        let has_clusters = |program: &Program| ["host/cli", "host/node"].contains(&program.package.as_str());
-        programs.sort_by_key(|program| (!program.is_integration, !has_clusters(program), program.name()));
+        let is_slow = |program: &Program| ["host/cli", "host/node", "host/plugin"].contains(&program.package.as_str());
+        programs.sort_by_key(|program| (!program.is_integration, !is_slow(program), program.name()));
         Ok(programs)
     }
 
