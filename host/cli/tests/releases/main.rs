@@ -22,7 +22,8 @@ use serde_json::{Value, json};
 
 use node::{Answered, Chain, Node};
 
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
+/// Only ends a hang. A plugin compiles at idle priority, which takes minutes on a saturated machine.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The program of this checkout.
 fn current() -> &'static Path {

@@ -17,7 +17,7 @@ use eigenshift_testing::{anvil_program, components, root};
 use eigenshift_types::{Address, B256, Bundle, Stake};
 use serde_json::{Value, json};
 
-const LIMIT: Duration = Duration::from_secs(60);
+const LIMIT: Duration = crate::COMMAND_TIMEOUT;
 const TICK: Duration = Duration::from_millis(100);
 
 /// The registry's address in the example's configurations.
@@ -184,7 +184,7 @@ impl Node {
     pub fn stop(&mut self) {
         let mut process = self.process.take().unwrap();
         process.terminate();
-        assert_eq!(process.wait(Duration::from_secs(20)).and_then(|status| status.code()), Some(0));
+        assert_eq!(process.wait(LIMIT).and_then(|status| status.code()), Some(0));
     }
 
     pub fn kill(&mut self) {
