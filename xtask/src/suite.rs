@@ -13,7 +13,8 @@ use eigenshift_testing::setup::place::{self, Place};
 
 use crate::parallel;
 
-const PROGRAMS_AT_ONCE: usize = 3;
+/// With more, plugins starve on two busy cores: they compile, and their long calls run, at idle priority.
+const PROGRAMS_AT_ONCE: usize = 2;
 const THREADS_PER_PROGRAM: usize = 4;
 
 /// Ends a test program that hangs. Its output then names the tests that were running.

@@ -18,7 +18,7 @@ use eigenshift_testing::{anvil_program, components};
 
 use crate::program::eigenshift;
 
-const LIMIT: Duration = Duration::from_secs(180);
+const LIMIT: Duration = Duration::from_secs(600);
 
 fn plugin(folder: &Path, words: &[&str]) -> Finished {
     finish(eigenshift(folder, ["plugin"]).args(words), LIMIT)
