@@ -8,7 +8,7 @@ use landlock::{ABI, Access, AccessFs, AccessNet, Ruleset, RulesetAttr, Scope};
 use rustix::process::{
     DumpableBehavior, Resource, Rlimit, Signal, set_dumpable_behavior, set_parent_process_death_signal, setrlimit,
 };
-use seccompiler::SeccompCmpArgLen::Qword;
+use seccompiler::SeccompCmpArgLen::{Dword, Qword};
 use seccompiler::{BpfProgram, SeccompAction, SeccompCmpOp, SeccompCondition, SeccompFilter, SeccompRule};
 
 use crate::threads::Cores;
@@ -29,7 +29,6 @@ pub struct Confinement {
     pub memory_bytes: u64,
     /// Processor time of all threads together, in whole seconds. At least one second.
     pub cpu: Duration,
-    pub cores: Cores,
 }
 
 /// Restricts the calling process. Only a privileged process can lift the limits again.
@@ -43,7 +42,7 @@ pub struct Confinement {
 pub fn confine(to: Confinement) -> io::Result<()> {
     set_parent_process_death_signal(Some(Signal::KILL))?;
     rustix::thread::set_no_new_privs(true)?;
-    crate::real::lower_priority(to.cores)?;
+    crate::real::lower_priority(Cores::Shared)?;
     let seconds = to.cpu.as_secs().max(1);
     // The system sends SIGXCPU at the first limit. One second later it kills a process that ignored the signal.
     set(Resource::Cpu, seconds, seconds.saturating_add(1))?;
@@ -55,6 +54,11 @@ pub fn confine(to: Confinement) -> io::Result<()> {
     // another file in its place.
     set(Resource::Nofile, 0, 0)?;
     allow_only_computing()
+}
+
+/// Lets the calling thread of a confined process, and the threads that it starts, run only on idle cores.
+pub fn use_only_idle_cores() {
+    crate::real::schedule_when_idle();
 }
 
 /// Forbids access to files and networks by Landlock, as far as the kernel has it.
@@ -114,6 +118,10 @@ fn allow_only_computing() -> io::Result<()> {
         rules.insert(libc::SYS_prlimit64, only_if(2, 0)?);
         // Signals to the process itself: `abort` sends one.
         rules.insert(libc::SYS_tgkill, only_if(0, u64::from(std::process::id()))?);
+        // The idle policy, for the calling thread.
+        let own_thread = SeccompCondition::new(0, Dword, SeccompCmpOp::Eq, 0)?;
+        let idle = SeccompCondition::new(1, Dword, SeccompCmpOp::Eq, libc::SCHED_IDLE.cast_unsigned().into())?;
+        rules.insert(libc::SYS_sched_setscheduler, vec![SeccompRule::new(vec![own_thread, idle])?]);
         let refuse = SeccompAction::Errno(libc::EPERM.cast_unsigned());
         SeccompFilter::new(rules, refuse, SeccompAction::Allow, std::env::consts::ARCH.try_into()?)?.try_into()
     };

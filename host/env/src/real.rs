@@ -90,14 +90,18 @@ pub(crate) fn lower_priority(cores: Cores) -> io::Result<()> {
     // On Linux this changes only the calling thread.
     rustix::process::setpriority_process(None, if cores == Cores::Idle { 19 } else { 5 })?;
     if cores == Cores::Idle {
-        // Any other thread that wakes up takes the core at once. With only the lowest normal priority, this thread would keep the
-        // core until its time slice ends.
-        let none = libc::sched_param { sched_priority: 0 };
-        #[allow(unsafe_code, reason = "the pointer is of a value that outlives the call; 0 is the calling thread")]
-        // Linux never refuses this. If another system refuses it, the thread still has a low priority.
-        let _ = unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &raw const none) };
+        schedule_when_idle();
     }
     Ok(())
+}
+
+/// Gives the calling thread the idle policy: any other thread that wakes up takes its core at once. With only the lowest normal
+/// priority, it would keep the core until its time slice ends.
+pub(crate) fn schedule_when_idle() {
+    let none = libc::sched_param { sched_priority: 0 };
+    #[allow(unsafe_code, reason = "the pointer is of a value that outlives the call; 0 is the calling thread")]
+    // Linux never refuses this. If another system refuses it, the thread still has a low priority.
+    let _ = unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &raw const none) };
 }
 
 impl Threads for OsThreads {

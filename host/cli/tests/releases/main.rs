@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 
 use node::{Answered, Chain, Node};
 
-/// Only ends a hang. A plugin compiles at idle priority, which takes minutes on a saturated machine.
+/// Only ends a hang. A plugin compiles at a low priority, which is slow on a saturated machine.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The program of this checkout.

@@ -6,7 +6,6 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use eigenshift_env::confine::{Confinement, confine};
-use eigenshift_env::threads::Cores;
 
 /// Names the file that the confined process tries to reach.
 const FILE: &str = "EIGENSHIFT_CONFINED_FILE";
@@ -17,7 +16,7 @@ type Attempt = fn(&Path) -> bool;
 /// Confines this process and returns what it can still do.
 fn escapes(file: &Path) -> Vec<&'static str> {
     let parent = rustix::process::getppid().unwrap();
-    confine(Confinement { memory_bytes: 4 << 30, cpu: Duration::from_secs(60), cores: Cores::Idle }).unwrap();
+    confine(Confinement { memory_bytes: 4 << 30, cpu: Duration::from_secs(60) }).unwrap();
     #[allow(unsafe_code, reason = "the test takes the place of hostile code")]
     // SAFETY: nothing in this process uses standard input.
     unsafe {

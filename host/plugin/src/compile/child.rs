@@ -3,11 +3,10 @@
 use std::ffi::OsString;
 use std::io::{self, Read, Write};
 use std::process::ExitCode;
-use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use eigenshift_env::confine::{Confinement, confine};
-use eigenshift_env::threads::Cores;
+use eigenshift_env::confine::{Confinement, confine, use_only_idle_cores};
 use rustix::time::{ClockId, clock_gettime};
 use wasmtime::OutOfMemory;
 
@@ -29,6 +28,8 @@ pub(super) const NO_IDLE_CORE: i32 = 66;
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 /// The least processor time between two checks.
 const PROGRESS: Duration = Duration::from_millis(200);
+/// The stack of the thread that compiles: the usual size of a main thread's.
+const STACK_BYTES: usize = 8 * 1024 * 1024;
 
 /// Runs a compiler process from start to end. `main` must call this first, while the process has only one thread.
 /// `args` are the four numbers that the host appends to the command line.
@@ -51,23 +52,26 @@ fn cpu_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default()
 }
 
-/// Ends this process if it hardly gets any processor time while the value exists.
-fn watch_progress() -> Arc<()> {
-    let compiling = Arc::new(());
-    let watched = Arc::downgrade(&compiling);
-    std::thread::spawn(move || {
-        loop {
-            let before = cpu_time();
-            std::thread::sleep(CHECK_EVERY);
-            if watched.strong_count() == 0 {
-                return;
-            }
-            if cpu_time().saturating_sub(before) < PROGRESS {
-                std::process::exit(NO_IDLE_CORE);
-            }
+/// Runs `work` on idle cores only. Returns `None` if it gets hardly any processor time there.
+///
+/// The calling thread keeps its priority, so that it can give up, and write the reply, while other programs use all cores.
+fn on_idle_cores<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<Option<T>> {
+    let (sender, receiver) = mpsc::channel();
+    std::thread::Builder::new().stack_size(STACK_BYTES).spawn(move || {
+        use_only_idle_cores();
+        // Fails if the process is about to exit.
+        let _ = sender.send(work());
+    })?;
+    loop {
+        let before = cpu_time();
+        match receiver.recv_timeout(CHECK_EVERY) {
+            Ok(done) => return Ok(Some(done)),
+            Err(RecvTimeoutError::Timeout) if cpu_time().saturating_sub(before) < PROGRESS => return Ok(None),
+            Err(RecvTimeoutError::Timeout) => {}
+            // The work has panicked, and printed why.
+            Err(RecvTimeoutError::Disconnected) => std::process::abort(),
         }
-    });
-    compiling
+    }
 }
 
 fn compile(args: impl IntoIterator<Item = OsString>) -> Result<i32, String> {
@@ -78,17 +82,24 @@ fn compile(args: impl IntoIterator<Item = OsString>) -> Result<i32, String> {
         .collect::<Option<_>>()
         .ok_or(USAGE)?;
     let [memory_bytes, seconds, max_component, only_idle] = *numbers.as_slice() else { return Err(USAGE.to_owned()) };
-    let cores = if only_idle == 0 { Cores::Shared } else { Cores::Idle };
-    confine(Confinement { memory_bytes, cpu: Duration::from_secs(seconds), cores })
+    confine(Confinement { memory_bytes, cpu: Duration::from_secs(seconds) })
         .map_err(|error| format!("the process cannot be confined: {error}"))?;
     let mut input = Vec::new();
     let most = frame::request_len(max_component);
     io::stdin().lock().take(most.saturating_add(1)).read_to_end(&mut input).map_err(|error| error.to_string())?;
     let (key, component) = frame::read_request(&input, max_component).ok_or("standard input holds no request")?;
     let engine = engine::for_compiling().map_err(|error| format!("the compiler does not start: {error:#}"))?;
-    let watched = (cores == Cores::Idle).then(watch_progress);
-    let compiled = engine.precompile_component(component);
-    drop(watched);
+    let compiled = if only_idle == 0 {
+        engine.precompile_component(component)
+    } else {
+        let engine = engine.clone();
+        let component = component.to_vec();
+        let compiled = on_idle_cores(move || engine.precompile_component(&component));
+        let Some(compiled) = compiled.map_err(|error| format!("the compiler does not start: {error}"))? else {
+            return Ok(NO_IDLE_CORE);
+        };
+        compiled
+    };
     if compiled.as_ref().is_err_and(|error| error.is::<OutOfMemory>()) {
         return Ok(OUT_OF_MEMORY);
     }

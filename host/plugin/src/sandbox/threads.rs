@@ -37,6 +37,9 @@ pub(crate) const TICK: Duration = Duration::from_millis(1);
 /// Processor time that a call may use on the fast threads, over all its turns.
 const FAST: Duration = Duration::from_millis(1);
 
+/// The cores of the slow threads. In an unoptimised build, ordinary calls use more than [`FAST`], and a busy machine would starve them.
+const SLOW_CORES: Cores = if cfg!(debug_assertions) { Cores::Shared } else { Cores::Idle };
+
 /// A turn on a slow thread ends after two ticks of processor time. If it takes this long, the thread gets hardly any.
 const STARVED: Duration = Duration::from_millis(100);
 
@@ -346,7 +349,7 @@ impl GuestThreads {
             env.threads.spawn(&format!("guest-{number}"), Box::new(move || fast.fast.serve(&fast.stopping, || ())))?;
             let slow = Arc::clone(&scheduler);
             let body = Box::new(move || slow.slow.serve(&slow.stopping, || slow.threads.rest()));
-            env.threads.spawn_background(&format!("guest-slow-{number}"), Cores::Idle, body)?;
+            env.threads.spawn_background(&format!("guest-slow-{number}"), SLOW_CORES, body)?;
         }
         let starved = Arc::clone(&scheduler);
         let body = Box::new(move || starved.starved.serve(&starved.stopping, || starved.threads.rest()));

@@ -315,7 +315,7 @@ fn a_child_limits_itself_before_it_reads_anything() {
     // The nice value is field 19. The command's name, field 2, ends with the last parenthesis.
     let stat = file("stat");
     let nice = stat.rsplit_once(')').unwrap().1.split_whitespace().nth(16).unwrap();
-    assert_eq!(nice, "19");
+    assert_eq!(nice, "5");
     // The child refuses input that is not a request.
     let _ = process.stdin.take().unwrap().write_all(&[0; 5000]);
     let mut said = String::new();

@@ -17,7 +17,7 @@ use eigenshift_chain::{Chain, EmbeddedChain, EmbeddedOptions, EthereumChain, Wal
 use eigenshift_engine::answers::Answer;
 use eigenshift_engine::logic::Callbacks;
 use eigenshift_engine::{AvsHandle, Timeouts, Timer, Triggered};
-use eigenshift_env::{Clock, Env, Pool, Threads};
+use eigenshift_env::{Clock, Env};
 use eigenshift_ledger::settings::{Expiry, Policy, RotationSettings};
 use eigenshift_ledger::{Command, Phase, Settings, State, Task};
 use eigenshift_node::local::{deploy_registry, loopback, register_operators, setup};
@@ -203,30 +203,6 @@ pub fn caching_host(env: &Env) -> Host {
     Host::new(options, env).unwrap()
 }
 
-/// The system's threads, all with normal priority.
-struct EqualPriority(Arc<dyn Threads>);
-
-impl Threads for EqualPriority {
-    fn cpu_time(&self) -> Duration {
-        self.0.cpu_time()
-    }
-
-    fn cores(&self) -> usize {
-        self.0.cores()
-    }
-
-    fn pool(&self, name: &str, threads: usize, queue: usize) -> std::io::Result<Pool> {
-        self.0.pool(name, threads, queue)
-    }
-}
-
-/// The real environment. In an unoptimised build, ordinary plugin calls count as long ones. At idle priority, a busy machine would starve
-/// them past their deadline, so they keep normal priority there. Benchmarks are optimised, and measure the real priorities.
-fn environment() -> Env {
-    let env = Env::real();
-    if cfg!(debug_assertions) { Env { threads: Arc::new(EqualPriority(Arc::clone(&env.threads))), ..env } } else { env }
-}
-
 /// A random address of 127.0.0.0/8, but not 127.0.0.1.
 fn loopback_host(env: &Env) -> Ipv4Addr {
     let [one, two, three, ..] = env.random_32();
@@ -246,7 +222,7 @@ impl Cluster {
 
     /// Sets up everything, but starts no node.
     pub async fn prepare(plan: &Plan) -> Self {
-        let env = environment();
+        let env = Env::real();
         let directory = tempfile::tempdir().unwrap();
         let owner = Wallet::random(&env).unwrap();
         let probe = |number: usize| {
