@@ -8,6 +8,9 @@
 //! In the configuration, `service-manager` is the address of the task manager. The task manager accepts answers only
 //! from its `aggregator`. The owner of the task manager sets `aggregator` to the contract `AggregatorForwarder`, which
 //! passes on the answers of every registered operator.
+//!
+//! The contract's digest covers only the response, so a certificate for an invented request would be valid for the
+//! contract's task with the same index. Operators therefore answer only a task that matches the contract's record.
 
 use eigenshift_guest::alloy_sol_types::{SolEvent, SolValue};
 use eigenshift_guest::{
@@ -44,6 +47,7 @@ sol! {
         event NewTaskCreated(uint32 indexed taskIndex, Request task);
 
         function aggregator() external view returns (address);
+        function allTaskHashes(uint32 index) external view returns (bytes32);
         function allTaskResponses(uint32 index) external view returns (bytes32);
         function respondToSquaringTask(Request task, Response response, NonSignerStakesAndSignature signature) external;
     }
@@ -61,6 +65,24 @@ fn square(message: &[u8]) -> Result<Vec<u8>, TaskError> {
     Ok(squared.abi_encode())
 }
 
+/// Refuses a task whose index, request or reference block differs from the contract's record. Costs one `eth_call`.
+fn verify_task(task: &Task<Request>, chain: &Chain) -> Result<(), TaskError> {
+    let contract = task.service.service_manager;
+    // Golden tasks, and recorded tasks without `service-manager`, have no contract to compare with.
+    if contract.is_zero() {
+        return Ok(());
+    }
+    let created = task.request.taskCreatedBlock;
+    if u64::from(created) != task.reference_block.number {
+        return Err(TaskError::InvalidTask(format!("the reference block is not the task's block {created}")));
+    }
+    let recorded = chain.call(contract, &TaskManager::allTaskHashesCall { index: task.index })?;
+    if recorded != keccak256(task.request.abi_encode()) {
+        return Err(TaskError::InvalidTask(format!("the contract has no task {} with this request", task.index)));
+    }
+    Ok(())
+}
+
 impl Avs for TaskManagerPlugin {
     type Request = Request;
     type Response = Response;
@@ -70,7 +92,8 @@ impl Avs for TaskManagerPlugin {
     const SCHEMA: &'static str = "(uint32 taskCreatedBlock, uint32 quorumThresholdPercentage, bytes message, bytes \
         quorumNumbers) -> (uint32 referenceTaskIndex, bytes message)";
 
-    fn on_task_request(task: &Task<Request>, _chain: &Chain) -> Result<Vec<Response>, TaskError> {
+    fn on_task_request(task: &Task<Request>, chain: &Chain) -> Result<Vec<Response>, TaskError> {
+        verify_task(task, chain)?;
         Ok(vec![Response { referenceTaskIndex: task.index, message: square(&task.request.message)?.into() }])
     }
 
