@@ -7,8 +7,9 @@ use alloy_dyn_abi::{DynSolType, DynSolValue};
 use eigenshift_guest::codec::Malformed;
 use eigenshift_guest::{
     Address, B256, BlockId, Certificate, Chain, Decision, EventFilter, EventLog, Plan, Service, SourceError,
-    SubmissionError, Task, TaskSource, TaskSubmission, Transaction, Trigger, U256, error, keccak256,
+    SubmissionError, Task, TaskError, TaskSource, TaskSubmission, Transaction, Trigger, U256, error, keccak256,
 };
+use serde_json::Value;
 
 use crate::settings::{self, Answer, Question, Settings};
 use crate::{HttpBridge, abi};
@@ -78,6 +79,40 @@ impl TaskManager {
         let arguments = DynSolValue::Tuple(vec![request, answer, proof]).abi_encode_params();
         Ok(call(&self.respond, &types, &arguments))
     }
+}
+
+/// Refuses a task whose index, request or reference block differs from the contract's record, as far as the optional
+/// keys `task-hash` and `created-block` describe that record.
+///
+/// It calls a getter instead of reading the block's events: an operator whose endpoint refuses `eth_getLogs` must still
+/// be able to sign.
+pub(crate) fn verify_task(task: &Task<Question>, chain: &Chain) -> Result<(), TaskError> {
+    let contract = task.service.service_manager;
+    // Golden tasks, and recorded tasks without `service-manager`, have no contract to compare with.
+    if contract.is_zero() {
+        return Ok(());
+    }
+    let setting = |key: &str| settings::value(key).filter(|value| !value.is_empty());
+    let misconfigured = |key: &str, why: &str| TaskError::Other(settings::wrong(key, why).to_string());
+    if let Some(field) = setting("created-block") {
+        // `fields` has numbers as decimal strings.
+        let created = task.request.fields.get(field.as_str()).and_then(Value::as_str);
+        let created = created.and_then(|text| U256::from_str_radix(text, 10).ok());
+        let created = created.ok_or_else(|| misconfigured("created-block", "the request has no such number"))?;
+        if created != U256::from(task.reference_block.number) {
+            return Err(TaskError::InvalidTask(format!("the reference block is not the task's block {created}")));
+        }
+    }
+    if let Some(function) = setting("task-hash") {
+        let index = U256::from(task.index).to_be_bytes::<32>();
+        let returned = chain.call_raw(contract, &call(&function, "uint32", &index), None)?;
+        let recorded = B256::try_from(returned.as_slice());
+        let recorded = recorded.map_err(|_| misconfigured("task-hash", "the function does not return bytes32"))?;
+        if recorded != keccak256(&task.request.bytes) {
+            return Err(TaskError::InvalidTask(format!("the contract has no task {} with this request", task.index)));
+        }
+    }
+    Ok(())
 }
 
 /// Returns a type as signatures have it: without the names of its fields.

@@ -11,6 +11,8 @@
 //! - Only `on-task-request` asks the service. Everybody checks answers with the types in `avs.toml` alone.
 //! - An answer counts only in the bytes of `abi.encode(answer)`, and only for the task whose index it has.
 //! - The digest is `keccak256(abi.encode(answer))`, as in EigenLayer's incredible-squaring example.
+//! - That digest does not cover the request. With `task-hash` and `created-block` in `avs.toml`, the service gets only
+//!   tasks that match the contract's record. Without `task-hash`, `on-task-request` never reads the chain.
 //! - When the service is down, slow or wrong, the host asks again until the task ends.
 //!
 //! # Not here
@@ -34,8 +36,9 @@ impl Avs for HttpBridge {
     const VERSION: &'static str = env!("CARGO_PKG_VERSION");
     const SCHEMA: &'static str = "config.request -> config.answer";
 
-    fn on_task_request(task: &Task<Question>, _chain: &Chain) -> Result<Vec<Answer>, TaskError> {
+    fn on_task_request(task: &Task<Question>, chain: &Chain) -> Result<Vec<Answer>, TaskError> {
         let settings = Settings::load().map_err(|error| TaskError::Other(error.to_string()))?;
+        contract::verify_task(task, chain)?;
         service::ask(&settings, task)
     }
 

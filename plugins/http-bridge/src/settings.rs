@@ -73,7 +73,7 @@ impl Settings {
     }
 }
 
-fn wrong(name: &str, why: &str) -> Malformed {
+pub(crate) fn wrong(name: &str, why: &str) -> Malformed {
     Malformed::new(format!("correct config.{name} in avs.toml: {why}"))
 }
 

@@ -4,6 +4,7 @@
 mod abi;
 mod contract;
 mod service;
+mod verify;
 
 use std::collections::BTreeMap;
 
