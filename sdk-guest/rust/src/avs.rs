@@ -36,9 +36,9 @@ pub trait Avs: Sized {
         ResponseKey::single()
     }
 
-    /// Returns the digest that operators sign and that the contract computes again. It should cover the task's index,
-    /// and the chain and contract as well when the response does not contain them. Otherwise the signature is also
-    /// valid for another task with the same response.
+    /// Returns the digest that operators sign and that the contract computes again. It must cover chain id, contract,
+    /// task index and request, and the reference block if the result depends on it. Otherwise the signature is also
+    /// valid for another question. The default covers only the response: see "What a digest must cover" in the guide.
     fn digest(task: &Task<Self::Request>, response: &Self::Response) -> B256 {
         let _ = task;
         keccak256(response.encode())

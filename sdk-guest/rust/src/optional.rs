@@ -5,8 +5,8 @@ use crate::{
     SourceError, SubmissionError, Task, Trigger,
 };
 
-/// Creates tasks from timers, contract events and requests. Only the leader calls it. Without it, an administrator
-/// creates tasks by sending the request itself.
+/// Creates tasks from timers, contract events and requests. Every operator calls it again to check a task's origin, so
+/// it must give the same plan on every node. Without it, an administrator creates tasks by sending the request itself.
 pub trait TaskSource: Avs {
     /// Returns the contract events that create tasks. The leader calls it when it starts to lead and when the bundle
     /// becomes active. It cannot read the chain.
