@@ -76,9 +76,28 @@ pub(crate) fn missing_statement(avs: &AvsConfig, node: &NodeConfig) -> Option<St
 
 /// Says so if an AVS has timers that its plugin cannot use. That is no mistake: a later version may use them.
 pub(crate) fn idle_timers(avs: &AvsConfig, files: &Files) -> Option<&'static str> {
-    let is_source = |export: &Interface| export.name.starts_with("eigenshift:avs/task-source@");
-    let is_idle = !avs.timers.is_empty() && !inspect(files.bundle.component()).ok()?.exports.iter().any(is_source);
+    let is_idle = !avs.timers.is_empty() && lacks_task_source(files);
     is_idle.then_some("this plugin has no task-source, so timers make no tasks")
+}
+
+/// Warns if `events-only` leaves no task that the node would sign. A later version of the plugin may handle events.
+pub(crate) fn no_events(avs: &AvsConfig, files: &Files) -> Option<&'static str> {
+    (avs.events_only && lacks_task_source(files))
+        .then_some("this plugin has no task-source, so with events-only the node signs no task: delete events-only")
+}
+
+fn lacks_task_source(files: &Files) -> bool {
+    let is_source = |export: &Interface| export.name.starts_with("eigenshift:avs/task-source@");
+    inspect(files.bundle.component()).is_ok_and(|component| !component.exports.iter().any(is_source))
+}
+
+/// Warns if anybody can sign a new version of the plugin. Earlier releases accepted this, so the file stays valid.
+pub(crate) fn public_publisher(avs: &AvsConfig) -> Option<String> {
+    let account = avs.development_publisher()?;
+    Some(format!(
+        "the publisher {account} is a development account whose secret key is public, so anybody can sign a plugin version: \
+         replace it in `publishers`, and in a running cluster with `eigenshift cluster set`"
+    ))
 }
 
 fn files_of(avs: &AvsConfig) -> Result<Files, Vec<String>> {
@@ -146,8 +165,9 @@ pub fn run(command: &ConfigCommand) -> Result<(), CliError> {
     let mut warnings = BTreeSet::new();
     for (index, (avs, files)) in config.avss.iter().zip(files(&config)).enumerate() {
         warnings.extend(avs.secret_files().into_iter().filter_map(exposed));
-        warnings
-            .extend(files.iter().filter_map(|files| idle_timers(avs, files)).map(|why| format!("{}: {why}", avs.id)));
+        warnings.extend(public_publisher(avs).map(|why| format!("{}: {why}", avs.id)));
+        let of_plugin = files.iter().flat_map(|files| [idle_timers(avs, files), no_events(avs, files)]).flatten();
+        warnings.extend(of_plugin.map(|why| format!("{}: {why}", avs.id)));
         let wrong = files.err().into_iter().flatten().chain(missing_statement(avs, &config.node));
         found.extend(wrong.map(|why| mistakes::place_in_avs(&text, index, avs, &why)));
     }

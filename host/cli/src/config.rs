@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use eigenshift_bls::Curve;
+use eigenshift_chain::ethereum::anvil::DEVELOPMENT_ACCOUNTS;
 use eigenshift_chain::{EthereumOptions, RpcUrl};
 use eigenshift_node::Approval;
 use eigenshift_plugin::Import;
@@ -29,6 +30,9 @@ pub use cluster::{ClusterConfig, contradiction};
 #[cfg(test)]
 pub(crate) use file::parse;
 pub use file::{FILE, has_run, read, read_unchecked, tolerated};
+
+/// The default chain ids of anvil and Hardhat, and of `geth --dev`.
+const DEVELOPMENT_CHAINS: [u64; 2] = [31_337, 1337];
 
 /// A duration as the file writes it: `2s`, `500ms`, `1m`, `1h`, `1d`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -207,6 +211,12 @@ pub struct AvsConfig {
     /// Example: `bundle-approval = "manual"`
     #[serde(default)]
     pub bundle_approval: Approval,
+    /// The node signs only tasks that contract events created. As leader it refuses requests (`eigenshift task send`), and
+    /// a timer may only send a transaction that creates a task on chain. All operators of the AVS should set it alike.
+    /// Default: `false`.
+    /// Example: `events-only = true`
+    #[serde(default)]
+    pub events_only: bool,
     /// Values for the configuration keys that the plugin's manifest declares: text, a whole number, true or false.
     /// Default: empty.
     /// Example: `config = { feed = "EUR/USD", depth = 3 }`
@@ -320,7 +330,7 @@ pub struct AvsConfig {
     /// Accounts whose new versions of the plugin this node runs, at most 64. It never runs a version that somebody else
     /// signed, even if the cluster's settings allow it.
     /// Default: those of `[avs.cluster]`; without them, the node runs only the plugin in `component`.
-    /// Example: `publishers = ["0xf39Fd6e51aad88F6F4ce6aB8827279cffFb92266"]`
+    /// Example: `publishers = ["0x1111111111111111111111111111111111111111"]`
     #[serde(default, with = "written")]
     publishers: Option<Vec<Address>>,
     /// Public URLs of members. A node with an empty data directory joins the cluster through one of them. The node that
@@ -427,6 +437,16 @@ impl AvsConfig {
     pub fn publishers(&self) -> Vec<Address> {
         let of_cluster = || self.cluster.as_ref()?.publishers.clone();
         self.publishers.clone().or_else(of_cluster).unwrap_or_default()
+    }
+
+    /// Returns a publisher of the node or of its new cluster whose key is public, unless the chain is for development.
+    pub fn development_publisher(&self) -> Option<Address> {
+        if DEVELOPMENT_CHAINS.contains(&self.chain_id) {
+            return None;
+        }
+        let of_cluster = self.cluster.as_ref().and_then(|cluster| cluster.publishers.as_ref());
+        let mut publishers = self.publishers.iter().chain(of_cluster).flatten().copied();
+        publishers.find(|publisher| DEVELOPMENT_ACCOUNTS.contains(publisher))
     }
 
     /// Returns the URLs in `raft-urls`. The error says what to write.

@@ -244,6 +244,7 @@ async fn avs_setup(avs: &AvsConfig, files: Files, shared: &Shared) -> Result<Avs
     let mut setup = AvsSetup::from(avs_options(avs, files, shared).await?);
     setup.statement = statement;
     setup.cluster_id = avs.cluster_id;
+    setup.events_only = avs.events_only;
     setup.raft_urls = avs.raft_urls().map_err(invalid)?;
     setup.settings_pause = avs.settings_pause.map_or(setup.settings_pause, |span| span.0);
     Ok(setup)
@@ -402,6 +403,11 @@ pub async fn run(args: RunArgs) -> Result<(), CliError> {
     crate::logs::install(filter, config.node.log_format, logs.clone(), Some(trail));
     for why in config::tolerated(&args.config) {
         tracing::warn!("the configuration has a mistake, and this node runs with it: {why}");
+    }
+    for avs in &config.avss {
+        if let Some(why) = crate::check::public_publisher(avs) {
+            tracing::warn!("{}: {why}", avs.id);
+        }
     }
     // Read the files first: if no AVS has usable files, stop before the node creates its data directory.
     let read = || config.avss.iter().map(|avs| (avs.clone(), Files::read(avs))).collect();

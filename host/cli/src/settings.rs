@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use eigenshift_api::admin::ApproveRequest;
 use eigenshift_engine::settings::{FIRST_RELEASE, Proposal, SettingsError, keys};
-use eigenshift_engine::status::{AvsStatus, ProposedSettings};
+use eigenshift_engine::status::{AvsStatus, MemberStatus, ProposedSettings};
 use eigenshift_ledger::Settings;
 use eigenshift_ledger::settings::LEDGER_VERSIONS;
 use eigenshift_plugin::written;
@@ -12,6 +12,9 @@ use eigenshift_types::B256;
 use crate::CliError;
 use crate::client::AvsArgs;
 use crate::config::{ClusterConfig, contradiction};
+
+/// The prefix of each earlier release's version, and the newest ledger version that it supports.
+const EARLIER_RELEASES: [(&str, u32); 2] = [("0.1.", 2), ("0.2.", 3)];
 
 #[derive(Subcommand, Debug)]
 pub enum SettingsCommand {
@@ -50,18 +53,26 @@ pub async fn run(command: SettingsCommand) -> Result<(), CliError> {
         SettingsCommand::Settings { toml, avs } => {
             let (status, settings) = current(&avs).await?;
             if toml {
-                println!("[avs.cluster]");
+                println!("{}", section(&settings));
             } else {
                 println!("revision {}, ledger version {}\n", status.settings_revision, settings.ledger_version);
-            }
-            keys(&settings).iter().for_each(|(key, value)| println!("{key} = {value}"));
-            if !toml {
+                keys(&settings).iter().for_each(|(key, value)| println!("{key} = {value}"));
                 print_proposals(&status);
             }
             Ok(())
         }
-        SettingsCommand::Set { changes, avs } => propose(&avs, |now| changed(now, &changes)).await,
-        SettingsCommand::Upgrade(avs) => propose(&avs, upgraded).await,
+        SettingsCommand::Set { changes, avs } => propose(&avs, |now| changed(now, &changes)).await.map(drop),
+        SettingsCommand::Upgrade(avs) => {
+            let proposed = propose(&avs, upgraded).await?.ledger_version;
+            let newest = *LEDGER_VERSIONS.end();
+            if proposed < newest {
+                println!(
+                    "\nthe newest ledger version is {newest}: when the cluster has version {proposed}, run \
+                     `eigenshift cluster upgrade` again"
+                );
+            }
+            Ok(())
+        }
         SettingsCommand::Approve { digest, avs } => {
             let (node, id) = avs.connect()?;
             let () = node.admin()?.post(&format!("/v1/avs/{id}/settings/approve"), &ApproveRequest { digest }).await?;
@@ -76,6 +87,18 @@ pub async fn run(command: SettingsCommand) -> Result<(), CliError> {
     }
 }
 
+/// Returns the `[avs.cluster]` section that bootstraps a cluster with these settings. It names an older ledger version, so
+/// that the same members can join.
+fn section(settings: &Settings) -> String {
+    let mut lines = vec!["[avs.cluster]".to_owned()];
+    lines.extend(keys(settings).iter().map(|(key, value)| format!("{key} = {value}")));
+    let version = settings.ledger_version;
+    if version < *LEDGER_VERSIONS.end() {
+        lines.push(format!("ledger-version = {version}    # delete this line unless nodes of an earlier release join"));
+    }
+    lines.join("\n")
+}
+
 async fn current(args: &AvsArgs) -> Result<(AvsStatus, Settings), CliError> {
     let (node, avs) = args.connect()?;
     let status: AvsStatus = node.get(&format!("/v1/avs/{avs}/status")).await?;
@@ -84,13 +107,18 @@ async fn current(args: &AvsArgs) -> Result<(AvsStatus, Settings), CliError> {
     Ok((status, settings))
 }
 
-async fn propose(args: &AvsArgs, change: impl FnOnce(&Settings) -> Result<Settings, String>) -> Result<(), CliError> {
+/// Returns the proposed settings.
+async fn propose(
+    args: &AvsArgs,
+    change: impl FnOnce(&Settings) -> Result<Settings, String>,
+) -> Result<Settings, CliError> {
     let (status, now) = current(args).await?;
     let proposal =
         Proposal { revision: status.settings_revision + 1, settings: change(&now).map_err(CliError::Message)? };
     let (node, avs) = args.connect()?;
     let ApproveRequest { digest } = node.admin()?.post(&format!("/v1/avs/{avs}/settings"), &proposal).await?;
-    report(args, digest).await
+    report(args, digest).await?;
+    Ok(proposal.settings)
 }
 
 /// Says how far a proposal has come.
@@ -114,14 +142,40 @@ pub fn print_proposals(status: &AvsStatus) {
         waits.iter().for_each(|why| println!("  {why}"));
     }
     if let Some(old) = of_first_release(status).filter(|_| !status.proposed_settings.is_empty()) {
-        println!("release 0.1 cannot approve settings, and stops at a new ledger version; it runs on node {old}");
+        println!("release 0.1 cannot approve settings; it runs on node {old}");
     }
+    if let Some(version) = proposed_ledger_version(status)
+        && let Some(old) = without_ledger_version(&status.members, version)
+    {
+        println!(
+            "the release of node {old} does not support ledger version {version}, and halts there until it is upgraded"
+        );
+    }
+}
+
+/// Returns the next ledger version, if a member proposes it.
+fn proposed_ledger_version(status: &AvsStatus) -> Option<u32> {
+    let settings = upgraded(status.settings.as_ref()?).ok()?;
+    let version = settings.ledger_version;
+    let digest = Proposal { revision: status.settings_revision + 1, settings }.digest();
+    status.proposed_settings.iter().any(|proposed| proposed.digest == digest).then_some(version)
+}
+
+/// Lists the members whose release does not support a ledger version, if there are any.
+pub fn without_ledger_version(members: &[MemberStatus], version: u32) -> Option<String> {
+    let is_too_old = |release: &str| {
+        EARLIER_RELEASES.iter().any(|&(prefix, newest)| release.starts_with(prefix) && newest < version)
+    };
+    list(members.iter().filter(|member| member.release.as_deref().is_some_and(is_too_old)))
 }
 
 /// Lists the members that run release 0.1, if there are any.
 pub fn of_first_release(status: &AvsStatus) -> Option<String> {
-    let old = status.members.iter().filter(|member| member.release.as_deref() == Some(FIRST_RELEASE));
-    old.map(|member| member.node.to_string()).reduce(|list, node| format!("{list}, {node}"))
+    list(status.members.iter().filter(|member| member.release.as_deref() == Some(FIRST_RELEASE)))
+}
+
+fn list<'a>(members: impl Iterator<Item = &'a MemberStatus>) -> Option<String> {
+    members.map(|member| member.node.to_string()).reduce(|list, node| format!("{list}, {node}"))
 }
 
 fn upgraded(now: &Settings) -> Result<Settings, String> {
@@ -151,6 +205,9 @@ fn changed(now: &Settings, changes: &[String]) -> Result<Settings, String> {
             ["start-block", "rotation-mode", "curve", "registry"].into_iter().find(|fixed| *fixed == key)
         {
             return Err(SettingsError::Fixed(fixed).to_string());
+        }
+        if key == "ledger-version" {
+            return Err("ledger-version rises one version at a time: run `eigenshift cluster upgrade`".to_owned());
         }
         if given.iter().any(|(earlier, _)| *earlier == key) {
             return Err(format!("{key} is given twice: give it once"));
@@ -216,6 +273,17 @@ mod tests {
     }
 
     #[test]
+    fn the_printed_section_bootstraps_the_same_settings_and_names_only_an_older_ledger_version() {
+        for ledger_version in LEDGER_VERSIONS {
+            let settings = Settings { ledger_version, ..Settings::new(Address::repeat_byte(1)) };
+            let text = section(&settings);
+            assert_eq!(text.contains("ledger-version"), ledger_version < *LEDGER_VERSIONS.end(), "{text}");
+            let config: ClusterConfig = written::toml::read(text.strip_prefix("[avs.cluster]\n").unwrap()).unwrap();
+            assert_eq!(config.settings(settings.registry, settings.curve), Ok(settings));
+        }
+    }
+
+    #[test]
     fn a_wrong_change_is_refused_with_its_cure() {
         let mistyped = format!("publishers=[{}]", ACCOUNT.replace("f39", "f93"));
         for (changes, cure) in [
@@ -225,6 +293,7 @@ mod tests {
             ("treshold=[70]", "thresholds"),
             ("thresholds=[101]", "1 to 100"),
             ("rotation-mode=assignment", "takes a new cluster"),
+            ("ledger-version=4", "run `eigenshift cluster upgrade`"),
             (&mistyped, "copy it again"),
         ] {
             let said = set(&Settings::new(Address::repeat_byte(1)), changes).unwrap_err();

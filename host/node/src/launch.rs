@@ -119,7 +119,7 @@ impl Start {
 
     /// Starts an AVS. After an error, `opened` has what must be closed again.
     pub async fn run(&self, setup: AvsSetup, opened: &mut Opened) -> Result<(AvsHandle, Record), NodeError> {
-        let AvsSetup { options, cluster_id, raft_urls, settings_pause, statement } = setup;
+        let AvsSetup { options, cluster_id, raft_urls, settings_pause, statement, events_only } = setup;
         let node = &*self.node;
         let directory = node.directory(&options.service.avs);
         let known = self.earlier_record(&options).await?;
@@ -205,6 +205,7 @@ impl Start {
             statement,
             fresh: !record.guarded,
             timers: options.timers,
+            events_only,
             timeouts: node.options.timeouts,
             host: node.services.clone(),
             bls_pool: node.bls_pool.clone(),

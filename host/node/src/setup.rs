@@ -21,13 +21,23 @@ pub struct AvsSetup {
     pub settings_pause: Duration,
     /// What the operator has signed in a wallet, if the account's key is elsewhere. See [`Draft`](crate::statement::Draft).
     pub statement: Option<SignedJoin>,
+    /// The node signs only tasks that contract events created. As leader it refuses requests, and a timer may only send a
+    /// transaction that creates a task on chain. All operators of the AVS should set it alike.
+    pub events_only: bool,
 }
 
 impl AvsSetup {
     /// Takes options whose BLS key may be outside this process. Everything else has its default.
     #[must_use]
     pub const fn new(options: AvsOptions<BlsKey>) -> Self {
-        Self { options, cluster_id: None, raft_urls: BTreeMap::new(), settings_pause: settings::PAUSE, statement: None }
+        Self {
+            options,
+            cluster_id: None,
+            raft_urls: BTreeMap::new(),
+            settings_pause: settings::PAUSE,
+            statement: None,
+            events_only: false,
+        }
     }
 }
 

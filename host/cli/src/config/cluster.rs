@@ -2,7 +2,7 @@
 
 use eigenshift_bls::Curve;
 use eigenshift_ledger::Settings;
-use eigenshift_ledger::settings::{Expiry, Mode, Order, Policy};
+use eigenshift_ledger::settings::{Expiry, LEDGER_VERSIONS, Mode, Order, Policy};
 use eigenshift_plugin::written;
 use eigenshift_types::{Address, Registry};
 use serde::Deserialize;
@@ -102,7 +102,7 @@ pub struct ClusterConfig {
     keys_per_task: Option<u32>,
     /// Accounts that may publish new versions of the plugin, at most 64.
     /// Default: empty; the plugin cannot be replaced while the cluster runs.
-    /// Example: `publishers = ["0xf39Fd6e51aad88F6F4ce6aB8827279cffFb92266"]`
+    /// Example: `publishers = ["0x1111111111111111111111111111111111111111"]`
     #[serde(default, with = "written")]
     pub(super) publishers: Option<Vec<Address>>,
     /// Length of a new version's trial, in tasks, at most 1024. If a third of the stake gives different answers during
@@ -119,6 +119,32 @@ pub struct ClusterConfig {
     /// Default: the newest block when the cluster is founded.
     /// Example: `start-block = 21000000`
     pub start_block: Option<u64>,
+    /// Version of the rules by which members apply the log, 2 to 4. Name an older one only if nodes of an earlier release
+    /// must join: release 0.2 supports 2 and 3, and release 0.1 only 2. `eigenshift cluster upgrade` raises it later.
+    /// Default: `4`, the newest.
+    /// Example: `ledger-version = 3`
+    ledger_version: Option<LedgerVersion>,
+}
+
+/// One of [`LEDGER_VERSIONS`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "u32")]
+struct LedgerVersion(u32);
+
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "this release supports ledger versions {} to {}: write one of them, or delete this line",
+    LEDGER_VERSIONS.start(),
+    LEDGER_VERSIONS.end()
+)]
+struct UnsupportedLedgerVersion;
+
+impl TryFrom<u32> for LedgerVersion {
+    type Error = UnsupportedLedgerVersion;
+
+    fn try_from(version: u32) -> Result<Self, Self::Error> {
+        if LEDGER_VERSIONS.contains(&version) { Ok(Self(version)) } else { Err(UnsupportedLedgerVersion) }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -176,6 +202,7 @@ impl ClusterConfig {
     /// Returns the settings for a new cluster. The error says which keys are wrong.
     pub fn settings(self, registry: Registry, curve: Curve) -> Result<Settings, String> {
         let mut settings = Settings { curve, ..Settings::new(registry) };
+        set(&mut settings.ledger_version, self.ledger_version.map(|LedgerVersion(version)| version));
         set(&mut settings.quorums.numbers, self.quorums);
         set(&mut settings.quorums.thresholds, self.thresholds);
         set(&mut settings.allow_minority_thresholds, self.allow_minority_thresholds);
@@ -236,6 +263,18 @@ mod tests {
             let config: ClusterConfig = written::toml::read(text).unwrap();
             let settings = config.settings(Address::repeat_byte(1).into(), Curve::Bn254).unwrap();
             assert_eq!((settings.rotation.mode, settings.max_open_tasks), (mode, open), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_new_cluster_has_the_newest_ledger_version_unless_it_names_an_older_one() {
+        let version = |text: &str| {
+            let config: ClusterConfig = written::toml::read(text).unwrap();
+            config.settings(Address::repeat_byte(1).into(), Curve::Bn254).unwrap().ledger_version
+        };
+        assert_eq!(version(""), *LEDGER_VERSIONS.end());
+        for named in LEDGER_VERSIONS {
+            assert_eq!(version(&format!("ledger-version = {named}")), named);
         }
     }
 }

@@ -17,6 +17,7 @@ use eigenshift_engine::status::{AvsStatus, MemberStatus};
 use eigenshift_env::Env;
 use eigenshift_env::files::{create_private, exposed, file, unusable};
 use eigenshift_ledger::command::Obstacle;
+use eigenshift_ledger::settings::LEDGER_VERSIONS;
 use eigenshift_plugin::Manifest;
 use eigenshift_types::Address;
 
@@ -24,7 +25,7 @@ use crate::client::NodeArgs;
 use crate::config::{self, AvsConfig, Config, NodeConfig};
 use crate::operator::{Operator, sorted};
 use crate::run::Files;
-use crate::{CliError, check, keys, provided, say};
+use crate::{CliError, check, keys, provided, say, settings};
 
 #[derive(Args, Debug)]
 pub struct DoctorArgs {
@@ -172,6 +173,29 @@ async fn others(env: &Env, avs: &AvsConfig, account: Address, is_running: bool) 
     findings
 }
 
+/// Says what an upgrade would prevent, if the cluster's ledger version is not the newest.
+fn old_ledger(version: u32, members: &[MemberStatus]) -> Option<String> {
+    let newest = *LEDGER_VERSIONS.end();
+    if version >= newest {
+        return None;
+    }
+    let old = settings::without_ledger_version(members, newest);
+    let old = old.map_or(String::new(), |nodes| format!(" (upgrade node {nodes})"));
+    Some(format!(
+        "the cluster has ledger version {version}, on which one malicious member can fail or expire a task, use up an \
+         event or a contract's task number with an invalid task, or log a certificate with a false payload. Version \
+         {newest} prevents that. All members need release 0.3 or later{old}; then run `eigenshift cluster upgrade`, \
+         once for each version"
+    ))
+}
+
+/// Asks the running node at `url` for its cluster's ledger version. An AVS that does not run has no finding.
+async fn ledger(env: &Env, url: &str, avs: &AvsConfig) -> Option<String> {
+    let path = format!("/v1/avs/{}/status", avs.id);
+    let status: AvsStatus = HttpClient::new(env).get(url, &path, ANSWER).await.ok()?;
+    old_ledger(status.settings.as_ref()?.ledger_version, &status.members)
+}
+
 /// Says which of the AVS's secrets every user of the machine can read.
 fn exposed_secrets(avs: &AvsConfig) -> impl Iterator<Item = String> {
     avs.secret_files().into_iter().filter_map(exposed)
@@ -213,6 +237,9 @@ async fn look_at(
     for finding in exposed_secrets(avs) {
         report.add(&about("files"), Err(finding));
     }
+    if let Some(why) = check::public_publisher(avs) {
+        report.add(&about("publishers"), Err(why));
+    }
     let files = match files {
         Ok(files) => files,
         Err(mistakes) => {
@@ -228,6 +255,9 @@ async fn look_at(
     }
     if let Some(why) = check::idle_timers(avs, &files) {
         report.line("note", &about("timers"), why);
+    }
+    if let Some(why) = check::no_events(avs, &files) {
+        report.line("warn", &about("events-only"), why);
     }
     if let Some(why) = check::missing_statement(avs, node) {
         report.add(&about("statement"), Err(why));
@@ -307,6 +337,9 @@ pub async fn run(args: &DoctorArgs) -> Result<(), CliError> {
     }
     for (avs, files) in avss.iter().zip(tokio::task::block_in_place(|| check::files(&config))) {
         look_at(&env, avs, files, &node, is_running, &mut report).await;
+        if is_running && let Some(warning) = ledger(&env, &own, avs).await {
+            report.line("warn", &format!("{} ledger", avs.id), &warning);
+        }
     }
     if let Some(to) = &args.report {
         let text = report::collect(path, config, &report.text).await;
@@ -345,6 +378,27 @@ mod tests {
         for (finding, name) in found.iter().zip(["plain", "api"]) {
             assert!(finding.ends_with(&format!("chmod 600 {}", folder.path().join(name).display())), "{finding}");
         }
+    }
+
+    #[test]
+    fn an_old_ledger_version_is_reported_with_its_risks_and_the_members_that_must_upgrade() {
+        let member = |(node, release): (u64, &str)| -> MemberStatus {
+            let member = serde_json::json!({
+                "node": node, "operator": Address::ZERO, "http_url": "", "voter": true, "down": false, "fit": true,
+                "obstacles": {}, "release": release,
+            });
+            serde_json::from_str(&member.to_string()).unwrap()
+        };
+        let members = [(1, "0.3.0"), (2, "0.20.0"), (4, "0.2.1"), (7, "0.1.0")].map(member);
+        assert_eq!(old_ledger(*LEDGER_VERSIONS.end(), &members), None);
+        for version in [2, 3] {
+            let warning = old_ledger(version, &members).unwrap();
+            for part in ["fail or expire a task", "(upgrade node 4, 7)", "`eigenshift cluster upgrade`"] {
+                assert!(warning.contains(part), "{part}: {warning}");
+            }
+        }
+        assert!(!old_ledger(3, &members[..2]).unwrap().contains("upgrade node"));
+        assert_eq!(settings::without_ledger_version(&members, 3).as_deref(), Some("7"));
     }
 
     #[test]

@@ -5,6 +5,7 @@ mod waiting;
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use eigenshift_chain::ethereum::anvil::DEVELOPMENT_ACCOUNTS;
 use eigenshift_ledger::command::Obstacle;
 use eigenshift_types::{Address, NodeId};
 use serde_json::json;
@@ -27,7 +28,8 @@ fn with(line: &str) -> String {
 }
 
 const NODE: [&str; 5] = ["log", "raft-url", "http-url", "down-after", "insecure-dev"];
-const AVS: [&str; 18] = [
+const AVS: [&str; 19] = [
+    "events-only",
     "sender-key",
     "sender-password",
     "secrets",
@@ -75,6 +77,7 @@ const UNDERSTOOD: &[(&str, &str)] = &[
     // Numbers, flags and lists.
     ("chain-id = \"31337\"", "chain_id: 31337"),
     ("insecure-dev = \"true\"", "insecure_dev: true"),
+    ("events-only = true", "events_only: true"),
     ("quorums = \"0\"", "quorums: Some([0])"),
     ("register = \"0, 1\"", "register: [0, 1]"),
     ("grants = \"chain, log\"", "grants: [Chain, Log]"),
@@ -138,6 +141,14 @@ const REFUSED: &[(&str, &str)] = &[
     ),
     ("chain-id = \"main\"", "line N (avs[0].chain-id): write a whole number"),
     ("retention = -1", "line N (avs[0].cluster.retention): write a number without a minus"),
+    (
+        "ledger-version = 1",
+        "line N (avs[0].cluster.ledger-version): this release supports ledger versions 2 to 4: write one of them, or delete this line",
+    ),
+    (
+        "ledger-version = 5",
+        "line N (avs[0].cluster.ledger-version): this release supports ledger versions 2 to 4: write one of them, or delete this line",
+    ),
     ("thresholds = [\"67%\"]", "line N (avs[0].cluster.thresholds[0]): write a whole number"),
     ("thresholds = [6700]", "line N (avs[0].cluster.thresholds[0]): write a smaller number"),
     (
@@ -462,6 +473,26 @@ fn a_mistake_that_release_0_1_ran_with_is_named_and_does_not_stop_a_new_node() {
         let text = GOOD.replacen(from, to, 1);
         let found = crate::mistakes::find_slight(&text, &parse(&text).unwrap());
         assert!(matches!(found.as_slice(), [why] if why.starts_with("line ") && why.contains(expected)), "{found:?}");
+    }
+}
+
+#[test]
+fn a_development_account_is_flagged_as_publisher_except_on_a_development_chain() {
+    let warning = |chain_id: u64, of_node: Address, of_cluster: Address| {
+        let text =
+            GOOD.replacen("chain-id = 31337", &format!("chain-id = {chain_id}\npublishers = [\"{of_node}\"]"), 1);
+        let config = parse(&format!("{text}\npublishers = [\"{of_cluster}\"]\n")).unwrap();
+        crate::check::public_publisher(&config.avss[0])
+    };
+    let private = Address::repeat_byte(0x11);
+    assert_eq!(warning(1, private, private), None);
+    for public in DEVELOPMENT_ACCOUNTS {
+        for found in [warning(1, public, private), warning(8453, private, public)] {
+            assert!(found.is_some_and(|why| why.contains(&public.to_string())), "{public}");
+        }
+        for chain_id in [31_337, 1337] {
+            assert_eq!(warning(chain_id, public, public), None);
+        }
     }
 }
 

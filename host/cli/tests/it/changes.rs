@@ -72,6 +72,11 @@ impl Readers {
         }
     }
 
+    async fn until_ledger_version(&self, version: u32) {
+        let is_raised = |status: &AvsStatus| status.settings.as_ref().is_some_and(|now| now.ledger_version == version);
+        self.until_all(&format!("the ledger version is {version}"), is_raised).await;
+    }
+
     fn stop(&mut self, number: usize) {
         assert_eq!(self.cluster.operators.remove(&number).unwrap().stop(), Some(0));
     }
@@ -202,19 +207,30 @@ async fn operators_upgrade_and_change_threshold_publisher_and_all_addresses_as_t
     readers.replace_publisher().await;
 
     let said = readers.run(1, "eigenshift cluster upgrade");
-    let is_raised = |status: &AvsStatus| status.settings.as_ref().is_some_and(|now| now.ledger_version == 3);
+    assert!(said.contains("run `eigenshift cluster upgrade` again"), "{said}");
     if release == V0_1 {
         assert!(said.contains("ledger version: 2 -> 3") && said.contains("release 0.1 cannot"), "{said}");
-        let place = &readers.cluster.place;
-        let waits = async || {
-            place.status(2).await?.proposed_settings.pop()?.waits.filter(|why| why.contains("knows the version"))
-        };
-        place.until("the others wait for the old member", waits).await;
+        assert!(said.contains("does not support ledger version 3"), "{said}");
     } else {
-        readers.until_all("the version rises beside the old member", is_raised).await;
+        readers.until_ledger_version(3).await;
+        let said = readers.cluster.place.command(1, &["doctor"]).out;
+        assert!(said.contains("warn  price-oracle ledger: the cluster has ledger version 3"), "{said}");
+        let said = readers.run(1, "eigenshift cluster upgrade");
+        assert!(
+            said.contains("ledger version: 3 -> 4") && said.contains("does not support ledger version 4"),
+            "{said}"
+        );
     }
+    let place = &readers.cluster.place;
+    let waits =
+        async || place.status(2).await?.proposed_settings.pop()?.waits.filter(|why| why.contains("knows the version"));
+    place.until("the others wait for the old member", waits).await;
     readers.upgrade_node(4).await;
-    readers.until_all("the version rises", is_raised).await;
+    if release == V0_1 {
+        readers.until_ledger_version(3).await;
+        readers.run(1, "eigenshift cluster upgrade");
+    }
+    readers.until_ledger_version(4).await;
 
     readers.move_all().await;
     let tasks = readers.cluster.all_answered(1).await;

@@ -234,6 +234,20 @@ fn check_and_doctor_name_a_tolerated_mistake_and_take_a_data_directory_of_a_grou
 }
 
 #[test]
+fn check_and_doctor_warn_of_a_development_publisher_and_of_events_only_without_a_task_source() {
+    let folder = tempfile::tempdir().unwrap();
+    prepare(folder.path());
+    let path = folder.path().join("eigenshift.toml");
+    let lines = "chain-id = 1\nevents-only = true\npublishers = [\"0x70997970C51812dc3A010C7d01b50e0d17dc79C8\"]";
+    write(&path, &fs::read_to_string(&path).unwrap().replace("chain-id = 31337", lines));
+    for (command, code) in [("config check", 0), ("doctor", 1)] {
+        let (ended, said) = run(folder.path(), command);
+        assert_eq!(ended, Some(code), "{command}: {said}");
+        assert!(said.contains("is a development account") && said.contains("signs no task"), "{command}: {said}");
+    }
+}
+
+#[test]
 fn a_password_from_notepad_is_the_typed_one_and_a_space_at_its_end_is_named() {
     let folder = tempfile::tempdir().unwrap();
     let sender = "[[avs]]\nsender-key = \"new.key\"\nsender-password = \"password\"";

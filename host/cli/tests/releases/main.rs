@@ -49,6 +49,10 @@ fn read_json(path: &Path) -> Value {
 async fn bootstrap(program: &Path, release: Release, folder: &Path, chain: &Chain) -> Node {
     let mut node = Node::new(program, release, folder, chain);
     if release != V0_1 {
+        // Release 0.2 bootstraps on version 2, and does not know the key.
+        if program == current() {
+            node.set_ledger_version(2);
+        }
         node.sign_statement();
     }
     node.start(&["--found", "price-oracle"]).await;

@@ -162,6 +162,14 @@ impl Node {
         }
     }
 
+    /// Sets the ledger version of the cluster that the node bootstraps.
+    pub fn set_ledger_version(&self, version: i64) {
+        let path = self.folder.join("eigenshift.toml");
+        let mut config: toml::Table = std::fs::read_to_string(&path).unwrap().parse().unwrap();
+        config["avs"][0]["cluster"].as_table_mut().unwrap().insert("ledger-version".to_owned(), version.into());
+        std::fs::write(path, config.to_string()).unwrap();
+    }
+
     pub fn command(&self, words: &[&str]) -> Finished {
         finish(&mut of_release(&self.program, &self.folder, words), LIMIT)
     }
