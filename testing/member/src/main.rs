@@ -121,7 +121,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let url: RpcUrl = options.rpc.parse()?;
     let poll = EthereumOptions { poll_interval: Duration::from_millis(100), ..EthereumOptions::default() };
     let chain: Arc<dyn Chain> = Arc::new(EthereumChain::connect(&url, poll, &env).await?);
-    let settings = Settings { confirmations: Some(0), ..Settings::new(options.registry) };
+    // The only ledger version that every release supports.
+    let settings = Settings { ledger_version: 2, confirmations: Some(0), ..Settings::new(options.registry) };
     let entrance = if options.join.is_empty() {
         Entrance::Found { settings: Box::new(settings), start_block: chain.head().await?.block.number }
     } else {

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use alloy_primitives::{Address, U256, hex};
@@ -23,10 +24,13 @@ use eigenshift_testing::process::{Alone, alone, free_port};
 use eigenshift_testing::{anvil_program, releases};
 use eigenshift_types::{NodeId, NodeKey, NodeSignature, frame};
 use serde_json::{Value, json};
+use tokio::task::JoinHandle;
 
 const LIMIT: Duration = Duration::from_secs(60);
 const TICK: Duration = Duration::from_millis(50);
 const REQUEST: Duration = Duration::from_secs(20);
+/// The most tasks that a node returns at once.
+const PAGE_SIZE: usize = 100;
 
 /// This release's program.
 pub fn new_release() -> PathBuf {
@@ -49,6 +53,13 @@ struct Member {
     /// Raft, public and admin listener.
     ports: [u16; 3],
     process: Option<Process>,
+}
+
+/// A client that requests one task after the other, in the background.
+pub struct Load {
+    is_stopped: Arc<AtomicBool>,
+    /// Returns the number of requested tasks.
+    client: JoinHandle<usize>,
 }
 
 pub struct Cluster {
@@ -178,7 +189,17 @@ impl Cluster {
     }
 
     async fn tasks(&self, operator: u8) -> Option<Vec<TaskStatus>> {
-        self.http.get(&self.url(operator), "/v1/avs/echo/tasks?limit=100", REQUEST).await.ok()
+        let mut tasks: Vec<TaskStatus> = Vec::new();
+        loop {
+            let before = tasks.last().map_or(String::new(), |task| format!("&before={}", task.index));
+            let path = format!("/v1/avs/echo/tasks?limit={PAGE_SIZE}{before}");
+            let page: Vec<TaskStatus> = self.http.get(&self.url(operator), &path, REQUEST).await.ok()?;
+            let is_last = page.len() < PAGE_SIZE;
+            tasks.extend(page);
+            if is_last {
+                return Some(tasks);
+            }
+        }
     }
 
     pub async fn until<T>(&self, what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
@@ -223,11 +244,15 @@ impl Cluster {
         self.until("somebody leads", look).await
     }
 
-    async fn administer(&self, operator: u8, path: &str, headers: &[(&str, &str)], body: Value) -> Option<Value> {
+    /// The URL of an operator's admin listener, and the value of its `authorization` header.
+    fn admin(&self, operator: u8) -> Option<(String, String)> {
         let token = std::fs::read_to_string(self.data(operator).join("admin.token")).ok()?;
-        let bearer = format!("Bearer {token}");
+        Some((format!("http://127.0.0.1:{}", self.members[&operator].ports[2]), format!("Bearer {token}")))
+    }
+
+    async fn administer(&self, operator: u8, path: &str, headers: &[(&str, &str)], body: Value) -> Option<Value> {
+        let (admin, bearer) = self.admin(operator)?;
         let headers = [&[("authorization", bearer.as_str())], headers].concat();
-        let admin = format!("http://127.0.0.1:{}", self.members[&operator].ports[2]);
         self.http.post_with(&admin, path, &headers, &body, REQUEST).await.ok()
     }
 
@@ -242,8 +267,57 @@ impl Cluster {
         };
         self.until(&format!("operator {through} takes {key}"), ask).await;
         self.asked += 1;
+        self.until_all_answered().await;
+    }
+
+    /// Requests tasks through an operator until [`Self::stop_load`]. Each request is retried until it is accepted.
+    pub fn start_load(&self, through: u8) -> Load {
+        let (admin, bearer) = self.admin(through).unwrap();
+        let env = self.env.clone();
+        let is_stopped = Arc::new(AtomicBool::new(false));
+        let must_stop = Arc::clone(&is_stopped);
+        let first = self.asked;
+        let client = tokio::spawn(async move {
+            let http = HttpClient::new(&env);
+            let mut next = first;
+            while !must_stop.load(Ordering::Relaxed) {
+                let key = format!("task-{next}");
+                let headers = [("authorization", bearer.as_str()), ("idempotency-key", key.as_str())];
+                let body = json!({ "payload": format!("0x{next:04x}") });
+                while http.post_with::<Value>(&admin, "/v1/avs/echo/tasks", &headers, &body, REQUEST).await.is_err() {
+                    env.clock.sleep(TICK).await;
+                }
+                next += 1;
+            }
+            next - first
+        });
+        Load { is_stopped, client }
+    }
+
+    /// Lets the last request finish, and waits until all running operators know a result for each request.
+    pub async fn stop_load(&mut self, load: Load) {
+        load.is_stopped.store(true, Ordering::Relaxed);
+        self.until("the last request is accepted", async || load.client.is_finished().then_some(())).await;
+        self.asked += load.client.await.unwrap();
+        self.until_all_answered().await;
+    }
+
+    /// Waits until each of these operators has seen `count` more tasks end with a certificate.
+    pub async fn until_more_answered(&self, operators: &[u8], count: usize) {
+        let answered = async |operator: u8| -> Option<usize> {
+            Some(self.tasks(operator).await?.iter().filter(|task| task.phase == "done").count())
+        };
+        let target = self.until("the tasks are listed", async || answered(operators[0]).await).await + count;
+        for operator in operators {
+            let reached = async || answered(*operator).await.filter(|now| *now >= target);
+            self.until(&format!("operator {operator} knows {target} answers"), reached).await;
+        }
+    }
+
+    /// Waits until all running operators know the same certificate for each requested task.
+    async fn until_all_answered(&self) {
         let mut all: Option<Vec<Value>> = None;
-        for operator in running {
+        for operator in self.running() {
             let ended = async || {
                 let tasks = self.tasks(operator).await?;
                 let is_done = |task: &TaskStatus| task.phase == "done" && task.certificates.len() == 1;
@@ -265,12 +339,13 @@ impl Cluster {
     }
 
     /// Changes the settings, with the signatures of all members that run, and waits until `knowing` have applied them.
+    /// The test signs with the nodes' keys, so the pause between two changes does not apply.
     pub async fn change_settings(&mut self, by: u8, knowing: &[u8], change: impl FnOnce(&mut Settings)) {
         let status = self.status(by).await.unwrap();
         let mut settings = status.settings.unwrap();
         change(&mut settings);
-        // The test changes them once for each ledger version and once more, and tries the next revisions in turn.
-        for revision in 1..10 {
+        // Release 0.1 does not report its revision, so try the next ones in turn.
+        for revision in status.settings_revision + 1..10 {
             let claim =
                 Claim::Settings { revision, digest: settings.digest() }.approval(status.cluster_id, status.epoch);
             let sign = |operator: u8| -> Option<(NodeId, NodeSignature)> {
@@ -287,7 +362,8 @@ impl Cluster {
             let mut answer = String::new();
             process.output.read_line(&mut answer).unwrap();
             // A leader that does not know the new version stops when the members have accepted it.
-            if answer.contains("Plain") || answer.contains("refused (halted)") {
+            // `None` is the reply to a retry whose first attempt was logged, as happens when leadership moves.
+            if answer.contains("Plain") || answer.trim() == "None" || answer.contains("refused (halted)") {
                 for operator in knowing {
                     let known = async || self.status(*operator).await?.settings.filter(|now| *now == settings);
                     self.until(&format!("operator {operator} has the new settings"), known).await;

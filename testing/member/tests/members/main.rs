@@ -1,6 +1,6 @@
 //! Nodes of two releases run side by side. `cargo xtask mixed` runs this with the programs of both.
 //!
-//! Tests with `_0_1` in their names run only with release 0.1.
+//! Tests with `_0_1` in their names run only with release 0.1, and those with `_0_2` only with release 0.2.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -112,18 +112,68 @@ async fn ledger_version_3_halts_only_the_member_of_0_1() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the program of release 0.1: `cargo xtask mixed`"]
-async fn a_member_of_0_1_refuses_a_snapshot_of_ledger_version_3() {
+#[ignore = "needs the program of release 0.2: `cargo xtask mixed`"]
+async fn a_cluster_goes_from_ledger_version_2_to_4_while_tasks_run_and_only_the_member_of_0_2_halts() {
+    // Leadership moves after each task, so each member leads and aggregates within this many.
+    const TASKS_PER_VERSION: usize = 6;
+    let (old, new) = (old_release(), new_release());
+    let mut cluster = Cluster::new(4, |_, _| json!({ "snapshot_every": 48 })).await;
+    for (operator, program) in [(1, &new), (2, &old), (3, &new), (4, &new)] {
+        cluster.start(operator, program);
+        cluster.until_voters(usize::from(operator)).await;
+    }
+    let load = cluster.start_load(3);
+    cluster.until_more_answered(&[1, 2, 3, 4], TASKS_PER_VERSION).await;
+
+    cluster.change_settings(1, &[1, 2, 3, 4], |settings| settings.ledger_version = 3).await;
+    cluster.until_more_answered(&[1, 2, 3, 4], TASKS_PER_VERSION).await;
+
+    cluster.change_settings(1, &[1, 3, 4], |settings| settings.ledger_version = 4).await;
+    let halts = "sets ledger version 4, which this version of EigenShift does not support; upgrade this node";
+    cluster.until("the old member halts", async || cluster.logged(2).contains(halts).then_some(())).await;
+    cluster.until_more_answered(&[1, 3, 4], TASKS_PER_VERSION).await;
+    for operator in [1, 3, 4] {
+        assert_eq!(cluster.status(operator).await.unwrap().halted, None, "operator {operator}");
+    }
+
+    cluster.kill(2);
+    cluster.start(2, &new);
+    cluster.until_more_answered(&[1, 2, 3, 4], 1).await;
+    cluster.stop_load(load).await;
+    cluster.until_voters(4).await;
+    // Without operator 4, a certificate needs the signature of the upgraded member.
+    cluster.stop(4);
+    cluster.answer().await;
+    cluster.check_signatures();
+}
+
+/// Raises the ledger version to one that the old release does not support, while its member is away.
+async fn the_old_member_refuses_a_snapshot(version: u32) {
     let mut cluster = all_but_one_upgraded().await;
     cluster.stop(2);
-    cluster.change_settings(1, &[1, 3, 4], |settings| settings.ledger_version = 3).await;
+    for next in 3..=version {
+        cluster.change_settings(1, &[1, 3, 4], |settings| settings.ledger_version = next).await;
+    }
     // After the next snapshots, the log does not have the entry any more.
     for _ in 0..30 {
         cluster.answer().await;
     }
     cluster.start(2, &old_release());
-    let refuses = "the snapshot has ledger version 3, which this version of EigenShift does not support";
-    cluster.until("it refuses the snapshot", async || cluster.logged(2).contains(refuses).then_some(())).await;
+    let refuses =
+        format!("the snapshot has ledger version {version}, which this version of EigenShift does not support");
+    cluster.until("it refuses the snapshot", async || cluster.logged(2).contains(&refuses).then_some(())).await;
     cluster.kill(2);
     upgrade_the_last(cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the program of release 0.1: `cargo xtask mixed`"]
+async fn a_member_of_0_1_refuses_a_snapshot_of_ledger_version_3() {
+    the_old_member_refuses_a_snapshot(3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the program of release 0.2: `cargo xtask mixed`"]
+async fn a_member_of_0_2_refuses_a_snapshot_of_ledger_version_4() {
+    the_old_member_refuses_a_snapshot(4).await;
 }
