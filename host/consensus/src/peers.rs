@@ -30,6 +30,8 @@ struct Book {
     former: BTreeMap<NodeId, Peer>,
     /// URLs that this node's operator has given for members. They never enter the log.
     redirects: BTreeMap<NodeId, Arc<str>>,
+    /// New URLs of members, for as long as the membership in the log lacks them.
+    moves: BTreeMap<NodeId, Arc<str>>,
 }
 
 /// The trust store of one group: its members as of a log index. An empty book trusts nobody. Clones share it.
@@ -69,8 +71,15 @@ impl PeerBook {
         self.0.write().redirects = urls.iter().map(|(node, url)| (*node, url.as_str().into())).collect();
     }
 
+    /// Calls these members at their new URLs before the leader has changed the membership. A malicious leader may never do so, and
+    /// an election needs these members.
+    pub fn anticipate(&self, moved: &[Peer]) {
+        self.0.write().moves = moved.iter().map(|peer| (peer.node, peer.raft_url.as_str().into())).collect();
+    }
+
     pub(crate) fn redirected(&self, node: NodeId) -> Option<Arc<str>> {
-        self.0.read().redirects.get(&node).cloned()
+        let book = self.0.read();
+        book.redirects.get(&node).or_else(|| book.moves.get(&node)).cloned()
     }
 
     #[must_use]

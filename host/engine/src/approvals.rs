@@ -1,19 +1,21 @@
-//! Signatures of the voters under what the ledger does not believe the leader alone.
+//! Collects voter signatures for commands that no member can authorize alone.
 //!
-//! The leader asks all voters. Each looks at its own chain before it signs.
+//! The author asks all voters. Each looks at its own chain before it signs.
 
 use std::future::Future;
 use std::time::Duration;
 
 use eigenshift_consensus::AskError;
-use eigenshift_ledger::command::Claim;
-use eigenshift_types::{NodeId, NodeSignature};
+use eigenshift_ledger::State;
+use eigenshift_ledger::command::{Claim, Command};
+use eigenshift_types::{NodeId, NodeSignature, Outcome};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use serde::Serialize;
 
 use crate::desk::Desk;
 use crate::ledger::Identity;
+use crate::requests::{self, RequestError};
 
 /// How long a voter may take to answer.
 const ANSWER: Duration = Duration::from_secs(10);
@@ -26,9 +28,10 @@ pub(crate) fn sign(desk: &Desk, claim: Claim<'_>) -> NodeSignature {
     desk.ledger.key().sign(&claim.approval(cluster, epoch))
 }
 
-/// Asks all voters the same question, and returns the signatures of more than half of them. `here` asks this node.
+/// Asks all voters the same question, and returns the signatures of more than half of them over `claim`. `here` asks this node.
 pub(crate) async fn collect<E: From<AskError>>(
     desk: &Desk,
+    claim: Claim<'_>,
     kind: &str,
     question: &(impl Serialize + Sync),
     here: impl Future<Output = Result<NodeSignature, E>> + Send,
@@ -38,9 +41,16 @@ pub(crate) async fn collect<E: From<AskError>>(
     let body = serde_json::to_vec(question).map_err(|error| unreadable(own, error))?;
     let body = bytes::Bytes::from(body);
     let voters = desk.ledger.read(|state| state.voters.clone());
+    let signed = claim.approval(desk.identity.cluster, desk.identity.epoch);
     let ask = async |voter: NodeId| {
         let answer = desk.group.ask(voter, kind, body.clone(), ANSWER).await?;
-        Ok((voter, serde_json::from_slice(&answer).map_err(|error| unreadable(voter, error))?))
+        let signature = serde_json::from_slice(&answer).map_err(|error| unreadable(voter, error))?;
+        // Otherwise a malicious voter that replies first would spoil every command.
+        let key = desk.ledger.read(|state: &State| state.members.get(&voter).map(|member| *member.key()));
+        if !key.is_some_and(|key| key.verifies(&signed, &signature)) {
+            return Err(AskError::NoAnswer { node: voter, why: "it has signed something else".to_owned() }.into());
+        }
+        Ok((voter, signature))
     };
     let others = voters.iter().filter(|voter| **voter != own).map(|voter| ask(*voter).boxed());
     let here = async { Ok((own, here.await?)) }.boxed();
@@ -55,4 +65,17 @@ pub(crate) async fn collect<E: From<AskError>>(
         }
     }
     Ok(approvals)
+}
+
+/// Logs a command of [`Command::ending`]. If the task ends without an answer, collects the approvals that the ledger wants.
+pub(crate) async fn log_ending(desk: &Desk, mut command: Command) -> Result<(), RequestError> {
+    if let Command::EndTask(end) = &mut command
+        && matches!(end.outcome, Outcome::Expired | Outcome::Failed { .. })
+    {
+        let id = (end.task, end.created_at);
+        let claim = Claim::Unanswered(id);
+        let here = async { Ok::<_, RequestError>(sign(desk, claim)) };
+        end.approvals = collect(desk, claim, requests::APPROVE_END, &id, here).await?;
+    }
+    desk.ledger.propose(&command).await.map(drop).map_err(RequestError::not_now)
 }

@@ -9,8 +9,10 @@ use eigenshift_chain::Chain;
 use eigenshift_consensus::{Group, Leadership};
 use eigenshift_env::{Env, Pool};
 use eigenshift_ledger::Settings;
+use eigenshift_ledger::state::TaskId;
 use eigenshift_types::{NodeId, OperatorId, Service, TaskSpec, logic};
 use futures::FutureExt;
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -21,6 +23,7 @@ use crate::logic::versions::LoadedVersions;
 use crate::observed::Observed;
 use crate::operator_sets::OperatorSets;
 use crate::requests;
+use crate::since::Since;
 
 /// How long this node waits. Each node may have its own values: they do not change the results on which nodes must
 /// agree.
@@ -49,7 +52,8 @@ pub struct Timeouts {
     pub replace_after: Duration,
     /// After this time without a task that begins or ends, members ask for another leader.
     pub idle_turn: Duration,
-    /// Members leave a leader that is due to hand over and has not done so for this long.
+    /// Members leave a leader that is due to hand over and has not done so for this long. The times in which they accuse a leader that
+    /// holds up tasks, and suspend it, are multiples of this.
     pub overdue: Duration,
 }
 
@@ -89,6 +93,10 @@ pub(crate) struct Desk {
     /// Threads for calls that wait for an fsync.
     pub io_pool: Pool,
     pub timeouts: Timeouts,
+    /// Whether only contract events create tasks.
+    pub events_only: bool,
+    /// When this node first saw each unsettled task. Lock it only while the ledger is read, or alone.
+    pub first_seen: Mutex<Since<TaskId>>,
     pub counters: Counters,
     pub stop: CancellationToken,
 }
@@ -126,6 +134,11 @@ impl Desk {
     /// This node's monotonic time.
     pub fn now(&self) -> Duration {
         self.env.clock.monotonic()
+    }
+
+    /// How long this node has known an unsettled task.
+    pub fn age(&self, task: TaskId) -> Duration {
+        self.first_seen.lock().age(&task, self.now())
     }
 
     /// The task in the form that callbacks get.

@@ -1,7 +1,7 @@
 //! The signing guard: an operator never signs two different digests for one task and key.
 //!
 //! The guard stores each signed response durably before the response leaves the node. From then on the node sends only
-//! that response for its key, and does not ask the plugin again. The file belongs to one node id: a copy under another
+//! that response for its key, and does not ask the plugin again. It answers one task for each event and timer slot. The file belongs to one node id: a copy under another
 //! id would not know what the first node has signed since.
 
 use std::path::Path;
@@ -10,15 +10,21 @@ use eigenshift_env::Env;
 use eigenshift_env::database::{Journaled, Shared};
 use eigenshift_env::disk::is_damage;
 use eigenshift_ledger::{Task, TriggerId};
-use eigenshift_types::{B256, BlockRef, Bytes, NodeId, NodePublicKey, ResponseKey, Service, TaskIndex, frame};
+use eigenshift_types::{
+    B256, BlockRef, Bytes, NodeId, NodePublicKey, ResponseKey, Service, TaskIndex, frame, keccak256,
+};
 use redb::{ReadableTable, TableDefinition, WriteTransaction};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+/// Responses to other tasks. Also, under keys that begin with [`TRIGGER_PREFIX`], the task that each event and timer slot has had. They
+/// share the table so that release 0.2 can replay the journal.
 const SIGNED: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("signed");
 /// Responses to tasks that contract events created.
 const SIGNED_BY_BLOCK: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("signed by block");
 const OWNER: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("owner");
+/// The key of a response begins with a chain id. No chain has an id this large.
+const TRIGGER_PREFIX: &[u8] = b"\xfftrigger";
 const VERSION: u8 = 1;
 const MAX_RECORD: usize = 1024 * 1024;
 /// A small cache is enough: each record is written once and seldom read.
@@ -125,13 +131,17 @@ pub struct GuardedTask {
     ///
     /// After a reorganisation, the contract may give the same index to another task, in another block.
     pub event_block: Option<BlockRef>,
+    /// Hash of the task's event or timer slot. None for a request, whose key may be used again later.
+    pub trigger: Option<B256>,
 }
 
 impl GuardedTask {
     #[must_use]
     pub fn of(task: &Task) -> Self {
         let is_event = matches!(task.trigger, TriggerId::Event { .. });
-        Self { index: task.spec.index, event_block: is_event.then_some(task.spec.reference_block) }
+        let is_request = matches!(task.trigger, TriggerId::Request { .. });
+        let trigger = (!is_request).then(|| keccak256(frame::canonical(&task.trigger)));
+        Self { index: task.spec.index, event_block: is_event.then_some(task.spec.reference_block), trigger }
     }
 
     const fn table(&self) -> TableDefinition<'static, &'static [u8], &'static [u8]> {
@@ -142,7 +152,7 @@ impl GuardedTask {
 impl From<TaskIndex> for GuardedTask {
     /// A task without an event.
     fn from(index: TaskIndex) -> Self {
-        Self { index, event_block: None }
+        Self { index, event_block: None, trigger: None }
     }
 }
 
@@ -249,6 +259,19 @@ impl Guard {
         records(&table, &self.task_prefix(&task), |_, value| Ok(frame::decode(VERSION, value, MAX_RECORD)?))
     }
 
+    fn trigger_key(&self, trigger: B256) -> Vec<u8> {
+        [TRIGGER_PREFIX, self.service.service_manager.as_slice(), trigger.as_slice()].concat()
+    }
+
+    /// The index under which this operator has answered a task's event or timer slot, if that is not the task's own.
+    pub fn other_task(&self, task: GuardedTask) -> Result<Option<TaskIndex>, GuardError> {
+        let Some(trigger) = task.trigger else { return Ok(None) };
+        let database = self.database.get().ok_or(GuardError::Closed)?;
+        let read = database.begin_read().map_err(storage)?;
+        let answered = answered_under(&read.open_table(SIGNED).map_err(storage)?, &self.trigger_key(trigger))?;
+        Ok(answered.map(|(index, _)| index).filter(|index| *index != task.index))
+    }
+
     /// The blocks of all events that gave this index to a task which this operator has answered.
     pub fn event_blocks(&self, index: TaskIndex) -> Result<Vec<BlockRef>, GuardError> {
         let database = self.database.get().ok_or(GuardError::Closed)?;
@@ -260,7 +283,8 @@ impl Guard {
     /// an error the caller must not send any of them.
     ///
     /// Fails if the operator has answered another task with this index, whose event was in a block that is not in
-    /// `dropped`: the blocks that the chain has dropped, as the caller has checked.
+    /// `dropped`: the blocks that the chain has dropped, as the caller has checked. Also fails if it has answered the task's trigger
+    /// under another index.
     pub fn record(
         &self,
         task: impl Into<GuardedTask>,
@@ -271,7 +295,8 @@ impl Guard {
         let database = self.database.get().ok_or(GuardError::Closed)?;
         let mut added = Vec::new();
         database.write(|write| {
-            let records = self.add(write, &task, responses, dropped, &mut added)?;
+            let mut records = self.add(write, &task, responses, dropped, &mut added)?;
+            records.extend(self.add_trigger(write, &task, responses)?);
             Ok::<_, GuardError>(Some(frame::canonical(&records)))
         })?;
         let (avs, task) = (self.service.avs.as_str(), task.index);
@@ -279,6 +304,27 @@ impl Guard {
             tracing::info!(target: "eigenshift::audit", event = "signature", avs, task, %key, %digest);
         }
         Ok(())
+    }
+
+    /// Binds the task's trigger to its index. Returns the record, if it is new.
+    fn add_trigger(
+        &self,
+        write: &WriteTransaction,
+        task: &GuardedTask,
+        responses: &[SignedResponse],
+    ) -> Result<Option<Added>, GuardError> {
+        let (Some(trigger), Some(first)) = (task.trigger, responses.first()) else { return Ok(None) };
+        let mut table = write.open_table(SIGNED).map_err(storage)?;
+        let key = self.trigger_key(trigger);
+        match answered_under(&table, &key)? {
+            Some((index, _)) if index == task.index => Ok(None),
+            Some((_, signed)) => Err(GuardError::Equivocation { signed, asked: first.digest }),
+            None => {
+                let record = frame::encode(VERSION, &(task.index, first.digest));
+                table.insert(key.as_slice(), record.as_slice()).map_err(storage)?;
+                Ok(Some((false, key.into(), record.into())))
+            }
+        }
     }
 
     /// Adds the responses that are new. Names them in `added`, and returns their records.
@@ -326,6 +372,15 @@ impl Guard {
         }
         Ok(new)
     }
+}
+
+/// Reads the index of the task that a trigger has had, and the first digest that was signed for it.
+fn answered_under(
+    table: &impl ReadableTable<&'static [u8], &'static [u8]>,
+    key: &[u8],
+) -> Result<Option<(TaskIndex, B256)>, GuardError> {
+    let record = table.get(key).map_err(storage)?;
+    Ok(record.map(|record| frame::decode(VERSION, record.value(), MAX_RECORD)).transpose()?)
 }
 
 /// Reads all records whose keys begin with `prefix`.

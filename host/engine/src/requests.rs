@@ -46,6 +46,12 @@ pub(crate) const OBSERVE: &str = "observe";
 /// The same as [`JOIN`] and [`APPROVE_JOIN`], for a statement with its proof. Release 0.1 does not know them.
 pub(crate) const JOIN_STATEMENT: &str = "join-statement";
 pub(crate) const APPROVE_STATEMENT: &str = "approve-statement";
+/// Asks a voter to approve that a task ends without an answer. Only on ledger version 4.
+pub(crate) const APPROVE_END: &str = "approve-end";
+/// Asks a voter whether it is ready to leave the leader that the request names. Releases before 0.3 do not know it.
+pub(crate) const OPPOSES: &str = "opposes";
+/// Asks a leader for the timer slot or the payload of which it made a task. Releases before 0.3 do not know it.
+pub(crate) const CAUSE: &str = "cause";
 
 /// The code with which a member refuses a question of a later release.
 pub(crate) const UNKNOWN: &str = "unknown-question";

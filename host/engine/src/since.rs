@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Facts that hold, and when each began (monotonic).
+#[derive(Clone)]
 pub(crate) struct Since<Fact>(BTreeMap<Fact, Duration>);
 
 impl<Fact> Default for Since<Fact> {
@@ -28,6 +29,11 @@ impl<Fact: Ord> Since<Fact> {
     /// When a fact began. None if it does not hold.
     pub fn get(&self, fact: &Fact) -> Option<Duration> {
         self.0.get(fact).copied()
+    }
+
+    /// How long a fact has held. Zero if it does not hold.
+    pub fn age(&self, fact: &Fact, now: Duration) -> Duration {
+        now.saturating_sub(self.get(fact).unwrap_or(now))
     }
 }
 

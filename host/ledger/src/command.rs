@@ -11,7 +11,7 @@ use eigenshift_types::{
 use serde::{Deserialize, Serialize};
 
 use crate::Settings;
-use crate::state::TriggerId;
+use crate::state::{State, TaskId, TriggerId};
 
 /// A change that a member wants to make to the ledger. [`crate::apply`] decides whether to accept it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,6 +73,7 @@ pub enum Command {
     },
     /// Announces a transaction that answers a task. It is logged before the transaction is sent.
     Intent(Intent),
+    /// Ends a task. From version 4 on, only with an answer: see [`Command::EndTask`].
     Close {
         task: TaskIndex,
         outcome: Outcome,
@@ -147,9 +148,22 @@ pub enum Command {
         /// keccak256 of the state's canonical encoding.
         digest: B256,
     },
+    /// Ends a task. Unlike [`Command::Close`], it cannot end a later task with the same index, and it carries the approvals that an
+    /// end without an answer needs.
+    EndTask(Box<EndTask>),
 }
 
 impl Command {
+    /// Returns the command that ends a task on the cluster's ledger version. It has no approvals yet.
+    #[must_use]
+    pub fn ending(state: &State, (task, created_at): TaskId, outcome: Outcome, at: Option<BlockRef>) -> Self {
+        if state.version() >= 4 {
+            Self::EndTask(Box::new(EndTask { task, created_at, outcome, at, approvals: Vec::new() }))
+        } else {
+            Self::Close { task, outcome, at }
+        }
+    }
+
     /// The first ledger version that has this command. In a cluster with a lower one, every node refuses it: older ones cannot
     /// read it.
     #[must_use]
@@ -207,6 +221,9 @@ impl Command {
                 ..
             }
             | Self::StateDigest { .. } => 2,
+            Self::EndTask(_)
+            | Self::Fitness { obstacle: Some(Obstacle::Obstructive), .. }
+            | Self::Complaint { kind: ComplaintKind::InvalidTask, .. } => 4,
         }
     }
 }
@@ -227,6 +244,8 @@ pub enum Obstacle {
     NoBundle,
     /// Other members cannot deliver responses to the node.
     Unreachable,
+    /// The node led without doing its work, and did not hand over when most voters asked for it.
+    Obstructive,
 }
 
 impl fmt::Display for Obstacle {
@@ -240,6 +259,7 @@ impl fmt::Display for Obstacle {
             }
             Self::NoBundle => "it has not loaded the active bundle, or its operator has not approved it",
             Self::Unreachable => "the others cannot reach it",
+            Self::Obstructive => "it held up the cluster as its leader, and is suspended for some minutes",
         })
     }
 }
@@ -342,6 +362,18 @@ pub struct Intent {
     pub tx: B256,
 }
 
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EndTask {
+    pub task: TaskIndex,
+    /// Log index of the task's creation.
+    pub created_at: u64,
+    pub outcome: Outcome,
+    /// As in [`Command::Close`].
+    pub at: Option<BlockRef>,
+    /// Voters with their signatures over [`Claim::Unanswered`]. Needed if the task expires or fails.
+    pub approvals: Vec<(NodeId, NodeSignature)>,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ComplaintKind {
@@ -357,6 +389,8 @@ pub enum ComplaintKind {
     Expiry,
     /// The author's plugin chooses another next leader than the logged one.
     Rotation,
+    /// The author's chain endpoint and plugin do not give this task for its trigger.
+    InvalidTask,
 }
 
 /// A command in the form in which it is logged.
@@ -431,6 +465,8 @@ pub enum Claim<'a> {
     Activation { digest: B256, sequence: u64 },
     /// A transaction that was announced for this trigger is mined.
     Mined(&'a TriggerId),
+    /// The task may end without an answer of the cluster: its time is over, or no aggregator could finish it.
+    Unanswered(TaskId),
 }
 
 impl Claim<'_> {

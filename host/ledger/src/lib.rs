@@ -14,7 +14,8 @@
 //! # Guarantees
 //! - `apply` depends only on the state and the entry: not on a clock, IO or randomness. Equal logs give equal states,
 //!   byte for byte. A snapshot and the rest of the log give the same state as the whole log.
-//! - A task ends once. Each response key of a task gets at most one certificate, which is never replaced.
+//! - A task ends once, and each of its response keys gets at most one certificate, unless most voters dispute receipt or certificate.
+//! - From version 4 on, no member alone ends a task without an answer.
 //! - Each command is checked: a member signed it, its id is new, and the author may log it. A refused command changes
 //!   only the author's used ids, with one exception that [`apply`] names.
 //! - The settings limit the size of the state.

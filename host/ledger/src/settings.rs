@@ -121,11 +121,11 @@ pub struct Settings {
 /// Longest trial, in tasks. It limits how many disagreements the state holds.
 const MAX_TRIAL: u32 = 1024;
 
-/// The ledger version of new clusters. The release before this one knows it, too.
-pub const LEDGER_VERSION: u32 = 2;
+/// The ledger version of new clusters, unless their settings name an older one.
+pub const LEDGER_VERSION: u32 = 4;
 
 /// The ledger versions that this software knows. `docs/compatibility.md` says what each one adds.
-pub const LEDGER_VERSIONS: RangeInclusive<u32> = 2..=3;
+pub const LEDGER_VERSIONS: RangeInclusive<u32> = 2..=LEDGER_VERSION;
 
 /// The fuel costs of wasmtime 48, and 65,536 host calls of every kind per call.
 pub const FUEL_SCHEDULE: &str = "wasmtime-48";

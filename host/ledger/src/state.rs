@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use alloy_primitives::{Address, B256, keccak256};
 use eigenshift_types::{
-    Certificate, ClusterId, Epoch, NodeId, NodePublicKey, OperatorSet, Outcome, ResponseKey, Service, SignedJoin,
-    TaskIndex, TaskSpec, frame,
+    Certificate, ClusterId, Epoch, EventLog, Join, NodeId, NodePublicKey, OperatorSet, Outcome, ResponseKey, Service,
+    SignedJoin, TaskIndex, TaskSpec, frame,
 };
 use serde::{Deserialize, Serialize};
 
 use crate::command::{ComplaintKind, Intent, Obstacle, PlanTask, Publication};
 use crate::rotation::Rotation;
-use crate::settings::Settings;
+use crate::settings::{LEDGER_VERSION, Settings};
 use crate::window::Window;
 
 /// Identifies the cause of a task. Each trigger creates at most one task.
@@ -37,6 +37,11 @@ pub enum TriggerId {
 }
 
 impl TriggerId {
+    #[must_use]
+    pub const fn of_event(chain_id: u64, event: &EventLog) -> Self {
+        Self::Event { chain_id, block_hash: event.block.hash, tx: event.tx, log_index: event.index }
+    }
+
     /// Whether this is a timer's slot that begins after a time, in milliseconds since 1970.
     #[must_use]
     pub fn begins_after(&self, after: u64) -> bool {
@@ -73,6 +78,12 @@ impl Member {
     pub const fn key(&self) -> &NodePublicKey {
         &self.join.join.node_key
     }
+
+    /// Whether the operator signed this member's message at a later block than another one.
+    #[must_use]
+    pub const fn supersedes(&self, other: &Join) -> bool {
+        self.join.join.block.number > other.block.number
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,7 +111,7 @@ pub struct Task {
     /// How often the task was given to another aggregator.
     pub assignment_epoch: u64,
     pub phase: Phase,
-    /// The certificates so far. A certificate is never replaced.
+    /// The certificates so far. They are dropped only if most voters find one of them false.
     pub certificates: BTreeMap<ResponseKey, Certificate>,
     /// Announced transactions with the answer, oldest first.
     pub intents: Vec<Intent>,
@@ -210,8 +221,9 @@ pub struct Cluster {
 /// Everything that the cluster has agreed on.
 ///
 /// Invariants:
-/// - At most `max_open_tasks` tasks are live.
-/// - A closed task becomes live again only if a reorganisation moved the event that created it to another block.
+/// - A task is created only while fewer than `max_open_tasks` are live.
+/// - A closed task becomes live again only if its event gets a new task or, from version 4 on, if most voters find its certificate
+///   false.
 /// - `ended` holds the indices of the closed tasks, at most `retention`.
 /// - `unsettled` holds the indices of the unsettled tasks.
 /// - `sets` holds the operator set of every kept task.
@@ -274,7 +286,7 @@ pub struct State {
     /// Members that got no answer from the active bundle, with the reason.
     pub no_answers: BTreeMap<NodeId, String>,
     pub trial: BundleTrial,
-    /// The newest complaints: at most 64 combinations of term, kind and task.
+    /// The newest complaints: at most 64 combinations of term, kind and task. From version 4 on, 64 for each voter.
     pub complaints: VecDeque<Complaints>,
     /// The newest faults, at most 256.
     pub faults: VecDeque<Fault>,
@@ -291,7 +303,7 @@ pub struct State {
 /// How far an index may be above `next_index` if the cluster numbers the task.
 pub const MAX_INDEX_STEP: TaskIndex = 1024;
 
-/// Most transactions that may be announced for one task, or for one plan. Then it must end.
+/// Most announced transactions that a task or a plan holds.
 pub const MAX_ANNOUNCED: usize = 64;
 
 /// Number of log entries between two checkpoints. At a checkpoint, members compare the digests of their states.
@@ -313,6 +325,32 @@ impl State {
         let unsettled = state.tasks.iter().filter(|(_, task)| task.is_unsettled());
         state.unsettled = unsettled.map(|(index, _)| *index).collect();
         Ok(state)
+    }
+
+    /// The version of the rules. Before the bootstrap, the newest one.
+    #[must_use]
+    pub fn version(&self) -> u32 {
+        self.settings.as_ref().map_or(LEDGER_VERSION, |settings| settings.ledger_version)
+    }
+
+    /// The unsettled task with this id.
+    #[must_use]
+    pub fn unsettled_task(&self, id: TaskId) -> Option<&Task> {
+        self.tasks.get(&id.0).filter(|task| task.id() == id && task.is_unsettled())
+    }
+
+    /// Whether more than half of the voters are among `nodes`.
+    #[must_use]
+    pub fn is_majority<'a>(&self, nodes: impl IntoIterator<Item = &'a NodeId>) -> bool {
+        let voters: BTreeSet<&NodeId> = nodes.into_iter().filter(|node| self.voters.contains(node)).collect();
+        voters.len() * 2 > self.voters.len()
+    }
+
+    /// The fit voter after the leader.
+    #[must_use]
+    pub fn next_voter(&self) -> Option<NodeId> {
+        let fit = || self.voters.iter().filter(|voter| self.is_fit(**voter) && **voter != self.leader);
+        fit().find(|voter| **voter > self.leader).or(fit().next()).copied()
     }
 
     #[must_use]

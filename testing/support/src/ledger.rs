@@ -112,6 +112,8 @@ impl Sim {
         let mut sim = Self::empty();
         let mut settings = Settings::new(Address::repeat_byte(9));
         settings.retention = 8;
+        // Version 2 has the rules that all versions share. Tests of later rules name their version.
+        settings.ledger_version = 2;
         change(&mut settings);
         let bootstrap = sim.bootstrap(settings);
         sim.operators[0].node = NodeId(1);

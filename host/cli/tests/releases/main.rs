@@ -48,11 +48,11 @@ fn read_json(path: &Path) -> Value {
 /// Bootstraps a cluster of one node that uses the features of `release`, and lets it answer a task.
 async fn bootstrap(program: &Path, release: Release, folder: &Path, chain: &Chain) -> Node {
     let mut node = Node::new(program, release, folder, chain);
+    // Earlier releases bootstrap on version 2, and do not know the key.
+    if program == current() {
+        node.set_ledger_version(2);
+    }
     if release != V0_1 {
-        // Release 0.2 bootstraps on version 2, and does not know the key.
-        if program == current() {
-            node.set_ledger_version(2);
-        }
         node.sign_statement();
     }
     node.start(&["--found", "price-oracle"]).await;

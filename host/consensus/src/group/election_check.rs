@@ -6,6 +6,7 @@
 //!
 //! So a member that lies about its election cannot lead a node that reaches the other voters.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,8 +34,8 @@ pub(crate) struct ElectionCheck {
     pub(super) voters: watch::Receiver<Vec<NodeId>>,
     /// Term and node of the last leader that the voters confirmed.
     pub(super) confirmed: Mutex<Option<(u64, u64)>>,
-    /// The leader that this node left, and until when (monotonic).
-    pub(super) left: Mutex<Option<(NodeId, Duration)>>,
+    /// The leaders that this node left, and until when (monotonic).
+    pub(super) left: Mutex<BTreeMap<NodeId, Duration>>,
 }
 
 impl ElectionCheck {
@@ -46,18 +47,20 @@ impl ElectionCheck {
     /// Stops following and electing this leader for some time. If more than half of the voters do the same, the time is enough to
     /// elect another leader. Otherwise this node follows the same leader again.
     pub(crate) fn stop_following(&self, leader: NodeId) {
-        let until = self.client.env.clock.monotonic() + self.client.timing.election_max * 4;
-        *self.left.lock() = Some((leader, until));
+        let now = self.client.env.clock.monotonic();
+        let mut left = self.left.lock();
+        left.retain(|_, until| now < *until);
+        left.insert(leader, now + self.client.timing.election_max * 4);
     }
 
     /// Comes back to a node that leadership is handed to. Otherwise this node would follow nobody, and stop the next election.
     pub(crate) fn come_back_to(&self, leader: NodeId) {
-        self.left.lock().take_if(|(left, _)| *left == leader);
+        self.left.lock().remove(&leader);
     }
 
     pub(crate) fn has_left(&self, leader: NodeId) -> bool {
         let now = self.client.env.clock.monotonic();
-        self.left.lock().is_some_and(|(left, until)| left == leader && now < until)
+        self.left.lock().get(&leader).is_some_and(|until| now < *until)
     }
 
     pub(crate) async fn is_elected(&self, claim: VoteRecord) -> bool {

@@ -451,15 +451,15 @@ impl Group {
         self.0.stopped.clone()
     }
 
-    /// Follows and elects the current leader no more, for four times `election_max`. If more than half of the voters do the
-    /// same, they elect another one. Call this for a leader that does not do its duty.
-    pub fn leave_leader(&self) {
-        if let Some(leader) = self.0.leadership.borrow().leader.filter(|leader| *leader != self.0.node) {
-            self.stop_following(leader);
-        }
+    /// Whether this node has lately taken a message of this leader.
+    #[must_use]
+    pub fn follows(&self, leader: NodeId) -> bool {
+        let is_heard = self.0.endpoint.elections.pulse.has_heard_within(self.0.timing.election_max);
+        is_heard && self.0.leadership.borrow().leader == Some(leader)
     }
 
-    /// Does the same for the given node, also if it has stopped leading meanwhile.
+    /// Follows and elects a node no more, for four times `election_max`. If more than half of the voters do the
+    /// same, they elect another one. Call this for a leader that does not do its duty.
     pub fn stop_following(&self, leader: NodeId) {
         self.0.endpoint.elections.stop_following(leader);
     }

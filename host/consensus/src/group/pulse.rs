@@ -31,6 +31,10 @@ impl Pulse {
         *self.heard.lock() = Some(self.env.clock.monotonic());
     }
 
+    pub(super) fn has_heard_within(&self, span: Duration) -> bool {
+        self.heard.lock().is_some_and(|heard| self.env.clock.monotonic() < heard + span)
+    }
+
     pub(super) async fn run(self: Arc<Self>, mut stop: watch::Receiver<bool>) {
         tokio::select! {
             _ = stop.wait_for(|stop| *stop) => {}
@@ -44,7 +48,7 @@ impl Pulse {
             self.env.clock.sleep(until_next(self.env.clock.monotonic(), self.every)).await;
             let leads = self.raft.metrics().borrow_watched().state.is_leader();
             // With the default times, the timer runs again before an election can be due.
-            let follows = self.heard.lock().is_some_and(|heard| self.env.clock.monotonic() < heard + self.every * 2);
+            let follows = self.has_heard_within(self.every * 2);
             self.raft.runtime_config().tick(!leads && !follows);
             if leads && self.raft.trigger().heartbeat().await.is_err() {
                 return;

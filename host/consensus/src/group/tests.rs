@@ -355,7 +355,7 @@ async fn a_member_that_most_would_elect_is_elected_though_the_leader_comes_back(
     while !granted(ask(Call::PreVote(call.clone())).await) {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    *elections.left.lock() = None;
+    elections.left.lock().clear();
     let own = VoteRecord { committed: true, ..leader.0.endpoint.elections.vote() };
     let heartbeat = Call::Append(AppendCall { vote: own, prev: None, entries: Vec::new(), commit: None });
     let heard = leader.0.client.call(to.node, &member, Lane::Pulse, heartbeat, LIMIT).await;
@@ -367,8 +367,8 @@ async fn a_member_that_most_would_elect_is_elected_though_the_leader_comes_back(
 async fn voters_replace_a_leader_that_they_leave() {
     let world = World::steady(LATENCY);
     let [_first, (second, _), (third, _)] = three(&world, &Told::default()).await;
-    second.leave_leader();
-    third.leave_leader();
+    second.stop_following(NodeId(1));
+    third.stop_following(NodeId(1));
     let seen = another_leads(&second).await;
     assert_eq!(another_leads(&third).await.leader, seen.leader);
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use eigenshift_consensus::AskError;
 use eigenshift_env::Env;
 use eigenshift_ledger::command::Claim;
-use eigenshift_ledger::{Accepted, Command};
+use eigenshift_ledger::{Accepted, Command, State};
 use eigenshift_types::{B256, BlockRef, ClusterId, Epoch, Join, NodeId, NodeSignature, Service, SignedJoin};
 use http::Uri;
 use serde::{Deserialize, Serialize};
@@ -305,6 +305,9 @@ impl Joins {
 
     /// Approves a new member as a voter.
     pub async fn approve(&self, signed: &SignedJoin) -> Result<NodeSignature, JoinError> {
+        if self.desk.ledger.read(|state| is_replayed(state, &signed.join)) {
+            return Err(JoinError::UnknownChallenge);
+        }
         self.check_message(signed, signed.join.block).await?;
         Ok(approvals::sign(&self.desk, Claim::Join(signed)))
     }
@@ -324,8 +327,14 @@ impl Joins {
 
     /// Runs at the leader: removes a member if most voters find that its operator is not registered any more.
     pub async fn remove(&self, node: NodeId) -> Result<(), JoinError> {
-        let approvals =
-            approvals::collect(&self.desk, requests::APPROVE_REMOVAL, &node, self.approve_removal(node)).await?;
+        let approvals = approvals::collect(
+            &self.desk,
+            Claim::Removal(node),
+            requests::APPROVE_REMOVAL,
+            &node,
+            self.approve_removal(node),
+        )
+        .await?;
         let reason = "its operator is not registered any more".to_owned();
         match self.desk.ledger.propose(&Command::RemoveOperator { node, reason, approvals }).await {
             Ok(_) => Ok(()),
@@ -336,7 +345,14 @@ impl Joins {
 
     /// Runs at the leader: logs the new member when most voters have checked the message.
     pub async fn admit(&self, signed: SignedJoin) -> Result<Joined, JoinError> {
-        let approvals = approvals::collect(&self.desk, requests::APPROVE_JOIN, &signed, self.approve(&signed)).await?;
+        let approvals = approvals::collect(
+            &self.desk,
+            Claim::Join(&signed),
+            requests::APPROVE_JOIN,
+            &signed,
+            self.approve(&signed),
+        )
+        .await?;
         self.log(signed, approvals).await
     }
 
@@ -361,6 +377,15 @@ impl Joins {
         });
         Joined { node, members }
     }
+}
+
+/// Whether the operator did not sign this to replace its present node. Only the issuer can check a challenge, so a member could pass off
+/// the message with which that node changed its URLs, or an earlier join. The operator would get a node id that no process has.
+fn is_replayed(state: &State, join: &Join) -> bool {
+    state.member_of(join.operator).is_some_and(|(node, present)| {
+        let changes_urls = join.issuer == node && join.node_key == *present.key();
+        changes_urls || present.join.join == *join || present.supersedes(join)
+    })
 }
 
 /// Tries to reach a node at its URLs.
@@ -402,4 +427,22 @@ fn check_url(url: &str, schemes: &[&str]) -> Result<(), JoinError> {
         return Err(JoinError::BadUrl(url.chars().take(MAX_URL).collect()));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use eigenshift_testing::ledger::{Sim, block};
+
+    use super::*;
+
+    #[test]
+    fn only_a_new_join_replaces_the_node_of_an_operator() {
+        let sim = Sim::with(|_| {});
+        let present = sim.state().members[&sim.operators[1].node].join.join.clone();
+        let new = Join { challenge: B256::repeat_byte(0x77), ..present.clone() };
+        let url_change = Join { issuer: sim.operators[1].node, block: block(9), ..new.clone() };
+        let older = Join { block: block(4), ..new.clone() };
+        let replayed = [new, url_change, older, present].map(|join| is_replayed(sim.state(), &join));
+        assert_eq!(replayed, [false, true, true, true]);
+    }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use eigenshift_consensus::{AskError, AskHandler, Refusal};
 use eigenshift_ledger::Command;
+use eigenshift_ledger::settings::Mode;
 use eigenshift_types::{Bytes, NodeId, SignedJoin, TaskIndex, frame};
 use futures::FutureExt;
 use futures::future::join_all;
@@ -37,6 +38,9 @@ const MAX_RESPONSE: usize = 80 * 1024;
 
 /// How long a member looks for a leader that takes a request.
 const NO_LEADER: Duration = Duration::from_secs(30);
+
+/// Least time between two hand-overs that one member asks of this node.
+const ROTATE_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Serialize, Deserialize)]
 struct TaskRequest {
@@ -70,6 +74,21 @@ impl AvsHandle {
         }
         let logged = self.desk.ledger.propose(&Command::Rotate).await;
         logged.map(drop).map_err(|error| TriggerError::NotNow(error.to_string()))
+    }
+
+    /// No task begins during a hand-over, so a member must not be able to ask for one after the other. Its node asks again after this
+    /// refusal.
+    async fn rotate_for(&self, member: NodeId) -> Result<(), TriggerError> {
+        if self.desk.leads() && self.desk.setting(|settings| settings.rotation.mode == Mode::Leadership) {
+            let now = self.desk.now();
+            let mut rotations = self.rotations.lock();
+            rotations.retain(|_, at| now.saturating_sub(*at) < ROTATE_INTERVAL);
+            if rotations.contains_key(&member) {
+                return Err(TriggerError::NotLeader);
+            }
+            rotations.insert(member, now);
+        }
+        self.rotate_here().await
     }
 
     /// Calls `here` when this node leads, else sends the request to the leader. Tries again while leadership moves.
@@ -262,7 +281,7 @@ impl AvsHandle {
                 let TaskRequest { key, payload } = read(body)?;
                 json(&self.creator.request(key, payload).await.map_err(RequestError::from)?)
             }
-            requests::ROTATE => json(&self.rotate_here().await.map_err(RequestError::from)?),
+            requests::ROTATE => json(&self.rotate_for(from).await.map_err(RequestError::from)?),
             requests::JOIN => json(&self.joins.admit(read(body)?).await.map_err(refused)?),
             requests::APPROVE_JOIN => json(&self.joins.approve(&read(body)?).await.map_err(refused)?),
             requests::JOIN_STATEMENT => json(&self.joins.admit_statement(read(body)?).await.map_err(refused)?),
@@ -271,6 +290,9 @@ impl AvsHandle {
             requests::APPROVE_REMOVAL => json(&self.joins.approve_removal(read(body)?).await.map_err(refused)?),
             requests::APPROVE_ACTIVATION => json(&activate::approve(&self.bundles, read(body)?).await?),
             requests::APPROVE_MINED => json(&planned::approve_mined(&self.desk, &read(body)?).await?),
+            requests::APPROVE_END => json(&self.endings.approve(from, read(body)?).await?),
+            requests::OPPOSES => json(&self.health.opposes(from, read(body)?)),
+            requests::CAUSE => json(&self.creator.causes.trigger(&read(body)?)),
             requests::RESPONSE if body.len() > MAX_RESPONSE => Err(refusal("too-large", "the response is too large")),
             requests::RESPONSE => {
                 let envelope = frame::from_canonical(body).map_err(|error| refusal("malformed", error))?;

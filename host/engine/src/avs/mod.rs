@@ -18,14 +18,17 @@ mod strangers;
 mod urls;
 mod view;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use eigenshift_aggregation::Evidence;
 use eigenshift_consensus::Group;
 use eigenshift_ledger::command::{Intent, Publication};
 use eigenshift_ledger::{Accepted, Command, State};
-use eigenshift_types::{B256, Bytes, ResponseEnvelope, Service, TaskIndex};
+use eigenshift_types::{B256, Bytes, NodeId, ResponseEnvelope, Service, TaskIndex};
 use futures::FutureExt;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::{Instrument, Span};
 
@@ -43,6 +46,7 @@ use crate::settings::{Ballot, Proposal, SettingsError};
 use crate::tasks::collect::{Collector, Rejection};
 use crate::tasks::create::TaskCreator;
 use crate::tasks::deliver::Ack;
+use crate::tasks::endings::Endings;
 use crate::tasks::observe::Observing;
 use crate::times::Times;
 pub use host::HostServices;
@@ -66,6 +70,9 @@ pub struct AvsHandle {
     joins: Arc<Joins>,
     ballot: Arc<Ballot>,
     observing: Arc<Observing>,
+    endings: Arc<Endings>,
+    /// When each member last had this node hand over (monotonic).
+    rotations: Arc<Mutex<BTreeMap<NodeId, Duration>>>,
     /// The span in which the AVS was started. Log lines of later calls belong to it, too.
     span: Span,
 }

@@ -24,7 +24,7 @@ use crate::counters::Counters;
 use crate::desk::{Desk, Timeouts};
 use crate::evidence::{EvidenceError, EvidenceStore};
 use crate::guard::{Guard, GuardError, Owner};
-use crate::health::{Health, judge};
+use crate::health::{Health, impeach, judge};
 use crate::leader::{membership, work};
 use crate::ledger::{Identity, LedgerClient};
 use crate::logic::versions::{BundleStore, LoadedVersions};
@@ -35,12 +35,15 @@ use crate::outbox::{Outbox, reorgs};
 use crate::replica::Replica;
 use crate::settings::Ballot;
 use crate::spending::Spending;
+use crate::tasks::audit::Audit;
 use crate::tasks::certify::Certifier;
 use crate::tasks::collect::Collector;
 use crate::tasks::create::TaskCreator;
 use crate::tasks::deliver::Courier;
+use crate::tasks::endings::Endings;
 use crate::tasks::new_certificates::NewCertificates;
 use crate::tasks::observe::Observing;
+use crate::tasks::origin::Origins;
 use crate::tasks::respond::Responder;
 use crate::tasks::runner::Runner;
 use crate::tasks::sign::Keys;
@@ -94,6 +97,8 @@ pub struct AvsOptions {
     pub settings_pause: Duration,
     /// Timers of this node's own configuration.
     pub timers: Vec<Timer>,
+    /// Whether only contract events create tasks. The node then signs no other tasks, and takes no requests as leader.
+    pub events_only: bool,
     pub timeouts: Timeouts,
     pub host: HostServices,
     /// Threads for curve arithmetic.
@@ -140,6 +145,8 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         bls_pool: options.bls_pool,
         io_pool: io_pool.clone(),
         timeouts: options.timeouts,
+        events_only: options.events_only,
+        first_seen: Mutex::default(),
         counters: Counters::default(),
         stop: CancellationToken::new(),
     });
@@ -180,6 +187,8 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         joins: Arc::new(Joins::new(desk.clone(), host.http.clone())),
         ballot: Arc::new(ballot),
         observing: observing.clone(),
+        endings: Arc::new(Endings::new(outbox.clone())),
+        rotations: Arc::default(),
         span: Span::current(),
     };
     desk.group.on_ask(handle.request_handler());
@@ -191,6 +200,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         health: health.clone(),
         answers: answers.clone(),
     };
+    let audit = Arc::new(Audit::new(desk.clone(), health.clone()));
     let responder = Responder {
         desk: desk.clone(),
         account: wallet.address(),
@@ -199,6 +209,8 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         bundles: bundles.clone(),
         observing: observing.clone(),
         answers: answers.clone(),
+        origins: Origins::new(desk.clone(), health.clone(), handle.creator.causes.clone()),
+        audit: audit.clone(),
     };
     let certifier = Certifier {
         desk: desk.clone(),
@@ -213,7 +225,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         responder: Arc::new(responder),
         certifier: Arc::new(certifier),
         submitter: Arc::new(Submitter { desk: desk.clone(), outbox: outbox.clone(), new_certificates, answers }),
-        health: health.clone(),
+        audit: audit.clone(),
         times: handle.times.clone(),
         reorgs: replaced.clone(),
     });
@@ -224,12 +236,14 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     desk.drive(observing, Observing::run);
     desk.drive((outbox, replaced.clone()), |(outbox, replaced)| reorgs::run(outbox, replaced));
     // Leading. These loops remember things between terms, so they are no workers.
-    let sources = (desk.clone(), health.clone(), handle.creator.clone(), options.timers, replaced);
-    desk.drive(sources, |(desk, health, creator, timers, reorgs)| triggers::run(desk, health, creator, timers, reorgs));
+    let sources = (audit.clone(), handle.creator.clone(), options.timers, replaced);
+    desk.drive(sources, |(audit, creator, timers, reorgs)| triggers::run(audit, creator, timers, reorgs));
     desk.drive(desk.clone(), work::run);
     desk.drive(desk.clone(), membership::run);
     // This member in its cluster.
     desk.drive((health.clone(), handle.funds.clone()), |(health, funds)| judge::run(health, funds));
+    desk.drive(audit, Audit::run);
+    desk.drive(health.clone(), impeach::run);
     let bls = if let BlsKey::Elsewhere(signer) = bls { Some(signer) } else { None };
     desk.drive((health.clone(), sender, bls), |(health, sender, bls)| judge::watch_signers(health, sender, bls));
     let new = NewUrls { urls: options.urls, statement: options.statement, wallet };

@@ -131,7 +131,14 @@ impl Joins {
         let joins = Arc::clone(self);
         let admitting = self.desk.spawn(async move {
             let here = joins.approve_statement(&proven);
-            let approvals = approvals::collect(&joins.desk, requests::APPROVE_STATEMENT, &proven, here).await?;
+            let approvals = approvals::collect(
+                &joins.desk,
+                Claim::Join(&proven.statement),
+                requests::APPROVE_STATEMENT,
+                &proven,
+                here,
+            )
+            .await?;
             joins
                 .log(proven.statement, approvals)
                 .await

@@ -413,7 +413,8 @@ async fn log(desk: &Desk, command: Command, event: &'static str) -> bool {
 /// Makes a bundle active, if the voters agree.
 async fn activate(bundles: &Bundles, digest: B256) -> bool {
     let (desk, here) = (&bundles.desk, approve(bundles, digest));
-    match approvals::collect(desk, requests::APPROVE_ACTIVATION, &digest, here).await {
+    let claim = Claim::Activation { digest, sequence: desk.ledger.read(|state| state.activations) };
+    match approvals::collect(desk, claim, requests::APPROVE_ACTIVATION, &digest, here).await {
         Ok(approvals) => {
             tracing::info!(bundle = %digest, "activating the bundle");
             log(desk, Command::Activate { digest, approvals }, "bundle-activation").await

@@ -79,6 +79,8 @@ impl Verdict {
 struct Seen {
     /// When this node last asked (monotonic), and its own clock then.
     asked: Option<(Duration, i64)>,
+    /// How many members it asked.
+    others: usize,
     /// The chain's newest block. None until a block has come since the start: the first one may be old.
     chain: Option<i64>,
     chain_has_begun: bool,
@@ -142,7 +144,8 @@ impl Clocks {
         let (now, own) = (clock.monotonic(), own(clock));
         {
             let mut seen = self.seen.lock();
-            let holds_for = seen.verdict.holds_for();
+            let has_more = std::mem::replace(&mut seen.others, others.len()) < others.len().min(2);
+            let holds_for = if has_more { Duration::ZERO } else { seen.verdict.holds_for() };
             if seen.asked.is_some_and(|(at, then)| now.saturating_sub(at) < holds_for && own.abs_diff(then) < SET) {
                 return;
             }

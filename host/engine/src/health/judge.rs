@@ -5,13 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_chain::Signer;
-use eigenshift_ledger::Command;
 use eigenshift_ledger::command::Obstacle;
+use eigenshift_ledger::{Command, State};
 use eigenshift_types::NodeId;
 
 use super::heads::lacks_blocks;
 use super::reach::Reach;
-use super::standstill::Standstill;
 use super::{ANSWER, Health};
 use crate::bls_key::BlsSigner;
 use crate::desk::Desk;
@@ -36,7 +35,8 @@ struct Judge {
 pub(crate) async fn run(health: Arc<Health>, funds: Arc<Funds>) {
     let desk = &health.desk;
     desk.catch_up().await;
-    let (mut judge, mut standstill, mut reach) = (Judge::default(), Standstill::default(), Reach::default());
+    let mut judge = Judge::default();
+    let mut reach = Reach::default();
     loop {
         let head = *desk.chain.heads().borrow();
         if health.own.lock().see_head(head.block, desk.now()) {
@@ -47,7 +47,6 @@ pub(crate) async fn run(health: Arc<Health>, funds: Arc<Funds>) {
         health.own.lock().obstacle = obstacle;
         report(desk, desk.identity.node, obstacle).await;
         judge_others(&health).await;
-        standstill.look(desk).await;
         reach.look(&health).await;
         tokio::select! {
             () = desk.env.clock.sleep(LOOK) => {}
@@ -114,7 +113,7 @@ impl Judge {
     }
 }
 
-/// Reports the members that this node cannot reach, and takes the report back when it can.
+/// Reports the members that this node cannot reach or has suspended, and withdraws the reports that do not hold any more.
 async fn judge_others(health: &Health) {
     let (desk, own, now) = (&health.desk, health.desk.identity.node, health.desk.now());
     let (is_voter, mut suspects) = desk.ledger.read(|state| {
@@ -123,7 +122,13 @@ async fn judge_others(health: &Health) {
         (state.voters.contains(&own), reported.collect::<BTreeSet<NodeId>>())
     });
     suspects.extend(health.own.lock().unreachable(now));
-    for node in suspects {
+    let suspended = health.accusations.lock().suspended();
+    // Older ledger versions know no better reason.
+    let obstacle = if desk.ledger.read(State::version) >= 4 { Obstacle::Obstructive } else { Obstacle::Unreachable };
+    for node in suspended.iter().filter(|_| is_voter) {
+        report(desk, *node, Some(obstacle)).await;
+    }
+    for node in suspects.difference(&suspended).copied() {
         let reached = desk.group.ask(node, requests::HEAD, bytes::Bytes::new(), ANSWER).await.is_ok();
         if reached {
             health.own.lock().see_delivery(node, true, now);

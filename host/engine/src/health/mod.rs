@@ -7,11 +7,14 @@
 //! - this file: what the other parts tell and ask.
 //! - `own`: what this node has noticed, and its obstacles. [`judge`]: reports them once a second.
 //! - `heads`, `clocks`: whether this node's endpoint is behind, or its clock wrong. `contacts`: who answers, and how fast.
-//! - `standstill`, `reach`: when to leave a leader that does nothing, or that nobody reaches.
+//! - `accusations`: which leaders this node holds responsible for a fault. [`impeach`]: has them replaced.
+//! - `standstill`, `reach`: leaders that do nothing, or that nobody reaches.
 
+mod accusations;
 mod clocks;
 mod contacts;
 mod heads;
+pub(crate) mod impeach;
 pub(crate) mod judge;
 mod own;
 mod reach;
@@ -28,6 +31,7 @@ use tokio::sync::Notify;
 
 use crate::desk::Desk;
 use crate::requests;
+use accusations::Accusations;
 use clocks::Clocks;
 pub use clocks::clock_complaint;
 pub(crate) use contacts::Contacts;
@@ -46,6 +50,7 @@ pub(crate) struct Health {
     desk: Arc<Desk>,
     /// Never read the ledger while this is locked.
     pub own: Mutex<Own>,
+    accusations: Mutex<Accusations>,
     /// Wakes the judge.
     changed: Notify,
     pub contacts: Contacts,
@@ -57,7 +62,8 @@ pub(crate) struct Health {
 impl Health {
     pub fn new(desk: Arc<Desk>, peer_heads: Arc<PeerHeads>) -> Self {
         let (own, contacts, clocks) = Default::default();
-        Self { desk, own, changed: Notify::new(), contacts, clocks, peer_heads }
+        let accusations = Mutex::new(Accusations::new(desk.identity.node, desk.timeouts.overdue));
+        Self { desk, own, accusations, changed: Notify::new(), contacts, clocks, peer_heads }
     }
 
     /// The operator stops the AVS on this node.
@@ -70,6 +76,37 @@ impl Health {
     pub fn suspect_leader(&self) {
         self.own.lock().leader_is_suspect = true;
         self.changed.notify_one();
+    }
+
+    /// Asks for another leader in place of this member, which has logged something false.
+    pub fn accuse(&self, node: NodeId, why: &str) {
+        self.desk.counters.count("leader", "accused");
+        self.accusations.lock().accuse(node, why, self.desk.now());
+    }
+
+    /// Asks for another leader in place of those that have left some work undone for `span`.
+    pub fn accuse_recent(&self, span: Duration, why: &str) {
+        self.desk.counters.count("leader", "accused");
+        tracing::warn!("this node asks for another leader: {why}");
+        self.accusations.lock().accuse_recent(span, why, self.desk.now());
+    }
+
+    /// Whether this node is ready to leave a leader, or does not follow it anyway. A leader could send nothing to some voters, so that the
+    /// others never find a majority against it.
+    pub fn opposes(&self, asker: NodeId, leader: NodeId) -> bool {
+        self.accusations.lock().note_opposition(asker, leader, self.desk.now());
+        let is_suspended = self.accusations.lock().suspended().contains(&leader);
+        is_suspended || self.may_leave(leader) || !self.desk.group.follows(leader)
+    }
+
+    /// Never while this node could not lead itself: the leader may have no successor.
+    fn may_leave(&self, leader: NodeId) -> bool {
+        let is_fit = self.own.lock().obstacle.is_none();
+        is_fit && self.accusations.lock().is_defiant(leader)
+    }
+
+    fn reason_against(&self, node: NodeId) -> Option<String> {
+        self.accusations.lock().reason(node).map(str::to_owned)
     }
 
     /// Notes how a reading ended. A node that fails at one for some seconds leaves leadership to others.
@@ -90,7 +127,14 @@ impl Health {
         let desk = &self.desk;
         let others = desk.ledger.read(|state| {
             let is_up = |voter: &&NodeId| state.members.get(voter).is_some_and(|member| !member.down);
-            let others = state.voters.iter().filter(|voter| **voter != desk.identity.node);
+            // Members of a new cluster get their votes only after they have joined. Until then, one wrong clock would have the majority.
+            let lacks_voters = state
+                .settings
+                .as_ref()
+                .is_some_and(|settings| state.voters.len() < settings.max_voters.min(3) as usize);
+            let is_asked =
+                |node: &&NodeId| **node != desk.identity.node && (lacks_voters || state.voters.contains(node));
+            let others = state.members.keys().filter(is_asked);
             // If all are marked as down and this node leads, some of them answer. Its own clock must not count alone then.
             let any_up = others.clone().any(|voter| is_up(&voter));
             others.filter(|voter| !any_up || is_up(voter)).copied().collect()

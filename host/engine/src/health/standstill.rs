@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use eigenshift_ledger::command::ComplaintKind;
+use eigenshift_ledger::State;
 use eigenshift_ledger::settings::{Mode, Policy};
-use eigenshift_ledger::{Command, State};
 
-use crate::desk::{Desk, Timeouts};
-use crate::ledger::CommandError;
+use super::Health;
+use crate::desk::Timeouts;
 use crate::since::Since;
 
 /// What changes when the leader works, if tasks move leadership.
@@ -33,23 +32,25 @@ impl Progress {
 pub(crate) struct Standstill(Since<Progress>);
 
 impl Standstill {
-    /// Asks for another leader if this one creates no tasks for long: it may withhold them. Where tasks do not move leadership, asks for
-    /// one after the same time anyway: this one may withhold only some. Leaves it if it neither logs that nor hands over.
-    pub async fn look(&mut self, desk: &Desk) {
+    /// Accuses a leader that creates no tasks for long: it may withhold them. Where tasks do not move leadership, does so after the same
+    /// time anyway: this one may withhold only some. Leaves a leader whose hand-over stays due.
+    pub fn look(&mut self, health: &Health) {
+        let desk = &health.desk;
         let now = desk.now();
-        let progress = desk.ledger.read(Progress::of);
+        let (progress, leader) = desk.ledger.read(|state| (Progress::of(state), state.leader));
         let policy = desk.setting(|settings| Some(settings.rotation.policy));
         let lasts = self.lasts(progress, now);
         if desk.leads() || limit(progress.is_due, policy, &desk.timeouts).is_none_or(|limit| lasts < limit) {
             return;
         }
         *self = Self::default();
-        let evidence = format!("it has led for {} s, or no task began or ended for so long", lasts.as_secs());
-        let ask = Command::Complaint { term: progress.term, kind: ComplaintKind::Withholding, task: None, evidence };
-        if progress.is_due || matches!(desk.ledger.propose(&ask).await, Err(CommandError::NoLeader(_))) {
+        if progress.is_due {
             desk.counters.count("leader", "left");
-            tracing::warn!("this node leaves its leader, which neither works nor hands over");
-            desk.group.leave_leader();
+            tracing::warn!("this node leaves its leader, which does not hand over, and suspends it for some minutes");
+            health.accusations.lock().suspend(leader, now);
+        } else {
+            let why = format!("it has led for {} s, or no task began or ended for so long", lasts.as_secs());
+            health.accusations.lock().accuse(leader, &why, now);
         }
     }
 

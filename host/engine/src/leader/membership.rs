@@ -58,6 +58,8 @@ pub(crate) async fn run(desk: Arc<Desk>) {
         leadership.borrow_and_update();
         let now = desk.now();
         desk.ledger.read(|state| absences.update(state, now));
+        let book = desk.group.peers();
+        book.anticipate(&desk.ledger.read(|state| moved(state, book.as_of(), &book.members())));
         if !desk.leads() {
             // The ledger changes often, and who is down seldom does: one look in a tick is enough.
             let change = async {
@@ -104,6 +106,19 @@ pub(crate) async fn run(desk: Arc<Desk>) {
             () = desk.env.clock.sleep(pause) => {}
         }
     }
+}
+
+/// Members that have a newer URL in the ledger than in `peers`, the membership at log index `as_of`. Before version 4, the URL in the
+/// ledger may be an old one that the leader has replayed.
+fn moved(state: &State, as_of: Option<u64>, peers: &[Peer]) -> Vec<Peer> {
+    if state.version() < 4 || as_of.is_some_and(|index| index > state.applied) {
+        return Vec::new();
+    }
+    let newer = |known: &Peer| {
+        let now = peer(known.node, state.members.get(&known.node)?);
+        (now.raft_url != known.raft_url).then_some(now)
+    };
+    peers.iter().filter_map(newer).collect()
 }
 
 /// The Raft group, as the leader sees it.

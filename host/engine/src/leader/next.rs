@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use eigenshift_consensus::PeerHealth;
-use eigenshift_ledger::command::{Command, Obstacle};
+use eigenshift_ledger::command::{Command, ComplaintKind, Obstacle};
 use eigenshift_ledger::rotation;
 use eigenshift_ledger::settings::{Expiry, Mode, Order, Policy};
-use eigenshift_ledger::state::TaskId;
+use eigenshift_ledger::state::{Complaints, TaskId};
 use eigenshift_ledger::{Member, Phase, State, Task};
 use eigenshift_types::{BlockRef, NodeId, Outcome, TaskIndex};
 
@@ -22,6 +22,8 @@ pub(super) struct Seen {
     pub peers: BTreeMap<NodeId, PeerHealth>,
     /// The chain's newest block.
     pub head: BlockRef,
+    /// When this node first saw each unsettled task, also before it led.
+    pub first_seen: Since<TaskId>,
     /// Monotonic.
     pub now: Duration,
 }
@@ -34,8 +36,10 @@ pub(super) struct Memory {
     members: Since<NodeId>,
     /// When it first saw each open task.
     open: Since<TaskId>,
-    /// The tasks of other aggregators, with what changes when one makes progress.
+    /// The open tasks, with what changes when an aggregator makes progress.
     progress: Since<(TaskIndex, u64, usize)>,
+    /// The same for tasks with a transaction. This outlasts a term, which may be shorter than the wait for a transaction.
+    submitting: Since<(TaskIndex, u64, usize)>,
     /// When the leader last rotated because of an interval.
     rotated: Duration,
     /// Index of the last state digest that this leader logged.
@@ -43,11 +47,11 @@ pub(super) struct Memory {
 }
 
 impl Memory {
-    /// This node leads in `term`. Returns whether the term is new: then it forgets all, because others have led meanwhile.
+    /// This node leads in `term`. Returns whether the term is new: then it forgets nearly all, because others have led meanwhile.
     pub fn lead(&mut self, term: u64, now: Duration) -> bool {
         let is_new = self.term != term;
         if is_new {
-            *self = Self { term, rotated: now, ..Self::default() };
+            *self = Self { term, rotated: now, submitting: std::mem::take(&mut self.submitting), ..Self::default() };
         }
         is_new
     }
@@ -132,17 +136,25 @@ fn mark(
     state.members.iter().find_map(mark)
 }
 
-/// Gives open tasks to another aggregator when the current one is fit but makes no progress.
+/// Gives tasks to another aggregator when the current one makes no progress. An announced transaction may never be sent, so it counts
+/// only for as long as one replacement takes.
 fn reassign_idle(state: &State, seen: &Seen, memory: &mut Memory, timeouts: &Timeouts) -> Vec<Command> {
+    let is_open = |task: &Task| task.phase == Phase::Open;
     let fact = |task: &Task| (task.spec.index, task.assignment_epoch, task.certificates.len());
-    let is_open =
-        |task: &&Task| task.phase == Phase::Open && task.aggregator != seen.node && state.is_fit(task.aggregator);
-    memory.progress.see(state.live_tasks().filter(is_open).map(fact), seen.now);
+    memory.progress.see(state.unsettled_tasks().filter(|task| is_open(task)).map(fact), seen.now);
+    memory.submitting.see(state.unsettled_tasks().filter(|task| !is_open(task)).map(fact), seen.now);
     let is_idle = |task: &&Task| {
-        let since = memory.progress.get(&fact(task));
-        since.is_some_and(|since| seen.now.saturating_sub(since) >= timeouts.idle_after)
+        if is_open(task) {
+            task.aggregator != seen.node && memory.progress.age(&fact(task), seen.now) >= timeouts.idle_after
+        } else {
+            memory.submitting.age(&fact(task), seen.now) >= timeouts.stuck_after.saturating_add(timeouts.idle_after * 2)
+        }
     };
-    state.live_tasks().filter(is_idle).map(|task| reassign(state, seen.node, task, true)).collect()
+    let moves = state.unsettled_tasks().filter(is_idle).filter_map(|task| {
+        let next = next_aggregator(state, seen.node, task, true);
+        (next != task.aggregator && state.is_fit(next)).then(|| assign(task, next, true))
+    });
+    moves.collect()
 }
 
 /// Closes open tasks whose time has run out.
@@ -151,9 +163,14 @@ fn expire(state: &State, seen: &Seen, memory: &mut Memory, timeouts: &Timeouts) 
     memory.open.see(open().map(Task::id), seen.now);
     let Some(expiry) = state.settings.as_ref().map(|settings| settings.expiry) else { return Vec::new() };
     let close = |task: &Task| {
-        let lasted = seen.now.saturating_sub(memory.open.get(&task.id()).unwrap_or(seen.now));
+        let lasted = memory.open.age(&task.id(), seen.now);
+        // Each leader gives a task its whole time, because the cluster may have had no leader. Changes of leader must not keep it for ever.
+        let is_old =
+            |life: Duration| seen.first_seen.age(&task.id(), seen.now) / 2 >= life && lasted >= timeouts.idle_after;
         let (outcome, at) = match expiry {
-            Expiry::Ms(ms) if lasted >= Duration::from_millis(ms) => (Outcome::Expired, None),
+            Expiry::Ms(ms) if lasted >= Duration::from_millis(ms) || is_old(Duration::from_millis(ms)) => {
+                (Outcome::Expired, None)
+            }
             Expiry::Ms(_) => return None,
             Expiry::Blocks(blocks) => {
                 let (reference, head) = (task.spec.reference_block.number, seen.head.number);
@@ -169,7 +186,7 @@ fn expire(state: &State, seen: &Seen, memory: &mut Memory, timeouts: &Timeouts) 
                 }
             }
         };
-        Some(Command::Close { task: task.spec.index, outcome, at })
+        Some(Command::ending(state, task.id(), outcome, at))
     };
     open().filter_map(close).collect()
 }
@@ -186,16 +203,19 @@ fn reassign_orphans(state: &State, leader: NodeId) -> Vec<Command> {
         if is_ending && !is_gone {
             return None;
         }
-        let assign = reassign(state, leader, task, false);
+        let next = next_aggregator(state, leader, task, false);
         // An unfit aggregator keeps the task if nobody else is fit.
-        let helps = matches!(assign, Command::Assign { aggregator, .. } if state.is_fit(aggregator));
-        (is_gone || helps).then_some(assign)
+        (is_gone || state.is_fit(next)).then(|| assign(task, next, false))
     });
     moves.collect()
 }
 
-/// Gives a task to the leader, or in the mode `assignment` to the next member in the ring.
-fn reassign(state: &State, leader: NodeId, task: &Task, idle: bool) -> Command {
+fn assign(task: &Task, aggregator: NodeId, idle: bool) -> Command {
+    Command::Assign { task: task.spec.index, aggregator, assignment_epoch: task.assignment_epoch + 1, idle }
+}
+
+/// The leader, or in the mode `assignment` the next member in the ring.
+fn next_aggregator(state: &State, leader: NodeId, task: &Task, idle: bool) -> NodeId {
     let next = || {
         let set = state.sets.get(&task.spec.set_digest)?;
         let settings = state.settings.as_ref().filter(|settings| settings.rotation.mode == Mode::Assignment)?;
@@ -207,10 +227,13 @@ fn reassign(state: &State, leader: NodeId, task: &Task, idle: bool) -> Command {
         let order = if idle { Order::RoundRobin } else { settings.rotation.order };
         rotation::next(&ring, last, order, task.spec.reference_block.hash)
     };
-    Command::Assign {
-        task: task.spec.index,
-        aggregator: next().map_or(leader, |candidate| candidate.node),
-        assignment_epoch: task.assignment_epoch + 1,
-        idle,
-    }
+    next().map_or(leader, |candidate| candidate.node)
+}
+
+/// The member that is to lead next. A leader that most voters accuse hands over even if the ledger names nobody: it drops a hand-over
+/// that has failed.
+pub(super) fn successor(state: &State) -> Option<NodeId> {
+    let accuses = |known: &&Complaints| known.term == state.term && known.kind == ComplaintKind::Withholding;
+    let is_accused = state.complaints.iter().filter(accuses).any(|known| state.is_majority(known.by.keys()));
+    state.rotation.due.or_else(|| state.next_voter().filter(|_| is_accused && !state.rotation.is_moving()))
 }

@@ -5,16 +5,17 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use eigenshift_consensus::{Peer, PeerHealth};
-use eigenshift_ledger::command::Obstacle;
+use eigenshift_ledger::command::{ComplaintKind, Obstacle};
 use eigenshift_ledger::settings::{Expiry, Mode, Order, Policy, Settings};
 use eigenshift_ledger::{Command, State};
 use eigenshift_testing::ledger::{Sim, block};
 use eigenshift_types::{B256, NodeId, Outcome};
 
 use super::membership::{Change, Group, missing_changes};
-use super::next::{Memory, Seen, next, next_look};
+use super::next::{Memory, Seen, next, next_look, successor};
 use crate::desk::Timeouts;
 use crate::replica::peer;
+use crate::since::Since;
 
 const TIMEOUTS: Timeouts = Timeouts {
     down_after: Duration::from_secs(3),
@@ -23,7 +24,7 @@ const TIMEOUTS: Timeouts = Timeouts {
     resend: Duration::ZERO,
     retry_first: Duration::ZERO,
     retry_most: Duration::ZERO,
-    stuck_after: Duration::ZERO,
+    stuck_after: Duration::from_secs(60),
     final_call: Duration::ZERO,
     request: Duration::ZERO,
     replace_after: Duration::ZERO,
@@ -44,7 +45,7 @@ impl Leader {
         let answered = PeerHealth { voter: true, silent_for: Some(Duration::ZERO) };
         let peers = sim.operators.iter().map(|operator| (operator.node, answered.clone())).collect();
         let now = Duration::from_secs(100);
-        let seen = Seen { node: sim.operators[0].node, peers, head: block(10), now };
+        let seen = Seen { node: sim.operators[0].node, peers, head: block(10), first_seen: Since::default(), now };
         let mut memory = Memory::default();
         memory.lead(1, now);
         Self { sim, memory, seen }
@@ -231,13 +232,56 @@ fn an_idle_task_goes_to_the_next_in_the_ring_and_an_orphan_by_the_clusters_order
 }
 
 #[test]
-fn a_task_whose_answer_is_on_its_way_stays_with_its_aggregator() {
+fn an_announced_transaction_holds_its_task_for_90_seconds_however_often_it_or_the_leader_is_replaced() {
     let mut leader = Leader::with(|settings| settings.expiry = Expiry::Ms(600_000));
     let (index, operator) = leader.create_for_another();
     for command in [leader.sim.certify(index, "k", &[0, 1, 2], 1), leader.sim.intent(index, 1, 1)] {
         leader.sim.log_as(operator, &command);
     }
     assert_eq!((leader.after(0), leader.after(60)), (vec![], vec![]));
+    leader.sim.log_as(operator, &leader.sim.intent(index, 1, 2));
+    leader.memory.lead(2, leader.seen.now);
+    assert_eq!(leader.after(29), []);
+    assert!(matches!(leader.after(1)[..], [Command::Assign { task, idle: true, .. }] if task == index));
+}
+
+#[test]
+fn an_aggregator_that_claims_to_stop_keeps_its_task_no_longer_than_an_idle_one() {
+    let mut leader = Leader::with(|_| {});
+    let (index, operator) = leader.create_for_another();
+    leader.sim.log_as(operator, &Command::Fitness { node: leader.node(operator), obstacle: Some(Obstacle::Stopping) });
+    assert_eq!((leader.after(0), leader.after(14)), (vec![], vec![]));
+    assert!(matches!(leader.after(1)[..], [Command::Assign { task, .. }] if task == index));
+}
+
+#[test]
+fn changes_of_leader_keep_a_task_open_for_about_twice_its_time() {
+    let mut leader = Leader::with(|settings| settings.ledger_version = 4);
+    leader.create(0);
+    leader.seen.first_seen.see([leader.sim.state().tasks[&0].id()], leader.seen.now);
+    let expires_in = |term| {
+        leader.memory.lead(term, leader.seen.now);
+        leader.after(0);
+        leader
+            .after(50)
+            .iter()
+            .any(|command| matches!(command, Command::EndTask(end) if end.outcome == Outcome::Expired))
+    };
+    assert_eq!([2, 3, 4].map(expires_in), [false, false, true]);
+}
+
+#[test]
+fn an_accused_leader_tries_the_next_voter_when_the_due_one_fails() {
+    let mut leader = Leader::with(|_| {});
+    let complaint =
+        Command::Complaint { term: 1, kind: ComplaintKind::Withholding, task: None, evidence: String::new() };
+    for operator in 1..4 {
+        assert_eq!(successor(leader.sim.state()), None);
+        leader.sim.log_as(operator, &complaint);
+    }
+    assert_eq!(successor(leader.sim.state()), Some(leader.node(1)));
+    leader.log(&[Command::Down { node: leader.node(1) }]);
+    assert_eq!((leader.sim.state().rotation.due, successor(leader.sim.state())), (None, Some(leader.node(2))));
 }
 
 #[test]

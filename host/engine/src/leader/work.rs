@@ -6,11 +6,18 @@ use std::time::Duration;
 
 use eigenshift_consensus::HandOverError;
 use eigenshift_ledger::Command;
+use eigenshift_ledger::state::TaskId;
 use eigenshift_types::NodeId;
+use tokio::task::JoinHandle;
 
-use super::next::{Memory, Seen, next, next_look};
+use super::next::{Memory, Seen, next, next_look, successor};
 use super::rotation::choose_next;
+use crate::approvals;
 use crate::desk::Desk;
+
+/// Tasks for whose end the leader collects approvals at a time, and the pause after the voters have refused one.
+const MAX_ENDINGS: usize = 32;
+const ENDING_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Failed hand-overs to one member before the leader marks it as down.
 const TRIES: u32 = 3;
@@ -45,6 +52,7 @@ fn look(desk: &Desk) -> Seen {
         node: desk.identity.node,
         peers: desk.group.health().members,
         head: desk.chain.heads().borrow().block,
+        first_seen: desk.first_seen.lock().clone(),
         now: desk.now(),
     }
 }
@@ -52,6 +60,7 @@ fn look(desk: &Desk) -> Seen {
 pub(crate) async fn run(desk: Arc<Desk>) {
     let mut changes = desk.ledger.changes();
     let (mut successors, mut memory) = (Successors::default(), Memory::default());
+    let mut endings = Endings::default();
     loop {
         let Some(term) = desk.wait_to_lead().await else { return };
         let seen = look(&desk);
@@ -63,7 +72,9 @@ pub(crate) async fn run(desk: Arc<Desk>) {
         let commands = desk.ledger.read(|state| next(state, &seen, &mut memory, &desk.timeouts, rests));
         let mut all_logged = true;
         for command in commands {
-            if let Err(error) = desk.ledger.propose(&command).await {
+            if let Command::EndTask(end) = &command {
+                endings.begin(&desk, (end.task, end.created_at), command);
+            } else if let Err(error) = desk.ledger.propose(&command).await {
                 all_logged = false;
                 desk.counters.count("duty", "refused");
                 tracing::debug!(?command, "not logged yet: {error}");
@@ -77,6 +88,28 @@ pub(crate) async fn run(desk: Arc<Desk>) {
             changed = changes.changed() => if changed.is_err() { return },
             () = desk.env.clock.sleep(if all_logged { pause } else { desk.timeouts.tick }) => {}
         }
+    }
+}
+
+/// Ends that wait for the voters. They run apart, so that a slow voter holds up no other work.
+#[derive(Default)]
+struct Endings(BTreeMap<TaskId, JoinHandle<Option<()>>>);
+
+impl Endings {
+    fn begin(&mut self, desk: &Arc<Desk>, task: TaskId, command: Command) {
+        self.0.retain(|_, ending| !ending.is_finished());
+        if self.0.len() >= MAX_ENDINGS || self.0.contains_key(&task) {
+            return;
+        }
+        let own = Arc::clone(desk);
+        let ending = desk.spawn(async move {
+            if let Err(error) = approvals::log_ending(&own, command).await {
+                own.counters.count("duty", "refused");
+                tracing::debug!(task = task.0, "task not ended yet: {error}");
+                own.env.clock.sleep(ENDING_RETRY_INTERVAL).await;
+            }
+        });
+        self.0.insert(task, ending);
     }
 }
 
@@ -98,7 +131,7 @@ impl Successors {
     /// Hands leadership to the member that the ledger names. If the hand-over fails [`TRIES`] times, marks that member
     /// as down. The ledger then names another one.
     async fn hand_over(&mut self, desk: &Desk) {
-        let next = desk.ledger.read(|state| state.rotation.due.filter(|next| *next != desk.identity.node));
+        let next = desk.ledger.read(|state| successor(state).filter(|next| *next != desk.identity.node));
         let Some(next) = next else { return };
         if !self.can_win(desk, next).await {
             desk.counters.count("hand-over", "failed");

@@ -136,12 +136,17 @@ pub struct Timer {
     pub every: Duration,
 }
 
-/// Creates tasks from triggers. Called at the leader.
+/// Creates tasks from triggers. The leader calls it, and every operator calls it again to check a task's origin.
 #[async_trait]
 pub trait TaskSource: Send + Sync {
     /// Timers that every node has. The leader's own configuration may add more.
     fn timers(&self) -> Vec<Timer> {
         Vec::new()
+    }
+
+    /// Whether [`TaskSource::on_trigger`] gives every operator the same plan for a block and a trigger.
+    fn is_reproducible(&self) -> bool {
+        false
     }
 
     /// Contract events that create tasks.

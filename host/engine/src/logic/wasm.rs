@@ -157,6 +157,12 @@ impl TaskSource for WasmCallbacks {
         self.plugin.manifest().triggers.iter().filter_map(timer).collect()
     }
 
+    /// Operators may set their own configuration values, and an instance that is reused remembers earlier calls.
+    fn is_reproducible(&self) -> bool {
+        let manifest = self.plugin.manifest();
+        manifest.config.is_empty() && manifest.reuse_calls == 0
+    }
+
     /// The filters of the manifest, then those that the plugin adds.
     async fn event_filters(&self) -> Result<Vec<EventFilter>, CallError> {
         let event = |trigger: &manifest::Trigger| match trigger {

@@ -122,7 +122,8 @@ impl Outbox {
             None => {
                 // Another program may use the account, too. Its transactions are not replaced.
                 let first = chain.pending_count(own).await?;
-                let lease = self.nonces.take(first, ledger.read(|state| announced_nonces(state, own)), self.desk.now());
+                let announced = ledger.read(|state| announced_nonces(state, self.desk.identity.node, own));
+                let lease = self.nonces.take(first, announced, self.desk.now());
                 (lease.nonce, 0, Some(lease))
             }
         };
@@ -179,9 +180,12 @@ impl Outbox {
 
     /// Whether the endpoint refuses an empty transaction, too. Otherwise the fault is in the transaction, and every node would refuse it.
     async fn refuses_all(&self) -> bool {
+        matches!(self.dry_run(&self.empty()).await, Err(Error::Refused { .. }))
+    }
+
+    async fn dry_run(&self, request: &TransactionRequest) -> Result<(), Error> {
         // No chain takes a transaction with this nonce (EIP-2681), so the signature is worth nothing.
-        let prepared = self.desk.chain.prepare(self.sender.as_ref(), &self.empty(), u64::MAX, 0).await;
-        matches!(prepared, Err(Error::Refused { .. }))
+        self.desk.chain.prepare(self.sender.as_ref(), request, u64::MAX, 0).await.map(drop)
     }
 
     fn leave_to_others(&self, why: PaymentError) {
@@ -211,9 +215,23 @@ impl Outbox {
         Some(self.records.lock().get(tx)?.call.clone())
     }
 
-    /// Finds out what may happen to a transaction without a receipt. Sees to it that this node's own can be mined.
-    pub async fn prospect(&self, sender: Address, nonce: u64) -> Result<Prospect, Error> {
-        let (desk, is_own) = (&self.desk, sender == self.funds.account);
+    /// Whether the contract reverts a call in a simulation.
+    pub async fn reverts(&self, Transaction { to, data, value }: Transaction) -> bool {
+        let request = TransactionRequest { to: Some(to), data, value, gas: None };
+        matches!(self.dry_run(&request).await, Err(Error::Reverted(_)))
+    }
+
+    /// Whether a planned transaction may be of an earlier process of this node. Any leader can name this node's account in a plan, so this
+    /// holds only if no empty transactions are needed to reach its nonce.
+    pub async fn may_have_planned(&self, sender: Address, nonce: u64) -> Result<bool, Error> {
+        Ok(sender == self.funds.account && nonce <= self.desk.chain.pending_count(sender).await?)
+    }
+
+    /// Finds out what may happen to a transaction without a receipt. Sees to it that this node's own can be mined. Its sender does not
+    /// show that it is this node's: `is_announcer` says whether this node has announced it.
+    pub async fn prospect(&self, sender: Address, nonce: u64, is_announcer: bool) -> Result<Prospect, Error> {
+        let desk = &self.desk;
+        let is_own = is_announcer && sender == self.funds.account;
         let mined = desk.chain.transaction_count(sender).await?;
         let head = desk.chain.heads().borrow().block.number;
         if is_own {
@@ -239,10 +257,12 @@ impl Outbox {
     /// The chain takes an account's transactions in the order of their nonces, so a missing one holds up all later ones for
     /// ever. It is missing if a crash came before it was sent, or if a reorganisation dropped it, and its task has ended since.
     async fn fill_gap(&self, mined: u64, end: u64, bump: u32) -> Result<(), Error> {
-        // Before this one, transactions wait that this node does not follow. Another program may have sent them.
+        // Before this one, transactions wait that this node does not follow. Another program may have sent them, or this node for a task
+        // that has moved on.
         let first_missing = self.desk.chain.pending_count(self.funds.account).await?;
+        let is_missing = |nonce: &u64| *nonce >= first_missing || self.records.lock().has_sent(*nonce);
         for nonce in
-            (first_missing.max(mined)..end).filter(|nonce| !self.nonces.is_looked_after(*nonce, self.desk.now()))
+            (mined..end).filter(|nonce| is_missing(nonce) && !self.nonces.is_looked_after(*nonce, self.desk.now()))
         {
             let signed = match self.sign(&self.empty(), nonce, bump).await {
                 Ok(signed) => signed,

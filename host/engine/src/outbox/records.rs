@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use eigenshift_chain::SignedTransaction;
 use eigenshift_ledger::State;
-use eigenshift_types::{Address, B256};
+use eigenshift_types::{Address, B256, NodeId};
 
 use super::{AllowedCall, Nonces};
 
 /// Transactions that a node keeps to send them again. A reorganisation rarely drops more than a few blocks.
 const KEPT: usize = 256;
 
-/// Most replacements that this node believes the ledger. A member that lies can announce dozens in this node's name.
+/// Most replacements that this node assumes for a transaction that it does not know. Other members can announce dozens.
 const BELIEVED: u32 = 8;
 
 pub(super) struct Announced {
@@ -67,7 +67,7 @@ impl Announced {
 
 #[derive(Default)]
 pub(super) struct Records {
-    /// By hash: those that are being announced, and the newest one of each unsettled task and of each plan.
+    /// By hash: those that are being announced, those of unsettled tasks, and the newest one of each plan.
     followed: BTreeMap<B256, Arc<Announced>>,
     /// The last [`KEPT`] that were sent, also those of tasks that have ended.
     sent: VecDeque<SignedTransaction>,
@@ -79,7 +79,7 @@ impl Records {
     /// The announcement is made from the result. So no worker finds a transaction in the ledger that is not here yet, and replaces it.
     pub fn add(&mut self, state: &State, announced: Announced) -> Arc<Announced> {
         let announced = Arc::new(announced);
-        let answers = state.unsettled_tasks().filter_map(|task| task.intents.last()).map(|intent| intent.tx);
+        let answers = state.unsettled_tasks().flat_map(|task| &task.intents).map(|intent| intent.tx);
         let followed: BTreeSet<B256> = answers.chain(state.plans.values().map(|plan| plan.latest.tx)).collect();
         self.followed.retain(|tx, known| Arc::strong_count(known) > 1 || followed.contains(tx));
         self.followed.insert(announced.signed.hash, Arc::clone(&announced));
@@ -99,17 +99,23 @@ impl Records {
         }
     }
 
+    pub fn has_sent(&self, nonce: u64) -> bool {
+        self.sent.iter().any(|signed| signed.nonce == nonce)
+    }
+
     /// The sent transactions that no block holds, if the account has `mined` transactions. The oldest comes first.
     pub fn unmined(&self, mined: u64) -> Vec<SignedTransaction> {
         self.sent.iter().filter(|signed| signed.nonce >= mined).cloned().collect()
     }
 }
 
-/// Nonces of an account's announced transactions. An earlier process may have sent them.
-pub(super) fn announced_nonces(state: &State, account: Address) -> Vec<u64> {
-    let answers = state.live_tasks().flat_map(|task| &task.intents).map(|intent| (intent.sender, intent.nonce));
-    let planned = state.plans.values().map(|plan| (plan.latest.sender, plan.latest.nonce));
-    answers.chain(planned).filter(|(sender, _)| *sender == account).map(|(_, nonce)| nonce).collect()
+/// Nonces of the transactions that a node has announced from its account, for the tasks that it aggregates. An earlier process may have
+/// sent them. Other announcements do not count: any aggregator or leader can name this account.
+pub(super) fn announced_nonces(state: &State, node: NodeId, account: Address) -> Vec<u64> {
+    let tasks = state.live_tasks().filter(|task| task.aggregator == node);
+    let own =
+        tasks.flat_map(|task| task.intents.iter().filter(|intent| intent.assignment_epoch == task.assignment_epoch));
+    own.filter(|intent| intent.sender == account).map(|intent| intent.nonce).collect()
 }
 
 #[cfg(test)]
@@ -144,9 +150,18 @@ mod tests {
         drop(first);
         assert_eq!(add(&sim, 3).1, [1, 3], "the second one was refused");
         sim.log_as(0, &sim.intent(0, 3, 3));
-        assert_eq!(add(&sim, 4).1, [3, 4], "the third one replaces the first");
+        assert_eq!(add(&sim, 4).1, [1, 3, 4], "an earlier one of the task may still be mined");
         let sender = sim.state().tasks[&0].intents[0].sender;
-        assert_eq!([sender, Address::repeat_byte(99)].map(|own| announced_nonces(sim.state(), own).len()), [2, 0]);
+        let [first, second] = [0, 1].map(|operator| sim.operators[operator].node);
+        assert_eq!(
+            [sender, Address::repeat_byte(99)].map(|own| announced_nonces(sim.state(), first, own).len()),
+            [2, 0]
+        );
+        sim.log_as(
+            0,
+            &eigenshift_ledger::Command::Assign { task: 0, aggregator: second, assignment_epoch: 1, idle: true },
+        );
+        assert!(announced_nonces(sim.state(), second, sender).is_empty(), "another member has named its account");
     }
 
     #[test]

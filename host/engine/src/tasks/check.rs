@@ -1,5 +1,6 @@
 //! Compares what the leader logged about a task with this node's own chain and plugin. Nothing is believed because a leader says it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_bls::Curve;
@@ -7,9 +8,9 @@ use eigenshift_chain::{Chain, Header, LogFilter};
 use eigenshift_ledger::command::ComplaintKind;
 use eigenshift_ledger::{Settings, State, Task, TriggerId};
 use eigenshift_types::logic::{CallError, EventFilter, NewTask, Trigger, TriggerPlan};
-use eigenshift_types::{Address, BlockRef};
+use eigenshift_types::{Address, BlockRef, OperatorSet, TaskSpec};
 
-use super::verify::complain;
+use super::complaints::complain;
 use crate::desk::Desk;
 use crate::logic::{Callbacks, caught};
 
@@ -21,6 +22,10 @@ pub(super) enum NoResponse {
     UnknownBlock(BlockRef),
     /// Another try may succeed, after this pause if the plugin asked for one.
     Later(String, Option<Duration>),
+    /// This node's chain or the leader does not confirm the task yet. If that lasts, the leader has invented it.
+    Unconfirmed(String),
+    /// No honest leader logs this task.
+    Invalid(String),
     /// This node will never respond to the task.
     Final(String),
 }
@@ -32,6 +37,10 @@ impl NoResponse {
 
     pub fn never(error: impl std::fmt::Display) -> Self {
         Self::Final(error.to_string())
+    }
+
+    pub fn invalid(why: impl std::fmt::Display) -> Self {
+        Self::Invalid(why.to_string())
     }
 }
 
@@ -51,10 +60,10 @@ pub(super) fn call_failed(error: CallError) -> NoResponse {
 pub(super) async fn check_dropped(chain: &dyn Chain, block: BlockRef) -> Result<(), NoResponse> {
     match chain.header_by_number(block.number).await.map_err(NoResponse::later)? {
         Some(header) if header.block != block => Ok(()),
-        // This node's endpoint may be behind. If the leader lies, the task expires.
-        _ => {
-            Err(NoResponse::later(format_args!("block {block}, in which the task was answered, is still on the chain")))
-        }
+        // This node's endpoint may be behind.
+        _ => Err(NoResponse::Unconfirmed(format!(
+            "block {block}, in which the task was answered, is still on the chain"
+        ))),
     }
 }
 
@@ -63,7 +72,7 @@ pub(super) async fn check_block(chain: &dyn Chain, block: BlockRef, time: u64) -
     let header = chain.header_by_hash(block.hash).await.map_err(NoResponse::later)?;
     let header = header.ok_or(NoResponse::UnknownBlock(block))?;
     if header.block != block || header.timestamp != time {
-        return Err(NoResponse::never("the chain has another number or time for the task's reference block"));
+        return Err(NoResponse::invalid("the chain has another number or time for the task's reference block"));
     }
     Ok(header)
 }
@@ -76,32 +85,13 @@ pub(super) async fn check_against_chain(
     curve: Curve,
     account: Address,
 ) -> Result<(), NoResponse> {
-    let spec = &task.spec;
-    let header = check_block(&*desk.chain, spec.reference_block, spec.reference_time).await?;
-    let is_logged = |state: &State| state.sets.contains_key(&spec.set_digest).then(|| state.settings.clone())?;
-    let settings = desk.ledger.read(is_logged);
-    let settings = settings.ok_or_else(|| NoResponse::never("the task's operator set is not in the ledger"))?;
-    // An open task keeps its quorums when the settings change.
-    let settings = Settings { quorums: spec.quorums.clone(), ..settings };
-    if settings.curve != curve {
+    let cluster_curve = desk.setting(|settings| settings.curve);
+    if cluster_curve != curve {
         return Err(NoResponse::Final(format!(
-            "the cluster signs over {}, this node's BLS key is over {}: configure the operator's key for that curve",
-            settings.curve, curve
+            "the cluster signs over {cluster_curve}, this node's BLS key is over {curve}: configure the operator's key for that curve"
         )));
     }
-    let own = desk.operator_sets.at(&settings, &header).await.map_err(NoResponse::later)?;
-    if (own.set.digest, own.table_time) != (spec.set_digest, spec.table_time) {
-        let table = |time: Option<u32>| time.map_or_else(String::new, |time| format!(" of table {time}"));
-        let found = format!("{}{}", own.set.digest, table(own.table_time));
-        let evidence = format!("at block {} this node reads set {found}", spec.reference_block);
-        complain(desk, ComplaintKind::OperatorSet, Some(spec.index), evidence).await;
-        return Err(NoResponse::Final(format!(
-            "the task names operator set {}{}, but this node's chain endpoint gives {found}",
-            spec.set_digest,
-            table(spec.table_time)
-        )));
-    }
-    match own.set.by_address(account) {
+    match check_operator_set(desk, &task.spec).await?.by_address(account) {
         Some(record) if record.id == desk.operator_id => Ok(()),
         Some(record) => {
             Err(NoResponse::Final(format!("the registry has another BLS key for this operator, id {}", record.id)))
@@ -110,20 +100,30 @@ pub(super) async fn check_against_chain(
     }
 }
 
-/// Checks that the event of a task is on the chain, and that this node's plugin makes the same task of it. A leader that lies
-/// could have another request answered, and the contract may not notice.
-pub(super) async fn check_event(desk: &Desk, task: &Task, logic: &dyn Callbacks) -> Result<(), NoResponse> {
-    let spec = &task.spec;
-    let is_same = |new: NewTask| {
-        new.request == desk.task(spec).request
-            && new.keys_expected == spec.keys_expected
-            && new.index.is_none_or(|index| index == spec.index)
-    };
-    let own = task_of_event(&*desk.chain, &task.trigger, spec.reference_block, logic).await?;
-    if own.is_none_or(is_same) { Ok(()) } else { Err(NoResponse::never(OTHER_TASK)) }
+/// Returns a task's operator set, if this node's chain has it at the reference block. Complains if the chain has another one.
+pub(super) async fn check_operator_set(desk: &Desk, spec: &TaskSpec) -> Result<Arc<OperatorSet>, NoResponse> {
+    let header = check_block(&*desk.chain, spec.reference_block, spec.reference_time).await?;
+    let is_logged = |state: &State| state.sets.contains_key(&spec.set_digest).then(|| state.settings.clone())?;
+    let settings = desk.ledger.read(is_logged);
+    let settings = settings.ok_or_else(|| NoResponse::never("the task's operator set is not in the ledger"))?;
+    // An open task keeps its quorums when the settings change.
+    let settings = Settings { quorums: spec.quorums.clone(), ..settings };
+    let own = desk.operator_sets.at(&settings, &header).await.map_err(NoResponse::later)?;
+    if (own.set.digest, own.table_time) != (spec.set_digest, spec.table_time) {
+        let table = |time: Option<u32>| time.map_or_else(String::new, |time| format!(" of table {time}"));
+        let found = format!("{}{}", own.set.digest, table(own.table_time));
+        let evidence = format!("at block {} this node reads set {found}", spec.reference_block);
+        complain(desk, ComplaintKind::OperatorSet, Some(spec.index), evidence).await;
+        return Err(NoResponse::Invalid(format!(
+            "the task names operator set {}{}, but this node's chain endpoint gives {found}",
+            spec.set_digest,
+            table(spec.table_time)
+        )));
+    }
+    Ok(own.set)
 }
 
-const OTHER_TASK: &str = "its plugin makes another task, or none, of the task's event";
+pub(super) const OTHER_TASK: &str = "its plugin makes another task, or none, of the task's trigger";
 
 /// Returns the task that this node's plugin makes of an event in a block. None if the trigger is no event.
 pub(super) async fn task_of_event(
@@ -132,20 +132,27 @@ pub(super) async fn task_of_event(
     block: BlockRef,
     logic: &dyn Callbacks,
 ) -> Result<Option<NewTask>, NoResponse> {
-    let TriggerId::Event { tx, log_index, .. } = trigger else { return Ok(None) };
-    let source = logic.source().ok_or_else(|| NoResponse::never("the task's bundle makes no tasks of events"))?;
+    let TriggerId::Event { block_hash, tx, log_index, .. } = trigger else { return Ok(None) };
+    // With another hash, the same event would count as an unused trigger.
+    if *block_hash != block.hash {
+        return Err(NoResponse::invalid("the task's event is not in its reference block"));
+    }
+    let source = logic.source().ok_or_else(|| NoResponse::invalid("the task's bundle makes no tasks of events"))?;
     let receipt = chain.receipt(*tx).await.map_err(NoResponse::later)?;
     let event = receipt.and_then(|receipt| receipt.logs.into_iter().find(|event| event.index == *log_index));
     let event = event.filter(|event| event.block == block);
-    let event = event.ok_or_else(|| NoResponse::later("its chain endpoint does not have the task's event"))?;
+    let event =
+        event.ok_or_else(|| NoResponse::Unconfirmed("its chain endpoint does not have the task's event".to_owned()))?;
     let filters = caught(source.event_filters()).await.map_err(call_failed)?;
     let (from, to) = (block.number, block.number);
     let wanted =
         |filter: EventFilter| LogFilter { address: filter.address, topics0: filter.topics0, from, to }.matches(&event);
-    let is_wanted = filters.into_iter().any(wanted);
-    let plan = caught(source.on_trigger(block, &Trigger::Event(event))).await.map_err(call_failed)?;
-    match plan {
-        TriggerPlan::Create(new) if is_wanted => Ok(Some(new)),
-        _ => Err(NoResponse::never(OTHER_TASK)),
+    if !filters.into_iter().any(wanted) {
+        return Err(NoResponse::invalid(OTHER_TASK));
+    }
+    match caught(source.on_trigger(block, &Trigger::Event(event))).await {
+        Ok(TriggerPlan::Create(new)) => Ok(Some(new)),
+        Ok(_) | Err(CallError::InvalidTrigger(_)) => Err(NoResponse::invalid(OTHER_TASK)),
+        Err(error) => Err(call_failed(error)),
     }
 }

@@ -10,10 +10,11 @@ use eigenshift_types::logic::{CallError, NewTask, TransactionError, Trigger, Tri
 use eigenshift_types::{B256, BlockRef, Bytes, OperatorSet, Quorums, TaskIndex, TaskSpec};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 use super::gather::gather;
 use super::observe::Observing;
+use super::origin::Causes;
 use super::planned;
 use crate::desk::Desk;
 use crate::health::{Health, Reading};
@@ -113,7 +114,10 @@ const INVALID_SET: &str = "invalid-operator-set";
 
 /// The ledger's codes for a task that breaks a rule, so that another try would fail, too. If the cluster numbers the tasks, `index-used` is
 /// temporary: the next try takes another index.
-const INVALID_TASK: [&str; 3] = ["index-used", "invalid-task", "too-large"];
+const INVALID_TASK: [&str; 3] = [INDEX_USED, "invalid-task", "too-large"];
+const INDEX_USED: &str = "index-used";
+
+const EVENTS_ONLY: &str = "the leader has `events-only` set, so only the contract's events make tasks";
 
 /// Requests that are handled at once. Others wait.
 const CONCURRENT: usize = 64;
@@ -130,6 +134,9 @@ pub(crate) struct TaskCreator {
     next_index: Arc<Mutex<TaskIndex>>,
     /// Held by the request that logs an operator set.
     logs_set: Arc<tokio::sync::Mutex<()>>,
+    pub causes: Arc<Causes>,
+    /// The term in which this node leads, while no event and no timer waits for room.
+    served: watch::Sender<Option<u64>>,
 }
 
 /// How many blocks back an endpoint must know states.
@@ -174,11 +181,31 @@ impl TaskCreator {
             slots: Arc::new(Semaphore::new(CONCURRENT)),
             next_index: Arc::default(),
             logs_set: Arc::default(),
+            causes: Arc::default(),
+            served: watch::Sender::new(None),
         }
+    }
+
+    pub(super) fn note_served(&self, term: Option<u64>) {
+        self.served.send_if_modified(|served| std::mem::replace(served, term) != term);
+    }
+
+    /// Whether a request must leave the next place to an event or a timer. Any member may send requests, so they get at most every
+    /// second place while these wait.
+    fn must_yield(&self, id: &TriggerId) -> bool {
+        let is_request = |id: &TriggerId| matches!(id, TriggerId::Request { .. });
+        let desk = &self.desk;
+        is_request(id)
+            && *self.served.borrow() != Some(desk.group.leadership().borrow().term)
+            && desk.active_logic().is_some_and(|logic| logic.source().is_some())
+            && desk.ledger.read(|state| state.triggers.back().is_some_and(is_request))
     }
 
     /// Creates a task for an administrator. A second request with the same `key` creates none.
     pub async fn request(&self, key: String, payload: Bytes) -> Result<Triggered, TriggerError> {
+        if self.desk.events_only {
+            return Err(TriggerError::Invalid(EVENTS_ONLY));
+        }
         let id = TriggerId::Request { key };
         let _slot = self.slots.acquire().await.map_err(|_| TriggerError::NotLeader)?;
         let trigger = Trigger::Request(payload);
@@ -242,7 +269,10 @@ impl TaskCreator {
             }
         };
         match plan {
-            TriggerPlan::Create(task) => self.log(id, task, block, logic.as_ref()).await,
+            TriggerPlan::Create(_) if self.desk.events_only && !matches!(trigger, Trigger::Event(_)) => {
+                Err(TriggerError::Invalid(EVENTS_ONLY))
+            }
+            TriggerPlan::Create(task) => self.log(id, trigger, task, block, logic.as_ref()).await,
             TriggerPlan::Transact(transaction) if !transaction.value.is_zero() => {
                 Err(TriggerError::Invalid("a transaction that creates a task carries no value"))
             }
@@ -264,14 +294,18 @@ impl TaskCreator {
     async fn wait_for_room(&self, id: &TriggerId, patience: Duration) -> Result<(), TriggerError> {
         let desk = &self.desk;
         let mut changes = desk.ledger.changes();
+        let mut served = self.served.subscribe();
         let deadline = desk.now() + patience;
         loop {
             changes.borrow_and_update();
+            served.borrow_and_update();
             if !desk.leads() {
                 return Err(TriggerError::NotLeader);
             }
             // A task that begins again takes the place of the former one.
-            if desk.ledger.read(|state| has_room(state) || former_tasks(state, id).any(Task::is_live)) {
+            if desk.ledger.read(|state| has_room(state) || former_tasks(state, id).any(Task::is_live))
+                && !self.must_yield(id)
+            {
                 return Ok(());
             }
             let left = deadline.saturating_sub(desk.now());
@@ -280,6 +314,7 @@ impl TaskCreator {
             }
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() { return Err(TriggerError::NotLeader) },
+                _ = served.changed() => {}
                 // A node may lose leadership without applying an entry: look again after a tick.
                 () = desk.env.clock.sleep(left.min(desk.timeouts.tick)) => {}
                 () = desk.stop.cancelled() => return Err(TriggerError::NotLeader),
@@ -326,6 +361,7 @@ impl TaskCreator {
     async fn log(
         &self,
         id: &TriggerId,
+        trigger: &Trigger,
         task: NewTask,
         block: BlockRef,
         logic: &dyn Callbacks,
@@ -375,6 +411,9 @@ impl TaskCreator {
             index
         });
         spec.index = index;
+        if logic.source().is_some() && !matches!(trigger, Trigger::Event(_)) {
+            self.causes.note(id, trigger, &spec);
+        }
         let create = CreateTask { trigger: id.clone(), spec, submits: logic.submits() };
         let logged = desk.ledger.propose(&Command::CreateTask(Box::new(create))).await;
         if let Ok(Some(Accepted::Task { index, .. })) = logged {
@@ -397,6 +436,14 @@ impl TaskCreator {
             // The task was made for settings that have been replaced meanwhile. Its trigger gets another try.
             Err(CommandError::Refused { .. }) if desk.setting(|now| *now != settings) => {
                 Err(TriggerError::NoRoom(ROOM))
+            }
+            // A malicious leader may have taken the event's index. It becomes free when that task ends.
+            Err(CommandError::Refused { code, message })
+                if code == INDEX_USED
+                    && matches!(trigger, Trigger::Event(_))
+                    && desk.ledger.read(|state| state.live_task(index).is_some()) =>
+            {
+                Err(TriggerError::NotNow(message))
             }
             Err(CommandError::Refused { code, message }) if refusals.contains(&code.as_str()) => {
                 tracing::warn!(task = index, "the plugin's task breaks a rule: {message}");

@@ -53,7 +53,7 @@ pub(crate) struct Courier {
 }
 
 impl Courier {
-    /// Returns when the response's key is certified. If the task ends before, so does the worker that calls this.
+    /// Rests while the response's key is certified: the voters may drop that certificate. The worker that calls this ends with the task.
     pub(super) async fn deliver(
         &self,
         task: TaskIndex,
@@ -65,7 +65,10 @@ impl Courier {
         loop {
             let target = destination.borrow_and_update().clone();
             if target.certified.contains(&signed.key) {
-                return;
+                if destination.changed().await.is_err() {
+                    return;
+                }
+                continue;
             }
             let pause = match self.send(task, &signed, &target).await {
                 Ok(Ack { counted: true, .. }) => {

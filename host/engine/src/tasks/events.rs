@@ -9,6 +9,7 @@ use eigenshift_types::logic::{EventFilter, Trigger};
 use eigenshift_types::{B256, EventLog};
 
 use super::at_once::{AtOnce, LOOK_AGAIN};
+use super::audit::Audit;
 use super::create::{TriggerError, Triggered, has_room};
 use super::triggers::{LONGEST_PAUSE, retry_pause};
 use crate::blocks::{confirmed_number, final_number};
@@ -28,11 +29,11 @@ const MOST_UNOBSERVED: usize = 1024;
 const MOST_REPEATED: usize = 2;
 
 /// Blocks per query for events.
-const LOG_RANGE: u64 = 500;
+pub(super) const LOG_RANGE: u64 = 500;
 
 /// How many of these blocks the leader has read before. An endpoint may leave events out of its answer: one server behind
 /// it knows a block that another one lacks. 64 blocks are 13 minutes on Ethereum.
-const OVERLAP: u64 = 64;
+pub(super) const OVERLAP: u64 = 64;
 
 /// Number and hash of an event's block, and the event's index in it.
 type Place = (u64, B256, u32);
@@ -73,6 +74,10 @@ pub(super) struct Events {
     term: u64,
     /// Whether blocks that this node has read may have been replaced, or read by other leaders.
     pub must_go_back: bool,
+    /// The block of an event that a former leader has withheld.
+    withheld: Option<u64>,
+    /// Whether the last scan ended at an event that has no room for its task.
+    pub waits_for_room: bool,
     /// The filters of the bundle with this digest.
     filters: Option<(B256, Vec<EventFilter>)>,
     /// The first block that this node has not read yet.
@@ -91,6 +96,8 @@ impl Events {
         Self {
             term: 0,
             must_go_back: true,
+            withheld: None,
+            waits_for_room: false,
             filters: None,
             cursor: 0,
             ignored: BTreeSet::new(),
@@ -101,10 +108,11 @@ impl Events {
     }
 
     /// This node leads in this term.
-    pub fn lead(&mut self, term: u64, health: &Health) {
+    pub fn lead(&mut self, term: u64, audit: &Audit) {
         if self.term != term {
             (self.term, self.must_go_back) = (term, true);
-            health.see_reading(Reading::Events, None);
+            self.withheld = audit.oldest_withheld();
+            audit.health.see_reading(Reading::Events, None);
         }
     }
 
@@ -115,6 +123,7 @@ impl Events {
     /// Reads the next range of blocks. Returns how long to wait until the next look, or none if all confirmed blocks are
     /// read.
     pub async fn scan(&mut self, desk: &Desk, creator: &AtOnce) -> Result<Option<Duration>, String> {
+        self.waits_for_room = false;
         let known = self.filters.take();
         let logic = desk.active_logic().ok_or("the active bundle is not loaded here yet")?;
         let Some(source) = logic.source() else { return Ok(None) };
@@ -130,6 +139,7 @@ impl Events {
         // Without room for a task, one look per block is enough.
         let head = desk.chain.heads().borrow().block.hash;
         if self.waited_at == Some(head) && !desk.ledger.read(has_room) {
+            self.waits_for_room = true;
             return Ok(Some(desk.timeouts.tick));
         }
         let first = desk.ledger.read(|state| state.cluster.as_ref().map_or(0, |cluster| cluster.start_block));
@@ -138,6 +148,7 @@ impl Events {
         }
         if let Some(pause) = self.try_again(desk, creator).await {
             self.waited_at = Some(head);
+            self.waits_for_room = true;
             return Ok(Some(pause));
         }
         let newest = confirmed_number(desk).await.map_err(text)?;
@@ -166,6 +177,7 @@ impl Events {
                 Next::Gathering => (LOOK_AGAIN, None),
                 Next::Pause(pause) => {
                     self.waited_at = Some(head);
+                    self.waits_for_room = true;
                     return Ok(Some(pause));
                 }
                 Next::Later(pause, why) => {
@@ -272,6 +284,7 @@ impl Events {
         let last_final = final_number(&*desk.chain).await.map_err(text)?;
         let event_block = desk.ledger.read(|state| state.event_block);
         let waits = self.waiting.keys().next().map_or(u64::MAX, |(number, ..)| *number);
+        let waits = waits.min(self.withheld.take().unwrap_or(u64::MAX));
         self.cursor = self.cursor.max(event_block).min(last_final).min(waits).max(first);
         self.must_go_back = false;
         self.waiting.clear();
@@ -280,12 +293,7 @@ impl Events {
 
     async fn create_task(&mut self, desk: &Desk, creator: &AtOnce, event: EventLog, backoff: &mut Backoff) -> Next {
         let (block, place) = (event.block, (event.block.number, event.block.hash, event.index));
-        let id = TriggerId::Event {
-            chain_id: desk.service.chain_id,
-            block_hash: block.hash,
-            tx: event.tx,
-            log_index: event.index,
-        };
+        let id = TriggerId::of_event(desk.service.chain_id, &event);
         if self.ignored.contains(&place) || desk.ledger.read(|state| state.is_used(&id)) {
             return Next::Done;
         }

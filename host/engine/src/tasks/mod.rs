@@ -18,6 +18,7 @@ pub(crate) mod create;
 pub(crate) mod planned;
 
 mod check;
+pub(crate) mod origin;
 pub(crate) mod respond;
 pub(crate) mod sign;
 
@@ -28,9 +29,14 @@ pub(crate) mod collect;
 pub(crate) mod certify;
 pub(crate) mod new_certificates;
 
+mod proofs;
 mod submission;
 pub(crate) mod submit;
 
+pub(crate) mod endings;
+
+pub(crate) mod audit;
+mod complaints;
 mod verify;
 
 mod outcomes;

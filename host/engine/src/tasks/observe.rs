@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, OnceCell, Semaphore};
 
 use super::check::{NoResponse, check_block, task_of_event};
-use super::verify::complain;
+use super::complaints::complain;
 use crate::desk::Desk;
 use crate::health::Health;
 use crate::logic::{Observer, caught};
@@ -58,8 +58,8 @@ fn refused(why: impl std::fmt::Display) -> RequestError {
 impl From<NoResponse> for RequestError {
     fn from(why: NoResponse) -> Self {
         match why {
-            NoResponse::Final(why) => refused(why),
-            NoResponse::Later(why, _) => Self::not_now(why),
+            NoResponse::Final(why) | NoResponse::Invalid(why) => refused(why),
+            NoResponse::Later(why, _) | NoResponse::Unconfirmed(why) => Self::not_now(why),
             NoResponse::NotLoaded => Self::not_now("the bundle is not active or not loaded here"),
             NoResponse::UnknownBlock(block) => Self::not_now(format_args!("its endpoint does not know block {block}")),
         }
@@ -221,6 +221,7 @@ impl Observing {
                 complained = kept.term;
                 let evidence = "the leader has had an observation of this node for a minute, and made no task of it";
                 complain(desk, ComplaintKind::Withholding, None, evidence.to_owned()).await;
+                self.health.accuse(desk.ledger.read(|state| state.leader), evidence);
             }
         }
     }

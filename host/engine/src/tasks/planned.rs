@@ -6,7 +6,7 @@ use eigenshift_chain::{Chain, Error, Receipt, SignedTransaction, revert};
 use eigenshift_ledger::TriggerId;
 use eigenshift_ledger::command::{Cause, Claim, Command, PlanTask};
 use eigenshift_ledger::state::{MAX_ANNOUNCED, PlannedTask};
-use eigenshift_types::logic::TriggerPlan;
+use eigenshift_types::logic::{Trigger, TriggerPlan};
 use eigenshift_types::{B256, NodeSignature};
 
 use crate::approvals::{self, Approvals};
@@ -61,7 +61,8 @@ async fn act(outbox: &Arc<Outbox>, plan: &PlannedTask, memory: &mut Memory) -> R
         if !is_confirmed(desk, receipt.block).await.map_err(text)? {
             return Ok(());
         }
-        let approvals = approvals::collect(desk, requests::APPROVE_MINED, trigger, approve_mined(desk, trigger)).await;
+        let here = approve_mined(desk, trigger);
+        let approvals = approvals::collect(desk, Claim::Mined(trigger), requests::APPROVE_MINED, trigger, here).await;
         let (own, closing) = (Arc::clone(desk), close(desk.ledger.clone(), trigger.clone(), approvals.map_err(text)?));
         // This worker ends with its plan, and the count must not.
         let closed = desk.spawn(async move {
@@ -74,7 +75,9 @@ async fn act(outbox: &Arc<Outbox>, plan: &PlannedTask, memory: &mut Memory) -> R
         });
         return closed.await.map_err(text)?.unwrap_or(Ok(()));
     }
-    let prospect = outbox.prospect(latest.sender, latest.nonce).await.map_err(text)?;
+    let is_announcer = outbox.known(latest.tx).is_some()
+        || outbox.may_have_planned(latest.sender, latest.nonce).await.map_err(text)?;
+    let prospect = outbox.prospect(latest.sender, latest.nonce, is_announcer).await.map_err(text)?;
     let (head, grace) = (desk.chain.heads().borrow().block.number, desk.setting(|settings| settings.reassign_grace));
     let replaced = match next(plan, prospect, outbox.known(latest.tx), (head, grace), &mut memory.waiting) {
         Step::Announce(replaced) => replaced,
@@ -115,7 +118,8 @@ async fn close(ledger: LedgerClient, trigger: TriggerId, approvals: Approvals) -
 /// Returns none if the plugin does not want the transaction, or its manifest does not list it.
 async fn ask_plugin(outbox: &Outbox, cause: &Cause) -> Result<Option<AllowedCall>, String> {
     let logic = outbox.desk.active_logic().ok_or("the active bundle is not loaded here yet")?;
-    let Some(source) = logic.source() else { return Ok(None) };
+    let is_refused = outbox.desk.events_only && matches!(cause.trigger, Trigger::Request(_));
+    let Some(source) = logic.source().filter(|_| !is_refused) else { return Ok(None) };
     let is_new = outbox.desk.chain.heads().borrow().block.number.abs_diff(cause.block.number) < PATIENCE;
     match caught(source.on_trigger(cause.block, &cause.trigger)).await {
         Ok(TriggerPlan::Transact(transaction)) if transaction.value.is_zero() => {
@@ -197,7 +201,6 @@ pub(crate) async fn approve_mined(desk: &Desk, trigger: &TriggerId) -> Result<No
 
 #[cfg(test)]
 mod tests {
-    use eigenshift_types::logic::Trigger;
     use eigenshift_types::{Address, BlockRef, Bytes};
 
     use super::*;

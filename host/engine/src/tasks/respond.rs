@@ -3,15 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_ledger::command::ComplaintKind;
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{State, Task};
-use eigenshift_types::Address;
+use eigenshift_types::{Address, NodeId};
 use tokio::sync::watch;
 
-use super::check::{NoResponse, call_failed, check_against_chain, check_dropped, check_event};
+use super::audit::Audit;
+use super::check::{NoResponse, call_failed, check_against_chain, check_dropped};
+use super::complaints::complain;
 use super::deliver::Courier;
 use super::duties::Destination;
 use super::observe::Observing;
+use super::origin::Origins;
 use super::sign::{Keys, TaskSigner};
 use crate::answers::Answers;
 use crate::bundles::{Bundles, failures};
@@ -33,6 +37,8 @@ pub(crate) struct Responder {
     pub bundles: Arc<Bundles>,
     pub observing: Arc<Observing>,
     pub answers: Arc<Answers>,
+    pub origins: Origins,
+    pub audit: Arc<Audit>,
 }
 
 impl Responder {
@@ -42,34 +48,68 @@ impl Responder {
         let task = desk.ledger.read(|state| state.live_task(index).filter(|task| task.id() == id).cloned());
         let Some(task) = task else { return };
         let (mut backoff, arrived) = (Backoff::new(&desk.timeouts), desk.now());
+        let creator = desk.ledger.read(|state| state.leader);
+        let mut has_objected = false;
         self.answers.missing(index, "its plugin has not answered yet");
         let signed = loop {
-            match self.prepare(&task, arrived).await {
+            match self.prepare(&task, creator, arrived).await {
                 Ok(signed) => break signed,
                 Err(why) => {
                     self.explain(&task, &why);
+                    has_objected = has_objected || self.object(&task, creator, arrived, &why).await;
                     if !wait(desk, &task, why, &mut backoff).await {
                         return;
                     }
                 }
             }
         };
+        let guarded = GuardedTask { trigger: None, ..GuardedTask::of(&task) };
         for SignedResponse { key, digest, .. } in &signed {
-            tracing::trace!(target: SIGNED, operator = %desk.operator_id, task = ?GuardedTask::of(&task), %key, %digest);
+            tracing::trace!(target: SIGNED, operator = %desk.operator_id, task = ?guarded, %key, %digest);
         }
         self.bundles.shadows.offer(desk, &task.spec, &signed);
         self.answers.signed(index, &signed);
+        self.audit.signed(&task);
         let delivering = signed.into_iter().map(|signed| self.courier.deliver(index, signed, destination.clone()));
         futures::future::join_all(delivering).await;
     }
 
+    /// Objects to a task that is invalid, or that has stayed unconfirmed although this node's endpoint is not behind. Returns whether it did.
+    async fn object(&self, task: &Task, creator: NodeId, arrived: Duration, why: &NoResponse) -> bool {
+        let (desk, health) = (&self.desk, &self.audit.health);
+        let has_lasted = desk.now().saturating_sub(arrived) >= desk.timeouts.overdue / 2;
+        let why = match why {
+            NoResponse::Invalid(why) => why.as_str(),
+            NoResponse::Unconfirmed(why) if has_lasted && !health.is_behind().await => why.as_str(),
+            NoResponse::UnknownBlock(_) if has_lasted && !health.is_behind().await => {
+                "its reference block is not known"
+            }
+            _ => return false,
+        };
+        let evidence = format!("task {} is not valid: {why}", task.spec.index);
+        health.accuse(creator, &evidence);
+        if desk.ledger.read(State::version) >= 4 {
+            complain(desk, ComplaintKind::InvalidTask, Some(task.spec.index), evidence).await;
+        }
+        true
+    }
+
     /// Returns this operator's signed responses. The guard has stored them.
-    async fn prepare(&self, task: &Task, arrived: Duration) -> Result<Vec<SignedResponse>, NoResponse> {
+    async fn prepare(
+        &self,
+        task: &Task,
+        creator: NodeId,
+        arrived: Duration,
+    ) -> Result<Vec<SignedResponse>, NoResponse> {
         let desk = &self.desk;
         let (guard, guarded) = (self.keys.guard.clone(), GuardedTask::of(task));
-        let reading = move || Ok((guard.signed(guarded)?, guard.event_blocks(guarded.index)?));
+        let reading =
+            move || Ok((guard.signed(guarded)?, guard.event_blocks(guarded.index)?, guard.other_task(guarded)?));
         let stored = desk.io_pool.run(reading).await.unwrap_or(Err(GuardError::Closed));
-        let (stored, event_blocks) = stored.map_err(NoResponse::never)?;
+        let (stored, event_blocks, other_task) = stored.map_err(NoResponse::never)?;
+        if let Some(other) = other_task {
+            return Err(NoResponse::Invalid(format!("this operator has answered its trigger as task {other}")));
+        }
         if !stored.is_empty() {
             // This node signed them before a restart. Do not ask the plugin again: it might answer something else.
             return self.keys.complete(desk, stored).await.map_err(NoResponse::later);
@@ -79,7 +119,7 @@ impl Responder {
             check_dropped(&*desk.chain, *block).await?;
         }
         check_against_chain(desk, task, self.keys.bls.curve(), self.account).await?;
-        check_event(desk, task, logic.as_ref()).await?;
+        self.origins.check(task, logic.as_ref(), creator).await?;
         if let Some(observer) = logic.observer() {
             self.observing.check(task, observer, arrived).await?;
         }
@@ -108,10 +148,11 @@ impl Responder {
                 None => (format!("it has not loaded the task's bundle {bundle} yet"), false),
             },
             NoResponse::UnknownBlock(block) => (format!("its chain endpoint does not know block {block}"), false),
-            NoResponse::Later(why, _) => (why.clone(), false),
-            NoResponse::Final(why) => (why.clone(), true),
+            NoResponse::Later(why, _) | NoResponse::Unconfirmed(why) => (why.clone(), false),
+            NoResponse::Final(why) | NoResponse::Invalid(why) => (why.clone(), true),
         };
-        desk.counters.count("no-answer", if matches!(why, NoResponse::Final(_)) { "given-up" } else { "will-retry" });
+        let is_final = matches!(why, NoResponse::Final(_) | NoResponse::Invalid(_));
+        desk.counters.count("no-answer", if is_final { "given-up" } else { "will-retry" });
         self.answers.missing(index, &text);
         if warns {
             tracing::warn!(task = index, "no response: {text}");
@@ -143,7 +184,8 @@ async fn wait(desk: &Desk, task: &Task, why: NoResponse, backoff: &mut Backoff) 
             }
         }
         NoResponse::Later(_, pause) => desk.env.clock.sleep(pause.unwrap_or_default().max(backoff.next())).await,
-        NoResponse::Final(_) => return false,
+        NoResponse::Unconfirmed(_) => desk.env.clock.sleep(backoff.next()).await,
+        NoResponse::Final(_) | NoResponse::Invalid(_) => return false,
     }
     true
 }

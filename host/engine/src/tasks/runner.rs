@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures::FutureExt;
 use tokio::sync::watch;
 
+use super::audit::Audit;
 use super::certify::Certifier;
 use super::duties::{self, Duties, Local};
 use super::outcomes::Outcomes;
@@ -14,8 +15,6 @@ use super::submit::Submitter;
 use super::verify::Verifier;
 use super::workers::Workers;
 use crate::desk::Desk;
-use crate::health::Health;
-use crate::since::Since;
 use crate::times::Times;
 
 pub(crate) struct Runner {
@@ -23,7 +22,7 @@ pub(crate) struct Runner {
     pub responder: Arc<Responder>,
     pub certifier: Arc<Certifier>,
     pub submitter: Arc<Submitter>,
-    pub health: Arc<Health>,
+    pub audit: Arc<Audit>,
     pub times: Arc<Times>,
     /// Changes with each reorganisation of the chain.
     pub reorgs: watch::Sender<()>,
@@ -38,7 +37,7 @@ impl Runner {
         let mut catching_up = desk.catch_up().boxed();
         let (mut answering, mut aggregating, mut submitting, mut following) =
             (Workers::default(), Workers::default(), Workers::default(), Workers::default());
-        let (mut verifier, mut first_seen) = (Verifier::new(desk, &self.health), Since::default());
+        let mut verifier = Verifier::new(desk, &self.audit);
         // None until this node has caught up: it reports no task that ended while it was away.
         let mut outcomes: Option<Outcomes> = None;
         loop {
@@ -50,7 +49,7 @@ impl Runner {
                 now: desk.now(),
             };
             let Duties { answer, aggregate, submit, follow } =
-                desk.ledger.read(|state| duties::next(state, &local, &mut first_seen));
+                desk.ledger.read(|state| duties::next(state, &local, &mut desk.first_seen.lock()));
             aggregating.reconcile(&desk.env, aggregate, worker(desk, certifier, Certifier::aggregate));
             answering.reconcile(&desk.env, answer, worker(desk, responder, Responder::respond));
             submitting.reconcile(&desk.env, submit, worker(desk, submitter, Submitter::submit));

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use eigenshift_ledger::command::Intent;
 use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::state::MAX_ANNOUNCED;
 use eigenshift_ledger::{Phase, Task, TriggerId};
@@ -27,6 +28,8 @@ pub(super) struct Here {
     pub grace: u64,
     /// The task's newest transaction, if this process has signed it.
     pub announced: Option<Known>,
+    /// Whether a new transaction displaces those of former aggregators in the ledger, as it does from version 4 on.
+    pub displaces: bool,
 }
 
 /// What the aggregator has read since it last acted.
@@ -49,7 +52,7 @@ pub(super) enum Receipts {
     Answered { tx: B256, block: BlockRef },
     /// One is in a block that may still be replaced.
     Young,
-    /// None has answered it. So many were mined in vain.
+    /// None has answered it. So many of this node's own were mined in vain.
     Failed(usize),
 }
 
@@ -164,7 +167,7 @@ fn decide(task: &Task, here: &Here, read: &Read, memory: &mut Memory) -> Step {
     }
     match &read.plugin {
         None => Step::Read(Question::Plugin { is_final: asked.is_final }),
-        Some(Decision::Submit) => announce(task, None, false),
+        Some(Decision::Submit) => announce(task, here, None, false),
         Some(Decision::NotYet) => {
             memory.asked = Some(asked);
             Step::Wait(Pause::Tick)
@@ -173,23 +176,32 @@ fn decide(task: &Task, here: &Here, read: &Read, memory: &mut Memory) -> Step {
     }
 }
 
-/// Whether the task expires soon. If it expires by blocks, this is the last quarter of them.
+/// Whether no further certificate is expected.
+pub(super) fn is_complete(task: &Task) -> bool {
+    !task.is_live() || task.certificates.len() >= task.spec.keys_expected as usize
+}
+
 fn is_final(task: &Task, here: &Here) -> bool {
-    match here.expiry {
-        None => false,
-        Some(Expiry::Ms(ms)) => {
+    here.expiry.is_some_and(|expiry| expires_soon(task, expiry, here.age, here.head.number, here.final_call))
+}
+
+/// Whether a task of this age expires within `final_call`. If it expires by blocks, this is the last quarter of them.
+pub(super) fn expires_soon(task: &Task, expiry: Expiry, age: Duration, head: u64, final_call: Duration) -> bool {
+    match expiry {
+        Expiry::Ms(ms) => {
             let life = Duration::from_millis(ms);
-            life.saturating_sub(here.age) <= here.final_call.min(life / 2)
+            life.saturating_sub(age) <= final_call.min(life / 2)
         }
-        Some(Expiry::Blocks(blocks)) => {
+        Expiry::Blocks(blocks) => {
             let end = task.spec.reference_block.number.saturating_add(blocks);
-            here.head.number.saturating_add(blocks.div_ceil(4)) >= end
+            head.saturating_add(blocks.div_ceil(4)) >= end
         }
     }
 }
 
-fn announce(task: &Task, replaced: Option<Replaced>, same_call: bool) -> Step {
-    if task.intents.len() >= MAX_ANNOUNCED {
+fn announce(task: &Task, here: &Here, replaced: Option<Replaced>, same_call: bool) -> Step {
+    let stays = |intent: &&Intent| !here.displaces || intent.assignment_epoch == task.assignment_epoch;
+    if task.intents.iter().filter(stays).count() >= MAX_ANNOUNCED {
         return failed(format!("none of {MAX_ANNOUNCED} announced transactions was mined"));
     }
     Step::Announce { replaced, same_call }
@@ -246,8 +258,10 @@ fn follow(task: &Task, here: &Here, read: &Read, memory: &mut Memory, reverted: 
     }
     match &read.plugin {
         None => Step::Read(Question::Plugin { is_final: true }),
-        Some(Decision::Submit) => announce(task, None, false),
+        Some(Decision::Submit) => announce(task, here, None, false),
         Some(Decision::NotYet) => Step::Wait(Pause::Retry),
+        // A former aggregator may have announced a transaction only to cut the wait for further certificates short.
+        Some(Decision::Fail(_)) if !is_complete(task) && !is_final(task, here) => Step::Wait(Pause::Block),
         Some(Decision::Fail(reason)) => failed(reason),
     }
 }
@@ -256,10 +270,12 @@ fn follow(task: &Task, here: &Here, read: &Read, memory: &mut Memory, reverted: 
 fn keep_alive(task: &Task, nonce: u64, here: &Here, read: &Read) -> Step {
     match (here.announced, &read.plugin) {
         (Some(known), _) if !known.is_stuck => Step::Send,
-        (Some(known), _) => announce(task, Some(known.replaced), true),
+        (Some(known), _) => announce(task, here, Some(known.replaced), true),
         // An earlier process announced the transaction, and may not have sent it. Replace it.
         (None, None) => Step::Read(Question::Plugin { is_final: true }),
-        (None, Some(Decision::Submit)) => announce(task, Some(Replaced::unknown(nonce, task.intents.len())), false),
+        (None, Some(Decision::Submit)) => {
+            announce(task, here, Some(Replaced::unknown(nonce, task.intents.len())), false)
+        }
         (None, Some(Decision::NotYet)) => Step::Wait(Pause::Block),
         (None, Some(Decision::Fail(reason))) => failed(reason),
     }

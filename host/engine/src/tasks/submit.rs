@@ -4,26 +4,25 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use eigenshift_aggregation::{ContractParts, contract_parts};
-use eigenshift_chain::registry::ProofForm;
 use eigenshift_chain::{Error, SignedTransaction, revert};
 use eigenshift_ledger::command::{Command, Intent};
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Phase, Task};
-use eigenshift_types::logic::{SubmissionCertificate, SubmissionDecision};
-use eigenshift_types::{B256, BlockRef, Bytes, Certificate, TaskIndex};
+use eigenshift_types::logic::SubmissionDecision;
+use eigenshift_types::{BlockRef, TaskIndex};
 use tokio::sync::watch;
 
 use super::duties::Progress;
 use super::new_certificates::NewCertificates;
+use super::proofs::{NOT_LOADED, certificates};
 use super::submission::{Decision, Here, Memory, Pause, Question, Read, Receipts, Standing, Step, next, refused};
 use crate::answers::Answers;
+use crate::approvals;
 use crate::blocks::is_confirmed;
 use crate::desk::{Backoff, Desk, text};
-use crate::logic::{caught, of_certified};
+use crate::logic::caught;
 use crate::outbox::{AllowedCall, AnnounceError, Outbox, Replaced};
 
-const NOT_LOADED: &str = "the task's bundle is not loaded here yet";
 const SUBMITS_NOTHING: &str = "the task's bundle submits nothing";
 
 pub(crate) struct Submitter {
@@ -72,6 +71,12 @@ impl Submission<'_> {
             };
             let new = self.new_certificates.of(&task).into_iter();
             task.certificates.extend(new.map(|certificate| (certificate.key.clone(), certificate)));
+            // The rules follow the last transaction. If the task has come back to this node, that is its own one, whatever others have
+            // announced meanwhile: it must not pay twice.
+            if let Some(own) = task.intents.iter().rposition(|intent| self.outbox.known(intent.tx).is_some()) {
+                let own = task.intents.remove(own);
+                task.intents.push(own);
+            }
             let next = self.act(&task).await;
             let for_block = matches!(next, Ok(Pause::Block));
             let pause = match next {
@@ -115,13 +120,18 @@ impl Submission<'_> {
                 }
                 // For a disputed task, this replaces the outcome.
                 Step::Close(outcome) => {
-                    let command = Command::Close { task: self.index, outcome, at: None };
-                    self.desk.ledger.propose(&command).await.map_err(text)?;
+                    let command = self.desk.ledger.read(|state| Command::ending(state, task.id(), outcome, None));
+                    approvals::log_ending(self.desk, command).await.map_err(text)?;
                     Step::Wait(Pause::Retry)
                 }
                 Step::Wait(pause) => return Ok(pause),
             };
         }
+    }
+
+    /// Whether this node has announced a transaction. Only the aggregator of an assignment epoch can announce under it.
+    fn is_own(&self, task: &Task, intent: &Intent) -> bool {
+        intent.assignment_epoch == task.assignment_epoch || self.outbox.known(intent.tx).is_some()
     }
 
     fn here(&self, task: &Task) -> Here {
@@ -134,6 +144,7 @@ impl Submission<'_> {
             final_call: desk.timeouts.final_call,
             grace: desk.setting(|settings| settings.reassign_grace),
             announced: task.intents.last().and_then(|latest| self.outbox.known(latest.tx)),
+            displaces: desk.setting(|settings| settings.ledger_version >= 4),
         }
     }
 
@@ -148,7 +159,9 @@ impl Submission<'_> {
             }
             Question::Prospect => {
                 let latest = task.intents.last().ok_or("no transaction is announced")?;
-                read.prospect = Some(self.outbox.prospect(latest.sender, latest.nonce).await.map_err(text)?);
+                read.prospect = Some(
+                    self.outbox.prospect(latest.sender, latest.nonce, self.is_own(task, latest)).await.map_err(text)?,
+                );
             }
             Question::Contract => {
                 let logic = desk.logic_of(&task.spec).ok_or(NOT_LOADED)?;
@@ -176,7 +189,7 @@ impl Submission<'_> {
         let logic = self.desk.logic_of(&task.spec).ok_or(NOT_LOADED)?;
         let submission = logic.submission().ok_or(SUBMITS_NOTHING)?;
         let head = self.desk.chain.head().await.map_err(text)?;
-        let certificates = self.certificates(task).await?;
+        let certificates = certificates(self.desk, task).await?;
         let view = self.desk.task(&task.spec);
         let decided = caught(submission.submit(&view, &certificates, is_final, head.block)).await.map_err(text)?;
         Ok(match decided {
@@ -191,48 +204,6 @@ impl Submission<'_> {
             SubmissionDecision::NotYet => Decision::NotYet,
             SubmissionDecision::Fail(reason) => Decision::Fail(reason),
         })
-    }
-
-    /// The task's certificates in the form that contracts need.
-    async fn certificates(&self, task: &Task) -> Result<Vec<SubmissionCertificate>, String> {
-        let settings = self.desk.ledger.read(|state| state.settings.clone()).ok_or("the ledger has no settings yet")?;
-        let (desk, spec, certified) = (Arc::clone(self.desk), task.spec.clone(), task.certificates.clone());
-        let work = move || -> Option<Vec<ContractParts>> {
-            let set = desk.ledger.read(|state| state.sets.get(&spec.set_digest).cloned())?;
-            let operators = desk.operator_sets.decoded(&set)?;
-            certified.values().map(|certificate| contract_parts(&operators, &spec.quorums, certificate).ok()).collect()
-        };
-        let parts = self.desk.bls_pool.run(work).await.map_err(text)?;
-        let parts = parts.ok_or("a certificate does not fit its operator set")?;
-        let mut unencoded = Vec::with_capacity(parts.len());
-        for (parts, certificate) in parts.into_iter().zip(task.certificates.values()) {
-            let form = match task.spec.table_time {
-                Some(time) => ProofForm::Table { time, message: self.message(task, certificate).await? },
-                None => {
-                    let (chain, block) = (self.desk.chain.as_ref(), task.spec.reference_block);
-                    let form = ProofForm::read(chain, settings.registry, settings.curve, &parts, block);
-                    form.await.map_err(text)?
-                }
-            };
-            unencoded.push((form, parts));
-        }
-        let encode = move || unencoded.into_iter().map(|(form, parts)| form.encode(&parts)).collect();
-        let proofs: Result<Vec<Bytes>, _> = self.desk.bls_pool.run(encode).await.map_err(text)?;
-        let certificate = |(certificate, proof): (&Certificate, Bytes)| SubmissionCertificate {
-            key: certificate.key.clone(),
-            payload: certificate.payload.clone(),
-            digest: certificate.digest,
-            quorums: task.spec.quorums.numbers.clone(),
-            proof,
-        };
-        Ok(task.certificates.values().zip(proofs.map_err(text)?).map(certificate).collect())
-    }
-
-    /// The digest that the logic gives to a certified payload. The operators signed it together with the table's time.
-    async fn message(&self, task: &Task, certificate: &Certificate) -> Result<B256, String> {
-        let logic = self.desk.logic_of(&task.spec).ok_or(NOT_LOADED)?;
-        let derived = of_certified(logic.as_ref(), &self.desk.task(&task.spec), &certificate.payload).await;
-        derived.map(|derived| derived.digest).map_err(text)
     }
 
     /// Signs a transaction with the task's answer, announces it in the ledger, and sends it.
@@ -272,18 +243,22 @@ impl Submission<'_> {
     /// Looks for a confirmed transaction that has answered the task.
     async fn receipts(&self, task: &Task) -> Result<Receipts, String> {
         let mut failed = 0;
-        for Intent { tx, .. } in &task.intents {
-            let Some(receipt) = self.desk.chain.receipt(*tx).await.map_err(text)? else { continue };
+        for intent in &task.intents {
+            let Some(receipt) = self.desk.chain.receipt(intent.tx).await.map_err(text)? else { continue };
+            let is_own = self.is_own(task, intent);
             if receipt.success {
-                if !is_confirmed(self.desk, receipt.block).await.map_err(text)? {
+                let is_young = !is_confirmed(self.desk, receipt.block).await.map_err(text)?;
+                if is_young && is_own {
                     return Ok(Receipts::Young);
                 }
-                // A faulty aggregator may have announced a transaction that does something else.
+                // A malicious aggregator may have announced a transaction that does something else.
                 if holds_answer(self.desk, task, receipt.block).await.map_err(text)? {
-                    return Ok(Receipts::Answered { tx: *tx, block: receipt.block });
+                    let answered = Receipts::Answered { tx: intent.tx, block: receipt.block };
+                    return Ok(if is_young { Receipts::Young } else { answered });
                 }
             }
-            failed += 1;
+            // It can also make its transactions fail, so they say nothing about the task.
+            failed += usize::from(is_own);
         }
         Ok(Receipts::Failed(failed))
     }

@@ -10,10 +10,11 @@ use eigenshift_types::logic::{CallError, Trigger};
 use tokio::sync::watch;
 
 use super::at_once::{AtOnce, LOOK_AGAIN};
+use super::audit::Audit;
 use super::create::{TaskCreator, TriggerError, has_room};
 use super::events::Events;
+use super::origin::EARLY;
 use crate::desk::{Backoff, Desk};
-use crate::health::Health;
 use crate::ledger::LedgerClient;
 use crate::logic::Timer;
 use crate::times::millis;
@@ -24,39 +25,39 @@ const CLOCK_STEP: Duration = Duration::from_secs(1);
 /// Longest pause between two tries of a trigger.
 pub(super) const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 
-/// How early a leader may use a timer's slot, in milliseconds. The clock of a node of release 0.1 may be wrong.
-const EARLY: u64 = 60_000;
-
 /// Creates tasks from timers and events while this node leads. `timers` are those of the node's own configuration. `reorgs`
 /// changes with each reorganisation of the chain.
-pub(crate) async fn run(
-    desk: Arc<Desk>,
-    health: Arc<Health>,
-    creator: TaskCreator,
-    timers: Vec<Timer>,
-    reorgs: watch::Sender<()>,
-) {
+pub(crate) async fn run(audit: Arc<Audit>, creator: TaskCreator, timers: Vec<Timer>, reorgs: watch::Sender<()>) {
+    let Audit { desk, health, .. } = &*audit;
+    let requests = creator.clone();
     let creator = AtOnce::new(creator);
     let mut heads = desk.chain.heads();
     let mut changes = desk.ledger.changes();
     let mut reorgs = reorgs.subscribe();
     let mut events = Events::new(Backoff::new(&desk.timeouts));
-    let mut slots = Slots { served: BTreeMap::new(), retry_at: BTreeMap::new(), backoff: Backoff::new(&desk.timeouts) };
+    let mut slots = Slots {
+        served: BTreeMap::new(),
+        retry_at: BTreeMap::new(),
+        waits_for_room: false,
+        backoff: Backoff::new(&desk.timeouts),
+    };
     loop {
         let Some(term) = desk.wait_to_lead().await else { return };
-        events.lead(term, &health);
+        events.lead(term, &audit);
         heads.mark_unchanged();
         let known = desk.ledger.read(Known::of);
         health.compare_clocks().await;
-        free_timers(&desk, health.agreed_time()).await;
-        let scanned = events.scan(&desk, &creator).await;
-        let mut pause = events.judge(&desk.counters, &health, scanned);
+        free_timers(desk, health.agreed_time()).await;
+        let scanned = events.scan(desk, &creator).await;
+        let mut pause = events.judge(&desk.counters, health, scanned);
         let logic = desk.active_logic();
         let of_logic = logic.as_ref().and_then(|logic| logic.source()).map(|source| source.timers());
+        slots.waits_for_room = false;
         for timer in &all_timers(of_logic.unwrap_or_default(), &timers) {
-            let next = slots.fire(&desk, &creator, timer, health.agreed_time()).await;
+            let next = slots.fire(desk, &creator, timer, health.agreed_time()).await;
             pause = Some(pause.map_or(next, |pause| pause.min(next)));
         }
+        requests.note_served(Some(term).filter(|_| !events.waits_for_room && !slots.waits_for_room));
         tokio::select! {
             changed = heads.changed(), if events.wants_blocks() => if changed.is_err() { return },
             Ok(()) = reorgs.changed() => events.must_go_back = true,
@@ -129,7 +130,7 @@ pub(super) fn retry_pause(error: &TriggerError, tick: Duration, backoff: &mut Ba
 }
 
 /// When the newest slot of a timer began that has a task, or a plan for one.
-fn newest_slot(state: &State, name: &str) -> Option<u64> {
+pub(super) fn newest_slot(state: &State, name: &str) -> Option<u64> {
     let starts = state.triggers.iter().chain(state.plans.keys()).filter_map(|trigger| match trigger {
         TriggerId::Timer { name: other, start } if other == name => Some(*start),
         _ => None,
@@ -138,7 +139,7 @@ fn newest_slot(state: &State, name: &str) -> Option<u64> {
 }
 
 /// A timer's slot at a time: its number, when it began, and how long to sleep until the next look.
-fn slot_at(every: Duration, unix_ms: u64) -> (u64, u64, Duration) {
+pub(super) fn slot_at(every: Duration, unix_ms: u64) -> (u64, u64, Duration) {
     let every = millis(every).max(1);
     (unix_ms / every, unix_ms - unix_ms % every, Duration::from_millis(every - unix_ms % every).min(CLOCK_STEP))
 }
@@ -150,6 +151,8 @@ struct Slots {
     served: BTreeMap<String, u64>,
     /// Monotonic time of the next try, for timers that failed.
     retry_at: BTreeMap<String, Duration>,
+    /// Whether a slot had no room for its task at the last look.
+    waits_for_room: bool,
     backoff: Backoff,
 }
 
@@ -165,6 +168,7 @@ impl Slots {
             return next;
         }
         if !room {
+            self.waits_for_room = true;
             return desk.timeouts.tick;
         }
         if let Some(left) =

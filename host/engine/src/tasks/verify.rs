@@ -2,7 +2,7 @@
 //!
 //! The ledger verifies signatures, but it calls no plugin and reads no chain. So each member asks its own plugin
 //! whether a certificate's payload gives the logged key and digest, and whether the rotation chooses the logged
-//! operator. It looks for the receipt on its own chain. If something is wrong, the member logs a complaint. If members
+//! operator. It looks for receipt and operator set on its own chain. If something is wrong, the member logs a complaint. If members
 //! disagree about the state, it logs its own digest.
 
 use std::collections::BTreeSet;
@@ -12,14 +12,17 @@ use eigenshift_ledger::command::{Command, ComplaintKind};
 use eigenshift_ledger::rotation::Choice;
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Phase, State, Task};
-use eigenshift_types::logic::{AggregateKey, ProcessError};
+use eigenshift_types::logic::{AggregateKey, Blame, CallError, ProcessError};
 use eigenshift_types::{
-    B256, BlockRef, Certificate, NodeId, OperatorSet, Outcome, ResponseKey, TaskIndex, TaskSpec, signed_digest,
+    B256, BlockRef, Certificate, NodeId, OperatorSet, Outcome, ResponseKey, TaskSpec, signed_digest,
 };
+use parking_lot::Mutex;
 
+use super::audit::Audit;
+use super::check::check_operator_set;
+use super::complaints::complain;
 use crate::blocks::{MOST_BEHIND, final_number};
 use crate::desk::Desk;
-use crate::health::Health;
 use crate::leader::rotation;
 use crate::ledger::LedgerClient;
 use crate::logic::signer::Rehearsal;
@@ -32,13 +35,10 @@ const PATIENCE: u64 = 2;
 /// A part of a task that this node checks once.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Subject {
-    Certificate(ResponseKey),
+    /// The voters may drop a certificate. The next one comes under another assignment.
+    Certificate { key: ResponseKey, assignment_epoch: u64 },
     /// After a dispute, members look for the receipt again, also for the same one.
-    Receipt {
-        tx: B256,
-        block: BlockRef,
-        assignment_epoch: u64,
-    },
+    Receipt { tx: B256, block: BlockRef, assignment_epoch: u64 },
 }
 
 /// What needs no check any more. Everything that is in the ledger at the start counts as checked.
@@ -116,19 +116,23 @@ fn subjects(task: &Task) -> impl Iterator<Item = (TaskId, Subject)> {
     let id = task.id();
     let receipt =
         receipt(task).map(|(tx, block)| Subject::Receipt { tx, block, assignment_epoch: task.assignment_epoch });
-    task.certificates.keys().cloned().map(Subject::Certificate).chain(receipt).map(move |subject| (id, subject))
+    let certificate =
+        |key: &ResponseKey| Subject::Certificate { key: key.clone(), assignment_epoch: task.assignment_epoch };
+    task.certificates.keys().map(certificate).chain(receipt).map(move |subject| (id, subject))
 }
 
 /// Starts a check for each new entry. The checks run apart, and end with the AVS.
 pub(super) struct Verifier<'a> {
     desk: &'a Arc<Desk>,
-    health: &'a Arc<Health>,
+    audit: &'a Arc<Audit>,
     checked: Checked,
+    /// Digests of operator sets that this node has found on its chain.
+    genuine_sets: Arc<Mutex<BTreeSet<B256>>>,
 }
 
 impl<'a> Verifier<'a> {
-    pub fn new(desk: &'a Arc<Desk>, health: &'a Arc<Health>) -> Self {
-        Self { desk, health, checked: desk.ledger.read(Checked::all_of) }
+    pub fn new(desk: &'a Arc<Desk>, audit: &'a Arc<Audit>) -> Self {
+        Self { desk, audit, checked: desk.ledger.read(Checked::all_of), genuine_sets: Arc::default() }
     }
 
     pub fn look(&mut self) {
@@ -149,16 +153,18 @@ impl<'a> Verifier<'a> {
 
     fn check_task(&mut self, task: &Task) {
         let desk = self.desk;
-        // The aggregator has checked its own entries before it logged them.
-        for subject in self.checked.new_subjects(task).into_iter().filter(|_| task.aggregator != desk.identity.node) {
+        // The aggregator has checked its own entries before it logged them. After an assignment, they may be those of another one.
+        let is_own = task.aggregator == desk.identity.node && task.assignment_epoch == 0;
+        for subject in self.checked.new_subjects(task).into_iter().filter(|_| !is_own) {
             match subject {
-                Subject::Certificate(key) => {
-                    if let Some(certificate) = task.certificates.get(&key) {
-                        desk.spawn(check_certificate(Arc::clone(desk), task.spec.clone(), certificate.clone()));
+                Subject::Certificate { key, .. } => {
+                    desk.spawn(check_certificate(Arc::clone(self.audit), task.clone(), key));
+                    if !self.genuine_sets.lock().contains(&task.spec.set_digest) {
+                        desk.spawn(check_set(Arc::clone(desk), Arc::clone(&self.genuine_sets), task.spec.clone()));
                     }
                 }
                 Subject::Receipt { tx, block, .. } => {
-                    desk.spawn(check_receipt(Arc::clone(desk), Arc::clone(self.health), task.clone(), tx, block));
+                    desk.spawn(check_receipt(Arc::clone(self.audit), task.clone(), tx, block));
                 }
             }
         }
@@ -166,11 +172,12 @@ impl<'a> Verifier<'a> {
 
     /// Looks again for all receipts that a reorganisation can have taken back, also for those of this node's own tasks.
     pub fn check_receipts_again(&self) {
-        let (desk, health) = (Arc::clone(self.desk), Arc::clone(self.health));
+        let desk = Arc::clone(self.desk);
+        let audit = Arc::clone(self.audit);
         self.desk.spawn(async move {
             let Ok(last_final) = final_number(&*desk.chain).await else { return };
             for (task, (tx, block)) in desk.ledger.read(|state| receipts_after(state, last_final)) {
-                desk.spawn(check_receipt(Arc::clone(&desk), Arc::clone(&health), task, tx, block));
+                desk.spawn(check_receipt(Arc::clone(&audit), task, tx, block));
             }
         });
     }
@@ -182,17 +189,58 @@ fn receipts_after(state: &State, number: u64) -> Vec<(Task, (B256, BlockRef))> {
     answered.filter(|(_, (_, block))| block.number > number).map(|(task, receipt)| (task.clone(), receipt)).collect()
 }
 
-async fn check_certificate(desk: Arc<Desk>, spec: TaskSpec, certificate: Certificate) {
-    let Some(logic) = desk.logic_of(&spec) else { return };
-    let derived = of_certified(logic.as_ref(), &desk.task(&spec), &certificate.payload).await;
-    let problem = match fault(&spec, &certificate, &derived) {
-        Some(problem) => problem,
-        None if derived.is_ok() && contradicts_observations(&desk, logic.as_ref(), &spec, &certificate).await => {
-            format!("the answer of key {} does not follow from the task's observations", certificate.key)
+/// With an invented operator set, a leader can certify its task alone, and end it before any operator has looked at it.
+async fn check_set(desk: Arc<Desk>, genuine: Arc<Mutex<BTreeSet<B256>>>, spec: TaskSpec) {
+    if check_operator_set(&desk, &spec).await.is_ok() {
+        let mut genuine = genuine.lock();
+        if genuine.len() >= ROOM {
+            genuine.clear();
         }
-        None => return,
+        genuine.insert(spec.set_digest);
+    }
+}
+
+async fn check_certificate(audit: Arc<Audit>, task: Task, key: ResponseKey) {
+    let (desk, spec) = (&audit.desk, &task.spec);
+    let Some((logic, certificate)) = desk.logic_of(spec).zip(task.certificates.get(&key)) else { return };
+    let problem = match certificate_fault(desk, logic.as_ref(), spec, certificate).await {
+        Ok(Some(problem)) => problem,
+        // Another aggregator would collect the same answer again, so one complaint is enough.
+        Ok(None)
+            if task.assignment_epoch == 0
+                && contradicts_observations(desk, logic.as_ref(), spec, certificate).await =>
+        {
+            format!("the answer of key {key} does not follow from the task's observations")
+        }
+        _ => return,
     };
-    complain(&desk, ComplaintKind::Certificate, Some(spec.index), problem).await;
+    audit.doubt(&task);
+    complain(desk, ComplaintKind::Certificate, Some(spec.index), problem).await;
+}
+
+/// What this node's plugin finds wrong with a certificate. The ledger checks only that enough stake has signed its digest, for any task.
+pub(super) async fn certificate_fault(
+    desk: &Desk,
+    logic: &dyn Callbacks,
+    spec: &TaskSpec,
+    certificate: &Certificate,
+) -> Result<Option<String>, CallError> {
+    let task = desk.task(spec);
+    let derived = of_certified(logic, &task, &certificate.payload).await;
+    if let Err(ProcessError::Call(error)) = &derived
+        && error.blame() != Blame::Plugin
+    {
+        return Err(error.clone());
+    }
+    // A certificate names no single operator and has no extension. A plugin that needs these rejects honest payloads, too.
+    if derived.is_err()
+        && let Ok(own) = answer(logic, &task, &desk.seen(spec), &Rehearsal).await
+        && let Some(own) = own.first()
+        && of_certified(logic, &task, &own.payload).await.is_err()
+    {
+        return Ok(None);
+    }
+    Ok(fault(spec, certificate, &derived))
 }
 
 /// What is wrong with a certificate, given what this node's plugin derives from its payload.
@@ -205,7 +253,10 @@ fn fault(spec: &TaskSpec, certificate: &Certificate, derived: &Result<AggregateK
                 .then(|| format!("the payload of key {key} gives key {} and digest {digest}", derived.key))
         }
         Err(ProcessError::Rejected { code, .. }) => Some(format!("the payload of key {key} is rejected: {code}")),
-        // The call of the plugin failed. That says nothing about the certificate.
+        Err(ProcessError::Call(error)) if error.blame() == Blame::Plugin => {
+            Some(format!("the payload of key {key} makes the plugin fail: {}", error.code()))
+        }
+        // The call of the plugin failed on this node. That says nothing about the certificate.
         Err(ProcessError::Call(_)) => None,
     }
 }
@@ -234,7 +285,8 @@ async fn log_digest(ledger: LedgerClient, index: u64, digest: B256) {
 }
 
 /// Looks for the receipt of a transaction that answered a task, until this node's chain should have it.
-async fn check_receipt(desk: Arc<Desk>, health: Arc<Health>, task: Task, tx: B256, block: BlockRef) {
+async fn check_receipt(audit: Arc<Audit>, task: Task, tx: B256, block: BlockRef) {
+    let Audit { desk, health, .. } = &*audit;
     let index = task.spec.index;
     let mut heads = desk.chain.heads();
     let first = heads.borrow().block.number;
@@ -244,10 +296,11 @@ async fn check_receipt(desk: Arc<Desk>, health: Arc<Health>, task: Task, tx: B25
         let head = heads.borrow_and_update().block.number;
         match desk.chain.receipt(tx).await {
             // After a reorganisation the transaction may be in another block.
-            Ok(Some(receipt)) if receipt.success => match holds_answer(&desk, &task, receipt.block).await {
+            Ok(Some(receipt)) if receipt.success => match holds_answer(desk, &task, receipt.block).await {
                 Ok(false) if head >= last && !health.is_behind().await => {
                     let problem = format!("transaction {tx} is mined, but the contract has no answer to the task");
-                    complain(&desk, ComplaintKind::Receipt, Some(index), problem).await;
+                    audit.doubt(&task);
+                    complain(desk, ComplaintKind::Receipt, Some(index), problem).await;
                     return;
                 }
                 Ok(false) => {}
@@ -263,7 +316,8 @@ async fn check_receipt(desk: Arc<Desk>, health: Arc<Health>, task: Task, tx: B25
         }
     }
     let problem = format!("transaction {tx} has no successful receipt, though this node sees block {last}");
-    complain(&desk, ComplaintKind::Receipt, Some(index), problem).await;
+    audit.doubt(&task);
+    complain(desk, ComplaintKind::Receipt, Some(index), problem).await;
 }
 
 async fn check_choice(desk: Arc<Desk>, choice: Choice, set: OperatorSet) {
@@ -273,17 +327,6 @@ async fn check_choice(desk: Arc<Desk>, choice: Choice, set: OperatorSet) {
     if let Ok(false) = rotation::agrees(rotation, &choice, &set).await {
         let problem = format!("with seed {} the plugin does not choose operator {}", choice.seed, choice.chosen);
         complain(&desk, ComplaintKind::Rotation, None, problem).await;
-    }
-}
-
-/// Logs a complaint about the current leader or an aggregator.
-pub(super) async fn complain(desk: &Desk, kind: ComplaintKind, task: Option<TaskIndex>, evidence: String) {
-    desk.counters.count("complaint", "logged");
-    tracing::warn!(?task, "complaint: {evidence}");
-    let term = desk.ledger.read(|state| state.term);
-    let complaint = Command::Complaint { term, kind, task, evidence };
-    if let Err(error) = desk.ledger.propose(&complaint).await {
-        tracing::warn!(?task, "complaint not logged: {error}");
     }
 }
 
@@ -309,7 +352,7 @@ mod tests {
         let mut checked = Checked::all_of(sim.state());
         assert!(new(&mut checked, &sim).is_empty());
         certify(&mut sim, 0, "after");
-        assert_eq!(new(&mut checked, &sim), [Subject::Certificate(key("after"))]);
+        assert_eq!(new(&mut checked, &sim), [Subject::Certificate { key: key("after"), assignment_epoch: 0 }]);
         assert!(new(&mut checked, &sim).is_empty());
     }
 
@@ -367,6 +410,6 @@ mod tests {
             [false, true, true, true]
         );
         assert!(is_wrong(Err(ProcessError::Rejected { code: "stale".to_owned(), message: String::new() })));
-        assert!(!is_wrong(Err(ProcessError::Call(eigenshift_types::logic::CallError::Busy))));
+        assert!(!is_wrong(Err(ProcessError::Call(CallError::Busy))));
     }
 }

@@ -152,7 +152,7 @@ fn a_task_of_another_block_may_have_another_digest_and_both_blocks_are_known() {
     let place = Place::new();
     let guard = place.open(true);
     let in_block = |number: u64| BlockRef { number, hash: B256::repeat_byte(9) };
-    let task = |number| GuardedTask { index: TASK, event_block: Some(in_block(number)) };
+    let task = |number| GuardedTask { index: TASK, event_block: Some(in_block(number)), trigger: None };
     guard.record(task(3), &[signed("a", 1), signed("b", 1)], &[]).unwrap();
     assert!(
         matches!(guard.record(task(4), &[signed("a", 2)], &[]), Err(GuardError::OtherBlock(block)) if block == in_block(3))
@@ -168,7 +168,11 @@ fn a_task_of_another_block_may_have_another_digest_and_both_blocks_are_known() {
 
 #[test]
 fn an_index_of_the_cluster_and_of_a_contract_has_one_digest() {
-    let event = |index| GuardedTask { index, event_block: Some(BlockRef { number: 3, hash: B256::repeat_byte(3) }) };
+    let event = |index| GuardedTask {
+        index,
+        event_block: Some(BlockRef { number: 3, hash: B256::repeat_byte(3) }),
+        trigger: None,
+    };
     let place = Place::new();
     let guard = place.open(true);
     guard.record(1, &[signed("a", 1)], &[]).unwrap();
@@ -178,6 +182,22 @@ fn an_index_of_the_cluster_and_of_a_contract_has_one_digest() {
     guard.record(event(2), &[signed("a", 1)], &[]).unwrap();
     let refused = guard.record(2, &[signed("a", 2)], &[]);
     assert!(matches!(refused, Err(GuardError::Equivocation { .. })), "{refused:?}");
+}
+
+#[test]
+fn an_event_is_answered_under_one_index_also_after_a_restart() {
+    let event_block = Some(BlockRef { number: 3, hash: B256::repeat_byte(3) });
+    let event = |index| GuardedTask { index, event_block, trigger: Some(B256::repeat_byte(9)) };
+    let place = Place::new();
+    let guard = place.open(true);
+    guard.record(event(1), &[signed("a", 1)], &[]).unwrap();
+    guard.record(event(1), &[signed("b", 2)], &[]).unwrap();
+    guard.close();
+    let guard = place.open(false);
+    assert_eq!([1, 2].map(|index| guard.other_task(event(index)).unwrap()), [None, Some(1)]);
+    let refused = guard.record(event(2), &[signed("a", 3)], &[]);
+    assert!(matches!(refused, Err(GuardError::Equivocation { .. })), "{refused:?}");
+    assert_eq!(guard.signed(event(2)).unwrap(), []);
 }
 
 #[test]

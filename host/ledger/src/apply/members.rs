@@ -1,24 +1,18 @@
-//! Rules for members, settings, rotation and complaints.
-
-use std::collections::{BTreeMap, BTreeSet};
+//! Rules for members, settings and rotation.
 
 use alloy_primitives::B256;
-use eigenshift_types::{NodeId, NodeSignature, OperatorId, Outcome, SignedJoin, TaskIndex};
+use eigenshift_types::{NodeId, NodeSignature, OperatorId, SignedJoin};
 
-use super::tasks::dispute_stakes;
-use super::{ACCEPTED, Context, agreed, check_text, end_turn, operator_of, replace_leader};
-use crate::command::{Bootstrap, Claim, ComplaintKind, Obstacle, SignedCommand};
+use super::{ACCEPTED, Context, agreed, check_text, end_turn, operator_of};
+use crate::command::{Bootstrap, Claim, Obstacle, SignedCommand};
 use crate::machine::Halt;
 use crate::reply::{Accepted, Refusal, Reply};
 use crate::rotation::{self, Choice};
 use crate::settings::{Mode, Settings};
-use crate::state::{Cluster, Complaints, Member, Phase, State, push_bounded};
+use crate::state::{Cluster, Member, State, push_bounded};
 use crate::window::Window;
 
 const MAX_CHALLENGES: usize = 4096;
-const MAX_COMPLAINTS: usize = 64;
-/// Complaints of one member that nobody else supports. Without this limit, one member could push out all others.
-const MAX_ALONE: usize = 8;
 const MAX_URL: usize = 512;
 const MAX_MEMBERS: usize = 1024;
 
@@ -114,6 +108,11 @@ pub(super) fn add(
     }
     // An operator has one member. If it joins again, the new node replaces the old one.
     let replaced = state.member_of(message.operator).map(|(node, _)| node);
+    // Approvals do not expire. A leader could keep those of an abandoned join, and use them to remove the operator's present node.
+    if state.version() >= 4 && state.member_of(message.operator).is_some_and(|(_, present)| present.supersedes(message))
+    {
+        return Err(Refusal::InvalidJoin { why: "the operator's present node has joined at a later block" });
+    }
     let same_key = |member: &Member| *member.key() == message.node_key;
     if state.members.iter().any(|(node, member)| Some(*node) != replaced && same_key(member)) {
         return Err(Refusal::InvalidJoin { why: "another operator's node has the same key" });
@@ -305,62 +304,4 @@ pub(super) fn check_approvals(
         return Err(Refusal::NotApproved { have, need });
     }
     Ok(())
-}
-
-pub(super) fn complain(
-    state: &mut State,
-    context: Context,
-    term: u64,
-    kind: ComplaintKind,
-    task: Option<TaskIndex>,
-    evidence: String,
-) -> Result<Reply, Refusal> {
-    if term > context.term {
-        return Err(Refusal::InvalidComplaint { why: "its term has not begun" });
-    }
-    check_text(&evidence, "the evidence")?;
-    if task.is_some_and(|task| !state.tasks.contains_key(&task)) {
-        return Err(Refusal::InvalidComplaint { why: "its task is not known" });
-    }
-    let same = |known: &Complaints| (known.term, known.kind, known.task) == (term, kind, task);
-    if !state.complaints.iter().any(same) {
-        let is_alone = |known: &Complaints| known.by.len() == 1 && known.by.contains_key(&context.author);
-        if state.complaints.iter().filter(|known| is_alone(known)).count() >= MAX_ALONE {
-            let oldest = state.complaints.iter().position(is_alone);
-            oldest.and_then(|oldest| state.complaints.remove(oldest));
-        }
-        push_bounded(&mut state.complaints, Complaints { term, kind, task, by: BTreeMap::new() }, MAX_COMPLAINTS);
-    }
-    let Some(complaints) = state.complaints.iter_mut().find(|known| same(known)) else { return Ok(ACCEPTED) };
-    complaints.by.insert(context.author, evidence);
-    let voters = complaints.by.keys().filter(|node| state.voters.contains(node)).count();
-    let most_agree = voters * 2 > state.voters.len();
-    match kind {
-        ComplaintKind::Receipt => dispute(state, context, task),
-        ComplaintKind::OperatorSet if most_agree => task.into_iter().for_each(|task| dispute_stakes(state, task)),
-        _ => {}
-    }
-    let accuses_leader = matches!(kind, ComplaintKind::Withholding | ComplaintKind::OperatorSet);
-    if accuses_leader && most_agree && term == context.term {
-        replace_leader(state);
-    }
-    Ok(ACCEPTED)
-}
-
-/// Marks a task as disputed if more than half the members complained, in any term, that they do not see its receipt.
-/// The member whose complaint completes the majority becomes the aggregator and submits again. This member is known to
-/// be up, and it does not see the receipt either.
-fn dispute(state: &mut State, context: Context, task: Option<TaskIndex>) {
-    let about = |known: &&Complaints| known.kind == ComplaintKind::Receipt && known.task == task;
-    let by: BTreeSet<&NodeId> = state.complaints.iter().filter(about).flat_map(|known| known.by.keys()).collect();
-    let members = by.into_iter().filter(|node| state.members.contains_key(node)).count();
-    let Some(index) = task else { return };
-    let Some(task) = state.tasks.get_mut(&index) else { return };
-    let finalized = matches!(task.phase, Phase::Closed(Outcome::Finalized { .. }));
-    if finalized && !task.disputed && members * 2 > state.members.len() {
-        task.disputed = true;
-        task.aggregator = context.author;
-        task.assignment_epoch = task.assignment_epoch.saturating_add(1);
-        state.unsettled.insert(index);
-    }
 }

@@ -8,6 +8,7 @@
 //! is recorded as a fault.
 
 pub mod bundles;
+mod complaints;
 mod members;
 pub(crate) mod tasks;
 
@@ -18,7 +19,7 @@ use crate::command::{Command, SignedCommand};
 use crate::machine::{Cache, Halt, LedgerEntry, Payload};
 use crate::reply::{Accepted, Refusal, Reply};
 use crate::rotation;
-use crate::settings::{LEDGER_VERSION, Mode, Order, Settings};
+use crate::settings::{Mode, Order, Settings};
 use crate::state::{Cluster, State};
 use crate::window::Seen;
 
@@ -101,7 +102,7 @@ fn signed_command(
         };
     };
     let (id, epoch) = (cluster.id, cluster.epoch);
-    let version = state.settings.as_ref().map_or(LEDGER_VERSION, |settings| settings.ledger_version);
+    let version = state.version();
     let Some(author) = state.members.get_mut(&signed.author) else {
         return Ok(Refusal::UnknownAuthor { author: signed.author }.into());
     };
@@ -153,7 +154,7 @@ fn apply(
         Command::Rotate => members::rotate(state, context),
         Command::Turn { seed, operator } => members::turn(state, context, seed, operator),
         Command::Complaint { term, kind, task, evidence } => {
-            members::complain(state, context, term, kind, task, evidence)
+            complaints::complain(state, context, term, kind, task, evidence)
         }
         Command::OperatorSet(set) => tasks::operator_set(state, cache, context, *set),
         Command::PlanTask(plan) => tasks::plan(state, context, *plan),
@@ -167,7 +168,8 @@ fn apply(
             tasks::certify(state, cache, context, assignment_epoch, *certificate)
         }
         Command::Intent(intent) => tasks::intent(state, context, intent),
-        Command::Close { task, outcome, at } => tasks::close(state, context, task, outcome, at),
+        Command::Close { task, outcome, at } => tasks::close(state, context, task, outcome, at, &[]),
+        Command::EndTask(end) => tasks::end_task(state, context, *end),
         Command::BundleReady { digest } => bundles::report(state, context, digest, None),
         Command::BundleRefused { digest, why } => bundles::report(state, context, digest, Some(why)),
         Command::ProposeBundle(bundle) => bundles::propose(state, context, *bundle),
@@ -232,14 +234,8 @@ fn pass_over_unfit(state: &mut State) {
         }
     }
     if !state.rotation.is_moving() && !state.is_fit(state.leader) {
-        state.rotation.due = next_voter(state);
+        state.rotation.due = state.next_voter();
     }
-}
-
-/// The fit voter after the leader.
-fn next_voter(state: &State) -> Option<NodeId> {
-    let fit = || state.voters.iter().filter(|voter| state.is_fit(**voter) && **voter != state.leader);
-    fit().find(|voter| **voter > state.leader).or(fit().next()).copied()
 }
 
 /// Ends the turn of a leader that most voters accuse.
@@ -250,7 +246,7 @@ fn replace_leader(state: &mut State) {
     if leadership_rotates(state) {
         end_turn(state, B256::ZERO);
     } else {
-        state.rotation.due = next_voter(state);
+        state.rotation.due = state.next_voter();
     }
 }
 

@@ -5,12 +5,12 @@ use eigenshift_types::logic::Trigger;
 use eigenshift_types::{BlockRef, Certificate, NodeId, NodeSignature, OperatorSet, Outcome, Quorums, TaskIndex};
 
 use super::members::check_approvals;
-use super::{ACCEPTED, Context, agreed, check_text, end_turn};
-use crate::command::{Claim, ComplaintKind, CreateTask, Intent, PlanTask};
+use super::{ACCEPTED, Context, agreed, check_text, end_turn, operator_of};
+use crate::command::{Claim, ComplaintKind, CreateTask, EndTask, Intent, PlanTask};
 use crate::machine::Cache;
 use crate::reply::{Accepted, Refusal, Reply};
 use crate::rotation::{self, RingMember};
-use crate::settings::{Expiry, Mode, Policy, Settings};
+use crate::settings::{Expiry, Mode, Order, Policy, Settings};
 use crate::state::{Fault, MAX_ANNOUNCED, MAX_INDEX_STEP, Phase, PlannedTask, State, Task, TriggerId, push_bounded};
 
 const MAX_PLANS: usize = 64;
@@ -145,6 +145,10 @@ fn check_quorums(settings: &Settings, quorums: &Quorums) -> Result<(), Refusal> 
     if thresholds.any(|(threshold, lowest)| threshold < lowest || *threshold > 100) {
         return Err(Refusal::InvalidTask { why: "a threshold is below that of the cluster settings, or above 100" });
     }
+    // With a higher threshold, a leader could make its own signature indispensable.
+    if settings.ledger_version >= 4 && quorums.thresholds != settings.quorums.thresholds {
+        return Err(Refusal::InvalidTask { why: "its thresholds are not those of the cluster settings" });
+    }
     Ok(())
 }
 
@@ -156,6 +160,11 @@ pub(super) fn create(state: &mut State, context: Context, create: CreateTask) ->
         return Err(Refusal::HandOverDue);
     }
     check_trigger(state, &trigger, cluster.service.chain_id)?;
+    let is_elsewhere =
+        matches!(trigger, TriggerId::Event { block_hash, .. } if block_hash != spec.reference_block.hash);
+    if settings.ledger_version >= 4 && is_elsewhere {
+        return Err(Refusal::InvalidTask { why: "its event is not in its reference block" });
+    }
     let index = spec.index;
     let moved = moved_task(state, index, &trigger);
     let is_event = matches!(trigger, TriggerId::Event { .. });
@@ -235,13 +244,18 @@ fn moved_task<'a>(state: &'a State, index: TaskIndex, trigger: &TriggerId) -> Op
         (TriggerId::Event { block_hash: before, .. }, TriggerId::Event { block_hash: now, .. }) if before != now => {
             Some(known)
         }
-        // The task had wrong stakes, so its event may fire again.
+        // The voters have rejected the task, so its event may fire again.
         (before, now) if before == now => {
             Some(known).filter(|known| matches!(known.phase, Phase::Closed(Outcome::Failed { .. })))
         }
-        // The contract numbers the tasks of its events. The cluster gave the same index to a task that nobody answered.
+        // The contract numbers the tasks of its events, and the cluster gave the same index to another task. From version 4 on, not even a
+        // certificate holds the index: a leader can copy one from any task.
         (TriggerId::Timer { .. } | TriggerId::Request { .. }, TriggerId::Event { .. }) => {
-            Some(known).filter(|known| !known.is_live() && known.certificates.is_empty())
+            Some(known).filter(|known| !known.is_live() && (known.certificates.is_empty() || state.version() >= 4))
+        }
+        // The voters have rejected a task that took the index of another event in the same block.
+        (before, TriggerId::Event { .. }) if state.version() >= 4 && !state.is_used(before) => {
+            Some(known).filter(|known| matches!(known.phase, Phase::Closed(Outcome::Failed { .. })))
         }
         _ => None,
     }
@@ -360,6 +374,7 @@ pub(super) fn certify(
 }
 
 pub(super) fn intent(state: &mut State, context: Context, intent: Intent) -> Result<Reply, Refusal> {
+    let version = state.version();
     let task = unsettled_mut(state, intent.task)?;
     check_assignment(task, context, intent.assignment_epoch)?;
     if !task.submits {
@@ -378,7 +393,10 @@ pub(super) fn intent(state: &mut State, context: Context, intent: Intent) -> Res
         });
     }
     if task.intents.len() >= MAX_ANNOUNCED {
-        return Err(Refusal::InvalidIntent { why: "64 transactions were announced for this task, which is the limit" });
+        // From version 4 on, a former aggregator cannot use up the limit of the next one.
+        let former = task.intents.iter().position(|known| known.assignment_epoch != intent.assignment_epoch);
+        let why = "64 transactions were announced for this task, which is the limit";
+        task.intents.remove(former.filter(|_| version >= 4).ok_or(Refusal::InvalidIntent { why })?);
     }
     task.intents.push(intent);
     if task.is_live() {
@@ -395,15 +413,40 @@ fn check_announced(task: &Task, tx: B256) -> Result<(), Refusal> {
     }
 }
 
+pub(super) fn end_task(state: &mut State, context: Context, end: EndTask) -> Result<Reply, Refusal> {
+    let EndTask { task: index, created_at, outcome, at, approvals } = end;
+    if state.tasks.get(&index).is_some_and(|task| task.created_at != created_at) {
+        return Err(Refusal::TaskEnded { index });
+    }
+    close(state, context, index, outcome, at, &approvals)
+}
+
+/// From version 4 on, a task ends without an answer only if most voters approve.
+fn check_end(
+    state: &State,
+    index: TaskIndex,
+    outcome: &Outcome,
+    approvals: &[(NodeId, NodeSignature)],
+) -> Result<(), Refusal> {
+    match (state.tasks.get(&index), outcome) {
+        (Some(task), Outcome::Expired | Outcome::Failed { .. }) if state.version() >= 4 => {
+            check_approvals(state, Claim::Unanswered(task.id()), approvals)
+        }
+        _ => Ok(()),
+    }
+}
+
 pub(super) fn close(
     state: &mut State,
     context: Context,
     index: TaskIndex,
     outcome: Outcome,
     at: Option<BlockRef>,
+    approvals: &[(NodeId, NodeSignature)],
 ) -> Result<Reply, Refusal> {
     let expiry = agreed(state)?.0.expiry;
     if state.tasks.get(&index).is_some_and(|task| task.disputed) {
+        check_end(state, index, &outcome, approvals)?;
         return settle(state, context, index, outcome);
     }
     let task = live(state, index)?;
@@ -432,6 +475,7 @@ pub(super) fn close(
             check_text(reason, "the reason")?;
         }
     }
+    check_end(state, index, &outcome, approvals)?;
     end(state, index, outcome);
     Ok(ACCEPTED)
 }
@@ -460,21 +504,52 @@ fn settle(state: &mut State, context: Context, index: TaskIndex, outcome: Outcom
     Ok(ACCEPTED)
 }
 
-/// Ends a task whose operator set is not that of the chain, as most voters say. Its certificates prove nothing. A contract
-/// has checked the stakes itself. If the task is open, its trigger may fire again, so that the next leader makes a right one.
-pub(super) fn dispute_stakes(state: &mut State, index: TaskIndex) {
+/// Fails a task that most voters find invalid. Its certificates prove nothing. Its trigger may fire again, so that the next leader makes a
+/// valid task. Up to version 3, that holds only for a live task, and a finalized one stays as it is.
+pub(super) fn reject(state: &mut State, index: TaskIndex, reason: &str) {
+    let version = state.version();
     let Some(task) = state.tasks.get_mut(&index) else { return };
-    let outcome = Outcome::Failed { reason: "most voters read other stakes on the chain".to_owned() };
+    let outcome = Outcome::Failed { reason: reason.to_owned() };
+    let trigger = task.trigger.clone();
     match &task.phase {
-        Phase::Closed(Outcome::Done) => task.phase = Phase::Closed(outcome),
-        Phase::Closed(_) => {}
+        Phase::Closed(Outcome::Done) => {
+            task.phase = Phase::Closed(outcome);
+            if version < 4 {
+                return;
+            }
+        }
+        // A leader can finalize its task with any transaction before the complaints arrive.
+        Phase::Closed(Outcome::Finalized { .. }) if version >= 4 => {
+            task.disputed = false;
+            task.phase = Phase::Closed(outcome);
+            state.unsettled.remove(&index);
+        }
+        Phase::Closed(_) => return,
         Phase::Open | Phase::Submitting => {
-            let trigger = task.trigger.clone();
-            state.triggers.retain(|known| *known != trigger);
             record_end(state, index, outcome);
             forget_old_tasks(state);
         }
     }
+    state.triggers.retain(|known| *known != trigger);
+}
+
+/// Opens a task again without its certificates, because most voters find its result false. The next operator collects the responses.
+pub(super) fn reopen(state: &mut State, index: TaskIndex) {
+    let Some(task) = state.tasks.get(&index) else { return };
+    if matches!(task.phase, Phase::Closed(Outcome::Expired | Outcome::Failed { .. })) {
+        return;
+    }
+    let ring = state.sets.get(&task.spec.set_digest).map(|set| rotation::ring(state, set, Mode::Assignment));
+    let next =
+        rotation::next(&ring.unwrap_or_default(), operator_of(state, task.aggregator), Order::RoundRobin, B256::ZERO);
+    let Some(task) = state.tasks.get_mut(&index) else { return };
+    task.certificates.clear();
+    task.phase = Phase::Open;
+    task.disputed = false;
+    task.aggregator = next.map_or(task.aggregator, |next| next.node);
+    task.assignment_epoch = task.assignment_epoch.saturating_add(1);
+    state.ended.retain(|known| *known != index);
+    state.unsettled.insert(index);
 }
 
 fn record_end(state: &mut State, index: TaskIndex, outcome: Outcome) {

@@ -75,7 +75,7 @@ fn close(outcome: Outcome) -> Command {
 #[test]
 fn every_command() {
     let sim = Sim::new(Mode::Leadership);
-    let settings = Settings::new(Address::repeat_byte(9));
+    let settings = Settings { ledger_version: 2, ..Settings::new(Address::repeat_byte(9)) };
     let approvals = vec![(NodeId(3), NodeSignature::default())];
     let finalized = Outcome::Finalized { tx: B256::repeat_byte(1), block: block(2) };
     let (node, bundle) = (NodeId(3), B256::repeat_byte(0xb1));
@@ -162,7 +162,7 @@ fn every_reply() {
 #[test]
 fn settings() {
     let changed = |change: fn(&mut Settings)| {
-        let mut settings = Settings::new(Address::repeat_byte(9));
+        let mut settings = Settings { ledger_version: 2, ..Settings::new(Address::repeat_byte(9)) };
         change(&mut settings);
         settings
     };

@@ -18,3 +18,4 @@ mod reorganisations;
 mod table;
 mod takeover;
 mod units;
+mod version_4;

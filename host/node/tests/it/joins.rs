@@ -28,7 +28,7 @@ impl Door {
 
     async fn challenge(&self) -> Challenge {
         let path = self.cluster.path("join/challenge");
-        let answer = post(&self.cluster.env, &self.url, &path, &()).await;
+        let answer = post(&self.cluster.env, &self.url, &path, &serde_json::json!({ "ledger": 4 })).await;
         assert_eq!(answer.status, 200, "{answer:?}");
         serde_json::from_value(answer.body).unwrap()
     }

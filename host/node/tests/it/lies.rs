@@ -1,17 +1,21 @@
 //! A leader that logs lies costs the others one task at most.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_engine::Timer;
 use eigenshift_ledger::command::{Cause, ComplaintKind, CreateTask, PlanTask};
 use eigenshift_ledger::settings::{Expiry, Order};
-use eigenshift_ledger::{Command, State, TriggerId};
+use eigenshift_ledger::{Command, Settings, State, TriggerId};
 use eigenshift_node::{Approval, Logic};
 use eigenshift_plugin::Grants;
+use eigenshift_testing::cluster::logic::Probe;
 use eigenshift_testing::cluster::rounds::wait_active;
 use eigenshift_testing::cluster::versions::version;
 use eigenshift_testing::cluster::{Cluster, Plan, keep_leader, until, wait};
-use eigenshift_types::logic::{CallError, Transaction, Trigger, TriggerPlan};
-use eigenshift_types::{Address, B256, BlockRef, Bytes, Outcome, Stake, TaskSpec, U256};
+use eigenshift_types::logic::{CallError, NewTask, Transaction, Trigger, TriggerPlan};
+use eigenshift_types::{Address, B256, BlockRef, Bytes, NodeSignature, Outcome, Stake, TaskSpec, U256};
+use futures::FutureExt;
 
 use crate::approvals::approve;
 use crate::swap::{deploy, two_of_three};
@@ -123,7 +127,7 @@ async fn nobody_answers_a_task_of_an_event_that_did_not_happen() {
     let trigger = TriggerId::Event { chain_id, block_hash, tx: B256::ZERO, log_index: 0 };
     let leader = cluster.leader().await;
     lie(&cluster, leader, Command::CreateTask(Box::new(CreateTask { trigger, spec, submits: false }))).await;
-    assert_eq!(cluster.ended(index + 1).await.1, Outcome::Expired);
+    assert!(matches!(cluster.ended(index + 1).await.1, Outcome::Failed { .. }));
     cluster.end().await;
 }
 
@@ -161,7 +165,12 @@ async fn nobody_answers_a_task_with_invented_stakes_and_the_leader_is_accused() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_next_leader_lets_a_timer_fire_although_a_liar_has_used_its_time() {
-    let cluster = Cluster::start(Plan { settings: keep_leader, ..Plan::of(3) }).await;
+    // From ledger version 4 on, the voters reject the task, which frees the slot, too.
+    let settings = |settings: &mut Settings| {
+        keep_leader(settings);
+        (settings.ledger_version, settings.expiry) = (3, Expiry::Ms(2_000));
+    };
+    let cluster = Cluster::start(Plan { settings, ..Plan::of(3) }).await;
     let index = cluster.request("first", *b"x").await;
     let mut spec = cluster.ended(index).await.0.spec;
     spec.index += 1;
@@ -170,10 +179,9 @@ async fn the_next_leader_lets_a_timer_fire_although_a_liar_has_used_its_time() {
     let leader = cluster.leader().await;
     let create = CreateTask { trigger: slot.clone(), spec, submits: false };
     lie(&cluster, leader, Command::CreateTask(Box::new(create))).await;
-    cluster.ended(index + 1).await;
-    assert!(cluster.handle(leader).read(|state| state.is_used(&slot)));
     cluster.handle(leader).rotate().await.unwrap();
     wait(cluster.handle(leader), "the time is free again", |state| (!state.is_used(&slot)).then_some(())).await;
+    assert!(cluster.handle(leader).read(|state| state.tasks.values().any(|task| task.trigger == slot)));
     cluster.end().await;
 }
 
@@ -214,7 +222,11 @@ async fn no_bundle_becomes_active_by_invented_stakes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_task_ends_when_none_of_64_transactions_is_mined() {
     let plan = Plan {
-        settings: keep_leader,
+        // On version 4, the voters would find that another aggregator can still answer it.
+        settings: |settings| {
+            keep_leader(settings);
+            settings.ledger_version = 3;
+        },
         submits: true,
         timeouts: |patience| patience.retry_most = Duration::from_millis(200),
         ..Plan::of(3)
@@ -270,5 +282,49 @@ async fn the_leader_gives_another_operators_planned_transaction_time_to_be_mined
     lie(&cluster, 0, Command::PlanTask(Box::new(plan))).await;
     cluster.blocks(10).await;
     assert_eq!(probe.triggers(), []);
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_voter_that_replies_at_once_with_a_false_signature_stops_no_join() {
+    let mut cluster = Cluster::start(Plan { settings: keep_leader, running: 3, ..Plan::of(4) }).await;
+    let malicious = cluster.handle((cluster.leader().await + 1) % 3);
+    let signature = serde_json::to_vec(&NodeSignature::default()).unwrap();
+    malicious.group().on_ask(Arc::new(move |_, _, _| std::future::ready(Ok(signature.clone().into())).boxed()));
+    cluster.run(3, cluster.native(3)).await;
+    cluster.wait_voters(4).await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn requests_get_at_most_every_second_place_while_a_timer_waits() {
+    let mut cluster = Cluster::prepare(&Plan { settings: keep_leader, ..Plan::of(1) }).await;
+    let probe = Probe::new(false).timed();
+    let task = NewTask { index: None, request: Bytes::new(), keys_expected: 1 };
+    probe.on_triggers(move |_| Some(Ok(TriggerPlan::Create(task.clone()))));
+    // Its next slot has begun whenever a place becomes free.
+    let timer = Timer { name: "always".to_owned(), every: Duration::from_millis(1) };
+    cluster.operators[0].setup = Box::new(move |setup| setup.options.timers = vec![timer.clone()]);
+    cluster.operators[0].probe = probe.clone();
+    probe.hold_answers();
+    cluster.run(0, cluster.native(0)).await;
+    let handle = cluster.handle(0);
+    let requests = (0..3).map(|number| handle.request_task(number.to_string(), Bytes::new()));
+    let work = async {
+        // Each task stays open until the leader has seen that the timer has no room.
+        for index in 0.. {
+            wait(handle, "a task", |state| state.live_task(index).map(drop)).await;
+            let looks = probe.timer_looks();
+            until("the leader looks at its timers", || probe.timer_looks() > looks + 1).await;
+            cluster.expire(index).await;
+        }
+    };
+    tokio::select! {
+        _ = futures::future::join_all(requests) => {}
+        () = work => {}
+    }
+    let is_request = |trigger: &TriggerId| matches!(trigger, TriggerId::Request { .. });
+    let kinds: Vec<bool> = handle.read(|state| state.triggers.iter().map(is_request).collect());
+    assert!(kinds.contains(&true) && kinds.windows(2).all(|pair| pair != [true, true]), "{kinds:?}");
     cluster.end().await;
 }

@@ -223,16 +223,3 @@ async fn an_aggregator_gives_its_certificate_up_when_the_task_is_anothers() {
     assert!(count("certificate-not-logged", "will-retry") <= 1);
     cluster.end().await;
 }
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_leaves_an_idle_leader_that_does_not_take_its_request_for_another_one() {
-    let Rig { cluster, links, clocks, leader, third, .. } = Rig::start(false).await;
-    links[third].set(&[cluster.node(leader).raft_url()]);
-    let has_left = || {
-        clocks[third].skip(Duration::from_secs(10));
-        cluster.handle(third).counters().get("leader", "left") > 0
-    };
-    until("the member leaves", has_left).await;
-    links[third].set(&[]);
-    cluster.end().await;
-}

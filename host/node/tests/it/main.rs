@@ -31,6 +31,7 @@ mod joins;
 mod lies;
 mod links;
 mod native;
+mod origins;
 mod pauses;
 mod plans;
 mod responses;

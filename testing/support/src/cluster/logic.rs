@@ -65,6 +65,7 @@ pub struct Probe {
     may_decide: watch::Sender<bool>,
     /// Whether the logic panics when the node asks for its timers.
     panics: watch::Sender<bool>,
+    timer_looks: watch::Sender<u32>,
 }
 
 impl Probe {
@@ -86,6 +87,7 @@ impl Probe {
             triggers: Arc::default(),
             may_decide: watch::Sender::new(true),
             panics: watch::Sender::new(false),
+            timer_looks: watch::Sender::new(0),
         }
     }
 
@@ -107,6 +109,11 @@ impl Probe {
 
     pub fn on_triggers(&self, script: impl Fn(&Trigger) -> Option<Result<TriggerPlan, CallError>> + Send + 'static) {
         *self.script.lock() = Box::new(script);
+    }
+
+    /// How often the node has asked for the timers. A leader does so in each pass over its triggers.
+    pub fn timer_looks(&self) -> u32 {
+        *self.timer_looks.borrow()
     }
 
     pub fn triggers(&self) -> Vec<Trigger> {
@@ -273,6 +280,7 @@ impl Callbacks for Probe {
 impl TaskSource for Probe {
     fn timers(&self) -> Vec<Timer> {
         assert!(!self.panics.send_replace(false), "as the test asked");
+        self.timer_looks.send_modify(|looks| *looks += 1);
         Vec::new()
     }
 

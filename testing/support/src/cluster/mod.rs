@@ -18,6 +18,7 @@ use eigenshift_engine::answers::Answer;
 use eigenshift_engine::logic::Callbacks;
 use eigenshift_engine::{AvsHandle, Timeouts, Timer, Triggered};
 use eigenshift_env::{Clock, Env};
+use eigenshift_ledger::command::Claim;
 use eigenshift_ledger::settings::{Expiry, Policy, RotationSettings};
 use eigenshift_ledger::{Command, Phase, Settings, State, Task};
 use eigenshift_node::local::{deploy_registry, loopback, register_operators, setup};
@@ -485,10 +486,21 @@ impl Cluster {
         seen.unwrap()
     }
 
-    /// Has the leader close an open task as expired. A short expiry would race with the work that the test waits for.
+    /// Has the leader close an open task as expired, with the signatures of all members. A short expiry would race with the work that the
+    /// test waits for.
     pub async fn expire(&self, index: TaskIndex) {
-        let close = Command::Close { task: index, outcome: Outcome::Expired, at: None };
-        self.handle(self.leader().await).propose(&close).await.unwrap();
+        let leader = self.handle(self.leader().await);
+        let id = leader.read(|state| state.tasks[&index].id());
+        let mut command = leader.read(|state| Command::ending(state, id, Outcome::Expired, None));
+        if let Command::EndTask(end) = &mut command {
+            let approve = |number: usize| {
+                let identity = self.handle(number).identity();
+                let key = eigenshift_node::identity::node_key(&self.env, &self.operators[number].directory).unwrap();
+                (identity.node, key.sign(&Claim::Unanswered(id).approval(identity.cluster, identity.epoch)))
+            };
+            end.approvals = self.live().map(approve).collect();
+        }
+        leader.propose(&command).await.unwrap();
     }
 
     /// Asks all members what they did with a task, until `holds` accepts their replies. Returns those.

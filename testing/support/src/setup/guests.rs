@@ -33,7 +33,7 @@ const GUESTS: &[Guest] = &[
     Guest {
         name: "http-bridge",
         imports: &["config", "http", "log"],
-        unused: &[],
+        unused: &["chain"],
         exports: &["task-lifecycle"],
         leftover: None,
     },

@@ -30,6 +30,7 @@ impl Aggregator {
             final_call: Duration::from_secs(5),
             grace: 5,
             announced: None,
+            displaces: false,
         };
         Self {
             task: sim.state().tasks.get(&0).unwrap().clone(),
@@ -42,7 +43,7 @@ impl Aggregator {
     /// This node has announced a transaction, whose receipt is not there yet.
     fn submitting() -> Self {
         let mut new = Self::new();
-        let intent = eigenshift_ledger::command::Intent {
+        let intent = Intent {
             task: 0,
             assignment_epoch: 0,
             sender: alloy_primitives::Address::ZERO,
@@ -240,6 +241,9 @@ fn transactions_in_vain_come_to_an_end() {
     let intent = lost.task.intents.last().unwrap().clone();
     lost.task.intents = vec![intent; MAX_ANNOUNCED];
     fails_with(lost.next(), "none of 64 announced transactions was mined");
+    lost.task.assignment_epoch += 1;
+    lost.here.displaces = true;
+    assert_eq!(lost.next(), NEW, "they are those of a former aggregator");
 }
 
 #[test]

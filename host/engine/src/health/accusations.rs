@@ -1,0 +1,242 @@
+//! Which leaders this node accuses, and which ones the voters have suspended. These rules are pure. Times are monotonic.
+//!
+//! An accusation names a member, not a term, and nothing in the ledger ends it. So a leader escapes it neither by a new election, nor by
+//! marking its successors down, nor by dropping complaints. It ends when the member lets others lead.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use eigenshift_types::NodeId;
+
+/// Looks for which the leader is remembered.
+const MAX_LOOKS: usize = 128;
+
+struct Accusation {
+    why: String,
+    /// When the newest evidence came.
+    raised: Duration,
+    /// For how long the member has led since the first evidence.
+    led: Duration,
+    /// For how long members that are not accused have led since the newest evidence.
+    others_led: Duration,
+}
+
+pub(crate) struct Accusations {
+    own: NodeId,
+    /// [`Timeouts::overdue`](crate::Timeouts::overdue). All times here are multiples of it.
+    unit: Duration,
+    /// Members that can be accused at a time: fewer than half of the voters, so that another one can be elected.
+    capacity: usize,
+    /// Who led at the last looks, oldest first.
+    leaders: VecDeque<(Duration, Option<NodeId>)>,
+    open: BTreeMap<NodeId, Accusation>,
+    /// Since when members are suspended.
+    suspended: BTreeMap<NodeId, Duration>,
+    /// The leader that each other voter has last proposed to leave, and when.
+    opposed: BTreeMap<NodeId, (NodeId, Duration)>,
+}
+
+impl Accusations {
+    pub fn new(own: NodeId, unit: Duration) -> Self {
+        Self {
+            own,
+            unit,
+            capacity: 1,
+            leaders: VecDeque::new(),
+            open: BTreeMap::new(),
+            suspended: BTreeMap::new(),
+            opposed: BTreeMap::new(),
+        }
+    }
+
+    /// Notes who leads now.
+    pub(super) fn see(&mut self, leader: Option<NodeId>, voters: usize, now: Duration) {
+        let (last_look, former) = self.leaders.back().copied().unwrap_or((now, None));
+        let elapsed = now.saturating_sub(last_look);
+        self.capacity = (voters.saturating_sub(1) / 2).max(1);
+        if self.leaders.len() >= MAX_LOOKS {
+            self.leaders.pop_front();
+        }
+        self.leaders.push_back((now, leader));
+        self.suspended.retain(|_, since| now.saturating_sub(*since) < self.unit * 5);
+        self.opposed.retain(|_, (_, at)| now.saturating_sub(*at) < self.unit);
+        if let Some(leader) = leader {
+            match self.open.get_mut(&leader) {
+                Some(accusation) => accusation.led += elapsed,
+                None => self.open.values_mut().for_each(|accusation| accusation.others_led += elapsed),
+            }
+            if former != Some(leader) && self.suspended.contains_key(&leader) {
+                self.accuse(leader, "it leads although it is suspended", now);
+            }
+        }
+        self.open.retain(|_, accusation| {
+            accusation.others_led < self.unit / 6 && now.saturating_sub(accusation.raised) < self.unit * 3
+        });
+    }
+
+    pub fn accuse(&mut self, node: NodeId, why: &str, now: Duration) {
+        if node == self.own {
+            return;
+        }
+        let led = self.open.remove(&node).map_or(Duration::ZERO, |known| known.led);
+        if self.open.len() >= self.capacity {
+            let oldest = self.open.iter().min_by_key(|(_, accusation)| accusation.raised).map(|(node, _)| *node);
+            oldest.and_then(|oldest| self.open.remove(&oldest));
+        }
+        self.open.insert(node, Accusation { why: why.to_owned(), raised: now, led, others_led: Duration::ZERO });
+    }
+
+    /// Accuses each member that has led for a third of the last `span`. So a leader that has just taken over gets no blame, and two that
+    /// take turns both do.
+    pub fn accuse_recent(&mut self, span: Duration, why: &str, now: Duration) {
+        let recent = self.leaders.iter().filter(|(at, _)| now.saturating_sub(*at) <= span);
+        let leaders: Vec<Option<NodeId>> = recent.map(|(_, leader)| *leader).collect();
+        let share = |node: &NodeId| leaders.iter().filter(|leader| **leader == Some(*node)).count();
+        let mut blamed: Vec<NodeId> = leaders.iter().flatten().copied().collect::<BTreeSet<_>>().into_iter().collect();
+        blamed.retain(|node| share(node) * 3 >= leaders.len());
+        // If not all fit, the one that has led last stays.
+        blamed.sort_by_key(|node| leaders.iter().rposition(|leader| *leader == Some(*node)));
+        for node in blamed {
+            self.accuse(node, why, now);
+        }
+    }
+
+    /// Why this node accuses a member, if it does.
+    pub(super) fn reason(&self, node: NodeId) -> Option<&str> {
+        self.open.get(&node).map(|accusation| accusation.why.as_str())
+    }
+
+    /// Whether a member has led on for so long that it cannot be trying to hand over.
+    pub(super) fn is_defiant(&self, node: NodeId) -> bool {
+        self.open.get(&node).is_some_and(|accusation| accusation.led >= self.unit / 3)
+    }
+
+    pub(super) fn note_opposition(&mut self, voter: NodeId, leader: NodeId, now: Duration) {
+        self.opposed.insert(voter, (leader, now));
+    }
+
+    /// Whether a voter has lately proposed to leave this leader.
+    pub(super) fn has_opposed(&self, voter: NodeId, leader: NodeId) -> bool {
+        self.opposed.get(&voter).is_some_and(|(opposed, _)| *opposed == leader)
+    }
+
+    /// This node leaves a leader, and reports it as unfit for some minutes.
+    pub(super) fn suspend(&mut self, node: NodeId, now: Duration) {
+        if node == self.own {
+            return;
+        }
+        self.open.remove(&node);
+        self.suspended.insert(node, now);
+        if self.suspended.len() > self.capacity {
+            let oldest = self.suspended.iter().min_by_key(|(_, since)| **since).map(|(node, _)| *node);
+            oldest.and_then(|oldest| self.suspended.remove(&oldest));
+        }
+    }
+
+    pub(super) fn suspended(&self) -> BTreeSet<NodeId> {
+        self.suspended.keys().copied().collect()
+    }
+
+    /// The members that this node neither follows nor elects now: all suspended ones, until the successor of the last one is elected.
+    pub(super) fn shunned(&self, now: Duration) -> BTreeSet<NodeId> {
+        let is_electing = self.suspended.values().any(|since| now.saturating_sub(*since) < self.unit / 4);
+        if is_electing { self.suspended() } else { BTreeSet::new() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Node 1 of seven voters, with the default times.
+    struct Voter {
+        accusations: Accusations,
+        now: Duration,
+    }
+
+    impl Voter {
+        fn new() -> Self {
+            Self { accusations: Accusations::new(NodeId(1), Duration::from_secs(60)), now: Duration::ZERO }
+        }
+
+        fn follow(&mut self, leader: u64, seconds: u64) {
+            for _ in 0..seconds {
+                self.now += Duration::from_secs(1);
+                self.accusations.see(Some(NodeId(leader)), 7, self.now);
+            }
+        }
+
+        fn accuse_recent(&mut self) {
+            self.accusations.accuse_recent(Duration::from_secs(30), "why", self.now);
+        }
+
+        fn accused(&self) -> Vec<u64> {
+            self.accusations.open.keys().map(|node| node.0).collect()
+        }
+
+        fn defiant(&self) -> Vec<u64> {
+            self.accused().into_iter().filter(|node| self.accusations.is_defiant(NodeId(*node))).collect()
+        }
+    }
+
+    #[test]
+    fn a_leader_that_hands_over_is_forgiven_and_one_that_stays_for_20_seconds_is_defiant() {
+        let mut voter = Voter::new();
+        voter.follow(2, 30);
+        voter.accuse_recent();
+        voter.follow(2, 19);
+        assert_eq!((voter.accused(), voter.defiant()), (vec![2], vec![]));
+        voter.follow(3, 10);
+        assert!(voter.accused().is_empty());
+        voter.follow(3, 20);
+        voter.accuse_recent();
+        voter.follow(3, 20);
+        assert_eq!(voter.defiant(), [3]);
+        voter.follow(3, 160);
+        assert!(voter.defiant().is_empty(), "nobody else agrees, and no new evidence has come");
+    }
+
+    #[test]
+    fn two_leaders_that_take_turns_are_both_accused_and_a_new_one_is_not() {
+        let mut voter = Voter::new();
+        let take_turns = |voter: &mut Voter| (0..20).for_each(|turn| voter.follow(2 + turn % 2, 2));
+        take_turns(&mut voter);
+        voter.accuse_recent();
+        take_turns(&mut voter);
+        assert_eq!(voter.defiant(), [2, 3]);
+        voter.follow(4, 9);
+        voter.accuse_recent();
+        assert!(!voter.accused().contains(&4));
+    }
+
+    #[test]
+    fn fewer_than_half_of_the_voters_are_accused_or_suspended_and_never_this_node() {
+        let mut voter = Voter::new();
+        for node in 1..=7 {
+            voter.follow(node, 1);
+            voter.accusations.accuse(NodeId(node), "why", voter.now);
+        }
+        assert_eq!(voter.accused(), [5, 6, 7]);
+        for node in 2..=7 {
+            voter.follow(1, 1);
+            voter.accusations.suspend(NodeId(node), voter.now);
+        }
+        assert_eq!(voter.accusations.shunned(voter.now).len(), 3);
+    }
+
+    #[test]
+    fn a_suspension_ends_after_five_minutes() {
+        let mut voter = Voter::new();
+        voter.follow(2, 1);
+        voter.accusations.suspend(NodeId(2), voter.now);
+        voter.follow(2, 15);
+        assert_eq!((voter.accused(), voter.accusations.shunned(voter.now).len()), (vec![], 0), "too few have left it");
+        voter.follow(3, 1);
+        voter.follow(2, 1);
+        assert_eq!(voter.accused(), [2]);
+        voter.follow(3, 282);
+        assert_eq!(voter.accusations.suspended().len(), 1);
+        voter.follow(3, 1);
+        assert_eq!(voter.accusations.suspended().len(), 0);
+    }
+}

@@ -1,0 +1,132 @@
+//! Rules for complaints: what happens when most members report the same fault.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use eigenshift_types::{NodeId, Outcome, TaskIndex};
+
+use super::tasks::{reject, reopen};
+use super::{ACCEPTED, Context, check_text, replace_leader};
+use crate::command::ComplaintKind;
+use crate::reply::{Refusal, Reply};
+use crate::state::{Complaints, Phase, State, Task};
+
+/// Entries of the whole cluster. From version 4 on, entries of each voter.
+const MAX_COMPLAINTS: usize = 64;
+/// Complaints of one member that nobody else supports, up to version 3.
+const MAX_ALONE: usize = 8;
+
+pub(super) fn complain(
+    state: &mut State,
+    context: Context,
+    term: u64,
+    kind: ComplaintKind,
+    task: Option<TaskIndex>,
+    evidence: String,
+) -> Result<Reply, Refusal> {
+    if term > context.term {
+        return Err(Refusal::InvalidComplaint { why: "its term has not begun" });
+    }
+    check_text(&evidence, "the evidence")?;
+    if task.is_some_and(|task| !state.tasks.contains_key(&task)) {
+        return Err(Refusal::InvalidComplaint { why: "its task is not known" });
+    }
+    let has_quotas = state.version() >= 4;
+    if has_quotas && !state.voters.contains(&context.author) {
+        return Ok(Reply::NoOp);
+    }
+    let same = |known: &Complaints| (known.term, known.kind, known.task) == (term, kind, task);
+    if !state.complaints.iter().any(same) {
+        if !has_quotas {
+            evict_for_new_entry(state, context.author);
+        }
+        state.complaints.push_back(Complaints { term, kind, task, by: BTreeMap::new() });
+    }
+    let Some(complaints) = state.complaints.iter_mut().find(|known| same(known)) else { return Ok(ACCEPTED) };
+    complaints.by.insert(context.author, evidence);
+    let by: Vec<NodeId> = complaints.by.keys().copied().collect();
+    let most_agree = state.is_majority(&by);
+    if has_quotas {
+        enforce_quota(state, context.author);
+    }
+    match (kind, task) {
+        (ComplaintKind::Receipt, Some(index)) if is_upheld(state, kind, index) => {
+            // Without a certificate there is nothing to submit again.
+            if has_quotas && state.tasks.get(&index).is_some_and(is_finalized_without_certificate) {
+                state.complaints.retain(|known| known.task != task);
+                reopen(state, index);
+            } else {
+                dispute(state, context, index);
+            }
+        }
+        (ComplaintKind::OperatorSet, Some(index)) if most_agree => {
+            reject(state, index, "most voters read other stakes on the chain");
+        }
+        (ComplaintKind::InvalidTask, Some(index)) if is_upheld(state, kind, index) => {
+            reject(state, index, "most voters cannot confirm that its trigger makes this task");
+        }
+        (ComplaintKind::Certificate, Some(index)) if has_quotas && is_upheld(state, kind, index) => {
+            state.complaints.retain(|known| known.task != task);
+            if state.tasks.get(&index).is_some_and(|task| !task.certificates.is_empty()) {
+                reopen(state, index);
+            }
+        }
+        _ => {}
+    }
+    let accuses_leader = matches!(kind, ComplaintKind::Withholding | ComplaintKind::OperatorSet);
+    if accuses_leader && most_agree && term == context.term {
+        replace_leader(state);
+    }
+    Ok(ACCEPTED)
+}
+
+/// Up to version 3, all members share the list. One member cannot push out the others' complaints, but two can.
+fn evict_for_new_entry(state: &mut State, author: NodeId) {
+    let is_alone = |known: &Complaints| known.by.len() == 1 && known.by.contains_key(&author);
+    if state.complaints.iter().filter(|known| is_alone(known)).count() >= MAX_ALONE {
+        let oldest = state.complaints.iter().position(is_alone);
+        oldest.and_then(|oldest| state.complaints.remove(oldest));
+    }
+    if state.complaints.len() >= MAX_COMPLAINTS {
+        state.complaints.pop_front();
+    }
+}
+
+/// From version 4 on, a voter's complaint pushes out only its own oldest one, and those of former voters.
+fn enforce_quota(state: &mut State, author: NodeId) {
+    let State { complaints, voters, .. } = state;
+    let own = complaints.iter().filter(|known| known.by.contains_key(&author)).count();
+    if own > MAX_COMPLAINTS {
+        complaints.iter_mut().find_map(|known| known.by.remove(&author));
+    }
+    complaints.retain_mut(|known| {
+        known.by.retain(|node, _| voters.contains(node));
+        !known.by.is_empty()
+    });
+}
+
+/// Whether most voters have made this complaint about a task, in any terms. Up to version 3, most members.
+fn is_upheld(state: &State, kind: ComplaintKind, index: TaskIndex) -> bool {
+    let about = |known: &&Complaints| known.kind == kind && known.task == Some(index);
+    let by: BTreeSet<&NodeId> = state.complaints.iter().filter(about).flat_map(|known| known.by.keys()).collect();
+    if state.version() >= 4 {
+        return state.is_majority(by);
+    }
+    by.into_iter().filter(|node| state.members.contains_key(node)).count() * 2 > state.members.len()
+}
+
+/// A task that was reopened or created again keeps its announced transactions, and its aggregator may name one of them.
+fn is_finalized_without_certificate(task: &Task) -> bool {
+    matches!(task.phase, Phase::Closed(Outcome::Finalized { .. })) && task.certificates.is_empty()
+}
+
+/// Marks a finalized task as disputed. The member whose complaint completes the majority becomes the aggregator and submits again.
+/// This member is known to be up, and it does not see the receipt either.
+fn dispute(state: &mut State, context: Context, index: TaskIndex) {
+    let Some(task) = state.tasks.get_mut(&index) else { return };
+    if matches!(task.phase, Phase::Closed(Outcome::Finalized { .. })) && !task.disputed {
+        task.disputed = true;
+        task.aggregator = context.author;
+        task.assignment_epoch = task.assignment_epoch.saturating_add(1);
+        state.unsettled.insert(index);
+    }
+}
