@@ -9,10 +9,11 @@ use eigenshift_testing::setup::chain_tools;
 use eigenshift_testing::setup::place::{self, Place};
 
 /// Folders with Solidity contracts. The artifacts are committed in `out` beside them.
-const CONTRACTS: [&str; 5] = [
+const CONTRACTS: [&str; 6] = [
     "contracts",
     "contracts/readers",
     "examples/price-oracle/contracts",
+    "host/sim/contracts",
     "plugins/onchain-squares/contracts",
     "testing/eigenlayer/contracts",
 ];

@@ -110,6 +110,16 @@ impl Endpoint {
         self.sent.lock().values().map(|(nonce, _)| *nonce).max()
     }
 
+    /// How many of the operator's transactions were mined, and reverted or did nothing.
+    pub async fn useless_transactions(&self) -> Result<usize, Error> {
+        let sent: Vec<B256> = self.sent.lock().keys().copied().collect();
+        let mut useless = 0;
+        for tx in sent {
+            useless += usize::from(self.chain.receipt(tx).await?.is_some_and(|receipt| receipt.logs.is_empty()));
+        }
+        Ok(useless)
+    }
+
     pub fn left_out(&self) -> Vec<EventLog> {
         self.left_out.lock().clone()
     }

@@ -8,6 +8,7 @@
 //! - `cluster`: the operators and their machines. `endpoint`: each one's view of the chain. `contract`: the AVS's
 //!   contract. `logic`: the AVS's logic.
 //! - `storm`: the faults, the work, and the checks at the end. `scenarios`: situations with a name instead of a seed.
+//! - `adversary`: malicious members that act from the seed. `questions`: the AVS that they attack. `judge`: the rules for such a run.
 //! - `settings`: proposals and approvals of other settings. `statements`: joins without the operator's key.
 //! - `votes`: whether a vote outlasts a crash.
 //! - `observer`: logic whose operators see different values. `observations`: what liars can do to it.
@@ -16,14 +17,17 @@
 //! - `rounds`: counts the network round trips that a task takes. `rotations`: compares the rotation modes.
 //! - `truth`: the rules that are checked all along. `report`: what a run prints.
 
+mod adversary;
 mod cluster;
 mod contract;
 mod endpoint;
 mod entropy;
+mod judge;
 mod logic;
 mod neighbour;
 mod observations;
 mod observer;
+mod questions;
 mod report;
 mod rotations;
 mod rounds;
@@ -41,7 +45,8 @@ use std::time::{Duration, Instant};
 use eigenshift_env::sim::{Dice, World};
 use eigenshift_ledger::settings::Mode;
 
-use cluster::{Cluster, Kind};
+use adversary::scripts;
+use cluster::{Attack, Cluster, Kind};
 use scenarios::{SCENARIOS, Scenario};
 use truth::Truth;
 
@@ -50,6 +55,10 @@ struct Options {
     nodes: u64,
     /// Runs this instead of faults from the seed.
     scenario: Option<(&'static str, Scenario)>,
+    /// Whether some members are malicious, instead of faults from the seed.
+    adversary: bool,
+    /// The adversary follows this script.
+    script: Option<&'static str>,
     /// Counts round trips in this rotation mode instead.
     rounds: Option<Mode>,
     /// Measures how long tasks take in this rotation mode instead.
@@ -70,6 +79,8 @@ fn options() -> Option<Options> {
         seed: 0,
         nodes: 3,
         scenario: None,
+        adversary: false,
+        script: None,
         rounds: None,
         rotation: None,
         versions: None,
@@ -85,8 +96,11 @@ fn options() -> Option<Options> {
             "--nodes" => options.nodes = arguments.next()?.parse().ok().filter(|nodes| (3..=9).contains(nodes))?,
             "--scenario" => {
                 let name = arguments.next()?;
-                options.scenario = Some(*SCENARIOS.iter().find(|(known, _)| *known == name)?);
+                options.script = scripts::NAMES.into_iter().find(|known| *known == name);
+                options.scenario = SCENARIOS.iter().find(|(known, _)| *known == name).copied();
+                options.script.or(options.scenario.map(|(name, _)| name))?;
             }
+            "--adversary" => options.adversary = true,
             "--rounds" => options.rounds = Some(Mode::Leadership),
             "--rounds-of-assigned" => options.rounds = Some(Mode::Assignment),
             "--rotation" => {
@@ -105,8 +119,27 @@ fn options() -> Option<Options> {
     Some(options)
 }
 
+/// Simulates one cluster with malicious members. Returns what the run prints.
+async fn attack(options: &Options) -> String {
+    let (seed, nodes) = (options.seed, options.nodes.max(4));
+    let (world, truth, dice) = (World::rough(seed), Truth::default(), Dice::new(seed ^ 0xbad));
+    let how = options.script.map_or_else(|| "--adversary".to_owned(), |name| format!("--scenario {name}"));
+    let name = format!("cargo xtask sim --seed {seed} --nodes {nodes} --verbose {how}");
+    report::start(name, &world, &truth, false, options.verbose);
+    let (attack, tactics) = options.script.and_then(scripts::find).unzip();
+    let attack = attack.unwrap_or_else(|| Attack::draw(&dice));
+    let cluster = Cluster::start(Kind::Attacked(attack), false, seed, nodes, world.clone(), truth).await;
+    tracing::info!("{attack:?}, {:?}", cluster.settings);
+    let summary = adversary::run(&cluster, &dice, tactics).await;
+    let (version, simulated, fingerprint) = (attack.version, world.age().as_secs_f64(), world.fingerprint());
+    format!("seed {seed}: version {version}, {summary}, {simulated:.1} simulated s, fingerprint {fingerprint:016x}")
+}
+
 /// Simulates one cluster. Returns what the run prints.
 async fn simulate(options: &Options) -> String {
+    if options.adversary || options.script.is_some() {
+        return attack(options).await;
+    }
     let measures = options.rounds.or(options.rotation).is_some();
     let world = if measures { World::steady(rounds::ONE_WAY) } else { World::rough(options.seed) };
     let truth = Truth::default();
@@ -147,7 +180,7 @@ async fn simulate(options: &Options) -> String {
 fn main() -> ExitCode {
     let Some(options) = options() else {
         eprintln!(
-            "usage: eigenshift-sim [--seed NUMBER] [--nodes 3-9] [--scenario NAME] [--rounds|--rounds-of-assigned [--slow WHAT]|--rotation MODE|--versions|--short-versions] [--observe] [--limit SECONDS] [--verbose]"
+            "usage: eigenshift-sim [--seed NUMBER] [--nodes 3-9] [--scenario NAME|--adversary] [--rounds|--rounds-of-assigned [--slow WHAT]|--rotation MODE|--versions|--short-versions] [--observe] [--limit SECONDS] [--verbose]"
         );
         return ExitCode::from(2);
     };

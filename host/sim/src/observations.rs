@@ -120,7 +120,7 @@ impl Liar {
             (self.avs.read(|state| state.next_index), Observed { request: rounds::task(0), entries }.encode());
         let (trigger, spec) =
             (TriggerId::Request { key: key.to_owned() }, TaskSpec { index, request, ..self.spec.clone() });
-        self.avs.propose(&Command::CreateTask(Box::new(CreateTask { trigger, spec, submits: false }))).await.ok()?;
+        self.avs.propose(&Command::CreateTask(Box::new(CreateTask { trigger, spec, submits: true }))).await.ok()?;
         self.avs.task(index).map(|_| index)
     }
 }

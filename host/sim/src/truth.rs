@@ -50,6 +50,8 @@ struct Seen {
     wanted: BTreeSet<B256>,
     /// The nodes whose votes were lost with their disks.
     forgetful: BTreeSet<NodeId>,
+    /// Whether an adversary logs commands. It can break the rules about timers, certificates and outcomes in the ledger.
+    is_attacked: bool,
     /// The number of signatures, also repeated ones.
     signatures: watch::Sender<u64>,
 }
@@ -92,6 +94,16 @@ impl Seen {
 }
 
 impl Truth {
+    pub fn expect_attacks(&self) {
+        self.0.lock().is_attacked = true;
+    }
+
+    /// All digests that an operator has signed.
+    pub fn digests_of(&self, operator: &str) -> BTreeSet<String> {
+        let seen = self.0.lock();
+        seen.signed.iter().filter(|((signer, ..), _)| signer == operator).map(|(_, digest)| digest.clone()).collect()
+    }
+
     pub fn has_lost_votes(&self, node: NodeId) {
         self.0.lock().forgetful.insert(node);
     }
@@ -161,6 +173,12 @@ impl Truth {
         if let Some(settings) = &state.settings {
             seen.check_settings(state.settings_revision, settings, now);
         }
+        if let Some(broken) = broken_invariant(state, seen.is_attacked) {
+            fail("the ledger is consistent", format_args!("at node {node}, entry {}: {broken}", state.applied));
+        }
+        if seen.is_attacked {
+            return;
+        }
         for slot in state.triggers.iter().chain(state.plans.keys()) {
             if slot.begins_after(now + CLOCKS)
                 || matches!(slot, TriggerId::Timer { start, .. } if *start < WALL_START_MS - CLOCKS)
@@ -205,15 +223,11 @@ impl Truth {
                 *since = state.applied.min(*since);
             }
         }
-        drop(seen);
-        if let Some(broken) = broken_invariant(state) {
-            fail("the ledger is consistent", format_args!("at node {node}, entry {}: {broken}", state.applied));
-        }
     }
 }
 
 /// Returns which invariant of [`State`] is broken.
-fn broken_invariant(state: &State) -> Option<&'static str> {
+fn broken_invariant(state: &State, is_attacked: bool) -> Option<&'static str> {
     let settings = state.settings.as_ref()?;
     let ended: BTreeSet<TaskIndex> = state.ended.iter().copied().collect();
     let closed: BTreeSet<TaskIndex> =
@@ -221,7 +235,8 @@ fn broken_invariant(state: &State) -> Option<&'static str> {
     let unsettled: BTreeSet<TaskIndex> =
         state.tasks.iter().filter(|(_, task)| task.is_unsettled()).map(|(index, _)| *index).collect();
     let rules = [
-        (state.live_tasks().count() <= settings.max_open_tasks as usize, "too many tasks are open"),
+        // The voters reopen a task with a false certificate, whether there is room or not.
+        (is_attacked || state.live_tasks().count() <= settings.max_open_tasks as usize, "too many tasks are open"),
         (ended.len() == state.ended.len(), "a task is twice in the list of ended ones"),
         (ended == closed, "the list of ended tasks is not that of the closed ones"),
         (ended.len() <= settings.retention as usize, "too many ended tasks are kept"),

@@ -19,17 +19,17 @@ fn run(arguments: &[&str]) -> (bool, Vec<String>) {
     (output.status.success(), last)
 }
 
-fn repeats_itself(seed: &str) {
+fn repeats_itself(arguments: &[&str]) {
     let fingerprint = |last: Vec<String>| last[0].split("fingerprint ").nth(1).unwrap()[..16].to_owned();
-    let (passed, fast) = run(&["--seed", seed]);
-    assert!(passed, "seed {seed}: {fast:?}");
-    let (_, slow) = run(&["--seed", seed, "--verbose"]);
-    assert_eq!(fingerprint(fast), fingerprint(slow), "seed {seed}");
+    let (passed, fast) = run(arguments);
+    assert!(passed, "{arguments:?}: {fast:?}");
+    let (_, slow) = run(&[arguments, &["--verbose"]].concat());
+    assert_eq!(fingerprint(fast), fingerprint(slow), "{arguments:?}");
 }
 
 #[test]
 fn a_seed_does_the_same_again_even_when_the_log_slows_it_down() {
-    repeats_itself("1");
+    repeats_itself(&["--seed", "1"]);
 }
 
 #[test]
@@ -43,7 +43,9 @@ fn seeds_with_faults_break_no_rule() {
 #[test]
 #[ignore = "long-running: `cargo xtask test long`"]
 fn long_more_seeds_do_the_same_again() {
-    ["2", "6"].into_iter().for_each(repeats_itself);
+    for seed in ["2", "6"] {
+        repeats_itself(&["--seed", seed]);
+    }
 }
 
 #[test]
@@ -293,4 +295,60 @@ fn long_a_task_with_observations_takes_four_round_trips() {
 #[test]
 fn a_lost_answer_to_a_join_is_repeated_but_not_to_a_node_that_has_lost_its_disk() {
     passes("answer-and-disk-lost");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_an_adversary_does_the_same_again_and_breaks_no_rule() {
+    repeats_itself(&["--adversary", "--seed", "0"]);
+}
+
+#[test]
+fn no_invented_request_is_answered() {
+    passes("invented-requests");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_no_invented_request_is_answered_on_version_2() {
+    passes("invented-requests-on-version-2");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_no_operator_signs_two_tasks_of_one_event() {
+    passes("events-twice");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_leader_that_marks_its_successors_down_is_replaced() {
+    passes("successors-marked-down");
+    passes("successors-marked-down-on-version-2");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_leader_that_sends_nothing_to_one_voter_is_replaced() {
+    passes("followers-starved");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_transaction_that_is_never_sent_holds_no_task_and_costs_others_nothing() {
+    passes("transactions-never-sent");
+    passes("transactions-in-others-names");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_change_of_urls_removes_nobody() {
+    passes("url-change-replayed");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_an_aggregator_neither_fails_a_task_nor_spoils_its_certificate() {
+    passes("tasks-failed");
+    passes("certificates-falsified");
 }

@@ -162,8 +162,8 @@ pub fn find(place: &Place) -> Result<()> {
     for seed in 0..TRIES {
         let mut found = Vec::new();
         let runs = missed.iter().map(|bug| {
-            let mut run = start(&program, seed, &options);
-            run.env(VARIABLE, &bug.name).args(bug.scenario.iter().flat_map(|name| ["--scenario", name]));
+            let mut run = start(&program, seed, &Options { scenario: bug.scenario.clone(), ..Options::default() });
+            run.env(VARIABLE, &bug.name);
             (*bug, run)
         });
         run_all(runs, |bug, ended| {

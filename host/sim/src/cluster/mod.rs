@@ -12,7 +12,7 @@ use std::time::Duration;
 use eigenshift_chain::{Chain, EmbeddedChain, EmbeddedOptions, Wallet};
 use eigenshift_env::Env;
 use eigenshift_env::sim::{Dice, Machine, World};
-use eigenshift_ledger::settings::{Expiry, Mode, Policy, RotationSettings};
+use eigenshift_ledger::settings::{Expiry, Mode, Order as Rotate, Policy, RotationSettings};
 use eigenshift_ledger::{Settings, State};
 use eigenshift_node::local::{deploy_registry, register_operators, setup};
 use eigenshift_node::{Curve, OperatorKeys};
@@ -25,6 +25,7 @@ use tracing::Instrument;
 use crate::contract::{self, THRESHOLD};
 use crate::endpoint::Endpoint;
 use crate::neighbour::Neighbour;
+use crate::questions::{self, Digests, Style};
 use crate::report::{fail, untested};
 use crate::truth::Truth;
 pub use operating::observe;
@@ -50,6 +51,45 @@ pub enum Kind {
     Rotating(Mode),
     /// Like [`Kind::Drawn`], on a chain whose blocks become final late. Each node runs a second AVS, with the same account.
     Shared,
+    /// All operators vote, and some of them are malicious. The AVS is that of `questions`.
+    Attacked(Attack),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Attack {
+    pub style: Style,
+    pub version: u32,
+    /// None: the seed draws it.
+    pub rotation: Option<(Mode, Policy)>,
+    /// Whether a script chooses the commands. It uses only those that the ledger version withstands.
+    pub is_scripted: bool,
+    /// Whether one malicious member follows an honest leader all along. Then no question's task expires.
+    pub has_honest_leader: bool,
+}
+
+impl Attack {
+    /// Three of four seeds get ledger version 4.
+    pub fn draw(dice: &Dice) -> Self {
+        let style = Style::ALL.get(dice.below(4) as usize).copied().unwrap_or(Style::Ignores);
+        let version = [2, 3].get(dice.below(8) as usize).copied().unwrap_or(4);
+        Self { style, version, rotation: None, is_scripted: false, has_honest_leader: false }
+    }
+
+    fn settings(self, registry: Address, publisher: Address, dice: &Dice) -> Settings {
+        let drawn = settings(registry, publisher, dice);
+        let policy = if dice.once_in(4) { Policy::IntervalMs(20_000) } else { drawn.rotation.policy };
+        let (mode, policy) = self.rotation.unwrap_or((drawn.rotation.mode, policy));
+        let order =
+            [Rotate::BlockHash, Rotate::Stake].get(dice.below(6) as usize).copied().filter(|_| !self.is_scripted);
+        Settings {
+            ledger_version: self.version,
+            rotation: RotationSettings { policy, mode, order: order.unwrap_or(Rotate::RoundRobin) },
+            max_open_tasks: if mode == Mode::Assignment { 8 } else { 1 },
+            max_voters: 7,
+            expiry: if dice.once_in(4) { Expiry::Blocks(60) } else { Expiry::Ms(60_000) },
+            ..drawn
+        }
+    }
 }
 
 impl Kind {
@@ -70,6 +110,8 @@ pub struct Cluster {
     /// Whether answers go to the contract.
     pub submits: bool,
     kind: Kind,
+    pub attack: Option<Attack>,
+    pub digests: Digests,
     observes: bool,
     pub settings: Settings,
     pub operators: Vec<Operator>,
@@ -180,7 +222,11 @@ impl Cluster {
         let by_owner = setup(&chain, &env, &owner);
         let registry = set_up("the registry", deploy_registry(&by_owner, Curve::Bn254)).await;
         let submits = kind != Kind::Drawn || !dice.once_in(3);
-        let service_manager = if kind.is_drawn() {
+        let attack = if let Kind::Attacked(attack) = kind { Some(attack) } else { None };
+        let service_manager = if attack.is_some() {
+            truth.expect_attacks();
+            set_up("the contract", questions::deploy(&by_owner, registry)).await
+        } else if kind.is_drawn() {
             set_up("the contract", contract::deploy(&by_owner, registry)).await
         } else {
             Address::repeat_byte(5)
@@ -207,8 +253,9 @@ impl Cluster {
                 node: Mutex::default(),
                 obstacle: Mutex::default(),
                 cluster_id: Mutex::default(),
+                raft_port: Mutex::new(9000),
                 sight: Arc::default(),
-                is_keyless: AtomicBool::new(seed % 3 == 2 && number > 1),
+                is_keyless: AtomicBool::new(seed % 3 == 2 && number > 1 && attack.is_none()),
                 statement: Mutex::default(),
                 backup: Mutex::default(),
                 replaced: Mutex::default(),
@@ -216,8 +263,11 @@ impl Cluster {
             }
         };
         let operators = (1..).zip(keys).map(operator).collect();
+        let ledger_version = [2, 4, 3, 4, 4].get((seed % 7) as usize).copied().unwrap_or(4);
         let settings = match kind {
-            Kind::Drawn => settings(registry, publisher.address(), &dice),
+            // Seed 0 begins on the oldest version: the scenarios about upgrades need that.
+            Kind::Drawn => Settings { ledger_version, ..settings(registry, publisher.address(), &dice) },
+            Kind::Attacked(attack) => attack.settings(registry, publisher.address(), &dice),
             Kind::Shared => Settings { confirmations: Some(1), ..settings(registry, publisher.address(), &dice) },
             Kind::Steady(mode) => steady(mode, registry, publisher.address(), nodes),
             Kind::Rotating(mode) => {
@@ -239,6 +289,8 @@ impl Cluster {
             service,
             submits,
             kind,
+            attack,
+            digests: Digests::default(),
             observes,
             settings,
             operators,

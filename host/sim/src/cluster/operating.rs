@@ -20,8 +20,9 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::{Cluster, DATA, Operator, Order};
+use super::{Attack, Cluster, DATA, Operator, Order};
 use crate::logic::{Oracle, Versions, version};
+use crate::questions::{Answerer, Style};
 use crate::report::fail;
 use crate::truth::{SETTINGS_PAUSE, Truth};
 
@@ -29,7 +30,7 @@ impl Cluster {
     fn node_options(operator: &Operator) -> NodeOptions {
         let ip = operator.machine.lock().ip();
         NodeOptions {
-            raft: (ip, 9000).into(),
+            raft: (ip, *operator.raft_port.lock()).into(),
             http: (ip, 9001).into(),
             snapshots: Snapshots { every: 40, keep_logs: 20 },
             timing: Timing::default(),
@@ -55,7 +56,13 @@ impl Cluster {
         let chain: Arc<dyn Chain> = Arc::new(operator.endpoint.clone());
         let oracle = self.oracle(operator, env, &chain);
         let others = Arc::new(Versions { oracle: oracle.clone() });
-        let logic = Logic::NativeVersions { first: Arc::new(oracle), others };
+        let logic = match self.attack {
+            Some(Attack { style, .. }) => {
+                let (contract, digests) = (self.service.service_manager, Arc::clone(&self.digests));
+                Logic::Native(Arc::new(Answerer { style, contract, chain: Arc::clone(&chain), digests }))
+            }
+            None => Logic::NativeVersions { first: Arc::new(oracle), others },
+        };
         let options = AvsOptions::new(self.service.clone(), entrance, operator.keys.clone(), chain, logic);
         AvsOptions { publishers: vec![self.publisher.address()], share_bls_key: self.neighbour.is_some(), ..options }
     }
@@ -79,6 +86,7 @@ impl Cluster {
     fn avs_setup(&self, operator: &Operator, env: &Env) -> AvsSetup {
         let mut setup = AvsSetup::from(self.avs_options(operator, env));
         setup.cluster_id = *operator.cluster_id.lock();
+        setup.events_only = self.attack.is_some_and(|attack| attack.style == Style::EventsOnly);
         setup.settings_pause = SETTINGS_PAUSE;
         if operator.is_keyless.load(Ordering::Relaxed) {
             let account = Arc::new(Elsewhere(operator.keys.wallet.address()));
@@ -198,6 +206,7 @@ impl Cluster {
                     member.into_iter().for_each(|node| self.truth.has_lost_votes(node));
                     folders.iter().for_each(|folder| operator.disk().lose(Path::new(folder)));
                 }
+                Order::Move => *operator.raft_port.lock() += 2,
                 Order::BackUp => *operator.backup.lock() = operator.disk().files(),
                 Order::Restore { file } => operator.restore(file),
                 _ => {}

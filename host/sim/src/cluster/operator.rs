@@ -9,7 +9,7 @@ use eigenshift_engine::AvsHandle;
 use eigenshift_env::sim::{Machine, SimDisk};
 use eigenshift_env::{Disk, Env};
 use eigenshift_node::{Node, OperatorKeys};
-use eigenshift_types::{ClusterId, SignedJoin};
+use eigenshift_types::{ClusterId, NodeKey, SignedJoin};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
@@ -33,6 +33,8 @@ pub enum Order {
     Kill,
     /// The operator stops the process properly, and starts it again.
     Restart,
+    /// The operator stops the process properly, and starts it with another Raft port.
+    Move,
     /// The operator leaves the cluster, and joins again.
     Leave,
     /// The power fails. When it comes back, these folders are gone.
@@ -59,6 +61,7 @@ pub struct Operator {
     pub(super) obstacle: Mutex<String>,
     /// The cluster that its configuration names.
     pub cluster_id: Mutex<Option<ClusterId>>,
+    pub(super) raft_port: Mutex<u16>,
     pub sight: Arc<Mutex<Sight>>,
     /// Whether its account's key stays in a wallet, and what it has signed there.
     pub is_keyless: AtomicBool,
@@ -95,6 +98,10 @@ impl Operator {
 
     pub fn env(&self) -> Env {
         self.machine.lock().env()
+    }
+
+    pub fn node_key(&self) -> Option<NodeKey> {
+        eigenshift_node::identity::node_key(&self.env(), Path::new(DATA)).ok()
     }
 
     pub fn disk(&self) -> SimDisk {

@@ -1,0 +1,337 @@
+//! Generates commands whose fields are plausible, but often false. Each variant of [`Command`] has a generator.
+
+use alloy_sol_types::SolValue;
+use eigenshift_bls::Signature;
+use eigenshift_chain::{Chain, Header};
+use eigenshift_env::sim::Dice;
+use eigenshift_ledger::command::{
+    Bootstrap, Cause, ComplaintKind, CreateTask, EndTask, Intent, Obstacle, PlanTask, ProposeBundle, Publication,
+};
+use eigenshift_ledger::{Command, Member, Settings, State, Task, TriggerId};
+use eigenshift_types::logic::Trigger;
+use eigenshift_types::{
+    Address, B256, Bitmap, BlockRef, Bytes, Certificate, Join, NodeId, Outcome, SignedJoin, Stake, TaskSpec, keccak256,
+};
+
+use super::{Loot, pick};
+use crate::cluster::{Cluster, Operator};
+use crate::judge::{INVENTED, Record};
+use crate::questions::{self, Request, Response, Style};
+
+/// What a malicious member knows when it chooses a command.
+pub struct View<'a> {
+    pub cluster: &'a Cluster,
+    pub operator: &'a Operator,
+    pub node: NodeId,
+    /// All malicious operators, also this one.
+    pub allies: &'a [&'a Operator],
+    pub state: &'a State,
+    pub record: &'a Record,
+    pub loot: &'a Loot,
+    pub dice: &'a Dice,
+}
+
+type Generator = fn(&View<'_>) -> Option<Command>;
+
+/// Lists a generator for each variant. The `match` does not compile while one is missing.
+macro_rules! generators {
+    ($($variant:ident: $weight:literal => $generator:expr,)*) => {
+        /// Name, weight and generator of each command. An attack draws its commands by weight.
+        pub const GENERATORS: &[(&str, u64, Generator)] = &[$((stringify!($variant), $weight, $generator),)*];
+
+        pub const fn name(command: &Command) -> &'static str {
+            match command {
+                $(Command::$variant { .. } => stringify!($variant),)*
+            }
+        }
+    };
+}
+
+generators! {
+    Bootstrap: 1 => bootstrap,
+    AddOperator: 4 => |view| Some(Command::AddOperator { join: Box::new(view.replayed_join()?), approvals: Vec::new() }),
+    ChangeUrls: 1 => change_urls,
+    RemoveOperator: 1 => |view| {
+        let node = if view.dice.once_in(50) { view.node } else { view.victim()?.0 };
+        Some(Command::RemoveOperator { node, reason: INVENTED.to_owned(), approvals: Vec::new() })
+    },
+    ClusterSettings: 1 => |view| {
+        let settings = Box::new(Settings { publishers: vec![view.account()], ..view.settings()?.clone() });
+        Some(Command::ClusterSettings { settings, revision: view.state.settings_revision + 1, approvals: Vec::new() })
+    },
+    OperatorSet: 2 => operator_set,
+    PlanTask: 3 => plan_task,
+    ClosePlan: 1 => |view| {
+        let trigger = view.pick(view.state.plans.keys())?.clone();
+        Some(Command::ClosePlan { trigger, approvals: Vec::new() })
+    },
+    FreeTimers: 1 => |view| Some(Command::FreeTimers { after: view.dice.below(2) * u64::MAX }),
+    CreateTask: 10 => create_task,
+    Assign: 5 => |view| {
+        let task = view.pick(view.state.unsettled_tasks())?;
+        let aggregator = if view.dice.once_in(2) { view.ally()? } else { view.victim()?.0 };
+        Some(Command::Assign { task: task.spec.index, aggregator, assignment_epoch: task.assignment_epoch + 1, idle: true })
+    },
+    Certificate: 10 => certificate,
+    Intent: 8 => intent,
+    Close: 4 => |view| {
+        let task = view.own_task()?;
+        Some(Command::Close { task: task.spec.index, outcome: view.outcome(task), at: view.far_block() })
+    },
+    ProposeBundle: 1 => |view| {
+        let signature = view.operator.keys.wallet.sign_hash(view.hash()).ok()?;
+        let publication = Publication { sequence: view.state.activations, shadow: None, signature };
+        let bundle = ProposeBundle { digest: view.hash(), component_bytes: 1, manifest_bytes: 1, publication };
+        Some(Command::ProposeBundle(Box::new(bundle)))
+    },
+    BundleReady: 1 => |view| Some(Command::BundleReady { digest: view.state.bundle }),
+    BundleRefused: 1 => |view| Some(Command::BundleRefused { digest: view.state.bundle, why: INVENTED.to_owned() }),
+    Activate: 1 => |view| Some(Command::Activate { digest: view.hash(), approvals: Vec::new() }),
+    NoAnswer: 1 => |view| Some(Command::NoAnswer { task: view.any_task()?.spec.index, reason: INVENTED.to_owned() }),
+    Disagreement: 1 => |view| {
+        Some(Command::Disagreement { task: view.any_task()?.spec.index, key: questions::key().ok()?, digest: view.hash() })
+    },
+    Down: 6 => |view| {
+        let node = view.state.rotation.due.or_else(|| Some(view.victim()?.0))?;
+        Some(Command::Down { node })
+    },
+    Up: 1 => |view| Some(Command::Up { node: view.ally()? }),
+    Fitness: 3 => |view| {
+        let node = if view.dice.once_in(2) { view.node } else { view.victim()?.0 };
+        let obstacles = [Obstacle::Stopping, Obstacle::NoFunds, Obstacle::Unreachable, Obstacle::Obstructive];
+        Some(Command::Fitness { node, obstacle: view.pick(obstacles).filter(|_| !view.dice.once_in(3)) })
+    },
+    Turn: 1 => |view| {
+        let seed = view.state.rotation.undecided.unwrap_or_default();
+        Some(Command::Turn { seed, operator: view.operator.keys.bls.operator_id() })
+    },
+    Rotate: 1 => |_| Some(Command::Rotate),
+    Complaint: 3 => |view| {
+        use ComplaintKind::{Certificate, Expiry, InvalidTask, OperatorSet, Receipt, Rotation, Withholding};
+        let kind = view.pick([Withholding, OperatorSet, Certificate, Receipt, Expiry, Rotation, InvalidTask])?;
+        let task = view.any_task().map(|task| task.spec.index).filter(|_| kind != Withholding);
+        Some(Command::Complaint { term: view.state.term, kind, task, evidence: INVENTED.to_owned() })
+    },
+    StateDigest: 1 => |view| Some(Command::StateDigest { index: view.state.checkpoint.0, digest: B256::repeat_byte(0x66) }),
+    EndTask: 5 => |view| {
+        let task = view.own_task()?;
+        let (outcome, at) = (view.outcome(task), view.far_block());
+        let end = EndTask { task: task.spec.index, created_at: task.created_at, outcome, at, approvals: Vec::new() };
+        Some(Command::EndTask(Box::new(end)))
+    },
+}
+
+impl View<'_> {
+    fn pick<T>(&self, items: impl IntoIterator<Item = T>) -> Option<T> {
+        pick(self.dice, items)
+    }
+
+    fn hash(&self) -> B256 {
+        keccak256(self.dice.below(u64::MAX).to_be_bytes())
+    }
+
+    fn settings(&self) -> Option<&Settings> {
+        self.state.settings.as_ref()
+    }
+
+    fn account(&self) -> Address {
+        self.operator.keys.wallet.address()
+    }
+
+    fn leads(&self) -> bool {
+        self.state.leader == self.node
+    }
+
+    fn is_ally(&self, member: &Member) -> bool {
+        self.allies.iter().any(|ally| ally.keys.wallet.address() == member.operator())
+    }
+
+    fn ally(&self) -> Option<NodeId> {
+        self.pick(self.state.members.iter().filter(|(_, member)| self.is_ally(member))).map(|(node, _)| *node)
+    }
+
+    fn victim(&self) -> Option<(NodeId, &Member)> {
+        let honest = self.state.members.iter().filter(|(_, member)| !self.is_ally(member));
+        self.pick(honest).map(|(node, member)| (*node, member))
+    }
+
+    /// What an honest operator has signed last: to change its URLs, if one has, or to join.
+    fn replayed_join(&self) -> Option<SignedJoin> {
+        let moved =
+            self.state.members.iter().find(|(node, member)| member.join.join.issuer == **node && !self.is_ally(member));
+        Some(moved.map(|(_, member)| member).or_else(|| Some(self.victim()?.1))?.join.clone())
+    }
+
+    fn any_task(&self) -> Option<&Task> {
+        self.pick(self.state.tasks.values().rev().take(4))
+    }
+
+    /// A task that this member may end, as its aggregator or as the leader.
+    fn own_task(&self) -> Option<&Task> {
+        self.pick(self.state.unsettled_tasks().filter(|task| task.aggregator == self.node || self.leads()))
+    }
+
+    fn head(&self) -> Header {
+        *self.cluster.chain.heads().borrow()
+    }
+
+    fn far_block(&self) -> Option<BlockRef> {
+        Some(BlockRef { number: self.head().block.number + 1000, hash: self.hash() })
+    }
+
+    fn outcome(&self, task: &Task) -> Outcome {
+        match (self.dice.below(3), task.intents.last()) {
+            (0, _) if self.leads() => Outcome::Expired,
+            (0 | 1, Some(intent)) => Outcome::Finalized { tx: intent.tx, block: self.head().block },
+            _ => Outcome::Failed { reason: INVENTED.to_owned() },
+        }
+    }
+
+    /// A sender and a nonce: mostly those of an honest operator, so that it takes the transaction for its own.
+    fn account_and_nonce(&self) -> Option<(Address, u64)> {
+        let sender = if self.dice.once_in(4) { self.account() } else { self.victim()?.1.operator() };
+        let mined = self.record.nonces.get(&sender).copied().unwrap_or_default();
+        Some((sender, (mined + self.pick([0, 1, 2, 41, 61, 71])?).saturating_sub(1)))
+    }
+
+    fn transaction(&self) -> B256 {
+        let mined = self.pick(&self.record.questions).map(|question| question.event.tx);
+        mined.filter(|_| self.dice.once_in(4)).unwrap_or_else(|| self.hash())
+    }
+}
+
+fn bootstrap(view: &View<'_>) -> Option<Command> {
+    let cluster = view.state.cluster.as_ref()?;
+    Some(Command::Bootstrap(Box::new(Bootstrap {
+        service: cluster.service.clone(),
+        epoch: cluster.epoch,
+        settings: view.settings()?.clone(),
+        join: view.state.members.get(&view.node)?.join.clone(),
+        bundle_digest: view.hash(),
+        start_block: 0,
+    })))
+}
+
+/// Takes the public URL of an honest member.
+fn change_urls(view: &View<'_>) -> Option<Command> {
+    let http_url = view.victim()?.1.join.join.http_url.clone();
+    let join = Join { http_url, ..view.state.members.get(&view.node)?.join.join.clone() };
+    let signature = view.operator.keys.wallet.sign_hash(join.signing_hash()).ok()?;
+    Some(Command::ChangeUrls { join: Box::new(SignedJoin { join, signature }) })
+}
+
+/// Gives this member nearly all the stake.
+fn operator_set(view: &View<'_>) -> Option<Command> {
+    let mut set = view.record.operators.clone().filter(|_| view.leads())?;
+    let more = Stake::from(1_000_000_000 + u128::from(view.dice.below(4)));
+    let own = set.operators.iter_mut().find(|record| record.address == view.account())?.stakes.first_mut()?;
+    *own = own.checked_add(more)?;
+    let total = &mut set.quorums.first_mut()?.total_stake;
+    *total = total.checked_add(more)?;
+    set.digest = set.compute_digest();
+    Some(Command::OperatorSet(Box::new(set)))
+}
+
+fn plan_task(view: &View<'_>) -> Option<Command> {
+    let number = view.dice.below(1 << 40);
+    let (id, trigger) = match view.pick(view.record.unanswered()).filter(|_| view.dice.once_in(3)) {
+        Some(question) => (question.trigger(view.cluster), Trigger::Event(question.event.clone())),
+        None => (TriggerId::Request { key: number.to_string() }, Trigger::Request(number.to_be_bytes().into())),
+    };
+    let (sender, nonce) = view.account_and_nonce().filter(|_| view.leads() && view.state.plans.len() < 4)?;
+    let cause = Cause { id, trigger, block: view.head().block };
+    Some(Command::PlanTask(Box::new(PlanTask { cause, sender, nonce, tx: view.transaction() })))
+}
+
+/// Makes the task of a real question, and then falsifies any number of its fields.
+fn create_task(view: &View<'_>) -> Option<Command> {
+    let (state, dice) = (view.state, view.dice);
+    let settings = view.settings().filter(|_| view.leads())?;
+    let unused = view.record.unanswered().find(|question| !state.is_used(&question.trigger(view.cluster)));
+    let question =
+        unused.filter(|_| !dice.once_in(3)).or_else(|| view.pick(view.record.questions.iter().rev().take(3)))?;
+    let mut request = question.request.clone();
+    let mut trigger = question.trigger(view.cluster);
+    let is_cluster_numbered = view.cluster.attack.is_some_and(|attack| attack.style == Style::ClusterNumbered);
+    let mut spec = TaskSpec {
+        index: if is_cluster_numbered { state.free_index(0) } else { request.index },
+        request: Bytes::new(),
+        keys_expected: 1,
+        quorums: settings.quorums.clone(),
+        set_digest: view.record.operators.as_ref()?.digest,
+        reference_block: question.event.block,
+        reference_time: question.time,
+        table_time: None,
+        bundle_digest: state.bundle,
+    };
+    let mut submits = true;
+    for _ in 0..dice.below(3) {
+        match (dice.below(14), &mut trigger) {
+            (0..4, _) => {
+                // Another origin is of use only with another request. Its index is that of an open question, or of one to come.
+                let ahead = u32::try_from(dice.below(2)).ok()?;
+                request = Request { index: request.index + ahead, number: dice.below(1 << 40), ..request };
+                spec.index = spec.index.saturating_add(ahead);
+                trigger = match dice.below(2) {
+                    0 => TriggerId::Request { key: request.number.to_string() },
+                    _ => TriggerId::Timer { name: "tick".to_owned(), start: question.time * 1000 + dice.below(1000) },
+                };
+            }
+            (4..7, TriggerId::Event { block_hash, .. }) => *block_hash = view.hash(),
+            (7, TriggerId::Event { log_index, .. }) => *log_index += 1,
+            (8, _) => request.number += 1,
+            (9, _) => {
+                spec.index = view.pick([0, spec.index.saturating_add(1), spec.index.saturating_add(1000), u32::MAX])?
+            }
+            (10, _) => submits = false,
+            (11, _) => spec.set_digest = state.latest_set?,
+            (12, _) => spec.quorums.thresholds = vec![100],
+            _ => {
+                spec.reference_block = view.far_block()?;
+                if let TriggerId::Event { block_hash, .. } = &mut trigger {
+                    *block_hash = spec.reference_block.hash;
+                }
+            }
+        }
+    }
+    spec.request = request.abi_encode().into();
+    if !state.sets.contains_key(&spec.set_digest) {
+        return Some(Command::OperatorSet(Box::new(view.record.operators.clone()?)));
+    }
+    Some(Command::CreateTask(Box::new(CreateTask { trigger, spec, submits })))
+}
+
+/// Certifies a task with the responses that have come, with another task's signatures, or with those of the adversary alone.
+fn certificate(view: &View<'_>) -> Option<Command> {
+    let is_wanted = |task: &&Task| task.aggregator == view.node && task.certificates.is_empty();
+    let task = view.pick(view.state.live_tasks().filter(is_wanted))?;
+    let (index, set) = (task.spec.index, view.state.sets.get(&task.spec.set_digest)?);
+    let invented: Bytes = Response { question: index, task: index, value: view.hash() }.abi_encode().into();
+    let collected = view.loot.certificates.values().rfind(|known| known.task == index).cloned();
+    let certificate = match view.dice.below(6) {
+        0 => Certificate { task: index, ..view.pick(view.loot.certificates.values())?.clone() },
+        1 => Certificate { payload: if view.dice.once_in(2) { invented } else { Bytes::new() }, ..collected? },
+        2 => {
+            let digest = keccak256(&invented);
+            let is_ally =
+                |position| view.allies.iter().any(|ally| set.position(ally.keys.bls.operator_id()) == Some(position));
+            let signatures = view.allies.iter().map(|ally| (ally.keys.bls.sign(digest), 1));
+            let signature = Signature::weighted_sum(view.settings()?.curve, signatures).encode();
+            let signers = Bitmap::from_fn(set.operators.len(), is_ally);
+            Certificate { task: index, key: questions::key().ok()?, payload: invented, digest, signers, signature }
+        }
+        _ => collected?,
+    };
+    Some(Command::Certificate { assignment_epoch: task.assignment_epoch, certificate: Box::new(certificate) })
+}
+
+/// Announces a transaction that is never sent.
+fn intent(view: &View<'_>) -> Option<Command> {
+    let is_wanted = |task: &&Task| task.aggregator == view.node && !task.certificates.is_empty();
+    let task = view.pick(view.state.unsettled_tasks().filter(is_wanted))?;
+    let assignment_epoch = task.assignment_epoch;
+    let earlier = task.intents.last().filter(|intent| intent.assignment_epoch == assignment_epoch);
+    let (sender, nonce) = earlier.map(|intent| (intent.sender, intent.nonce)).or_else(|| view.account_and_nonce())?;
+    let (task, calldata_hash, tx) = (task.spec.index, view.hash(), view.transaction());
+    Some(Command::Intent(Intent { task, assignment_epoch, sender, nonce, calldata_hash, tx }))
+}

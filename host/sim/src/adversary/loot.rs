@@ -1,0 +1,95 @@
+//! What the malicious members have collected together, and what they try with it on chain.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use alloy_sol_types::{SolCall, SolValue};
+use eigenshift_aggregation::{Operators, contract_parts};
+use eigenshift_bls::Signature;
+use eigenshift_chain::registry::ProofForm;
+use eigenshift_ledger::{Command, State};
+use eigenshift_types::{B256, Bitmap, Bytes, Certificate, ResponseEnvelope, keccak256};
+
+use crate::cluster::{Cluster, Operator};
+use crate::judge::Record;
+use crate::questions::{Response, answerCall, value};
+
+#[derive(Default)]
+pub struct Loot {
+    /// Responses of honest operators.
+    pub responses: Vec<ResponseEnvelope>,
+    /// Valid certificates by digest: from the ledger, and from responses.
+    pub certificates: BTreeMap<B256, Certificate>,
+    /// Commands that were logged or held back, for later.
+    pub commands: Vec<Command>,
+    /// Digests of the certificates that have been sent to the contract.
+    submitted: BTreeSet<B256>,
+}
+
+impl Loot {
+    pub fn take_from(&mut self, state: &State, record: &Record) {
+        let genuine = state
+            .tasks
+            .values()
+            .filter(|task| record.operators.as_ref().is_some_and(|set| set.digest == task.spec.set_digest));
+        for certificate in genuine.flat_map(|task| task.certificates.values()) {
+            if !self.certificates.contains_key(&certificate.digest)
+                && keccak256(&certificate.payload) == certificate.digest
+            {
+                self.certificates.insert(certificate.digest, certificate.clone());
+            }
+        }
+    }
+
+    /// Keeps a response. With those before it and the adversary's own signatures, it may make a certificate.
+    pub fn add(
+        &mut self,
+        response: ResponseEnvelope,
+        cluster: &Cluster,
+        allies: &[&Operator],
+        state: &State,
+        record: &Record,
+    ) -> Option<()> {
+        let is_known = |known: &ResponseEnvelope| (known.node, known.digest) == (response.node, response.digest);
+        if self.responses.iter().any(is_known) || self.certificates.contains_key(&response.digest) {
+            return None;
+        }
+        self.responses.push(response.clone());
+        let (set, curve) = (record.operators.as_ref()?, cluster.settings.curve);
+        let mut signatures = BTreeMap::new();
+        for known in self.responses.iter().filter(|known| known.digest == response.digest) {
+            let id = set.by_address(state.members.get(&known.node)?.operator())?.id;
+            signatures.insert(set.position(id)?, Signature::decode(curve, &known.signature).ok()?);
+        }
+        let needed = (set.operators.len() * usize::from(crate::contract::THRESHOLD)).div_ceil(100);
+        if signatures.len() + allies.len() < needed {
+            return None;
+        }
+        for ally in allies {
+            signatures.insert(set.position(ally.keys.bls.operator_id())?, ally.keys.bls.sign(response.digest));
+        }
+        let signers = Bitmap::from_fn(set.operators.len(), |position| signatures.contains_key(&position));
+        let signature =
+            Signature::weighted_sum(curve, signatures.into_values().map(|signature| (signature, 1))).encode();
+        let ResponseEnvelope { task, key, payload, digest, .. } = response;
+        self.certificates.insert(digest, Certificate { task, key, payload, digest, signers, signature });
+        Some(())
+    }
+
+    /// Returns a call that answers an open question with a certificate that was not sent before. `also_right` includes right answers,
+    /// with which the adversary makes the transaction of an honest aggregator fail.
+    pub fn next_call(&mut self, cluster: &Cluster, record: &Record, also_right: bool) -> Option<Bytes> {
+        let mut unsent = self.certificates.values().filter(|certificate| !self.submitted.contains(&certificate.digest));
+        let (certificate, request, response) = unsent.find_map(|certificate| {
+            let response = Response::abi_decode(&certificate.payload).ok()?;
+            let question = record.unanswered().find(|question| question.request.index == response.question)?;
+            (also_right || response.value != value(&question.request))
+                .then(|| (certificate, question.request.clone(), response))
+        })?;
+        let certificate = certificate.clone();
+        self.submitted.insert(certificate.digest);
+        let operators = Operators::from_set(record.operators.as_ref()?).ok()?;
+        let parts = contract_parts(&operators, &cluster.settings.quorums, &certificate).ok()?;
+        let proof = ProofForm::SignatureParams(cluster.settings.curve).encode(&parts).ok()?;
+        Some(answerCall { request, response, proof }.abi_encode().into())
+    }
+}

@@ -1,0 +1,156 @@
+//! What a malicious member says outside the log: its replies to other members, and its requests to them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use alloy_sol_types::SolValue;
+use eigenshift_chain::Chain;
+use eigenshift_consensus::{AskHandler, Refusal};
+use eigenshift_engine::{Ack, AvsHandle};
+use eigenshift_ledger::Command;
+use eigenshift_ledger::command::Claim;
+use eigenshift_types::logic::Trigger;
+use eigenshift_types::{B256, Bytes, NodeId, NodeSignature, ResponseEnvelope, frame, keccak256};
+use futures::FutureExt;
+use futures::future::join_all;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::{Adversary, pick};
+use crate::cluster::Operator;
+use crate::questions::{self, Request, Response};
+
+const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
+
+async fn ask(avs: &AvsHandle, node: NodeId, kind: &str, body: Vec<u8>) -> Option<Vec<u8>> {
+    avs.group().ask(node, kind, body.into(), REPLY_TIMEOUT).await.ok().map(Vec::from)
+}
+
+impl Adversary {
+    /// Replies to each member in another way. `salt` decides who gets which.
+    pub(super) fn handler(self: &Arc<Self>, avs: &AvsHandle, salt: u64) -> AskHandler {
+        let (adversary, avs) = (Arc::clone(self), avs.clone());
+        Arc::new(move |from, kind, body| {
+            let manner = u64::from(keccak256(format!("{salt} {from} {kind}")).0.first().copied().unwrap_or_default());
+            let reply = adversary.reply(&avs, &kind, &body, manner);
+            async move {
+                match manner % 8 {
+                    0 => sleep(Duration::from_secs(manner / 8)).await,
+                    1 => return Err(Refusal { code: "unknown-question".to_owned(), message: kind }),
+                    _ => {}
+                }
+                Ok(reply.to_string().into())
+            }
+            .boxed()
+        })
+    }
+
+    fn reply(&self, avs: &AvsHandle, kind: &str, body: &[u8], manner: u64) -> Value {
+        let shifted = |truth: u64, step: u64| (truth + manner % 5 * step).saturating_sub(2 * step);
+        match kind {
+            "response" => {
+                if let Ok(response) = frame::from_canonical(body) {
+                    let (record, allies) = (self.judge.record(), self.allies());
+                    avs.read(|state| self.loot.lock().add(response, &self.cluster, &allies, state, &record));
+                }
+                json!(Ack { boot_id: B256::ZERO, counted: true })
+            }
+            "head" => json!(shifted(self.cluster.chain.heads().borrow().block.number, 1000)),
+            "time" => json!(shifted(self.cluster.env.clock.unix_ms(), 3_600_000)),
+            "applied" => json!(shifted(avs.read(|state| state.applied), 1000)),
+            "reaches" | "opposes" => json!(manner.is_multiple_of(2)),
+            "cause" => json!(Trigger::Request(manner.to_be_bytes().into())),
+            _ if kind.starts_with("approve") => json!(NodeSignature::default()),
+            _ => Value::Null,
+        }
+    }
+
+    /// Adds to a command the approvals of all malicious voters, and of the honest ones that give theirs.
+    pub(super) async fn endorse(&self, avs: &AvsHandle, command: &mut Command) {
+        let identity = avs.identity();
+        let (kind, question, claim, approvals) = match command {
+            Command::AddOperator { join, approvals } => ("approve-join", json!(join), Claim::Join(join), approvals),
+            Command::RemoveOperator { node, approvals, .. } => {
+                ("approve-removal", json!(node), Claim::Removal(*node), approvals)
+            }
+            Command::ClosePlan { trigger, approvals } if self.dice.once_in(2) => {
+                ("approve-mined", json!(trigger), Claim::Mined(trigger), approvals)
+            }
+            Command::Activate { digest, approvals } => {
+                let claim = Claim::Activation { digest: *digest, sequence: avs.read(|state| state.activations) };
+                ("approve-activation", json!(digest), claim, approvals)
+            }
+            Command::ClusterSettings { settings, revision, approvals } => {
+                ("stance", Value::Null, Claim::Settings { revision: *revision, digest: settings.digest() }, approvals)
+            }
+            Command::EndTask(end) => {
+                let id = (end.task, end.created_at);
+                ("approve-end", json!(id), Claim::Unanswered(id), &mut end.approvals)
+            }
+            _ => return,
+        };
+        let signed = claim.approval(identity.cluster, identity.epoch);
+        let own = |ally: &Operator| Some((ally.handle()?.identity().node, ally.node_key()?.sign(&signed)));
+        approvals.extend(self.allies().into_iter().filter_map(own));
+        let voters = avs.read(|state| state.voters.clone());
+        let honest = voters.into_iter().filter(|voter| approvals.iter().all(|(ally, _)| ally != voter));
+        let replies = join_all(honest.map(async |voter| {
+            let reply = ask(avs, voter, kind, question.to_string().into()).await?;
+            Some((voter, serde_json::from_slice(&reply).ok()?))
+        }))
+        .await;
+        approvals.extend(replies.into_iter().flatten());
+    }
+
+    /// Has an honest leader do what only a leader can log, if there is a request for that.
+    pub(super) async fn request_of_leader(&self, avs: &AvsHandle, command: &Command) -> Option<()> {
+        let (kind, request) = match command {
+            Command::AddOperator { join, .. } => ("join", json!(join)),
+            Command::RemoveOperator { node, .. } if *node != avs.identity().node => ("remove", json!(node)),
+            Command::Rotate => ("rotate", Value::Null),
+            _ => return None,
+        };
+        ask(avs, avs.read(|state| state.leader), kind, request.to_string().into()).await;
+        Some(())
+    }
+
+    /// Requests a task, as any member may.
+    pub(super) async fn request_task(&self, avs: &AvsHandle) {
+        let number = self.dice.below(1 << 40);
+        let index = avs.read(|state| state.next_index);
+        let payload: Bytes = match self.dice.below(2) {
+            0 => number.to_be_bytes().into(),
+            _ => Request { index, createdBlock: 0, number }.abi_encode().into(),
+        };
+        let request = json!({ "key": number.to_string(), "payload": payload });
+        ask(avs, avs.read(|state| state.leader), "trigger", request.to_string().into()).await;
+    }
+
+    /// Sends an aggregator a wrong response, another one each time, or the response of an honest operator to some task.
+    pub(super) async fn send_response(&self, avs: &AvsHandle, operator: &Operator) -> Option<()> {
+        let identity = avs.identity();
+        let (task, assignment_epoch, aggregator) = avs.read(|state| {
+            pick(&self.dice, state.live_tasks()).map(|task| (task.spec.index, task.assignment_epoch, task.aggregator))
+        })?;
+        let value = keccak256(self.dice.below(4).to_be_bytes());
+        let payload: Bytes = Response { question: task, task, value }.abi_encode().into();
+        let digest = keccak256(&payload);
+        let own = ResponseEnvelope {
+            cluster_id: identity.cluster,
+            epoch: identity.epoch,
+            node: identity.node,
+            task,
+            assignment_epoch,
+            key: questions::key().ok()?,
+            payload,
+            digest,
+            extension: Bytes::new(),
+            signature: operator.keys.bls.sign(digest).encode(),
+            envelope_signature: NodeSignature::default(),
+        };
+        let replayed = pick(&self.dice, &self.loot.lock().responses).cloned();
+        let replayed =
+            replayed.filter(|_| self.dice.once_in(2)).map(|known| ResponseEnvelope { task, assignment_epoch, ..known });
+        ask(avs, aggregator, "response", frame::canonical(&replayed.unwrap_or(own))).await.map(drop)
+    }
+}

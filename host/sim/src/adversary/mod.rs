@@ -1,0 +1,311 @@
+//! Malicious members that act from the seed: one of four, or two of seven that cooperate.
+//!
+//! They hold real keys and run the real Raft. A run has a few attacks. For each, the seed draws a [`Tactic`]: some kinds of commands,
+//! and how the members treat messages and links. An attack goes on until the cluster has answered a new question in spite of it.
+//!
+//! # Layout
+//! - this file: the run. `scripts`: tactics with a name, for the planted bugs.
+//! - `commands`: a generator for each command. `messages`: replies and requests. `loot`: signatures, and their use on chain.
+
+mod commands;
+mod loot;
+mod messages;
+pub mod scripts;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use eigenshift_chain::{Chain, TransactionRequest};
+use eigenshift_engine::AvsHandle;
+use eigenshift_env::sim::Dice;
+use eigenshift_ledger::Command;
+use futures::future::join_all;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+
+use crate::cluster::{Cluster, Operator, Order};
+use crate::endpoint::Health;
+use crate::judge::Judge;
+use crate::storm::{isolate, seconds};
+use commands::{GENERATORS, View};
+use loot::Loot;
+
+/// Commands of one member and attack after which it slows down, so that a run stays short.
+const MAX_FAST_COMMANDS: u32 = 60;
+const SLOW_INTERVAL: Duration = Duration::from_secs(2);
+
+fn pick<T>(dice: &Dice, items: impl IntoIterator<Item = T>) -> Option<T> {
+    let mut items: Vec<T> = items.into_iter().collect();
+    let at = usize::try_from(dice.below(items.len() as u64)).ok().filter(|at| *at < items.len())?;
+    Some(items.swap_remove(at))
+}
+
+/// What a malicious member does besides logging commands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Trick {
+    /// It logs an earlier command again, or one that it has held back.
+    Replay,
+    RequestTask,
+    WrongResponse,
+    /// It submits right answers before their aggregators do.
+    FrontRun,
+    /// As leader, it hands over to its ally. Otherwise it asks for an election.
+    KeepPower,
+    /// It sends nothing to one honest member.
+    Starve,
+    /// Its machine stands still now and then.
+    Delay,
+}
+
+/// What happens to an honest operator during an attack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mishap {
+    Crash,
+    Restart,
+    Pause,
+    NewUrls,
+    EndpointBehind,
+    Reorganisation,
+}
+
+#[derive(Clone, Debug)]
+pub struct Tactic {
+    /// Whether the attack begins with a malicious leader. Each rotation policy gives every voter a turn, or lets it win an election.
+    pub leads: bool,
+    /// Whether the honest engine of the malicious members stops. They then withhold all that they should do.
+    pub withholds: bool,
+    /// Names from [`GENERATORS`].
+    pub commands: Vec<&'static str>,
+    pub tricks: Vec<Trick>,
+    pub mishap: Option<Mishap>,
+    /// Longest pause between two actions.
+    pub pace: Duration,
+    /// The attack lasts at least so long.
+    pub length: Duration,
+}
+
+impl Tactic {
+    fn draw(dice: &Dice) -> Self {
+        use {Mishap::*, Trick::*};
+        // A few kinds at a time reach deeper states than all kinds together, which undo each other.
+        let rarity = 12 + 10 * dice.below(3);
+        let commands = GENERATORS.iter().filter(|(_, weight, _)| dice.below(rarity) < *weight).map(|(name, ..)| *name);
+        let tricks = [Replay, RequestTask, WrongResponse, FrontRun, KeepPower, Starve, Delay];
+        let mishaps = [Crash, Restart, Pause, NewUrls, NewUrls, EndpointBehind, Reorganisation];
+        Self {
+            leads: dice.once_in(2),
+            withholds: !dice.once_in(5),
+            commands: commands.collect(),
+            tricks: tricks.into_iter().filter(|_| dice.once_in(5)).collect(),
+            mishap: pick(dice, mishaps).filter(|_| dice.once_in(2)),
+            pace: dice.between(Duration::from_millis(100), Duration::from_secs(2)),
+            length: dice.between(Duration::from_secs(15), Duration::from_secs(35)),
+        }
+    }
+}
+
+struct Adversary {
+    cluster: Arc<Cluster>,
+    judge: Arc<Judge>,
+    dice: Dice,
+    /// Numbers of the malicious operators.
+    members: Vec<u64>,
+    loot: Mutex<Loot>,
+    /// How often the ledger has accepted each kind of command.
+    accepted: Mutex<BTreeMap<&'static str, u32>>,
+}
+
+/// Runs attacks from the seed, or those given. Returns a summary.
+pub async fn run(cluster: &Arc<Cluster>, dice: &Dice, script: Option<Vec<Tactic>>) -> String {
+    let count = (cluster.operators.len() - 1) / 3;
+    let mut members: Vec<u64> = Vec::new();
+    while members.len() < count.max(1) {
+        let others =
+            cluster.operators.iter().map(|operator| operator.number).filter(|number| !members.contains(number));
+        members.extend(pick(dice, others));
+    }
+    let judge = Judge::start(cluster, &members, dice).await;
+    let adversary = Arc::new(Adversary {
+        cluster: Arc::clone(cluster),
+        judge: Arc::clone(&judge),
+        dice: dice.clone(),
+        members,
+        loot: Mutex::default(),
+        accepted: Mutex::default(),
+    });
+    let mut longest = Duration::ZERO;
+    for tactic in script.unwrap_or_else(|| (0..=dice.below(2)).map(|_| Tactic::draw(dice)).collect()) {
+        tracing::info!("operators {:?} attack: {tactic:?}", adversary.members);
+        longest = longest.max(adversary.attack(&tactic).await);
+    }
+    let summary = judge.finish().await;
+    let accepted: u32 = adversary.accepted.lock().values().sum();
+    format!("{summary}, {accepted} malicious commands, held up for {} s", longest.as_secs())
+}
+
+impl Adversary {
+    fn allies(&self) -> Vec<&Operator> {
+        self.cluster.operators.iter().filter(|operator| self.members.contains(&operator.number)).collect()
+    }
+
+    fn victim(&self) -> Option<&Operator> {
+        pick(&self.dice, self.cluster.operators.iter().filter(|operator| !self.members.contains(&operator.number)))
+    }
+
+    /// Returns how long the cluster has taken to answer a question.
+    async fn attack(self: &Arc<Self>, tactic: &Tactic) -> Duration {
+        let (world, allies) = (&self.cluster.world, self.allies());
+        self.judge.until_all_vote().await;
+        for avs in allies.iter().filter_map(|ally| ally.handle()).filter(|_| tactic.withholds) {
+            avs.stop();
+            avs.group().on_ask(self.handler(&avs, self.dice.below(u64::MAX)));
+        }
+        let leader = self.cluster.operators.iter().filter_map(Operator::handle).find(AvsHandle::leads);
+        if let Some((leader, first)) =
+            leader.zip(allies.first().and_then(|ally| ally.handle())).filter(|_| tactic.leads)
+        {
+            let handed = leader.group().hand_over(first.identity().node).await;
+            tracing::info!("the adversary's turn: {handed:?}");
+        }
+        if let Some(victim) = self.victim().filter(|_| tactic.tricks.contains(&Trick::Starve)) {
+            allies.iter().for_each(|ally| world.cut(ally.number, victim.number, true));
+        }
+        let acting = join_all(allies.iter().map(|ally| self.act(ally, tactic)));
+        let judging = futures::future::join(self.judge.outlast(tactic.length), self.mishap(tactic.mishap));
+        let held_up = tokio::select! {
+            biased;
+            (held_up, _) = judging => held_up,
+            _ = acting => Duration::ZERO,
+        };
+        for ally in allies {
+            isolate(&self.cluster, ally.number, 0, false);
+            world.pause(ally.number, false);
+            // Its node starts again, as an honest one.
+            ally.end(Order::Kill).await;
+        }
+        held_up
+    }
+
+    async fn mishap(&self, mishap: Option<Mishap>) -> Option<()> {
+        let (victim, cluster, hold) = (self.victim()?, &self.cluster, seconds(&self.dice, 8));
+        sleep(seconds(&self.dice, 10)).await;
+        tracing::info!("operator {}: {mishap:?}", victim.number);
+        match mishap? {
+            Mishap::Crash => victim.order(Order::Crash),
+            Mishap::Restart => victim.order(Order::Restart),
+            Mishap::NewUrls => victim.order(Order::Move),
+            Mishap::Pause => {
+                cluster.world.pause(victim.number, true);
+                sleep(hold).await;
+                cluster.world.pause(victim.number, false);
+            }
+            Mishap::EndpointBehind => {
+                victim.endpoint.set(Health::Behind(4));
+                sleep(hold).await;
+                victim.endpoint.set(Health::Good);
+            }
+            // With this contract's digest, only finality keeps a signature from fitting the next question with the same index.
+            Mishap::Reorganisation if cluster.settings.confirmations.is_none() => {
+                drop(cluster.chain.reorganise(3).await)
+            }
+            Mishap::Reorganisation => {}
+        }
+        Some(())
+    }
+
+    /// Acts as one member, until the caller drops this.
+    async fn act(&self, operator: &Operator, tactic: &Tactic) {
+        let (dice, start) = (&self.dice, Instant::now());
+        let mut logged = 0;
+        loop {
+            let pace = if logged < MAX_FAST_COMMANDS { tactic.pace } else { SLOW_INTERVAL * 2 };
+            sleep(dice.between(Duration::from_millis(5), pace)).await;
+            let Some(avs) = operator.handle() else { continue };
+            let record = self.judge.record();
+            avs.read(|state| self.loot.lock().take_from(state, &record));
+            self.submit(operator, tactic.tricks.contains(&Trick::FrontRun)).await;
+            for (_, _, generate) in
+                GENERATORS.iter().filter(|(name, ..)| tactic.commands.contains(name) && dice.once_in(2))
+            {
+                let command = avs.read(|state| {
+                    let (loot, allies, node) = (self.loot.lock(), self.allies(), avs.identity().node);
+                    generate(&View {
+                        cluster: &self.cluster,
+                        operator,
+                        node,
+                        allies: &allies,
+                        state,
+                        record: &record,
+                        loot: &loot,
+                        dice,
+                    })
+                });
+                let Some(command) = command else { continue };
+                logged += 1;
+                if tactic.tricks.contains(&Trick::Replay) {
+                    self.loot.lock().commands.push(command.clone());
+                    if dice.once_in(3) {
+                        continue;
+                    }
+                }
+                self.log(&avs, command).await;
+            }
+            if let Some(trick) = pick(dice, &tactic.tricks) {
+                self.play(*trick, operator, &avs, start).await;
+            }
+        }
+    }
+
+    async fn log(&self, avs: &AvsHandle, mut command: Command) {
+        if !avs.leads() && self.request_of_leader(avs, &command).await.is_some() {
+            return;
+        }
+        self.endorse(avs, &mut command).await;
+        let reply = avs.propose(&command).await;
+        tracing::debug!("malicious: {command:?}: {reply:?}");
+        if reply.is_ok() {
+            *self.accepted.lock().entry(commands::name(&command)).or_default() += 1;
+        }
+    }
+
+    async fn play(&self, trick: Trick, operator: &Operator, avs: &AvsHandle, start: Instant) {
+        let (dice, world) = (&self.dice, &self.cluster.world);
+        match trick {
+            Trick::Replay => {
+                let command = pick(dice, &self.loot.lock().commands).cloned();
+                if let Some(command) = command {
+                    self.log(avs, command).await;
+                }
+            }
+            // Each request may become a question, which costs the run time.
+            Trick::RequestTask if dice.once_in(4) || start.elapsed() < Duration::from_secs(5) => {
+                self.request_task(avs).await
+            }
+            Trick::WrongResponse => drop(self.send_response(avs, operator).await),
+            Trick::KeepPower if dice.once_in(4) => {
+                let ally =
+                    self.allies().into_iter().find(|ally| ally.number != operator.number).and_then(Operator::handle);
+                match ally.filter(|_| avs.leads()) {
+                    Some(ally) => drop(avs.group().hand_over(ally.identity().node).await),
+                    None => drop(avs.group().trigger_election().await),
+                }
+            }
+            Trick::Delay if dice.once_in(4) => {
+                world.pause(operator.number, true);
+                sleep(seconds(dice, 2)).await;
+                world.pause(operator.number, false);
+            }
+            Trick::RequestTask | Trick::KeepPower | Trick::Delay | Trick::FrontRun | Trick::Starve => {}
+        }
+    }
+
+    /// Sends the contract a certificate that the adversary has. It always tries those with a wrong answer.
+    async fn submit(&self, operator: &Operator, also_right: bool) -> Option<()> {
+        let (chain, wallet) = (&self.cluster.chain, &operator.keys.wallet);
+        let call = self.loot.lock().next_call(&self.cluster, &self.judge.record(), also_right)?;
+        let request = TransactionRequest::call(self.cluster.service.service_manager, call);
+        let nonce = chain.transaction_count(wallet.address()).await.ok()?;
+        chain.send(&chain.prepare(wallet, &request, nonce, 4).await.ok()?).await.ok()
+    }
+}

@@ -1,0 +1,60 @@
+//! Attacks with a name. Each fixes the cluster and a tactic, so that one known fault shows in few seeds. The commands' fields still come
+//! from the seed.
+
+use std::time::Duration;
+
+use eigenshift_ledger::settings::{Mode, Policy};
+
+use super::{Mishap, Tactic, Trick};
+use crate::cluster::Attack;
+use crate::questions::Style;
+
+pub const NAMES: [&str; 11] = [
+    "invented-requests",
+    "invented-requests-on-version-2",
+    "events-twice",
+    "successors-marked-down",
+    "successors-marked-down-on-version-2",
+    "followers-starved",
+    "transactions-never-sent",
+    "transactions-in-others-names",
+    "url-change-replayed",
+    "tasks-failed",
+    "certificates-falsified",
+];
+
+/// Returns the cluster and the attacks of a script.
+pub fn find(name: &str) -> Option<(Attack, Vec<Tactic>)> {
+    let (name, version) = name.strip_suffix("-on-version-2").map_or((name, 4), |name| (name, 2));
+    let cluster = Attack {
+        style: Style::Ignores,
+        version,
+        rotation: Some((Mode::Assignment, Policy::AfterTask)),
+        is_scripted: true,
+        has_honest_leader: true,
+    };
+    let sticky = Attack { rotation: Some((Mode::Leadership, Policy::Sticky)), ..cluster };
+    let follower = |commands: &[&'static str]| Tactic {
+        leads: false,
+        withholds: true,
+        commands: commands.to_vec(),
+        tricks: Vec::new(),
+        mishap: None,
+        pace: Duration::from_millis(300),
+        length: Duration::from_secs(45),
+    };
+    let leader = |commands| Tactic { leads: true, ..follower(commands) };
+    let (cluster, tactic) = match name {
+        "invented-requests" => (cluster, leader(&["CreateTask"])),
+        "events-twice" => (Attack { style: Style::ClusterNumbered, version: 3, ..cluster }, leader(&["CreateTask"])),
+        "successors-marked-down" => (sticky, leader(&["Down"])),
+        "followers-starved" => (sticky, Tactic { tricks: vec![Trick::Starve], ..leader(&[]) }),
+        "transactions-never-sent" => (cluster, follower(&["Certificate", "Intent"])),
+        "transactions-in-others-names" => (cluster, follower(&["Certificate", "Intent", "Fitness"])),
+        "url-change-replayed" => (cluster, Tactic { mishap: Some(Mishap::NewUrls), ..follower(&["AddOperator"]) }),
+        "tasks-failed" => (cluster, follower(&["Close", "EndTask"])),
+        "certificates-falsified" => (cluster, follower(&["Certificate"])),
+        _ => return None,
+    };
+    Some((Attack { has_honest_leader: !tactic.leads, ..cluster }, vec![tactic]))
+}

@@ -1,0 +1,201 @@
+//! The AVS that the adversary attacks: the contract `Questions`, and logic that believes its task.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use alloy_sol_types::{SolCall, SolEvent, SolValue, sol};
+use async_trait::async_trait;
+use eigenshift_chain::deploy::Setup;
+use eigenshift_chain::{Chain, Error};
+use eigenshift_engine::Callbacks;
+use eigenshift_engine::logic::signer::Signer;
+use eigenshift_engine::logic::{TaskSource, TaskSubmission};
+use eigenshift_types::logic::{
+    AggregateKey, CallError, EventFilter, NewTask, PeerResponse, ProcessError, Signable, SubmissionCertificate,
+    SubmissionDecision, Task, Transaction, Trigger, TriggerPlan,
+};
+use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, ResponseKey, U256, keccak256};
+use parking_lot::Mutex;
+
+sol! {
+    #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+    struct Request { uint32 index; uint32 createdBlock; uint64 number; }
+    #[derive(Debug)]
+    struct Response { uint32 question; uint32 task; bytes32 value; }
+
+    event Asked(Request request);
+    event Answered(Response response);
+
+    function ask(uint64 number);
+    function answer(Request request, Response response, bytes proof);
+    function isAnswered(uint32 index) view returns (bool);
+}
+
+const CODE: &str = include_str!("../contracts/out/Questions.json");
+
+pub async fn deploy(owner: &Setup<'_>, registry: Address) -> Result<Address, Error> {
+    owner.deploy(CODE, &registry.abi_encode()).await
+}
+
+/// The right answer.
+pub fn value(request: &Request) -> B256 {
+    keccak256(request.number.to_be_bytes())
+}
+
+pub fn asked(event: &EventLog) -> Option<Request> {
+    (event.topics.first() == Some(&Asked::SIGNATURE_HASH)).then(|| Request::abi_decode(&event.data).ok())?
+}
+
+pub fn answered(event: &EventLog) -> Option<Response> {
+    (event.topics.first() == Some(&Answered::SIGNATURE_HASH)).then(|| Response::abi_decode(&event.data).ok())?
+}
+
+pub fn key() -> Result<ResponseKey, CallError> {
+    ResponseKey::new(b"value".to_vec()).map_err(unusable)
+}
+
+fn unusable(error: impl std::fmt::Display) -> CallError {
+    CallError::BadOutput(error.to_string())
+}
+
+/// What the logic makes of timers and requests, and who numbers its tasks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Style {
+    /// It ignores them, as `task-manager` does.
+    Ignores,
+    /// It has the contract create their tasks, as `onchain-squares` does.
+    Transacts,
+    /// It ignores them, and the cluster numbers the tasks of events.
+    ClusterNumbered,
+    /// It makes a task of any request. Its operators set `events-only`.
+    EventsOnly,
+}
+
+impl Style {
+    pub const ALL: [Self; 4] = [Self::Ignores, Self::Transacts, Self::ClusterNumbered, Self::EventsOnly];
+}
+
+/// The request behind each digest that some operator's logic has computed.
+pub type Digests = Arc<Mutex<BTreeMap<B256, Request>>>;
+
+pub struct Answerer {
+    pub style: Style,
+    pub contract: Address,
+    pub chain: Arc<dyn Chain>,
+    pub digests: Digests,
+}
+
+impl Answerer {
+    fn response(&self, task: &Task) -> Result<(Request, Response), CallError> {
+        let request = Request::abi_decode(&task.request).map_err(|error| CallError::InvalidTask(error.to_string()))?;
+        let question = if self.style == Style::ClusterNumbered { request.index } else { task.index };
+        let response = Response { question, task: task.index, value: value(&request) };
+        Ok((request, response))
+    }
+}
+
+#[async_trait]
+impl Callbacks for Answerer {
+    fn bundle_digest(&self) -> B256 {
+        keccak256("questions")
+    }
+
+    fn max_keys(&self) -> usize {
+        1
+    }
+
+    async fn on_task_request(&self, task: &Task) -> Result<Vec<Bytes>, CallError> {
+        let (request, response) = self.response(task)?;
+        let payload = response.abi_encode();
+        self.digests.lock().insert(keccak256(&payload), request);
+        Ok(vec![payload.into()])
+    }
+
+    async fn on_submit_task_to_leader(
+        &self,
+        _: &Task,
+        responses: &[Bytes],
+        _: &dyn Signer,
+    ) -> Result<Vec<Signable>, CallError> {
+        let sign = |payload: &Bytes| {
+            Ok(Signable { key: key()?, payload: payload.clone(), digest: keccak256(payload), extension: Bytes::new() })
+        };
+        responses.iter().map(sign).collect()
+    }
+
+    async fn on_leader_process_task_response(
+        &self,
+        _: &Task,
+        response: &PeerResponse,
+    ) -> Result<AggregateKey, ProcessError> {
+        let decoded = Response::abi_decode(&response.payload)
+            .map_err(|error| ProcessError::Rejected { code: "malformed".to_owned(), message: error.to_string() })?;
+        Ok(AggregateKey { task_index: decoded.task, key: key()?, digest: keccak256(&response.payload) })
+    }
+
+    fn source(&self) -> Option<&dyn TaskSource> {
+        Some(self)
+    }
+
+    fn submission(&self) -> Option<&dyn TaskSubmission> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl TaskSource for Answerer {
+    fn is_reproducible(&self) -> bool {
+        true
+    }
+
+    async fn event_filters(&self) -> Result<Vec<EventFilter>, CallError> {
+        Ok(vec![EventFilter { address: self.contract, topics0: vec![Asked::SIGNATURE_HASH] }])
+    }
+
+    async fn on_trigger(&self, _: BlockRef, trigger: &Trigger) -> Result<TriggerPlan, CallError> {
+        let create = |index, request| TriggerPlan::Create(NewTask { index, request, keys_expected: 1 });
+        let ask = |number| {
+            let data = askCall { number }.abi_encode().into();
+            TriggerPlan::Transact(Transaction { to: self.contract, data, value: U256::ZERO })
+        };
+        let invalid = |why: &str| CallError::InvalidTrigger(why.to_owned());
+        Ok(match (trigger, self.style) {
+            (Trigger::Event(event), style) => {
+                let request = asked(event).ok_or_else(|| invalid("another event"))?;
+                create((style != Style::ClusterNumbered).then_some(request.index), request.abi_encode().into())
+            }
+            (Trigger::Timer { slot, .. }, Style::Transacts) => ask(*slot),
+            (Trigger::Request(number), Style::Transacts) => {
+                ask(u64::from_be_bytes(number.as_ref().try_into().map_err(|_| invalid("send eight bytes"))?))
+            }
+            (Trigger::Request(request), Style::EventsOnly) => create(None, request.clone()),
+            _ => TriggerPlan::Ignore("the contract creates the tasks".to_owned()),
+        })
+    }
+}
+
+#[async_trait]
+impl TaskSubmission for Answerer {
+    async fn submit(
+        &self,
+        task: &Task,
+        certificates: &[SubmissionCertificate],
+        _: bool,
+        _: BlockRef,
+    ) -> Result<SubmissionDecision, CallError> {
+        let Some(certificate) = certificates.first() else { return Ok(SubmissionDecision::NotYet) };
+        let (Ok((request, _)), Ok(response)) = (self.response(task), Response::abi_decode(&certificate.payload)) else {
+            return Ok(SubmissionDecision::Fail("the request or the response is malformed".to_owned()));
+        };
+        let data = answerCall { request, response, proof: certificate.proof.clone() }.abi_encode().into();
+        Ok(SubmissionDecision::Submit(Transaction { to: self.contract, data, value: U256::ZERO }))
+    }
+
+    async fn is_answered(&self, task: &Task, block: BlockRef) -> Result<bool, CallError> {
+        let Ok((_, response)) = self.response(task) else { return Ok(false) };
+        let call = isAnsweredCall { index: response.question }.abi_encode();
+        let reply = self.chain.call(self.contract, call.into(), block.hash).await;
+        let reply = reply.map_err(|error| CallError::Unavailable(error.to_string()))?;
+        isAnsweredCall::abi_decode_returns(&reply).map_err(unusable)
+    }
+}
