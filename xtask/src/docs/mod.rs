@@ -3,9 +3,11 @@
 //! - `configuration`, `errors` with `in_place` and `message`, `manifest`, `interfaces`: a page of
 //!   `docs/reference` each.
 //! - `links`: checks that everything exists that Markdown files refer to. `rust` reads the host's sources.
+//! - `guarantees`: checks that the tests exist that the security model names.
 
 mod configuration;
 mod errors;
+mod guarantees;
 mod in_place;
 mod interfaces;
 mod links;
@@ -81,6 +83,7 @@ fn help(place: &Place, words: &[&str]) -> Result<String> {
 /// line.
 pub fn stage(place: &Place) -> Result<()> {
     links::check(&place.root)?;
+    guarantees::check(&place.root)?;
     for (path, page) in PAGES {
         let committed = std::fs::read_to_string(place.root.join(path)).unwrap_or_default();
         ensure!(committed == page(&place.root)?, "{path} does not match the sources: write it with `cargo xtask docs`");
