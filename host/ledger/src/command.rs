@@ -11,6 +11,7 @@ use eigenshift_types::{
 use serde::{Deserialize, Serialize};
 
 use crate::Settings;
+use crate::queue::{QuestionId, Queue, QueueUpdate};
 use crate::state::{State, TaskId, TriggerId};
 
 /// A change that a member wants to make to the ledger. [`crate::apply`] decides whether to accept it.
@@ -151,6 +152,28 @@ pub enum Command {
     /// Ends a task. Unlike [`Command::Close`], it cannot end a later task with the same index, and it carries the approvals that an
     /// end without an answer needs.
     EndTask(Box<EndTask>),
+    /// Begins another attempt of a task whose question waits.
+    RetryTask {
+        task: TaskIndex,
+        /// Log index at which the last attempt began.
+        created_at: u64,
+    },
+    UpdateQueue {
+        update: QueueUpdate,
+        /// Voters with their signatures over [`Claim::Queue`].
+        approvals: Vec<(NodeId, NodeSignature)>,
+    },
+    /// The author's operator wants to give up a waiting question.
+    Abandon(QuestionId),
+    /// As [`Command::ClusterSettings`], and also replaces the deadline of questions.
+    SettingsWithDeadline {
+        settings: Box<Settings>,
+        /// See [`Queue::deadline_ms`].
+        deadline_ms: u64,
+        revision: u64,
+        /// Voters with their signatures over [`Claim::SettingsWithDeadline`].
+        approvals: Vec<(NodeId, NodeSignature)>,
+    },
 }
 
 impl Command {
@@ -222,6 +245,10 @@ impl Command {
             }
             | Self::StateDigest { .. } => 2,
             Self::EndTask(_)
+            | Self::RetryTask { .. }
+            | Self::UpdateQueue { .. }
+            | Self::Abandon(_)
+            | Self::SettingsWithDeadline { .. }
             | Self::Fitness { obstacle: Some(Obstacle::Obstructive), .. }
             | Self::Complaint { kind: ComplaintKind::InvalidTask, .. } => 4,
         }
@@ -319,6 +346,12 @@ pub struct Bootstrap {
     pub bundle_digest: B256,
     /// Contract events before this block create no tasks.
     pub start_block: u64,
+    /// From version 4 on: the deadline, and what a successor inherits of its predecessor's questions.
+    #[serde(default, skip_serializing_if = "Queue::is_default")]
+    pub queue: Queue,
+    /// From version 4 on: the publisher's signature with which the bundle became active in the predecessor.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub publication: Option<Publication>,
 }
 
 /// Why a task is created on chain, and what the plugin needs to make the transaction. The ledger does not have the call: a
@@ -456,20 +489,43 @@ impl SignedCommand {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub enum Claim<'a> {
     /// The cluster should have these settings.
-    Settings { revision: u64, digest: B256 },
+    Settings {
+        revision: u64,
+        digest: B256,
+    },
     /// The operator is registered, and its node can be reached.
     Join(&'a SignedJoin),
     /// The member's operator is not registered any more.
     Removal(NodeId),
     /// By the stakes on chain, the bundle may become active. `sequence` is the number of activations before.
-    Activation { digest: B256, sequence: u64 },
+    Activation {
+        digest: B256,
+        sequence: u64,
+    },
     /// A transaction that was announced for this trigger is mined.
     Mined(&'a TriggerId),
     /// The task may end without an answer of the cluster: its time is over, or no aggregator could finish it.
     Unanswered(TaskId),
+    /// The voter's own chain and plugin confirm each change.
+    Queue(&'a QueueUpdate),
+    SettingsWithDeadline {
+        revision: u64,
+        digest: B256,
+        deadline_ms: u64,
+    },
 }
 
 impl Claim<'_> {
+    /// The claim for new settings, with or without a new deadline.
+    #[must_use]
+    pub fn settings(settings: &Settings, deadline_ms: Option<u64>, revision: u64) -> Self {
+        let digest = settings.digest();
+        match deadline_ms {
+            Some(deadline_ms) => Self::SettingsWithDeadline { revision, digest, deadline_ms },
+            None => Self::Settings { revision, digest },
+        }
+    }
+
     /// Returns the bytes that a voter signs.
     #[must_use]
     pub fn approval(&self, cluster: ClusterId, epoch: Epoch) -> Vec<u8> {

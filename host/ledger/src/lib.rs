@@ -7,6 +7,7 @@
 //! - [`settings`]: the cluster settings.
 //! - [`command`]: all commands, and the signed form in which they are logged.
 //! - [`state`]: the state and its parts; [`rotation`]: which operator is next; [`window`]: which command ids are used.
+//! - [`queue`]: which contract events are open questions.
 //! - [`apply`]: the rules: who may log a command, and when it is accepted.
 //! - [`machine`]: applies batches of log entries, takes and restores snapshots, and halts.
 //! - [`reply`]: the result of a command, and all reasons to refuse one.
@@ -15,7 +16,8 @@
 //! - `apply` depends only on the state and the entry: not on a clock, IO or randomness. Equal logs give equal states,
 //!   byte for byte. A snapshot and the rest of the log give the same state as the whole log.
 //! - A task ends once, and each of its response keys gets at most one certificate, unless most voters dispute receipt or certificate.
-//! - From version 4 on, no member alone ends a task without an answer.
+//! - From version 4 on, no member alone ends a task without an answer, or closes a question. A question's task may have several
+//!   attempts; each ends once.
 //! - Each command is checked: a member signed it, its id is new, and the author may log it. A refused command changes
 //!   only the author's used ids, with one exception that [`apply`] names.
 //! - The settings limit the size of the state.
@@ -27,7 +29,8 @@
 //!   signatures.
 //! - A new field of the state, of a task or of a member has `#[serde(default, skip_serializing_if = "...")]`, and its default value in
 //!   lower versions.
-//! - Commands and replies get no new fields. A new command names its version in [`Command::since`].
+//! - Commands and replies get no new fields, except for `Bootstrap`: it fixes the version, so only nodes that know them apply it.
+//! - A new command names its version in [`Command::since`].
 //!
 //! `testing/replay` compares this crate with that of each release.
 //!
@@ -37,6 +40,7 @@
 pub mod apply;
 pub mod command;
 pub mod machine;
+pub mod queue;
 pub mod reply;
 pub mod rotation;
 pub mod settings;

@@ -166,6 +166,9 @@ pub enum Refusal {
     /// A member complained about a term or a task that the ledger does not know.
     #[error("the complaint is not valid: {why}")]
     InvalidComplaint { why: &'static str },
+    /// The command does not apply to this question now.
+    #[error("the question cannot be changed: {why}")]
+    InvalidQuestion { why: &'static str },
 }
 
 impl Refusal {
@@ -209,6 +212,7 @@ impl Refusal {
             Self::InvalidBundle { .. } => "invalid-bundle",
             Self::TooLarge { .. } => "too-large",
             Self::InvalidTurn { .. } => "invalid-turn",
+            Self::InvalidQuestion { .. } => "invalid-question",
             Self::InvalidComplaint { .. } => "invalid-complaint",
         }
     }

@@ -10,6 +10,7 @@ use eigenshift_types::{
 use serde::{Deserialize, Serialize};
 
 use crate::command::{ComplaintKind, Intent, Obstacle, PlanTask, Publication};
+use crate::queue::Queue;
 use crate::rotation::Rotation;
 use crate::settings::{LEDGER_VERSION, Settings};
 use crate::window::Window;
@@ -100,10 +101,10 @@ pub enum Phase {
 pub struct Task {
     pub spec: TaskSpec,
     pub trigger: TriggerId,
-    /// Log index of the entry that created the task.
+    /// Log index of the entry that created the task, or began its latest attempt.
     pub created_at: u64,
     /// Log index of the first creation. It is lower than `created_at` if a reorganisation moved the task's event to another
-    /// block.
+    /// block, or if this is a later attempt.
     pub first_created_at: u64,
     /// Whether the answer goes on chain.
     pub submits: bool,
@@ -218,13 +219,20 @@ pub struct Cluster {
     pub start_block: u64,
 }
 
+/// The first task index and activation number of a cluster with this epoch. A successor never uses those of its predecessors, which
+/// operators may have signed. None if the epoch is too high.
+#[must_use]
+pub fn first_index(epoch: Epoch) -> Option<TaskIndex> {
+    TaskIndex::try_from(epoch.0).ok()?.checked_mul(1 << 24)
+}
+
 /// Everything that the cluster has agreed on.
 ///
 /// Invariants:
 /// - A task is created only while fewer than `max_open_tasks` are live.
 /// - A closed task becomes live again only if its event gets a new task or, from version 4 on, if most voters find its certificate
-///   false.
-/// - `ended` holds the indices of the closed tasks, at most `retention`.
+///   false or its question gets another attempt.
+/// - `ended` holds the indices of the closed tasks: at most `retention`, and one more for each waiting question.
 /// - `unsettled` holds the indices of the unsettled tasks.
 /// - `sets` holds the operator set of every kept task.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -264,9 +272,10 @@ pub struct State {
     pub next_index: TaskIndex,
     /// The cluster gives no index below this one to a new task, because the index may belong to a forgotten task.
     pub index_floor: TaskIndex,
-    /// Used triggers, oldest first, at most four times `retention`, or 1,024 if that is more.
+    /// Used triggers, oldest first, at most four times `retention`, or 1,024 if that is more. From version 4 on, events are in
+    /// `queue` instead.
     pub triggers: VecDeque<TriggerId>,
-    /// Block of the last event that created a task. The search for new events starts there.
+    /// Block of the last event that created a task. The search for new events starts there. Version 4 leaves it as it is.
     pub event_block: u64,
     pub plans: BTreeMap<TriggerId, PlannedTask>,
     pub rotation: Rotation,
@@ -298,6 +307,9 @@ pub struct State {
     /// Most bytes that the encoding of this state can have: its length when it was last measured, and the length of all
     /// accepted commands since.
     pub size: u64,
+    /// Empty before version 4.
+    #[serde(default, skip_serializing_if = "Queue::is_default")]
+    pub queue: Queue,
 }
 
 /// How far an index may be above `next_index` if the cluster numbers the task.
@@ -412,7 +424,14 @@ impl State {
         (from..TaskIndex::MAX).find(|index| !self.tasks.contains_key(index)).unwrap_or(TaskIndex::MAX)
     }
 
-    /// Returns whether a trigger is used up: it has created a task, or a transaction for its task is planned.
+    /// The size of the window of recent triggers.
+    #[must_use]
+    pub fn max_triggers(&self) -> usize {
+        self.settings.as_ref().map_or(0, |settings| settings.retention as usize * 4).max(1024)
+    }
+
+    /// Returns whether a recent trigger has created a task, or a transaction for its task is planned. For an event, use
+    /// [`State::is_used_at`].
     #[must_use]
     pub fn is_used(&self, trigger: &TriggerId) -> bool {
         self.plans.contains_key(trigger) || self.triggers.contains(trigger)

@@ -142,6 +142,8 @@ impl Sim {
             settings,
             join,
             bundle_digest: B256::repeat_byte(0xb0),
+            queue: Default::default(),
+            publication: None,
             start_block: 3,
         }))
     }

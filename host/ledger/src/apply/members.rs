@@ -9,7 +9,7 @@ use crate::machine::Halt;
 use crate::reply::{Accepted, Refusal, Reply};
 use crate::rotation::{self, Choice};
 use crate::settings::{Mode, Settings};
-use crate::state::{Cluster, Member, State, push_bounded};
+use crate::state::{Cluster, Member, State, first_index, push_bounded};
 use crate::window::Window;
 
 const MAX_CHALLENGES: usize = 4096;
@@ -55,6 +55,18 @@ pub(super) fn bootstrap(
     check_versions(context, &bootstrap.settings)?;
     if let Some(why) = bootstrap.settings.problem() {
         return Ok(Err(Refusal::InvalidSettings { why }));
+    }
+    if bootstrap.settings.ledger_version >= 4 {
+        let Some(first) = first_index(bootstrap.epoch) else {
+            return Ok(Err(Refusal::InvalidSettings { why: "the epoch is above 255" }));
+        };
+        state.next_index = first;
+        state.index_floor = first;
+        state.activations = first.into();
+        state
+            .publications
+            .extend(bootstrap.publication.clone().map(|publication| (bootstrap.bundle_digest, publication)));
+        super::questions::inherit(state, &bootstrap.settings, &bootstrap.queue);
     }
     let message = &bootstrap.join.join;
     let mut commands = Window::default();
@@ -247,10 +259,11 @@ pub(super) fn replace_settings(
     state: &mut State,
     context: Context,
     settings: Settings,
+    deadline_ms: Option<u64>,
     revision: u64,
     approvals: &[(NodeId, NodeSignature)],
 ) -> Result<Result<Reply, Refusal>, Halt> {
-    if let Err(refusal) = check_replacement(state, &settings, revision, approvals) {
+    if let Err(refusal) = check_replacement(state, &settings, deadline_ms, revision, approvals) {
         return Ok(Err(refusal));
     }
     check_versions(context, &settings)?;
@@ -259,12 +272,14 @@ pub(super) fn replace_settings(
     }
     state.settings = Some(settings);
     state.settings_revision = revision;
+    state.queue.deadline_ms = deadline_ms.unwrap_or(state.queue.deadline_ms);
     Ok(Ok(ACCEPTED))
 }
 
 fn check_replacement(
     state: &State,
     settings: &Settings,
+    deadline_ms: Option<u64>,
     revision: u64,
     approvals: &[(NodeId, NodeSignature)],
 ) -> Result<(), Refusal> {
@@ -281,7 +296,7 @@ fn check_replacement(
     if settings.curve != current.curve {
         return Err(Refusal::InvalidSettings { why: "the curve cannot change within an epoch" });
     }
-    check_approvals(state, Claim::Settings { revision, digest: settings.digest() }, approvals)
+    check_approvals(state, Claim::settings(settings, deadline_ms, revision), approvals)
 }
 
 /// Checks that more than half of the voters signed a claim. Only the first signature of each voter counts, so that nobody

@@ -10,6 +10,7 @@
 pub mod bundles;
 mod complaints;
 mod members;
+mod questions;
 pub(crate) mod tasks;
 
 use alloy_primitives::B256;
@@ -141,7 +142,10 @@ fn apply(
         Command::Bootstrap(_) => Err(Refusal::Bootstrapped),
         Command::StateDigest { index, digest } => return state_digest(state, context, index, digest).map(Ok),
         Command::ClusterSettings { settings, revision, approvals } => {
-            return members::replace_settings(state, context, *settings, revision, &approvals);
+            return members::replace_settings(state, context, *settings, None, revision, &approvals);
+        }
+        Command::SettingsWithDeadline { settings, deadline_ms, revision, approvals } => {
+            return members::replace_settings(state, context, *settings, Some(deadline_ms), revision, &approvals);
         }
         Command::AddOperator { join, approvals } => members::add(state, context, *join, &approvals),
         Command::ChangeUrls { join } => members::change_urls(state, context, *join),
@@ -170,6 +174,9 @@ fn apply(
         Command::Intent(intent) => tasks::intent(state, context, intent),
         Command::Close { task, outcome, at } => tasks::close(state, context, task, outcome, at, &[]),
         Command::EndTask(end) => tasks::end_task(state, context, *end),
+        Command::RetryTask { task, created_at } => tasks::retry(state, context, (task, created_at)),
+        Command::UpdateQueue { update, approvals } => questions::update(state, context, update, &approvals),
+        Command::Abandon(id) => questions::abandon(state, context, id),
         Command::BundleReady { digest } => bundles::report(state, context, digest, None),
         Command::BundleRefused { digest, why } => bundles::report(state, context, digest, Some(why)),
         Command::ProposeBundle(bundle) => bundles::propose(state, context, *bundle),

@@ -2,24 +2,25 @@
 
 use alloy_primitives::B256;
 use eigenshift_types::logic::Trigger;
-use eigenshift_types::{BlockRef, Certificate, NodeId, NodeSignature, OperatorSet, Outcome, Quorums, TaskIndex};
+use eigenshift_types::{
+    BlockRef, Certificate, NodeId, NodeSignature, OperatorSet, Outcome, Quorums, TaskIndex, TaskSpec,
+};
 
 use super::members::check_approvals;
-use super::{ACCEPTED, Context, agreed, check_text, end_turn, operator_of};
+use super::{ACCEPTED, Context, agreed, check_text, end_turn, operator_of, questions};
 use crate::command::{Claim, ComplaintKind, CreateTask, EndTask, Intent, PlanTask};
 use crate::machine::Cache;
+use crate::queue::QuestionId;
 use crate::reply::{Accepted, Refusal, Reply};
 use crate::rotation::{self, RingMember};
 use crate::settings::{Expiry, Mode, Order, Policy, Settings};
-use crate::state::{Fault, MAX_ANNOUNCED, MAX_INDEX_STEP, Phase, PlannedTask, State, Task, TriggerId, push_bounded};
+use crate::state::{
+    Fault, MAX_ANNOUNCED, MAX_INDEX_STEP, Phase, PlannedTask, State, Task, TaskId, TriggerId, push_bounded,
+};
 
 const MAX_PLANS: usize = 64;
 const MAX_FAULTS: usize = 256;
 const MAX_TRIGGER_NAME: usize = 128;
-
-/// Used triggers that the state keeps at least. A leader reads the last 64 blocks again, and must not create their tasks
-/// twice.
-const LEAST_TRIGGERS: usize = 1024;
 
 /// Largest number of operator sets in the state. A set of 1,024 operators has less than 600 KiB.
 const MAX_SETS: usize = 64;
@@ -55,9 +56,22 @@ fn drop_unused_set(state: &mut State, digest: Option<B256>) {
     }
 }
 
-fn check_trigger(state: &State, trigger: &TriggerId, chain_id: u64) -> Result<(), Refusal> {
-    if state.is_used(trigger) {
+/// The question behind a trigger, if the queue keeps track of it. `block` is the number of the task's reference block.
+fn question(state: &State, trigger: &TriggerId, block: u64) -> Option<QuestionId> {
+    QuestionId::of_trigger(trigger, block).filter(|_| state.version() >= 4)
+}
+
+fn check_trigger(state: &State, trigger: &TriggerId, block: u64) -> Result<(), Refusal> {
+    let (settings, cluster) = agreed(state)?;
+    let chain_id = cluster.service.chain_id;
+    if state.is_used_at(trigger, block) {
         return Err(Refusal::TriggerUsed);
+    }
+    if let Some(id) = question(state, trigger, block) {
+        if block < cluster.start_block {
+            return Err(Refusal::InvalidTask { why: "its event is older than the cluster's start block" });
+        }
+        questions::check_capacity(state, settings, &id)?;
     }
     match trigger {
         TriggerId::Timer { name: key, .. } | TriggerId::Request { key } if key.len() > MAX_TRIGGER_NAME => {
@@ -70,14 +84,17 @@ fn check_trigger(state: &State, trigger: &TriggerId, chain_id: u64) -> Result<()
     }
 }
 
-fn use_trigger(state: &mut State, trigger: TriggerId) {
-    let retention = state.settings.as_ref().map_or(0, |settings| settings.retention as usize);
-    push_bounded(&mut state.triggers, trigger, (retention * 4).max(LEAST_TRIGGERS));
+fn use_trigger(state: &mut State, trigger: TriggerId, block: u64, task: Option<TaskIndex>) {
+    let most = state.max_triggers();
+    match question(state, &trigger, block) {
+        Some(id) => questions::take(state, &id, task),
+        None => push_bounded(&mut state.triggers, trigger, most),
+    }
 }
 
 pub(super) fn plan(state: &mut State, context: Context, plan: PlanTask) -> Result<Reply, Refusal> {
     context.leader_only()?;
-    let (settings, cluster) = agreed(state)?;
+    let (settings, _) = agreed(state)?;
     let size = match &plan.cause.trigger {
         Trigger::Request(payload) => payload.len(),
         Trigger::Event(event) => event.data.len().saturating_add(event.topics.len().saturating_mul(32)),
@@ -89,7 +106,7 @@ pub(super) fn plan(state: &mut State, context: Context, plan: PlanTask) -> Resul
     // A known plan gets another transaction: one with higher fees, or that of a new leader.
     let known = state.plans.get(&plan.cause.id);
     if known.is_none() {
-        check_trigger(state, &plan.cause.id, cluster.service.chain_id)?;
+        check_trigger(state, &plan.cause.id, plan.cause.block.number)?;
         if state.plans.len() >= MAX_PLANS {
             return Err(Refusal::TooManyTasks { open: u32::try_from(state.plans.len()).unwrap_or(u32::MAX) });
         }
@@ -116,15 +133,18 @@ pub(super) fn close_plan(
     approvals: &[(NodeId, NodeSignature)],
 ) -> Result<Reply, Refusal> {
     context.leader_only()?;
-    if !state.plans.contains_key(&trigger) {
+    let Some(block) = state.plans.get(&trigger).map(|plan| plan.latest.cause.block.number) else {
         return Err(Refusal::InvalidTask { why: "no transaction is planned for this trigger" });
-    }
+    };
     if approvals.is_empty() {
         state.plans.remove(&trigger);
+        if question(state, &trigger, block).is_some() {
+            state.queue.releases = state.queue.releases.saturating_add(1);
+        }
     } else {
         check_approvals(state, Claim::Mined(&trigger), approvals)?;
         state.plans.remove(&trigger);
-        use_trigger(state, trigger);
+        use_trigger(state, trigger, block, None);
     }
     Ok(ACCEPTED)
 }
@@ -154,12 +174,12 @@ fn check_quorums(settings: &Settings, quorums: &Quorums) -> Result<(), Refusal> 
 
 pub(super) fn create(state: &mut State, context: Context, create: CreateTask) -> Result<Reply, Refusal> {
     context.leader_only()?;
-    let (settings, cluster) = agreed(state)?;
+    let (settings, _) = agreed(state)?;
     let CreateTask { trigger, spec, submits } = create;
     if state.rotation.is_moving() {
         return Err(Refusal::HandOverDue);
     }
-    check_trigger(state, &trigger, cluster.service.chain_id)?;
+    check_trigger(state, &trigger, spec.reference_block.number)?;
     let is_elsewhere =
         matches!(trigger, TriggerId::Event { block_hash, .. } if block_hash != spec.reference_block.hash);
     if settings.ledger_version >= 4 && is_elsewhere {
@@ -186,33 +206,17 @@ pub(super) fn create(state: &mut State, context: Context, create: CreateTask) ->
     if spec.bundle_digest != state.bundle {
         return Err(Refusal::WrongBundle);
     }
-    let set = state.sets.get(&spec.set_digest).ok_or(Refusal::UnknownOperatorSet)?;
-    let open = state.live_tasks().filter(|task| task.spec.index != index).count();
-    let open = u32::try_from(open).unwrap_or(u32::MAX);
-    if open >= settings.max_open_tasks {
-        return Err(Refusal::TooManyTasks { open });
-    }
     let first_created_at = moved.map_or(context.index, |moved| moved.first_created_at);
     // A transaction that answered the task in a dropped block can be mined again.
     let (assignment_epoch, intents) =
         moved.map_or_else(Default::default, |moved| (moved.assignment_epoch.saturating_add(1), moved.intents.clone()));
-    let aggregator = match settings.rotation.mode {
-        Mode::Leadership => context.leader,
-        Mode::Assignment => {
-            let next = next_aggregator(state, settings, set, spec.reference_block.hash).ok_or(Refusal::NoAggregator)?;
-            let same_turn = state.rotation.last == Some(next.operator);
-            state.rotation.tasks = if same_turn { state.rotation.tasks.saturating_add(1) } else { 1 };
-            state.rotation.last = Some(next.operator);
-            state.rotation.advance = false;
-            next.node
-        }
-    };
+    let aggregator = begin_attempt(state, context, &spec)?;
     let former_set = state.latest_set.replace(spec.set_digest);
     forget_task(state, index);
-    if is_event {
+    if is_event && state.version() < 4 {
         state.event_block = spec.reference_block.number;
     }
-    use_trigger(state, trigger.clone());
+    use_trigger(state, trigger.clone(), spec.reference_block.number, Some(index));
     state.next_index = index.saturating_add(1).clamp(state.next_index, state.next_index.saturating_add(MAX_INDEX_STEP));
     state.trial.tasks = state.trial.tasks.saturating_add(1);
     let task = Task {
@@ -234,12 +238,64 @@ pub(super) fn create(state: &mut State, context: Context, create: CreateTask) ->
     Ok(Reply::Accepted(Accepted::Task { index, aggregator }))
 }
 
+/// Takes a place among the open tasks, and a turn of the rotation. Returns the aggregator.
+fn begin_attempt(state: &mut State, context: Context, spec: &TaskSpec) -> Result<NodeId, Refusal> {
+    let (settings, _) = agreed(state)?;
+    let set = state.sets.get(&spec.set_digest).ok_or(Refusal::UnknownOperatorSet)?;
+    let open = state.live_tasks().filter(|task| task.spec.index != spec.index).count();
+    let open = u32::try_from(open).unwrap_or(u32::MAX);
+    if open >= settings.max_open_tasks {
+        return Err(Refusal::TooManyTasks { open });
+    }
+    if settings.rotation.mode == Mode::Leadership {
+        return Ok(context.leader);
+    }
+    let next = next_aggregator(state, settings, set, spec.reference_block.hash).ok_or(Refusal::NoAggregator)?;
+    let same_turn = state.rotation.last == Some(next.operator);
+    state.rotation.tasks = if same_turn { state.rotation.tasks.saturating_add(1) } else { 1 };
+    state.rotation.last = Some(next.operator);
+    state.rotation.advance = false;
+    Ok(next.node)
+}
+
+/// Reopens the task of a waiting question. It keeps its request, bundle, certificates and announced transactions.
+pub(super) fn retry(state: &mut State, context: Context, id: TaskId) -> Result<Reply, Refusal> {
+    context.leader_only()?;
+    let (index, _) = id;
+    if state.rotation.is_moving() {
+        return Err(Refusal::HandOverDue);
+    }
+    let waits = |task: &&Task| task.id() == id && !task.is_unsettled() && state.queue.waiting_for(task).is_some();
+    let task = state.tasks.get(&index).filter(waits).filter(|_| state.deadline_ms().is_some());
+    let spec = task.ok_or(Refusal::InvalidQuestion { why: "its task gets no attempt now" })?.spec.clone();
+    let aggregator = begin_attempt(state, context, &spec)?;
+    let task = state.tasks.get_mut(&index).ok_or(Refusal::UnknownTask { index })?;
+    // The aggregator must not pay while a transaction of an earlier attempt may still be mined.
+    let was_submitted = !task.intents.is_empty() && !task.certificates.is_empty();
+    task.phase = if was_submitted { Phase::Submitting } else { Phase::Open };
+    task.created_at = context.index;
+    task.aggregator = aggregator;
+    task.assignment_epoch = task.assignment_epoch.saturating_add(1);
+    state.ended.retain(|known| *known != index);
+    state.unsettled.insert(index);
+    state.complaints.retain(|known| known.task != Some(index));
+    Ok(Reply::Accepted(Accepted::Task { index, aggregator }))
+}
+
 /// Returns the task with this index if the new one takes its place.
 ///
 /// A reorganisation moves an event to another block, or replaces it by one with the same index. The ledger cannot see
 /// which blocks the chain has dropped. So it believes the leader, and each operator checks it before it signs.
 fn moved_task<'a>(state: &'a State, index: TaskIndex, trigger: &TriggerId) -> Option<&'a Task> {
     let known = state.tasks.get(&index)?;
+    if let Some(id) = QuestionId::of_task(known).filter(|_| state.version() >= 4) {
+        let TriggerId::Event { block_hash, .. } = trigger else { return None };
+        // No reorganisation reaches the cursor.
+        let has_moved = *block_hash != id.block_hash && !state.queue.has_passed(&id);
+        let is_over = matches!(known.phase, Phase::Closed(Outcome::Expired | Outcome::Failed { .. }))
+            && state.queue.waiting_for(known).is_none();
+        return Some(known).filter(|_| has_moved || is_over);
+    }
     match (&known.trigger, trigger) {
         (TriggerId::Event { block_hash: before, .. }, TriggerId::Event { block_hash: now, .. }) if before != now => {
             Some(known)
@@ -253,10 +309,6 @@ fn moved_task<'a>(state: &'a State, index: TaskIndex, trigger: &TriggerId) -> Op
         (TriggerId::Timer { .. } | TriggerId::Request { .. }, TriggerId::Event { .. }) => {
             Some(known).filter(|known| !known.is_live() && (known.certificates.is_empty() || state.version() >= 4))
         }
-        // The voters have rejected a task that took the index of another event in the same block.
-        (before, TriggerId::Event { .. }) if state.version() >= 4 && !state.is_used(before) => {
-            Some(known).filter(|known| matches!(known.phase, Phase::Closed(Outcome::Failed { .. })))
-        }
         _ => None,
     }
 }
@@ -269,6 +321,13 @@ fn forget_task(state: &mut State, index: TaskIndex) {
     state.complaints.retain(|known| known.task != Some(index));
     // The chain may return to the former block.
     state.triggers.retain(|known| *known != forgotten.trigger);
+    let is_unfinished = forgotten.is_unsettled() || state.queue.waiting_for(&forgotten).is_some();
+    let is_answered = matches!(forgotten.phase, Phase::Closed(Outcome::Done | Outcome::Finalized { .. }));
+    if let Some(id) = question(state, &forgotten.trigger, forgotten.spec.reference_block.number)
+        && (is_unfinished || is_answered)
+    {
+        questions::release(state, &id);
+    }
     drop_unused_set(state, Some(forgotten.spec.set_digest));
 }
 
@@ -481,8 +540,19 @@ pub(super) fn close(
 }
 
 fn end(state: &mut State, index: TaskIndex, outcome: Outcome) {
-    let seed = state.tasks.get(&index).map_or(B256::ZERO, |task| task.spec.reference_block.hash);
     record_end(state, index, outcome);
+    questions::attempt_ended(state, index);
+    after_end(state, index);
+}
+
+/// Ends a task whose question is closed.
+pub(super) fn end_for_good(state: &mut State, index: TaskIndex, outcome: Outcome) {
+    record_end(state, index, outcome);
+    after_end(state, index);
+}
+
+fn after_end(state: &mut State, index: TaskIndex) {
+    let seed = state.tasks.get(&index).map_or(B256::ZERO, |task| task.spec.reference_block.hash);
     forget_old_tasks(state);
     rotate_after_task(state, seed);
 }
@@ -500,6 +570,7 @@ fn settle(state: &mut State, context: Context, index: TaskIndex, outcome: Outcom
     task.disputed = false;
     state.ended.retain(|known| *known != index);
     record_end(state, index, outcome);
+    questions::attempt_ended(state, index);
     state.complaints.retain(|known| !(known.kind == ComplaintKind::Receipt && known.task == Some(index)));
     Ok(ACCEPTED)
 }
@@ -508,9 +579,11 @@ fn settle(state: &mut State, context: Context, index: TaskIndex, outcome: Outcom
 /// valid task. Up to version 3, that holds only for a live task, and a finalized one stays as it is.
 pub(super) fn reject(state: &mut State, index: TaskIndex, reason: &str) {
     let version = state.version();
+    let waits = state.tasks.get(&index).is_some_and(|task| state.queue.waiting_for(task).is_some());
     let Some(task) = state.tasks.get_mut(&index) else { return };
     let outcome = Outcome::Failed { reason: reason.to_owned() };
     let trigger = task.trigger.clone();
+    let was_live = task.is_live();
     match &task.phase {
         Phase::Closed(Outcome::Done) => {
             task.phase = Phase::Closed(outcome);
@@ -524,19 +597,24 @@ pub(super) fn reject(state: &mut State, index: TaskIndex, reason: &str) {
             task.phase = Phase::Closed(outcome);
             state.unsettled.remove(&index);
         }
+        Phase::Closed(_) if waits => task.phase = Phase::Closed(outcome),
         Phase::Closed(_) => return,
-        Phase::Open | Phase::Submitting => {
-            record_end(state, index, outcome);
-            forget_old_tasks(state);
-        }
+        Phase::Open | Phase::Submitting => record_end(state, index, outcome),
     }
     state.triggers.retain(|known| *known != trigger);
+    questions::rejected(state, index, reason);
+    if was_live || waits {
+        forget_old_tasks(state);
+    }
 }
 
 /// Opens a task again without its certificates, because most voters find its result false. The next operator collects the responses.
 pub(super) fn reopen(state: &mut State, index: TaskIndex) {
     let Some(task) = state.tasks.get(&index) else { return };
     if matches!(task.phase, Phase::Closed(Outcome::Expired | Outcome::Failed { .. })) {
+        if state.queue.waiting_for(task).is_some() {
+            state.tasks.entry(index).and_modify(|task| task.certificates.clear());
+        }
         return;
     }
     let ring = state.sets.get(&task.spec.set_digest).map(|set| rotation::ring(state, set, Mode::Assignment));
@@ -561,9 +639,9 @@ fn record_end(state: &mut State, index: TaskIndex, outcome: Outcome) {
     state.ends = state.ends.saturating_add(1);
 }
 
-fn forget_old_tasks(state: &mut State) {
+pub(super) fn forget_old_tasks(state: &mut State) {
     let retention = state.settings.as_ref().map_or(0, |settings| settings.retention as usize);
-    while state.ended.len() > retention && forget_oldest_task(state) {}
+    while state.ended.len() > retention + state.queue.waiting.len() && forget_oldest_task(state) {}
 }
 
 /// Forgets a quarter of the ended tasks, the oldest first. Returns false if there is none.
@@ -573,11 +651,13 @@ pub(crate) fn forget_quarter(state: &mut State) -> bool {
 }
 
 /// Forgets the task that ended first. Returns false if there is none. A disputed task stays as long as others can go: its
-/// aggregator must answer it again.
+/// aggregator must answer it again. The task of a waiting question always stays.
 fn forget_oldest_task(state: &mut State) -> bool {
+    let may_go = |index: &TaskIndex| state.tasks.get(index).is_none_or(|task| state.queue.waiting_for(task).is_none());
     let is_settled = |index: &TaskIndex| state.tasks.get(index).is_none_or(|task| !task.disputed);
-    let first = state.ended.iter().position(is_settled).unwrap_or_default();
-    let Some(oldest) = state.ended.remove(first) else { return false };
+    let first = state.ended.iter().position(|index| is_settled(index) && may_go(index));
+    let first = first.or_else(|| state.ended.iter().position(may_go));
+    let Some(oldest) = first.and_then(|first| state.ended.remove(first)) else { return false };
     if let Some(forgotten) = state.tasks.remove(&oldest) {
         state.unsettled.remove(&oldest);
         state.index_floor = state.index_floor.max(oldest.saturating_add(1)).min(state.next_index);

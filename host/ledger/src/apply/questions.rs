@@ -1,0 +1,207 @@
+//! Rules for the [queue](crate::queue) of questions. Before version 4, they leave it empty.
+
+use std::collections::BTreeSet;
+
+use eigenshift_types::{NodeId, NodeSignature, Outcome, TaskIndex};
+
+use super::members::check_approvals;
+use super::{ACCEPTED, Context};
+use crate::command::Claim;
+use crate::queue::{
+    Closed, Closing, Intake, MAX_CHANGES, QuestionId, Queue, QueueChange, QueueUpdate, Waiting, short_reason,
+};
+use crate::reply::{Refusal, Reply};
+use crate::settings::Settings;
+use crate::state::{Phase, State, Task, push_bounded};
+
+/// What the tasks of waiting questions may hold: half of the operator sets, and a quarter of a snapshot.
+const MAX_SETS: usize = 32;
+const MAX_BYTES: usize = 16 << 20;
+const MAX_CLOSED: usize = 256;
+
+fn question_of(state: &State, index: TaskIndex) -> Option<QuestionId> {
+    QuestionId::of_task(state.tasks.get(&index)?).filter(|_| state.version() >= 4)
+}
+
+/// Refuses a new task while the cursor must first catch up. An earlier event is never refused, or false marks could stop the cursor.
+pub(super) fn check_capacity(state: &State, settings: &Settings, id: &QuestionId) -> Result<(), Refusal> {
+    let Queue { marks, waiting, .. } = &state.queue;
+    if marks.len() >= settings.max_marks() && !waiting.contains_key(id) && marks.last() < Some(&id.mark()) {
+        return Err(Refusal::TooManyTasks { open: u32::try_from(marks.len()).unwrap_or(u32::MAX) });
+    }
+    Ok(())
+}
+
+fn mark(state: &mut State, id: &QuestionId) {
+    let most = state.settings.as_ref().map_or(0, Settings::max_marks);
+    let queue = &mut state.queue;
+    if !queue.has_passed(id) && queue.marks.insert(id.mark()) && queue.marks.len() > most {
+        queue.marks.pop_last();
+    }
+}
+
+/// An event has got a task, or else the transaction that it asks for.
+pub(super) fn take(state: &mut State, id: &QuestionId, task: Option<TaskIndex>) {
+    mark(state, id);
+    match state.queue.waiting.get_mut(id) {
+        Some(waiting) if task.is_some() => waiting.task = task,
+        _ => drop(state.queue.waiting.remove(id)),
+    }
+}
+
+/// An event may get a task again, unless the cursor has passed it.
+pub(super) fn release(state: &mut State, id: &QuestionId) {
+    state.queue.waiting.remove(id);
+    state.queue.marks.remove(&id.mark());
+    state.queue.releases = state.queue.releases.saturating_add(1);
+}
+
+/// Frees the question of a task that the voters have rejected. No reader returns to an event before the cursor, so such a one waits aside.
+pub(super) fn rejected(state: &mut State, index: TaskIndex, reason: &str) {
+    let Some(id) = question_of(state, index) else { return };
+    let time = state.tasks.get(&index).map_or(0, |task| task.spec.reference_time);
+    release(state, &id);
+    if !state.queue.has_passed(&id) {
+        return;
+    }
+    // The event may be invented. It must not push out a real one.
+    if state.queue.waiting.len() < state.settings.as_ref().map_or(0, Settings::max_waiting) {
+        set_aside(state, id, time, None, reason);
+    } else {
+        record(state, id, None, Closing::Overflow);
+    }
+}
+
+/// Notes how a task's attempt has ended.
+pub(super) fn attempt_ended(state: &mut State, index: TaskIndex) {
+    let (Some(id), Some(task)) = (question_of(state, index), state.tasks.get(&index)) else { return };
+    let reason = match &task.phase {
+        Phase::Closed(Outcome::Failed { reason }) => reason.clone(),
+        Phase::Closed(Outcome::Expired) if task.certificates.len() < task.spec.keys_expected as usize => {
+            "too little stake signed one result before the attempt expired".to_owned()
+        }
+        Phase::Closed(Outcome::Expired) => "its result is certified, but no transaction could be sent".to_owned(),
+        _ => return drop(state.queue.waiting.remove(&id)),
+    };
+    if is_abandoned(state, &id) {
+        return close(state, id, Some(index), Closing::Abandoned);
+    }
+    set_aside(state, id, task.spec.reference_time, Some(index), &reason);
+}
+
+fn set_aside(state: &mut State, id: QuestionId, time: u64, task: Option<TaskIndex>, reason: &str) {
+    let waiting = state.queue.waiting.entry(id).or_insert_with(|| Waiting { time, ..Waiting::default() });
+    waiting.task = task;
+    waiting.attempts = waiting.attempts.saturating_add(1);
+    waiting.reason = short_reason(reason);
+    while is_full(state) {
+        let is_idle =
+            |(_, waiting): &(&QuestionId, &Waiting)| waiting.task.is_none_or(|task| !state.unsettled.contains(&task));
+        let Some((&oldest, waiting)) = state.queue.waiting.iter().find(is_idle) else { return };
+        let task = waiting.task;
+        close(state, oldest, task, Closing::Overflow);
+    }
+}
+
+fn is_full(state: &State) -> bool {
+    let tasks = || state.queue.waiting.values().filter_map(|waiting| state.tasks.get(&waiting.task?));
+    let bytes = |task: &Task| {
+        let certificates = task.certificates.values().map(|certificate| certificate.payload.len() + 512);
+        task.spec.request.len() + certificates.sum::<usize>() + task.intents.len() * 256
+    };
+    state.queue.waiting.len() > state.settings.as_ref().map_or(0, Settings::max_waiting)
+        || tasks().map(bytes).sum::<usize>() > MAX_BYTES
+        || tasks().map(|task| task.spec.set_digest).collect::<BTreeSet<_>>().len() > MAX_SETS
+}
+
+fn close(state: &mut State, id: QuestionId, task: Option<TaskIndex>, why: Closing) {
+    if why.gives_up() {
+        take(state, &id, None);
+    } else {
+        // A reorganisation can bring the event back, or drop the answer.
+        release(state, &id);
+    }
+    record(state, id, task, why);
+}
+
+fn record(state: &mut State, id: QuestionId, task: Option<TaskIndex>, why: Closing) {
+    push_bounded(&mut state.queue.closed, Closed { id, task, why }, MAX_CLOSED);
+    state.queue.closings = state.queue.closings.saturating_add(1);
+}
+
+/// Closes an open question, and ends its attempt. Does nothing while a transaction with its result may be mined.
+fn close_open(state: &mut State, id: QuestionId, why: Closing) {
+    let task = state.task_of(&id);
+    let index = task.map(|task| task.spec.index);
+    match task {
+        Some(task) if task.phase == Phase::Open => {
+            let outcome =
+                if why == Closing::Deadline { Outcome::Expired } else { Outcome::Failed { reason: why.to_string() } };
+            let index = task.spec.index;
+            close(state, id, Some(index), why);
+            super::tasks::end_for_good(state, index, outcome);
+        }
+        Some(task) if task.is_unsettled() => {}
+        None if state.intake(&id) == Intake::Taken => {}
+        _ => close(state, id, index, why),
+    }
+}
+
+pub(super) fn update(
+    state: &mut State,
+    context: Context,
+    update: QueueUpdate,
+    approvals: &[(NodeId, NodeSignature)],
+) -> Result<Reply, Refusal> {
+    context.leader_only()?;
+    if update.changes.len() > MAX_CHANGES {
+        return Err(Refusal::TooLarge { what: "the number of changes" });
+    }
+    check_approvals(state, Claim::Queue(&update), approvals)?;
+    for change in update.changes {
+        match change {
+            QueueChange::Defer { id, time, reason } if state.intake(&id) != Intake::Taken => {
+                set_aside(state, id, time, None, &reason);
+            }
+            QueueChange::Close { id, why } => close_open(state, id, why),
+            QueueChange::Advance(to) if update.releases == state.queue.releases && Some(to) > state.queue.cursor => {
+                state.queue.cursor = Some(to);
+                state.queue.marks = state.queue.marks.split_off(&(to.block, to.log_index, 0));
+            }
+            QueueChange::Defer { .. } | QueueChange::Advance(_) => {}
+        }
+    }
+    super::tasks::forget_old_tasks(state);
+    Ok(ACCEPTED)
+}
+
+/// Counts a voter's wish to give a question up. No member can do that alone.
+pub(super) fn abandon(state: &mut State, context: Context, id: QuestionId) -> Result<Reply, Refusal> {
+    let State { voters, queue, .. } = state;
+    if !voters.contains(&context.author) {
+        return Err(Refusal::InvalidQuestion { why: "only voters can abandon it; ask their operators" });
+    }
+    let why = "it does not wait; look it up in `eigenshift status`";
+    let waiting = queue.waiting.get_mut(&id).ok_or(Refusal::InvalidQuestion { why })?;
+    waiting.abandoned_by.retain(|node| voters.contains(node));
+    waiting.abandoned_by.insert(context.author);
+    if is_abandoned(state, &id) {
+        close_open(state, id, Closing::Abandoned);
+        super::tasks::forget_old_tasks(state);
+    }
+    Ok(ACCEPTED)
+}
+
+fn is_abandoned(state: &State, id: &QuestionId) -> bool {
+    state.queue.waiting.get(id).is_some_and(|waiting| state.is_majority(&waiting.abandoned_by))
+}
+
+/// Takes over the open questions of a cluster that has lost its majority.
+pub(super) fn inherit(state: &mut State, settings: &Settings, queue: &Queue) {
+    let marks = queue.marks.iter().take(settings.max_marks()).copied().collect();
+    let entry = |(id, waiting): (&QuestionId, &Waiting)| {
+        (*id, Waiting { time: waiting.time, reason: short_reason(&waiting.reason), ..Waiting::default() })
+    };
+    let waiting = queue.waiting.iter().map(entry).collect();
+    state.queue = Queue { deadline_ms: queue.deadline_ms, cursor: queue.cursor, marks, waiting, ..Queue::default() };
+}

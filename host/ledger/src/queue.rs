@@ -1,0 +1,305 @@
+//! Which questions are open, from version 4 on. A question is a contract event that the plugin makes a task of.
+//!
+//! The chain is the queue. The ledger holds only a cursor, a mark for each handled event after it, and the questions that wait aside.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fmt;
+
+use alloy_primitives::{B256, keccak256};
+use eigenshift_types::{BlockRef, EventLog, NodeId, TaskIndex};
+use serde::{Deserialize, Serialize};
+
+use crate::settings::{Expiry, Settings};
+use crate::state::{State, Task, TriggerId};
+
+/// The deadline of a new cluster that sets neither `deadline` nor `expiry`: one day.
+pub const DEFAULT_DEADLINE_MS: u64 = 86_400_000;
+pub const MAX_DEADLINE_MS: u64 = 365 * DEFAULT_DEADLINE_MS;
+/// Changes in one [`QueueUpdate`].
+pub const MAX_CHANGES: usize = 64;
+/// Bytes of the reason why a question waits.
+pub const MAX_REASON_BYTES: usize = 256;
+
+/// A place in the order of a chain's events.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Position {
+    pub block: u64,
+    pub log_index: u32,
+}
+
+impl Position {
+    /// The position before all events of a block.
+    #[must_use]
+    pub const fn start_of(block: u64) -> Self {
+        Self { block, log_index: 0 }
+    }
+
+    #[must_use]
+    pub const fn of(event: &EventLog) -> Self {
+        Self { block: event.block.number, log_index: event.index }
+    }
+}
+
+/// Names an event. Ordered as on the chain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct QuestionId {
+    pub position: Position,
+    pub block_hash: B256,
+    pub tx: B256,
+}
+
+impl QuestionId {
+    #[must_use]
+    pub const fn of_event(event: &EventLog) -> Self {
+        Self { position: Position::of(event), block_hash: event.block.hash, tx: event.tx }
+    }
+
+    /// None if the trigger is no event. `block` is the number of the event's block.
+    #[must_use]
+    pub const fn of_trigger(trigger: &TriggerId, block: u64) -> Option<Self> {
+        let TriggerId::Event { block_hash, tx, log_index, .. } = *trigger else { return None };
+        Some(Self { position: Position { block, log_index }, block_hash, tx })
+    }
+
+    #[must_use]
+    pub const fn of_task(task: &Task) -> Option<Self> {
+        Self::of_trigger(&task.trigger, task.spec.reference_block.number)
+    }
+
+    #[must_use]
+    pub const fn trigger(&self, chain_id: u64) -> TriggerId {
+        TriggerId::Event { chain_id, block_hash: self.block_hash, tx: self.tx, log_index: self.position.log_index }
+    }
+
+    #[must_use]
+    pub const fn block(&self) -> BlockRef {
+        BlockRef { number: self.position.block, hash: self.block_hash }
+    }
+
+    #[must_use]
+    pub fn mark(&self) -> Mark {
+        let hash = keccak256([self.block_hash.0, self.tx.0].concat());
+        let fingerprint = hash.first_chunk().copied().map_or(0, u64::from_be_bytes);
+        (self.position.block, self.position.log_index, fingerprint)
+    }
+}
+
+/// The form in which people name a question: `BLOCK:LOG_INDEX`.
+impl fmt::Display for QuestionId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.position.block, self.position.log_index)
+    }
+}
+
+/// A [`QuestionId`] in about 18 bytes: block number, log index, and a fingerprint of both hashes.
+pub type Mark = (u64, u32, u64);
+
+/// A question whose attempts have failed so far.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Waiting {
+    /// Timestamp of the event's block, in seconds.
+    pub time: u64,
+    /// None while no task could be created. The ledger keeps the task, and each later attempt reopens it.
+    pub task: Option<TaskIndex>,
+    /// Failed attempts.
+    pub attempts: u32,
+    /// Why the last one failed, as the leader or the aggregator says.
+    pub reason: String,
+    /// Voters whose operators want to give it up.
+    pub abandoned_by: BTreeSet<NodeId>,
+}
+
+/// Why a question ends without a result of this cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Closing {
+    /// The contract has an answer from elsewhere.
+    Answered,
+    /// The chain does not have its event.
+    Gone,
+    Rejected,
+    Deadline,
+    Abandoned,
+    /// Too many questions wait, and it is the oldest.
+    Overflow,
+}
+
+impl Closing {
+    /// Stable machine-readable name.
+    #[must_use]
+    pub const fn code(self) -> &'static str {
+        match self {
+            Self::Answered => "answered",
+            Self::Gone => "gone",
+            Self::Rejected => "rejected",
+            Self::Deadline => "deadline",
+            Self::Abandoned => "abandoned",
+            Self::Overflow => "overflow",
+        }
+    }
+
+    /// Whether the question stays on chain without an answer.
+    #[must_use]
+    pub const fn gives_up(self) -> bool {
+        !matches!(self, Self::Answered | Self::Gone)
+    }
+}
+
+impl fmt::Display for Closing {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Answered => "the contract already has an answer",
+            Self::Gone => "the chain does not have its event",
+            Self::Rejected => "the plugin rejects it",
+            Self::Deadline => "its deadline has passed",
+            Self::Abandoned => "the operators of most voters have abandoned it",
+            Self::Overflow => "too many questions wait, and it is the oldest",
+        })
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Closed {
+    pub id: QuestionId,
+    pub task: Option<TaskIndex>,
+    pub why: Closing,
+}
+
+/// Invariants:
+/// - No mark is before the cursor, and there are at most [`Settings::max_marks`].
+/// - The task of a waiting question is in [`State::tasks`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Queue {
+    /// For how long after its block a question gets attempts. With 0, it gets one. Read it through [`State::deadline_ms`].
+    pub deadline_ms: u64,
+    /// Most voters have confirmed that each question before it is closed, has a task, or waits. None until they first do.
+    pub cursor: Option<Position>,
+    /// Events from the cursor on that have had a task, or are closed.
+    pub marks: BTreeSet<Mark>,
+    pub waiting: BTreeMap<QuestionId, Waiting>,
+    /// How often an event has lost its mark. Whoever has read past it must go back.
+    pub releases: u64,
+    /// The newest closed questions, and how many there have been.
+    pub closed: VecDeque<Closed>,
+    pub closings: u64,
+}
+
+impl Queue {
+    #[must_use]
+    pub fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+
+    #[must_use]
+    pub fn has_passed(&self, id: &QuestionId) -> bool {
+        self.cursor.is_some_and(|cursor| id.position < cursor)
+    }
+
+    /// The question that a task's next attempt would answer. None if the task has had no failed attempt, or will have no further one.
+    #[must_use]
+    pub fn waiting_for(&self, task: &Task) -> Option<&Waiting> {
+        self.waiting.get(&QuestionId::of_task(task)?).filter(|waiting| waiting.task == Some(task.spec.index))
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum QueueChange {
+    /// No task could be created for a question. It waits aside, so that the cursor can pass it.
+    Defer {
+        id: QuestionId,
+        time: u64,
+        reason: String,
+    },
+    Close {
+        id: QuestionId,
+        why: Closing,
+    },
+    /// Moves the cursor.
+    Advance(Position),
+}
+
+/// Changes that each voter checks on its own chain. One that no longer applies is skipped.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueueUpdate {
+    /// [`Queue::releases`] as the voters saw it. With another value, the cursor stays.
+    pub releases: u64,
+    pub changes: Vec<QueueChange>,
+}
+
+/// How far the cluster has come with an event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Intake {
+    /// The ledger knows nothing about it.
+    New,
+    /// It waits for its first task.
+    Deferred,
+    /// It gets no further task.
+    Taken,
+}
+
+impl Settings {
+    /// Questions that may wait aside.
+    #[must_use]
+    pub fn max_waiting(&self) -> usize {
+        self.retention.clamp(16, 1024) as usize
+    }
+
+    /// Handled events from the cursor on. By default, these are 35 a second on Ethereum, where the cursor is half an hour behind.
+    #[must_use]
+    pub fn max_marks(&self) -> usize {
+        self.max_waiting() * 64
+    }
+}
+
+impl State {
+    /// For how long after its block a question gets attempts. None if it gets one.
+    #[must_use]
+    pub fn deadline_ms(&self) -> Option<u64> {
+        let is_timed = self.settings.as_ref().is_some_and(|settings| matches!(settings.expiry, Expiry::Ms(_)));
+        Some(self.queue.deadline_ms).filter(|ms| is_timed && *ms > 0)
+    }
+
+    /// Whether the deadline of a question has passed. Both times are block timestamps.
+    #[must_use]
+    pub fn is_past_deadline(&self, asked: u64, now: u64) -> bool {
+        self.deadline_ms().is_some_and(|ms| now.saturating_sub(asked).saturating_mul(1000) >= ms)
+    }
+
+    /// Before version 4, this knows only the events in the window of recent triggers.
+    #[must_use]
+    pub fn intake(&self, id: &QuestionId) -> Intake {
+        let Some(cluster) = &self.cluster else { return Intake::New };
+        let trigger = id.trigger(cluster.service.chain_id);
+        let is_taken = match self.queue.waiting.get(id) {
+            Some(waiting) if waiting.task.is_none() && !self.plans.contains_key(&trigger) => return Intake::Deferred,
+            Some(_) => true,
+            None => self.queue.has_passed(id) || self.queue.marks.contains(&id.mark()) || self.is_used(&trigger),
+        };
+        if is_taken { Intake::Taken } else { Intake::New }
+    }
+
+    /// Whether a trigger is used up. `block` is the number of its task's reference block.
+    #[must_use]
+    pub fn is_used_at(&self, trigger: &TriggerId, block: u64) -> bool {
+        match QuestionId::of_trigger(trigger, block).filter(|_| self.version() >= 4) {
+            Some(id) => self.intake(&id) == Intake::Taken,
+            None => self.is_used(trigger),
+        }
+    }
+
+    /// The task of a question that waits, or whose task is unsettled.
+    #[must_use]
+    pub fn task_of(&self, id: &QuestionId) -> Option<&Task> {
+        match self.queue.waiting.get(id) {
+            Some(waiting) => self.tasks.get(&waiting.task?),
+            None => self.unsettled_tasks().find(|task| QuestionId::of_task(task).as_ref() == Some(id)),
+        }
+    }
+}
+
+/// Cuts a reason to [`MAX_REASON_BYTES`], and replaces control characters.
+#[must_use]
+pub fn short_reason(reason: &str) -> String {
+    let fits = reason.char_indices().take_while(|(at, letter)| at + letter.len_utf8() <= MAX_REASON_BYTES);
+    fits.map(|(_, letter)| if letter.is_control() { ' ' } else { letter }).collect()
+}
