@@ -171,9 +171,8 @@ impl RaftStateMachine<Types> for Applier {
         self.machine.restore(body.clone(), meta.last_log_id.map(|id| id.index)).await?;
         let on_disk = self.store.snapshot().await?;
         if on_disk.is_none_or(|file| file.last.map(LogId::from) != meta.last_log_id) {
-            let saved = self.store.save_snapshot(SnapshotFile::new(meta, body)).await;
-            // The group cannot go on without the leader's snapshot. After a restart, the leader sends it again.
-            saved.inspect_err(|error| self.store.poison(format!("a snapshot cannot be stored: {error}")))?;
+            // An error stops only this group, and its log is purged only afterwards. When it restarts, the leader sends the snapshot again.
+            self.store.save_snapshot(SnapshotFile::new(meta, body)).await?;
         }
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();

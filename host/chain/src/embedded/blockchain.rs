@@ -158,6 +158,9 @@ impl Blockchain {
         let last = filter.to.min(self.blocks.head.block.number);
         let blocks = (filter.from..=last).filter_map(|number| self.blocks.by_number(number));
         let matching = blocks.flat_map(|block| &block.logs).filter(|log| filter.matches(log));
+        if filter.from == last {
+            return Ok(matching.cloned().collect());
+        }
         let logs: Vec<EventLog> = matching.take(MAX_LOGS + 1).cloned().collect();
         if logs.len() > MAX_LOGS { Err(Error::TooLarge { max: MAX_LOGS, unit: "logs" }) } else { Ok(logs) }
     }

@@ -316,8 +316,9 @@ impl Blockchain {
         let blocks = (first.max(self.blocks().first())..=last).filter_map(|number| self.blocks().by_number(number));
         let found = blocks.flat_map(|block| block.logs.iter().map(move |log| (block, log)));
         let found = found.filter(|(_, log)| filter.matches_address(log.address) && filter.matches_topics(&log.topics));
-        let logs: Vec<rpc::Log> = found.take(MAX_LOGS + 1).map(|(block, found)| log(found, block)).collect();
-        if logs.len() > MAX_LOGS {
+        let most = if first == last { usize::MAX } else { MAX_LOGS };
+        let logs: Vec<rpc::Log> = found.take(most.saturating_add(1)).map(|(block, found)| log(found, block)).collect();
+        if logs.len() > most {
             return Err(Error::TooLarge { max: MAX_LOGS, unit: "logs" }.into());
         }
         value(logs)

@@ -332,7 +332,8 @@ impl Chain for EthereumChain {
                 answer => answer.map_err(plain)?,
             };
             self.connection.spans.taken(blocks);
-            if logs.len().saturating_add(answer.len()) > max {
+            // A caller cannot split one block.
+            if logs.len().saturating_add(answer.len()) > max && filter.from < end {
                 return Err(Error::TooLarge { max, unit: "logs" });
             }
             logs.extend(convert::logs(answer, &part)?);

@@ -274,9 +274,10 @@ impl Inner {
         let lost = |error: reqwest::Error| custom(Error::Unavailable(causes(&error.without_url())));
         let mut response = target.client.post(target.url.whole()).json(packet).send().await.map_err(lost)?;
         let mut body = Vec::new();
+        let max = self.max_bytes.saturating_mul(if is_indivisible(packet) { INDIVISIBLE } else { 1 });
         while let Some(chunk) = response.chunk().await.map_err(lost)? {
-            if body.len().saturating_add(chunk.len()) > self.max_bytes {
-                return Err(custom(Error::TooLarge { max: self.max_bytes, unit: "bytes" }));
+            if body.len().saturating_add(chunk.len()) > max {
+                return Err(custom(Error::TooLarge { max, unit: "bytes" }));
             }
             body.extend_from_slice(&chunk);
         }
@@ -340,6 +341,20 @@ enum Worth {
     Refusal,
     /// A result, or a revert.
     Answer,
+}
+
+/// By this factor, the reply to a request that cannot be split may exceed the limit. By default that is 64 MiB, or 100,000 events.
+const INDIVISIBLE: usize = 8;
+
+/// Whether a request asks for the events of one block or of one transaction. Anybody can fill either with events.
+fn is_indivisible(packet: &RequestPacket) -> bool {
+    let Some(request) = packet.as_single() else { return false };
+    let is_one_block = || {
+        let [filter]: [serde_json::Value; 1] = serde_json::from_str(request.params()?.get()).ok()?;
+        Some(filter.get("fromBlock")? == filter.get("toBlock")?)
+    };
+    request.method() == "eth_getTransactionReceipt"
+        || (request.method() == "eth_getLogs" && is_one_block() == Some(true))
 }
 
 /// An endpoint's words if it refuses a request.

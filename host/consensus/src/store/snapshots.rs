@@ -98,11 +98,6 @@ impl GroupStore {
         self.store.0.pool.run(move || newest(&group.store, &group.lock.group)).await.map_err(io::Error::other)?
     }
 
-    /// Tells the host to end the process: see [`Store::poisoned`].
-    pub(crate) fn poison(&self, why: String) {
-        self.store.0.poisoned.send_replace(Some(why));
-    }
-
     /// Writes a snapshot durably, then removes the older ones.
     pub(crate) async fn save_snapshot(&self, file: SnapshotFile) -> io::Result<()> {
         let group = self.clone();

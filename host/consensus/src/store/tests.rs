@@ -410,7 +410,7 @@ async fn a_group_goes_on_while_its_disk_has_no_room_for_a_snapshot_and_makes_one
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_disk_under_the_snapshot_of_a_leader_is_reported_so_that_the_process_ends() {
+async fn a_full_disk_under_the_snapshot_of_a_leader_fails_only_its_group() {
     let machine = sim::Machine::new(&sim::World::default(), 1);
     let env = machine.env();
     let store = Store::open(&env, Path::new("/raft")).unwrap();
@@ -418,7 +418,10 @@ async fn a_full_disk_under_the_snapshot_of_a_leader_is_reported_so_that_the_proc
     machine.disk.set_fault(Some(DiskFault::Full));
     let meta = SnapshotMeta { last_log_id: Some(id(1, 7)), last_membership: StoredMembership::default() };
     applier(&env, log).install_snapshot(&meta, Bytes::from_static(&[0; 32])).await.unwrap_err();
-    assert!(store.poisoned().borrow().is_some());
+    machine.disk.set_fault(None);
+    let mut other = store.open_group(&"other".parse().unwrap(), &identity(), false).await.unwrap();
+    other.blocking_append([command(1, 0, b"kept")]).await.unwrap();
+    assert!(store.poisoned().borrow().is_none());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
