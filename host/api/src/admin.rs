@@ -14,6 +14,7 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
+use eigenshift_engine::avs::questions::QuestionName;
 use eigenshift_engine::settings::{Proposal, SettingsError};
 use eigenshift_engine::{AvsHandle, Publication, RequestError, Shadow, Triggered};
 use eigenshift_env::Env;
@@ -67,7 +68,7 @@ pub fn may_listen(address: SocketAddr) -> bool {
 
 #[derive(Clone)]
 pub(crate) struct Admin {
-    env: Env,
+    pub(crate) env: Env,
     pub(crate) avss: Avss,
     pub(crate) logs: Logs,
     pub(crate) hosting: Arc<dyn Hosting>,
@@ -130,6 +131,20 @@ pub struct Deployed {
     pub digest: B256,
 }
 
+/// The reply to `POST /v1/avs/{avs}/questions/retry`, whose body is a [`QuestionName`], or `null` for all waiting questions.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Retried {
+    /// How many questions are due now.
+    pub questions: usize,
+}
+
+/// The reply to `POST /v1/avs/{avs}/questions/abandon`, whose body is a [`QuestionName`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Abandoned {
+    /// How many more voters must ask for the same.
+    pub voters_missing: usize,
+}
+
 impl From<RequestError> for ApiError {
     fn from(error: RequestError) -> Self {
         let status = match error.code() {
@@ -152,6 +167,8 @@ pub fn router(env: Env, avss: Avss, logs: Logs, hosting: Arc<dyn Hosting>, token
     hosting::routes()
         .route("/v1/avs/{avs}/tasks", post(create_task))
         .route("/v1/avs/{avs}/replacements/{tx}", get(replacements))
+        .route("/v1/avs/{avs}/questions/retry", post(retry_questions))
+        .route("/v1/avs/{avs}/questions/abandon", post(abandon_question))
         .route("/v1/avs/{avs}/rotate", post(rotate))
         .route("/v1/avs/{avs}/members/remove", post(remove_member))
         .route("/v1/avs/{avs}/bundles", post(deploy))
@@ -285,6 +302,18 @@ async fn remove_member(State(admin): State<Admin>, path: AvsPath, body: Body) ->
     let avs = avs_of(&admin, path)?;
     let request: RemoveMemberRequest = body::json(&admin.env, body, MAX_SMALL).await?;
     Ok(Json(avs.remove_member(request.node).await?))
+}
+
+async fn retry_questions(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<Retried> {
+    let avs = avs_of(&admin, path)?;
+    let name: Option<QuestionName> = body::json(&admin.env, body, MAX_SMALL).await?;
+    Ok(Json(Retried { questions: avs.retry_questions(name).await? }))
+}
+
+async fn abandon_question(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<Abandoned> {
+    let avs = avs_of(&admin, path)?;
+    let name: QuestionName = body::json(&admin.env, body, MAX_SMALL).await?;
+    Ok(Json(Abandoned { voters_missing: avs.abandon_question(name).await? }))
 }
 
 async fn rotate(State(admin): State<Admin>, path: AvsPath) -> ApiResult<()> {

@@ -1,23 +1,25 @@
-//! The admin routes that add, pause, resume and remove AVSs and show their logs.
+//! The admin routes that add, pause, resume, remove and recover AVSs and show their logs.
 //!
-//! A request names an AVS by its id and carries nothing else. The node takes the AVS's files and keys from its own
+//! A request names an AVS by its id. The node takes the AVS's files and keys from its own
 //! configuration, so a request cannot make the node read other files.
 
 use async_trait::async_trait;
+use axum::body::Body;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use eigenshift_engine::AvsHandle;
+use eigenshift_engine::avs::succession::OpenAtLoss;
 use eigenshift_types::ids::InvalidId;
-use eigenshift_types::{AvsId, Bytes};
-use serde::Deserialize;
+use eigenshift_types::{AvsId, Bytes, ClusterId, Epoch};
+use serde::{Deserialize, Serialize};
 
-use crate::ApiError;
 use crate::admin::{Admin, AvsPath};
 use crate::avss::{AvsEntry, unknown_avs};
 use crate::error::ApiResult;
 use crate::logs::Page;
+use crate::{ApiError, body};
 
 /// The operations on AVSs that the admin listener starts on the node. The node finishes an operation even if the
 /// request's connection breaks.
@@ -49,11 +51,41 @@ pub trait Hosting: Send + Sync + 'static {
     /// As [`Hosting::resume`]; also when the cluster cannot remove this node now.
     async fn remove(&self, avs: &AvsId, force: bool) -> Result<(), ApiError>;
 
+    /// Begins to move a running AVS whose cluster has lost its majority to a successor.
+    ///
+    /// # Errors
+    /// As [`Hosting::pause`]; also when the cluster still has its majority, or the successor is not a valid one.
+    async fn recover(&self, avs: &AvsId, request: RecoverRequest) -> Result<Recovering, ApiError>;
+
     /// Says why the AVS's plugin cannot read a task's request, if that is sure.
     async fn refusal(&self, _avs: &AvsHandle, _request: &Bytes) -> Option<ApiError> {
         None
     }
 }
+
+/// The body of `POST /v1/avs/{avs}/recover`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct RecoverRequest {
+    /// The public listener of a member of the successor. Without it, this node bootstraps the successor.
+    pub join: Option<String>,
+    /// The id that the successor at `join` must have.
+    pub cluster_id: Option<ClusterId>,
+    /// Whether to run only the checks.
+    pub dry_run: bool,
+}
+
+/// The reply to `POST /v1/avs/{avs}/recover`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Recovering {
+    /// The successor's epoch.
+    pub epoch: Epoch,
+    /// Only from the node that bootstraps the successor.
+    pub open: Option<OpenAtLoss>,
+}
+
+/// Largest body of a [`RecoverRequest`], in bytes.
+const MAX_RECOVER: usize = 4096;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -84,6 +116,7 @@ pub(crate) fn routes() -> Router<Admin> {
         .route("/v1/avs/{avs}/pause", post(pause))
         .route("/v1/avs/{avs}/resume", post(resume))
         .route("/v1/avs/{avs}/remove", post(remove))
+        .route("/v1/avs/{avs}/recover", post(recover))
         .route("/v1/avs/{avs}/logs", get(logs))
 }
 
@@ -119,6 +152,12 @@ async fn remove(
 ) -> ApiResult<()> {
     let Query(RemoveQuery { force }) = query?;
     Ok(Json(admin.hosting.remove(&id(path)?, force).await?))
+}
+
+async fn recover(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<Recovering> {
+    let avs = id(path)?;
+    let request = body::json(&admin.env, body, MAX_RECOVER).await?;
+    Ok(Json(admin.hosting.recover(&avs, request).await?))
 }
 
 async fn logs(

@@ -36,13 +36,18 @@ pub(crate) fn text(avss: &Avss, findings: &Findings) -> String {
 /// A metric of each AVS: its name, its meaning, and how to read it.
 type Metric<S, V> = (&'static str, &'static str, fn(&S) -> V);
 
-const GAUGES: [Metric<AvsStatus, u64>; 7] = [
+const GAUGES: [Metric<AvsStatus, u64>; 10] = [
     ("settings_proposed", "Proposals for other settings of the cluster", |avs| avs.proposed_settings.len() as u64),
     ("raft_term", "Term of the Raft group", |avs| avs.term),
     ("raft_leads", "Whether this node leads", |avs| u64::from(avs.leads)),
     ("ledger_applied_index", "Last log entry that this node has applied", |avs| avs.applied),
     ("ledger_members", "Members of the cluster", |avs| avs.members.len() as u64),
     ("tasks_live", "Tasks that have not ended", |avs| avs.live_tasks as u64),
+    ("questions_open", "Contract events that need a task and have no result yet", |avs| avs.questions.open as u64),
+    ("questions_waiting", "Open questions with a failed attempt", |avs| avs.questions.waiting as u64),
+    ("questions_oldest_age_seconds", "Time since the block of the oldest open question, or 0", |avs| {
+        avs.questions.oldest_age_seconds.unwrap_or_default()
+    }),
     ("plugin_unapproved", "Versions of the plugin that wait for this node's operator", |avs| {
         avs.bundles.unapproved.len() as u64
     }),
@@ -67,7 +72,14 @@ const REQUESTS: [Metric<RequestTotals, f64>; 3] = [
 
 /// Events with their own metric: the event, the metric, its meaning, its label, and the label's values. Each value is there
 /// from the start, as 0: Prometheus does not see a counter rise that begins with 1.
-const OWN_EVENTS: [(&str, &str, &str, &str, &[&str]); 2] = [
+const OWN_EVENTS: [(&str, &str, &str, &str, &[&str]); 3] = [
+    (
+        "question",
+        "questions_closed",
+        "Questions that ended without a result of this cluster, by reason",
+        "reason",
+        &["answered", "gone", "rejected", "deadline", "abandoned", "overflow"],
+    ),
     ("task", "tasks", "Ended tasks, by outcome", "outcome", &["finalized", "done", "expired", "failed"]),
     (
         "own-response",

@@ -14,7 +14,7 @@ use eigenshift_engine::answers::Answer;
 use eigenshift_engine::avs::join::{Challenge, ChallengeRequest, JoinError, Joined};
 use eigenshift_engine::avs::statement::ProvenJoin;
 use eigenshift_engine::evidence::Evidence;
-use eigenshift_engine::status::{AvsStatus, ObservationStatus, TaskStatus};
+use eigenshift_engine::status::{AvsStatus, ObservationStatus, Questions, TaskStatus};
 use eigenshift_engine::{Ack, Rejection};
 use eigenshift_env::{Env, Pool};
 use eigenshift_types::{Certificate, NodeId, ResponseEnvelope, SignedJoin, TaskIndex};
@@ -86,6 +86,7 @@ pub fn router(env: Env, avss: Avss, data_dir: &std::path::Path, io_pool: Pool) -
         .route("/v1/avs/{avs}/tasks", get(tasks))
         .route("/v1/avs/{avs}/tasks/{index}", get(task))
         .route("/v1/avs/{avs}/tasks/{index}/observations", get(observations))
+        .route("/v1/avs/{avs}/questions", get(open_questions))
         .route("/v1/avs/{avs}/certificates", get(certificates))
         .route("/v1/avs/{avs}/evidence", get(evidence))
         .route_layer(middleware::from_fn_with_state(public.clone(), in_turn));
@@ -132,6 +133,10 @@ async fn list(State(public): State<Public>) -> Json<Vec<String>> {
 
 async fn status(State(public): State<Public>, avs: AvsPath) -> ApiResult<AvsStatus> {
     Ok(Json(public.avss.get(&avs?)?.status()))
+}
+
+async fn open_questions(State(public): State<Public>, avs: AvsPath) -> ApiResult<Questions> {
+    Ok(Json(public.avss.get(&avs?)?.questions()))
 }
 
 /// Which tasks to return: those with a lower index than `before`, newest first, at most `limit`.

@@ -119,6 +119,11 @@ pub async fn pause(admin: &AdminClient, avs: &AvsId) -> Result<(), CliError> {
 async fn start(args: &NameArgs, operation: &str) -> Result<(), CliError> {
     let (admin, avs) = (AdminClient::new(&args.node.config)?, &args.name);
     let () = admin.post(&format!("/v1/avs/{avs}/{operation}"), &()).await?;
+    until_started(&admin, avs).await.map(drop)
+}
+
+/// Waits until an AVS that is starting runs or fails, and says so. Returns whether it runs.
+pub async fn until_started(admin: &AdminClient, avs: &AvsId) -> Result<bool, CliError> {
     let clock = Env::real().clock;
     let deadline = clock.monotonic() + START_WAIT;
     loop {
@@ -133,11 +138,11 @@ async fn start(args: &NameArgs, operation: &str) -> Result<(), CliError> {
             (Phase::Starting, _) if clock.monotonic() < deadline => clock.sleep(POLL).await,
             (Phase::Starting, _) => {
                 println!("{avs} is still starting: `eigenshift avs logs {avs}` shows what it waits for");
-                return Ok(());
+                return Ok(false);
             }
             (phase, _) => {
                 println!("{avs} is {}", phase.as_str());
-                return Ok(());
+                return Ok(phase == Phase::Running);
             }
         }
     }

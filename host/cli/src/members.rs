@@ -8,6 +8,7 @@ use eigenshift_plugin::written;
 use eigenshift_types::NodeId;
 
 use crate::client::AvsArgs;
+use crate::recover::{self, RecoverArgs};
 use crate::settings::{self, SettingsCommand};
 use crate::status::{self, StatusArgs};
 use crate::{CliError, say};
@@ -22,6 +23,9 @@ pub enum ClusterCommand {
     /// Remove a member whose operator has left the AVS. More than half of the voters must find that it is not registered any
     /// more.
     Remove(RemoveArgs),
+    /// Move to a successor of a cluster that has lost more than half of its voters' disks for good. One survivor runs this with --found,
+    /// then each other one with --join. Operators that have lost their data join last, like new ones.
+    Recover(RecoverArgs),
     #[command(flatten)]
     Settings(SettingsCommand),
 }
@@ -44,6 +48,7 @@ pub async fn run(command: ClusterCommand) -> Result<(), CliError> {
     match command {
         ClusterCommand::Status(args) => status::status(args).await,
         ClusterCommand::Settings(command) => settings::run(command).await,
+        ClusterCommand::Recover(args) => recover::run(args).await,
         ClusterCommand::Rotate(args) => {
             let (node, avs) = args.connect()?;
             let status: AvsStatus = node.get(&format!("/v1/avs/{avs}/status")).await?;

@@ -245,6 +245,7 @@ async fn avs_setup(avs: &AvsConfig, files: Files, shared: &Shared) -> Result<Avs
     setup.statement = statement;
     setup.cluster_id = avs.cluster_id;
     setup.events_only = avs.events_only;
+    setup.deadline = avs.cluster.as_ref().map(|cluster| cluster.deadline()).unwrap_or_default();
     setup.raft_urls = avs.raft_urls().map_err(invalid)?;
     setup.settings_pause = avs.settings_pause.map_or(setup.settings_pause, |span| span.0);
     Ok(setup)

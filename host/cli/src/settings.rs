@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 use eigenshift_api::admin::ApproveRequest;
-use eigenshift_engine::settings::{FIRST_RELEASE, Proposal, SettingsError, keys};
+use eigenshift_engine::settings::{FIRST_RELEASE, Proposal, SettingsError, deadline_key, keys};
 use eigenshift_engine::status::{AvsStatus, MemberStatus, ProposedSettings};
 use eigenshift_ledger::Settings;
 use eigenshift_ledger::settings::LEDGER_VERSIONS;
@@ -51,19 +51,22 @@ pub enum SettingsCommand {
 pub async fn run(command: SettingsCommand) -> Result<(), CliError> {
     match command {
         SettingsCommand::Settings { toml, avs } => {
-            let (status, settings) = current(&avs).await?;
+            let (status, now) = current(&avs).await?;
             if toml {
-                println!("{}", section(&settings));
+                println!("{}", section(&now));
             } else {
-                println!("revision {}, ledger version {}\n", status.settings_revision, settings.ledger_version);
-                keys(&settings).iter().for_each(|(key, value)| println!("{key} = {value}"));
+                println!("revision {}, ledger version {}\n", now.revision, now.settings.ledger_version);
+                all_keys(&now).iter().for_each(|(key, value)| println!("{key} = {value}"));
                 print_proposals(&status);
             }
             Ok(())
         }
         SettingsCommand::Set { changes, avs } => propose(&avs, |now| changed(now, &changes)).await.map(drop),
         SettingsCommand::Upgrade(avs) => {
-            let proposed = propose(&avs, upgraded).await?.ledger_version;
+            let proposed =
+                propose(&avs, |now| upgraded(&now.settings).map(|next| Proposal::new(now.revision + 1, next)))
+                    .await?
+                    .ledger_version;
             let newest = *LEDGER_VERSIONS.end();
             if proposed < newest {
                 println!(
@@ -87,34 +90,41 @@ pub async fn run(command: SettingsCommand) -> Result<(), CliError> {
     }
 }
 
+/// Earlier releases do not know the key `deadline`, and their ledger versions have none.
+fn all_keys(now: &Proposal) -> Vec<(&'static str, serde_json::Value)> {
+    let deadline = now.deadline_ms.filter(|_| now.settings.ledger_version >= 4).map(deadline_key);
+    keys(&now.settings).into_iter().chain(deadline).collect()
+}
+
 /// Returns the `[avs.cluster]` section that bootstraps a cluster with these settings. It names an older ledger version, so
 /// that the same members can join.
-fn section(settings: &Settings) -> String {
+fn section(now: &Proposal) -> String {
     let mut lines = vec!["[avs.cluster]".to_owned()];
-    lines.extend(keys(settings).iter().map(|(key, value)| format!("{key} = {value}")));
-    let version = settings.ledger_version;
+    lines.extend(all_keys(now).iter().map(|(key, value)| format!("{key} = {value}")));
+    let version = now.settings.ledger_version;
     if version < *LEDGER_VERSIONS.end() {
         lines.push(format!("ledger-version = {version}    # delete this line unless nodes of an earlier release join"));
     }
     lines.join("\n")
 }
 
-async fn current(args: &AvsArgs) -> Result<(AvsStatus, Settings), CliError> {
+/// Returns the status, and the present settings with their revision and deadline.
+async fn current(args: &AvsArgs) -> Result<(AvsStatus, Proposal), CliError> {
     let (node, avs) = args.connect()?;
     let status: AvsStatus = node.get(&format!("/v1/avs/{avs}/status")).await?;
     let missing = || CliError::Message("the node has not received the cluster's settings yet; try again".to_owned());
     let settings = status.settings.clone().ok_or_else(missing)?;
-    Ok((status, settings))
+    let deadline_ms = Some(status.questions.deadline_ms.unwrap_or_default());
+    let now = Proposal { revision: status.settings_revision, settings, deadline_ms };
+    Ok((status, now))
 }
 
 /// Returns the proposed settings.
 async fn propose(
     args: &AvsArgs,
-    change: impl FnOnce(&Settings) -> Result<Settings, String>,
+    change: impl FnOnce(&Proposal) -> Result<Proposal, String>,
 ) -> Result<Settings, CliError> {
-    let (status, now) = current(args).await?;
-    let proposal =
-        Proposal { revision: status.settings_revision + 1, settings: change(&now).map_err(CliError::Message)? };
+    let proposal = change(&current(args).await?.1).map_err(CliError::Message)?;
     let (node, avs) = args.connect()?;
     let ApproveRequest { digest } = node.admin()?.post(&format!("/v1/avs/{avs}/settings"), &proposal).await?;
     report(args, digest).await?;
@@ -123,8 +133,8 @@ async fn propose(
 
 /// Says how far a proposal has come.
 async fn report(args: &AvsArgs, digest: B256) -> Result<(), CliError> {
-    let (status, settings) = current(args).await?;
-    let is_active = Proposal { revision: status.settings_revision, settings }.digest() == digest;
+    let (status, now) = current(args).await?;
+    let is_active = now.was(digest);
     println!("{} {digest}", if is_active { "the cluster has taken" } else { "this node approves" });
     print_proposals(&status);
     Ok(())
@@ -157,7 +167,7 @@ pub fn print_proposals(status: &AvsStatus) {
 fn proposed_ledger_version(status: &AvsStatus) -> Option<u32> {
     let settings = upgraded(status.settings.as_ref()?).ok()?;
     let version = settings.ledger_version;
-    let digest = Proposal { revision: status.settings_revision + 1, settings }.digest();
+    let digest = Proposal::new(status.settings_revision + 1, settings).digest();
     status.proposed_settings.iter().any(|proposed| proposed.digest == digest).then_some(version)
 }
 
@@ -187,7 +197,8 @@ fn upgraded(now: &Settings) -> Result<Settings, String> {
 }
 
 /// Keys that take the place of others.
-const REPLACES: [(&str, &str); 4] = [
+const REPLACES: [(&str, &str); 5] = [
+    ("expiry-blocks", "deadline"),
     ("expiry", "expiry-blocks"),
     ("expiry-blocks", "expiry"),
     ("rotation", "rotation-every"),
@@ -195,7 +206,7 @@ const REPLACES: [(&str, &str); 4] = [
 ];
 
 /// Applies arguments like `expiry=5m`. They go through the reader of `[avs.cluster]`, so they mean the same as there.
-fn changed(now: &Settings, changes: &[String]) -> Result<Settings, String> {
+fn changed(now: &Proposal, changes: &[String]) -> Result<Proposal, String> {
     let mut given: Vec<(&str, String)> = Vec::new();
     for change in changes {
         let parts = change.split_once('=').filter(|_| !change.contains('\n'));
@@ -215,7 +226,7 @@ fn changed(now: &Settings, changes: &[String]) -> Result<Settings, String> {
         given.push((key, quoted(value)));
     }
     let stays = |old: &str| given.iter().all(|(key, _)| *key != old && !REPLACES.contains(&(key, old)));
-    let kept = keys(now).into_iter().filter(|(key, _)| stays(key)).map(|(key, value)| (key, value.to_string()));
+    let kept = all_keys(now).into_iter().filter(|(key, _)| stays(key)).map(|(key, value)| (key, value.to_string()));
     let text: String = given.iter().cloned().chain(kept).map(|(key, value)| format!("{key} = {value}\n")).collect();
     // The first lines are the arguments.
     let explain = |mistake: &written::toml::Mistake| mistake.to_string().replacen("line", "argument", 1);
@@ -224,12 +235,15 @@ fn changed(now: &Settings, changes: &[String]) -> Result<Settings, String> {
         return Err(explain(mistake));
     }
     let Settings { ledger_version, max_request_bytes, max_response_bytes, fuel_schedule, registry, curve, .. } =
-        now.clone();
+        now.settings.clone();
+    let deadline = config.deadline();
     let new = config.settings(registry, curve)?;
-    if let Some(why) = contradiction(&new).filter(|_| contradiction(now).is_none()) {
+    if let Some(why) = contradiction(&new).filter(|_| contradiction(&now.settings).is_none()) {
         return Err(why.to_owned());
     }
-    Ok(Settings { ledger_version, max_request_bytes, max_response_bytes, fuel_schedule, ..new })
+    let deadline_ms = Some(deadline.millis(&new));
+    let settings = Settings { ledger_version, max_request_bytes, max_response_bytes, fuel_schedule, ..new };
+    Ok(Proposal { revision: now.revision + 1, settings, deadline_ms }.as_change_of(now))
 }
 
 /// Gives a value the quotes back that a shell has taken.
@@ -253,7 +267,27 @@ mod tests {
     const ACCOUNT: &str = "0xf39Fd6e51aad88F6F4ce6aB8827279cffFb92266";
 
     fn set(now: &Settings, changes: &str) -> Result<Settings, String> {
-        changed(now, &changes.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
+        propose(now, 0, changes).map(|proposal| proposal.settings)
+    }
+
+    fn propose(now: &Settings, deadline_ms: u64, changes: &str) -> Result<Proposal, String> {
+        let now = Proposal { revision: 0, settings: now.clone(), deadline_ms: Some(deadline_ms) };
+        changed(&now, &changes.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn a_proposal_names_the_deadline_only_if_it_changes() {
+        let now = Settings::new(Address::repeat_byte(1));
+        for (before, changes, after) in [
+            (0, "expiry=5m", None),
+            (7_000, "expiry=5m", None),
+            (0, "deadline=1h", Some(3_600_000)),
+            (7_000, "deadline=expiry", Some(0)),
+            (7_000, "expiry-blocks=50", Some(0)),
+        ] {
+            assert_eq!(propose(&now, before, changes).map(|proposal| proposal.deadline_ms), Ok(after), "{changes}");
+        }
+        assert!(propose(&now, 0, "deadline=1h expiry-blocks=50").unwrap_err().contains("set expiry too"));
     }
 
     #[test]
@@ -276,7 +310,7 @@ mod tests {
     fn the_printed_section_bootstraps_the_same_settings_and_names_only_an_older_ledger_version() {
         for ledger_version in LEDGER_VERSIONS {
             let settings = Settings { ledger_version, ..Settings::new(Address::repeat_byte(1)) };
-            let text = section(&settings);
+            let text = section(&Proposal { revision: 0, settings: settings.clone(), deadline_ms: Some(0) });
             assert_eq!(text.contains("ledger-version"), ledger_version < *LEDGER_VERSIONS.end(), "{text}");
             let config: ClusterConfig = written::toml::read(text.strip_prefix("[avs.cluster]\n").unwrap()).unwrap();
             assert_eq!(config.settings(settings.registry, settings.curve), Ok(settings));

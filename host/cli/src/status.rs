@@ -109,6 +109,7 @@ fn print(status: &AvsStatus, tasks: &[TaskStatus], answers: &BTreeMap<TaskIndex,
         println!("nobody is fit to lead, so leadership stays where it is; repair one of the members");
     }
     crate::settings::print_proposals(status);
+    crate::questions::print(&status.questions);
     println!("\ntasks: {} open, {} ended; the newest:", status.live_tasks, status.ended_tasks);
     for task in tasks {
         let keys: Vec<String> = task.certificates.iter().map(|certificate| certificate.key.to_string()).collect();

@@ -21,6 +21,7 @@ use eigenshift_types::{AvsId, B256, Bytes, Certificate, OperatorSet, Outcome, Re
 
 use crate::client::{AdminClient, AvsArgs, NodeClient};
 use crate::config::{AvsConfig, Endpoints};
+use crate::questions::{self, QuestionCommand};
 use crate::{CliError, say};
 
 #[derive(Subcommand, Debug)]
@@ -29,6 +30,8 @@ pub enum TaskCommand {
     Send(SendArgs),
     /// Check with the stakes on your own chain endpoint that enough operators have signed a task's digests.
     Verify(VerifyArgs),
+    #[command(flatten)]
+    Question(QuestionCommand),
 }
 
 #[derive(Args, Debug)]
@@ -88,6 +91,7 @@ pub async fn run(command: TaskCommand) -> Result<(), CliError> {
     match command {
         TaskCommand::Send(args) => send(args).await,
         TaskCommand::Verify(args) => verify(&args).await,
+        TaskCommand::Question(command) => questions::run(command).await,
     }
 }
 
@@ -230,7 +234,7 @@ pub(crate) async fn wait(node: &NodeClient, avs: &AvsId, task: TaskIndex, schema
             }
             Some(Outcome::Expired) => {
                 return Err(CliError::Message(
-                    "the task expired without an answer: `eigenshift status` says why".to_owned(),
+                    "the task expired without an answer: `eigenshift status` says why, and whether it gets another attempt".to_owned(),
                 ));
             }
             Some(Outcome::Failed { reason }) => return Err(CliError::Message(format!("the task failed: {reason}"))),

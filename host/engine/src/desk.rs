@@ -1,5 +1,6 @@
 //! What every part of one AVS works with: the ledger, the chain, the logic, and how long it waits.
 
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -10,18 +11,20 @@ use eigenshift_consensus::{Group, Leadership};
 use eigenshift_env::{Env, Pool};
 use eigenshift_ledger::Settings;
 use eigenshift_ledger::state::TaskId;
-use eigenshift_types::{NodeId, OperatorId, Service, TaskSpec, logic};
+use eigenshift_types::{Address, NodeId, OperatorId, Service, TaskSpec, logic};
 use futures::FutureExt;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::counters::Counters;
+use crate::event_log::EventFinder;
 use crate::ledger::{Identity, LedgerClient};
 use crate::logic::Callbacks;
 use crate::logic::versions::LoadedVersions;
 use crate::observed::Observed;
 use crate::operator_sets::OperatorSets;
+use crate::refusals::Refusals;
 use crate::requests;
 use crate::since::Since;
 
@@ -97,6 +100,8 @@ pub(crate) struct Desk {
     pub events_only: bool,
     /// When this node first saw each unsettled task. Lock it only while the ledger is read, or alone.
     pub first_seen: Mutex<Since<TaskId>>,
+    pub events: EventFinder,
+    pub refusals: Refusals,
     pub counters: Counters,
     pub stop: CancellationToken,
 }
@@ -178,6 +183,18 @@ impl Desk {
     /// Reads a value of the cluster's settings. Returns the type's default while this node has no settings yet.
     pub fn setting<T: Default>(&self, value: impl FnOnce(&Settings) -> T) -> T {
         self.ledger.read(|state| state.settings.as_ref().map(value).unwrap_or_default())
+    }
+
+    /// The operators whose nodes get the log from this leader. A member that is marked down because it cannot be elected still signs.
+    pub fn reachable_operators(&self) -> BTreeSet<Address> {
+        let peers = self.group.health().members;
+        let is_heard = |node: NodeId| {
+            peers.get(&node).and_then(|peer| peer.silent_for).is_some_and(|silence| silence < self.timeouts.down_after)
+        };
+        self.ledger.read(|state| {
+            let reached = state.members.iter().filter(|(node, member)| !member.down || is_heard(**node));
+            reached.map(|(_, member)| member.operator()).collect()
+        })
     }
 
     /// Whether this node leads: a majority has confirmed it, and this node has applied all earlier entries.

@@ -17,7 +17,8 @@
 //!   against operators that signed two.
 //! - [`replica`], [`ledger`]: this node's copy of the ledger, and commands to the leader.
 //! - [`status`], [`counters`], [`answers`], [`times`]: what an operator sees.
-//! - `desk`: what all of these work with. Small tools: [`http`], `bls_key`, `note_file`, `operator_sets`, `requests`, `since`.
+//! - `desk`: what all of these work with. Small tools: [`http`], `bls_key`, `event_log`, `note_file`, `operator_sets`,
+//!   `refusals`, `requests`, `since`.
 //!
 //! No two of these modules use each other, also not through others. A test checks that.
 //!
@@ -42,6 +43,7 @@ mod bls_key;
 mod bundles;
 pub mod counters;
 mod desk;
+mod event_log;
 pub mod evidence;
 pub mod guard;
 mod health;
@@ -53,6 +55,7 @@ mod note_file;
 pub mod observed;
 mod operator_sets;
 mod outbox;
+mod refusals;
 pub mod replica;
 mod requests;
 pub mod settings;

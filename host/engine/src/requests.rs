@@ -52,6 +52,12 @@ pub(crate) const APPROVE_END: &str = "approve-end";
 pub(crate) const OPPOSES: &str = "opposes";
 /// Asks a leader for the timer slot or the payload of which it made a task. Releases before 0.3 do not know it.
 pub(crate) const CAUSE: &str = "cause";
+/// Asks a voter to approve changes of the queue of questions. This and the next two are only for ledger version 4.
+pub(crate) const APPROVE_QUEUE: &str = "approve-queue";
+/// Asks whether a member's plugin calls a trigger invalid.
+pub(crate) const REJECTS: &str = "rejects";
+/// Asks the leader to skip the backoff of waiting questions.
+pub(crate) const RETRY: &str = "retry";
 
 /// The code with which a member refuses a question of a later release.
 pub(crate) const UNKNOWN: &str = "unknown-question";

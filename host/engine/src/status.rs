@@ -6,6 +6,7 @@ use std::time::Duration;
 use eigenshift_chain::EndpointStatus;
 use eigenshift_ledger::apply::bundles::dissents;
 use eigenshift_ledger::command::Obstacle;
+use eigenshift_ledger::queue::Closing;
 use eigenshift_ledger::settings::Settings;
 use eigenshift_ledger::{Member, Phase, State, Task, TriggerId};
 use eigenshift_types::{
@@ -323,6 +324,72 @@ pub struct ProposedSettings {
     pub waits: Option<String>,
 }
 
+/// A question that has a task, or waits aside.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuestionStatus {
+    /// `BLOCK:LOG_INDEX` of its event.
+    pub id: String,
+    /// The transaction that emitted the event.
+    pub tx: B256,
+    /// None while no task could be created.
+    pub task: Option<TaskIndex>,
+    /// Time since its block.
+    pub age_seconds: u64,
+    /// Failed attempts.
+    pub attempts: u32,
+    /// Whether an attempt is under way.
+    pub is_running: bool,
+    /// Why it has no result yet. Another member may have written this.
+    pub reason: String,
+    /// Voters whose operators want to give it up.
+    pub abandoned_by: Vec<NodeId>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClosedQuestion {
+    /// `BLOCK:LOG_INDEX` of its event.
+    pub id: String,
+    pub tx: B256,
+    pub task: Option<TaskIndex>,
+    pub why: Closing,
+}
+
+/// Both lists begin with the oldest.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Questions {
+    pub open: Vec<QuestionStatus>,
+    /// The last 256 that ended without a result of this cluster.
+    pub closed: Vec<ClosedQuestion>,
+}
+
+/// The contract events that the plugin makes tasks of, and that have no result yet.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuestionsStatus {
+    /// All of them, including `waiting` and `backlog`.
+    pub open: usize,
+    /// Those with a failed attempt.
+    pub waiting: usize,
+    /// About how many are on chain only. It may be half a minute old, and may include events that the plugin ignores.
+    pub backlog: usize,
+    pub oldest_age_seconds: Option<u64>,
+    /// Why the oldest one has no result.
+    pub reason: Option<String>,
+    /// The ten oldest that the ledger knows.
+    pub oldest: Vec<QuestionStatus>,
+    /// For how long after its block a question gets attempts. None if it gets one.
+    pub deadline_ms: Option<u64>,
+    /// The block of a waiting question whose state this node's endpoints do not have.
+    pub unreadable_block: Option<u64>,
+}
+
+/// What to tell an operator whose endpoints lack the state of a question's block.
+#[must_use]
+pub fn archive_advice(block: u64) -> String {
+    format!(
+        "a question waits for the state of block {block}, which no endpoint of this node has: add an archive endpoint to `rpc`"
+    )
+}
+
 /// One AVS on this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AvsStatus {
@@ -352,6 +419,8 @@ pub struct AvsStatus {
     pub live_tasks: usize,
     /// Ended tasks that the ledger still has.
     pub ended_tasks: usize,
+    #[serde(default)]
+    pub questions: QuestionsStatus,
     /// Events on this node since it started, as `event/code`.
     pub counters: BTreeMap<String, u64>,
     /// Why this node stopped applying entries, if it did.

@@ -114,7 +114,9 @@ impl Inner {
             known.sent = Some(now);
             send.add(now.saturating_sub(known.certified.unwrap_or(now)));
         }
-        if !task.is_live() && known.ended.is_none() {
+        if task.is_live() {
+            known.ended = None;
+        } else if known.ended.is_none() {
             known.ended = Some(now);
             if let (Some(sent), Phase::Closed(Outcome::Finalized { .. })) = (known.sent, &task.phase) {
                 confirm.add(now.saturating_sub(sent));

@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;
 use eigenshift_api::ApiError;
-use eigenshift_api::hosting::Hosting;
+use eigenshift_api::hosting::{Hosting, RecoverRequest, Recovering};
 use eigenshift_types::AvsId;
 
 use crate::error::NodeError;
@@ -81,6 +81,12 @@ impl Hosting for Control {
 
     async fn remove(&self, avs: &AvsId, force: bool) -> Result<(), ApiError> {
         Ok(self.node()?.remove(avs, force).await?)
+    }
+
+    async fn recover(&self, avs: &AvsId, request: RecoverRequest) -> Result<Recovering, ApiError> {
+        let (node, source) = self.source(avs).await?;
+        let name = avs.clone();
+        Ok(node.recover(avs, request, async move { source.setup(&name).await }).await?)
     }
 
     #[cfg(feature = "wasm")]

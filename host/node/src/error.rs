@@ -160,9 +160,12 @@ pub enum NodeError {
     Left,
     /// Founding a second cluster would forget what this operator has signed.
     #[error(
-        "this host was in a cluster of this AVS before: start without --found, and give join = [...] with its members; a new cluster needs another id and another BLS key"
+        "this host was in a cluster of this AVS before: start without --found, and give join = [...] with its members; after a lost majority, use `eigenshift cluster recover`"
     )]
     FoundedBefore,
+    /// A successor is only for a cluster that has lost its majority for good. The node has changed nothing.
+    #[error("no recovery: {0}")]
+    NoRecovery(String),
     /// A cluster is founded once. A node that lost its disk must join its cluster again.
     #[error(
         "this node has no cluster of {0} yet: give join = [...] with URLs of members; only if there is no cluster yet, found it with `eigenshift run --found {0}` on one node"
@@ -237,6 +240,7 @@ impl NodeError {
             Self::SharedKey { .. } => "shared-bls-key",
             Self::Left => "left",
             Self::FoundedBefore => "founded-before",
+            Self::NoRecovery(_) => "no-recovery",
             Self::NoCluster(_) => "no-cluster",
             Self::OtherChain(..) => "other-chain",
             Self::ClusterExists(..) => "cluster-exists",
@@ -267,7 +271,7 @@ impl NodeError {
     pub(crate) const fn status(&self) -> u16 {
         match self {
             Self::Unknown(_) | Self::NotConfigured(_) => 404,
-            Self::Duplicate | Self::Busy | Self::NotPaused(_) | Self::LastMember => 409,
+            Self::Duplicate | Self::Busy | Self::NotPaused(_) | Self::LastMember | Self::NoRecovery(_) => 409,
             Self::Configuration(_) | Self::SharedKey { .. } => 422,
             Self::Stopping | Self::NotLeft(_) => 503,
             _ => 500,

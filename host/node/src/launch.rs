@@ -7,10 +7,13 @@ use std::time::Duration;
 
 use eigenshift_consensus::{Group, GroupOptions, Peer, PeerBook};
 use eigenshift_engine::avs::StartError;
+use eigenshift_engine::avs::succession::Succession;
 use eigenshift_engine::guard::{Guard, GuardError, Owner};
 use eigenshift_engine::logic::versions::BundleStore;
+use eigenshift_engine::settings::deadline_problem;
 use eigenshift_engine::{AvsHandle, BlsKey, Callbacks, LedgerClient, Replica};
 use eigenshift_env::Env;
+use eigenshift_ledger::queue::Queue;
 use eigenshift_types::{AvsId, NodeId};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -24,6 +27,7 @@ use crate::hosting::Slot;
 use crate::identity::{self, Predecessor, Record};
 use crate::membership::{Newcomer, StartOfLedger};
 use crate::node::{AvsOptions, Entrance, Inner, Logic};
+use crate::recovery::{self, Plan, Role};
 use crate::setup::AvsSetup;
 use crate::used_ids::UsedIds;
 
@@ -119,10 +123,20 @@ impl Start {
 
     /// Starts an AVS. After an error, `opened` has what must be closed again.
     pub async fn run(&self, setup: AvsSetup, opened: &mut Opened) -> Result<(AvsHandle, Record), NodeError> {
-        let AvsSetup { options, cluster_id, raft_urls, settings_pause, statement, events_only } = setup;
+        let AvsSetup { options, cluster_id, raft_urls, settings_pause, statement, events_only, deadline } = setup;
         let node = &*self.node;
         let directory = node.directory(&options.service.avs);
-        let known = self.earlier_record(&options).await?;
+        let folder = directory.clone();
+        let plan = node.disk(move |env| Plan::read(env, &folder)).await?;
+        let known = self.earlier_record(&options, plan.as_ref()).await?;
+        // The configuration may still name the predecessor.
+        let pending =
+            plan.as_ref().filter(|plan| known.as_ref().is_some_and(|known| known.cluster == plan.predecessor));
+        let cluster_id = match pending.map(|plan| &plan.role) {
+            Some(Role::Join { cluster, .. }) => Some(*cluster),
+            Some(Role::Found(_)) => None,
+            None => cluster_id.filter(|id| plan.as_ref().is_none_or(|plan| plan.predecessor != *id)),
+        };
         self.check_chain(&options, known.as_ref().is_some_and(|record| !record.removed)).await?;
         let source = options.source.clone().unwrap_or_else(|| Arc::clone(&options.chain));
         let (data_dir, avs) = (node.options.data_dir.clone(), options.service.avs.clone());
@@ -150,12 +164,24 @@ impl Start {
         };
         // The new node takes over the guard of the former one: an AVS may come back to its former contracts.
         let predecessor = known.as_ref().map(|former| Predecessor { node: former.node, guarded: former.guarded });
-        let record = match (known, &options.entrance) {
-            (Some(record), _) if !record.removed => record,
-            (Some(former), Entrance::Found { .. }) if former.service == options.service => {
+        let record = match (known, pending.map(|plan| &plan.role), &options.entrance) {
+            (Some(record), ..) if !record.removed => record,
+            (_, Some(Role::Found(succession)), _) => {
+                let Succession { epoch, settings, bundle_digest, start_block, .. } = succession.as_ref().clone();
+                let found = newcomer.found(StartOfLedger { settings, bundle_digest, start_block });
+                Record { predecessor, epoch, ..self.unless_cancelled(found).await? }
+            }
+            (_, Some(Role::Join { url, registry, .. }), _) => Record {
+                predecessor,
+                ..self.unless_cancelled(newcomer.join(std::slice::from_ref(url), *registry)).await?
+            },
+            (Some(former), None, Entrance::Found { .. }) if former.service == options.service => {
                 return Err(NodeError::FoundedBefore);
             }
-            (_, Entrance::Found { settings, start_block }) => {
+            (_, None, Entrance::Found { settings, start_block }) => {
+                if let Some(why) = deadline_problem(settings, deadline.millis(settings)) {
+                    return Err(NodeError::Settings(why));
+                }
                 let start = StartOfLedger {
                     settings: settings.as_ref().clone(),
                     bundle_digest: callbacks.bundle_digest(),
@@ -163,7 +189,7 @@ impl Start {
                 };
                 Record { predecessor, ..self.unless_cancelled(newcomer.found(start)).await? }
             }
-            (_, Entrance::Join { urls, registry }) => {
+            (_, None, Entrance::Join { urls, registry }) => {
                 Record { predecessor, ..self.unless_cancelled(newcomer.join(urls, *registry)).await? }
             }
         };
@@ -179,7 +205,11 @@ impl Start {
         opened.replica = Some(replica.clone());
         if let Some(start) = record.start.clone() {
             let ledger = node.ledger(&record, &replica, &group);
-            self.unless_cancelled(newcomer.start_ledger(&record, &ledger, start)).await?;
+            let (queue, publication) = match plan.map(|plan| plan.role) {
+                Some(Role::Found(succession)) => (succession.queue, succession.publication),
+                _ => (Queue { deadline_ms: deadline.millis(&start.settings), ..Queue::default() }, None),
+            };
+            self.unless_cancelled(newcomer.start_ledger(&record, &ledger, start, queue, publication)).await?;
         }
         let engine = eigenshift_engine::AvsOptions {
             service: options.service,
@@ -220,11 +250,18 @@ impl Start {
     }
 
     /// Returns the record of an earlier start. Fails if the AVS must not start from that record.
-    async fn earlier_record(&self, options: &AvsOptions<BlsKey>) -> Result<Option<Record>, NodeError> {
+    async fn earlier_record(
+        &self,
+        options: &AvsOptions<BlsKey>,
+        plan: Option<&Plan>,
+    ) -> Result<Option<Record>, NodeError> {
         let known = self.node.read_record(&options.service.avs).await?;
         let Some(record) = &known else { return Ok(None) };
         if record.service != options.service && !record.erased {
             return Err(NodeError::OtherRecord);
+        }
+        if plan.is_some_and(|plan| plan.predecessor == record.cluster) {
+            return self.node.leave_predecessor(&options.service.avs, record.clone()).await.map(Some);
         }
         match (record.removed, record.erased) {
             (false, _) => Ok(known),
@@ -458,7 +495,7 @@ impl Inner {
         self.disk(move |env| {
             let failed = |error: std::io::Error| directory_error(&directory, &error);
             let mut files = env.disk.list(&directory.join(BUNDLES)).map_err(failed)?;
-            files.extend([KEYVALUE, PAUSED].map(|name| directory.join(name)));
+            files.extend([KEYVALUE, PAUSED, recovery::FILE].map(|name| directory.join(name)));
             files.iter().try_for_each(|file| env.disk.remove(file)).map_err(failed)?;
             match record {
                 Some(record) => identity::write(env, &directory, &Record { removed: true, erased: true, ..record }),

@@ -43,6 +43,7 @@ pub mod native;
 pub mod node;
 #[cfg(feature = "wasm")]
 pub mod plugins;
+mod recovery;
 #[cfg(feature = "wasm")]
 mod requests;
 mod setup;
@@ -52,6 +53,7 @@ mod used_ids;
 pub use control::Source;
 pub use eigenshift_api::Logs;
 pub use eigenshift_api::avss::{AvsEntry, Phase};
+pub use eigenshift_api::hosting::{RecoverRequest, Recovering};
 pub use eigenshift_bls::Curve;
 pub use eigenshift_engine::{BlsKey, BlsSigner};
 pub use error::NodeError;
@@ -59,4 +61,4 @@ pub use local::OperatorKeys;
 pub use node::{AvsOptions, Entrance, Logic, Node, NodeOptions, Snapshots, TransactionOptions};
 #[cfg(feature = "wasm")]
 pub use plugins::{Approval, PluginHost, PluginOptions};
-pub use setup::AvsSetup;
+pub use setup::{AvsSetup, Deadline};

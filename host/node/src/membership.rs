@@ -10,7 +10,8 @@ use eigenshift_engine::avs::statement::{ProvenJoin, check_age};
 use eigenshift_engine::http::HttpClient;
 use eigenshift_engine::{LedgerClient, Urls};
 use eigenshift_env::Env;
-use eigenshift_ledger::command::Bootstrap;
+use eigenshift_ledger::command::{Bootstrap, Publication};
+use eigenshift_ledger::queue::Queue;
 use eigenshift_ledger::settings::LEDGER_VERSIONS;
 use eigenshift_ledger::{Command, Settings};
 use eigenshift_types::{B256, ClusterId, Epoch, Join, NodeId, NodeKey, Registry, Service, SignedJoin};
@@ -151,6 +152,8 @@ impl Newcomer<'_> {
         record: &Record,
         ledger: &LedgerClient,
         start: StartOfLedger,
+        queue: Queue,
+        publication: Option<Publication>,
     ) -> Result<(), NodeError> {
         let StartOfLedger { settings, bundle_digest, start_block } = start;
         // No member exists yet that could issue a challenge, so the founder draws it.
@@ -160,7 +163,8 @@ impl Newcomer<'_> {
             None => self.sign_join(record.cluster, NodeId(0), B256::from(self.env.random_32())).await?,
         };
         let service = self.service.clone();
-        let bootstrap = Bootstrap { service, epoch: record.epoch, settings, join, bundle_digest, start_block };
+        let bootstrap =
+            Bootstrap { service, epoch: record.epoch, settings, join, bundle_digest, start_block, queue, publication };
         let command = Command::Bootstrap(Box::new(bootstrap));
         while ledger.read(|state| state.cluster.is_none()) {
             if let Err(error) = ledger.propose(&command).await {

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use eigenshift_engine::{BlsKey, settings};
+use eigenshift_ledger::Settings;
+use eigenshift_ledger::queue::DEFAULT_DEADLINE_MS;
 use eigenshift_types::{ClusterId, NodeId, SignedJoin};
 
 use crate::node::AvsOptions;
@@ -24,6 +26,34 @@ pub struct AvsSetup {
     /// The node signs only tasks that contract events created. As leader it refuses requests, and a timer may only send a
     /// transaction that creates a task on chain. All operators of the AVS should set it alike.
     pub events_only: bool,
+    /// The deadline of questions in a cluster that this node bootstraps.
+    pub deadline: Deadline,
+}
+
+/// For how long after its block a question gets attempts. Ledger versions before 4 give each question one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Deadline {
+    /// One day if the settings have the default `expiry`, and otherwise as [`Deadline::Expiry`].
+    #[default]
+    Default,
+    /// A question gets one attempt.
+    Expiry,
+    /// From one second to 365 days. The settings' `expiry` must be a time.
+    After(Duration),
+}
+
+impl Deadline {
+    /// The value in the ledger of a new cluster with these settings.
+    #[must_use]
+    pub fn millis(self, settings: &Settings) -> u64 {
+        let is_usual = settings.ledger_version >= 4 && settings.expiry == Settings::new(settings.registry).expiry;
+        match self {
+            Self::Default if is_usual => DEFAULT_DEADLINE_MS,
+            Self::Default | Self::Expiry => 0,
+            Self::After(time) => u64::try_from(time.as_millis()).unwrap_or(u64::MAX).max(1),
+        }
+    }
 }
 
 impl AvsSetup {
@@ -37,6 +67,7 @@ impl AvsSetup {
             settings_pause: settings::PAUSE,
             statement: None,
             events_only: false,
+            deadline: Deadline::Default,
         }
     }
 }

@@ -22,7 +22,7 @@ use eigenshift_api::admin::{self, Token};
 use eigenshift_api::avss::{AvsEntry, AvsState, Phase};
 use eigenshift_api::error::ErrorBody;
 use eigenshift_api::health::Ready;
-use eigenshift_api::hosting::Hosting;
+use eigenshift_api::hosting::{Hosting, RecoverRequest, Recovering};
 use eigenshift_api::logs::Page;
 use eigenshift_api::{ApiError, Avss, Logs, public};
 use eigenshift_env::disk::{Disk, Lock, RandomAccess};
@@ -63,6 +63,9 @@ impl Hosting for RecordedOperations {
     }
     async fn remove(&self, avs: &AvsId, force: bool) -> Result<(), ApiError> {
         self.record(if force { "force" } else { "remove" }, avs)
+    }
+    async fn recover(&self, avs: &AvsId, _: RecoverRequest) -> Result<Recovering, ApiError> {
+        self.record("recover", avs).map(|()| Recovering { epoch: eigenshift_types::Epoch(1), open: None })
     }
 }
 

@@ -1,9 +1,13 @@
 //! The keys under `[avs.cluster]`, and the settings that they make. The reference page is generated from the doc comments here.
 
+use std::time::Duration;
+
 use eigenshift_bls::Curve;
+use eigenshift_engine::settings::deadline_problem;
 use eigenshift_ledger::Settings;
 use eigenshift_ledger::settings::{Expiry, LEDGER_VERSIONS, Mode, Order, Policy};
-use eigenshift_plugin::written;
+use eigenshift_node::Deadline;
+use eigenshift_plugin::written::{self, Written};
 use eigenshift_types::{Address, Registry};
 use serde::Deserialize;
 
@@ -36,7 +40,7 @@ pub struct ClusterConfig {
     /// Default: `0`.
     /// Example: `window-non-signers = 1`
     window_non_signers: Option<u32>,
-    /// How long a task may stay open. A task without an answer expires then.
+    /// How long an attempt of a task may last. The task of a contract event then gets further attempts until its `deadline`.
     /// Default: `60s`.
     /// Example: `expiry = "5m"`
     expiry: Option<Span>,
@@ -44,6 +48,11 @@ pub struct ClusterConfig {
     /// Default: none.
     /// Example: `expiry-blocks = 50`
     expiry_blocks: Option<u64>,
+    /// For how long after its block a contract event gets attempts, at most `365d`. Set a short one if a late answer does harm.
+    /// `"expiry"` gives each event one attempt. A time needs ledger version 4, and does not go with `expiry-blocks`.
+    /// Default: `1d`; `"expiry"` if `expiry` or `expiry-blocks` is set.
+    /// Example: `deadline = "10m"`
+    deadline: Option<DeadlineKey>,
     /// How many blocks must follow the block of an event or a transaction before it counts, at most 10000. Or
     /// `"finalized"`: it counts when the chain reports its block as finalized, on Ethereum after 13 minutes. Events and
     /// answers that the chain drops later are taken up again.
@@ -174,6 +183,24 @@ impl TryFrom<toml::Value> for Confirmations {
     }
 }
 
+/// A time, or `"expiry"`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "String")]
+struct DeadlineKey(Deadline);
+
+impl TryFrom<String> for DeadlineKey {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        if text == "expiry" {
+            return Ok(Self(Deadline::Expiry));
+        }
+        Duration::read(&text)
+            .map(|time| Self(Deadline::After(time)))
+            .map_err(|why| format!("{why}; or \"expiry\" for one attempt"))
+    }
+}
+
 fn ms(span: Span) -> u64 {
     u64::try_from(span.0.as_millis()).unwrap_or(u64::MAX)
 }
@@ -199,8 +226,15 @@ pub fn contradiction(settings: &Settings) -> Option<&'static str> {
 }
 
 impl ClusterConfig {
+    pub fn deadline(&self) -> Deadline {
+        let has_expiry = self.expiry.is_some() || self.expiry_blocks.is_some();
+        self.deadline
+            .map_or(if has_expiry { Deadline::Expiry } else { Deadline::Default }, |DeadlineKey(deadline)| deadline)
+    }
+
     /// Returns the settings for a new cluster. The error says which keys are wrong.
     pub fn settings(self, registry: Registry, curve: Curve) -> Result<Settings, String> {
+        let deadline = self.deadline();
         let mut settings = Settings { curve, ..Settings::new(registry) };
         set(&mut settings.ledger_version, self.ledger_version.map(|LedgerVersion(version)| version));
         set(&mut settings.quorums.numbers, self.quorums);
@@ -240,7 +274,7 @@ impl ClusterConfig {
         set(&mut settings.publishers, self.publishers);
         set(&mut settings.trial.tasks, self.trial_tasks);
         set(&mut settings.trial.disagreements, self.trial_disagreements);
-        match settings.problem() {
+        match settings.problem().or(deadline_problem(&settings, deadline.millis(&settings))) {
             Some(problem) => Err(problem.to_owned()),
             None => Ok(settings),
         }

@@ -21,6 +21,7 @@ use super::statement::ProvenJoin;
 use crate::answers::Answer;
 use crate::bundles::{activate, fetch};
 use crate::health::reaches;
+use crate::refusals;
 use crate::requests::{self, RequestError, json, read, refusal};
 use crate::settings::FIRST_RELEASE;
 use crate::tasks::create::{TriggerError, Triggered};
@@ -92,7 +93,7 @@ impl AvsHandle {
     }
 
     /// Calls `here` when this node leads, else sends the request to the leader. Tries again while leadership moves.
-    async fn at_leader<T: DeserializeOwned, E, F: Future<Output = Result<T, E>>>(
+    pub(super) async fn at_leader<T: DeserializeOwned, E, F: Future<Output = Result<T, E>>>(
         &self,
         kind: &str,
         request: &impl Serialize,
@@ -190,7 +191,7 @@ impl AvsHandle {
     }
 
     fn admitting_leader(&self) -> Result<NodeId, JoinError> {
-        self.desk.group.leadership().borrow().leader.ok_or_else(|| JoinError::not_now("nobody leads at the moment"))
+        self.desk.group.leadership().borrow().leader.ok_or_else(|| JoinError::not_now("nobody leads at the moment; if that lasts, this cluster has no majority, and its survivors must run `eigenshift cluster recover`"))
     }
 
     async fn check_and_admit_statement(&self, proven: ProvenJoin) -> Result<Joined, JoinError> {
@@ -291,6 +292,9 @@ impl AvsHandle {
             requests::APPROVE_ACTIVATION => json(&activate::approve(&self.bundles, read(body)?).await?),
             requests::APPROVE_MINED => json(&planned::approve_mined(&self.desk, &read(body)?).await?),
             requests::APPROVE_END => json(&self.endings.approve(from, read(body)?).await?),
+            requests::APPROVE_QUEUE => json(&self.queue.approve(from, &read(body)?).await?),
+            requests::REJECTS => json(&(self.desk.refusals.get(&read(body)?) == Some(refusals::Refusal::Invalid))),
+            requests::RETRY => json(&self.retry_here(read(body)?)?),
             requests::OPPOSES => json(&self.health.opposes(from, read(body)?)),
             requests::CAUSE => json(&self.creator.causes.trigger(&read(body)?)),
             requests::RESPONSE if body.len() > MAX_RESPONSE => Err(refusal("too-large", "the response is too large")),

@@ -5,16 +5,19 @@
 //! - [`leader_requests`]: requests that only the leader can serve, and the other members' requests to this node.
 //! - [`join`]: how an operator becomes a member. `strangers`: what those that ask may cost this node.
 //! - [`statement`]: joins that the operator has signed in a wallet. `urls`: a member tells its new URLs.
-//! - `view`: what an operator sees of the AVS.
+//! - `view`: what an operator sees of the AVS. [`questions`]: its open questions.
+//! - [`succession`]: plans the recovery from a lost majority.
 //! - `retire`: what a node finishes before it stops an AVS.
 
 mod host;
 pub mod join;
 mod leader_requests;
+pub mod questions;
 mod retire;
 mod start;
 pub mod statement;
 mod strangers;
+pub mod succession;
 mod urls;
 mod view;
 
@@ -43,11 +46,13 @@ use crate::outbox::Funds;
 use crate::replica::Replica;
 use crate::requests::{RequestError, refusal};
 use crate::settings::{Ballot, Proposal, SettingsError};
+use crate::tasks::backlog::Backlog;
 use crate::tasks::collect::{Collector, Rejection};
 use crate::tasks::create::TaskCreator;
 use crate::tasks::deliver::Ack;
 use crate::tasks::endings::Endings;
 use crate::tasks::observe::Observing;
+use crate::tasks::queue::Queue;
 use crate::times::Times;
 pub use host::HostServices;
 use join::Joins;
@@ -71,6 +76,8 @@ pub struct AvsHandle {
     ballot: Arc<Ballot>,
     observing: Arc<Observing>,
     endings: Arc<Endings>,
+    queue: Arc<Queue>,
+    backlog: Arc<Backlog>,
     /// When each member last had this node hand over (monotonic).
     rotations: Arc<Mutex<BTreeMap<NodeId, Duration>>>,
     /// The span in which the AVS was started. Log lines of later calls belong to it, too.

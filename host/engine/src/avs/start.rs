@@ -22,20 +22,23 @@ use crate::bundles::shadow::{self, Shadows};
 use crate::bundles::{Bundles, activate, disagreements};
 use crate::counters::Counters;
 use crate::desk::{Desk, Timeouts};
+use crate::event_log::EventFinder;
 use crate::evidence::{EvidenceError, EvidenceStore};
 use crate::guard::{Guard, GuardError, Owner};
 use crate::health::{Health, impeach, judge};
-use crate::leader::{membership, work};
+use crate::leader::{membership, stake, work};
 use crate::ledger::{Identity, LedgerClient};
 use crate::logic::versions::{BundleStore, LoadedVersions};
 use crate::logic::{Callbacks, Timer};
 use crate::note_file::NoteFile;
 use crate::operator_sets::OperatorSets;
 use crate::outbox::{Outbox, reorgs};
+use crate::refusals::Refusals;
 use crate::replica::Replica;
 use crate::settings::Ballot;
 use crate::spending::Spending;
 use crate::tasks::audit::Audit;
+use crate::tasks::backlog::Backlog;
 use crate::tasks::certify::Certifier;
 use crate::tasks::collect::Collector;
 use crate::tasks::create::TaskCreator;
@@ -44,11 +47,12 @@ use crate::tasks::endings::Endings;
 use crate::tasks::new_certificates::NewCertificates;
 use crate::tasks::observe::Observing;
 use crate::tasks::origin::Origins;
+use crate::tasks::queue::{Queue, cursor, retry};
 use crate::tasks::respond::Responder;
 use crate::tasks::runner::Runner;
 use crate::tasks::sign::Keys;
 use crate::tasks::submit::Submitter;
-use crate::tasks::triggers;
+use crate::tasks::{prune, triggers};
 
 /// How long an aggregator leaves responses unchecked until there are enough for a certificate. Then one check does for all, which
 /// saves a small cluster a tenth of its processor time.
@@ -147,6 +151,8 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         timeouts: options.timeouts,
         events_only: options.events_only,
         first_seen: Mutex::default(),
+        events: EventFinder::default(),
+        refusals: Refusals::default(),
         counters: Counters::default(),
         stop: CancellationToken::new(),
     });
@@ -172,6 +178,9 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     let collector = Collector::new(desk.clone(), aggregation);
     let observing = Arc::new(Observing::new(desk.clone(), health.clone()));
     let (answers, new_certificates) = (Arc::new(Answers::default()), Arc::new(NewCertificates::default()));
+    let audit = Arc::new(Audit::new(desk.clone(), health.clone()));
+    let backlog = Arc::new(Backlog::new(audit.clone()));
+    let queue = Arc::new(Queue::new(desk.clone(), health.clone()));
     let handle = AvsHandle {
         desk: desk.clone(),
         replica,
@@ -188,6 +197,8 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         ballot: Arc::new(ballot),
         observing: observing.clone(),
         endings: Arc::new(Endings::new(outbox.clone())),
+        queue: queue.clone(),
+        backlog: backlog.clone(),
         rotations: Arc::default(),
         span: Span::current(),
     };
@@ -200,7 +211,6 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         health: health.clone(),
         answers: answers.clone(),
     };
-    let audit = Arc::new(Audit::new(desk.clone(), health.clone()));
     let responder = Responder {
         desk: desk.clone(),
         account: wallet.address(),
@@ -211,6 +221,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         answers: answers.clone(),
         origins: Origins::new(desk.clone(), health.clone(), handle.creator.causes.clone()),
         audit: audit.clone(),
+        queue: queue.clone(),
     };
     let certifier = Certifier {
         desk: desk.clone(),
@@ -234,15 +245,28 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     desk.drive(runner.certifier.clone(), Certifier::run);
     desk.drive(runner, Runner::run);
     desk.drive(observing, Observing::run);
+    desk.drive((desk.clone(), guard.clone()), |(desk, guard)| prune::run(desk, guard));
     desk.drive((outbox, replaced.clone()), |(outbox, replaced)| reorgs::run(outbox, replaced));
     // Leading. These loops remember things between terms, so they are no workers.
-    let sources = (audit.clone(), handle.creator.clone(), options.timers, replaced);
-    desk.drive(sources, |(audit, creator, timers, reorgs)| triggers::run(audit, creator, timers, reorgs));
+    let sources = triggers::Sources {
+        desk: desk.clone(),
+        health: health.clone(),
+        backlog: backlog.clone(),
+        queue: queue.clone(),
+        creator: handle.creator.clone(),
+        timers: options.timers,
+        reorgs: replaced,
+    };
+    desk.drive(sources, triggers::run);
+    desk.drive((queue.clone(), handle.creator.clone()), |(queue, creator)| retry::run(queue, creator));
+    desk.drive(queue, cursor::run);
+    desk.drive(desk.clone(), stake::run);
     desk.drive(desk.clone(), work::run);
     desk.drive(desk.clone(), membership::run);
     // This member in its cluster.
     desk.drive((health.clone(), handle.funds.clone()), |(health, funds)| judge::run(health, funds));
     desk.drive(audit, Audit::run);
+    desk.drive(backlog, Backlog::run);
     desk.drive(health.clone(), impeach::run);
     let bls = if let BlsKey::Elsewhere(signer) = bls { Some(signer) } else { None };
     desk.drive((health.clone(), sender, bls), |(health, sender, bls)| judge::watch_signers(health, sender, bls));

@@ -10,7 +10,7 @@ use tracing::Instrument;
 use super::AvsHandle;
 use crate::counters::Counters;
 use crate::observed::Entry;
-use crate::status::{AvsStatus, BundlesStatus, ObservationStatus, Signers, TaskStatus};
+use crate::status::{AvsStatus, BundlesStatus, ObservationStatus, Signers, TaskStatus, archive_advice};
 use crate::times::{Histogram, millis};
 
 impl AvsHandle {
@@ -49,6 +49,7 @@ impl AvsHandle {
         endpoints
             .filter_map(|endpoint| Some(format!("the endpoint at {}: {}", endpoint.url, endpoint.trouble()?)))
             .chain(self.health.own.lock().lacks_statement.then(|| super::urls::UNSIGNED.to_owned()))
+            .chain(self.queue.unreadable_block().map(archive_advice))
             .collect()
     }
 
@@ -94,6 +95,7 @@ impl AvsHandle {
         let (spending, contacts) = (self.funds.status(), &self.health.contacts);
         let head_age_ms = millis(self.health.own.lock().head_age(now));
         let signers = self.health.own.lock().signers.clone();
+        let questions = self.questions_status();
         self.read(|state| AvsStatus {
             service: desk.service.clone(),
             node: desk.identity.node,
@@ -115,6 +117,7 @@ impl AvsHandle {
             live_tasks: state.live_tasks().count(),
             ended_tasks: state.ended.len(),
             counters: counters.iter().map(|((event, code), count)| (format!("{event}/{code}"), *count)).collect(),
+            questions,
             halted,
             spending,
             head: desk.chain.heads().borrow().block,

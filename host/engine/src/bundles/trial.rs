@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use eigenshift_ledger::State;
+use eigenshift_ledger::state::first_index;
 use eigenshift_types::B256;
 use serde::{Deserialize, Serialize};
 
@@ -89,11 +90,15 @@ pub(super) fn reason(state: &State, failure: Option<&str>) -> String {
             let who = publication.publisher(service, state.bundle).unwrap_or_default();
             format!("its publisher {who} made it the newest")
         }
-        _ if state.activations == 0 => "the cluster began with it".to_owned(),
+        _ if Some(state.activations) == first_activation(state) => "the cluster began with it".to_owned(),
         _ => {
             format!("the version after it was taken back: {}", failure.unwrap_or("it failed for a third of the stake"))
         }
     }
+}
+
+fn first_activation(state: &State) -> Option<u64> {
+    state.cluster.as_ref().map_or(Some(0), |cluster| first_index(cluster.epoch).map(u64::from))
 }
 
 /// Says for which members the active version fails.

@@ -99,10 +99,18 @@ impl Health {
         is_suspended || self.may_leave(leader) || !self.desk.group.follows(leader)
     }
 
+    /// Whether this node knows of no reason why it could not lead.
+    pub fn is_fit(&self) -> bool {
+        self.own.lock().obstacle.is_none()
+    }
+
+    pub fn accuses(&self, node: NodeId) -> bool {
+        self.accusations.lock().reason(node).is_some()
+    }
+
     /// Never while this node could not lead itself: the leader may have no successor.
     fn may_leave(&self, leader: NodeId) -> bool {
-        let is_fit = self.own.lock().obstacle.is_none();
-        is_fit && self.accusations.lock().is_defiant(leader)
+        self.is_fit() && self.accusations.lock().is_defiant(leader)
     }
 
     fn reason_against(&self, node: NodeId) -> Option<String> {
@@ -151,7 +159,8 @@ impl Health {
         let reached = self.contacts.reached(own, &voters);
         let leadership = *desk.group.leadership().borrow();
         if reached * 2 <= voters.len() {
-            let cure = "start the others, or give their addresses in `raft-urls` if they have new ones";
+            let cure = "start the others, or give their addresses in `raft-urls` if they have new ones. If their disks are lost, \
+                        the cluster has no majority for good: see `eigenshift cluster recover --help`";
             problems.push(format!(
                 "it reaches {reached} of {} voters, and more than half must agree: {cure}",
                 voters.len()

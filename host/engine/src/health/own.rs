@@ -32,8 +32,8 @@ pub(crate) struct Own {
     /// Whether the cluster has old URLs of this node, and the operator has not signed the new ones.
     pub lacks_statement: bool,
     no_bundle_since: Option<Duration>,
-    /// The readings that fail, and since when.
-    failing: BTreeMap<Reading, Duration>,
+    /// The readings that fail: since when, and when last.
+    failing: BTreeMap<Reading, (Duration, Duration)>,
     /// Why a reading has failed for long, and when this node tried last.
     unread: Option<(String, Duration)>,
     /// Members that did not take this node's responses, and since when.
@@ -62,7 +62,10 @@ impl Own {
             self.failing.remove(&reading);
             return false;
         };
-        let since = *self.failing.entry(reading).or_insert(now);
+        // Two failures that are hours apart say nothing about the time between them.
+        let recent = self.failing.get(&reading).filter(|(_, last)| now.saturating_sub(*last) <= LEFT_TO_OTHERS);
+        let since = recent.map_or(now, |(since, _)| *since);
+        self.failing.insert(reading, (since, now));
         now.saturating_sub(since) >= BLIND && self.unread.replace((why.to_owned(), now)).is_none()
     }
 

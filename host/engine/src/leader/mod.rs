@@ -3,6 +3,7 @@
 pub(crate) mod membership;
 mod next;
 pub(crate) mod rotation;
+pub(crate) mod stake;
 pub(crate) mod work;
 
 #[cfg(test)]

@@ -4,6 +4,8 @@ use eigenshift_ledger::Settings;
 use eigenshift_ledger::settings::{Expiry, Policy};
 use serde_json::{Value, json};
 
+use super::Proposal;
+
 fn duration(ms: u64) -> Value {
     json!(eigenshift_types::duration::text(ms))
 }
@@ -45,9 +47,19 @@ pub fn keys(settings: &Settings) -> Vec<(&'static str, Value)> {
     keys
 }
 
+/// Returns the key `deadline` with its value.
+#[must_use]
+pub fn deadline_key(deadline_ms: u64) -> (&'static str, Value) {
+    ("deadline", if deadline_ms == 0 { json!("expiry") } else { duration(deadline_ms) })
+}
+
 /// Returns a line for each value that changes: `thresholds: [67] -> [75]`.
-pub(super) fn differences(now: &Settings, next: &Settings) -> Vec<String> {
-    let all = |settings: &Settings| [keys(settings), vec![("ledger version", json!(settings.ledger_version))]].concat();
+pub(super) fn differences(now: &Proposal, next: &Proposal) -> Vec<String> {
+    let all = |Proposal { settings, deadline_ms, .. }: &Proposal| {
+        let more =
+            [("ledger version", json!(settings.ledger_version))].into_iter().chain(deadline_ms.map(deadline_key));
+        keys(settings).into_iter().chain(more).collect::<Vec<_>>()
+    };
     let before = all(now);
     let line = |(key, value): (&str, Value)| match before.iter().find(|(known, _)| *known == key) {
         Some((_, old)) => (*old != value).then(|| format!("{key}: {old} -> {value}")),

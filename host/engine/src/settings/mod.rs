@@ -33,8 +33,8 @@ use crate::operator_sets::missing_stake;
 use crate::status::ProposedSettings;
 use crate::{approvals, requests};
 use keys::differences;
-pub use keys::keys;
-pub use rules::{Proposal, SettingsError};
+pub use keys::{deadline_key, keys};
+pub use rules::{Proposal, SettingsError, deadline_problem};
 
 /// After a change of the settings, a node signs no other one for this long, unless its operator sets another time.
 pub const PAUSE: Duration = Duration::from_secs(600);
@@ -97,7 +97,16 @@ pub(crate) struct Ballot {
 }
 
 fn claim(proposal: &Proposal) -> Claim<'static> {
-    Claim::Settings { revision: proposal.revision, digest: proposal.settings.digest() }
+    Claim::settings(&proposal.settings, proposal.deadline_ms, proposal.revision)
+}
+
+/// The cluster's present settings, with the deadline.
+fn with_deadline(state: &State, settings: &Settings) -> Proposal {
+    Proposal {
+        revision: state.settings_revision,
+        settings: settings.clone(),
+        deadline_ms: Some(state.queue.deadline_ms),
+    }
 }
 
 impl Ballot {
@@ -169,9 +178,9 @@ impl Ballot {
             tracing::info!(target: "eigenshift::audit", event = "member-release", node = node.0, release = stance.release);
         }
         if let Some(proposal) = stance.approves.filter(|proposal| is_told && approves.as_ref() != Some(proposal))
-            && let Ok(now) = self.desk.ledger.read(|state| proposal.check(state).cloned())
+            && let Ok(now) = self.desk.ledger.read(|state| proposal.check(state).map(|now| with_deadline(state, now)))
         {
-            let (digest, changes) = (proposal.digest(), differences(&now, &proposal.settings).join("; "));
+            let (digest, changes) = (proposal.digest(), differences(&now, &proposal).join("; "));
             tracing::info!(target: "eigenshift::audit", event = "settings-approval", node = node.0, %digest, changes);
             tracing::info!("node {node} approves other settings ({changes}): `eigenshift cluster settings` shows more");
         }
@@ -214,7 +223,7 @@ impl Ballot {
             let Ok(now) = proposal.check(state) else { continue };
             let proposed = all.entry(proposal.digest()).or_insert_with_key(|digest| ProposedSettings {
                 digest: *digest,
-                changes: differences(now, &proposal.settings),
+                changes: differences(&with_deadline(state, now), proposal),
                 approved_by: Vec::new(),
                 voters_missing: state.voters.len() / 2 + 1,
                 waits: known.upgrade_waits.clone().filter(|_| proposal.is_upgrade_of(now)).or_else(|| pause.clone()),
@@ -260,7 +269,7 @@ impl Ballot {
     /// Approves the proposal of another member. Does nothing if the cluster has just taken it.
     pub async fn approve(&self, digest: B256) -> Result<(), SettingsError> {
         self.survey().await;
-        if self.active().is_some_and(|active| active.digest() == digest) {
+        if self.active().is_some_and(|active| active.was(digest)) {
             return Ok(());
         }
         let proposal = self.find(|proposal| proposal.digest() == digest).ok_or(SettingsError::Unknown(digest))?;
@@ -277,7 +286,7 @@ impl Ballot {
 
     fn active(&self) -> Option<Proposal> {
         let ledger = &self.desk.ledger;
-        ledger.read(|state| Some(Proposal { revision: state.settings_revision, settings: state.settings.clone()? }))
+        ledger.read(|state| Some(with_deadline(state, state.settings.as_ref()?)))
     }
 
     /// Runs until the AVS stops.
@@ -289,7 +298,7 @@ impl Ballot {
             let mut next_look = None;
             if let Some(active) = &active {
                 if let Some(before) = before.replace(active.clone()).filter(|before| before != active) {
-                    self.tell_change(&before.settings, active);
+                    self.tell_change(&before, active);
                 }
                 next_look = self.act(active).await;
             }
@@ -310,9 +319,9 @@ impl Ballot {
         }
     }
 
-    fn tell_change(&self, before: &Settings, active: &Proposal) {
+    fn tell_change(&self, before: &Proposal, active: &Proposal) {
         self.known.lock().lines.clear();
-        let (digest, changes) = (active.digest(), differences(before, &active.settings).join("; "));
+        let (digest, changes) = (active.as_change_of(before).digest(), differences(before, active).join("; "));
         tracing::info!(target: "eigenshift::audit", event = "settings-active", revision = active.revision, %digest, changes);
         tracing::info!("the cluster has other settings: {changes}");
     }
@@ -375,8 +384,11 @@ impl Ballot {
         if approvals.len() * 2 <= voters.len() {
             return;
         }
-        let Proposal { revision, settings } = proposal;
-        let command = Command::ClusterSettings { settings: Box::new(settings), revision, approvals };
+        let (settings, revision) = (Box::new(proposal.settings), proposal.revision);
+        let command = match proposal.deadline_ms {
+            Some(deadline_ms) => Command::SettingsWithDeadline { settings, deadline_ms, revision, approvals },
+            None => Command::ClusterSettings { settings, revision, approvals },
+        };
         if let Err(error) = self.desk.ledger.propose(&command).await {
             tracing::debug!("the new settings are not logged, or another member was faster: {error}");
         }

@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use eigenshift_ledger::queue::MAX_DEADLINE_MS;
+use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::{Settings, State};
 use eigenshift_types::{B256, NodeId, OperatorSet, frame, keccak256};
 use serde::{Deserialize, Serialize};
@@ -83,20 +85,54 @@ pub struct Proposal {
     /// One more than the number of changes so far.
     pub revision: u64,
     pub settings: Settings,
+    /// A new deadline for questions; 0 gives each one attempt. None keeps the present one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deadline_ms: Option<u64>,
+}
+
+/// Says why a cluster with these settings cannot have a deadline.
+#[must_use]
+pub fn deadline_problem(settings: &Settings, deadline_ms: u64) -> Option<&'static str> {
+    match settings.expiry {
+        _ if deadline_ms == 0 => None,
+        _ if settings.ledger_version < 4 => Some("deadline needs ledger version 4"),
+        _ if !(1000..=MAX_DEADLINE_MS).contains(&deadline_ms) => Some("deadline must be 1 second to 365 days"),
+        Expiry::Blocks(_) => Some("deadline needs expiry, not expiry-blocks: set expiry too, or deadline = \"expiry\""),
+        Expiry::Ms(_) => None,
+    }
 }
 
 impl Proposal {
+    /// A proposal that keeps the deadline.
+    #[must_use]
+    pub const fn new(revision: u64, settings: Settings) -> Self {
+        Self { revision, settings, deadline_ms: None }
+    }
+
     /// Names the proposal for operators. After another change, the same settings have another digest.
     #[must_use]
     pub fn digest(&self) -> B256 {
         keccak256(frame::canonical(self))
     }
 
+    /// Whether the cluster got these settings and this deadline from the proposal with `digest`.
+    #[must_use]
+    pub fn was(&self, digest: B256) -> bool {
+        self.digest() == digest || Self { deadline_ms: None, ..self.clone() }.digest() == digest
+    }
+
+    /// The proposal that names the deadline only if it differs from that of `before`.
+    #[must_use]
+    pub fn as_change_of(&self, before: &Self) -> Self {
+        Self { deadline_ms: self.deadline_ms.filter(|_| self.deadline_ms != before.deadline_ms), ..self.clone() }
+    }
+
     /// Checks that this may be the cluster's next change. Returns the settings of today.
     pub(super) fn check<'a>(&self, state: &'a State) -> Result<&'a Settings, SettingsError> {
         let now = state.settings.as_ref().filter(|_| self.revision == state.settings_revision + 1);
         let (now, next) = (now.ok_or(SettingsError::Outdated)?, &self.settings);
-        if now == next {
+        let deadline_ms = self.deadline_ms.unwrap_or(state.queue.deadline_ms);
+        if now == next && deadline_ms == state.queue.deadline_ms {
             return Err(SettingsError::Unchanged);
         }
         // Operators see all other values in the list of differences.
@@ -114,7 +150,12 @@ impl Proposal {
         if now.ledger_version != next.ledger_version && !self.is_upgrade_of(now) {
             return Err(SettingsError::Invalid("the ledger version rises by one, with no other change"));
         }
-        if let Some(why) = next.problem() {
+        if self.deadline_ms.is_some() && now.ledger_version < 4 {
+            return Err(SettingsError::Invalid(
+                "deadline needs ledger version 4: run `eigenshift cluster upgrade` first",
+            ));
+        }
+        if let Some(why) = next.problem().or(deadline_problem(next, deadline_ms)) {
             return Err(SettingsError::Invalid(why));
         }
         check_thresholds(now, next)?;
@@ -123,7 +164,8 @@ impl Proposal {
 
     /// Whether it raises the ledger version by one, and changes nothing else.
     pub(super) fn is_upgrade_of(&self, now: &Settings) -> bool {
-        self.settings == Settings { ledger_version: now.ledger_version + 1, ..now.clone() }
+        self.deadline_ms.is_none()
+            && self.settings == Settings { ledger_version: now.ledger_version + 1, ..now.clone() }
     }
 }
 
@@ -166,7 +208,7 @@ mod tests {
     fn verdict(sim: &Sim, revision: u64, change: impl FnOnce(&mut Settings)) -> &'static str {
         let mut settings = sim.state().settings.clone().unwrap();
         change(&mut settings);
-        Proposal { revision, settings }.check(sim.state()).map_or_else(|error| error.code(), |_| "good")
+        Proposal::new(revision, settings).check(sim.state()).map_or_else(|error| error.code(), |_| "good")
     }
 
     #[test]

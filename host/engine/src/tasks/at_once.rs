@@ -26,7 +26,7 @@ const MOST_RESULTS: usize = 2048;
 type Created = Result<Triggered, TriggerError>;
 
 pub(super) struct AtOnce {
-    creator: TaskCreator,
+    pub creator: TaskCreator,
     places: Arc<Semaphore>,
     begun: Mutex<BTreeMap<TriggerId, oneshot::Receiver<Created>>>,
 }

@@ -1,5 +1,5 @@
-//! Watches, at each voter, whether the leader gets questions answered. It accuses a leader that withholds an event or a timer, lets a task
-//! that this operator has signed go unanswered, or keeps an expired task.
+//! Watches, at each voter, whether the leader gets questions answered. It accuses a leader that withholds a timer, lets a task
+//! that this operator has signed go unanswered, or keeps an expired task. [`backlog`](super::backlog) does the same for events.
 //!
 //! The cause may not be the leader's fault. An honest leader then hands over, which costs nothing, and the accusations become rarer.
 
@@ -7,16 +7,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use eigenshift_chain::{Error, LogFilter};
 use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::state::TaskId;
-use eigenshift_ledger::{Phase, State, Task, TriggerId};
+use eigenshift_ledger::{Phase, State, Task};
+use eigenshift_types::Outcome;
 use eigenshift_types::logic::{Trigger, TriggerPlan};
-use eigenshift_types::{BlockRef, EventLog, Outcome};
 use parking_lot::Mutex;
 
 use super::create::free_places;
-use super::events::{LOG_RANGE, OVERLAP};
 use super::submission::is_complete;
 use super::triggers::{newest_slot, slot_at};
 use crate::blocks::confirmed_number;
@@ -25,29 +23,25 @@ use crate::health::Health;
 use crate::logic::{TaskSource, caught};
 
 /// Looks in each [`Timeouts::overdue`](crate::Timeouts::overdue). At most one signed task is picked between two looks.
-const LOOKS: u32 = 12;
-/// Tasks and events that are watched at a time.
+pub(super) const LOOKS: u32 = 12;
+/// Tasks that are watched at a time.
 const MAX_WATCHED: usize = 32;
-/// Events about which the plugin is asked in one scan.
-const MAX_CALLS: usize = 64;
-/// Accusations for one event. After that, no leader can make its task.
-const MAX_ROUNDS: u32 = 3;
 const MAX_WAIT: Duration = Duration::from_secs(600);
 
 /// When undone work becomes a reason to accuse. Each further accusation waits twice as long. Times are monotonic.
 #[derive(Clone, Copy)]
-struct Deadline {
-    at: Duration,
-    wait: Duration,
-    rounds: u32,
+pub(super) struct Deadline {
+    pub at: Duration,
+    pub wait: Duration,
+    pub rounds: u32,
 }
 
 impl Deadline {
-    const fn after(wait: Duration, now: Duration) -> Self {
+    pub const fn after(wait: Duration, now: Duration) -> Self {
         Self { at: now.saturating_add(wait), wait, rounds: 0 }
     }
 
-    fn next(self, now: Duration) -> Self {
+    pub fn next(self, now: Duration) -> Self {
         Self { rounds: self.rounds.saturating_add(1), ..Self::after(self.wait.saturating_mul(2).min(MAX_WAIT), now) }
     }
 }
@@ -85,16 +79,11 @@ pub(crate) struct Audit {
     tasks: Mutex<BTreeMap<TaskId, Watched>>,
     /// When the next signed task is picked (monotonic).
     next_pick: Mutex<Duration>,
-    /// Confirmed events of which this node's plugin makes tasks, and which had none when it read them.
-    events: Mutex<BTreeMap<TriggerId, (BlockRef, Deadline)>>,
 }
 
 /// What the loop remembers between two looks.
 #[derive(Default)]
 struct Memory {
-    /// Block and index of the first event that is not read yet.
-    cursor: Option<(u64, u32)>,
-    next_scan: Duration,
     /// For each timer whose slot is unused: when its last used slot began.
     timers: BTreeMap<String, (Option<u64>, Deadline)>,
     /// A task that the leader should have closed.
@@ -103,7 +92,7 @@ struct Memory {
 
 impl Audit {
     pub fn new(desk: Arc<Desk>, health: Arc<Health>) -> Self {
-        Self { desk, health, tasks: Mutex::default(), next_pick: Mutex::default(), events: Mutex::default() }
+        Self { desk, health, tasks: Mutex::default(), next_pick: Mutex::default() }
     }
 
     /// This operator has signed a task.
@@ -137,23 +126,12 @@ impl Audit {
         }
     }
 
-    /// The block of the oldest event that a leader may have withheld. This node reads events from there when it leads.
-    pub(super) fn oldest_withheld(&self) -> Option<u64> {
-        let events = self.events.lock().clone();
-        let unused = |state: &State| {
-            events.iter().filter(|(id, _)| !state.is_used(id)).map(|(_, (block, _))| block.number).min()
-        };
-        self.desk.ledger.read(unused)
-    }
-
     pub async fn run(self: Arc<Self>) {
         let desk = &self.desk;
         let mut memory = Memory::default();
         loop {
             desk.env.clock.sleep(desk.timeouts.overdue / LOOKS).await;
-            let is_auditor =
-                desk.ledger.read(|state| state.voters.len() > 2 && state.voters.contains(&desk.identity.node));
-            if !is_auditor {
+            if !self.is_auditor() {
                 self.tasks.lock().clear();
                 continue;
             }
@@ -162,18 +140,15 @@ impl Audit {
             let logic = desk.active_logic();
             let Some(source) = logic.as_ref().and_then(|logic| logic.source()) else { continue };
             self.judge_timers(source, &mut memory).await;
-            self.judge_events().await;
-            if !desk.leads()
-                && desk.now() >= memory.next_scan
-                && let Err(error) = self.scan(source, &mut memory).await
-            {
-                tracing::debug!("events not compared with the ledger: {error}");
-            }
         }
     }
 
-    fn accuse(&self, deadline: Deadline, why: &str) -> Deadline {
-        if !self.desk.leads() {
+    fn is_auditor(&self) -> bool {
+        self.desk.ledger.read(|state| state.voters.len() > 2 && state.voters.contains(&self.desk.identity.node))
+    }
+
+    pub(super) fn accuse(&self, deadline: Deadline, why: &str) -> Deadline {
+        if !self.desk.leads() && self.is_auditor() {
             self.health.accuse_recent(deadline.wait, why);
         }
         deadline.next(self.desk.now())
@@ -260,43 +235,13 @@ impl Audit {
         }
     }
 
-    async fn judge_events(&self) {
-        let (desk, now) = (&self.desk, self.desk.now());
-        let due: Vec<_> = self
-            .events
-            .lock()
-            .iter()
-            .filter(|(_, (_, due))| due.at <= now)
-            .map(|(id, due)| (id.clone(), *due))
-            .collect();
-        for (id, (block, deadline)) in due {
-            let is_used = desk.ledger.read(|state| state.is_used(&id));
-            let is_earlier = |task: &Task| {
-                matches!(task.trigger, TriggerId::Event { .. }) && task.spec.reference_block.number <= block.number
-            };
-            let next = if is_used || deadline.rounds >= MAX_ROUNDS {
-                None
-            } else if self.is_queued(is_earlier).await {
-                Some(Deadline { at: now + deadline.wait, ..deadline })
-            } else if desk.chain.is_canonical(block).await == Ok(true) {
-                Some(self.accuse(deadline, &format!("an event in block {block} has no task")))
-            } else {
-                None
-            };
-            match next {
-                Some(deadline) => self.events.lock().insert(id, (block, deadline)),
-                None => self.events.lock().remove(&id),
-            };
-        }
-    }
-
-    /// Whether a trigger waits its turn: the cluster is full, and a task that `goes_first` is under way. A task that has lasted longer
+    /// Whether a trigger waits its turn: half of the places are taken, and a task that `goes_first` is under way. A task that has lasted longer
     /// than an answer and its confirmation take is no excuse: the leader may keep it open on purpose.
-    async fn is_queued(&self, goes_first: impl Fn(&Task) -> bool) -> bool {
+    pub(super) async fn is_queued(&self, goes_first: impl Fn(&Task) -> bool) -> bool {
         let desk = &self.desk;
         let youngest = desk.ledger.read(|state| {
             let ages = state.live_tasks().filter(|task| goes_first(task)).map(|task| desk.age(task.id()));
-            ages.min().filter(|_| free_places(state) == 0)
+            ages.min().filter(|_| free_places(state) <= state.live_tasks().count())
         });
         let Some(beyond) = youngest.map(|age| age.saturating_sub(desk.timeouts.overdue)) else { return false };
         beyond.is_zero() || self.confirmation_time().await.is_some_and(|time| beyond < time)
@@ -306,54 +251,6 @@ impl Audit {
         let chain = &self.desk.chain;
         let confirmed = chain.header_by_number(confirmed_number(&self.desk).await.ok()??).await.ok()??;
         Some(Duration::from_secs(chain.heads().borrow().timestamp.saturating_sub(confirmed.timestamp)))
-    }
-
-    /// Reads the events since the last scan, and watches those that lack their task.
-    async fn scan(&self, source: &dyn TaskSource, memory: &mut Memory) -> Result<(), Error> {
-        let desk = &self.desk;
-        let wait = desk.timeouts.overdue / 2;
-        memory.next_scan = desk.now() + wait;
-        let filters = caught(source.event_filters()).await.unwrap_or_default();
-        if filters.is_empty() {
-            return Ok(());
-        }
-        let newest = match desk.setting(|settings| settings.confirmations) {
-            Some(blocks) => desk.chain.heads().borrow().block.number.checked_sub(blocks),
-            None => confirmed_number(desk).await?,
-        };
-        let Some(to) = newest else { return Ok(()) };
-        let first = desk.ledger.read(|state| state.cluster.as_ref().map_or(0, |cluster| cluster.start_block));
-        let cursor = memory.cursor.unwrap_or((to.saturating_sub(OVERLAP), 0));
-        let cursor = cursor.max((first, 0)).max((to.saturating_sub(LOG_RANGE - 1), 0));
-        if cursor.0 > to {
-            return Ok(());
-        }
-        let mut events: Vec<EventLog> = Vec::new();
-        for filter in filters {
-            let filter = LogFilter { address: filter.address, topics0: filter.topics0, from: cursor.0, to };
-            events.extend(desk.chain.logs(&filter).await?);
-        }
-        let place = |event: &EventLog| (event.block.number, event.index);
-        events.retain(|event| place(event) >= cursor);
-        events.sort_by_key(place);
-        memory.cursor = Some((to.saturating_add(1), 0));
-        let mut calls = 0;
-        for event in events {
-            let (block, id) = (event.block, TriggerId::of_event(desk.service.chain_id, &event));
-            if desk.ledger.read(|state| state.is_used(&id)) {
-                continue;
-            }
-            if calls >= MAX_CALLS || self.events.lock().len() >= MAX_WATCHED {
-                memory.cursor = Some(place(&event));
-                break;
-            }
-            calls += 1;
-            let plan = caught(source.on_trigger(block, &Trigger::Event(event))).await;
-            if let Ok(TriggerPlan::Create(_) | TriggerPlan::Transact(_)) = plan {
-                self.events.lock().insert(id, (block, Deadline::after(wait, desk.now())));
-            }
-        }
-        Ok(())
     }
 }
 

@@ -4,14 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_bls::Curve;
-use eigenshift_chain::{Chain, Header, LogFilter};
+use eigenshift_chain::{Chain, Header};
 use eigenshift_ledger::command::ComplaintKind;
+use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::{Settings, State, Task, TriggerId};
-use eigenshift_types::logic::{CallError, EventFilter, NewTask, Trigger, TriggerPlan};
+use eigenshift_types::logic::{CallError, NewTask, Trigger, TriggerPlan};
 use eigenshift_types::{Address, BlockRef, OperatorSet, TaskSpec};
 
 use super::complaints::complain;
 use crate::desk::Desk;
+use crate::event_log::is_selected;
 use crate::logic::{Callbacks, caught};
 
 /// Why this node has no response to a task.
@@ -24,6 +26,8 @@ pub(super) enum NoResponse {
     Later(String, Option<Duration>),
     /// This node's chain or the leader does not confirm the task yet. If that lasts, the leader has invented it.
     Unconfirmed(String),
+    /// The contract has an answer. A reorganisation may drop it.
+    Answered,
     /// No honest leader logs this task.
     Invalid(String),
     /// This node will never respond to the task.
@@ -127,27 +131,22 @@ pub(super) const OTHER_TASK: &str = "its plugin makes another task, or none, of 
 
 /// Returns the task that this node's plugin makes of an event in a block. None if the trigger is no event.
 pub(super) async fn task_of_event(
-    chain: &dyn Chain,
+    desk: &Desk,
     trigger: &TriggerId,
     block: BlockRef,
     logic: &dyn Callbacks,
 ) -> Result<Option<NewTask>, NoResponse> {
-    let TriggerId::Event { block_hash, tx, log_index, .. } = trigger else { return Ok(None) };
+    let Some(id) = QuestionId::of_trigger(trigger, block.number) else { return Ok(None) };
     // With another hash, the same event would count as an unused trigger.
-    if *block_hash != block.hash {
+    if id.block_hash != block.hash {
         return Err(NoResponse::invalid("the task's event is not in its reference block"));
     }
     let source = logic.source().ok_or_else(|| NoResponse::invalid("the task's bundle makes no tasks of events"))?;
-    let receipt = chain.receipt(*tx).await.map_err(NoResponse::later)?;
-    let event = receipt.and_then(|receipt| receipt.logs.into_iter().find(|event| event.index == *log_index));
-    let event = event.filter(|event| event.block == block);
+    let filters = caught(source.event_filters()).await.map_err(call_failed)?;
+    let event = desk.events.find(&*desk.chain, &filters, &id, desk.now()).await.map_err(NoResponse::later)?;
     let event =
         event.ok_or_else(|| NoResponse::Unconfirmed("its chain endpoint does not have the task's event".to_owned()))?;
-    let filters = caught(source.event_filters()).await.map_err(call_failed)?;
-    let (from, to) = (block.number, block.number);
-    let wanted =
-        |filter: EventFilter| LogFilter { address: filter.address, topics0: filter.topics0, from, to }.matches(&event);
-    if !filters.into_iter().any(wanted) {
+    if !is_selected(&filters, &event) {
         return Err(NoResponse::invalid(OTHER_TASK));
     }
     match caught(source.on_trigger(block, &Trigger::Event(event))).await {

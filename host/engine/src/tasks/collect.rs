@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_aggregation::{Accepted, KeyProgress, KeyStage, Response, ResponseError, TaskAggregation};
+use eigenshift_ledger::state::first_index;
 use eigenshift_types::logic::{AggregateKey, Blame, PeerResponse, ProcessError};
 use eigenshift_types::{
     B256, Certificate, NodeId, OperatorId, ResponseEnvelope, ResponseKey, TaskIndex, TaskSpec, frame, keccak256,
@@ -322,7 +323,9 @@ impl Collector {
         let is_open = self.tasks.lock().of(envelope).is_some();
         self.desk.ledger.read(|state| {
             let Some(task) = state.tasks.get(&envelope.task) else {
-                return if envelope.task >= state.index_floor {
+                // A contract's numbers are lower than those of a successor.
+                let is_contracts = first_index(self.desk.identity.epoch).is_some_and(|first| envelope.task < first);
+                return if envelope.task >= state.index_floor || is_contracts {
                     Ok(None)
                 } else {
                     Err(Rejection::TaskEnded(envelope.task))

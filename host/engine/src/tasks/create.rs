@@ -1,18 +1,22 @@
 //! Creates tasks from triggers, at the leader.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use eigenshift_chain::{Error, revert};
-use eigenshift_ledger::command::{Cause, Command, CreateTask};
+use eigenshift_ledger::command::{Cause, Command, CreateTask, Obstacle};
+use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::{Accepted, Member, State, Task, TriggerId};
 use eigenshift_types::logic::{CallError, NewTask, TransactionError, Trigger, TriggerPlan};
-use eigenshift_types::{B256, BlockRef, Bytes, OperatorSet, Quorums, TaskIndex, TaskSpec};
+use eigenshift_types::{Address, B256, BlockRef, Bytes, OperatorSet, Quorums, TaskIndex, TaskSpec};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, watch};
 
-use super::gather::gather;
+use super::assess::{block_time, is_answered_before};
+use super::gather::{NotGathered, gather};
 use super::observe::Observing;
 use super::origin::Causes;
 use super::planned;
@@ -137,10 +141,14 @@ pub(crate) struct TaskCreator {
     pub causes: Arc<Causes>,
     /// The term in which this node leads, while no event and no timer waits for room.
     served: watch::Sender<Option<u64>>,
+    /// Whether the last task that this node created came from a request.
+    last_was_request: Arc<AtomicBool>,
+    /// Whether the last free place is kept for a waiting question.
+    reserved: Arc<AtomicBool>,
 }
 
 /// How many blocks back an endpoint must know states.
-const STATES: u64 = 100;
+pub(super) const STATES: u64 = 100;
 
 /// Whether the ledger would take another task now.
 pub(super) fn has_room(state: &State) -> bool {
@@ -153,13 +161,13 @@ pub(super) fn free_places(state: &State) -> usize {
     most.saturating_sub(state.live_tasks().count())
 }
 
-/// The tasks that an event's transaction created when it was in another block, before a reorganisation.
+/// The tasks that an event's transaction created before a reorganisation, which has moved it to another block or dropped its answer.
 fn former_tasks<'a>(state: &'a State, id: &'a TriggerId) -> impl Iterator<Item = &'a Task> {
     state.tasks.values().filter(move |task| match (&task.trigger, id) {
         (
             TriggerId::Event { tx: former, block_hash: before, .. },
             TriggerId::Event { tx: current, block_hash: now, .. },
-        ) => former == current && before != now,
+        ) => former == current && (before != now || (task.trigger == *id && !task.certificates.is_empty())),
         _ => false,
     })
 }
@@ -169,6 +177,20 @@ fn former_tasks<'a>(state: &'a State, id: &'a TriggerId) -> impl Iterator<Item =
 fn missing_stake(state: &State, set: &OperatorSet, quorums: &Quorums) -> Option<String> {
     let missing = operator_sets::missing_stake(set, quorums, state.members.values().map(Member::operator))?;
     Some(format!("too few operators have joined: {missing}"))
+}
+
+/// Says in which quorum the operators that are `up` have too little stake to certify a task.
+pub(crate) fn lacks_stake(state: &State, set: &OperatorSet, up: &BTreeSet<Address>) -> Option<String> {
+    let quorums = &state.settings.as_ref()?.quorums;
+    let down = || operator_sets::missing_stake(set, quorums, up.iter().copied());
+    missing_stake(state, set, quorums).or_else(|| Some(format!("too few operators are up: {}", down()?)))
+}
+
+/// Says so if no member can pay for a transaction. Attempts would then only fill the set of waiting questions.
+pub(crate) fn lacks_funds(state: &State) -> Option<String> {
+    let mut up = state.members.iter().filter(|(_, member)| !member.down);
+    (state.deadline_ms().is_some() && up.all(|(node, member)| member.obstacles.get(node) == Some(&Obstacle::NoFunds)))
+        .then(|| "no operator can pay for a transaction".to_owned())
 }
 
 impl TaskCreator {
@@ -183,6 +205,8 @@ impl TaskCreator {
             logs_set: Arc::default(),
             causes: Arc::default(),
             served: watch::Sender::new(None),
+            last_was_request: Arc::default(),
+            reserved: Arc::default(),
         }
     }
 
@@ -196,9 +220,56 @@ impl TaskCreator {
         let is_request = |id: &TriggerId| matches!(id, TriggerId::Request { .. });
         let desk = &self.desk;
         is_request(id)
-            && *self.served.borrow() != Some(desk.group.leadership().borrow().term)
+            && self.triggers_wait()
             && desk.active_logic().is_some_and(|logic| logic.source().is_some())
-            && desk.ledger.read(|state| state.triggers.back().is_some_and(is_request))
+            && self.last_was_request.load(Ordering::Relaxed)
+    }
+
+    fn triggers_wait(&self) -> bool {
+        *self.served.borrow() != Some(self.desk.group.leadership().borrow().term)
+    }
+
+    /// Whether an event, a timer or a request waits for a place.
+    pub(super) fn is_contested(&self) -> bool {
+        self.triggers_wait() || self.slots.available_permits() < CONCURRENT
+    }
+
+    pub(super) fn reserve(&self, is_reserved: bool) {
+        self.reserved.store(is_reserved, Ordering::Relaxed);
+    }
+
+    /// Why no question can be answered now, whichever it is.
+    pub(super) async fn obstacle(&self) -> Option<String> {
+        let (desk, up) = (&self.desk, self.desk.reachable_operators());
+        let suspected = |state: &State| {
+            let latest = state.latest_set.and_then(|digest| state.sets.get(&digest));
+            state.settings.clone().filter(|_| latest.is_none_or(|set| lacks_stake(state, set, &up).is_some()))
+        };
+        if let Some(why) = desk.ledger.read(lacks_funds) {
+            return Some(why);
+        }
+        // The missing operators may have left the registry since the last task.
+        match desk.operator_sets.newest(&desk.ledger.read(suspected)?).await {
+            Ok(set) => desk.ledger.read(|state| lacks_stake(state, &set, &up)),
+            Err(error) => matches!(error, Error::NoTable).then(|| error.to_string()),
+        }
+    }
+
+    /// Refuses a question whose attempt would be in vain.
+    async fn check_question(&self, block: BlockRef) -> Result<(), TriggerError> {
+        let desk = &self.desk;
+        if let Some(why) = desk.ledger.read(lacks_funds) {
+            return Err(TriggerError::NoOperators(why));
+        }
+        if desk.ledger.read(State::deadline_ms).is_none() {
+            return Ok(());
+        }
+        let (asked, now) =
+            (block_time(desk, block).await.map_err(TriggerError::NotNow)?, desk.chain.heads().borrow().timestamp);
+        if desk.ledger.read(|state| state.is_past_deadline(asked, now)) {
+            return Err(TriggerError::Invalid("the question's deadline has passed"));
+        }
+        Ok(())
     }
 
     /// Creates a task for an administrator. A second request with the same `key` creates none.
@@ -249,8 +320,9 @@ impl TaskCreator {
         block: Option<BlockRef>,
         patience: Duration,
     ) -> Result<Triggered, TriggerError> {
-        self.wait_for_room(id, patience).await?;
-        if self.desk.ledger.read(|state| state.is_used(id)) {
+        let number = block.map_or(0, |block| block.number);
+        self.wait_for_room(id, number, patience).await?;
+        if self.desk.ledger.read(|state| state.is_used_at(id, number)) {
             return Ok(Triggered::Used);
         }
         let block = match block {
@@ -272,6 +344,17 @@ impl TaskCreator {
             TriggerPlan::Create(_) if self.desk.events_only && !matches!(trigger, Trigger::Event(_)) => {
                 Err(TriggerError::Invalid(EVENTS_ONLY))
             }
+            TriggerPlan::Create(task) if matches!(trigger, Trigger::Event(_)) => {
+                let head = self.desk.chain.heads().borrow().block;
+                if is_answered_before(&self.desk, logic.as_ref(), &task, block, head)
+                    .await
+                    .map_err(TriggerError::Plugin)?
+                {
+                    return Ok(Triggered::Ignored { reason: "the contract already has an answer".to_owned() });
+                }
+                self.check_question(block).await?;
+                self.log(id, trigger, task, block, logic.as_ref()).await
+            }
             TriggerPlan::Create(task) => self.log(id, trigger, task, block, logic.as_ref()).await,
             TriggerPlan::Transact(transaction) if !transaction.value.is_zero() => {
                 Err(TriggerError::Invalid("a transaction that creates a task carries no value"))
@@ -291,7 +374,7 @@ impl TaskCreator {
         }
     }
 
-    async fn wait_for_room(&self, id: &TriggerId, patience: Duration) -> Result<(), TriggerError> {
+    async fn wait_for_room(&self, id: &TriggerId, block: u64, patience: Duration) -> Result<(), TriggerError> {
         let desk = &self.desk;
         let mut changes = desk.ledger.changes();
         let mut served = self.served.subscribe();
@@ -303,9 +386,13 @@ impl TaskCreator {
                 return Err(TriggerError::NotLeader);
             }
             // A task that begins again takes the place of the former one.
-            if desk.ledger.read(|state| has_room(state) || former_tasks(state, id).any(Task::is_live))
-                && !self.must_yield(id)
-            {
+            let has_place = |state: &State| {
+                let has_waited =
+                    QuestionId::of_trigger(id, block).is_some_and(|id| state.queue.waiting.contains_key(&id));
+                let kept = usize::from(self.reserved.load(Ordering::Relaxed) && !has_waited);
+                (has_room(state) && free_places(state) > kept) || former_tasks(state, id).any(Task::is_live)
+            };
+            if desk.ledger.read(has_place) && !self.must_yield(id) {
                 return Ok(());
             }
             let left = deadline.saturating_sub(desk.now());
@@ -373,9 +460,18 @@ impl TaskCreator {
         let operators = desk.operator_sets.at(&settings, &header).await;
         let TaskOperators { set, table_time } = operators.map_err(|error| match error {
             Error::NoTable => TriggerError::NoOperators(error.to_string()),
+            Error::UnknownBlock(_)
+                if block.number.saturating_add(STATES) < desk.chain.heads().borrow().block.number =>
+            {
+                TriggerError::Chain(format!(
+                    "the leader's endpoints lack the state of block {}: it needs an archive endpoint",
+                    block.number
+                ))
+            }
             error => TriggerError::chain(error),
         })?;
-        if let Some(missing) = desk.ledger.read(|state| missing_stake(state, &set, &settings.quorums)) {
+        let up = desk.reachable_operators();
+        if let Some(missing) = desk.ledger.read(|state| lacks_stake(state, &set, &up)) {
             return Err(TriggerError::NoOperators(missing));
         }
         self.log_set(&set, block).await?;
@@ -398,7 +494,11 @@ impl TaskCreator {
         };
         if let Some(observer) = logic.observer() {
             let gathering = Box::pin(gather(desk, &self.observing, observer, id, &spec, &set));
-            let failed = |why| if desk.leads() { TriggerError::NotObserved(why) } else { TriggerError::NotLeader };
+            let failed = |NotGathered { why, is_invalid }| match trigger {
+                _ if !desk.leads() => TriggerError::NotLeader,
+                Trigger::Event(_) if is_invalid => TriggerError::Plugin(CallError::InvalidTask(why)),
+                _ => TriggerError::NotObserved(why),
+            };
             spec.request = gathering.await.map_err(failed)?;
             // Other tasks may have replaced the set meanwhile.
             self.log_set(&set, block).await?;
@@ -417,6 +517,7 @@ impl TaskCreator {
         let create = CreateTask { trigger: id.clone(), spec, submits: logic.submits() };
         let logged = desk.ledger.propose(&Command::CreateTask(Box::new(create))).await;
         if let Ok(Some(Accepted::Task { index, .. })) = logged {
+            self.last_was_request.store(matches!(trigger, Trigger::Request(_)), Ordering::Relaxed);
             return Ok(Triggered::Task { index });
         }
         // The answer to this try was lost, or a repetition of the request was faster. A trigger that is free again has no task yet.
@@ -425,7 +526,7 @@ impl TaskCreator {
                 .tasks
                 .values()
                 .rfind(|task| task.trigger == *id)
-                .filter(|_| state.is_used(id))
+                .filter(|_| state.is_used_at(id, block.number))
                 .map(|task| task.spec.index)
         };
         if let Some(index) = desk.ledger.read(own) {

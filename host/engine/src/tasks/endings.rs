@@ -11,6 +11,7 @@ use eigenshift_types::logic::SubmissionDecision;
 use eigenshift_types::{NodeId, NodeSignature};
 use tokio::sync::Semaphore;
 
+use super::assess::is_past_deadline;
 use super::proofs::{NOT_LOADED, certificates};
 use super::submission::{expires_soon, is_complete};
 use super::verify::certificate_fault;
@@ -59,7 +60,7 @@ impl Endings {
         });
         let (task, settings) = known.ok_or_else(|| RequestError::not_now("you cannot end this task here"))?;
         let head = desk.chain.heads().borrow().block.number;
-        if !is_over(&task, settings.expiry, desk.age(id), head) {
+        if !is_over(&task, settings.expiry, desk.age(id), head) && !is_past_deadline(desk, &task) {
             let _check = self.checks.acquire().await;
             if !self.cannot_finish(&task, &settings).await? {
                 return Err(RequestError::not_now("the task can still be answered"));

@@ -1,42 +1,42 @@
 //! Reads the chain's events and creates their tasks, at the leader.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
-use eigenshift_chain::LogFilter;
-use eigenshift_ledger::TriggerId;
-use eigenshift_types::logic::{EventFilter, Trigger};
+use eigenshift_ledger::queue::{Intake, Position, QuestionId};
+use eigenshift_ledger::{State, TriggerId};
+use eigenshift_types::logic::{Blame, CallError, EventFilter, Trigger};
 use eigenshift_types::{B256, EventLog};
 
+use super::assess::{first_open, window_floor};
 use super::at_once::{AtOnce, LOOK_AGAIN};
-use super::audit::Audit;
-use super::create::{TriggerError, Triggered, has_room};
+use super::backlog::Backlog;
+use super::create::{TriggerError, Triggered};
+use super::queue::Queue;
 use super::triggers::{LONGEST_PAUSE, retry_pause};
 use crate::blocks::{confirmed_number, final_number};
 use crate::counters::Counters;
 use crate::desk::{Backoff, Desk, text};
+use crate::event_log::{OVERLAP, PAGE_EVENTS, Pager};
 use crate::health::{Health, Reading};
 use crate::logic::caught;
+
+/// Without a deadline, an event waits at least so long for its task to be created.
+pub(super) const MIN_WAIT: Duration = Duration::from_secs(1800);
+
+/// Events that are handled before the timers get their turn.
+const MAX_BATCH: usize = 256;
 
 /// Most events that wait for their tasks while later ones get theirs.
 const MOST_WAITING: usize = 64;
 
-/// Most events that wait besides, because operators could not observe for them. Any user of the contract can ask for something that does not
+/// Before ledger version 4: most events that wait besides, because operators could not observe for them. Any user of the contract can ask for something that does not
 /// exist, so these must not hold up others: beyond this number, the oldest is dropped.
 const MOST_UNOBSERVED: usize = 1024;
 
 /// For so many of these the leader gathers again at a time. The other places of [`AtOnce`] stay free for new events and for timers.
 const MOST_REPEATED: usize = 2;
-
-/// Blocks per query for events.
-pub(super) const LOG_RANGE: u64 = 500;
-
-/// How many of these blocks the leader has read before. An endpoint may leave events out of its answer: one server behind
-/// it knows a block that another one lacks. 64 blocks are 13 minutes on Ethereum.
-pub(super) const OVERLAP: u64 = 64;
-
-/// Number and hash of an event's block, and the event's index in it.
-type Place = (u64, B256, u32);
 
 /// An event whose task cannot be created now. Times are monotonic.
 struct Waiting {
@@ -68,59 +68,78 @@ enum Next {
     Pause(Duration),
 }
 
-/// How far the leader has read the chain's events.
+/// How far the leader has read the chain's events. A backlog stays on chain: only one page of it is here.
 pub(super) struct Events {
+    queue: Arc<Queue>,
     /// The term in which this node leads.
     term: u64,
     /// Whether blocks that this node has read may have been replaced, or read by other leaders.
-    pub must_go_back: bool,
+    must_go_back: bool,
+    /// The ledger's count of released events when this node last went back for them.
+    releases: u64,
     /// The block of an event that a former leader has withheld.
     withheld: Option<u64>,
     /// Whether the last scan ended at an event that has no room for its task.
     pub waits_for_room: bool,
     /// The filters of the bundle with this digest.
     filters: Option<(B256, Vec<EventFilter>)>,
+    pager: Pager,
     /// The first block that this node has not read yet.
     cursor: u64,
+    /// No block before this one is read a second time: they have too many events.
+    repeat_from: u64,
+    /// What is left of the last page.
+    unread: VecDeque<EventLog>,
     /// Events that created no task, in blocks that the leader may read again.
-    ignored: BTreeSet<Place>,
-    /// The head at which there was no room for a task.
-    waited_at: Option<B256>,
+    ignored: BTreeSet<QuestionId>,
     /// Events whose tasks cannot be created now.
-    waiting: BTreeMap<Place, Waiting>,
+    waiting: BTreeMap<QuestionId, Waiting>,
     backoff: Backoff,
 }
 
 impl Events {
-    pub fn new(backoff: Backoff) -> Self {
+    pub fn new(queue: Arc<Queue>, backoff: Backoff) -> Self {
         Self {
+            queue,
             term: 0,
             must_go_back: true,
+            releases: 0,
             withheld: None,
             waits_for_room: false,
             filters: None,
+            pager: Pager::default(),
             cursor: 0,
+            repeat_from: 0,
+            unread: VecDeque::new(),
             ignored: BTreeSet::new(),
-            waited_at: None,
             waiting: BTreeMap::new(),
             backoff,
         }
     }
 
     /// This node leads in this term.
-    pub fn lead(&mut self, term: u64, audit: &Audit) {
-        if self.term != term {
-            (self.term, self.must_go_back) = (term, true);
-            self.withheld = audit.oldest_withheld();
-            audit.health.see_reading(Reading::Events, None);
+    pub fn lead(&mut self, desk: &Desk, health: &Health, backlog: &Backlog, term: u64) {
+        if std::mem::replace(&mut self.term, term) == term {
+            return;
         }
+        let first_unread = self.unread.front().map_or(self.cursor, |event| event.block.number);
+        self.withheld = backlog.oldest_withheld().filter(|block| *block < first_unread);
+        // From version 4 on, the ledger says when other leaders have freed an event. Leadership may move with each task of a flood.
+        self.must_go_back |= self.withheld.is_some() || desk.ledger.read(State::version) < 4;
+        health.see_reading(Reading::Events, None);
+    }
+
+    pub fn see_reorg(&mut self) {
+        self.must_go_back = true;
+        // The chain may have dropped an answer.
+        self.ignored.clear();
     }
 
     pub fn wants_blocks(&self) -> bool {
         self.filters.as_ref().is_some_and(|(_, filters)| !filters.is_empty())
     }
 
-    /// Reads the next range of blocks. Returns how long to wait until the next look, or none if all confirmed blocks are
+    /// Creates the tasks of the next events. Returns how long to wait until the next look, or none if all confirmed blocks are
     /// read.
     pub async fn scan(&mut self, desk: &Desk, creator: &AtOnce) -> Result<Option<Duration>, String> {
         self.waits_for_room = false;
@@ -128,70 +147,93 @@ impl Events {
         let logic = desk.active_logic().ok_or("the active bundle is not loaded here yet")?;
         let Some(source) = logic.source() else { return Ok(None) };
         let digest = logic.bundle_digest();
-        let filters = match known.filter(|(of, _)| *of == digest) {
-            Some((_, filters)) => filters,
-            None => caught(source.event_filters()).await.map_err(text)?,
+        let filters = match known {
+            Some((of, filters)) if of == digest => filters,
+            known => {
+                // The rest of the page was read with other filters.
+                self.must_go_back |= known.is_some();
+                caught(source.event_filters()).await.map_err(text)?
+            }
         };
         self.filters = Some((digest, filters.clone()));
         if filters.is_empty() {
             return Ok(None);
         }
-        // Without room for a task, one look per block is enough.
-        let head = desk.chain.heads().borrow().block.hash;
-        if self.waited_at == Some(head) && !desk.ledger.read(has_room) {
-            self.waits_for_room = true;
-            return Ok(Some(desk.timeouts.tick));
-        }
-        let first = desk.ledger.read(|state| state.cluster.as_ref().map_or(0, |cluster| cluster.start_block));
-        if self.must_go_back {
-            self.go_back(desk, first).await?;
+        let releases = desk.ledger.read(|state| state.queue.releases);
+        if self.must_go_back || (releases != self.releases && self.unread.is_empty()) {
+            self.go_back(desk, releases).await?;
         }
         if let Some(pause) = self.try_again(desk, creator).await {
-            self.waited_at = Some(head);
             self.waits_for_room = true;
             return Ok(Some(pause));
         }
-        let newest = confirmed_number(desk).await.map_err(text)?;
-        let now = desk.now();
-        let Some(newest) = newest.filter(|newest| *newest >= self.cursor) else { return Ok(self.until_next_try(now)) };
-        let start = self.cursor.saturating_sub(OVERLAP).max(first);
-        let end = newest.min(start.saturating_add(LOG_RANGE - 1));
-        self.ignored.retain(|(number, ..)| *number >= start);
-        let mut events: Vec<EventLog> = Vec::new();
-        for filter in filters {
-            let filter = LogFilter { address: filter.address, topics0: filter.topics0, from: start, to: end };
-            events.extend(desk.chain.logs(&filter).await.map_err(text)?);
-        }
-        events.sort_by_key(|event| (event.block.number, event.index));
-        for event in events {
-            let place = (event.block.number, event.block.hash, event.index);
-            if self.waiting.contains_key(&place) {
-                continue;
-            }
-            if !self.may_overtake(&desk.counters, place.0) {
-                return Ok(self.until_next_try(now));
-            }
-            let next = self.create_task(desk, creator, event.clone(), &mut Backoff::new(&desk.timeouts)).await;
-            let (pause, why) = match next {
-                Next::Done => continue,
-                Next::Gathering => (LOOK_AGAIN, None),
-                Next::Pause(pause) => {
-                    self.waited_at = Some(head);
-                    self.waits_for_room = true;
-                    return Ok(Some(pause));
-                }
-                Next::Later(pause, why) => {
-                    tracing::info!(block = %event.block, "an event waits for its task: {why}");
-                    (pause, Some(why))
-                }
-            };
-            let (since, backoff) = (now, Backoff::up_to(LONGEST_PAUSE, &desk.timeouts));
-            self.waiting
-                .insert(place, Waiting { event, since, next_try: now + pause, why, is_repeated: false, backoff });
-        }
-        self.cursor = end.saturating_add(1);
+        let has_more = !self.unread.is_empty() || self.read(desk, &filters).await?;
+        let pause = self.create_tasks(desk, creator).await;
+        let first_unread = self.unread.front().map_or(Position::start_of(self.cursor), Position::of);
+        self.queue.note_read(self.waiting.keys().map(|id| id.position).fold(first_unread, Position::min));
         self.backoff = Backoff::new(&desk.timeouts);
-        Ok(if end < newest { Some(desk.timeouts.tick) } else { self.until_next_try(now) })
+        Ok(pause.or(has_more.then_some(Duration::ZERO)).or_else(|| self.until_next_try(desk.now())))
+    }
+
+    /// Reads the next page. Returns whether confirmed blocks follow it.
+    async fn read(&mut self, desk: &Desk, filters: &[EventFilter]) -> Result<bool, String> {
+        let newest = confirmed_number(desk).await.map_err(text)?;
+        let Some(newest) = newest.filter(|newest| *newest >= self.cursor) else { return Ok(false) };
+        let first = |state: &State| {
+            let start_block = state.cluster.as_ref().map_or(0, |cluster| cluster.start_block);
+            state.queue.cursor.unwrap_or_default().max(Position::start_of(start_block))
+        };
+        let repeated = Position::start_of(self.cursor.saturating_sub(OVERLAP).max(self.repeat_from));
+        let from = repeated.max(desk.ledger.read(first)).max(window_floor(desk).await.map_err(text)?);
+        if from.block > newest {
+            return Ok(false);
+        }
+        let page = self.pager.read(&*desk.chain, filters, from, newest).await.map_err(text)?;
+        let next = page.last_block.saturating_add(1);
+        if page.events.len() > PAGE_EVENTS / 4 || page.last_block < newest {
+            self.repeat_from = next;
+        }
+        self.ignored.retain(|id| id.position >= from);
+        self.cursor = self.cursor.max(next);
+        self.unread = page.events.into();
+        Ok(page.last_block < newest)
+    }
+
+    /// Works through the page. Returns a pause if some of it is left.
+    async fn create_tasks(&mut self, desk: &Desk, creator: &AtOnce) -> Option<Duration> {
+        let mut handled = 0;
+        while let Some(event) = self.unread.front().cloned() {
+            let (id, now) = (QuestionId::of_event(&event), desk.now());
+            if !self.waiting.contains_key(&id) && self.is_new(desk, &id) {
+                if handled >= MAX_BATCH {
+                    return Some(Duration::ZERO);
+                }
+                if self.queue.is_busy() || !self.may_overtake(&desk.counters, id.position.block) {
+                    return Some(self.until_next_try(now).map_or(desk.timeouts.tick, |pause| pause.min(LOOK_AGAIN)));
+                }
+                handled += 1;
+                let backoff = Backoff::up_to(LONGEST_PAUSE, &desk.timeouts);
+                let mut waiting = Waiting { event, since: now, next_try: now, why: None, is_repeated: false, backoff };
+                match self.create_task(desk, creator, &mut waiting).await {
+                    Next::Done => {}
+                    Next::Pause(pause) => {
+                        self.waits_for_room = true;
+                        return Some(pause);
+                    }
+                    Next::Gathering => drop(self.waiting.insert(id, Waiting { next_try: now + LOOK_AGAIN, ..waiting })),
+                    Next::Later(pause, why) => {
+                        tracing::info!(block = %id.block(), "an event waits for its task: {why}");
+                        self.waiting.insert(id, Waiting { next_try: now + pause, why: Some(why), ..waiting });
+                    }
+                }
+            }
+            self.unread.pop_front();
+        }
+        None
+    }
+
+    fn is_new(&self, desk: &Desk, id: &QuestionId) -> bool {
+        !self.ignored.contains(id) && desk.ledger.read(|state| state.intake(id)) == Intake::New
     }
 
     /// Whether an event of this block may get its task before those that wait.
@@ -206,7 +248,7 @@ impl Events {
         }
         // The next leader reads only `OVERLAP` blocks before the last event that has a task.
         let would_lose =
-            |((number, ..), waiting): (&Place, &Waiting)| waiting.why.is_none() && number + OVERLAP < block;
+            |(id, waiting): (&QuestionId, &Waiting)| waiting.why.is_none() && id.position.block + OVERLAP < block;
         others < MOST_WAITING && !self.waiting.iter().any(would_lose)
     }
 
@@ -215,7 +257,7 @@ impl Events {
     }
 
     /// The waiting events whose turn it is, with the time of their next try.
-    fn next_tries(&self) -> Vec<(Duration, Place)> {
+    fn next_tries(&self) -> Vec<(Duration, QuestionId)> {
         let (mut unobserved, others): (Vec<_>, Vec<_>) =
             self.waiting.iter().partition(|(_, waiting)| waiting.is_unobserved());
         unobserved.sort_by_key(|(_, waiting)| (!waiting.is_repeated, waiting.next_try));
@@ -228,7 +270,11 @@ impl Events {
         let now = desk.now();
         for (_, place) in self.next_tries().into_iter().filter(|(at, _)| *at <= now) {
             let mut waiting = self.waiting.remove(&place)?;
-            let next = self.create_task(desk, creator, waiting.event.clone(), &mut waiting.backoff).await;
+            let next = if self.is_new(desk, &place) {
+                self.create_task(desk, creator, &mut waiting).await
+            } else {
+                Next::Done
+            };
             waiting.is_repeated = matches!(next, Next::Gathering);
             match next {
                 Next::Done => continue,
@@ -251,15 +297,16 @@ impl Events {
     /// Whether an event has waited for so long that the next leader would not find it any more.
     async fn is_over(&self, desk: &Desk, waiting: &Waiting) -> bool {
         let now = desk.now();
-        now.saturating_sub(waiting.since) >= LONGEST_PAUSE
+        now.saturating_sub(waiting.since) >= MIN_WAIT
             && final_number(&*desk.chain)
                 .await
                 .is_ok_and(|last| waiting.event.block.number < last.saturating_sub(OVERLAP))
     }
 
-    fn drop_event(&mut self, counters: &Counters, place: Place, why: &TriggerError) {
+    fn drop_event(&mut self, counters: &Counters, place: QuestionId, why: &TriggerError) {
         counters.count("event-dropped", why.code());
-        tracing::warn!(block = place.0, "event dropped: {why}");
+        counters.count("question", if is_rejection(why) { "rejected" } else { "deadline" });
+        tracing::warn!(block = place.position.block, tx = %place.tx, "event dropped: {why}");
         self.ignored.insert(place);
     }
 
@@ -279,41 +326,73 @@ impl Events {
     }
 
     /// Goes back to the first block that may hold a new event. Blocks that are not final may have been replaced since a
-    /// leader read them. All earlier ones were read by this node, or by the leader that created the last event's task.
-    async fn go_back(&mut self, desk: &Desk, first: u64) -> Result<(), String> {
+    /// leader read them.
+    async fn go_back(&mut self, desk: &Desk, releases: u64) -> Result<(), String> {
         let last_final = final_number(&*desk.chain).await.map_err(text)?;
-        let event_block = desk.ledger.read(|state| state.event_block);
-        let waits = self.waiting.keys().next().map_or(u64::MAX, |(number, ..)| *number);
-        let waits = waits.min(self.withheld.take().unwrap_or(u64::MAX));
-        self.cursor = self.cursor.max(event_block).min(last_final).min(waits).max(first);
-        self.must_go_back = false;
+        let waits = self.waiting.keys().map(|id| id.position.block).chain(self.withheld).min().unwrap_or(u64::MAX);
+        let read = self.unread.front().map_or(self.cursor, |event| event.block.number);
+        let (version, event_block) = desk.ledger.read(|state| (state.version(), state.event_block));
+        self.cursor = if version < 4 {
+            // All earlier blocks were read by this node, or by the leader that created the last event's task.
+            self.repeat_from = 0;
+            read.max(event_block).min(last_final).min(waits)
+        } else {
+            let read = if releases == self.releases { read.min(last_final).min(waits) } else { 0 };
+            self.repeat_from = first_open(desk).await.map_err(text)?.block;
+            read.max(self.repeat_from)
+        };
+        (self.must_go_back, self.withheld, self.releases) = (false, None, releases);
+        self.unread.clear();
         self.waiting.clear();
         Ok(())
     }
 
-    async fn create_task(&mut self, desk: &Desk, creator: &AtOnce, event: EventLog, backoff: &mut Backoff) -> Next {
-        let (block, place) = (event.block, (event.block.number, event.block.hash, event.index));
-        let id = TriggerId::of_event(desk.service.chain_id, &event);
-        if self.ignored.contains(&place) || desk.ledger.read(|state| state.is_used(&id)) {
-            return Next::Done;
-        }
-        let Some(created) = creator.create(desk, id, Trigger::Event(event), Some(block)).await else {
-            return Next::Gathering;
-        };
-        match created {
-            Ok(Triggered::Ignored { reason }) => {
+    async fn create_task(&mut self, desk: &Desk, creator: &AtOnce, waiting: &mut Waiting) -> Next {
+        let (block, id) = (waiting.event.block, QuestionId::of_event(&waiting.event));
+        let trigger = TriggerId::of_event(desk.service.chain_id, &waiting.event);
+        let created = creator.create(desk, trigger.clone(), Trigger::Event(waiting.event.clone()), Some(block)).await;
+        let error = match created {
+            None => return Next::Gathering,
+            Some(Ok(Triggered::Ignored { reason })) => {
                 tracing::debug!(%block, "event ignored: {reason}");
-                self.ignored.insert(place);
+                self.ignored.insert(id);
+                return Next::Done;
             }
-            Ok(_) => {}
-            Err(error) => match retry_pause(&error, desk.timeouts.tick, backoff) {
-                Some(pause) if matches!(error, TriggerError::NoRoom(_) | TriggerError::NotLeader) => {
-                    return Next::Pause(pause);
-                }
-                Some(pause) => return Next::Later(pause, error),
-                None => self.drop_event(&desk.counters, place, &error),
-            },
+            Some(Ok(_)) => return Next::Done,
+            Some(Err(TriggerError::NoRoom(_) | TriggerError::NotLeader)) => return Next::Pause(desk.timeouts.tick),
+            Some(Err(TriggerError::NoOperators(_))) if creator.creator.obstacle().await.is_some() => {
+                return Next::Pause(desk.timeouts.tick * 10);
+            }
+            Some(Err(error)) => error,
+        };
+        let pause = retry_pause(&error, desk.timeouts.tick, &mut waiting.backoff);
+        // Only operators that observe call a question invalid here. The voters must hear that from them.
+        let is_dropped = matches!(&error, TriggerError::Plugin(error) if error.blame() == Blame::Input && !matches!(error, CallError::InvalidTask(_)));
+        if desk.ledger.read(State::version) < 4 || is_dropped {
+            let Some(pause) = pause else {
+                self.drop_event(&desk.counters, id, &error);
+                return Next::Done;
+            };
+            return Next::Later(pause, error);
         }
+        // A short failure is not worth a log entry.
+        let waited = desk.now().saturating_sub(waiting.since);
+        let is_short = |pause: &Duration| {
+            waited + *pause < desk.timeouts.overdue / 12 && !matches!(error, TriggerError::NotObserved(_))
+        };
+        if let Some(pause) = pause.filter(is_short) {
+            return Next::Later(pause, error);
+        }
+        if let TriggerError::Plugin(delay @ CallError::RetryAfter(_)) = &error {
+            desk.refusals.note(&trigger, Some(delay), desk.now());
+        }
+        self.queue.defer(id, &error.to_string());
+        self.ignored.insert(id);
         Next::Done
     }
+}
+
+/// Whether the plugin has decided against an event, or fails on it.
+const fn is_rejection(error: &TriggerError) -> bool {
+    matches!(error, TriggerError::Plugin(error) if !error.may_pass())
 }

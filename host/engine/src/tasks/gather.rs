@@ -10,10 +10,11 @@ use eigenshift_types::{Bytes, NodeId, OperatorSet, TaskSpec, frame};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 
-use super::observe::Observing;
+use super::observe::{INVALID, Observing};
 use crate::desk::{Backoff, Desk};
 use crate::logic::{Observer, caught};
 use crate::observed::{Asked, Author, Entry, Given, OLDEST_GATHERED, Observed, Rules};
+use crate::operator_sets::missing_stake;
 use crate::requests::{self, RequestError};
 
 /// How long the leader waits for observers with enough stake.
@@ -21,7 +22,20 @@ const LIMIT: Duration = Duration::from_secs(12);
 /// An error names the reasons of so many members, each with so many characters.
 const REASONS: (usize, usize) = (4, 200);
 
-/// Returns the request of a task with its observations. `spec` has the plugin's own request. The error says why there is no task.
+/// Why there is no task.
+pub(super) struct NotGathered {
+    pub why: String,
+    /// Whether operators that reach the thresholds call the question invalid.
+    pub is_invalid: bool,
+}
+
+impl From<String> for NotGathered {
+    fn from(why: String) -> Self {
+        Self { why, is_invalid: false }
+    }
+}
+
+/// Returns the request of a task with its observations. `spec` has the plugin's own request.
 pub(super) async fn gather(
     desk: &Desk,
     observing: &Observing,
@@ -29,7 +43,7 @@ pub(super) async fn gather(
     trigger: &TriggerId,
     spec: &TaskSpec,
     set: &OperatorSet,
-) -> Result<Bytes, String> {
+) -> Result<Bytes, NotGathered> {
     let ObserveSettings { max_bytes, wait } = observer.settings();
     let asked = Asked::of(trigger, spec, spec.request.clone());
     let (question, now) = (asked.digest(desk.identity), observing.time());
@@ -41,7 +55,7 @@ pub(super) async fn gather(
         let count = observed.entries.len();
         return Err(format!(
             "only {count} values fit into a request of {room} bytes: {missing}; shorten the request, or lower max-bytes in [observe]"
-        ));
+        ).into());
     }
     // A task without an answer would hold a place until it expires.
     let task = logic::Task { request: spec.request.clone(), ..desk.task(spec) };
@@ -57,7 +71,7 @@ async fn collect(
     asked: &Asked,
     rules: &Rules<'_>,
     wait: Duration,
-) -> Result<Vec<Entry>, String> {
+) -> Result<Vec<Entry>, NotGathered> {
     let positions: BTreeMap<_, _> = rules.set.operators.iter().map(|record| record.address).zip(0..).collect();
     let members: Vec<(NodeId, usize, Author)> = desk.ledger.read(|state| {
         let up = state.members.iter().filter(|(_, member)| !member.down);
@@ -83,6 +97,7 @@ async fn collect(
         (member, backoff, given)
     };
     let mut asking: FuturesUnordered<_> = members.into_iter().map(|member| ask(member, None)).collect();
+    let mut rejecting = Vec::new();
     let (mut entries, mut missing) = (Vec::new(), rules.missing(&[]));
     while let Some(Some((member, backoff, given))) =
         desk.env.timeout(deadline.saturating_sub(clock.monotonic()), asking.next()).await
@@ -92,6 +107,7 @@ async fn collect(
         if given.as_ref().is_err_and(|error| error.code == "not-now") && desk.leads() {
             asking.push(ask(member, backoff.or_else(|| Some(Backoff::up_to(Duration::from_secs(1), &desk.timeouts)))));
         }
+        rejecting.extend(given.as_ref().is_err_and(|error| error.code == INVALID).then_some(author.0));
         let entry = given.map(|given| Entry { node, position, given }).map_err(|error| error.message);
         match entry.and_then(|entry| Ok(rules.check_one(&entry, author).map(|()| entry)?)) {
             Ok(entry) => {
@@ -109,7 +125,8 @@ async fn collect(
     }
     let Some(missing) = missing else { return Ok(entries) };
     let reasons: String = reasons.iter().take(REASONS.0).map(|(node, why)| format!("; node {node}: {why}")).collect();
-    Err(format!("too few operators observe: {missing}{reasons}"))
+    let is_invalid = missing_stake(rules.set, rules.quorums, rejecting.into_iter()).is_none();
+    Err(NotGathered { why: format!("too few operators observe: {missing}{reasons}"), is_invalid })
 }
 
 async fn ask_other(group: &Group, node: NodeId, body: bytes::Bytes) -> Result<Given, RequestError> {

@@ -7,7 +7,9 @@ mod duties;
 pub(crate) mod runner;
 mod workers;
 
+pub(crate) mod assess;
 mod events;
+pub(crate) mod queue;
 pub(crate) mod triggers;
 
 mod at_once;
@@ -36,7 +38,9 @@ pub(crate) mod submit;
 pub(crate) mod endings;
 
 pub(crate) mod audit;
+pub(crate) mod backlog;
 mod complaints;
 mod verify;
 
 mod outcomes;
+pub(crate) mod prune;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_ledger::command::ComplaintKind;
+use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::{Task, TriggerId};
 use eigenshift_types::logic::{CallError, Question};
 use eigenshift_types::{B256, Bytes, NodeId, keccak256};
@@ -27,14 +28,17 @@ const MOST_KEPT: usize = 4096;
 const MOST_AUTHORS: usize = 2048;
 /// The ledger takes no longer name of a timer or key of a request.
 const MAX_NAME: usize = 128;
+/// The code with which a member refuses a question that its plugin calls invalid.
+pub(super) const INVALID: &str = "plugin-invalid-task";
 
 /// This operator's value for one trigger.
 struct Kept {
     /// When the node was first asked (monotonic), and in which term.
     since: Duration,
     term: u64,
-    /// Hash of the request in that question, and the time of its block.
+    /// Hash of the request in that question, and the number and time of its block.
     request: B256,
+    block: u64,
     reference_time: u64,
     /// When the logic gave the value, and the value.
     value: OnceCell<(u64, Bytes)>,
@@ -47,6 +51,8 @@ pub(crate) struct Observing {
     kept: Mutex<BTreeMap<(TriggerId, B256), Arc<Kept>>>,
     has_kept: Notify,
     calls: Semaphore,
+    /// When this process began (monotonic).
+    started: Duration,
     /// An observer may leave the cluster before its task arrives. Then the ledger has lost its key.
     authors: Mutex<BTreeMap<NodeId, Author>>,
 }
@@ -60,6 +66,7 @@ impl From<NoResponse> for RequestError {
         match why {
             NoResponse::Final(why) | NoResponse::Invalid(why) => refused(why),
             NoResponse::Later(why, _) | NoResponse::Unconfirmed(why) => Self::not_now(why),
+            NoResponse::Answered => refused("the contract already has an answer"),
             NoResponse::NotLoaded => Self::not_now("the bundle is not active or not loaded here"),
             NoResponse::UnknownBlock(block) => Self::not_now(format_args!("its endpoint does not know block {block}")),
         }
@@ -69,7 +76,15 @@ impl From<NoResponse> for RequestError {
 impl Observing {
     pub fn new(desk: Arc<Desk>, health: Arc<Health>) -> Self {
         let calls = Semaphore::new(CONCURRENT);
-        Self { desk, health, kept: Mutex::default(), has_kept: Notify::new(), calls, authors: Mutex::default() }
+        Self {
+            started: desk.now(),
+            desk,
+            health,
+            kept: Mutex::default(),
+            has_kept: Notify::new(),
+            calls,
+            authors: Mutex::default(),
+        }
     }
 
     /// The time of most members' clocks, or else of this node's, in milliseconds since 1970.
@@ -85,10 +100,12 @@ impl Observing {
             return Err(RequestError::not_now("it follows another leader"));
         }
         let is_long = matches!(&asked.trigger, TriggerId::Timer { name: key, .. } | TriggerId::Request { key } if key.len() > MAX_NAME);
-        if is_long || asked.request.len() > desk.setting(|settings| settings.max_request_bytes as usize) {
+        let limit = desk.setting(|settings| Some(settings.max_request_bytes as usize));
+        let limit = limit.ok_or_else(|| RequestError::not_now("it has not received the cluster's settings yet"))?;
+        if is_long || asked.request.len() > limit {
             return Err(refused("the request, or the trigger's name, is too long"));
         }
-        if desk.ledger.read(|state| state.is_used(&asked.trigger)) {
+        if desk.ledger.read(|state| state.is_used_at(&asked.trigger, asked.reference_block.number)) {
             return Err(refused("the trigger has its task already"));
         }
         let logic = desk.active_logic().filter(|logic| logic.bundle_digest() == asked.bundle);
@@ -99,15 +116,31 @@ impl Observing {
         if !matches!(asked.trigger, TriggerId::Event { .. }) {
             self.check_age(asked.reference_block.number).await?;
         }
-        let of_event = task_of_event(&*desk.chain, &asked.trigger, asked.reference_block, logic.as_ref()).await?;
+        let of_event = task_of_event(desk, &asked.trigger, asked.reference_block, logic.as_ref()).await?;
         if of_event.is_some_and(|task| task.request != asked.request) {
             return Err(refused("its plugin makes another task of the event"));
+        }
+        // A request may be sent again with another payload.
+        if !matches!(asked.trigger, TriggerId::Request { .. }) {
+            self.check_refusals(&asked.trigger)?;
         }
         self.learn_authors();
         let kept = self.keep(asked, leadership.term)?;
         let (at, value) = kept.value.get_or_try_init(|| self.observe(observer, asked)).await?.clone();
         let signature = desk.ledger.key().sign(&signed(asked.digest(desk.identity), desk.identity.node, at, &value));
         Ok(Given { at, value, signature })
+    }
+
+    /// Keeps a leader from calling the plugin again too early. Each call may cost a request with the operator's API key.
+    fn check_refusals(&self, trigger: &TriggerId) -> Result<(), RequestError> {
+        let (refusals, now) = (&self.desk.refusals, self.desk.now());
+        if let Some(delay) = refusals.delay(trigger, now) {
+            return Err(refused(CallError::RetryAfter(Duration::from_secs(delay.as_secs() + 1))));
+        }
+        if refusals.is_invalid(trigger, self.desk.timeouts.overdue * 5, now) {
+            return Err(RequestError::new(INVALID, "its plugin has called the question invalid"));
+        }
+        Ok(())
     }
 
     /// Refuses a block that has not been the reference block for minutes. A feed on chain would give an old value there.
@@ -133,7 +166,16 @@ impl Observing {
         if all.len() >= MOST_KEPT {
             return Err(RequestError::not_now("too many of its values wait for their tasks"));
         }
-        let new = || Arc::new(Kept { since, term, request, reference_time, value: OnceCell::new() });
+        let new = || {
+            Arc::new(Kept {
+                since,
+                term,
+                request,
+                block: asked.reference_block.number,
+                reference_time,
+                value: OnceCell::new(),
+            })
+        };
         let kept = all.entry((asked.trigger.clone(), asked.bundle)).or_insert_with(new);
         // A try that has ended without a value binds nobody.
         if Arc::strong_count(kept) == 1 && !kept.value.initialized() {
@@ -151,8 +193,12 @@ impl Observing {
         let question = Question { request, service: self.desk.service.clone(), reference_block, reference_time };
         let value = caught(observer.observe(&question)).await;
         self.desk.counters.count("observation", if value.is_ok() { "given" } else { "failed" });
-        let explain =
-            |error| if matches!(error, CallError::Busy) { RequestError::not_now(error) } else { refused(error) };
+        self.desk.refusals.note(&asked.trigger, value.as_ref().err(), self.desk.now());
+        let explain = |error| match error {
+            CallError::Busy => RequestError::not_now(error),
+            CallError::InvalidTask(_) => RequestError::new(INVALID, error),
+            error => refused(error),
+        };
         Ok((self.time(), value.map_err(explain)?))
     }
 
@@ -185,7 +231,19 @@ impl Observing {
         let set = desk.ledger.read(|state| state.sets.get(&spec.set_digest).cloned());
         let set = set.ok_or_else(|| NoResponse::never("the task's operator set is not in the ledger"))?;
         let waited = crate::times::millis(desk.now().saturating_sub(arrived));
-        let (now, max_bytes) = (self.time().saturating_sub(waited), observer.settings().max_bytes);
+        let max_bytes = observer.settings().max_bytes;
+        let times = || observed.iter().flat_map(|observed| &observed.entries).map(|entry| entry.given.at);
+        let (first, last) = (times().min().unwrap_or_default(), times().max().unwrap_or_default());
+        // The age counts at the first logging. The voters that saw it would have rejected the task.
+        let (is_question, is_retry) = desk.ledger.read(|state| {
+            (
+                state.version() >= 4 && QuestionId::of_task(task).is_some(),
+                state.queue.waiting_for(task).is_some_and(|_| task.created_at != task.first_created_at),
+            )
+        });
+        let now = if is_retry { first.midpoint(last) } else { self.time().saturating_sub(waited) };
+        let uptime = crate::times::millis(desk.now().saturating_sub(self.started));
+        let is_witness = !is_retry && last.saturating_add(uptime) >= self.time();
         let (authors, trigger, identity) = (self.authors.lock().clone(), task.trigger.clone(), desk.identity);
         let checking = move || {
             let Observed { request, entries } = observed.ok_or("there are none")?;
@@ -195,8 +253,11 @@ impl Observing {
         };
         let Err(why) = desk.bls_pool.run(checking).await.map_err(NoResponse::never)? else { return Ok(()) };
         let why = format!("the task's observations do not count: {why}");
+        if is_question && !is_witness {
+            return Err(NoResponse::Final(why));
+        }
         complain(desk, ComplaintKind::Withholding, Some(task.spec.index), why.clone()).await;
-        Err(NoResponse::Final(why))
+        Err(if is_question { NoResponse::Invalid(why) } else { NoResponse::Final(why) })
     }
 
     /// Forgets each value after a minute. Complains if its leader still leads and has made no task of it: it may dislike the result.
@@ -215,7 +276,7 @@ impl Observing {
             let over: Vec<_> = self.kept.lock().extract_if(.., |_, kept| kept.since + KEPT <= now).collect();
             let dropped = over.iter().find(|((trigger, _), kept)| {
                 let is_news = kept.term > complained && kept.value.initialized();
-                is_news && desk.ledger.read(|state| state.term == kept.term && !state.is_used(trigger))
+                is_news && desk.ledger.read(|state| state.term == kept.term && !state.is_used_at(trigger, kept.block))
             });
             if let Some((_, kept)) = dropped.filter(|_| !desk.leads()) {
                 complained = kept.term;

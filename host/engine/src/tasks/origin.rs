@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use eigenshift_chain::LogFilter;
 use eigenshift_consensus::AskError;
+use eigenshift_ledger::state::first_index;
 use eigenshift_ledger::{State, Task, TriggerId};
 use eigenshift_types::logic::{CallError, NewTask, Trigger, TriggerPlan};
 use eigenshift_types::{B256, BlockRef, Bytes, NodeId, TaskSpec, frame, keccak256};
@@ -24,6 +25,7 @@ use crate::logic::{Callbacks, TaskSource, caught};
 use crate::requests;
 use crate::times::millis;
 
+const PREDECESSORS_INDEX: &str = "the task's index belongs to a predecessor of this cluster";
 /// How early a leader may use a timer's slot, in milliseconds. The clock of a node of release 0.1 may be wrong.
 pub(super) const EARLY: u64 = 60_000;
 /// Tasks whose trigger their creator remembers.
@@ -98,8 +100,12 @@ impl Origins {
         if is_flag_wrong {
             return Err(NoResponse::invalid("the task and its plugin disagree on whether the result goes on chain"));
         }
+        if self.desk.identity.epoch.0 > 0 && self.desk.ledger.read(State::version) < 4 {
+            return Err(NoResponse::never("a successor of a cluster needs ledger version 4"));
+        }
         match (&task.trigger, logic.source()) {
             (TriggerId::Event { .. }, _) => self.check_event(task, logic).await,
+            _ if !self.is_own_index(task) => Err(NoResponse::invalid(PREDECESSORS_INDEX)),
             _ if self.desk.events_only => {
                 Err(NoResponse::invalid("no event created the task, and `events-only` is set"))
             }
@@ -108,6 +114,11 @@ impl Origins {
             _ if self.causes.has_created(task) => Ok(()),
             (_, Some(source)) => self.check_timer_or_request(task, logic, source, creator).await,
         }
+    }
+
+    /// Whether the cluster may give a task this index. An operator that has lost its guard may have signed those of a predecessor.
+    fn is_own_index(&self, task: &Task) -> bool {
+        first_index(self.desk.identity.epoch).is_some_and(|first| task.spec.index >= first)
     }
 
     fn is_same(&self, new: &NewTask, spec: &TaskSpec) -> bool {
@@ -125,11 +136,11 @@ impl Origins {
         if !self.is_deep_enough(block.number).await? {
             return Err(NoResponse::Unconfirmed("the task's event is not confirmed yet".to_owned()));
         }
-        let own = task_of_event(&*desk.chain, &task.trigger, block, logic).await?;
-        if own.is_some_and(|new| self.is_same(&new, &task.spec)) {
-            Ok(())
-        } else {
-            Err(NoResponse::invalid(OTHER_TASK))
+        let own = task_of_event(desk, &task.trigger, block, logic).await?;
+        match own.filter(|new| self.is_same(new, &task.spec)) {
+            Some(new) if new.index.is_some() || self.is_own_index(task) => Ok(()),
+            Some(_) => Err(NoResponse::invalid(PREDECESSORS_INDEX)),
+            None => Err(NoResponse::invalid(OTHER_TASK)),
         }
     }
 
@@ -257,7 +268,7 @@ impl Origins {
             return Ok(true);
         }
         for (trigger, block) in desk.ledger.read(newest_events) {
-            if let Ok(Some(new)) = task_of_event(&*desk.chain, &trigger, block, logic).await {
+            if let Ok(Some(new)) = task_of_event(desk, &trigger, block, logic).await {
                 return Ok(new.index.is_some());
             }
         }

@@ -1,6 +1,7 @@
 //! Logs and counts how each task ended, and how long its steps took. An operator sees in the morning what happened at
 //! night.
 
+use eigenshift_ledger::queue::{Closed, Closing, QuestionId};
 use eigenshift_ledger::{Phase, State, Task};
 use eigenshift_types::{OperatorId, Outcome, TaskIndex};
 
@@ -21,6 +22,8 @@ struct Ended {
     signed: Option<bool>,
     /// Whether enough operators gave the same answer.
     is_certified: bool,
+    /// Whether its question is lost with it, because the ledger version has no queue.
+    is_last_attempt: bool,
 }
 
 impl Ended {
@@ -34,13 +37,17 @@ impl Ended {
             operators: signers.set.operators.len(),
             signed: signers.set.position(own).map(|position| signers.has_signed(position)),
             is_certified: task.certificates.len() >= task.spec.keys_expected as usize,
+            is_last_attempt: state.version() < 4 && QuestionId::of_task(task).is_some(),
         })
     }
 
     fn report(&self, counters: &Counters, answers: &Answers) {
-        let Self { index, outcome, signers, operators, signed, is_certified } = self;
+        let Self { index, outcome, signers, operators, signed, is_certified, is_last_attempt } = self;
         let task = *index;
         counters.count("task", outcome_name(outcome));
+        if *is_last_attempt && *outcome == Outcome::Expired {
+            counters.count("question", Closing::Deadline.code());
+        }
         let own = match signed {
             Some(true) => "",
             Some(false) => ", this operator not",
@@ -70,22 +77,35 @@ impl Ended {
     }
 }
 
-/// The value of `State::ends` up to which ends are reported.
-pub(super) struct Outcomes(u64);
+/// The values of `State::ends` and `Queue::closings` up to which ends are reported.
+pub(super) struct Outcomes {
+    ends: u64,
+    closings: u64,
+}
 
 impl Outcomes {
     /// Reports only tasks that end after this state.
     pub const fn after(state: &State) -> Self {
-        Self(state.ends)
+        Self { ends: state.ends, closings: state.queue.closings }
     }
 
-    /// Reports the tasks that have ended since the last look.
+    /// Reports the tasks and the questions that have ended since the last look.
     pub fn look(&mut self, desk: &Desk, answers: &Answers, times: &Times) {
-        let ended: Vec<Ended> = desk.ledger.read(|state| {
-            let since = std::mem::replace(&mut self.0, state.ends);
-            times.look(state, state.ended_since(since), desk.now());
-            state.ended_since(since).filter_map(|task| Ended::of(state, task, desk.operator_id)).collect()
+        let (ended, closed): (Vec<Ended>, Vec<Closed>) = desk.ledger.read(|state| {
+            let before = std::mem::replace(self, Self::after(state));
+            times.look(state, state.ended_since(before.ends), desk.now());
+            let ended = state.ended_since(before.ends).filter_map(|task| Ended::of(state, task, desk.operator_id));
+            let count = usize::try_from(self.closings.saturating_sub(before.closings)).unwrap_or(usize::MAX);
+            (ended.collect(), state.queue.closed.iter().rev().take(count).copied().collect())
         });
         ended.iter().rev().for_each(|ended| ended.report(&desk.counters, answers));
+        for Closed { id, task, why } in closed.into_iter().rev() {
+            desk.counters.count("question", why.code());
+            if why.gives_up() {
+                tracing::warn!(question = %id, tx = %id.tx, task, "question given up: {why}");
+            } else {
+                tracing::info!(question = %id, tx = %id.tx, task, "question closed: {why}");
+            }
+        }
     }
 }

@@ -9,6 +9,7 @@ use eigenshift_ledger::state::{MAX_ANNOUNCED, PlannedTask};
 use eigenshift_types::logic::{Trigger, TriggerPlan};
 use eigenshift_types::{B256, NodeSignature};
 
+use super::assess::{Assessment, assess, find_event};
 use crate::approvals::{self, Approvals};
 use crate::blocks::is_confirmed;
 use crate::desk::{Desk, text};
@@ -16,6 +17,7 @@ use crate::ledger::LedgerClient;
 use crate::logic::caught;
 use crate::outbox::{AllowedCall, AnnounceError, Known, Outbox, Prospect, Replaced};
 use crate::requests::{self, RequestError};
+use eigenshift_ledger::queue::QuestionId;
 
 /// Blocks after which a plan ends if the plugin still cannot say what to send.
 const PATIENCE: u64 = 1000;
@@ -56,6 +58,10 @@ pub(super) async fn follow(outbox: Arc<Outbox>, trigger: TriggerId) {
 /// Closes a plan when one of its transactions is confirmed. Until then, does what [`next`] says.
 async fn act(outbox: &Arc<Outbox>, plan: &PlannedTask, memory: &mut Memory) -> Result<(), String> {
     let (desk, latest, trigger) = (&outbox.desk, &plan.latest, &plan.latest.cause.id);
+    if outbox.known(latest.tx).is_none() && is_misplanned(desk, &latest.cause).await? {
+        tracing::warn!(?trigger, "a former leader has planned a transaction for an event that needs a task");
+        return close(desk.ledger.clone(), trigger.clone(), Approvals::new()).await;
+    }
     if let Some(receipt) = receipt(&*desk.chain, plan).await? {
         *memory = Memory::default();
         if !is_confirmed(desk, receipt.block).await.map_err(text)? {
@@ -107,6 +113,13 @@ async fn act(outbox: &Arc<Outbox>, plan: &PlannedTask, memory: &mut Memory) -> R
         }
         announced => announced.map(|_| memory.refused_since = None).map_err(text),
     }
+}
+
+/// Whether a plan is for an event for which the plugin wants no transaction. With any mined transaction, a leader could use the event up.
+async fn is_misplanned(desk: &Desk, cause: &Cause) -> Result<bool, String> {
+    let Some(id) = QuestionId::of_trigger(&cause.id, cause.block.number) else { return Ok(false) };
+    let Some(event) = find_event(desk, &id).await? else { return Ok(true) };
+    Ok(!matches!(assess(desk, &event, event.block).await.map_err(text)?, Assessment::Transacts))
 }
 
 /// Without approvals, the trigger may make another plan: no transaction of this one is mined.
@@ -191,6 +204,9 @@ async fn receipt(chain: &dyn Chain, plan: &PlannedTask) -> Result<Option<Receipt
 pub(crate) async fn approve_mined(desk: &Desk, trigger: &TriggerId) -> Result<NodeSignature, RequestError> {
     let plan = desk.ledger.read(|state| state.plans.get(trigger).cloned());
     let plan = plan.ok_or_else(|| RequestError::not_now("no transaction is planned for this trigger"))?;
+    if is_misplanned(desk, &plan.latest.cause).await.map_err(RequestError::not_now)? {
+        return Err(RequestError::not_now("its plugin wants no transaction for this event"));
+    }
     let receipt = receipt(&*desk.chain, &plan).await.map_err(RequestError::not_now)?;
     let block = receipt.map(|receipt| receipt.block).ok_or_else(|| RequestError::not_now("no transaction is mined"))?;
     if !is_confirmed(desk, block).await.map_err(RequestError::not_now)? {

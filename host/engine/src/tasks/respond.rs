@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_ledger::command::ComplaintKind;
-use eigenshift_ledger::state::TaskId;
+use eigenshift_ledger::state::{TaskId, first_index};
 use eigenshift_ledger::{State, Task};
 use eigenshift_types::{Address, NodeId};
 use tokio::sync::watch;
 
+use super::assess::{is_answered, is_past_deadline};
 use super::audit::Audit;
 use super::check::{NoResponse, call_failed, check_against_chain, check_dropped};
 use super::complaints::complain;
@@ -16,13 +17,16 @@ use super::deliver::Courier;
 use super::duties::Destination;
 use super::observe::Observing;
 use super::origin::Origins;
+use super::queue::Queue;
 use super::sign::{Keys, TaskSigner};
 use crate::answers::Answers;
 use crate::bundles::{Bundles, failures};
 use crate::desk::{Backoff, Desk};
 use crate::guard::{GuardError, GuardedTask, SignedResponse};
-use crate::logic::answer;
 use crate::logic::signer::SignError;
+use crate::logic::{Callbacks, answer};
+use eigenshift_ledger::queue::QuestionId;
+use eigenshift_types::logic::CallError;
 
 /// Target of the log lines that name each signed response, before it leaves this node. With them, a simulation finds an
 /// operator that signs two answers.
@@ -39,6 +43,7 @@ pub(crate) struct Responder {
     pub answers: Arc<Answers>,
     pub origins: Origins,
     pub audit: Arc<Audit>,
+    pub queue: Arc<Queue>,
 }
 
 impl Responder {
@@ -108,7 +113,10 @@ impl Responder {
         let stored = desk.io_pool.run(reading).await.unwrap_or(Err(GuardError::Closed));
         let (stored, event_blocks, other_task) = stored.map_err(NoResponse::never)?;
         if let Some(other) = other_task {
-            return Err(NoResponse::Invalid(format!("this operator has answered its trigger as task {other}")));
+            let why = format!("this operator has answered its trigger as task {other}");
+            // A successor cannot know what was signed in its predecessor.
+            let is_inherited = first_index(desk.identity.epoch).is_some_and(|first| other < first);
+            return Err(if is_inherited { NoResponse::Final(why) } else { NoResponse::Invalid(why) });
         }
         if !stored.is_empty() {
             // This node signed them before a restart. Do not ask the plugin again: it might answer something else.
@@ -123,8 +131,19 @@ impl Responder {
         if let Some(observer) = logic.observer() {
             self.observing.check(task, observer, arrived).await?;
         }
+        let question = QuestionId::of_task(task);
+        if let Some(id) = question {
+            self.check_question(id, task, logic.as_ref()).await?;
+        }
         let signer = TaskSigner::new(Arc::clone(desk), self.keys.clone(), task, Arc::clone(&logic), event_blocks);
-        let signed = match answer(logic.as_ref(), &desk.task(&task.spec), &desk.seen(&task.spec), &signer).await {
+        let answered = answer(logic.as_ref(), &desk.task(&task.spec), &desk.seen(&task.spec), &signer).await;
+        if let Some(id) = question {
+            desk.refusals.note(&task.trigger, answered.as_ref().err(), desk.now());
+            if let Err(CallError::InvalidTask(_)) = answered {
+                self.queue.suspect(id);
+            }
+        }
+        let signed = match answered {
             Ok(signables) => signer.sign_all(signables).await,
             Err(error) => Err(SignError::Call(error)),
         };
@@ -133,6 +152,22 @@ impl Responder {
             SignError::Guard(error @ GuardError::OtherBlock(_)) => NoResponse::later(error),
             error => NoResponse::never(error),
         })
+    }
+
+    /// Checks that a question is still open, and that the plugin has not asked for a delay in an earlier attempt.
+    async fn check_question(&self, id: QuestionId, task: &Task, logic: &dyn Callbacks) -> Result<(), NoResponse> {
+        let (desk, head) = (&self.desk, *self.desk.chain.heads().borrow());
+        if let Some(delay) = desk.refusals.delay(&task.trigger, desk.now()) {
+            return Err(call_failed(CallError::RetryAfter(delay)));
+        }
+        if is_past_deadline(desk, task) {
+            return Err(NoResponse::never("the question's deadline has passed"));
+        }
+        if is_answered(logic, &desk.task(&task.spec), head.block).await.map_err(call_failed)? {
+            self.queue.suspect(id);
+            return Err(NoResponse::Answered);
+        }
+        Ok(())
     }
 
     /// Says why there is no response. It is a warning if this node gives up, or if its operator has to act.
@@ -148,6 +183,7 @@ impl Responder {
                 None => (format!("it has not loaded the task's bundle {bundle} yet"), false),
             },
             NoResponse::UnknownBlock(block) => (format!("its chain endpoint does not know block {block}"), false),
+            NoResponse::Answered => ("the contract already has an answer".to_owned(), false),
             NoResponse::Later(why, _) | NoResponse::Unconfirmed(why) => (why.clone(), false),
             NoResponse::Final(why) | NoResponse::Invalid(why) => (why.clone(), true),
         };
@@ -184,6 +220,7 @@ async fn wait(desk: &Desk, task: &Task, why: NoResponse, backoff: &mut Backoff) 
             }
         }
         NoResponse::Later(_, pause) => desk.env.clock.sleep(pause.unwrap_or_default().max(backoff.next())).await,
+        NoResponse::Answered => desk.env.clock.sleep(desk.timeouts.retry_most).await,
         NoResponse::Unconfirmed(_) => desk.env.clock.sleep(backoff.next()).await,
         NoResponse::Final(_) | NoResponse::Invalid(_) => return false,
     }

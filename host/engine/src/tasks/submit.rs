@@ -9,9 +9,10 @@ use eigenshift_ledger::command::{Command, Intent};
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Phase, Task};
 use eigenshift_types::logic::SubmissionDecision;
-use eigenshift_types::{BlockRef, TaskIndex};
+use eigenshift_types::{BlockRef, Outcome, TaskIndex};
 use tokio::sync::watch;
 
+use super::assess::is_past_deadline;
 use super::duties::Progress;
 use super::new_certificates::NewCertificates;
 use super::proofs::{NOT_LOADED, certificates};
@@ -110,6 +111,9 @@ impl Submission<'_> {
                 Step::Read(question) => {
                     self.read(task, question, &mut read).await?;
                     next(task, &self.here(task), &read, &mut self.memory)
+                }
+                Step::Announce { replaced: None, .. } if task.is_live() && is_past_deadline(self.desk, task) => {
+                    Step::Close(Outcome::Failed { reason: "the question's deadline has passed".to_owned() })
                 }
                 Step::Announce { replaced, same_call } => self.announce(task, replaced, same_call).await?,
                 Step::Send => {

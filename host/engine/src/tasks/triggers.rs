@@ -10,11 +10,13 @@ use eigenshift_types::logic::{CallError, Trigger};
 use tokio::sync::watch;
 
 use super::at_once::{AtOnce, LOOK_AGAIN};
-use super::audit::Audit;
+use super::backlog::Backlog;
 use super::create::{TaskCreator, TriggerError, has_room};
 use super::events::Events;
 use super::origin::EARLY;
+use super::queue::Queue;
 use crate::desk::{Backoff, Desk};
+use crate::health::Health;
 use crate::ledger::LedgerClient;
 use crate::logic::Timer;
 use crate::times::millis;
@@ -25,16 +27,29 @@ const CLOCK_STEP: Duration = Duration::from_secs(1);
 /// Longest pause between two tries of a trigger.
 pub(super) const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 
-/// Creates tasks from timers and events while this node leads. `timers` are those of the node's own configuration. `reorgs`
-/// changes with each reorganisation of the chain.
-pub(crate) async fn run(audit: Arc<Audit>, creator: TaskCreator, timers: Vec<Timer>, reorgs: watch::Sender<()>) {
-    let Audit { desk, health, .. } = &*audit;
+#[derive(Clone)]
+pub(crate) struct Sources {
+    pub desk: Arc<Desk>,
+    pub health: Arc<Health>,
+    pub backlog: Arc<Backlog>,
+    pub queue: Arc<Queue>,
+    pub creator: TaskCreator,
+    /// Those of the node's own configuration.
+    pub timers: Vec<Timer>,
+    /// Changes with each reorganisation of the chain.
+    pub reorgs: watch::Sender<()>,
+}
+
+/// Creates tasks from timers and events while this node leads.
+pub(crate) async fn run(sources: Sources) {
+    let Sources { desk, health, backlog, queue, creator, timers, reorgs } = sources;
+    let (desk, health) = (&desk, &health);
     let requests = creator.clone();
     let creator = AtOnce::new(creator);
     let mut heads = desk.chain.heads();
     let mut changes = desk.ledger.changes();
     let mut reorgs = reorgs.subscribe();
-    let mut events = Events::new(Backoff::new(&desk.timeouts));
+    let mut events = Events::new(queue, Backoff::new(&desk.timeouts));
     let mut slots = Slots {
         served: BTreeMap::new(),
         retry_at: BTreeMap::new(),
@@ -43,7 +58,11 @@ pub(crate) async fn run(audit: Arc<Audit>, creator: TaskCreator, timers: Vec<Tim
     };
     loop {
         let Some(term) = desk.wait_to_lead().await else { return };
-        events.lead(term, &audit);
+        events.lead(desk, health, &backlog, term);
+        if reorgs.has_changed().unwrap_or_default() {
+            reorgs.mark_unchanged();
+            events.see_reorg();
+        }
         heads.mark_unchanged();
         let known = desk.ledger.read(Known::of);
         health.compare_clocks().await;
@@ -60,7 +79,7 @@ pub(crate) async fn run(audit: Arc<Audit>, creator: TaskCreator, timers: Vec<Tim
         requests.note_served(Some(term).filter(|_| !events.waits_for_room && !slots.waits_for_room));
         tokio::select! {
             changed = heads.changed(), if events.wants_blocks() => if changed.is_err() { return },
-            Ok(()) = reorgs.changed() => events.must_go_back = true,
+            Ok(()) = reorgs.changed() => events.see_reorg(),
             changed = known.changed(&desk.ledger, &mut changes) => {
                 if changed.is_none() {
                     return;

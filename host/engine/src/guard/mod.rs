@@ -4,6 +4,8 @@
 //! that response for its key, and does not ask the plugin again. It answers one task for each event and timer slot. The file belongs to one node id: a copy under another
 //! id would not know what the first node has signed since.
 
+mod floor;
+
 use std::path::Path;
 
 use eigenshift_env::Env;
@@ -16,6 +18,8 @@ use eigenshift_types::{
 use redb::{ReadableTable, TableDefinition, WriteTransaction};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
+
+pub use floor::Floor;
 
 /// Responses to other tasks. Also, under keys that begin with [`TRIGGER_PREFIX`], the task that each event and timer slot has had. They
 /// share the table so that release 0.2 can replay the journal.
@@ -66,6 +70,9 @@ pub enum GuardError {
         "another task with this index was answered in block {0}; this one waits until the chain has dropped that block"
     )]
     OtherBlock(BlockRef),
+    /// The guard has deleted the records of tasks as old as this one.
+    #[error("the task is older than the signing guard's floor, so this operator may have signed it before")]
+    Pruned,
     #[error("the host is shutting down")]
     Closed,
 }
@@ -231,10 +238,14 @@ impl Guard {
         self.database.close();
     }
 
+    /// The first part of the database key of all responses for this AVS.
+    fn service_prefix(&self) -> Vec<u8> {
+        [self.service.chain_id.to_be_bytes().as_slice(), self.service.service_manager.as_slice()].concat()
+    }
+
     /// The first part of the database key of all records with a task's index.
     fn index_prefix(&self, index: TaskIndex) -> Vec<u8> {
-        let mut key = self.service.chain_id.to_be_bytes().to_vec();
-        key.extend_from_slice(self.service.service_manager.as_slice());
+        let mut key = self.service_prefix();
         key.extend_from_slice(&index.to_be_bytes());
         key
     }
@@ -259,8 +270,12 @@ impl Guard {
         records(&table, &self.task_prefix(&task), |_, value| Ok(frame::decode(VERSION, value, MAX_RECORD)?))
     }
 
+    fn trigger_prefix(&self) -> Vec<u8> {
+        [TRIGGER_PREFIX, self.service.service_manager.as_slice()].concat()
+    }
+
     fn trigger_key(&self, trigger: B256) -> Vec<u8> {
-        [TRIGGER_PREFIX, self.service.service_manager.as_slice(), trigger.as_slice()].concat()
+        [&self.trigger_prefix(), trigger.as_slice()].concat()
     }
 
     /// The index under which this operator has answered a task's event or timer slot, if that is not the task's own.
@@ -295,6 +310,7 @@ impl Guard {
         let database = self.database.get().ok_or(GuardError::Closed)?;
         let mut added = Vec::new();
         database.write(|write| {
+            self.check_floor(write, &task)?;
             let mut records = self.add(write, &task, responses, dropped, &mut added)?;
             records.extend(self.add_trigger(write, &task, responses)?);
             Ok::<_, GuardError>(Some(frame::canonical(&records)))

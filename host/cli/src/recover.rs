@@ -1,0 +1,79 @@
+//! `eigenshift cluster recover`: move to the successor of a cluster that has lost its majority.
+
+use clap::{ArgGroup, Args};
+use eigenshift_api::hosting::{RecoverRequest, Recovering};
+use eigenshift_engine::avs::succession::OpenAtLoss;
+use eigenshift_engine::status::AvsStatus;
+use eigenshift_plugin::written::Written;
+use eigenshift_types::{B256, ClusterId};
+
+use crate::CliError;
+use crate::avs::until_started;
+use crate::client::AvsArgs;
+
+#[derive(Args, Debug)]
+#[command(group = ArgGroup::new("role").required(true))]
+pub struct RecoverArgs {
+    /// Bootstrap the successor. Do this on one survivor: the one that has applied most of the log.
+    #[arg(long, group = "role")]
+    found: bool,
+    /// Join the successor through this URL of a member's public listener.
+    #[arg(long, value_name = "URL", group = "role")]
+    join: Option<String>,
+    /// Join only a successor with this id.
+    #[arg(long, value_name = "ID", conflicts_with = "found", value_parser = <B256 as Written>::read)]
+    cluster_id: Option<B256>,
+    /// Run the checks and list the open questions, but change nothing.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    avs: AvsArgs,
+}
+
+pub async fn run(args: RecoverArgs) -> Result<(), CliError> {
+    let (node, avs) = args.avs.connect()?;
+    let admin = args.avs.connect()?.0.admin()?;
+    let request = RecoverRequest { join: args.join, cluster_id: args.cluster_id.map(ClusterId), dry_run: args.dry_run };
+    let Recovering { epoch, open } = admin.post(&format!("/v1/avs/{avs}/recover"), &request).await?;
+    open.iter().for_each(print_open);
+    if args.dry_run {
+        println!("nothing was changed; the successor would have epoch {epoch}");
+        return Ok(());
+    }
+    if !until_started(&admin, &avs).await? {
+        return Ok(());
+    }
+    let status: AvsStatus = node.get(&format!("/v1/avs/{avs}/status")).await?;
+    let cluster = status.cluster_id;
+    println!("this node is in the successor: cluster {cluster}, epoch {epoch}");
+    let section = node.section(&avs)?;
+    if section.cluster_id.is_some() {
+        println!("in your configuration, set cluster-id = \"{cluster}\"");
+    }
+    if section.raft_urls().is_ok_and(|urls| !urls.is_empty()) {
+        println!("delete raft-urls from your configuration, and restart the node: the members have new node ids");
+    }
+    if let Some(own) = status.members.iter().find(|member| args.found && member.node == status.node) {
+        let url = &own.http_url;
+        println!(
+            "\neach other survivor runs:\n  eigenshift cluster recover --avs {avs} --join {url} --cluster-id {cluster}"
+        );
+        println!(
+            "then operators that have lost their data start an empty node with:\n  join = [\"{url}\"]\n  cluster-id = \"{cluster}\""
+        );
+    }
+    Ok(())
+}
+
+fn print_open(OpenAtLoss { are_answered, count, oldest }: &OpenAtLoss) {
+    let fate = if *are_answered {
+        "The successor answers them, unless the contract has an answer. An operator that has lost its signing guard may sign one again"
+    } else {
+        "The plugin cannot say which are answered, so the successor skips them"
+    };
+    println!("open questions: {count}. {fate}.");
+    oldest.iter().for_each(|(question, tx)| println!("  question {question:<14} transaction {tx}"));
+    if *count > oldest.len() {
+        println!("  and {} later ones", count - oldest.len());
+    }
+}

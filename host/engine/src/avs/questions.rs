@@ -1,0 +1,147 @@
+//! Open questions as an operator sees them, and what an operator can do about one.
+
+use eigenshift_ledger::queue::{Closed, QuestionId};
+use eigenshift_ledger::{Command, Phase, State, Task};
+use serde::{Deserialize, Serialize};
+
+use super::AvsHandle;
+use crate::ledger::CommandError;
+use crate::requests::{self, RequestError};
+use crate::status::{ClosedQuestion, QuestionStatus, Questions, QuestionsStatus};
+use crate::tasks::create::{TriggerError, lacks_funds, lacks_stake};
+
+/// Questions in [`QuestionsStatus::oldest`].
+const MAX_LISTED: usize = 10;
+
+/// Names a waiting question.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub enum QuestionName {
+    /// The index of its task.
+    Task(u32),
+    /// The number of its event's block, and the event's index in it.
+    Event(u64, u32),
+}
+
+fn waiting(state: &State, name: QuestionName) -> Result<QuestionId, RequestError> {
+    let found = state.queue.waiting.iter().find(|(id, waiting)| match name {
+        QuestionName::Task(index) => waiting.task == Some(index),
+        QuestionName::Event(block, log_index) => (id.position.block, id.position.log_index) == (block, log_index),
+    });
+    let why = if state.version() < 4 {
+        "questions wait only on ledger version 4: run `eigenshift cluster upgrade`"
+    } else {
+        "no such question waits; `eigenshift task questions` lists those that do. A closed question gets no further attempt"
+    };
+    found.map(|(id, _)| *id).ok_or_else(|| RequestError::new("unknown-question", why))
+}
+
+/// The questions that the ledger has as open, oldest first. `now` is the chain's time.
+fn open(state: &State, now: u64) -> Vec<QuestionStatus> {
+    let status = |id: &QuestionId, asked: u64| QuestionStatus {
+        id: id.to_string(),
+        tx: id.tx,
+        task: None,
+        age_seconds: now.saturating_sub(asked),
+        attempts: 0,
+        is_running: false,
+        reason: String::new(),
+        abandoned_by: Vec::new(),
+    };
+    let waiting = state.queue.waiting.iter().map(|(id, waiting)| {
+        let status = QuestionStatus {
+            task: waiting.task,
+            attempts: waiting.attempts,
+            is_running: waiting.task.is_some_and(|task| state.unsettled.contains(&task)),
+            reason: waiting.reason.clone(),
+            abandoned_by: waiting.abandoned_by.iter().copied().collect(),
+            ..status(id, waiting.time)
+        };
+        (*id, status)
+    });
+    let first_attempt = |task: &Task| {
+        let id = QuestionId::of_task(task).filter(|id| !state.queue.waiting.contains_key(id))?;
+        let reason = match task.phase {
+            Phase::Open if task.certificates.is_empty() => "its task waits for signatures",
+            Phase::Open => "its result waits for a transaction",
+            _ => "its transaction waits for confirmation",
+        };
+        let status = status(&id, task.spec.reference_time);
+        Some((
+            id,
+            QuestionStatus { task: Some(task.spec.index), is_running: true, reason: reason.to_owned(), ..status },
+        ))
+    };
+    let mut all: Vec<_> = waiting.chain(state.unsettled_tasks().filter_map(first_attempt)).collect();
+    all.sort_by_key(|(id, _)| *id);
+    all.into_iter().map(|(_, status)| status).collect()
+}
+
+/// Why no question gets an attempt, as far as the ledger shows it.
+fn obstacle(state: &State) -> Option<String> {
+    let up = state.members.values().filter(|member| !member.down).map(|member| member.operator());
+    lacks_funds(state).or_else(|| lacks_stake(state, state.sets.get(&state.latest_set?)?, &up.collect()))
+}
+
+impl AvsHandle {
+    /// The timestamp that a block would have now.
+    fn chain_time(&self) -> u64 {
+        let age = self.health.own.lock().head_age(self.desk.now());
+        self.desk.chain.heads().borrow().timestamp.saturating_add(age.as_secs())
+    }
+
+    pub(super) fn questions_status(&self) -> QuestionsStatus {
+        let now = self.chain_time();
+        let unreadable_block = self.queue.unreadable_block();
+        self.read(|state| {
+            let mut oldest = open(state, now);
+            let (backlog, asked) = self.backlog.size(state);
+            let queued =
+                asked.map(|asked| (now.saturating_sub(asked), "it waits on chain for a free place".to_owned()));
+            let first = oldest.first().map(|first| (first.age_seconds, first.reason.clone())).max(queued);
+            let (open, oldest_age_seconds) = (oldest.len() + backlog, first.as_ref().map(|(age, _)| *age));
+            oldest.truncate(MAX_LISTED);
+            QuestionsStatus {
+                open,
+                waiting: state.queue.waiting.len(),
+                backlog,
+                oldest_age_seconds,
+                reason: first.map(|(_, reason)| obstacle(state).unwrap_or(reason)),
+                oldest,
+                deadline_ms: state.deadline_ms(),
+                unreadable_block,
+            }
+        })
+    }
+
+    /// The questions that have a task or wait aside, and the newest ones that were closed without a result.
+    #[must_use]
+    pub fn questions(&self) -> Questions {
+        let now = self.chain_time();
+        let closed = |&Closed { id, task, why }: &Closed| ClosedQuestion { id: id.to_string(), tx: id.tx, task, why };
+        self.read(|state| Questions { open: open(state, now), closed: state.queue.closed.iter().map(closed).collect() })
+    }
+
+    /// Has the leader skip the backoff of a waiting question, or of all. Returns how many there are.
+    pub async fn retry_questions(&self, name: Option<QuestionName>) -> Result<usize, RequestError> {
+        let id = name.map(|name| self.read(|state| waiting(state, name))).transpose()?;
+        self.at_leader(requests::RETRY, &id, || async { self.retry_here(id) }).await
+    }
+
+    pub(super) fn retry_here(&self, id: Option<QuestionId>) -> Result<usize, RequestError> {
+        if self.desk.leads() { Ok(self.queue.hurry(id)) } else { Err(TriggerError::NotLeader.into()) }
+    }
+
+    /// Logs that this node's operator wants to give a question up. Returns how many more voters must.
+    pub async fn abandon_question(&self, name: QuestionName) -> Result<usize, RequestError> {
+        let id = self.read(|state| waiting(state, name))?;
+        self.propose(&Command::Abandon(id)).await.map_err(|error| match error {
+            CommandError::Refused { code, message } => RequestError { code, message },
+            error => RequestError::not_now(error),
+        })?;
+        Ok(self.read(|state| {
+            let needed = state.voters.len() / 2 + 1;
+            state.queue.waiting.get(&id).map_or(0, |waiting| needed.saturating_sub(waiting.abandoned_by.len()))
+        }))
+    }
+}

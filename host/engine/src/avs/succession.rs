@@ -1,0 +1,180 @@
+//! Plans the successor of a cluster that has lost its majority, from this node's copy of the ledger.
+
+use eigenshift_ledger::queue::{Intake, Position, QuestionId, Queue, Waiting};
+use eigenshift_ledger::settings::LEDGER_VERSION;
+use eigenshift_ledger::state::first_index;
+use eigenshift_ledger::{Settings, State};
+use eigenshift_types::{B256, Epoch, NodeId, TaskIndex};
+use futures::future::join_all;
+use serde::{Deserialize, Serialize};
+
+use super::AvsHandle;
+use crate::Publication;
+use crate::desk::text;
+use crate::event_log::Pager;
+use crate::requests::{self, RequestError};
+use crate::tasks::assess::{Assessment, assess, filters, first_open};
+
+/// Questions in each list of a report.
+const MAX_LISTED: usize = 1000;
+/// What fits into the successor's first log entry. Beyond that, `is-answered` alone keeps it from taking up answered questions.
+const MAX_MARKS: usize = 16_384;
+const MAX_WAITING: usize = 2048;
+/// This node may lag behind the lost members by so many task indices.
+const INDEX_MARGIN: TaskIndex = 1 << 23;
+
+/// What a successor begins with.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Succession {
+    pub epoch: Epoch,
+    pub settings: Settings,
+    pub bundle_digest: B256,
+    pub publication: Option<Publication>,
+    pub start_block: u64,
+    pub queue: Queue,
+}
+
+/// The questions that had no result when the majority was lost, as this node knows them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenAtLoss {
+    /// Whether the successor answers them. It does not if the plugin cannot say which ones the contract has an answer to.
+    pub are_answered: bool,
+    pub count: usize,
+    /// The oldest ones, each as `BLOCK:LOG_INDEX` with its transaction.
+    pub oldest: Vec<(String, B256)>,
+}
+
+fn refused(why: impl std::fmt::Display) -> RequestError {
+    RequestError::new("no-recovery", why)
+}
+
+/// The ledger's queue, with each unsettled task as a question that waits for a new one.
+fn inherited(state: &State, from: Position) -> Queue {
+    let mut queue = Queue { cursor: Some(from), closed: Default::default(), ..state.queue.clone() };
+    for task in state.tasks.values() {
+        let Some(id) = QuestionId::of_task(task) else { continue };
+        if task.is_unsettled() && queue.waiting.len() < MAX_WAITING {
+            queue.waiting.entry(id).or_insert(Waiting { time: task.spec.reference_time, ..Waiting::default() });
+        } else if task.is_unsettled() {
+            queue.cursor = queue.cursor.min(Some(id.position));
+            queue.marks.remove(&id.mark());
+        } else if state.version() < 4 && id.position >= from {
+            queue.marks.insert(id.mark());
+        }
+    }
+    for waiting in queue.waiting.values_mut() {
+        *waiting = Waiting {
+            time: waiting.time,
+            reason: "the cluster has lost its majority".to_owned(),
+            ..Waiting::default()
+        };
+    }
+    queue.marks = queue.marks.into_iter().take(MAX_MARKS).collect();
+    queue
+}
+
+impl AvsHandle {
+    /// Fails unless the cluster has lost its majority, as far as this node can tell. Returns how far the other survivors have come.
+    async fn survivors(&self) -> Result<Vec<(NodeId, u64)>, RequestError> {
+        let (desk, own) = (&self.desk, self.desk.identity.node);
+        let (members, voters) =
+            self.read(|state| (state.members.keys().copied().collect::<Vec<_>>(), state.voters.clone()));
+        let asking = members.into_iter().filter(|node| *node != own).map(async |node| {
+            let reply = desk.group.ask(node, requests::APPLIED, bytes::Bytes::new(), desk.timeouts.down_after).await;
+            Some((node, serde_json::from_slice(&reply.ok()?).ok()?))
+        });
+        let others: Vec<(NodeId, u64)> = join_all(asking).await.into_iter().flatten().collect();
+        let up = others.iter().map(|(node, _)| *node).chain([own]).filter(|node| voters.contains(node)).count();
+        let leader = desk.group.leadership().borrow().leader;
+        if up * 2 > voters.len() || leader.is_some_and(|leader| desk.group.follows(leader)) {
+            return Err(refused(format_args!(
+                "the cluster has not lost its majority: {up} of {} voters reply; `eigenshift status` says what is wrong with it",
+                voters.len()
+            )));
+        }
+        Ok(others)
+    }
+
+    /// Checks that this node may leave its cluster for a successor with this epoch.
+    pub async fn check_successor(&self, epoch: Epoch) -> Result<(), RequestError> {
+        self.survivors().await?;
+        if epoch <= self.desk.identity.epoch {
+            return Err(refused(
+                "that node is not in a successor of this cluster: its operator must run `eigenshift cluster recover --found`",
+            ));
+        }
+        if first_index(epoch).is_none_or(|first| first < self.read(|state| state.next_index)) {
+            return Err(refused(
+                "the successor would reuse task indices that this node may have signed: recover from this node instead",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Plans a successor. Changes nothing.
+    pub async fn plan_successor(&self) -> Result<(Succession, OpenAtLoss), RequestError> {
+        let desk = &self.desk;
+        let applied = self.read(|state| state.applied);
+        if let Some((node, theirs)) = self.survivors().await?.into_iter().find(|(_, theirs)| *theirs > applied) {
+            return Err(refused(format_args!(
+                "node {node} has applied {theirs} log entries, and this one {applied}: run this command there, or stop that node"
+            )));
+        }
+        let not_loaded = || RequestError::not_now("the active bundle is not loaded here yet");
+        let are_answered = desk.active_logic().ok_or_else(not_loaded)?.submission().is_some();
+        let from = first_open(desk).await.map_err(RequestError::not_now)?;
+        let head = desk.chain.head().await.map_err(RequestError::not_now)?.block;
+        let known = self.read(|state| {
+            let above = u64::from(state.next_index.saturating_add(INDEX_MARGIN) >> 24).max(desk.identity.epoch.0);
+            let queue = inherited(state, from);
+            Some(Succession {
+                epoch: Epoch(above.saturating_add(1)),
+                settings: Settings { ledger_version: LEDGER_VERSION, ..state.settings.clone()? },
+                bundle_digest: state.bundle,
+                publication: state.publications.get(&state.bundle).cloned(),
+                start_block: queue.waiting.keys().map(|id| id.position).chain(queue.cursor).min()?.block,
+                queue,
+            })
+        });
+        let mut plan = known
+            .ok_or_else(|| refused("this node has never received the cluster's settings: recover from another one"))?;
+        if first_index(plan.epoch).is_none() {
+            return Err(refused(
+                "the task indices are used up: deploy a new service manager, and bootstrap a new cluster",
+            ));
+        }
+        let mut open = OpenAtLoss { are_answered, ..OpenAtLoss::default() };
+        self.list_open(&plan.queue, head.number, &mut open).await.map_err(RequestError::not_now)?;
+        if !are_answered {
+            plan.start_block = head.number.saturating_add(1);
+            plan.queue = Queue { deadline_ms: plan.queue.deadline_ms, ..Queue::default() };
+        }
+        Ok((plan, open))
+    }
+
+    /// Lists the waiting questions, and the events up to the block `to` that have no task. The plugin is asked only about the first ones.
+    async fn list_open(&self, queue: &Queue, to: u64, open: &mut OpenAtLoss) -> Result<(), String> {
+        let desk = &self.desk;
+        let mut add = |id: QuestionId| {
+            open.count += 1;
+            open.oldest.extend((open.count <= MAX_LISTED).then(|| (id.to_string(), id.tx)));
+            open.count
+        };
+        let mut count = queue.waiting.keys().copied().map(&mut add).last().unwrap_or_default();
+        let (filters, mut pager, mut from) = (filters(desk).await?, Pager::default(), queue.cursor.unwrap_or_default());
+        while from.block <= to && !filters.is_empty() {
+            let page = pager.read(&*desk.chain, &filters, from, to).await.map_err(text)?;
+            for event in page.events {
+                let (id, head) = (QuestionId::of_event(&event), desk.chain.heads().borrow().block);
+                if self.read(|state| state.intake(&id)) == Intake::New
+                    && (count >= MAX_LISTED
+                        || !matches!(assess(desk, &event, head).await, Ok(Assessment::Unwanted | Assessment::Answered)))
+                {
+                    count = add(id);
+                }
+            }
+            from = Position::start_of(page.last_block.saturating_add(1));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,145 @@
+//! Reads contract events from this node's chain endpoint, however many there are.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use eigenshift_chain::{Chain, Error, LogFilter, Receipt};
+use eigenshift_ledger::queue::{Position, QuestionId};
+use eigenshift_types::EventLog;
+use eigenshift_types::logic::EventFilter;
+use parking_lot::Mutex;
+
+/// Blocks in one query.
+const MAX_SPAN: u64 = 500;
+/// A page should have about this many events, so that memory does not grow with the backlog.
+pub(crate) const PAGE_EVENTS: usize = 1000;
+/// How many blocks a reader repeats. An endpoint may leave events out of its reply: one server behind it knows a block that another one
+/// lacks. 64 blocks are 13 minutes on Ethereum.
+pub(crate) const OVERLAP: u64 = 64;
+
+/// Receipts with at least so many events are cached for a moment: each event's task would fetch the whole receipt again.
+const MANY_EVENTS: usize = 8;
+const MAX_RECEIPTS: usize = 4;
+const RECEIPT_LIFETIME: Duration = Duration::from_secs(2);
+
+/// All events from some position to the end of a block, in the order of the chain.
+pub(crate) struct Page {
+    pub events: Vec<EventLog>,
+    pub last_block: u64,
+}
+
+/// Adapts the range of a query to the density of events, down to one block.
+pub(crate) struct Pager {
+    span: u64,
+}
+
+impl Default for Pager {
+    fn default() -> Self {
+        Self { span: MAX_SPAN }
+    }
+}
+
+impl Pager {
+    /// Reads the first page of the events from `from` to the block `to`, which must not be before it.
+    pub async fn read(
+        &mut self,
+        chain: &dyn Chain,
+        filters: &[EventFilter],
+        from: Position,
+        to: u64,
+    ) -> Result<Page, Error> {
+        loop {
+            let last_block = to.min(from.block.saturating_add(self.span - 1));
+            let half = (last_block.saturating_sub(from.block).saturating_add(1) / 2).max(1);
+            match read_all(chain, filters, from.block, last_block).await {
+                Ok(mut events) => {
+                    if events.len() > 2 * PAGE_EVENTS {
+                        self.span = half;
+                    } else if events.len() < PAGE_EVENTS / 2 {
+                        self.span = (self.span + self.span.div_ceil(4)).min(MAX_SPAN);
+                    }
+                    events.retain(|event| Position::of(event) >= from);
+                    return Ok(Page { events, last_block });
+                }
+                Err(Error::TooLarge { .. }) if last_block > from.block => self.span = half,
+                Err(error) => {
+                    if matches!(error, Error::Timeout { .. }) {
+                        self.span = half;
+                    }
+                    return Err(error);
+                }
+            }
+        }
+    }
+}
+
+async fn read_all(chain: &dyn Chain, filters: &[EventFilter], from: u64, to: u64) -> Result<Vec<EventLog>, Error> {
+    let mut events = Vec::new();
+    for EventFilter { address, topics0 } in filters.iter().cloned() {
+        events.extend(chain.logs(&LogFilter { address, topics0, from, to }).await?);
+    }
+    events.sort_by_key(Position::of);
+    events.dedup_by_key(|event| QuestionId::of_event(event));
+    Ok(events)
+}
+
+/// Whether one of the filters selects an event.
+pub(crate) fn is_selected(filters: &[EventFilter], event: &EventLog) -> bool {
+    let (from, to) = (event.block.number, event.block.number);
+    filters
+        .iter()
+        .cloned()
+        .any(|EventFilter { address, topics0 }| LogFilter { address, topics0, from, to }.matches(event))
+}
+
+/// Looks up single events.
+#[derive(Default)]
+pub(crate) struct EventFinder {
+    /// The newest large receipts, with the time of their arrival (monotonic).
+    receipts: Mutex<VecDeque<(Duration, Arc<Receipt>)>>,
+    /// Held while a receipt is fetched for a transaction's later event, so that the tasks of a flood share one request.
+    fetching: tokio::sync::Mutex<()>,
+}
+
+impl EventFinder {
+    /// Returns an event if the canonical chain has it. Without a receipt, it is found only if one of the filters selects it.
+    pub async fn find(
+        &self,
+        chain: &dyn Chain,
+        filters: &[EventFilter],
+        id: &QuestionId,
+        now: Duration,
+    ) -> Result<Option<EventLog>, Error> {
+        let is_wanted = |event: &&EventLog| QuestionId::of_event(event) == *id;
+        if let Some(receipt) = self.receipt(chain, id, now).await? {
+            return Ok(receipt.logs.iter().find(is_wanted).cloned());
+        }
+        // Endpoints forget the receipts of old transactions before their events.
+        let block = id.position.block;
+        if block.saturating_add(OVERLAP) > chain.heads().borrow().block.number {
+            return Ok(None);
+        }
+        Ok(read_all(chain, filters, block, block).await?.iter().find(is_wanted).cloned())
+    }
+
+    async fn receipt(&self, chain: &dyn Chain, id: &QuestionId, now: Duration) -> Result<Option<Arc<Receipt>>, Error> {
+        let is_crowded = self.receipts.lock().iter().any(|(_, receipt)| receipt.block == id.block());
+        let _fetching = if is_crowded { Some(self.fetching.lock().await) } else { None };
+        let cached = self.receipts.lock().iter().find_map(|(since, receipt)| {
+            let is_valid = now.saturating_sub(*since) < RECEIPT_LIFETIME && receipt.block == id.block();
+            (is_valid && receipt.tx == id.tx).then(|| Arc::clone(receipt))
+        });
+        if cached.is_some() {
+            return Ok(cached);
+        }
+        let receipt = chain.receipt(id.tx).await?.map(Arc::new);
+        if let Some(receipt) = receipt.as_ref().filter(|receipt| receipt.logs.len() >= MANY_EVENTS) {
+            let mut receipts = self.receipts.lock();
+            receipts.retain(|(_, known)| known.tx != receipt.tx);
+            receipts.truncate(MAX_RECEIPTS - 1);
+            receipts.push_front((now, Arc::clone(receipt)));
+        }
+        Ok(receipt)
+    }
+}

@@ -1,0 +1,123 @@
+//! Bounds the guard's size. It deletes the records of old tasks, and stores a floor under which it never signs again.
+
+use std::collections::BTreeSet;
+
+use eigenshift_ledger::State;
+use eigenshift_ledger::queue::QuestionId;
+use eigenshift_types::{B256, TaskIndex, frame};
+use redb::{ReadableTable, WriteTransaction};
+use serde::{Deserialize, Serialize};
+
+use super::{Guard, GuardError, GuardedTask, MAX_RECORD, SIGNED, SIGNED_BY_BLOCK, VERSION, storage};
+
+/// The key of a response begins with a chain id. No chain has an id this large.
+const FLOOR_PREFIX: &[u8] = b"\xfffloor";
+/// Records of each kind that one call deletes, because signing waits meanwhile.
+const MAX_DELETED: usize = 10_000;
+
+/// Tasks of events before `block`, and other tasks with an index below `index`, are under the floor.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Floor {
+    pub index: TaskIndex,
+    pub block: u64,
+}
+
+impl Floor {
+    /// The floor under which the cluster needs no signature any more. None before ledger version 4, which may create an old event's
+    /// task again.
+    #[must_use]
+    pub fn of(state: &State) -> Option<Self> {
+        let (events, others): (Vec<_>, Vec<_>) =
+            state.tasks.values().partition(|task| QuestionId::of_task(task).is_some());
+        let blocks = events.iter().map(|task| task.spec.reference_block.number);
+        let blocks = blocks.chain(state.queue.waiting.keys().map(|id| id.position.block));
+        (state.version() >= 4).then(|| Self {
+            index: others.iter().map(|task| task.spec.index).fold(state.index_floor, TaskIndex::min),
+            block: blocks.fold(state.queue.cursor.map_or(0, |cursor| cursor.block), u64::min),
+        })
+    }
+
+    const fn covers(self, task: &GuardedTask) -> bool {
+        match task.event_block {
+            Some(block) => block.number < self.block,
+            None => task.index < self.index,
+        }
+    }
+}
+
+impl Guard {
+    fn floor_key(&self) -> Vec<u8> {
+        [FLOOR_PREFIX, &self.service_prefix()].concat()
+    }
+
+    fn floor(&self, write: &WriteTransaction) -> Result<Floor, GuardError> {
+        let table = write.open_table(SIGNED).map_err(storage)?;
+        let record = table.get(self.floor_key().as_slice()).map_err(storage)?;
+        Ok(record.map(|record| frame::decode(VERSION, record.value(), MAX_RECORD)).transpose()?.unwrap_or_default())
+    }
+
+    pub(super) fn check_floor(&self, write: &WriteTransaction, task: &GuardedTask) -> Result<(), GuardError> {
+        if self.floor(write)?.covers(task) { Err(GuardError::Pruned) } else { Ok(()) }
+    }
+
+    /// Deletes records under `wanted`, and returns how many. Call it again until that is zero.
+    ///
+    /// The stored floor rises only to just above the deleted records. So a false `wanted` cannot stop the node from signing new tasks.
+    pub fn prune(&self, wanted: Floor) -> Result<usize, GuardError> {
+        let database = self.database.get().ok_or(GuardError::Closed)?;
+        let mut deleted = 0;
+        database.write(|write| {
+            let (mut floor, mut indices) = (self.floor(write)?, BTreeSet::new());
+            let prefix = self.service_prefix();
+            let index = |key: &[u8]| Some(TaskIndex::from_be_bytes(*key.first_chunk()?));
+            deleted += delete(write, false, &prefix, |key, _| {
+                let index = index(key).filter(|index| *index < wanted.index)?;
+                floor.index = floor.index.max(index + 1);
+                indices.insert(index);
+                Some(())
+            })?;
+            deleted += delete(write, true, &prefix, |key, _| {
+                let block =
+                    Some(u64::from_be_bytes(*key.get(4..)?.first_chunk()?)).filter(|block| *block < wanted.block)?;
+                floor.block = floor.block.max(block + 1);
+                indices.insert(index(key)?);
+                Some(())
+            })?;
+            // An index may have a later task, in another block. Its trigger stays bound.
+            let by_block = write.open_table(SIGNED_BY_BLOCK).map_err(storage)?;
+            indices.retain(|index| {
+                super::blocks_of(&by_block, &self.index_prefix(*index)).is_ok_and(|blocks| blocks.is_empty())
+            });
+            drop(by_block);
+            let is_old = |_: &[u8], record: &[u8]| {
+                let (index, _): (TaskIndex, B256) = frame::decode(VERSION, record, MAX_RECORD).ok()?;
+                indices.contains(&index).then_some(())
+            };
+            while !indices.is_empty() && delete(write, false, &self.trigger_prefix(), is_old)? == MAX_DELETED {}
+            let mut table = write.open_table(SIGNED).map_err(storage)?;
+            table.insert(self.floor_key().as_slice(), frame::encode(VERSION, &floor).as_slice()).map_err(storage)?;
+            Ok::<_, GuardError>(None)
+        })?;
+        Ok(deleted)
+    }
+}
+
+/// Deletes the first records under `prefix` that `select` accepts. It gets the rest of the key, and the record.
+fn delete(
+    write: &WriteTransaction,
+    by_block: bool,
+    prefix: &[u8],
+    mut select: impl FnMut(&[u8], &[u8]) -> Option<()>,
+) -> Result<usize, GuardError> {
+    let mut table = write.open_table(super::table(by_block)).map_err(storage)?;
+    let mut keys = Vec::new();
+    for record in table.range(prefix..).map_err(storage)? {
+        let (key, value) = record.map_err(storage)?;
+        let Some(rest) = key.value().strip_prefix(prefix).filter(|_| keys.len() < MAX_DELETED) else { break };
+        keys.extend(select(rest, value.value()).map(|()| key.value().to_vec()));
+    }
+    for key in &keys {
+        table.remove(key.as_slice()).map_err(storage)?;
+    }
+    Ok(keys.len())
+}

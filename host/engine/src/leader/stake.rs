@@ -1,0 +1,58 @@
+//! Hands leadership to a voter that reaches enough stake, if this leader does not.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use eigenshift_types::{Address, NodeId};
+use futures::future::join_all;
+
+use crate::desk::Desk;
+use crate::operator_sets::missing_stake;
+use crate::requests;
+
+/// A voter waits two seconds for each member that it is asked about.
+const POLL_TIMEOUT: Duration = Duration::from_secs(4);
+/// Members about which the voters are asked, those with the most stake.
+const MAX_ASKED: usize = 16;
+
+pub(crate) async fn run(desk: Arc<Desk>) {
+    while desk.wait_to_lead().await.is_some() {
+        desk.env.clock.sleep(desk.timeouts.down_after * 3).await;
+        if desk.leads()
+            && let Some(voter) = better_voter(&desk).await
+        {
+            tracing::warn!("this leader reaches too little stake, and hands over to node {voter}");
+            if let Err(error) = desk.group.hand_over(voter).await {
+                tracing::debug!("hand-over failed: {error}");
+            }
+        }
+    }
+}
+
+/// A fit voter that says that it reaches the members whose stake this leader lacks.
+async fn better_voter(desk: &Desk) -> Option<NodeId> {
+    let reached = desk.reachable_operators();
+    let (set, quorums, mut missing, voters) = desk.ledger.read(|state| {
+        let (set, quorums) = (state.sets.get(&state.latest_set?)?, &state.settings.as_ref()?.quorums);
+        missing_stake(set, quorums, reached.iter().copied())?;
+        let members = state.members.iter().map(|(node, member)| (*node, member.operator()));
+        let missing: Vec<(NodeId, Address)> = members.filter(|(_, operator)| !reached.contains(operator)).collect();
+        let voters = state.voters.iter().copied().filter(|voter| *voter != desk.identity.node && state.is_fit(*voter));
+        Some((set.clone(), quorums.clone(), missing, voters.collect::<Vec<_>>()))
+    })?;
+    missing
+        .sort_by_key(|(_, operator)| std::cmp::Reverse(set.by_address(*operator).map(|record| record.stakes.clone())));
+    missing.truncate(MAX_ASKED);
+    for voter in voters {
+        let asking = missing.iter().map(async |(node, operator)| {
+            let reply =
+                desk.group.ask(voter, requests::REACHES, requests::json(node).ok()?, POLL_TIMEOUT).await.ok()?;
+            (reply.as_ref() == b"true").then_some(*operator)
+        });
+        let more = join_all(asking).await.into_iter().flatten();
+        if missing_stake(&set, &quorums, reached.iter().copied().chain(more)).is_none() {
+            return Some(voter);
+        }
+    }
+    None
+}

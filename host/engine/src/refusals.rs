@@ -1,0 +1,86 @@
+//! Remembers why this node's plugin gave nothing for a trigger. Attempts come and go, but a requested delay or a rejection outlasts them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use eigenshift_ledger::TriggerId;
+use eigenshift_types::logic::CallError;
+use parking_lot::Mutex;
+
+/// More than can wait aside and be open at a time, with the default settings.
+const MAX_TRIGGERS: usize = 4096;
+/// A longer delay counts as this one.
+const MAX_DELAY: Duration = Duration::from_secs(86_400);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Refusal {
+    /// The plugin does not want to be called before this time (monotonic).
+    Until(Duration),
+    Invalid,
+    Other,
+}
+
+/// Each refusal with the time at which it came (monotonic).
+#[derive(Default)]
+pub(crate) struct Refusals(Mutex<BTreeMap<TriggerId, (Duration, Refusal)>>);
+
+impl Refusals {
+    /// Notes how a call of `observe` or `on-task-request` has ended.
+    pub fn note(&self, trigger: &TriggerId, error: Option<&CallError>, now: Duration) {
+        let mut all = self.0.lock();
+        let refusal = match error {
+            None => {
+                all.remove(trigger);
+                return;
+            }
+            Some(CallError::RetryAfter(delay)) => Refusal::Until(now.saturating_add((*delay).min(MAX_DELAY))),
+            Some(CallError::InvalidTask(_)) => Refusal::Invalid,
+            Some(_) => Refusal::Other,
+        };
+        if all.len() >= MAX_TRIGGERS {
+            let mut times: Vec<Duration> = all.values().map(|(at, _)| *at).collect();
+            let (_, &mut oldest_quarter, _) = times.select_nth_unstable(MAX_TRIGGERS / 4);
+            all.retain(|_, (at, _)| *at > oldest_quarter);
+        }
+        all.insert(trigger.clone(), (now, refusal));
+    }
+
+    pub fn get(&self, trigger: &TriggerId) -> Option<Refusal> {
+        self.0.lock().get(trigger).map(|(_, refusal)| *refusal)
+    }
+
+    /// What is left of the delay that the plugin has requested.
+    pub fn delay(&self, trigger: &TriggerId, now: Duration) -> Option<Duration> {
+        let Refusal::Until(until) = self.get(trigger)? else { return None };
+        until.checked_sub(now).filter(|left| !left.is_zero())
+    }
+
+    /// Whether the plugin has called the trigger invalid within the last `span`.
+    pub fn is_invalid(&self, trigger: &TriggerId, span: Duration, now: Duration) -> bool {
+        self.0
+            .lock()
+            .get(trigger)
+            .is_some_and(|(at, refusal)| *refusal == Refusal::Invalid && now.saturating_sub(*at) < span)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_delay_lasts_until_its_end_and_memory_stays_bounded() {
+        let trigger = |number: usize| TriggerId::Request { key: number.to_string() };
+        let (refusals, second) = (Refusals::default(), Duration::from_secs(1));
+        refusals.note(&trigger(0), Some(&CallError::RetryAfter(60 * second)), second);
+        assert_eq!([31, 61].map(|now| refusals.delay(&trigger(0), now * second)), [Some(30 * second), None]);
+        for number in 1..2 * MAX_TRIGGERS {
+            refusals.note(&trigger(number), Some(&CallError::Busy), Duration::from_secs(number as u64));
+        }
+        assert!(refusals.0.lock().len() <= MAX_TRIGGERS);
+        assert_eq!(
+            [0, 2 * MAX_TRIGGERS - 1].map(|number| refusals.get(&trigger(number))),
+            [None, Some(Refusal::Other)]
+        );
+    }
+}

@@ -1,0 +1,165 @@
+//! Decides whether a question ends without a result of this cluster. Leader and voters use the same checks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use eigenshift_ledger::queue::{Closing, QuestionId};
+use eigenshift_ledger::settings::Expiry;
+use eigenshift_ledger::{State, Task};
+use eigenshift_types::logic::SubmissionDecision;
+use eigenshift_types::{BlockRef, NodeId};
+use futures::future::join_all;
+
+use crate::blocks::{MOST_BEHIND, confirmed_number};
+use crate::desk::{Desk, text};
+use crate::logic::caught;
+use crate::operator_sets::missing_stake;
+use crate::refusals::Refusal;
+use crate::requests;
+use crate::tasks::assess::{Assessment, assess, block_time, filters, find_event, is_answered};
+use crate::tasks::events::MIN_WAIT;
+use crate::tasks::proofs::{NOT_LOADED, certificates};
+use crate::tasks::verify::certificate_fault;
+
+/// How long a member may take to say whether its plugin rejects a question.
+const POLL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Why a question should be closed. None if it should get another attempt, also if this node cannot tell.
+pub(super) async fn reason(desk: &Arc<Desk>, id: &QuestionId) -> Option<Closing> {
+    for why in [Closing::Gone, Closing::Answered, Closing::Rejected, Closing::Deadline] {
+        if holds(desk, id, why).await == Ok(true) {
+            return Some(why);
+        }
+    }
+    None
+}
+
+pub(super) async fn holds(desk: &Arc<Desk>, id: &QuestionId, why: Closing) -> Result<bool, String> {
+    let task = desk.ledger.read(|state| state.task_of(id).cloned());
+    match why {
+        Closing::Gone => is_gone(desk, id).await,
+        Closing::Answered => {
+            let Some(number) = confirmed_number(desk).await.map_err(text)? else { return Ok(false) };
+            let Some(header) = desk.chain.header_by_number(number).await.map_err(text)? else { return Ok(false) };
+            has_answer(desk, id, task.as_ref(), header.block).await
+        }
+        Closing::Rejected => is_rejected(desk, id, task.as_ref()).await,
+        Closing::Deadline => {
+            // The time in the ledger is the leader's word.
+            let (asked, now) = (block_time(desk, id.block()).await?, desk.chain.heads().borrow().timestamp);
+            Ok(desk.ledger.read(|state| is_over(state, id, asked, now)))
+        }
+        // The ledger decides these.
+        Closing::Abandoned | Closing::Overflow => Ok(false),
+    }
+}
+
+/// Whether a question gets no further attempt. Both times are block timestamps.
+pub(super) fn is_over(state: &State, id: &QuestionId, asked: u64, now: u64) -> bool {
+    if state.deadline_ms().is_some() {
+        return state.is_past_deadline(asked, now);
+    }
+    // Without a deadline, a question gets one attempt, and some time for its task to be created.
+    let expiry = match state.settings.as_ref().map(|settings| settings.expiry) {
+        Some(Expiry::Ms(ms)) => Duration::from_millis(ms),
+        _ => Duration::ZERO,
+    };
+    state.queue.waiting.get(id).is_some_and(|waiting| match waiting.task {
+        Some(task) => !state.unsettled.contains(&task),
+        None => now.saturating_sub(asked) >= expiry.max(MIN_WAIT).as_secs(),
+    })
+}
+
+async fn is_gone(desk: &Arc<Desk>, id: &QuestionId) -> Result<bool, String> {
+    let chain = &*desk.chain;
+    match chain.header_by_number(id.position.block).await.map_err(text)? {
+        Some(header) if header.block != id.block() => Ok(true),
+        Some(_) => {
+            let found = desk.events.find(chain, &filters(desk).await?, id, desk.now()).await.map_err(text)?;
+            // An endpoint may know a new block before its receipts.
+            Ok(found.is_none() && id.position.block.saturating_add(2) < chain.heads().borrow().block.number)
+        }
+        None => Ok(id.position.block > chain.heads().borrow().block.number.saturating_add(MOST_BEHIND)),
+    }
+}
+
+/// Whether the contract has an answer after the block `at`. It is about the event, not the task: a leader may have invented the request.
+async fn has_answer(desk: &Arc<Desk>, id: &QuestionId, task: Option<&Task>, at: BlockRef) -> Result<bool, String> {
+    let Some(event) = find_event(desk, id).await? else { return Ok(false) };
+    match (assess(desk, &event, at).await, task) {
+        (Ok(Assessment::Answered), _) => Ok(true),
+        // If the cluster numbers the tasks, only the task has its index. Closing for this reason frees the event for another task.
+        (_, Some(task)) => {
+            let logic = desk.logic_of(&task.spec).ok_or(NOT_LOADED)?;
+            is_answered(logic.as_ref(), &desk.task(&task.spec), at).await.map_err(text)
+        }
+        (assessed, None) => assessed.map(|_| false).map_err(text),
+    }
+}
+
+async fn is_rejected(desk: &Arc<Desk>, id: &QuestionId, task: Option<&Task>) -> Result<bool, String> {
+    if is_called_invalid(desk, id).await? {
+        return Ok(true);
+    }
+    match task {
+        Some(task) => is_result_refused(desk, task).await,
+        // The ledger knows the events that a former version of the plugin listened for.
+        None => match find_event(desk, id).await? {
+            Some(event) => {
+                let head = desk.chain.heads().borrow().block;
+                Ok(assess(desk, &event, head).await.map_err(text)? == Assessment::Unwanted)
+            }
+            None => Ok(desk.events.find(&*desk.chain, &[], id, desk.now()).await.map_err(text)?.is_some()),
+        },
+    }
+}
+
+/// Whether operators that reach the thresholds call a question invalid. Each is asked directly.
+async fn is_called_invalid(desk: &Arc<Desk>, id: &QuestionId) -> Result<bool, String> {
+    let trigger = id.trigger(desk.service.chain_id);
+    let own = desk.refusals.get(&trigger);
+    // A leader asks the others only if it has a reason to.
+    if own.is_none() && desk.leads() {
+        return Ok(false);
+    }
+    let (members, settings) = desk.ledger.read(|state| {
+        let up = state.members.iter().filter(|(_, member)| !member.down);
+        (up.map(|(node, member)| (*node, member.operator())).collect::<Vec<_>>(), state.settings.clone())
+    });
+    let (settings, body) =
+        (settings.ok_or("the ledger has no settings yet")?, requests::json(&trigger).unwrap_or_default());
+    let rejects = async |node: NodeId| {
+        if node == desk.identity.node {
+            return own == Some(Refusal::Invalid);
+        }
+        desk.group
+            .ask(node, requests::REJECTS, body.clone(), POLL_TIMEOUT)
+            .await
+            .is_ok_and(|reply| reply.as_ref() == b"true")
+    };
+    let asking = members.into_iter().map(async |(node, operator)| rejects(node).await.then_some(operator));
+    let operators: Vec<_> = join_all(asking).await.into_iter().flatten().collect();
+    if operators.is_empty() {
+        return Ok(false);
+    }
+    let set = desk.operator_sets.newest(&settings).await.map_err(text)?;
+    Ok(missing_stake(&set, &settings.quorums, operators.into_iter()).is_none())
+}
+
+/// Whether the plugin's `submit` gives up on a complete and valid result, or gives a transaction that its manifest forbids.
+async fn is_result_refused(desk: &Arc<Desk>, task: &Task) -> Result<bool, String> {
+    let logic = desk.logic_of(&task.spec).ok_or(NOT_LOADED)?;
+    let is_complete = task.certificates.len() >= task.spec.keys_expected as usize;
+    let Some(submission) = logic.submission().filter(|_| is_complete) else { return Ok(false) };
+    for certificate in task.certificates.values() {
+        if certificate_fault(desk, logic.as_ref(), &task.spec, certificate).await.map_err(text)?.is_some() {
+            return Ok(false);
+        }
+    }
+    let (certificates, head) = (certificates(desk, task).await?, desk.chain.heads().borrow().block);
+    Ok(match caught(submission.submit(&desk.task(&task.spec), &certificates, true, head)).await.map_err(text)? {
+        SubmissionDecision::Fail(_) => true,
+        SubmissionDecision::NotYet => false,
+        SubmissionDecision::Submit(call) => logic.check_transaction(&call).is_err_and(|error| !error.is_operators()),
+    })
+}

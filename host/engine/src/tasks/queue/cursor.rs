@@ -1,0 +1,170 @@
+//! Moves the ledger's cursor over final blocks. Each voter reads them itself, so neither a leader nor one faulty endpoint can skip a
+//! question.
+
+use std::sync::Arc;
+
+use eigenshift_ledger::State;
+use eigenshift_ledger::queue::{DEFAULT_DEADLINE_MS, Intake, Position, QuestionId, QueueChange};
+use eigenshift_types::{BlockRef, EventLog};
+
+use super::Queue;
+use crate::blocks::final_number;
+use crate::desk::{Desk, text};
+use crate::event_log::{OVERLAP, Pager};
+use crate::tasks::assess::{Assessment, assess, block_time, filters, first_open};
+
+/// While no marks are to be dropped, the cursor moves by at least so many blocks, so that an idle cluster logs little.
+const MIN_STEP: u64 = 256;
+
+/// How far this node has found all questions handled.
+#[derive(Default)]
+pub(super) struct Progress {
+    position: Position,
+    /// The ledger's count of releases at that time.
+    releases: u64,
+    pager: Pager,
+}
+
+/// Why a check has ended.
+enum Stop {
+    /// It has reached its target.
+    Target,
+    /// It has reached the end of a page.
+    Page,
+    /// An event's transaction or answer is not final yet.
+    Pending,
+    /// The ledger does not know this question.
+    Missed(QuestionId, String),
+}
+
+impl Progress {
+    /// Checks one page of the events before `target`. `last_final` is a final block that is not before it.
+    async fn check(&mut self, desk: &Desk, target: Position, last_final: u64) -> Result<Stop, String> {
+        let releases = desk.ledger.read(|state| state.queue.releases);
+        if std::mem::replace(&mut self.releases, releases) != releases {
+            self.position = Position::default();
+        }
+        self.position = self.position.max(first_open(desk).await.map_err(text)?);
+        if self.position >= target {
+            return Ok(Stop::Target);
+        }
+        let page =
+            self.pager.read(&*desk.chain, &filters(desk).await?, self.position, target.block).await.map_err(text)?;
+        let mut at = None;
+        for event in page.events.iter().take_while(|event| Position::of(event) < target) {
+            self.position = Position::of(event);
+            let id = QuestionId::of_event(event);
+            let look =
+                |state: &State| (state.intake(&id), state.plans.contains_key(&id.trigger(desk.service.chain_id)));
+            match desk.ledger.read(look) {
+                (_, true) => return Ok(Stop::Pending),
+                (Intake::Taken | Intake::Deferred, _) => continue,
+                (Intake::New, _) => {}
+            }
+            if at.is_none() {
+                at = desk.chain.header_by_number(last_final).await.map_err(text)?;
+            }
+            if let Some(stop) = check_unknown(desk, event, at.ok_or("the final block is not known")?.block).await {
+                return Ok(stop);
+            }
+        }
+        self.position = Position::start_of(page.last_block.saturating_add(1)).min(target);
+        Ok(if self.position == target { Stop::Target } else { Stop::Page })
+    }
+}
+
+/// Checks an event that the ledger does not know. None if it needs no task.
+async fn check_unknown(desk: &Desk, event: &EventLog, last_final: BlockRef) -> Option<Stop> {
+    let (id, head) = (QuestionId::of_event(event), *desk.chain.heads().borrow());
+    let why = match assess(desk, event, last_final).await {
+        Ok(Assessment::Unwanted | Assessment::Answered) => return None,
+        Ok(_) if assess(desk, event, head.block).await == Ok(Assessment::Answered) => return Some(Stop::Pending),
+        Ok(_) => "no leader has read its event".to_owned(),
+        // The endpoint may lack the state of the final block only.
+        Err(_) if assess(desk, event, head.block).await == Ok(Assessment::Answered) => return None,
+        Err(error) => error.to_string(),
+    };
+    // If operators' plugins disagree on whether an event is a question, no leader may ever log it. That must not stop the cursor for good.
+    let limit = desk.ledger.read(State::deadline_ms).unwrap_or_default().max(DEFAULT_DEADLINE_MS) / 1000;
+    let is_lost = !desk.leads()
+        && block_time(desk, event.block).await.is_ok_and(|asked| head.timestamp > asked.saturating_add(2 * limit));
+    if !is_lost {
+        return Some(Stop::Missed(id, why));
+    }
+    desk.counters.count("question", "deadline");
+    tracing::warn!(question = %id, tx = %id.tx, "question given up: no leader has made a task of it");
+    None
+}
+
+/// Whether all questions before a position are handled, as a voter sees it. A check that takes too long goes on at the next request.
+pub(super) async fn confirms(queue: &Queue, target: Position, releases: u64) -> Result<bool, String> {
+    let desk = &queue.desk;
+    let last_final = final_number(&*desk.chain).await.map_err(text)?;
+    if target.block > last_final {
+        return Ok(false);
+    }
+    let mut progress = queue.progress.lock().await;
+    loop {
+        match progress.check(desk, target, last_final).await? {
+            Stop::Page => {}
+            Stop::Target => return Ok(progress.releases == releases),
+            Stop::Pending | Stop::Missed(..) => return Ok(false),
+        }
+    }
+}
+
+/// Moves the cursor while this node leads.
+pub(crate) async fn run(queue: Arc<Queue>) {
+    let desk = &queue.desk;
+    let mut pause = desk.timeouts.overdue / 2;
+    loop {
+        desk.env.clock.sleep(pause).await;
+        if desk.wait_to_lead().await.is_none() {
+            return;
+        }
+        let has_more = advance(&queue).await.inspect_err(|why| tracing::debug!("the cursor has not moved: {why}"));
+        let is_crowded = desk.ledger.read(|state| {
+            state.settings.as_ref().is_some_and(|settings| state.queue.marks.len() >= settings.max_marks() / 2)
+        });
+        pause = match has_more {
+            Ok(true) => desk.timeouts.tick,
+            _ if is_crowded => desk.timeouts.overdue / 12,
+            _ => desk.timeouts.overdue / 2,
+        };
+    }
+}
+
+/// Moves the cursor by at most one page. Returns whether it can move further.
+async fn advance(queue: &Queue) -> Result<bool, String> {
+    let desk = &queue.desk;
+    if desk.ledger.read(State::version) < 4 || filters(desk).await?.is_empty() {
+        return Ok(false);
+    }
+    let last_final = final_number(&*desk.chain).await.map_err(text)?;
+    // The margin covers endpoints that disagree on what is final.
+    let target = Position::start_of(last_final.saturating_sub(OVERLAP));
+    let from = first_open(desk).await.map_err(text)?;
+    let is_worth = |to: Position| {
+        let has_marks =
+            |state: &State| state.queue.marks.first().is_some_and(|mark| (mark.0, mark.1) < (to.block, to.log_index));
+        to > from && (to.block >= from.block.saturating_add(MIN_STEP) || desk.ledger.read(has_marks))
+    };
+    if !is_worth(target) {
+        return Ok(false);
+    }
+    let mut progress = queue.progress.lock().await;
+    let stop = progress.check(desk, target, last_final).await?;
+    if let Stop::Missed(id, why) = &stop
+        && queue.has_read(id)
+    {
+        queue.defer(*id, why);
+    }
+    if is_worth(progress.position)
+        && let Err(error) = queue.log(progress.releases, vec![QueueChange::Advance(progress.position)]).await
+    {
+        // The voters may see an event that this node's endpoint has left out.
+        progress.position = Position::default();
+        return Err(text(error));
+    }
+    Ok(matches!(stop, Stop::Page))
+}

@@ -1,0 +1,159 @@
+//! Keeps each question open until it is answered, rejected or past its deadline. Needs ledger version 4.
+//!
+//! The leader changes the ledger's [queue](eigenshift_ledger::queue) only with the approval of most voters, who check each change on
+//! their own chain.
+//!
+//! # Layout
+//! - this file: what the other parts report, and the approvals.
+//! - [`retry`]: attempts of the questions that wait aside. `schedule`: when they are due.
+//! - `closing`: whether a question ends without a result. [`cursor`]: how far all questions are handled.
+
+mod closing;
+pub(crate) mod cursor;
+pub(crate) mod retry;
+mod schedule;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use eigenshift_ledger::Command;
+use eigenshift_ledger::command::Claim;
+use eigenshift_ledger::queue::{Intake, MAX_CHANGES, Position, QuestionId, QueueChange, QueueUpdate, short_reason};
+use eigenshift_types::{NodeId, NodeSignature};
+use futures::{StreamExt, TryStreamExt, stream};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, Semaphore};
+
+use super::assess::{block_time, find_event};
+use crate::approvals;
+use crate::desk::Desk;
+use crate::health::Health;
+use crate::requests::{self, RequestError};
+use cursor::Progress;
+use schedule::Schedule;
+
+/// Questions about which chain and plugin are asked at a time.
+const CONCURRENT: usize = 8;
+/// Failed questions that are not logged yet. With so many, the leader reads no further events.
+const MAX_FAILED: usize = 4 * MAX_CHANGES;
+/// The code with which a voter refuses a change that its chain or plugin contradicts.
+const NOT_CONFIRMED: &str = "not-approved";
+
+pub(crate) struct Queue {
+    desk: Arc<Desk>,
+    health: Arc<Health>,
+    /// Questions for which this node could not create a task, with the reasons.
+    failed: Mutex<BTreeMap<QuestionId, String>>,
+    /// Questions whose running attempt may be useless.
+    suspects: Mutex<BTreeSet<QuestionId>>,
+    /// This node has tried to create the tasks of all events before this position.
+    read_to: Mutex<Position>,
+    schedule: Mutex<Schedule>,
+    /// The oldest block of a waiting question, if this node's endpoints do not have its state.
+    unreadable: Mutex<Option<u64>>,
+    progress: tokio::sync::Mutex<Progress>,
+    /// One update is checked at a time.
+    checks: Semaphore,
+    news: Notify,
+}
+
+impl Queue {
+    pub fn new(desk: Arc<Desk>, health: Arc<Health>) -> Self {
+        Self {
+            schedule: Mutex::new(Schedule::new(desk.timeouts.overdue)),
+            desk,
+            health,
+            failed: Mutex::default(),
+            suspects: Mutex::default(),
+            read_to: Mutex::default(),
+            unreadable: Mutex::default(),
+            progress: tokio::sync::Mutex::default(),
+            checks: Semaphore::new(2),
+            news: Notify::new(),
+        }
+    }
+
+    /// No task could be created for a question. It will wait aside, or be closed.
+    pub(super) fn defer(&self, id: QuestionId, why: &str) {
+        self.failed.lock().insert(id, short_reason(why));
+        self.news.notify_one();
+    }
+
+    pub(super) fn note_read(&self, position: Position) {
+        *self.read_to.lock() = position;
+    }
+
+    fn has_read(&self, id: &QuestionId) -> bool {
+        id.position < *self.read_to.lock()
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        self.failed.lock().len() >= MAX_FAILED
+    }
+
+    /// This node's plugin calls the task of a question invalid, or answered.
+    pub(super) fn suspect(&self, id: QuestionId) {
+        if self.desk.leads() && self.desk.setting(|settings| settings.ledger_version >= 4) {
+            self.suspects.lock().insert(id);
+            self.news.notify_one();
+        }
+    }
+
+    /// Makes the next attempt of a waiting question due now, or those of all. Returns how many there are.
+    pub fn hurry(&self, id: Option<QuestionId>) -> usize {
+        let count = self.desk.ledger.read(|state| {
+            let mut schedule = self.schedule.lock();
+            schedule.see(state, self.desk.now());
+            schedule.hurry(id)
+        });
+        self.news.notify_one();
+        count
+    }
+
+    /// The block of a waiting question whose state this node's endpoints do not have.
+    pub fn unreadable_block(&self) -> Option<u64> {
+        *self.unreadable.lock()
+    }
+
+    /// Signs an update if this node confirms each of its changes.
+    pub async fn approve(&self, from: NodeId, update: &QueueUpdate) -> Result<NodeSignature, RequestError> {
+        let desk = &self.desk;
+        if desk.group.leadership().borrow().leader != Some(from) || update.changes.len() > MAX_CHANGES {
+            return Err(RequestError::not_now("only the leader updates the queue, with at most 64 changes"));
+        }
+        let _check = self.checks.try_acquire().map_err(|_| RequestError::not_now("it checks another update"))?;
+        let checks = stream::iter(update.changes.clone()).map(async |change| {
+            match self.confirms(from, update.releases, &change).await {
+                Ok(true) => Ok(()),
+                Ok(false) => Err(RequestError::new(NOT_CONFIRMED, format_args!("it does not confirm {change:?}"))),
+                Err(why) => Err(RequestError::new(NOT_CONFIRMED, why)),
+            }
+        });
+        checks.buffer_unordered(CONCURRENT).try_collect::<()>().await?;
+        Ok(approvals::sign(desk, Claim::Queue(update)))
+    }
+
+    async fn confirms(&self, leader: NodeId, releases: u64, change: &QueueChange) -> Result<bool, String> {
+        let desk = &self.desk;
+        match change {
+            QueueChange::Defer { id, .. } if desk.ledger.read(|state| state.intake(id)) == Intake::Deferred => Ok(true),
+            // Invented questions would push real ones out.
+            QueueChange::Defer { id, time, .. } => {
+                Ok(find_event(desk, id).await?.is_some() && block_time(desk, id.block()).await? == *time)
+            }
+            QueueChange::Close { id, why } => closing::holds(desk, id, *why).await,
+            // The leader may keep this node's complaint about a task out of the log.
+            QueueChange::Advance(_) if self.health.accuses(leader) => Ok(false),
+            QueueChange::Advance(to) => cursor::confirms(self, *to, releases).await,
+        }
+    }
+
+    /// Logs changes that this node has checked.
+    async fn log(&self, releases: u64, changes: Vec<QueueChange>) -> Result<(), RequestError> {
+        let (desk, update) = (&self.desk, QueueUpdate { releases, changes });
+        let claim = Claim::Queue(&update);
+        let here = async { Ok::<_, RequestError>(approvals::sign(desk, claim)) };
+        let approvals = approvals::collect(desk, claim, requests::APPROVE_QUEUE, &update, here).await?;
+        desk.ledger.propose(&Command::UpdateQueue { update, approvals }).await.map(drop).map_err(RequestError::not_now)
+    }
+}

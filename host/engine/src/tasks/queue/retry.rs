@@ -1,0 +1,261 @@
+//! Sets failed questions aside, begins their next attempts, and closes them. The leader acts; the other members watch that it does.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use eigenshift_chain::Error;
+use eigenshift_ledger::queue::{Closing, Intake, MAX_CHANGES, QuestionId, QueueChange};
+use eigenshift_ledger::{Command, Phase, State};
+use eigenshift_types::logic::{CallError, Trigger};
+use futures::{StreamExt, stream};
+use tokio::task::JoinHandle;
+
+use super::{CONCURRENT, NOT_CONFIRMED, Queue, closing};
+use crate::since::Since;
+use crate::tasks::assess::{block_time, find_event};
+use crate::tasks::create::{STATES, TaskCreator, TriggerError, free_places, has_room};
+
+/// Tasks for waiting questions that are being created at a time. Each may wait for observations.
+const MAX_CREATIONS: usize = 8;
+/// How often the voters may refuse to set a question aside. After that, the cursor finds it again.
+const MAX_REFUSALS: u32 = 5;
+
+struct Retries {
+    queue: Arc<Queue>,
+    creator: TaskCreator,
+    creations: BTreeMap<QuestionId, JoinHandle<Option<()>>>,
+    refusals: BTreeMap<QuestionId, u32>,
+    /// Questions that were examined for their deadline, and stayed open.
+    examined: Since<QuestionId>,
+    /// When the leader next looks, and when each member next checks its endpoint and its leader (monotonic).
+    next_look: Duration,
+    next_probe: Duration,
+    next_accusation: Duration,
+}
+
+pub(crate) async fn run(queue: Arc<Queue>, creator: TaskCreator) {
+    let desk = Arc::clone(&queue.desk);
+    let mut changes = desk.ledger.changes();
+    let mut retries = Retries {
+        queue: Arc::clone(&queue),
+        creator,
+        creations: BTreeMap::new(),
+        refusals: BTreeMap::new(),
+        examined: Since::default(),
+        next_look: Duration::ZERO,
+        next_probe: Duration::ZERO,
+        next_accusation: Duration::ZERO,
+    };
+    loop {
+        changes.borrow_and_update();
+        let has_attempts = desk.ledger.read(|state| {
+            queue.schedule.lock().see(state, desk.now());
+            state.deadline_ms().is_some() && state.live_tasks().any(|task| QuestionId::of_task(task).is_some())
+        });
+        retries.watch().await;
+        let wants_place = desk.leads() && retries.lead().await;
+        retries.creator.reserve(wants_place);
+        let has_work =
+            !queue.schedule.lock().is_empty() || (desk.leads() && (has_attempts || !queue.failed.lock().is_empty()));
+        // The ledger changes often: one look in a tick is enough.
+        let change = async {
+            let changed = if has_work { Ok(()) } else { changes.changed().await };
+            desk.env.clock.sleep(desk.timeouts.tick).await;
+            changed
+        };
+        tokio::select! {
+            changed = change => if changed.is_err() { return },
+            () = queue.news.notified() => {}
+        }
+    }
+}
+
+impl Retries {
+    /// Accuses a leader that neglects a question, and finds out whether this node's endpoints can read the oldest one.
+    async fn watch(&mut self) {
+        let Queue { desk, health, .. } = &*self.queue;
+        let (now, unit) = (desk.now(), desk.timeouts.overdue);
+        let neglected = self.queue.schedule.lock().neglected(now);
+        if let Some(id) = neglected.filter(|_| now >= self.next_accusation && !desk.leads() && health.is_fit()) {
+            self.next_accusation = now + unit * 10;
+            health.accuse_recent(unit, &format!("question {id} has had no attempt for a long time"));
+        }
+        let oldest = desk.ledger.read(|state| Some((*state.queue.waiting.keys().next()?, state.settings.clone()?)));
+        let head = desk.chain.heads().borrow().block.number;
+        let Some((id, settings)) = oldest.filter(|(id, _)| id.position.block.saturating_add(STATES) < head) else {
+            *self.queue.unreadable.lock() = None;
+            return;
+        };
+        if now >= self.next_probe {
+            self.next_probe = now + unit / 2;
+            let registry = settings.registry.address();
+            // Any contract would do. A revert shows that the state is there.
+            let read = desk.chain.call(registry, Default::default(), id.block_hash).await;
+            let is_missing = matches!(read, Err(Error::UnknownBlock(_) | Error::Refused { .. }));
+            *self.queue.unreadable.lock() = is_missing.then_some(id.position.block);
+        }
+    }
+
+    /// Does the leader's work. Returns whether an attempt needs the next free place.
+    async fn lead(&mut self) -> bool {
+        let (queue, now) = (Arc::clone(&self.queue), self.queue.desk.now());
+        self.creations.retain(|_, creation| !creation.is_finished());
+        if now < self.next_look {
+            return !self.creations.is_empty();
+        }
+        let failed: Vec<_> =
+            queue.failed.lock().iter().take(MAX_CHANGES / 2).map(|(id, why)| (*id, why.clone())).collect();
+        let mut examined: BTreeSet<QuestionId> = failed.iter().map(|(id, _)| *id).collect();
+        examined.extend(self.endangered(now).into_iter().take(MAX_CHANGES / 2));
+        let (due, wants_place) = self.due(MAX_CHANGES - examined.len(), now).await;
+        examined.extend(&due);
+
+        let desk = &queue.desk;
+        let examining = stream::iter(examined).map(async |id| Some((id, closing::reason(desk, &id).await?)));
+        let closings: BTreeMap<QuestionId, Closing> =
+            examining.buffered(CONCURRENT).filter_map(std::future::ready).collect().await;
+        let mut changes: BTreeMap<QuestionId, QueueChange> = BTreeMap::new();
+        for (&id, &why) in &closings {
+            // The ledger need not hear of an event that it does not know, and that needs nothing.
+            if why.gives_up() || desk.ledger.read(|state| state.intake(&id)) != Intake::New {
+                changes.insert(id, QueueChange::Close { id, why });
+            }
+        }
+        for (id, reason) in failed.iter().filter(|(id, _)| !closings.contains_key(id)).cloned() {
+            if let Ok(time) = block_time(desk, id.block()).await {
+                changes.insert(id, QueueChange::Defer { id, time, reason });
+            }
+        }
+        let refused = self.log(changes).await;
+        for (id, _) in failed {
+            let refusals = self.refusals.remove(&id).unwrap_or_default() + 1;
+            if refused.contains(&id) && refusals < MAX_REFUSALS {
+                self.refusals.insert(id, refusals);
+            } else {
+                queue.failed.lock().remove(&id);
+            }
+        }
+        if !refused.is_empty() {
+            self.next_look = desk.now() + desk.timeouts.overdue / 60;
+        }
+        // If the voters do not agree to close a question, it stays open.
+        for id in due.into_iter().filter(|id| !closings.contains_key(id) || refused.contains(id)) {
+            self.begin(id).await;
+        }
+        wants_place || !self.creations.is_empty()
+    }
+
+    /// Questions that may have to be closed now, whether an attempt is due or not. Each is returned once in a while.
+    fn endangered(&mut self, now: Duration) -> Vec<QuestionId> {
+        let desk = &self.queue.desk;
+        let time = desk.chain.heads().borrow().timestamp;
+        let mut found = std::mem::take(&mut *self.queue.suspects.lock());
+        desk.ledger.read(|state| {
+            let open = state.live_tasks().filter(|task| state.version() >= 4 && task.phase == Phase::Open);
+            let open: BTreeMap<_, _> = open.filter_map(|task| Some((QuestionId::of_task(task)?, task))).collect();
+            // The aggregator finds the answer of a transaction that it knows.
+            found.retain(|id| open.get(id).is_some_and(|task| task.intents.is_empty()));
+            let waiting = state
+                .queue
+                .waiting
+                .iter()
+                .filter(|(_, waiting)| waiting.task.is_none_or(|task| !state.unsettled.contains(&task)));
+            let asked = open.iter().map(|(id, task)| (*id, task.spec.reference_time));
+            let asked = asked.chain(waiting.map(|(id, waiting)| (*id, waiting.time)));
+            let over = asked.filter(|(id, asked)| closing::is_over(state, id, *asked, time)).map(|(id, _)| id);
+            let is_recent = |id: &QuestionId| {
+                self.examined.get(id).is_some_and(|at| now.saturating_sub(at) < desk.timeouts.overdue / 12)
+            };
+            let (recent, others): (Vec<_>, Vec<_>) = over.partition(is_recent);
+            let next: Vec<_> = others.into_iter().take(MAX_CHANGES / 4).collect();
+            found.extend(&next);
+            self.examined.see(recent.iter().copied(), now);
+            self.examined.see(recent.into_iter().chain(next), now);
+        });
+        found.into_iter().collect()
+    }
+
+    /// At most `most` questions whose attempts can begin now, and whether one lacks only a free place.
+    async fn due(&mut self, most: usize, now: Duration) -> (Vec<QuestionId>, bool) {
+        let desk = &self.queue.desk;
+        let mut due = self.queue.schedule.lock().due(now);
+        let gets_attempt = |state: &State, id: &QuestionId| {
+            state.queue.waiting.get(id).is_some_and(|waiting| waiting.task.is_none() || state.deadline_ms().is_some())
+        };
+        desk.ledger.read(|state| due.retain(|id| gets_attempt(state, id) && !self.creations.contains_key(id)));
+        if due.is_empty() {
+            return (due, false);
+        }
+        if self.creator.obstacle().await.is_some() {
+            self.next_look = now + desk.timeouts.overdue / 60;
+            return (Vec::new(), false);
+        }
+        let places = desk.setting(|settings| settings.max_open_tasks as usize);
+        let quota = self.queue.schedule.lock().quota(places, self.creator.is_contested(), now);
+        let quota = quota.min(MAX_CREATIONS).saturating_sub(self.creations.len());
+        let free = desk.ledger.read(|state| if has_room(state) { free_places(state) } else { 0 });
+        due.truncate(quota.min(free).min(most));
+        (due, quota > 0 && free == 0)
+    }
+
+    /// Logs changes. Returns the questions of those that were not logged.
+    async fn log(&self, changes: BTreeMap<QuestionId, QueueChange>) -> BTreeSet<QuestionId> {
+        if changes.is_empty() {
+            return BTreeSet::new();
+        }
+        // Only the cursor depends on the number of releases.
+        let Err(error) = self.queue.log(0, changes.values().cloned().collect()).await else { return BTreeSet::new() };
+        tracing::debug!("questions not updated: {error}");
+        if error.code() != NOT_CONFIRMED || changes.len() == 1 {
+            return changes.into_keys().collect();
+        }
+        // One question on which the voters disagree must not hold up the others.
+        let mut refused = BTreeSet::new();
+        let give_up = self.queue.desk.now() + self.queue.desk.timeouts.request;
+        for (id, change) in changes {
+            if self.queue.desk.now() >= give_up || self.queue.log(0, vec![change]).await.is_err() {
+                refused.insert(id);
+            }
+        }
+        refused
+    }
+
+    async fn begin(&mut self, id: QuestionId) {
+        let desk = &self.queue.desk;
+        self.queue.schedule.lock().start(&id, desk.now());
+        let Some((task, created_at)) = desk.ledger.read(|state| state.task_of(&id).map(|task| task.id())) else {
+            let creation = desk.spawn(create(Arc::clone(&self.queue), self.creator.clone(), id));
+            self.creations.insert(id, creation);
+            return;
+        };
+        match desk.ledger.propose(&Command::RetryTask { task, created_at }).await {
+            Ok(_) => desk.counters.count("attempt", "repeated"),
+            Err(error) => tracing::debug!(task, "no further attempt yet: {error}"),
+        }
+    }
+}
+
+/// Tries to create the first task of a waiting question.
+async fn create(queue: Arc<Queue>, creator: TaskCreator, id: QuestionId) {
+    let desk = &queue.desk;
+    let trigger = id.trigger(desk.service.chain_id);
+    if let Some(delay) = desk.refusals.delay(&trigger, desk.now()) {
+        return queue.schedule.lock().postpone(&id, desk.now() + delay.min(desk.timeouts.overdue * 5));
+    }
+    let created = match find_event(desk, &id).await {
+        Ok(Some(event)) => creator.create(&trigger, &Trigger::Event(event), Some(id.block()), Duration::ZERO).await,
+        Ok(None) => Err(TriggerError::NotNow("the leader's endpoint does not have its event".to_owned())),
+        Err(why) => Err(TriggerError::NotNow(why)),
+    };
+    match created {
+        Ok(_) => desk.counters.count("attempt", "repeated"),
+        Err(TriggerError::NoRoom(_) | TriggerError::NotLeader) => queue.schedule.lock().postpone(&id, desk.now()),
+        Err(error) => {
+            if let TriggerError::Plugin(delay @ CallError::RetryAfter(_)) = &error {
+                desk.refusals.note(&trigger, Some(delay), desk.now());
+            }
+            queue.defer(id, &error.to_string());
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! When each waiting question gets its next attempt. These rules are pure. Times are monotonic.
+//!
+//! Every member keeps a schedule, because leadership may move more often than attempts are due.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use eigenshift_ledger::State;
+use eigenshift_ledger::queue::QuestionId;
+
+struct Entry {
+    /// Failed attempts, when this node saw the first one, and when the last one.
+    attempts: u32,
+    first: Duration,
+    last: Duration,
+    due: Duration,
+    /// Whether the ledger shows an attempt that has not ended.
+    is_running: bool,
+}
+
+pub(super) struct Schedule {
+    /// [`Timeouts::overdue`](crate::Timeouts::overdue). All times here are multiples of it.
+    unit: Duration,
+    entries: BTreeMap<QuestionId, Entry>,
+    /// When this node last began an attempt.
+    last_start: Option<Duration>,
+}
+
+impl Schedule {
+    pub const fn new(unit: Duration) -> Self {
+        Self { unit, entries: BTreeMap::new(), last_start: None }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// Half as long as the question has waited so far: 5 seconds to 5 minutes.
+    fn backoff(&self, waited: Duration) -> Duration {
+        (waited / 2).clamp(self.unit / 12, self.unit * 5)
+    }
+
+    pub fn see(&mut self, state: &State, now: Duration) {
+        let mut before = std::mem::take(&mut self.entries);
+        for (id, waiting) in &state.queue.waiting {
+            let known = before.remove(id);
+            let first = known.as_ref().map_or(now, |known| known.first);
+            let due = now + self.backoff(now.saturating_sub(first));
+            let new = Entry { attempts: waiting.attempts, first, last: now, due, is_running: false };
+            let mut entry = known.filter(|known| known.attempts == waiting.attempts).unwrap_or(new);
+            entry.is_running = waiting.task.is_some_and(|task| state.unsettled.contains(&task));
+            self.entries.insert(*id, entry);
+        }
+        // A question whose attempt was running and that waits no more has its result. What held it up may have held up the others.
+        let is_closed = |id: &QuestionId| state.queue.closed.iter().any(|closed| closed.id == *id);
+        if before.iter().any(|(id, entry)| entry.is_running && !is_closed(id)) {
+            let shortest = self.backoff(Duration::ZERO);
+            self.entries.values_mut().for_each(|entry| entry.due = entry.due.min(entry.last + shortest));
+        }
+    }
+
+    /// The questions whose attempts are due, those that have been due longest first.
+    pub fn due(&self, now: Duration) -> Vec<QuestionId> {
+        let due = self.entries.iter().filter(|(_, entry)| !entry.is_running && entry.due <= now);
+        let mut due: Vec<_> = due.map(|(id, entry)| (entry.due, *id)).collect();
+        due.sort_unstable();
+        due.into_iter().map(|(_, id)| id).collect()
+    }
+
+    /// How many attempts may begin now, if there are places for them. Later attempts never take more than half of the places. While new
+    /// triggers wait (`is_contested`), they begin so seldom that they take about a quarter, even if each lasts a minute.
+    pub fn quota(&self, places: usize, is_contested: bool, now: Duration) -> usize {
+        let running = self.entries.values().filter(|entry| entry.is_running).count();
+        let free = (places / 2).max(1).saturating_sub(running);
+        let interval = self.unit * 4 / u32::try_from(places).unwrap_or(u32::MAX).max(1);
+        let is_rested = self.last_start.is_none_or(|start| now.saturating_sub(start) >= interval);
+        if is_contested { free.min(usize::from(is_rested)) } else { free }
+    }
+
+    /// An attempt begins. If the ledger never shows it, the next one follows after a backoff.
+    pub fn start(&mut self, id: &QuestionId, now: Duration) {
+        self.last_start = Some(now);
+        let waited = self.entries.get(id).map_or(Duration::ZERO, |entry| now.saturating_sub(entry.first));
+        self.postpone(id, now + self.backoff(waited));
+    }
+
+    pub fn postpone(&mut self, id: &QuestionId, until: Duration) {
+        self.entries.entry(*id).and_modify(|entry| entry.due = until);
+    }
+
+    /// Makes one question due, or all. Returns how many wait.
+    pub fn hurry(&mut self, wanted: Option<QuestionId>) -> usize {
+        let entries = self.entries.iter_mut().filter(|(id, _)| wanted.is_none_or(|wanted| wanted == **id));
+        entries.map(|(_, entry)| entry.due = entry.due.min(entry.last)).count()
+    }
+
+    /// A question that has had no attempt for twice the longest backoff.
+    pub fn neglected(&self, now: Duration) -> Option<QuestionId> {
+        let is_neglected = |entry: &Entry| !entry.is_running && now.saturating_sub(entry.last) >= self.unit * 10;
+        self.entries.iter().find(|(_, entry)| is_neglected(entry)).map(|(id, _)| *id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use eigenshift_ledger::queue::{Position, Waiting};
+    use eigenshift_types::B256;
+
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn id(block: u64) -> QuestionId {
+        QuestionId { position: Position::start_of(block), block_hash: B256::ZERO, tx: B256::ZERO }
+    }
+
+    /// Questions in these blocks, each with a task of the same number.
+    fn waiting(blocks: &[u32], attempts: u32) -> State {
+        let mut state = State::default();
+        let entry = |block: &u32| (id((*block).into()), Waiting { task: Some(*block), attempts, ..Waiting::default() });
+        state.queue.waiting = blocks.iter().map(entry).collect();
+        state
+    }
+
+    #[test]
+    fn pauses_grow_from_5_seconds_to_5_minutes() {
+        let (mut schedule, mut now, mut pauses) = (Schedule::new(60 * SECOND), 0, Vec::new());
+        for attempts in 1..7 {
+            schedule.see(&waiting(&[1], attempts), now * SECOND);
+            let pause = (0..).find(|pause| !schedule.due((now + pause) * SECOND).is_empty()).unwrap_or_default();
+            pauses.push(pause);
+            now += pause + 60;
+        }
+        assert_eq!(pauses, [5, 33, 79, 149, 253, 300]);
+    }
+
+    #[test]
+    fn a_result_for_one_question_makes_the_others_due() {
+        let mut schedule = Schedule::new(60 * SECOND);
+        schedule.see(&waiting(&[1, 2], 1), Duration::ZERO);
+        let mut state = waiting(&[1, 2], 2);
+        state.unsettled.insert(1);
+        schedule.see(&state, 1000 * SECOND);
+        assert_eq!(schedule.due(1010 * SECOND), []);
+        schedule.see(&waiting(&[2], 2), 1010 * SECOND);
+        assert_eq!(schedule.due(1010 * SECOND), [id(2)]);
+    }
+
+    #[test]
+    fn later_attempts_leave_most_places_to_new_questions() {
+        let mut schedule = Schedule::new(60 * SECOND);
+        let mut state = waiting(&[1, 2, 3], 1);
+        state.unsettled.insert(1);
+        schedule.see(&state, Duration::ZERO);
+        assert_eq!([1, 8, 256].map(|places| schedule.quota(places, false, SECOND)), [0, 3, 127]);
+        schedule.start(&id(2), SECOND);
+        assert_eq!([30, 31].map(|now| schedule.quota(8, true, now * SECOND)), [0, 1]);
+    }
+}

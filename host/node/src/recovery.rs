@@ -1,0 +1,125 @@
+//! Moves this node from a cluster that has lost its majority to a successor.
+//!
+//! Storing the [`Plan`] commits the move. The next start of the AVS carries it out, so a crash in between loses nothing.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use eigenshift_api::avss::AvsState;
+use eigenshift_api::hosting::{RecoverRequest, Recovering};
+use eigenshift_engine::avs::succession::Succession;
+use eigenshift_engine::http::HttpClient;
+use eigenshift_env::Env;
+use eigenshift_types::{AvsId, ClusterId, Registry, frame};
+use serde::{Deserialize, Serialize};
+
+use crate::error::{NodeError, damaged, directory_error};
+use crate::identity::Record;
+use crate::membership::ask_for_challenge;
+use crate::node::{Inner, Node};
+use crate::setup::AvsSetup;
+
+/// The plan's file in the directory of an AVS.
+pub(crate) const FILE: &str = "successor";
+const VERSION: u8 = 1;
+const MAX_BYTES: u64 = 2 << 20;
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Plan {
+    /// The cluster that has lost its majority.
+    pub predecessor: ClusterId,
+    pub role: Role,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) enum Role {
+    Found(Box<Succession>),
+    Join { url: String, cluster: ClusterId, registry: Registry },
+}
+
+impl Plan {
+    pub fn read(env: &Env, directory: &Path) -> Result<Option<Self>, NodeError> {
+        let path = directory.join(FILE);
+        let bytes = env.disk.read(&path, MAX_BYTES).map_err(|error| directory_error(&path, &error))?;
+        bytes
+            .map(|bytes| frame::decode(VERSION, &bytes, usize::MAX).map_err(|error| damaged(&path, &error)))
+            .transpose()
+    }
+
+    fn write(&self, env: &Env, directory: &Path) -> Result<(), NodeError> {
+        let path = directory.join(FILE);
+        env.disk.write_atomic(&path, &frame::encode(VERSION, self)).map_err(|error| directory_error(&path, &error))
+    }
+}
+
+impl Node {
+    /// Leaves the cluster of a running AVS, which has lost its majority for good, and bootstraps or joins a successor. The node keeps
+    /// its signing guard and its bundles. This returns when the AVS is starting: [`Node::list`] shows how that ends.
+    ///
+    /// [`NodeError::NoRecovery`] changes nothing.
+    pub async fn recover(&self, setup: impl Into<AvsSetup>, request: RecoverRequest) -> Result<Recovering, NodeError> {
+        let setup = setup.into();
+        let avs = setup.options.service.avs.clone();
+        self.0.recover(&avs, request, async { Ok(setup) }).await
+    }
+}
+
+impl Inner {
+    pub async fn recover(
+        self: &Arc<Self>,
+        avs: &AvsId,
+        request: RecoverRequest,
+        setup: impl Future<Output = Result<AvsSetup, NodeError>> + Send + 'static,
+    ) -> Result<Recovering, NodeError> {
+        let (plan, recovering) = self.plan(avs, &request).await?;
+        if request.dry_run {
+            return Ok(recovering);
+        }
+        self.pause(avs).await?;
+        let directory = self.directory(avs);
+        self.disk(move |env| plan.write(env, &directory)).await?;
+        tracing::warn!(%avs, epoch = %recovering.epoch, "leaving a cluster without a majority for its successor");
+        for (question, tx) in recovering.open.iter().flat_map(|open| &open.oldest) {
+            tracing::info!(target: "eigenshift::audit", event = "open-at-loss", %avs, question, %tx);
+        }
+        drop(self.begin_resume(avs, setup)?);
+        Ok(recovering)
+    }
+
+    async fn plan(&self, avs: &AvsId, request: &RecoverRequest) -> Result<(Plan, Recovering), NodeError> {
+        let refused = |why: &dyn std::fmt::Display| NodeError::NoRecovery(why.to_string());
+        let Some(AvsState::Running(handle)) = self.avss.state(avs) else {
+            return Err(refused(
+                &"the AVS does not run on this node; without its log, join the successor like a new operator",
+            ));
+        };
+        let predecessor = handle.identity().cluster;
+        let Some(url) = request.join.clone() else {
+            let (succession, open) = handle.plan_successor().await.map_err(|error| refused(&error))?;
+            let recovering = Recovering { epoch: succession.epoch, open: Some(open) };
+            return Ok((Plan { predecessor, role: Role::Found(Box::new(succession)) }, recovering));
+        };
+        let challenge = ask_for_challenge(&HttpClient::new(&self.env), &url, handle.service())
+            .await
+            .map_err(|error| refused(&error))?;
+        let (cluster, epoch) = (challenge.cluster_id, challenge.epoch);
+        if request.cluster_id.is_some_and(|wanted| wanted != cluster) {
+            return Err(refused(&format_args!("{url} is in cluster {cluster}; ask its operator for the right id")));
+        }
+        handle.check_successor(epoch).await.map_err(|error| refused(&error))?;
+        let registry = handle.read(|state| state.settings.as_ref().map(|settings| settings.registry));
+        let registry =
+            registry.ok_or_else(|| refused(&"this node has no ledger yet; join the successor like a new operator"))?;
+        Ok((Plan { predecessor, role: Role::Join { url, cluster, registry } }, Recovering { epoch, open: None }))
+    }
+
+    /// Deletes the predecessor's log. Returns the record of a node that may join a cluster again.
+    pub async fn leave_predecessor(&self, avs: &AvsId, record: Record) -> Result<Record, NodeError> {
+        let record = Record { removed: true, erased: true, ..record };
+        // First this: the node must never vote in the predecessor again.
+        self.write_record(avs, &record).await?;
+        let store = self.open.lock().as_ref().map(|open| open.store.clone()).ok_or(NodeError::Stopping)?;
+        store.forget(avs).await?;
+        Ok(record)
+    }
+}
