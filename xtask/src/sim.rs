@@ -39,6 +39,9 @@ pub struct Options {
     /// Give every seed an adversary [default: every fourth seed]
     #[arg(long, conflicts_with_all = ["versions", "scenario"])]
     adversary: bool,
+    /// Give every seed floods and long outages [default: every fourth seed]
+    #[arg(long, conflicts_with_all = ["versions", "scenario", "adversary"])]
+    outages: bool,
     /// Run a scenario of docs/simulation.md, instead of injecting faults
     #[arg(long, value_name = "NAME")]
     scenario: Option<String>,
@@ -77,13 +80,21 @@ fn nodes(seed: u64) -> u64 {
 fn start(program: &Path, seed: u64, options: &Options) -> Command {
     let mut run = Command::new(program);
     run.arg("--seed").arg(seed.to_string());
-    let is_storm = options.scenario.is_none() && !options.versions;
+    let is_storm = options.scenario.is_none() && !options.versions && !options.adversary && !options.outages;
     let has_adversary = options.adversary || (is_storm && seed % 4 == 1);
     // One of four operators is malicious, or in every fifth seed two of seven.
-    let usual = if has_adversary { 4 + 3 * u64::from(seed % 5 == 4) } else { nodes(seed) };
+    let has_outages = options.outages || (is_storm && seed % 4 == 3);
+    let usual = match (has_adversary, has_outages) {
+        (true, _) => 4 + 3 * u64::from(seed % 5 == 4),
+        (_, true) => 4,
+        _ => nodes(seed),
+    };
     run.arg("--nodes").arg(options.nodes.unwrap_or(usual).to_string());
     if has_adversary {
         run.arg("--adversary");
+    }
+    if has_outages {
+        run.arg("--outages");
     }
     if options.verbose {
         run.arg("--verbose");
@@ -191,5 +202,6 @@ pub fn stage(place: &Place) -> Result<()> {
 /// The stage `seeds`.
 pub fn release_stage(place: &Place) -> Result<()> {
     command(place, &Options { seeds: 1_000, ..Options::default() })?;
-    command(place, &Options { seeds: 1_000, adversary: true, ..Options::default() })
+    command(place, &Options { seeds: 1_000, adversary: true, ..Options::default() })?;
+    command(place, &Options { seeds: 1_000, outages: true, ..Options::default() })
 }

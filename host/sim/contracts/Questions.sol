@@ -37,7 +37,13 @@ contract Questions {
         registry = registry_;
     }
 
-    function ask(uint64 number) external {
+    function askMany(uint64 first, uint32 many) external {
+        for (uint64 number = first; number < first + many; number++) {
+            ask(number);
+        }
+    }
+
+    function ask(uint64 number) public {
         Request memory request = Request(count++, uint32(block.number), number);
         requestHashes[request.index] = keccak256(abi.encode(request));
         emit Asked(request);

@@ -37,6 +37,8 @@ pub enum Health {
     Stateless,
     /// It refuses to look for events.
     Deaf,
+    /// It has only the last 128 states.
+    Pruned,
 }
 
 /// An operator's endpoint. Clones are the same endpoint.
@@ -54,6 +56,8 @@ pub struct Endpoint {
     left_out: Arc<Mutex<Vec<EventLog>>>,
     /// The stranger's copies of transactions.
     copies: Arc<Mutex<BTreeSet<B256>>>,
+    /// Events in a reply about several blocks.
+    max_logs: Arc<Mutex<usize>>,
 }
 
 impl Endpoint {
@@ -69,6 +73,7 @@ impl Endpoint {
             sent: Arc::default(),
             left_out: Arc::default(),
             copies: Arc::default(),
+            max_logs: Arc::new(Mutex::new(usize::MAX)),
         };
         let follower = endpoint.clone();
         tokio::spawn(async move {
@@ -84,6 +89,10 @@ impl Endpoint {
     pub fn set(&self, health: Health) {
         *self.health.lock() = health;
         *self.dead_since.lock() = (health == Health::Dead).then(Instant::now);
+    }
+
+    pub fn limit_logs(&self, most: usize) {
+        *self.max_logs.lock() = most;
     }
 
     /// When the operator sent its first new transaction after `start`.
@@ -166,9 +175,12 @@ impl Endpoint {
         Ok(block <= self.shared()?)
     }
 
-    /// Fails if this endpoint does not know a block.
+    /// Fails if this endpoint does not have the state of a block.
     async fn check(&self, at: B256) -> Result<(), Error> {
-        self.header_by_hash(at).await?.map(drop).ok_or(Error::UnknownBlock(at))
+        let is_pruned = self.health()? == Health::Pruned;
+        let is_kept =
+            |header: &Header| !is_pruned || header.block.number + 128 > self.chain.heads().borrow().block.number;
+        self.header_by_hash(at).await?.filter(is_kept).map(drop).ok_or(Error::UnknownBlock(at))
     }
 }
 
@@ -224,6 +236,10 @@ impl Chain for Endpoint {
             return Ok(Vec::new());
         }
         let logs = self.chain.logs(&LogFilter { to, ..filter.clone() }).await?;
+        let max = *self.max_logs.lock();
+        if logs.len() > max && filter.from < to {
+            return Err(Error::TooLarge { max, unit: "logs" });
+        }
         if self.health()? == Health::Forgetful {
             self.left_out.lock().extend(logs);
             return Ok(Vec::new());

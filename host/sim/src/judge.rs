@@ -1,13 +1,15 @@
-//! Asks the contract questions, and judges a run with an adversary from outside: by the chain, and by what honest operators see.
+//! Asks the contract questions, and judges a run with an adversary or outages from outside: by the chain, and by what honest operators see.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use alloy_sol_types::{SolCall, SolValue};
 use eigenshift_chain::{Chain, Error, LogFilter, registry};
 use eigenshift_engine::AvsHandle;
 use eigenshift_env::sim::Dice;
+use eigenshift_ledger::queue::{Closed, Closing, QuestionId};
 use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Phase, State, Task, TriggerId};
@@ -17,7 +19,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::{BLOCK, Cluster, Operator, until};
-use crate::questions::{self, Request, askCall};
+use crate::questions::{self, IGNORED, INVALID, Request, TRAPS, askManyCall};
 use crate::report::fail;
 
 /// The reason that malicious members give for everything.
@@ -25,6 +27,10 @@ pub const INVENTED: &str = "invented";
 
 /// Under attack, the contract gets a new answer within this time, and each task ends within twice as long.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(300);
+/// When all faults have stopped, each open question is answered within this time: the longest backoff, and some attempts.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(900);
+/// How long after its deadline a question's transaction may be mined.
+const MAX_LATENESS: u64 = 60;
 /// Before ledger version 4, an attack is not required to fail. It lasts at most so long.
 const OLD_VERSION_ATTACK: Duration = Duration::from_secs(90);
 /// An honest operator pays for at most one useless transaction for each question, and so many more.
@@ -50,7 +56,7 @@ impl Question {
 #[derive(Clone, Default)]
 pub struct Record {
     pub questions: Vec<Question>,
-    /// The number of the block with each question's answer.
+    /// The timestamp of the block with each question's answer.
     answers: BTreeMap<u32, u64>,
     /// How many transactions of each operator are mined.
     pub nonces: BTreeMap<Address, u64>,
@@ -59,7 +65,8 @@ pub struct Record {
 
 impl Record {
     pub fn unanswered(&self) -> impl Iterator<Item = &Question> {
-        self.questions.iter().filter(|question| !self.answers.contains_key(&question.request.index))
+        let asked = self.questions.iter().filter(|question| question.request.number & IGNORED == 0);
+        asked.filter(|question| !self.answers.contains_key(&question.request.index))
     }
 }
 
@@ -70,6 +77,13 @@ pub struct Judge {
     record: Mutex<Arc<Record>>,
     /// When each task was first seen. None once its end is judged.
     tasks: Mutex<BTreeMap<TaskId, Option<Instant>>>,
+    /// Why questions were closed without an answer, as an honest operator has logged it.
+    closed: Mutex<BTreeMap<QuestionId, Closing>>,
+    /// The number of the next question. It is locked while the owner's account sends.
+    next_number: tokio::sync::Mutex<u64>,
+    is_finishing: AtomicBool,
+    /// The operators that have lost their guards, and the questions that had an answer by then.
+    loss: Mutex<(BTreeSet<u64>, BTreeSet<u32>)>,
 }
 
 impl Judge {
@@ -78,9 +92,17 @@ impl Judge {
         cluster.settled().await;
         let honest = cluster.operators.iter().filter(|operator| !malicious.contains(&operator.number));
         let honest = honest.map(|operator| (operator.number, operator.avs().identity().node)).collect();
-        let judge =
-            Arc::new(Self { cluster: Arc::clone(cluster), honest, record: Mutex::default(), tasks: Mutex::default() });
-        tokio::spawn(Arc::clone(&judge).ask(dice.clone()));
+        let judge = Arc::new(Self {
+            cluster: Arc::clone(cluster),
+            honest,
+            record: Mutex::default(),
+            tasks: Mutex::default(),
+            closed: Mutex::default(),
+            next_number: tokio::sync::Mutex::default(),
+            is_finishing: AtomicBool::new(false),
+            loss: Mutex::default(),
+        });
+        tokio::spawn(Arc::clone(&judge).keep_asking(dice.clone()));
         tokio::spawn(Arc::clone(&judge).watch());
         let is_unanswered = || judge.record().answers.is_empty().then(String::new);
         until("a healthy cluster answers tasks", Duration::from_secs(60), is_unanswered).await;
@@ -101,15 +123,34 @@ impl Judge {
         furthest.map(|avs: AvsHandle| avs.read(look))
     }
 
-    async fn ask(self: Arc<Self>, dice: Dice) {
-        let cluster = &self.cluster;
-        for number in 0.. {
-            let owner = setup(&cluster.chain, &cluster.env, &cluster.owner);
-            if let Err(error) = owner.send(cluster.service.service_manager, askCall { number }.abi_encode()).await {
-                tracing::info!("no question: {error}");
-            }
-            sleep(dice.between(Duration::from_secs(3), Duration::from_secs(15))).await;
+    fn is_attacked(&self) -> bool {
+        self.honest.len() < self.cluster.operators.len()
+    }
+
+    /// Asks so many questions in one transaction, with these bits in their numbers. Returns the first number.
+    pub async fn ask(&self, kind: u64, many: u32) -> u64 {
+        let (cluster, mut next) = (&self.cluster, self.next_number.lock().await);
+        let first = *next | kind;
+        *next += u64::from(many);
+        let owner = setup(&cluster.chain, &cluster.env, &cluster.owner);
+        if let Err(error) = owner.send(cluster.service.service_manager, askManyCall { first, many }.abi_encode()).await
+        {
+            tracing::info!("no question: {error}");
         }
+        first
+    }
+
+    async fn keep_asking(self: Arc<Self>, dice: Dice) {
+        let longest = Duration::from_secs(if self.is_attacked() { 15 } else { 50 });
+        while !self.is_finishing.load(Ordering::Relaxed) {
+            self.ask(0, 1).await;
+            sleep(dice.between(Duration::from_secs(3), longest)).await;
+        }
+    }
+
+    /// These operators lose their signing guards now.
+    pub fn note_loss(&self, operators: impl Iterator<Item = u64>) {
+        *self.loss.lock() = (operators.collect(), self.record().answers.keys().copied().collect());
     }
 
     async fn watch(self: Arc<Self>) {
@@ -119,8 +160,11 @@ impl Judge {
                 Err(error) => tracing::info!("the chain is not readable: {error}"),
             }
             self.read(|state| {
-                self.check_members(state);
-                state.tasks.values().for_each(|task| self.check_task(state, task));
+                self.check_closings(state);
+                if self.is_attacked() {
+                    self.check_members(state);
+                    state.tasks.values().for_each(|task| self.check_task(state, task));
+                }
             });
             sleep(BLOCK).await;
         }
@@ -148,13 +192,77 @@ impl Judge {
                 if question.is_none_or(|question| questions::value(&question.request) != response.value) {
                     fail("the contract accepts only right answers", format_args!("it has accepted {response:?}"));
                 }
-                record.answers.insert(response.question, event.block.number);
+                let time = match before.answers.get(&response.question) {
+                    Some(time) => *time,
+                    None => chain.header_by_hash(event.block.hash).await?.map_or(0, |header| header.timestamp),
+                };
+                let latest =
+                    self.deadline().zip(question).map(|(deadline, question)| question.time + deadline + MAX_LATENESS);
+                if latest.is_some_and(|latest| time > latest) {
+                    fail("no question is answered after its deadline", format_args!("{response:?} is"));
+                }
+                record.answers.insert(response.question, time);
             }
         }
         for account in cluster.operators.iter().map(|operator| operator.keys.wallet.address()) {
             record.nonces.insert(account, chain.transaction_count(account).await?);
         }
         Ok(record)
+    }
+
+    /// The cluster's deadline in seconds, if it is not the default.
+    fn deadline(&self) -> Option<u64> {
+        Some(self.cluster.attack?.deadline?.as_secs())
+    }
+
+    /// A question is given up only for a reason that holds.
+    fn check_closings(&self, state: &State) {
+        let (record, now) = (self.record(), self.cluster.chain.heads().borrow().timestamp);
+        let mut known = self.closed.lock();
+        for Closed { id, why, .. } in state.queue.closed.iter().filter(|closed| closed.why.gives_up()) {
+            let Some(question) = record.unanswered().find(|question| QuestionId::of_event(&question.event) == *id)
+            else {
+                continue;
+            };
+            let holds = match why {
+                _ if known.contains_key(id) => continue,
+                Closing::Rejected => question.request.number & INVALID != 0,
+                Closing::Deadline => {
+                    state.deadline_ms().is_none()
+                        || self.deadline().is_some_and(|deadline| question.time + deadline <= now)
+                }
+                // A few may have got their answers since.
+                Closing::Overflow => state.queue.waiting.len() * 2 >= self.cluster.settings.max_waiting(),
+                _ => false,
+            };
+            if !holds {
+                fail("no question is given up early", format_args!("{:?} is closed: {why}", question.request));
+            }
+            known.insert(*id, *why);
+        }
+    }
+
+    /// The main rule of ledger version 4: each question has its answer at the contract, or was given up openly. One on which the logic traps
+    /// stays open until its deadline.
+    async fn until_all_answered(&self) {
+        // The last question must be in the record, and final.
+        drop(self.next_number.lock().await);
+        sleep(BLOCK * 3).await;
+        until("each question gets its answer", DRAIN_TIMEOUT, || {
+            let (record, closed) = (self.record(), self.closed.lock().clone());
+            let is_accounted = |question: &Question| {
+                let id = QuestionId::of_event(&question.event);
+                let waits = || self.read(|state| state.queue.waiting.contains_key(&id)) == Some(true);
+                closed.contains_key(&id)
+                    || (question.request.number & TRAPS != 0 && self.deadline().is_none() && waits())
+            };
+            let lost = record.unanswered().find(|question| !is_accounted(question))?;
+            let id = QuestionId::of_event(&lost.event);
+            let known =
+                self.read(|state| (state.intake(&id), state.queue.waiting.get(&id).cloned(), state.queue.cursor));
+            Some(format!("{:?} at {id} is {known:?}; {}", lost.request, self.describe()))
+        })
+        .await;
     }
 
     fn check_members(&self, state: &State) {
@@ -237,9 +345,18 @@ impl Judge {
 
     /// Checks what honest operators have signed and paid, and that the cluster works with all of them.
     pub async fn finish(&self) -> String {
-        let unfit =
-            |state: &State| self.honest.values().find(|node| !state.is_fit(**node)).map(|node| format!("node {node}"));
+        self.is_finishing.store(true, Ordering::Relaxed);
+        let unfit = |state: &State| {
+            let is_fit = |operator: &&Operator| {
+                state.member_of(operator.keys.wallet.address()).is_some_and(|(node, _)| state.is_fit(node))
+            };
+            self.honest().find(|operator| !is_fit(operator)).map(|operator| format!("operator {}", operator.number))
+        };
         until("an honest operator is not suspended for good", ANSWER_TIMEOUT * 2, || self.read(unfit).flatten()).await;
+        if self.cluster.settings.ledger_version >= 4 {
+            self.until_all_answered().await;
+        }
+        let (without_guard, answered_before) = self.loss.lock().clone();
         // The chain is read last, so that it has the question of each digest.
         let digests = self.cluster.digests.lock().clone();
         let record = self.read_chain().await.map_or_else(|_| self.record(), Arc::new);
@@ -253,7 +370,9 @@ impl Judge {
                         format_args!("{} has signed {request:?}", operator.number),
                     );
                 }
-                if signed.insert((operator.number, request), digest).is_some() {
+                let was_open_at_loss =
+                    without_guard.contains(&operator.number) && !answered_before.contains(&request.index);
+                if signed.insert((operator.number, request), digest).is_some() && !was_open_at_loss {
                     fail(
                         "nobody signs two answers to one question",
                         format_args!("{} has, to {request:?}", operator.number),
@@ -261,15 +380,16 @@ impl Judge {
                 }
             }
             let useless = operator.endpoint.useless_transactions().await.unwrap_or_default();
-            if useless > record.questions.len() + MAX_EXTRA_TRANSACTIONS {
+            if useless > usize::from(self.is_attacked()) * record.questions.len() + MAX_EXTRA_TRANSACTIONS {
                 let what = format_args!("operator {} has paid for {useless} useless transactions", operator.number);
-                fail("honest operators pay little for an attack", what);
+                fail("honest operators pay for few useless transactions", what);
             }
         }
         if signed.is_empty() {
             crate::report::untested("an honest operator signs");
         }
-        format!("{} of {} questions answered", record.answers.len(), record.questions.len())
+        let (answered, given_up) = (record.answers.len(), self.closed.lock().len());
+        format!("{answered} of {} questions answered, {given_up} given up", answered + record.unanswered().count())
     }
 }
 

@@ -8,7 +8,8 @@
 //! - `cluster`: the operators and their machines. `endpoint`: each one's view of the chain. `contract`: the AVS's
 //!   contract. `logic`: the AVS's logic.
 //! - `storm`: the faults, the work, and the checks at the end. `scenarios`: situations with a name instead of a seed.
-//! - `adversary`: malicious members that act from the seed. `questions`: the AVS that they attack. `judge`: the rules for such a run.
+//! - `adversary`: malicious members that act from the seed. `outages`: floods, empty accounts, lost majorities.
+//!   `questions`: the AVS for both. `judge`: the rules for such a run.
 //! - `settings`: proposals and approvals of other settings. `statements`: joins without the operator's key.
 //! - `votes`: whether a vote outlasts a crash.
 //! - `observer`: logic whose operators see different values. `observations`: what liars can do to it.
@@ -27,6 +28,7 @@ mod logic;
 mod neighbour;
 mod observations;
 mod observer;
+mod outages;
 mod questions;
 mod report;
 mod rotations;
@@ -57,7 +59,9 @@ struct Options {
     scenario: Option<(&'static str, Scenario)>,
     /// Whether some members are malicious, instead of faults from the seed.
     adversary: bool,
-    /// The adversary follows this script.
+    /// Whether there are floods and long outages instead.
+    outages: bool,
+    /// The adversary or the outage follows this script.
     script: Option<&'static str>,
     /// Counts round trips in this rotation mode instead.
     rounds: Option<Mode>,
@@ -80,6 +84,7 @@ fn options() -> Option<Options> {
         nodes: 3,
         scenario: None,
         adversary: false,
+        outages: false,
         script: None,
         rounds: None,
         rotation: None,
@@ -96,11 +101,12 @@ fn options() -> Option<Options> {
             "--nodes" => options.nodes = arguments.next()?.parse().ok().filter(|nodes| (3..=9).contains(nodes))?,
             "--scenario" => {
                 let name = arguments.next()?;
-                options.script = scripts::NAMES.into_iter().find(|known| *known == name);
+                options.script = scripts::NAMES.into_iter().chain(outages::NAMES).find(|known| *known == name);
                 options.scenario = SCENARIOS.iter().find(|(known, _)| *known == name).copied();
                 options.script.or(options.scenario.map(|(name, _)| name))?;
             }
             "--adversary" => options.adversary = true,
+            "--outages" => options.outages = true,
             "--rounds" => options.rounds = Some(Mode::Leadership),
             "--rounds-of-assigned" => options.rounds = Some(Mode::Assignment),
             "--rotation" => {
@@ -119,25 +125,34 @@ fn options() -> Option<Options> {
     Some(options)
 }
 
-/// Simulates one cluster with malicious members. Returns what the run prints.
+/// Simulates one cluster with malicious members, or with outages. Returns what the run prints.
 async fn attack(options: &Options) -> String {
-    let (seed, nodes) = (options.seed, options.nodes.max(4));
+    let has_outages = options.outages || options.script.is_some_and(|name| outages::NAMES.contains(&name));
+    let (seed, nodes) = (options.seed, if has_outages { 4 } else { options.nodes.max(4) });
     let (world, truth, dice) = (World::rough(seed), Truth::default(), Dice::new(seed ^ 0xbad));
-    let how = options.script.map_or_else(|| "--adversary".to_owned(), |name| format!("--scenario {name}"));
+    let how = options.script.map_or_else(
+        || if options.outages { "--outages" } else { "--adversary" }.to_owned(),
+        |name| format!("--scenario {name}"),
+    );
     let name = format!("cargo xtask sim --seed {seed} --nodes {nodes} --verbose {how}");
     report::start(name, &world, &truth, false, options.verbose);
     let (attack, tactics) = options.script.and_then(scripts::find).unzip();
-    let attack = attack.unwrap_or_else(|| Attack::draw(&dice));
+    let drawn = || options.outages.then(|| outages::draw(&dice));
+    let (honest, outages) = options.script.and_then(outages::find).or_else(drawn).unzip();
+    let attack = attack.or(honest).unwrap_or_else(|| Attack::draw(&dice));
     let cluster = Cluster::start(Kind::Attacked(attack), false, seed, nodes, world.clone(), truth).await;
     tracing::info!("{attack:?}, {:?}", cluster.settings);
-    let summary = adversary::run(&cluster, &dice, tactics).await;
+    let summary = match outages {
+        Some(outages) => outages::run(&cluster, &dice, &outages).await,
+        None => adversary::run(&cluster, &dice, tactics).await,
+    };
     let (version, simulated, fingerprint) = (attack.version, world.age().as_secs_f64(), world.fingerprint());
     format!("seed {seed}: version {version}, {summary}, {simulated:.1} simulated s, fingerprint {fingerprint:016x}")
 }
 
 /// Simulates one cluster. Returns what the run prints.
 async fn simulate(options: &Options) -> String {
-    if options.adversary || options.script.is_some() {
+    if options.adversary || options.outages || options.script.is_some() {
         return attack(options).await;
     }
     let measures = options.rounds.or(options.rotation).is_some();
@@ -180,7 +195,7 @@ async fn simulate(options: &Options) -> String {
 fn main() -> ExitCode {
     let Some(options) = options() else {
         eprintln!(
-            "usage: eigenshift-sim [--seed NUMBER] [--nodes 3-9] [--scenario NAME|--adversary] [--rounds|--rounds-of-assigned [--slow WHAT]|--rotation MODE|--versions|--short-versions] [--observe] [--limit SECONDS] [--verbose]"
+            "usage: eigenshift-sim [--seed NUMBER] [--nodes 3-9] [--scenario NAME|--adversary|--outages] [--rounds|--rounds-of-assigned [--slow WHAT]|--rotation MODE|--versions|--short-versions] [--observe] [--limit SECONDS] [--verbose]"
         );
         return ExitCode::from(2);
     };

@@ -1,7 +1,8 @@
-//! The AVS that the adversary attacks: the contract `Questions`, and logic that believes its task.
+//! The AVS for attacks and outages: the contract `Questions`, and logic that believes its task.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use alloy_sol_types::{SolCall, SolEvent, SolValue, sol};
 use async_trait::async_trait;
@@ -9,13 +10,16 @@ use eigenshift_chain::deploy::Setup;
 use eigenshift_chain::{Chain, Error};
 use eigenshift_engine::Callbacks;
 use eigenshift_engine::logic::signer::Signer;
-use eigenshift_engine::logic::{TaskSource, TaskSubmission};
+use eigenshift_engine::logic::{Observer, TaskSource, TaskSubmission};
 use eigenshift_types::logic::{
-    AggregateKey, CallError, EventFilter, NewTask, PeerResponse, ProcessError, Signable, SubmissionCertificate,
-    SubmissionDecision, Task, Transaction, Trigger, TriggerPlan,
+    AggregateKey, CallError, EventFilter, NewTask, Observation, PeerResponse, ProcessError, Question, Signable,
+    SubmissionCertificate, SubmissionDecision, Task, Transaction, Trigger, TriggerPlan,
 };
 use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, ResponseKey, U256, keccak256};
 use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::report::fail;
 
 sol! {
     #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,11 +31,33 @@ sol! {
     event Answered(Response response);
 
     function ask(uint64 number);
+    function askMany(uint64 first, uint32 many);
     function answer(Request request, Response response, bytes proof);
     function isAnswered(uint32 index) view returns (bool);
 }
 
 const CODE: &str = include_str!("../contracts/out/Questions.json");
+
+/// Bits in a question's number that say what the logic makes of it.
+pub const IGNORED: u64 = 1 << 60;
+pub const INVALID: u64 = 1 << 61;
+pub const TRAPS: u64 = 1 << 62;
+/// It cannot be signed while the service is [`Service::Stuck`].
+pub const STUCK: u64 = 1 << 63;
+
+/// The delay that the logic requests while the service is busy.
+const DELAY: Duration = Duration::from_secs(70);
+
+/// The state of the web service that the logic needs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Service {
+    #[default]
+    Up,
+    Down,
+    /// It asks its clients to come back later.
+    Busy,
+    Stuck,
+}
 
 pub async fn deploy(owner: &Setup<'_>, registry: Address) -> Result<Address, Error> {
     owner.deploy(CODE, &registry.abi_encode()).await
@@ -83,9 +109,38 @@ pub struct Answerer {
     pub contract: Address,
     pub chain: Arc<dyn Chain>,
     pub digests: Digests,
+    pub observes: bool,
+    pub service: Arc<Mutex<Service>>,
+    /// Until when this process must not be asked about a question.
+    pub delays: Mutex<BTreeMap<Request, Instant>>,
 }
 
 impl Answerer {
+    /// Asks the web service about a question.
+    fn fetch(&self, request: &[u8]) -> Result<(), CallError> {
+        let request = Request::abi_decode(request).map_err(|error| CallError::InvalidTask(error.to_string()))?;
+        if self.delays.lock().get(&request).is_some_and(|until| Instant::now() + Duration::from_secs(1) < *until) {
+            fail("a requested delay is honoured", format_args!("the logic is called again for {request:?}"));
+        }
+        match *self.service.lock() {
+            _ if request.number & INVALID != 0 => Err(CallError::InvalidTask("no such place".to_owned())),
+            _ if request.number & TRAPS != 0 => Err(CallError::Trap("unreachable".to_owned())),
+            Service::Down => Err(CallError::Guest("the service is down".to_owned())),
+            Service::Busy => {
+                self.delays.lock().insert(request, Instant::now() + DELAY);
+                Err(CallError::RetryAfter(DELAY))
+            }
+            Service::Up | Service::Stuck => Ok(()),
+        }
+    }
+
+    fn payloads(&self, task: &Task) -> Result<Vec<Bytes>, CallError> {
+        let (request, response) = self.response(task)?;
+        let payload = response.abi_encode();
+        self.digests.lock().insert(keccak256(&payload), request);
+        Ok(vec![payload.into()])
+    }
+
     fn response(&self, task: &Task) -> Result<(Request, Response), CallError> {
         let request = Request::abi_decode(&task.request).map_err(|error| CallError::InvalidTask(error.to_string()))?;
         let question = if self.style == Style::ClusterNumbered { request.index } else { task.index };
@@ -105,18 +160,19 @@ impl Callbacks for Answerer {
     }
 
     async fn on_task_request(&self, task: &Task) -> Result<Vec<Bytes>, CallError> {
-        let (request, response) = self.response(task)?;
-        let payload = response.abi_encode();
-        self.digests.lock().insert(keccak256(&payload), request);
-        Ok(vec![payload.into()])
+        self.fetch(&task.request)?;
+        self.payloads(task)
     }
 
     async fn on_submit_task_to_leader(
         &self,
-        _: &Task,
+        task: &Task,
         responses: &[Bytes],
         _: &dyn Signer,
     ) -> Result<Vec<Signable>, CallError> {
+        if *self.service.lock() == Service::Stuck && self.response(task)?.0.number & STUCK != 0 {
+            return Err(CallError::Guest("not yet".to_owned()));
+        }
         let sign = |payload: &Bytes| {
             Ok(Signable { key: key()?, payload: payload.clone(), digest: keccak256(payload), extension: Bytes::new() })
         };
@@ -133,12 +189,27 @@ impl Callbacks for Answerer {
         Ok(AggregateKey { task_index: decoded.task, key: key()?, digest: keccak256(&response.payload) })
     }
 
+    fn observer(&self) -> Option<&dyn Observer> {
+        self.observes.then_some(self)
+    }
+
     fn source(&self) -> Option<&dyn TaskSource> {
         Some(self)
     }
 
     fn submission(&self) -> Option<&dyn TaskSubmission> {
         Some(self)
+    }
+}
+
+#[async_trait]
+impl Observer for Answerer {
+    async fn observe(&self, question: &Question) -> Result<Bytes, CallError> {
+        self.fetch(&question.request).map(|()| Bytes::from_static(b"seen"))
+    }
+
+    async fn combine(&self, task: &Task, _: &[Observation]) -> Result<Vec<Bytes>, CallError> {
+        self.payloads(task)
     }
 }
 
@@ -162,11 +233,14 @@ impl TaskSource for Answerer {
         Ok(match (trigger, self.style) {
             (Trigger::Event(event), style) => {
                 let request = asked(event).ok_or_else(|| invalid("another event"))?;
+                if request.number & IGNORED != 0 {
+                    return Ok(TriggerPlan::Ignore("not for this AVS".to_owned()));
+                }
                 create((style != Style::ClusterNumbered).then_some(request.index), request.abi_encode().into())
             }
             (Trigger::Timer { slot, .. }, Style::Transacts) => ask(*slot),
             (Trigger::Request(number), Style::Transacts) => {
-                ask(u64::from_be_bytes(number.as_ref().try_into().map_err(|_| invalid("send eight bytes"))?))
+                ask(u64::from_be_bytes(number.as_ref().try_into().map_err(|_| invalid("send eight bytes"))?) % IGNORED)
             }
             (Trigger::Request(request), Style::EventsOnly) => create(None, request.clone()),
             _ => TriggerPlan::Ignore("the contract creates the tasks".to_owned()),

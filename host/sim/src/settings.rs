@@ -21,7 +21,7 @@ const LIMIT: Duration = Duration::from_secs(90);
 fn next(handle: &AvsHandle, change: impl FnOnce(&mut Settings)) -> Option<Proposal> {
     let (revision, mut settings) = handle.read(|state| Some((state.settings_revision + 1, state.settings.clone()?)))?;
     change(&mut settings);
-    Some(Proposal { revision, settings })
+    Some(Proposal::new(revision, settings))
 }
 
 /// The first operator proposes a change, and the others approve it. Returns its digest, unless a node refuses.
@@ -68,7 +68,7 @@ pub async fn lie(cluster: &Cluster, liar: &Operator, dice: &Dice) {
         tracing::debug!("a false stance: {answer:?}");
     }
     let approvals = nodes.into_iter().map(|node| (node, NodeSignature::default())).collect();
-    let Proposal { revision, settings } = proposal;
+    let Proposal { revision, settings, .. } = proposal;
     let answer = handle.propose(&Command::ClusterSettings { settings: Box::new(settings), revision, approvals }).await;
     tracing::info!("settings with forged signatures: {answer:?}");
 }

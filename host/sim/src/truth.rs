@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use eigenshift_engine::settings::Proposal;
 use eigenshift_env::sim::WALL_START_MS;
+use eigenshift_ledger::queue::Intake;
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Phase, Settings, State, TriggerId};
 use eigenshift_types::{B256, Certificate, NodeId, Outcome, ResponseKey, TaskIndex};
@@ -76,7 +77,7 @@ impl Seen {
             return;
         };
         let is_upgrade = *settings == Settings { ledger_version: before.ledger_version + 1, ..before.clone() };
-        let is_wanted = self.wanted.contains(&Proposal { revision, settings: settings.clone() }.digest());
+        let is_wanted = self.wanted.contains(&Proposal::new(revision, settings.clone()).digest());
         let mut thresholds = settings.quorums.thresholds.iter().zip(&before.quorums.thresholds);
         let rules = [
             (is_upgrade || is_wanted, "settings change only as operators want"),
@@ -102,6 +103,13 @@ impl Truth {
     pub fn digests_of(&self, operator: &str) -> BTreeSet<String> {
         let seen = self.0.lock();
         seen.signed.iter().filter(|((signer, ..), _)| signer == operator).map(|(_, digest)| digest.clone()).collect()
+    }
+
+    /// A successor begins, with a log of its own.
+    pub fn begin_successor(&self) {
+        let mut seen = self.0.lock();
+        seen.applied.clear();
+        seen.checked = 1;
     }
 
     pub fn has_lost_votes(&self, node: NodeId) {
@@ -239,7 +247,14 @@ fn broken_invariant(state: &State, is_attacked: bool) -> Option<&'static str> {
         (is_attacked || state.live_tasks().count() <= settings.max_open_tasks as usize, "too many tasks are open"),
         (ended.len() == state.ended.len(), "a task is twice in the list of ended ones"),
         (ended == closed, "the list of ended tasks is not that of the closed ones"),
-        (ended.len() <= settings.retention as usize, "too many ended tasks are kept"),
+        (ended.len() <= settings.retention as usize + settings.max_waiting(), "too many ended tasks are kept"),
+        (state.queue.marks.len() <= settings.max_marks(), "too many events are marked"),
+        (
+            state.queue.waiting.keys().all(|id| {
+                state.intake(id) == Intake::Deferred || state.task_of(id).is_some() || !state.plans.is_empty()
+            }),
+            "the task of a waiting question is missing",
+        ),
         (unsettled == state.unsettled, "the index of unsettled tasks is wrong"),
         (state.tasks.values().all(|task| state.sets.contains_key(&task.spec.set_digest)), "an operator set is missing"),
     ];

@@ -7,6 +7,7 @@ use eigenshift_env::sim::Dice;
 use eigenshift_ledger::command::{
     Bootstrap, Cause, ComplaintKind, CreateTask, EndTask, Intent, Obstacle, PlanTask, ProposeBundle, Publication,
 };
+use eigenshift_ledger::queue::{Closing, Intake, Position, QuestionId, QueueChange, QueueUpdate};
 use eigenshift_ledger::{Command, Member, Settings, State, Task, TriggerId};
 use eigenshift_types::logic::Trigger;
 use eigenshift_types::{
@@ -119,6 +120,16 @@ generators! {
         let end = EndTask { task: task.spec.index, created_at: task.created_at, outcome, at, approvals: Vec::new() };
         Some(Command::EndTask(Box::new(end)))
     },
+    RetryTask: 3 => |view| {
+        let task = view.state.tasks.get(&view.pick(view.state.queue.waiting.values())?.task?)?;
+        Some(Command::RetryTask { task: task.spec.index, created_at: task.created_at })
+    },
+    UpdateQueue: 8 => update_queue,
+    Abandon: 2 => |view| Some(Command::Abandon(*view.pick(view.state.queue.waiting.keys())?)),
+    SettingsWithDeadline: 1 => |view| {
+        let (settings, revision) = (Box::new(view.settings()?.clone()), view.state.settings_revision + 1);
+        Some(Command::SettingsWithDeadline { settings, deadline_ms: 1000, revision, approvals: Vec::new() })
+    },
 }
 
 impl View<'_> {
@@ -209,7 +220,33 @@ fn bootstrap(view: &View<'_>) -> Option<Command> {
         join: view.state.members.get(&view.node)?.join.clone(),
         bundle_digest: view.hash(),
         start_block: 0,
+        queue: view.state.queue.clone(),
+        publication: None,
     })))
+}
+
+/// Tries to get rid of an open question: closes it, moves the cursor past it, or sets it or an invented one aside.
+fn update_queue(view: &View<'_>) -> Option<Command> {
+    let question = view.pick(view.record.unanswered()).filter(|_| view.leads())?;
+    let id = QuestionId::of_event(&question.event);
+    let defer = |id| QueueChange::Defer { id, time: question.time, reason: INVENTED.to_owned() };
+    let change = match view.dice.below(6) {
+        0 | 1 => QueueChange::Advance(Position::start_of(id.position.block + 1)),
+        2 => defer(id),
+        3 => defer(QuestionId { tx: view.hash(), ..id }),
+        _ => QueueChange::Close {
+            id,
+            why: view.pick([
+                Closing::Answered,
+                Closing::Gone,
+                Closing::Rejected,
+                Closing::Deadline,
+                Closing::Overflow,
+            ])?,
+        },
+    };
+    let update = QueueUpdate { releases: view.state.queue.releases, changes: vec![change] };
+    Some(Command::UpdateQueue { update, approvals: Vec::new() })
 }
 
 /// Takes the public URL of an honest member.
@@ -247,7 +284,8 @@ fn plan_task(view: &View<'_>) -> Option<Command> {
 fn create_task(view: &View<'_>) -> Option<Command> {
     let (state, dice) = (view.state, view.dice);
     let settings = view.settings().filter(|_| view.leads())?;
-    let unused = view.record.unanswered().find(|question| !state.is_used(&question.trigger(view.cluster)));
+    let unused =
+        view.record.unanswered().find(|question| state.intake(&QuestionId::of_event(&question.event)) != Intake::Taken);
     let question =
         unused.filter(|_| !dice.once_in(3)).or_else(|| view.pick(view.record.questions.iter().rev().take(3)))?;
     let mut request = question.request.clone();

@@ -58,7 +58,7 @@ impl Adversary {
             "head" => json!(shifted(self.cluster.chain.heads().borrow().block.number, 1000)),
             "time" => json!(shifted(self.cluster.env.clock.unix_ms(), 3_600_000)),
             "applied" => json!(shifted(avs.read(|state| state.applied), 1000)),
-            "reaches" | "opposes" => json!(manner.is_multiple_of(2)),
+            "reaches" | "opposes" | "rejects" => json!(manner.is_multiple_of(2)),
             "cause" => json!(Trigger::Request(manner.to_be_bytes().into())),
             _ if kind.starts_with("approve") => json!(NodeSignature::default()),
             _ => Value::Null,
@@ -82,6 +82,9 @@ impl Adversary {
             }
             Command::ClusterSettings { settings, revision, approvals } => {
                 ("stance", Value::Null, Claim::Settings { revision: *revision, digest: settings.digest() }, approvals)
+            }
+            Command::UpdateQueue { update, approvals } => {
+                ("approve-queue", json!(update), Claim::Queue(update), approvals)
             }
             Command::EndTask(end) => {
                 let id = (end.task, end.created_at);

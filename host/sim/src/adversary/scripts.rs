@@ -9,7 +9,7 @@ use super::{Mishap, Tactic, Trick};
 use crate::cluster::Attack;
 use crate::questions::Style;
 
-pub const NAMES: [&str; 11] = [
+pub const NAMES: [&str; 13] = [
     "invented-requests",
     "invented-requests-on-version-2",
     "events-twice",
@@ -21,17 +21,20 @@ pub const NAMES: [&str; 11] = [
     "url-change-replayed",
     "tasks-failed",
     "certificates-falsified",
+    "questions-skipped",
+    "questions-planned",
 ];
 
 /// Returns the cluster and the attacks of a script.
 pub fn find(name: &str) -> Option<(Attack, Vec<Tactic>)> {
     let (name, version) = name.strip_suffix("-on-version-2").map_or((name, 4), |name| (name, 2));
     let cluster = Attack {
-        style: Style::Ignores,
         version,
         rotation: Some((Mode::Assignment, Policy::AfterTask)),
         is_scripted: true,
         has_honest_leader: true,
+        is_honest: false,
+        ..Attack::honest(Style::Ignores)
     };
     let sticky = Attack { rotation: Some((Mode::Leadership, Policy::Sticky)), ..cluster };
     let follower = |commands: &[&'static str]| Tactic {
@@ -54,6 +57,8 @@ pub fn find(name: &str) -> Option<(Attack, Vec<Tactic>)> {
         "url-change-replayed" => (cluster, Tactic { mishap: Some(Mishap::NewUrls), ..follower(&["AddOperator"]) }),
         "tasks-failed" => (cluster, follower(&["Close", "EndTask"])),
         "certificates-falsified" => (cluster, follower(&["Certificate"])),
+        "questions-skipped" => (sticky, leader(&["UpdateQueue"])),
+        "questions-planned" => (sticky, leader(&["PlanTask", "ClosePlan"])),
         _ => return None,
     };
     Some((Attack { has_honest_leader: !tactic.leads, ..cluster }, vec![tactic]))

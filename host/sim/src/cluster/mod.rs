@@ -51,7 +51,7 @@ pub enum Kind {
     Rotating(Mode),
     /// Like [`Kind::Drawn`], on a chain whose blocks become final late. Each node runs a second AVS, with the same account.
     Shared,
-    /// All operators vote, and some of them are malicious. The AVS is that of `questions`.
+    /// All operators vote. Some are malicious, or there are outages. The AVS is that of `questions`.
     Attacked(Attack),
 }
 
@@ -65,6 +65,13 @@ pub struct Attack {
     pub is_scripted: bool,
     /// Whether one malicious member follows an honest leader all along. Then no question's task expires.
     pub has_honest_leader: bool,
+    /// Whether there are no malicious members, only outages.
+    pub is_honest: bool,
+    pub observes: bool,
+    /// It also sets how many questions may wait.
+    pub retention: u32,
+    /// None: the default.
+    pub deadline: Option<Duration>,
 }
 
 impl Attack {
@@ -72,7 +79,21 @@ impl Attack {
     pub fn draw(dice: &Dice) -> Self {
         let style = Style::ALL.get(dice.below(4) as usize).copied().unwrap_or(Style::Ignores);
         let version = [2, 3].get(dice.below(8) as usize).copied().unwrap_or(4);
-        Self { style, version, rotation: None, is_scripted: false, has_honest_leader: false }
+        Self { version, is_honest: false, ..Self::honest(style) }
+    }
+
+    pub const fn honest(style: Style) -> Self {
+        Self {
+            style,
+            version: 4,
+            rotation: None,
+            is_scripted: false,
+            has_honest_leader: false,
+            is_honest: true,
+            observes: false,
+            retention: 1024,
+            deadline: None,
+        }
     }
 
     fn settings(self, registry: Address, publisher: Address, dice: &Dice) -> Settings {
@@ -86,7 +107,8 @@ impl Attack {
             rotation: RotationSettings { policy, mode, order: order.unwrap_or(Rotate::RoundRobin) },
             max_open_tasks: if mode == Mode::Assignment { 8 } else { 1 },
             max_voters: 7,
-            expiry: if dice.once_in(4) { Expiry::Blocks(60) } else { Expiry::Ms(60_000) },
+            retention: self.retention,
+            expiry: if dice.once_in(4) && !self.is_honest { Expiry::Blocks(60) } else { Expiry::Ms(60_000) },
             ..drawn
         }
     }
@@ -112,6 +134,7 @@ pub struct Cluster {
     kind: Kind,
     pub attack: Option<Attack>,
     pub digests: Digests,
+    pub web_service: Arc<Mutex<questions::Service>>,
     observes: bool,
     pub settings: Settings,
     pub operators: Vec<Operator>,
@@ -291,6 +314,7 @@ impl Cluster {
             kind,
             attack,
             digests: Digests::default(),
+            web_service: Arc::default(),
             observes,
             settings,
             operators,

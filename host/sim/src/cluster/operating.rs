@@ -14,16 +14,18 @@ use eigenshift_env::Env;
 use eigenshift_ledger::Settings;
 use eigenshift_node::local::loopback;
 use eigenshift_node::statement::Draft;
-use eigenshift_node::{AvsOptions, AvsSetup, Entrance, Logic, Node, NodeError, NodeOptions, Snapshots, Source};
+use eigenshift_node::{
+    AvsOptions, AvsSetup, Deadline, Entrance, Logic, Node, NodeError, NodeOptions, RecoverRequest, Snapshots, Source,
+};
 use eigenshift_types::{AvsId, SignedJoin};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::{Attack, Cluster, DATA, Operator, Order};
+use super::{Attack, Cluster, DATA, Operator, Order, until};
 use crate::logic::{Oracle, Versions, version};
 use crate::questions::{Answerer, Style};
-use crate::report::fail;
+use crate::report::{fail, untested};
 use crate::truth::{SETTINGS_PAUSE, Truth};
 
 impl Cluster {
@@ -57,9 +59,17 @@ impl Cluster {
         let oracle = self.oracle(operator, env, &chain);
         let others = Arc::new(Versions { oracle: oracle.clone() });
         let logic = match self.attack {
-            Some(Attack { style, .. }) => {
+            Some(Attack { style, observes, .. }) => {
                 let (contract, digests) = (self.service.service_manager, Arc::clone(&self.digests));
-                Logic::Native(Arc::new(Answerer { style, contract, chain: Arc::clone(&chain), digests }))
+                Logic::Native(Arc::new(Answerer {
+                    style,
+                    contract,
+                    chain: Arc::clone(&chain),
+                    digests,
+                    observes,
+                    service: Arc::clone(&self.web_service),
+                    delays: Default::default(),
+                }))
             }
             None => Logic::NativeVersions { first: Arc::new(oracle), others },
         };
@@ -88,6 +98,9 @@ impl Cluster {
         setup.cluster_id = *operator.cluster_id.lock();
         setup.events_only = self.attack.is_some_and(|attack| attack.style == Style::EventsOnly);
         setup.settings_pause = SETTINGS_PAUSE;
+        if let Some(deadline) = self.attack.and_then(|attack| attack.deadline) {
+            setup.deadline = Deadline::After(deadline);
+        }
         if operator.is_keyless.load(Ordering::Relaxed) {
             let account = Arc::new(Elsewhere(operator.keys.wallet.address()));
             // The contract takes transactions from operators only.
@@ -188,7 +201,7 @@ impl Cluster {
                 ended.retire().await;
                 ended.shutdown().await;
             };
-            let is_dead = matches!(order, Order::Crash | Order::Kill | Order::Lose(_))
+            let is_dead = matches!(order, Order::Crash | Order::Kill | Order::Lose(_) | Order::Wipe)
                 || tokio::select! {
                     biased;
                     _ = off.wait_for(|off| *off) => true,
@@ -206,6 +219,7 @@ impl Cluster {
                     member.into_iter().for_each(|node| self.truth.has_lost_votes(node));
                     folders.iter().for_each(|folder| operator.disk().lose(Path::new(folder)));
                 }
+                Order::Wipe => operator.disk().lose(Path::new(DATA)),
                 Order::Move => *operator.raft_port.lock() += 2,
                 Order::BackUp => *operator.backup.lock() = operator.disk().files(),
                 Order::Restore { file } => operator.restore(file),
@@ -234,15 +248,28 @@ impl Cluster {
                 if why.code == "removed" || self.refuse_old_file(operator) {
                     return;
                 }
-            } else if operator.handle().is_none()
-                && let Some(handle) = node.running(&self.service.avs)
+            } else if let Some(handle) = node.running(&self.service.avs)
+                && operator.handle().is_none_or(|known| known.identity() != handle.identity())
             {
+                observing.abort_all();
                 self.truth.runs(handle.identity().node);
                 *operator.running.lock() = Some(handle.clone());
                 observing.spawn(observe(self.truth.clone(), handle, self.env.clone()));
             }
             sleep(Duration::from_millis(500)).await;
         }
+    }
+
+    /// The operator runs `eigenshift cluster recover`, and waits until its node is in the successor.
+    pub async fn recover(&self, operator: &Operator, request: RecoverRequest) {
+        let Some(node) = operator.node.lock().clone() else { untested("a survivor runs") };
+        let epoch = match node.recover(self.avs_setup(operator, &operator.env()), request).await {
+            Ok(recovering) => recovering.epoch,
+            Err(error) => fail("survivors can recover", format_args!("operator {}: {error}", operator.number)),
+        };
+        let is_outside =
+            || operator.handle().is_none_or(|avs| avs.identity().epoch != epoch).then(|| format!("{:?}", node.list()));
+        until("survivors can recover", Duration::from_secs(60), is_outside).await;
     }
 
     /// Takes the newer file again, if one was restored. Returns false if none was.

@@ -39,6 +39,8 @@ pub enum Order {
     Leave,
     /// The power fails. When it comes back, these folders are gone.
     Lose(&'static [&'static str]),
+    /// The power fails, and the disk is gone, however many voters are left.
+    Wipe,
     /// The operator stops the process properly, makes a backup, and starts it again.
     BackUp,
     /// The operator stops the process properly, takes one file from the last backup, and starts it again. If the node refuses the

@@ -1,0 +1,235 @@
+//! Floods, empty accounts, long outages and lost majorities, without malicious members. The [`Judge`] checks at the contract that each
+//! question gets exactly one answer.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use eigenshift_env::sim::Dice;
+use eigenshift_ledger::settings::{Mode, Policy};
+use eigenshift_node::RecoverRequest;
+use tokio::time::{Instant, sleep};
+
+use crate::cluster::{Attack, Cluster, Operator, Order, until};
+use crate::endpoint::Health;
+use crate::judge::Judge;
+use crate::questions::{IGNORED, INVALID, STUCK, Service, Style, TRAPS};
+use crate::report::{fail, untested};
+use crate::storm::{any, isolate, seconds};
+
+/// Events in one reply of an endpoint, unless they are in one block.
+const MAX_LOGS: usize = 24;
+const MINUTE: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy, Debug)]
+pub enum Outage {
+    /// So many questions in a few blocks, among more events that the logic ignores.
+    Flood(u32),
+    EmptyAccounts(Duration),
+    /// The web service that the logic needs.
+    ServiceDown(Service, Duration),
+    /// No operator reaches another one. Then their endpoints lack the states of that time for a while.
+    ClusterDown(Duration),
+    /// So many questions on which the logic traps, and one that it calls invalid.
+    BadQuestions(u32),
+    /// One question fails for so long, while others are answered.
+    Stuck(Duration),
+    /// So many operators lose their disks.
+    LostMajority(usize),
+}
+
+pub const NAMES: [&str; 8] = [
+    "flood",
+    "empty-accounts",
+    "service-down",
+    "past-the-deadline",
+    "old-states",
+    "questions-that-trap",
+    "one-question-stuck",
+    "lost-majority",
+];
+
+/// Returns the cluster and the outage of a scenario.
+pub fn find(name: &str) -> Option<(Attack, Vec<Outage>)> {
+    let usual = Attack {
+        rotation: Some((Mode::Assignment, Policy::AfterTask)),
+        is_scripted: true,
+        ..Attack::honest(Style::Ignores)
+    };
+    let (cluster, outage) = match name {
+        "flood" => (usual, Outage::Flood(40)),
+        "empty-accounts" => (usual, Outage::EmptyAccounts(Duration::from_secs(100))),
+        "service-down" => (Attack { observes: true, ..usual }, Outage::ServiceDown(Service::Busy, 2 * MINUTE)),
+        "past-the-deadline" => {
+            (Attack { deadline: Some(MINUTE), ..usual }, Outage::ServiceDown(Service::Down, 4 * MINUTE))
+        }
+        "old-states" => (usual, Outage::ClusterDown(3 * MINUTE)),
+        "questions-that-trap" => (usual, Outage::BadQuestions(14)),
+        "one-question-stuck" => (Attack { observes: true, retention: 4, ..usual }, Outage::Stuck(6 * MINUTE)),
+        "lost-majority" => (Attack { style: Style::ClusterNumbered, ..usual }, Outage::LostMajority(3)),
+        _ => return None,
+    };
+    Some((cluster, vec![outage]))
+}
+
+/// Draws a cluster and its outages.
+pub fn draw(dice: &Dice) -> (Attack, Vec<Outage>) {
+    let style = Style::ALL.get(dice.below(4) as usize).copied().unwrap_or(Style::Ignores);
+    let cluster = Attack {
+        observes: dice.once_in(3),
+        retention: if dice.once_in(2) { 8 } else { 1024 },
+        deadline: dice.once_in(6).then_some(2 * MINUTE),
+        ..Attack::honest(style)
+    };
+    let long = || dice.between(MINUTE, 3 * MINUTE);
+    // Survivors refuse a question that they have signed under the predecessor's index, so the others must reach the threshold.
+    let lost = if style == Style::ClusterNumbered || dice.once_in(2) { 3 } else { 2 };
+    let outage = |kind: u64| match kind {
+        0 | 1 => Outage::Flood(10 + u32::try_from(dice.below(25)).unwrap_or_default()),
+        2 => Outage::EmptyAccounts(long()),
+        3 => Outage::ServiceDown(if dice.once_in(2) { Service::Down } else { Service::Busy }, long()),
+        4 => Outage::ClusterDown(long()),
+        5 => Outage::BadQuestions(1 + u32::try_from(dice.below(2)).unwrap_or_default()),
+        6 => Outage::Stuck(long()),
+        _ => Outage::LostMajority(lost),
+    };
+    // A second lost majority would leave nobody with a guard.
+    (cluster, [outage(dice.below(9))].into_iter().chain(dice.once_in(2).then(|| outage(dice.below(7)))).collect())
+}
+
+/// Plays the outages. Returns a summary.
+pub async fn run(cluster: &Arc<Cluster>, dice: &Dice, outages: &[Outage]) -> String {
+    cluster.operators.iter().for_each(|operator| operator.endpoint.limit_logs(MAX_LOGS));
+    let judge = Judge::start(cluster, &[], dice).await;
+    judge.until_all_vote().await;
+    let is_scripted = cluster.attack.is_some_and(|attack| attack.is_scripted);
+    for outage in outages {
+        tracing::info!("{outage:?}");
+        let has_mishap = !is_scripted && !matches!(outage, Outage::LostMajority(_) | Outage::ClusterDown(_));
+        futures::future::join(play(cluster, &judge, dice, *outage), mishap(cluster, dice, has_mishap)).await;
+        sleep(seconds(dice, 20)).await;
+    }
+    judge.finish().await
+}
+
+async fn mishap(cluster: &Cluster, dice: &Dice, happens: bool) {
+    let Some(victim) = any(cluster, dice).filter(|_| happens) else { return };
+    sleep(seconds(dice, 20)).await;
+    match dice.below(6) {
+        0 => victim.order(Order::Crash),
+        1 => victim.order(Order::Restart),
+        2 => {
+            isolate(cluster, victim.number, 0, true);
+            sleep(seconds(dice, 15)).await;
+            isolate(cluster, victim.number, 0, false);
+        }
+        // With this contract's digest, only finality keeps a signature from fitting the next question with the same index.
+        3 if cluster.settings.confirmations.is_none() => drop(cluster.chain.reorganise(3).await),
+        _ => {}
+    }
+}
+
+fn set_endpoints(cluster: &Cluster, health: Health) {
+    cluster.operators.iter().for_each(|operator| operator.endpoint.set(health));
+}
+
+async fn play(cluster: &Arc<Cluster>, judge: &Judge, dice: &Dice, outage: Outage) {
+    let is_scripted = cluster.attack.is_some_and(|attack| attack.is_scripted);
+    match outage {
+        Outage::Flood(count) => {
+            judge.ask(IGNORED, 2 * count).await;
+            for _ in 0..2 {
+                judge.ask(0, count / 2).await;
+            }
+        }
+        Outage::EmptyAccounts(length) => {
+            set_endpoints(cluster, Health::NoGas);
+            judge.ask(0, 3).await;
+            sleep(length).await;
+            set_endpoints(cluster, Health::Good);
+        }
+        Outage::ServiceDown(service, length) => {
+            *cluster.web_service.lock() = service;
+            judge.ask(0, 2).await;
+            sleep(length).await;
+            *cluster.web_service.lock() = Service::Up;
+        }
+        Outage::ClusterDown(length) => {
+            let cut = |cut| cluster.operators.iter().for_each(|operator| isolate(cluster, operator.number, 0, cut));
+            cut(true);
+            judge.ask(0, 2).await;
+            sleep(length).await;
+            set_endpoints(cluster, Health::Pruned);
+            cut(false);
+            sleep(MINUTE).await;
+            let is_silent =
+                |operator: &Operator| operator.avs().warnings().iter().all(|warning| !warning.contains("archive"));
+            if is_scripted && cluster.operators.iter().any(is_silent) {
+                fail("each member asks for an archive endpoint", format_args!("one does not"));
+            }
+            set_endpoints(cluster, Health::Good);
+        }
+        Outage::BadQuestions(count) => {
+            judge.ask(TRAPS, count).await;
+            judge.ask(INVALID, 1).await;
+            if is_scripted {
+                // Each has had its first attempt by then.
+                sleep(Duration::from_secs(130)).await;
+                for _ in 0..8 {
+                    starves_nobody(judge).await;
+                }
+            }
+        }
+        Outage::Stuck(length) => {
+            *cluster.web_service.lock() = Service::Stuck;
+            judge.ask(STUCK, 1).await;
+            sleep(length).await;
+            *cluster.web_service.lock() = Service::Up;
+        }
+        Outage::LostMajority(lost) => lose_majority(cluster, judge, dice, lost).await,
+    }
+}
+
+async fn starves_nobody(judge: &Judge) {
+    let start = Instant::now();
+    let number = judge.ask(0, 1).await;
+    let is_open = || {
+        let record = judge.record();
+        let is_asked = record.questions.iter().any(|question| question.request.number == number);
+        (!is_asked || record.unanswered().any(|question| question.request.number == number)).then(String::new)
+    };
+    until("questions that keep failing starve no others", Duration::from_secs(25), is_open).await;
+    sleep(Duration::from_secs(15).saturating_sub(start.elapsed())).await;
+}
+
+/// Some operators lose their disks while questions are open. One survivor may have missed the last answers.
+async fn lose_majority(cluster: &Arc<Cluster>, judge: &Judge, dice: &Dice, lost: usize) {
+    let mut operators: Vec<&Operator> = cluster.operators.iter().collect();
+    operators.rotate_left(dice.below(4) as usize);
+    let (victims, survivors) = operators.split_at(lost);
+    let Some(lagging) = survivors.first().map(|survivor| survivor.number) else { untested("somebody survives") };
+    isolate(cluster, lagging, 0, cluster.attack.is_some_and(|attack| attack.is_scripted) || dice.once_in(2));
+    judge.ask(0, 2).await;
+    sleep(Duration::from_secs(15)).await;
+    // These are signed, but not submitted.
+    set_endpoints(cluster, Health::NoGas);
+    judge.ask(0, 2).await;
+    sleep(seconds(dice, 10)).await;
+    victims.iter().for_each(|victim| victim.order(Order::Wipe));
+    judge.note_loss(victims.iter().map(|victim| victim.number));
+    sleep(Duration::from_secs(4)).await;
+    isolate(cluster, lagging, 0, false);
+    set_endpoints(cluster, Health::Good);
+    judge.ask(0, 2).await;
+    sleep(Duration::from_secs(15)).await;
+
+    let Some(founder) = survivors.iter().max_by_key(|survivor| survivor.avs().read(|state| state.applied)) else {
+        return;
+    };
+    let url = founder.node.lock().as_ref().map(|node| node.http_url().to_owned());
+    cluster.truth.begin_successor();
+    cluster.recover(founder, RecoverRequest::default()).await;
+    for survivor in survivors.iter().filter(|survivor| survivor.number != founder.number) {
+        cluster.recover(survivor, RecoverRequest { join: url.clone(), ..RecoverRequest::default() }).await;
+    }
+    judge.until_all_vote().await;
+}
