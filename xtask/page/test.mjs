@@ -84,7 +84,7 @@ async function reasons(browser, url) {
   await Promise.all([task, failed].map(({ page }) => page.close()));
 }
 
-/** What the page says about times, releases, proposals, observations and the plugin's last change. */
+/** What the page says about times, releases, proposals, questions, observations and the plugin's last change. */
 async function changes(browser, url) {
   const path = "/v1/avs/price-oracle";
   const real = async (what) => (await fetch(`${url}${path}/${what}`)).json();
@@ -92,6 +92,8 @@ async function changes(browser, url) {
   status.bundles.active_why = "its publisher went back to it";
   status.members[0].release = "9.8.7";
   status.proposed_settings = [{ digest: "0x44", changes: ["thresholds: 67 -> 75"], approved_by: [1, 3], voters_missing: 1 }];
+  const oldest = [{ id: "120:3", task: null, age_seconds: 600, attempts: 2, reason: "<b>no price</b>" }];
+  status.questions = { open: 5, waiting: 3, oldest_age_seconds: 600, reason: "no ether", oldest, unreadable_block: 120 };
   const took = (index, ms) => ({ ...task, index, times: { certified_ms: ms / 4, sent_ms: ms / 2, ended_ms: ms } });
   const { page, says } = await pretend(browser, url, {
     [`${path}/status`]: status,
@@ -105,6 +107,10 @@ async function changes(browser, url) {
   await says("thresholds: 67 -> 75");
   await says("Approved by node 1, 3. It needs 1 more voter.");
   await says("eigenshift cluster approve 0x44");
+  await says("5 open questions. The oldest is 10 min old: no ether");
+  await says("120:3 (no task), 10 min old, 2 failed attempts: <b>no price</b>");
+  await says("lists 2 more waiting questions.");
+  await says("the state of block 120: add an archive endpoint");
   const width = (steps) => steps.reduce((sum, step) => sum + step.getBoundingClientRect().width, 0);
   const bar = (index) => page.$$eval(`li[data-task="${index}"] .bar span`, width);
   const ratio = (await bar(7)) / (await bar(6));

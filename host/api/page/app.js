@@ -188,6 +188,29 @@ function Proposals({ proposals }) {
   </section>`;
 }
 
+function Questions({ questions }) {
+  const { open, oldest_age_seconds, reason, oldest, unreadable_block } = questions;
+  const waiting = oldest.filter(({ attempts }) => attempts > 0);
+  const more = questions.waiting - waiting.length;
+  return html`<section class="questions">
+    <h2>Questions</h2>
+    <p class="summary">
+      ${`${plural(open, "open question")}.`}
+      ${reason !== null && ` The oldest is ${seconds(1000 * oldest_age_seconds)} old: ${reason}`}
+    </p>
+    ${unreadable_block !== null && html`<p class="bad">
+      ${`No endpoint of this node has the state of block ${unreadable_block}: add an archive endpoint to `}<code>rpc</code>.
+    </p>`}
+    ${waiting.map(
+      ({ id, task, age_seconds, attempts, reason }) => html`<p key=${id}>
+        <code>${id}</code>
+        ${` (${task === null ? "no task" : `task ${task}`}), ${seconds(1000 * age_seconds)} old, ${plural(attempts, "failed attempt")}: ${reason}`}
+      </p>`,
+    )}
+    ${more > 0 && html`<p class="quiet"><code>eigenshift task questions</code>${` lists ${plural(more, "more waiting question")}.`}</p>`}
+  </section>`;
+}
+
 class App extends Component {
   state = { asked: false, avs: null, avss: [], status: null, tasks: [], problems: [], error: null, open: null, detail: null };
 
@@ -276,6 +299,7 @@ class App extends Component {
       </nav>
       <${Members} status=${status} />
       ${status.proposed_settings.length > 0 && html`<${Proposals} proposals=${status.proposed_settings} />`}
+      ${status.questions?.open > 0 && html`<${Questions} questions=${status.questions} />`}
       <section>
         <h2>Tasks</h2>
         <p class="summary quiet legend">
