@@ -166,3 +166,53 @@ tests:
             exp_annotations:
               summary: "The disk of a has less than 5 GB left"
               description: "Make room. Without it, the node stops."
+  - interval: 1m
+    input_series:
+      - series: 'eigenshift_questions_oldest_age_seconds{avs="x",instance="a"}'
+        values: 0+60x40
+    alert_rule_test:
+      - eval_time: 25m
+        alertname: EigenShiftQuestionOld
+      - eval_time: 35m
+        alertname: EigenShiftQuestionOld
+        exp_alerts:
+          - exp_labels: {avs: "x"}
+            exp_annotations:
+              summary: "A question of x has been open for more than 30 minutes"
+              description: "`eigenshift status` says why. Usually operators are down, their accounts are empty, or they need an archive endpoint. After the fix, `eigenshift task retry` skips the backoff."
+  - interval: 1m
+    input_series:
+      - series: 'eigenshift_questions_closed_total{avs="x",instance="a",reason="answered"}'
+        values: 0+1x11
+      - series: 'eigenshift_questions_closed_total{avs="x",instance="a",reason="gone"}'
+        values: 0+1x11
+      - series: 'eigenshift_questions_closed_total{avs="x",instance="a",reason="rejected"}'
+        values: 0x5 1x5
+      - series: 'eigenshift_questions_closed_total{avs="x",instance="a",reason="deadline"}'
+        values: 0x5 1x5
+      - series: 'eigenshift_questions_closed_total{avs="x",instance="a",reason="abandoned"}'
+        values: 0x5 1x5
+      - series: 'eigenshift_questions_closed_total{avs="x",instance="a",reason="overflow"}'
+        values: 0x5 1x5
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: EigenShiftQuestionsGivenUp
+      - eval_time: 8m
+        alertname: EigenShiftQuestionsGivenUp
+        exp_alerts:
+          - exp_labels: {avs: "x", reason: "rejected"}
+            exp_annotations:
+              summary: "Questions of x were given up: rejected"
+              description: "`eigenshift task questions` lists them. Their users must ask again. For `rejected`, look at the plugin's log; for `deadline` and `overflow`, `eigenshift status` says why attempts fail."
+          - exp_labels: {avs: "x", reason: "deadline"}
+            exp_annotations:
+              summary: "Questions of x were given up: deadline"
+              description: "`eigenshift task questions` lists them. Their users must ask again. For `rejected`, look at the plugin's log; for `deadline` and `overflow`, `eigenshift status` says why attempts fail."
+          - exp_labels: {avs: "x", reason: "abandoned"}
+            exp_annotations:
+              summary: "Questions of x were given up: abandoned"
+              description: "`eigenshift task questions` lists them. Their users must ask again. For `rejected`, look at the plugin's log; for `deadline` and `overflow`, `eigenshift status` says why attempts fail."
+          - exp_labels: {avs: "x", reason: "overflow"}
+            exp_annotations:
+              summary: "Questions of x were given up: overflow"
+              description: "`eigenshift task questions` lists them. Their users must ask again. For `rejected`, look at the plugin's log; for `deadline` and `overflow`, `eigenshift status` says why attempts fail."

@@ -24,6 +24,17 @@ groups:
         annotations:
           summary: "Tasks of {{ $labels.avs }} ended without an answer"
           description: "`eigenshift status` says for each operator why it has no answer."
+      - alert: EigenShiftQuestionOld
+        expr: max by (avs) (eigenshift_questions_oldest_age_seconds) > 1800
+        for: 1m
+        annotations:
+          summary: "A question of {{ $labels.avs }} has been open for more than 30 minutes"
+          description: "`eigenshift status` says why. Usually operators are down, their accounts are empty, or they need an archive endpoint. After the fix, `eigenshift task retry` skips the backoff."
+      - alert: EigenShiftQuestionsGivenUp
+        expr: sum by (avs, reason) (increase(eigenshift_questions_closed_total{reason=~"rejected|deadline|abandoned|overflow"}[15m])) > 0
+        annotations:
+          summary: "Questions of {{ $labels.avs }} were given up: {{ $labels.reason }}"
+          description: "`eigenshift task questions` lists them. Their users must ask again. For `rejected`, look at the plugin's log; for `deadline` and `overflow`, `eigenshift status` says why attempts fail."
       - alert: EigenShiftSignatureMissed
         expr: |
           sum by (avs, instance) (increase(eigenshift_own_responses_total{result="missed"}[1h]))
