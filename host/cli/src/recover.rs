@@ -67,7 +67,7 @@ pub async fn run(args: RecoverArgs) -> Result<(), CliError> {
 
 fn print_open(OpenAtLoss { are_answered, count, oldest }: &OpenAtLoss) {
     let fate = if *are_answered {
-        "The successor answers them, unless the contract has an answer. An operator that has lost its signing guard may sign one again"
+        "The successor answers them, unless the contract has an answer or their deadline has passed. An operator that has lost its signing guard may sign one again"
     } else {
         "The plugin cannot say which are answered, so the successor skips them"
     };

@@ -38,8 +38,8 @@ pub trait TaskSubmission: Avs {
         chain: &Chain,
     ) -> Result<Decision, SubmissionError>;
 
-    /// Whether the contract already has a result for the task. The aggregator asks before it sends another transaction
-    /// in place of one that failed.
+    /// Whether the contract already has a result for the task. The host asks before it creates or signs the task of an
+    /// event, and before it sends another transaction in place of one that failed.
     fn is_answered(task: &Task<Self::Request>, block: &BlockId, chain: &Chain) -> Result<bool, SubmissionError>;
 }
 

@@ -236,7 +236,6 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         responder: Arc::new(responder),
         certifier: Arc::new(certifier),
         submitter: Arc::new(Submitter { desk: desk.clone(), outbox: outbox.clone(), new_certificates, answers }),
-        audit: audit.clone(),
         times: handle.times.clone(),
         reorgs: replaced.clone(),
     });

@@ -70,7 +70,11 @@ pub(crate) async fn is_answered_before(
         reference_block: block,
         reference_time: block_time(desk, block).await.map_err(CallError::Unavailable)?,
     };
-    is_answered(logic, &task, at).await
+    if !is_answered(logic, &task, at).await? {
+        return Ok(false);
+    }
+    // If the cluster numbers the tasks, the contract may have an answer to another question under the next index.
+    Ok(new.index.is_some() || is_answered(logic, &logic::Task { index: u32::MAX, ..task }, at).await?)
 }
 
 /// Whether the contract has an answer to a task after the block `at`. A plugin that cannot tell holds up no task.

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use eigenshift_chain::LogFilter;
 use eigenshift_consensus::AskError;
-use eigenshift_ledger::state::first_index;
+use eigenshift_ledger::state::{TaskId, first_index};
 use eigenshift_ledger::{State, Task, TriggerId};
 use eigenshift_types::logic::{CallError, NewTask, Trigger, TriggerPlan};
 use eigenshift_types::{B256, BlockRef, Bytes, NodeId, TaskSpec, frame, keccak256};
@@ -30,6 +30,8 @@ const PREDECESSORS_INDEX: &str = "the task's index belongs to a predecessor of t
 pub(super) const EARLY: u64 = 60_000;
 /// Tasks whose trigger their creator remembers.
 const MAX_CAUSES: usize = 256;
+/// Tasks of events for which a node remembers that it has confirmed them.
+const MAX_CONFIRMED: usize = 1024;
 /// How far back a node looks for an event of the plugin: in blocks on the chain, and in tasks in the ledger.
 const EVENT_BLOCKS: u64 = 500;
 const EVENT_SAMPLES: usize = 4;
@@ -75,6 +77,7 @@ pub(crate) struct Origins {
     /// Number of a block that this node has seen finalized.
     finalized: AtomicU64,
     numbering: Mutex<Option<Numbering>>,
+    confirmed: Mutex<VecDeque<TaskId>>,
 }
 
 type Plan = Result<TriggerPlan, CallError>;
@@ -89,7 +92,14 @@ async fn plan(source: &dyn TaskSource, block: BlockRef, trigger: &Trigger) -> Re
 
 impl Origins {
     pub fn new(desk: Arc<Desk>, health: Arc<Health>, causes: Arc<Causes>) -> Self {
-        Self { desk, health, causes, finalized: AtomicU64::new(0), numbering: Mutex::default() }
+        Self {
+            desk,
+            health,
+            causes,
+            finalized: AtomicU64::new(0),
+            numbering: Mutex::default(),
+            confirmed: Mutex::default(),
+        }
     }
 
     /// `creator` is the member that led when the task reached this node.
@@ -136,12 +146,25 @@ impl Origins {
         if !self.is_deep_enough(block.number).await? {
             return Err(NoResponse::Unconfirmed("the task's event is not confirmed yet".to_owned()));
         }
-        let own = task_of_event(desk, &task.trigger, block, logic).await?;
-        match own.filter(|new| self.is_same(new, &task.spec)) {
-            Some(new) if new.index.is_some() || self.is_own_index(task) => Ok(()),
-            Some(_) => Err(NoResponse::invalid(PREDECESSORS_INDEX)),
-            None => Err(NoResponse::invalid(OTHER_TASK)),
+        self.check_request(task, logic).await
+    }
+
+    /// Whether this node has found that a task is the one of its event.
+    pub(super) fn has_confirmed(&self, task: &Task) -> bool {
+        self.confirmed.lock().contains(&task.id())
+    }
+
+    /// Checks that the plugin makes this task of the task's event.
+    pub(super) async fn check_request(&self, task: &Task, logic: &dyn Callbacks) -> Result<(), NoResponse> {
+        let own = task_of_event(&self.desk, &task.trigger, task.spec.reference_block, logic).await?;
+        let new = own.filter(|new| self.is_same(new, &task.spec)).ok_or_else(|| NoResponse::invalid(OTHER_TASK))?;
+        if new.index.is_none() && !self.is_own_index(task) {
+            return Err(NoResponse::invalid(PREDECESSORS_INDEX));
         }
+        let mut confirmed = self.confirmed.lock();
+        confirmed.truncate(MAX_CONFIRMED - 1);
+        confirmed.push_front(task.id());
+        Ok(())
     }
 
     /// Whether a block number has the cluster's confirmations. Asks the endpoint only if what this node knows is not enough.

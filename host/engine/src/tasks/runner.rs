@@ -5,7 +5,6 @@ use std::sync::Arc;
 use futures::FutureExt;
 use tokio::sync::watch;
 
-use super::audit::Audit;
 use super::certify::Certifier;
 use super::duties::{self, Duties, Local};
 use super::outcomes::Outcomes;
@@ -22,7 +21,6 @@ pub(crate) struct Runner {
     pub responder: Arc<Responder>,
     pub certifier: Arc<Certifier>,
     pub submitter: Arc<Submitter>,
-    pub audit: Arc<Audit>,
     pub times: Arc<Times>,
     /// Changes with each reorganisation of the chain.
     pub reorgs: watch::Sender<()>,
@@ -37,7 +35,7 @@ impl Runner {
         let mut catching_up = desk.catch_up().boxed();
         let (mut answering, mut aggregating, mut submitting, mut following) =
             (Workers::default(), Workers::default(), Workers::default(), Workers::default());
-        let mut verifier = Verifier::new(desk, &self.audit);
+        let mut verifier = Verifier::new(responder);
         // None until this node has caught up: it reports no task that ended while it was away.
         let mut outcomes: Option<Outcomes> = None;
         loop {

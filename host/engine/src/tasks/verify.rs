@@ -11,7 +11,7 @@ use std::sync::Arc;
 use eigenshift_ledger::command::{Command, ComplaintKind};
 use eigenshift_ledger::rotation::Choice;
 use eigenshift_ledger::state::TaskId;
-use eigenshift_ledger::{Phase, State, Task};
+use eigenshift_ledger::{Phase, State, Task, TriggerId};
 use eigenshift_types::logic::{AggregateKey, Blame, CallError, ProcessError};
 use eigenshift_types::{
     B256, BlockRef, Certificate, NodeId, OperatorSet, Outcome, ResponseKey, TaskSpec, signed_digest,
@@ -19,10 +19,11 @@ use eigenshift_types::{
 use parking_lot::Mutex;
 
 use super::audit::Audit;
-use super::check::check_operator_set;
+use super::check::{NoResponse, check_operator_set};
 use super::complaints::complain;
+use super::respond::Responder;
 use crate::blocks::{MOST_BEHIND, final_number};
-use crate::desk::Desk;
+use crate::desk::{Backoff, Desk};
 use crate::leader::rotation;
 use crate::ledger::LedgerClient;
 use crate::logic::signer::Rehearsal;
@@ -41,9 +42,11 @@ enum Subject {
     Receipt { tx: B256, block: BlockRef, assignment_epoch: u64 },
 }
 
-/// What needs no check any more. Everything that is in the ledger at the start counts as checked.
+/// What needs no check any more. Everything that is in the ledger at the start counts as checked, until a member complains about it.
 struct Checked {
     subjects: BTreeSet<(TaskId, Subject)>,
+    /// The tasks from before the start.
+    assumed: BTreeSet<TaskId>,
     /// Value of `State::ends` at the last call of `new_tasks`.
     ends: u64,
     /// Prune `subjects` when it has this many entries: twice as many as after the last pruning, plus [`ROOM`].
@@ -60,13 +63,20 @@ impl Checked {
     fn all_of(state: &State) -> Self {
         let subjects = state.tasks.values().flat_map(subjects).collect();
         let seed = state.rotation.choice.as_ref().map(|choice| choice.seed);
-        Self { subjects, ends: state.ends, prune_at: 0, seed, digest_index: 0 }
+        let assumed = state.tasks.values().map(Task::id).collect();
+        Self { subjects, assumed, ends: state.ends, prune_at: 0, seed, digest_index: 0 }
     }
 
     /// Returns the tasks that have something new to check.
     fn new_tasks(&mut self, state: &State) -> Vec<Task> {
         let ended = state.ended_since(std::mem::replace(&mut self.ends, state.ends));
-        let changed = state.unsettled_tasks().chain(ended);
+        // The complaint of a voter that was restarting may be the one that the majority lacks.
+        let accused = state.complaints.iter().filter_map(|complaints| state.tasks.get(&complaints.task?));
+        let accused: Vec<&Task> = accused.filter(|task| self.assumed.remove(&task.id())).collect();
+        for subject in accused.iter().copied().flat_map(subjects) {
+            self.subjects.remove(&subject);
+        }
+        let changed = state.unsettled_tasks().chain(ended).chain(accused);
         let new = changed.filter(|task| subjects(task).any(|subject| !self.subjects.contains(&subject)));
         let new = new.cloned().collect();
         if self.subjects.len() >= self.prune_at {
@@ -125,14 +135,16 @@ fn subjects(task: &Task) -> impl Iterator<Item = (TaskId, Subject)> {
 pub(super) struct Verifier<'a> {
     desk: &'a Arc<Desk>,
     audit: &'a Arc<Audit>,
+    responder: &'a Arc<Responder>,
     checked: Checked,
     /// Digests of operator sets that this node has found on its chain.
     genuine_sets: Arc<Mutex<BTreeSet<B256>>>,
 }
 
 impl<'a> Verifier<'a> {
-    pub fn new(desk: &'a Arc<Desk>, audit: &'a Arc<Audit>) -> Self {
-        Self { desk, audit, checked: desk.ledger.read(Checked::all_of), genuine_sets: Arc::default() }
+    pub fn new(responder: &'a Arc<Responder>) -> Self {
+        let Responder { desk, audit, .. } = &**responder;
+        Self { desk, audit, responder, checked: desk.ledger.read(Checked::all_of), genuine_sets: Arc::default() }
     }
 
     pub fn look(&mut self) {
@@ -155,7 +167,14 @@ impl<'a> Verifier<'a> {
         let desk = self.desk;
         // The aggregator has checked its own entries before it logged them. After an assignment, they may be those of another one.
         let is_own = task.aggregator == desk.identity.node && task.assignment_epoch == 0;
-        for subject in self.checked.new_subjects(task).into_iter().filter(|_| !is_own) {
+        let subjects = self.checked.new_subjects(task);
+        if is_own || subjects.is_empty() {
+            return;
+        }
+        if matches!(task.trigger, TriggerId::Event { .. }) && !self.responder.origins.has_confirmed(task) {
+            desk.spawn(check_question(Arc::clone(self.responder), task.clone()));
+        }
+        for subject in subjects {
             match subject {
                 Subject::Certificate { key, .. } => {
                     desk.spawn(check_certificate(Arc::clone(self.audit), task.clone(), key));
@@ -197,6 +216,26 @@ async fn check_set(desk: Arc<Desk>, genuine: Arc<Mutex<BTreeSet<B256>>>, spec: T
             genuine.clear();
         }
         genuine.insert(spec.set_digest);
+    }
+}
+
+/// A leader can use a question up: it gives the event the index, certificate and receipt of an answered task, and ends that task before
+/// any operator has looked at it.
+async fn check_question(responder: Arc<Responder>, task: Task) {
+    let (desk, index) = (&responder.desk, task.spec.index);
+    let Some(logic) = desk.logic_of(&task.spec).filter(|_| desk.ledger.read(State::version) >= 4) else { return };
+    let (mut backoff, give_up) = (Backoff::new(&desk.timeouts), desk.now() + desk.timeouts.overdue);
+    let why = loop {
+        match responder.origins.check_request(&task, logic.as_ref()).await {
+            Err(NoResponse::Invalid(why)) => break why,
+            Err(NoResponse::Later(..) | NoResponse::Unconfirmed(_)) if desk.now() < give_up => {
+                desk.env.clock.sleep(backoff.next()).await;
+            }
+            _ => return,
+        }
+    };
+    if desk.ledger.read(|state| state.tasks.get(&index).is_some_and(|known| known.id() == task.id())) {
+        complain(desk, ComplaintKind::InvalidTask, Some(index), format!("task {index} is not valid: {why}")).await;
     }
 }
 
@@ -354,6 +393,23 @@ mod tests {
         certify(&mut sim, 0, "after");
         assert_eq!(new(&mut checked, &sim), [Subject::Certificate { key: key("after"), assignment_epoch: 0 }]);
         assert!(new(&mut checked, &sim).is_empty());
+    }
+
+    #[test]
+    fn a_task_from_before_the_start_is_checked_once_a_member_complains_about_it() {
+        let mut sim = Sim::with(|_| {});
+        sim.log_as(0, &sim.create(0, true));
+        let mut state = sim.state().clone();
+        let outcome = Outcome::Finalized { tx: B256::ZERO, block: eigenshift_testing::ledger::block(20) };
+        state.tasks.get_mut(&0).unwrap().phase = Phase::Closed(outcome);
+        state.unsettled.clear();
+        let mut checked = Checked::all_of(&state);
+        let mut new =
+            |state: &State| checked.new_tasks(state).iter().flat_map(|task| checked.new_subjects(task)).count();
+        assert_eq!(new(&state), 0);
+        let (kind, by) = (ComplaintKind::Receipt, [(NodeId(2), String::new())].into());
+        state.complaints.push_back(eigenshift_ledger::state::Complaints { term: 1, kind, task: Some(0), by });
+        assert_eq!([new(&state), new(&state)], [1, 0]);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use eigenshift_engine::guard::{Guard, GuardError, GuardedTask, Owner, SignedResponse};
+use eigenshift_engine::guard::{Floor, Guard, GuardError, GuardedTask, Owner, SignedResponse};
 use eigenshift_env::Env;
 use eigenshift_env::sim::disk::DiskFault;
 use eigenshift_env::sim::{Machine, World};
@@ -291,4 +291,33 @@ fn an_operators_next_node_is_bound_by_what_its_removed_node_signed() {
     let guard = place.open_as(next_node, true).unwrap();
     assert_eq!(guard.signed(TASK).unwrap(), [signed("a", 1)]);
     assert!(matches!(guard.record(TASK, &[signed("a", 2)], &[]), Err(GuardError::Equivocation { .. })));
+}
+
+#[test]
+fn pruning_leaves_a_durable_floor_under_which_nothing_is_signed_and_spares_the_rest() {
+    let place = Place::new();
+    let guard = place.open(true);
+    let of_event = |index, number: u8| GuardedTask {
+        index,
+        event_block: Some(BlockRef { number: number.into(), hash: B256::repeat_byte(number) }),
+        trigger: Some(B256::repeat_byte(number)),
+    };
+    let (old, kept) = ([GuardedTask::from(1), of_event(3, 10)], [GuardedTask::from(2), of_event(4, 20)]);
+    for task in old.into_iter().chain(kept) {
+        guard.record(task, &[signed("a", 1)], &[]).unwrap();
+    }
+    let floor = Floor { index: 2, block: 20 };
+    assert_eq!([guard.prune(floor).unwrap(), guard.prune(floor).unwrap()], [2, 0]);
+    drop(guard);
+    let guard = place.open(false);
+    for task in old {
+        assert_eq!(guard.signed(task).unwrap(), []);
+        assert!(matches!(guard.record(task, &[signed("a", 2)], &[]), Err(GuardError::Pruned)));
+    }
+    assert!(kept.into_iter().all(|task| guard.signed(task).unwrap() == [signed("a", 1)]));
+    // A floor that a leader has invented must not stop the next tasks.
+    guard.prune(Floor { index: u32::MAX, block: u64::MAX }).unwrap();
+    for task in [GuardedTask::from(5), of_event(6, 21)] {
+        guard.record(task, &[signed("a", 1)], &[]).unwrap();
+    }
 }

@@ -18,7 +18,9 @@ use std::sync::Arc;
 
 use eigenshift_ledger::Command;
 use eigenshift_ledger::command::Claim;
-use eigenshift_ledger::queue::{Intake, MAX_CHANGES, Position, QuestionId, QueueChange, QueueUpdate, short_reason};
+use eigenshift_ledger::queue::{
+    Intake, MAX_CHANGES, Position, QuestionId, QueueChange, QueueUpdate, Waiting, short_reason,
+};
 use eigenshift_types::{NodeId, NodeSignature};
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
@@ -104,7 +106,10 @@ impl Queue {
         let count = self.desk.ledger.read(|state| {
             let mut schedule = self.schedule.lock();
             schedule.see(state, self.desk.now());
-            schedule.hurry(id)
+            // Without a deadline, a task gets no second attempt.
+            let gets_attempt = |waiting: &Waiting| waiting.task.is_none() || state.deadline_ms().is_some();
+            let wanted = state.queue.waiting.iter().filter(|(known, _)| id.is_none_or(|id| id == **known));
+            wanted.filter(|(_, waiting)| gets_attempt(waiting)).map(|(id, _)| schedule.hurry(id)).count()
         });
         self.news.notify_one();
         count

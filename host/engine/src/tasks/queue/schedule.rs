@@ -88,10 +88,11 @@ impl Schedule {
         self.entries.entry(*id).and_modify(|entry| entry.due = until);
     }
 
-    /// Makes one question due, or all. Returns how many wait.
-    pub fn hurry(&mut self, wanted: Option<QuestionId>) -> usize {
-        let entries = self.entries.iter_mut().filter(|(id, _)| wanted.is_none_or(|wanted| wanted == **id));
-        entries.map(|(_, entry)| entry.due = entry.due.min(entry.last)).count()
+    /// Skips the backoff of a question.
+    pub fn hurry(&mut self, id: &QuestionId) {
+        if let Some(entry) = self.entries.get_mut(id) {
+            entry.due = entry.due.min(entry.last);
+        }
     }
 
     /// A question that has had no attempt for twice the longest backoff.
