@@ -127,7 +127,7 @@ pub enum Closing {
 impl Closing {
     /// Stable machine-readable name.
     #[must_use]
-    pub const fn code(self) -> &'static str {
+    pub const fn name(self) -> &'static str {
         match self {
             Self::Answered => "answered",
             Self::Gone => "gone",

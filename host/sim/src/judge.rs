@@ -9,9 +9,10 @@ use alloy_sol_types::{SolCall, SolValue};
 use eigenshift_chain::{Chain, Error, LogFilter, registry};
 use eigenshift_engine::AvsHandle;
 use eigenshift_env::sim::Dice;
+use eigenshift_ledger::command::ComplaintKind;
 use eigenshift_ledger::queue::{Closed, Closing, QuestionId};
 use eigenshift_ledger::settings::Expiry;
-use eigenshift_ledger::state::TaskId;
+use eigenshift_ledger::state::{Complaints, TaskId};
 use eigenshift_ledger::{Phase, State, Task, TriggerId};
 use eigenshift_node::local::setup;
 use eigenshift_types::{Address, EventLog, NodeId, OperatorSet, Outcome};
@@ -118,7 +119,7 @@ impl Judge {
     }
 
     /// Reads the ledger of the honest operator that has come furthest.
-    fn read<T>(&self, look: impl FnOnce(&State) -> T) -> Option<T> {
+    pub fn read<T>(&self, look: impl FnOnce(&State) -> T) -> Option<T> {
         let furthest = self.honest().filter_map(Operator::handle).max_by_key(|avs| avs.read(|state| state.applied));
         furthest.map(|avs: AvsHandle| avs.read(look))
     }
@@ -290,7 +291,13 @@ impl Judge {
             question.trigger(&self.cluster) == task.trigger && task.spec.request == question.request.abi_encode()
         };
         let must_be_answered = is_early || self.cluster.attack.is_some_and(|attack| attack.has_honest_leader);
-        if must_be_answered && self.record().unanswered().any(is_its_task) {
+        // The voters may end an attempt whose operator set is invented.
+        let is_invented = |known: &Complaints| {
+            (known.kind, known.task) == (ComplaintKind::OperatorSet, Some(task.spec.index))
+                && self.honest.values().any(|node| known.by.contains_key(node))
+        };
+        if must_be_answered && !state.complaints.iter().any(is_invented) && self.record().unanswered().any(is_its_task)
+        {
             fail("no member ends a task alone", format_args!("task {} is {:?}", task.spec.index, task.phase));
         }
     }

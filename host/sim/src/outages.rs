@@ -9,7 +9,7 @@ use eigenshift_ledger::settings::{Mode, Policy};
 use eigenshift_node::RecoverRequest;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{Attack, Cluster, Operator, Order, until};
+use crate::cluster::{Attack, BLOCK, Cluster, Operator, Order, until};
 use crate::endpoint::Health;
 use crate::judge::Judge;
 use crate::questions::{IGNORED, INVALID, STUCK, Service, Style, TRAPS};
@@ -182,7 +182,14 @@ async fn play(cluster: &Arc<Cluster>, judge: &Judge, dice: &Dice, outage: Outage
         Outage::Stuck(length) => {
             *cluster.web_service.lock() = Service::Stuck;
             judge.ask(STUCK, 1).await;
-            sleep(length).await;
+            let end = Instant::now() + length;
+            sleep(length / 2).await;
+            // Between two attempts, more tasks end than the ledger keeps.
+            while Instant::now() < end && judge.read(|state| state.unsettled.is_empty()) != Some(true) {
+                sleep(BLOCK).await;
+            }
+            judge.ask(0, 10).await;
+            sleep(end.saturating_duration_since(Instant::now())).await;
             *cluster.web_service.lock() = Service::Up;
         }
         Outage::LostMajority(lost) => lose_majority(cluster, judge, dice, lost).await,

@@ -337,7 +337,6 @@ fn long_a_leader_that_sends_nothing_to_one_voter_is_replaced() {
 #[ignore = "long-running: `cargo xtask test long`"]
 fn long_a_transaction_that_is_never_sent_holds_no_task_and_costs_others_nothing() {
     passes("transactions-never-sent");
-    passes("transactions-in-others-names");
 }
 
 #[test]
@@ -351,4 +350,44 @@ fn long_a_change_of_urls_removes_nobody() {
 fn long_an_aggregator_neither_fails_a_task_nor_spoils_its_certificate() {
     passes("tasks-failed");
     passes("certificates-falsified");
+}
+
+#[test]
+fn questions_wait_while_accounts_are_empty_and_are_then_answered_once() {
+    passes("empty-accounts");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_leader_can_neither_skip_a_question_nor_give_it_up() {
+    passes("questions-skipped");
+    passes("questions-planned");
+    passes("answers-reused");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_flood_among_ignored_events_is_answered_once() {
+    passes("flood");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_questions_outlast_an_outage_until_their_deadline() {
+    passes("service-down");
+    passes("past-the-deadline");
+    passes("old-states");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_failing_questions_starve_no_others_and_keep_their_tasks() {
+    passes("questions-that-trap");
+    passes("one-question-stuck");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_successor_answers_what_is_open_and_nothing_else() {
+    passes("lost-majority");
 }

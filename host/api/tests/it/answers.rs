@@ -136,6 +136,12 @@ fn status_tasks_certificates_and_evidence_keep_their_fields() {
         "hand_over_due": null,
         "live_tasks": 1,
         "ended_tasks": 2,
+        "questions": {
+            "open": 3, "waiting": 1, "backlog": 2, "oldest_age_seconds": 70, "reason": "why", "deadline_ms": 60_000, "unreadable_block": 9,
+            "oldest": [
+                { "id": "9:0", "tx": hash(), "task": 3, "age_seconds": 70, "attempts": 1, "is_running": false, "reason": "why", "abandoned_by": [1] },
+            ],
+        },
         "counters": { "join-refused/stale-block": 1 },
         "halted": null,
         "spending": { "account": address(), "today": "0.1 ether", "most_per_day": "1 ether", "most_per_gas": "90 gwei",

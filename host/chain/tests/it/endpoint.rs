@@ -117,13 +117,14 @@ async fn an_answer_above_the_size_limit_is_refused() {
     let options = EthereumOptions { max_response_bytes: 64 * 1024, ..idle() };
     let chain = chain(options, |method, _| match method {
         "eth_getTransactionCount" => Some(Reply::Endless),
-        "eth_getTransactionReceipt" => Some(Reply::Result(json!("x".repeat(100_000)))),
+        "eth_getTransactionReceipt" => Some(Reply::Result(json!("x".repeat(600_000)))),
         _ => None,
     })
     .await;
-    let too_large = Error::TooLarge { max: 64 * 1024, unit: "bytes" };
-    assert_eq!(chain.transaction_count(Address::ZERO).await, Err(too_large.clone()));
-    assert_eq!(chain.receipt(B256::ZERO).await, Err(too_large));
+    let too_large = |kib: usize| Error::TooLarge { max: kib * 1024, unit: "bytes" };
+    assert_eq!(chain.transaction_count(Address::ZERO).await, Err(too_large(64)));
+    // A receipt cannot be requested in parts, so its limit is higher.
+    assert_eq!(chain.receipt(B256::ZERO).await, Err(too_large(512)));
     assert_eq!(chain.head().await.unwrap().block.number, 100);
 }
 

@@ -23,4 +23,5 @@ mod modules;
 mod nodes;
 mod operators;
 mod program;
+mod questions;
 mod requests;

@@ -55,10 +55,10 @@ pub struct Place {
     pub folder: tempfile::TempDir,
     /// The binary that nodes start with.
     pub program: PathBuf,
-    chain: EthereumChain,
+    pub chain: EthereumChain,
     anvil: AnvilNode,
     http: HttpClient,
-    registry: Address,
+    pub registry: Address,
     service_manager: Address,
     ports: Vec<u16>,
     /// Whether the chain makes blocks.
@@ -485,6 +485,12 @@ impl Place {
 }
 
 impl Operator {
+    /// In KiB.
+    pub fn peak_memory(&self) -> u64 {
+        let status = self.process.proc("status");
+        status.split_once("VmHWM:").unwrap().1.split_whitespace().next().unwrap().parse().unwrap()
+    }
+
     /// Kills the process, as `kill -9` does.
     pub fn kill(&mut self) {
         self.process.kill();

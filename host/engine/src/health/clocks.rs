@@ -79,8 +79,8 @@ impl Verdict {
 struct Seen {
     /// When this node last asked (monotonic), and its own clock then.
     asked: Option<(Duration, i64)>,
-    /// How many members it asked.
-    others: usize,
+    /// How many members replied.
+    replies: usize,
     /// The chain's newest block. None until a block has come since the start: the first one may be old.
     chain: Option<i64>,
     chain_has_begun: bool,
@@ -144,8 +144,9 @@ impl Clocks {
         let (now, own) = (clock.monotonic(), own(clock));
         {
             let mut seen = self.seen.lock();
-            let has_more = std::mem::replace(&mut seen.others, others.len()) < others.len().min(2);
-            let holds_for = if has_more { Duration::ZERO } else { seen.verdict.holds_for() };
+            // With one reply only the chain decides, and its time may be wrong too.
+            let longest = if seen.replies < others.len().min(2) { TOO_FEW } else { EVERY };
+            let holds_for = seen.verdict.holds_for().min(longest);
             if seen.asked.is_some_and(|(at, then)| now.saturating_sub(at) < holds_for && own.abs_diff(then) < SET) {
                 return;
             }
@@ -161,6 +162,7 @@ impl Clocks {
         let is_silent = answers.iter().any(|answer| !matches!(answer, Ok(_) | Err(AskError::Refused { .. })));
         let clocks: Vec<i64> = [own].into_iter().chain(answers.into_iter().flatten().flatten()).collect();
         let mut seen = self.seen.lock();
+        seen.replies = clocks.len() - 1;
         let knows_nothing = clocks.len() == 1 && is_silent;
         let verdict = if knows_nothing { Verdict::Dispute } else { Verdict::of(clocks, seen.chain) };
         seen.verdict = verdict.after(seen.verdict, seen.chain);

@@ -46,7 +46,7 @@ impl Ended {
         let task = *index;
         counters.count("task", outcome_name(outcome));
         if *is_last_attempt && *outcome == Outcome::Expired {
-            counters.count("question", Closing::Deadline.code());
+            counters.count("question", Closing::Deadline.name());
         }
         let own = match signed {
             Some(true) => "",
@@ -100,7 +100,7 @@ impl Outcomes {
         });
         ended.iter().rev().for_each(|ended| ended.report(&desk.counters, answers));
         for Closed { id, task, why } in closed.into_iter().rev() {
-            desk.counters.count("question", why.code());
+            desk.counters.count("question", why.name());
             if why.gives_up() {
                 tracing::warn!(question = %id, tx = %id.tx, task, "question given up: {why}");
             } else {

@@ -14,6 +14,7 @@ mod fitness;
 mod golden;
 mod lives;
 mod properties;
+mod queue;
 mod reorganisations;
 mod table;
 mod takeover;

@@ -47,6 +47,10 @@ pub async fn emit(cluster: &Cluster, contracts: &[Address]) -> Vec<B256> {
     txs
 }
 
+fn on_version_3() -> Plan {
+    Plan { settings: |settings| settings.ledger_version = 3, ..Plan::of(1) }
+}
+
 /// The transactions of the events that the logic was asked about, once for each question.
 fn asked(probe: &Probe) -> Vec<B256> {
     let tx = |trigger| if let Trigger::Event(event) = trigger { Some(event.tx) } else { None };
@@ -77,6 +81,24 @@ async fn events_that_find_no_room_are_read_once_a_block_and_get_their_tasks_in_t
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_on_version_3_more_events_than_the_ledger_remembers_get_one_task_each() {
+    let settings = |settings: &mut Settings| (settings.ledger_version, settings.retention) = (3, 2);
+    let (Alone { cluster, probe, .. }, [contract, _]) = listening(Plan { settings, ..Plan::of(1) }).await;
+    let count = cluster.handle(0).read(State::max_triggers) + 8;
+    let txs = emit(&cluster, &vec![contract; count]).await;
+    for tx in txs.iter().step_by(32).chain(txs.last()) {
+        until("the event is read", || asked(&probe).contains(tx)).await;
+    }
+    // Each read repeats the blocks with these events.
+    cluster.blocks(10).await;
+    let created =
+        wait(cluster.handle(0), "the last task", |state| Some(state.next_index as usize).filter(|next| *next >= count));
+    assert_eq!(created.await, count);
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_logic_is_asked_once_about_an_event_that_it_ignores_or_refuses() {
     let (Alone { cluster, probe, .. }, [ignored, refused]) = listening(Plan::of(1)).await;
     probe.on_triggers(move |trigger| match trigger {
@@ -93,8 +115,8 @@ async fn the_logic_is_asked_once_about_an_event_that_it_ignores_or_refuses() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_later_event_is_tried_while_64_wait() {
-    let (Alone { cluster, probe, .. }, [contract, _]) = listening(Plan::of(1)).await;
+async fn on_version_3_no_later_event_is_tried_while_64_wait() {
+    let (Alone { cluster, probe, .. }, [contract, _]) = listening(on_version_3()).await;
     probe.on_triggers(|_| Some(Err(CallError::RetryAfter(Duration::from_secs(60)))));
     let mut txs = emit(&cluster, &[contract; 33]).await;
     until("the first ones wait", || asked(&probe).len() >= 33).await;
@@ -106,8 +128,8 @@ async fn no_later_event_is_tried_while_64_wait() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_event_is_dropped_only_when_it_has_waited_a_minute_and_the_next_leader_would_not_find_it() {
-    let plan = Plan { block: Duration::from_secs(1), ..Plan::of(1) };
+async fn on_version_3_an_event_is_dropped_only_when_it_has_waited_30_minutes_and_the_next_leader_would_not_find_it() {
+    let plan = Plan { block: Duration::from_secs(1), ..on_version_3() };
     let (Alone { cluster, probe, clock }, [contract, _]) = listening(plan).await;
     probe.on_triggers(|_| Some(Err(CallError::RetryAfter(Duration::ZERO))));
     let dropped = || cluster.handle(0).counters().get("event-dropped", "plugin-retry-after");
@@ -118,7 +140,7 @@ async fn an_event_is_dropped_only_when_it_has_waited_a_minute_and_the_next_leade
     };
     let old = emit(&cluster, &[contract]).await[0];
     tried_again(old).await;
-    clock.skip(Duration::from_secs(60));
+    clock.skip(Duration::from_secs(1800));
     tried_again(old).await;
     let new = emit(&cluster, &[contract]).await[0];
     tried_again(new).await;
@@ -128,7 +150,7 @@ async fn an_event_is_dropped_only_when_it_has_waited_a_minute_and_the_next_leade
     }
     tried_again(new).await;
     assert_eq!(dropped(), 1);
-    clock.skip(Duration::from_secs(60));
+    clock.skip(Duration::from_secs(1800));
     until("the second one is dropped", || dropped() == 2).await;
     cluster.end().await;
 }

@@ -202,7 +202,7 @@ impl View<'_> {
     fn account_and_nonce(&self) -> Option<(Address, u64)> {
         let sender = if self.dice.once_in(4) { self.account() } else { self.victim()?.1.operator() };
         let mined = self.record.nonces.get(&sender).copied().unwrap_or_default();
-        Some((sender, (mined + self.pick([0, 1, 2, 41, 61, 71])?).saturating_sub(1)))
+        Some((sender, (mined + self.pick([0, 1, 2, 31, 41, 51, 61, 71])?).saturating_sub(1)))
     }
 
     fn transaction(&self) -> B256 {
@@ -304,7 +304,7 @@ fn create_task(view: &View<'_>) -> Option<Command> {
     };
     let mut submits = true;
     for _ in 0..dice.below(3) {
-        match (dice.below(14), &mut trigger) {
+        match (dice.below(17), &mut trigger) {
             (0..4, _) => {
                 // Another origin is of use only with another request. Its index is that of an open question, or of one to come.
                 let ahead = u32::try_from(dice.below(2)).ok()?;
@@ -324,6 +324,10 @@ fn create_task(view: &View<'_>) -> Option<Command> {
             (10, _) => submits = false,
             (11, _) => spec.set_digest = state.latest_set?,
             (12, _) => spec.quorums.thresholds = vec![100],
+            // The task inherits the transactions of an answered one.
+            (13..16, _) => {
+                spec.index = view.pick(state.tasks.values().filter(|task| !task.intents.is_empty()))?.spec.index;
+            }
             _ => {
                 spec.reference_block = view.far_block()?;
                 if let TriggerId::Event { block_hash, .. } = &mut trigger {

@@ -1,0 +1,232 @@
+//! Each question on chain gets one answer: four processes with `onchain-squares`, judged at the contract on anvil.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use alloy_primitives::{Address, U256, keccak256};
+use eigenshift_chain::ethereum::anvil::development_wallet;
+use eigenshift_chain::{Chain, LogFilter};
+use eigenshift_node::local::setup;
+use eigenshift_testing::docs::markdown;
+use eigenshift_testing::process::alone;
+use eigenshift_testing::{components, root};
+use serde_json::{Value, json};
+
+use crate::cluster::Cluster;
+use crate::nodes::{OPERATORS, Place};
+
+const ALL: [usize; OPERATORS] = [1, 2, 3, 4];
+/// Questions in one transaction. They take about 14 million gas.
+const PER_TRANSACTION: usize = 500;
+
+struct Squares {
+    cluster: Cluster,
+    contract: Address,
+    asked: usize,
+    /// How often the contract has accepted an answer to each question, and the first block that is not counted.
+    answers: BTreeMap<usize, usize>,
+    next_block: u64,
+}
+
+impl Squares {
+    async fn start(settings: &str) -> Self {
+        let place = Place::new().await;
+        let code = std::fs::read_to_string(root().join("plugins/onchain-squares/contracts/out/Squares.json")).unwrap();
+        let owner = development_wallet().unwrap();
+        let contract =
+            setup(&place.chain, &place.env, &owner).deploy(&code, place.registry.into_word().as_slice()).await.unwrap();
+        let mut manifest: toml::Table =
+            std::fs::read_to_string(components().join("onchain-squares.avs.toml")).unwrap().parse().unwrap();
+        // Only the test asks.
+        manifest.remove("trigger");
+        let path = place.folder.path().join("squares.toml");
+        std::fs::write(&path, manifest.to_string()).unwrap();
+        for number in ALL {
+            place.set(number, "service-manager", contract.to_string());
+            place.set(number, "component", components().join("onchain-squares.wasm").to_str().unwrap());
+            place.set(number, "manifest", path.to_str().unwrap());
+            place.set(number, "max-spending-per-day", "1000 ether");
+            place.edit(number, |config| drop(config["avs"][0].as_table_mut().unwrap().remove("secrets")));
+        }
+        place.set(1, "cluster", settings.parse::<toml::Table>().unwrap());
+        Self { cluster: Cluster::start_at(place).await, contract, asked: 0, answers: BTreeMap::new(), next_block: 0 }
+    }
+
+    async fn rpc(&self, method: &'static str, parameters: Value) -> Value {
+        self.cluster.place.chain.raw_request(method, parameters).await.unwrap()
+    }
+
+    /// Asks so many questions, with creation code that calls `ask` in a loop.
+    async fn ask(&mut self, count: usize) {
+        let (selector, from) = (hex::encode(&keccak256("ask(uint256)")[..4]), development_wallet().unwrap().address());
+        for first in (0..count).step_by(PER_TRANSACTION) {
+            let (many, to) = (PER_TRANSACTION.min(count - first), hex::encode(self.contract));
+            let data =
+                format!("0x63{selector}60e01b5f5261{many:04x}5b806004525f5f60245f5f73{to}5af1506001900380600d5700");
+            self.rpc("eth_sendTransaction", json!([{ "from": from, "data": data, "gas": "0xf42400" }])).await;
+        }
+        self.asked += count;
+    }
+
+    /// Waits until each question has its answer. It fails only if no further answer comes for a long time.
+    async fn until_all_answered(&mut self) {
+        let Self { cluster: Cluster { place, .. }, contract, asked, answers, next_block } = self;
+        while answers.len() < *asked {
+            let what = format!("more than {} of {asked} questions are answered", answers.len());
+            let more = async || {
+                let to = place.chain.head().await.unwrap().block.number;
+                let filter = LogFilter {
+                    address: *contract,
+                    topics0: vec![keccak256("Answered(uint32,uint256)")],
+                    from: *next_block,
+                    to,
+                };
+                let events = if *next_block <= to { place.chain.logs(&filter).await.unwrap() } else { Vec::new() };
+                *next_block = to + 1;
+                Some(events).filter(|events| !events.is_empty())
+            };
+            for event in place.until(&what, more).await {
+                *answers.entry(U256::from_be_bytes(event.topics[1].0).to()).or_default() += 1;
+            }
+        }
+        assert!(answers.iter().map(|(index, times)| (*index, *times)).eq((0..*asked).map(|index| (index, 1))));
+    }
+
+    /// Checks that no operator has signed two digests for one task, or paid for more than one answer to each question.
+    fn check_audit_trails(&self) {
+        let mut transactions = 0;
+        for number in ALL {
+            let (lines, mut signed) = (self.cluster.place.audit(number), BTreeMap::new());
+            for line in lines.iter().filter(|line| line["event"] == "signature") {
+                let first = signed.entry(line["task"].to_string()).or_insert(&line["digest"]);
+                assert_eq!(*first, &line["digest"], "operator {number}: {line}");
+            }
+            let nonces =
+                lines.iter().filter(|line| line["event"] == "transaction").map(|line| line["nonce"].to_string());
+            transactions += nonces.collect::<BTreeSet<_>>().len();
+        }
+        assert_eq!(transactions, self.asked);
+    }
+
+    async fn set_balances(&self, wei: &str) {
+        for member in self.cluster.place.status(1).await.unwrap().members {
+            self.rpc("anvil_setBalance", json!([member.operator, wei])).await;
+        }
+    }
+
+    /// Returns how long the answers take, and the largest peak memory of a node in KiB.
+    async fn flood(mut self, count: usize) -> (Duration, u64) {
+        let start = Instant::now();
+        self.ask(count).await;
+        self.until_all_answered().await;
+        let time = start.elapsed();
+        self.check_audit_trails();
+        (time, self.cluster.operators.values().map(|operator| operator.peak_memory()).max().unwrap())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_questions_wait_visibly_while_operators_have_no_ether_and_are_then_answered_once() {
+    let _alone = alone();
+    let mut squares = Squares::start("expiry = \"5s\"\ndeadline = \"1h\"").await;
+    squares.set_balances("0x0").await;
+    squares.ask(3).await;
+    let place = &squares.cluster.place;
+    for number in ALL {
+        let all_wait = async || {
+            place.status(number).await.filter(|status| status.questions.open == 3 && status.questions.waiting > 0)
+        };
+        place.until(&format!("operator {number} shows the questions"), all_wait).await;
+    }
+    let said = place.command(2, &["status"]).good();
+    assert!(said.contains("questions: 3 open") && said.contains("no transaction could be sent"), "{said}");
+    let is_shown = |page: &String| page.contains("eigenshift_questions_open{avs=\"price-oracle\"} 3");
+    place.until("the gauge shows them", async || place.page(3, "/metrics").await.filter(is_shown)).await;
+    assert!(place.command(2, &["task", "questions"]).good().contains("task 0"));
+    assert!(place.command(2, &["task", "abandon", "0"]).good().contains("2 more of the voters"));
+    assert!(place.command(2, &["task", "retry", "1:1"]).refused().contains("no such question waits"));
+    squares.set_balances("0x56bc75e2d63100000").await;
+    assert!(squares.cluster.place.command(3, &["task", "retry"]).good().contains("due now"));
+    squares.until_all_answered().await;
+    squares.check_audit_trails();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_a_flood_beyond_all_limits_of_the_ledger_is_answered_once() {
+    let _alone = alone();
+    Squares::start("max-open-tasks = 16\nretention = 16").await.flood(150).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "measures time: `cargo xtask test timing`"]
+async fn timing_a_flood_of_10500_questions_is_answered_once_in_linear_time() {
+    let _alone = alone();
+    let mut times = Vec::new();
+    for count in [1_050, 10_500] {
+        let (time, memory) = Squares::start("").await.flood(count).await;
+        println!("{count} questions: {:.1} s, at most {memory} KiB for a node", time.as_secs_f64());
+        times.push(time);
+    }
+    assert!(times[1] < 20 * times[0], "{times:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_a_survivor_recovers_as_the_page_says_and_each_question_is_answered_once() {
+    let _alone = alone();
+    let mut squares = Squares::start("").await;
+    squares.ask(2).await;
+    squares.until_all_answered().await;
+    let refused = squares.cluster.place.command(3, &["cluster", "recover", "--found"]).refused();
+    assert!(refused.contains("has not lost its majority"), "{refused}");
+    // Three operators lose their disks, and one of them gets its own back.
+    for number in [1, 2, 4] {
+        squares.cluster.operators.remove(&number).unwrap().kill();
+    }
+    [1, 2].into_iter().for_each(|number| squares.cluster.place.lose_disk(number));
+    squares.ask(2).await;
+    let Cluster { place, operators, .. } = &mut squares.cluster;
+    operators.insert(4, place.start(4));
+    let mut applied = Vec::new();
+    for number in [3, 4] {
+        let has_no_leader =
+            async || place.status(number).await.filter(|status| status.leader.is_none() && status.members.len() == 4);
+        applied.push((place.until("nobody leads", has_no_leader).await.applied, number));
+    }
+    applied.sort_unstable();
+    let (other, founder) = (applied[0].1, applied[1].1);
+
+    let mut done = BTreeSet::new();
+    let mut run = |number: usize, command: &'static str, url: &str, id: &str| {
+        done.insert(command.to_owned());
+        let line = command.replace("URL", url).replace("ID", id);
+        place.command(number, &line.split(' ').skip(1).collect::<Vec<_>>())
+    };
+    assert!(run(founder, "eigenshift status", "", "").good().contains("there is no leader"));
+    let dry_run = async || {
+        Some(run(founder, "eigenshift cluster recover --found --dry-run", "", ""))
+            .filter(|said| said.out.contains("open questions: 2."))
+    };
+    place.until("the open questions are listed", dry_run).await;
+    let said = run(founder, "eigenshift cluster recover --found", "", "").good();
+    let (url, id) = (place.url(founder), said.split_once("--cluster-id ").unwrap().1[..66].to_owned());
+    assert!(said.contains(&url) && said.contains("epoch 1"), "{said}");
+    let said = run(other, "eigenshift cluster recover --join URL --cluster-id ID", &url, &id).good();
+    assert!(said.contains(&id), "{said}");
+    for number in [1, 2] {
+        place.set(number, "join", vec![url.clone()]);
+        place.set(number, "cluster-id", id.clone());
+        operators.insert(number, place.start(number));
+    }
+    let page = std::fs::read_to_string(root().join("docs/lost-majority.md")).unwrap();
+    let blocks = markdown::blocks(&page).into_iter().filter(|block| block.info == "sh");
+    assert_eq!(blocks.flat_map(|block| block.lines).map(String::from).collect::<BTreeSet<_>>(), done);
+
+    squares.ask(1).await;
+    squares.until_all_answered().await;
+    squares.check_audit_trails();
+    let tasks = squares.cluster.place.tasks(founder).await.unwrap();
+    assert!(tasks.iter().all(|task| task.index >= 2), "an answered question has a task again: {tasks:?}");
+}
