@@ -24,7 +24,10 @@ pub fn check(root: &Path) -> Result<()> {
 
 fn test_names(source: &str) -> Vec<String> {
     let bodies = source.split("#[test]").skip(1).chain(source.split("#[tokio::test").skip(1));
-    bodies.filter_map(|body| Some(body.split_once("fn ")?.1.split_once('(')?.0.to_owned())).collect()
+    let functions = bodies.filter_map(|body| Some(body.split_once("fn ")?.1.split_once('(')?.0));
+    // This macro makes tests of the functions that it lists.
+    let lists = source.split("both_curves! {").skip(1).filter_map(|rest| Some(rest.split_once('}')?.0));
+    functions.chain(lists.flat_map(|list| list.split(',').map(str::trim))).map(str::to_owned).collect()
 }
 
 /// A cell refers to footnotes, and a footnote lists tests as code.
