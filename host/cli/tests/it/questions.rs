@@ -179,6 +179,11 @@ async fn long_a_survivor_recovers_as_the_page_says_and_each_question_is_answered
     let mut squares = Squares::start("").await;
     squares.ask(2).await;
     squares.until_all_answered().await;
+    for number in ALL {
+        let place = &squares.cluster.place;
+        let has_ended = async || place.status(number).await.filter(|status| status.ended_tasks == 2);
+        place.until("the ledger has both answers", has_ended).await;
+    }
     let refused = squares.cluster.place.command(3, &["cluster", "recover", "--found"]).refused();
     assert!(refused.contains("has not lost its majority"), "{refused}");
     // Three operators lose their disks, and one of them gets its own back.

@@ -19,7 +19,7 @@ use std::time::Duration;
 use eigenshift_chain::{Chain, TransactionRequest};
 use eigenshift_engine::AvsHandle;
 use eigenshift_env::sim::Dice;
-use eigenshift_ledger::Command;
+use eigenshift_ledger::{Command, State};
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
@@ -34,6 +34,8 @@ use loot::Loot;
 /// Commands of one member and attack after which it slows down, so that a run stays short.
 const MAX_FAST_COMMANDS: u32 = 60;
 const SLOW_INTERVAL: Duration = Duration::from_secs(2);
+/// After so long, an operator whose new URLs are not logged returns to the former ones.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(120);
 
 fn pick<T>(dice: &Dice, items: impl IntoIterator<Item = T>) -> Option<T> {
     let mut items: Vec<T> = items.into_iter().collect();
@@ -194,7 +196,7 @@ impl Adversary {
         match mishap? {
             Mishap::Crash => victim.order(Order::Crash),
             Mishap::Restart => victim.order(Order::Restart),
-            Mishap::NewUrls => victim.order(Order::Move),
+            Mishap::NewUrls => self.change_urls(victim).await?,
             Mishap::Pause => {
                 cluster.world.pause(victim.number, true);
                 sleep(hold).await;
@@ -210,6 +212,21 @@ impl Adversary {
                 drop(cluster.chain.reorganise(3).await)
             }
             Mishap::Reorganisation => {}
+        }
+        Some(())
+    }
+
+    /// A member that has moved counts as down until its URLs are logged. Together with the adversary, that can prevent each election.
+    async fn change_urls(&self, victim: &Operator) -> Option<()> {
+        let url = |state: &State| Some(state.member_of(victim.keys.wallet.address())?.1.join.join.raft_url.clone());
+        let (former, start) = (self.judge.read(url)??, Instant::now());
+        victim.order(Order::Move);
+        while self.judge.read(url).flatten().is_none_or(|url| url == former) {
+            if start.elapsed() >= MOVE_TIMEOUT {
+                victim.order(Order::MoveBack);
+                break;
+            }
+            sleep(SLOW_INTERVAL).await;
         }
         Some(())
     }

@@ -221,6 +221,7 @@ impl Cluster {
                 }
                 Order::Wipe => operator.disk().lose(Path::new(DATA)),
                 Order::Move => *operator.raft_port.lock() += 2,
+                Order::MoveBack => *operator.raft_port.lock() -= 2,
                 Order::BackUp => *operator.backup.lock() = operator.disk().files(),
                 Order::Restore { file } => operator.restore(file),
                 _ => {}

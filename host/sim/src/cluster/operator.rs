@@ -35,6 +35,8 @@ pub enum Order {
     Restart,
     /// The operator stops the process properly, and starts it with another Raft port.
     Move,
+    /// The same, with the former port.
+    MoveBack,
     /// The operator leaves the cluster, and joins again.
     Leave,
     /// The power fails. When it comes back, these folders are gone.
