@@ -79,7 +79,8 @@ impl Verdict {
 struct Seen {
     /// When this node last asked (monotonic), and its own clock then.
     asked: Option<(Duration, i64)>,
-    /// How many members replied.
+    /// How many members it asked, and how many replied.
+    others: usize,
     replies: usize,
     /// The chain's newest block. None until a block has come since the start: the first one may be old.
     chain: Option<i64>,
@@ -146,7 +147,8 @@ impl Clocks {
             let mut seen = self.seen.lock();
             // With one reply only the chain decides, and its time may be wrong too.
             let longest = if seen.replies < others.len().min(2) { TOO_FEW } else { EVERY };
-            let holds_for = seen.verdict.holds_for().min(longest);
+            let has_more = std::mem::replace(&mut seen.others, others.len()) < others.len().min(2);
+            let holds_for = if has_more { Duration::ZERO } else { seen.verdict.holds_for().min(longest) };
             if seen.asked.is_some_and(|(at, then)| now.saturating_sub(at) < holds_for && own.abs_diff(then) < SET) {
                 return;
             }
