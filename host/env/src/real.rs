@@ -35,6 +35,18 @@ pub async fn termination() {
     }
 }
 
+/// From now on, SIGHUP is logged and does not end the process. logrotate and closing terminals send it. Call this inside
+/// a runtime.
+pub fn ignore_hangups() -> io::Result<()> {
+    let mut hangups = signal(SignalKind::hangup())?;
+    tokio::spawn(async move {
+        while hangups.recv().await.is_some() {
+            tracing::info!("ignoring SIGHUP: there is no log file to reopen; SIGTERM stops the node");
+        }
+    });
+    Ok(())
+}
+
 /// The system's clocks. The monotonic time begins when the value is created.
 #[derive(Debug)]
 pub struct SystemClock(Instant);
