@@ -30,6 +30,7 @@ use crate::logic::Callbacks;
 use crate::spending::{PaymentError, Spending};
 pub(crate) use funds::Funds;
 pub(crate) use nonces::Nonces;
+use nonces::Sent;
 use records::{Announced, Records, announced_nonces};
 pub(crate) use records::{Known, Replaced};
 
@@ -195,6 +196,7 @@ impl Outbox {
 
     async fn send(&self, signed: &SignedTransaction) -> Result<(), Error> {
         self.records.lock().note_sent(signed);
+        self.nonces.note_sent(signed.nonce, Sent::Call);
         self.desk.chain.send(signed).await
     }
 
@@ -252,24 +254,29 @@ impl Outbox {
         Ok(Prospect::Own)
     }
 
-    /// Sends an empty transaction for each nonce from `mined` to `end` that is missing.
+    /// Sends an empty transaction for each nonce from `mined` to `end` that is missing or abandoned.
     ///
     /// The chain takes an account's transactions in the order of their nonces, so a missing one holds up all later ones for
     /// ever. It is missing if a crash came before it was sent, or if a reorganisation dropped it, and its task has ended since.
+    /// An abandoned one waits with too low a fee, and nobody raises that any more.
     async fn fill_gap(&self, mined: u64, end: u64, bump: u32) -> Result<(), Error> {
         // Before this one, transactions wait that this node does not follow. Another program may have sent them, or this node for a task
         // that has moved on.
         let first_missing = self.desk.chain.pending_count(self.funds.account).await?;
-        let is_missing = |nonce: &u64| *nonce >= first_missing || self.records.lock().has_sent(*nonce);
-        for nonce in
-            (mined..end).filter(|nonce| is_missing(nonce) && !self.nonces.is_looked_after(*nonce, self.desk.now()))
-        {
+        let head = self.desk.chain.heads().borrow().block.number;
+        let grace = self.desk.setting(|settings| settings.reassign_grace);
+        for nonce in mined..end {
+            let is_open = nonce >= first_missing || self.nonces.may_replace(nonce, head, grace);
+            if !is_open || self.nonces.is_looked_after(nonce, self.desk.now()) {
+                continue;
+            }
             let signed = match self.sign(&self.empty(), nonce, bump).await {
                 Ok(signed) => signed,
                 Err(AnnounceError::Chain(error)) => return Err(error),
                 Err(_) => return Ok(()),
             };
             tracing::info!(nonce, "sending an empty transaction: later ones wait for this nonce");
+            self.nonces.note_sent(nonce, Sent::Empty { head });
             self.desk.chain.send(&signed).await?;
         }
         Ok(())

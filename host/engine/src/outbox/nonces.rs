@@ -11,6 +11,9 @@ const MAX_GAP: u64 = 64;
 /// Most steps by which an empty transaction's fee is raised. Beyond the operator's limit on fees, it would never be signed.
 const MAX_GAP_BUMP: u32 = 8;
 
+/// Nonces of which a host remembers that it has used them. Far more than can wait at once.
+const MAX_SENT: usize = 1024;
+
 /// The nonces of one account that are taken by transactions which are not mined yet. Every transaction that this host
 /// sends from the account gets its nonce here.
 #[derive(Default)]
@@ -19,6 +22,18 @@ pub(crate) struct Nonces {
     taken: Mutex<BTreeMap<u64, Duration>>,
     /// None until an AVS has looked.
     mined: Mutex<Option<Mined>>,
+    /// The highest nonces with which an AVS of this host has sent a transaction. Any other one may be another program's.
+    sent: Mutex<BTreeMap<u64, Sent>>,
+}
+
+/// The last transaction that this host has sent with a nonce.
+#[derive(Clone, Copy)]
+pub(super) enum Sent {
+    Call,
+    /// It fills a gap, and was sent when the newest block had the number `head`.
+    Empty {
+        head: u64,
+    },
 }
 
 /// The account's number of mined transactions, and when this host first saw it.
@@ -73,6 +88,24 @@ impl Nonces {
 
     pub fn is_looked_after(&self, nonce: u64, now: Duration) -> bool {
         self.taken.lock().get(&nonce).is_some_and(|until| now < *until)
+    }
+
+    /// Call this before sending: the endpoint may have a transaction although its reply was lost.
+    pub(super) fn note_sent(&self, nonce: u64, transaction: Sent) {
+        let mut sent = self.sent.lock();
+        sent.insert(nonce, transaction);
+        if sent.len() > MAX_SENT {
+            sent.pop_first();
+        }
+    }
+
+    /// Whether an empty transaction may replace the one that waits with this nonce, if no AVS looks after it. It must be this host's own.
+    /// An empty one has `grace` blocks to be mined: only then does its replacement offer more.
+    pub fn may_replace(&self, nonce: u64, head: u64, grace: u64) -> bool {
+        self.sent.lock().get(&nonce).is_some_and(|sent| match *sent {
+            Sent::Call => true,
+            Sent::Empty { head: since } => head.saturating_sub(since) >= grace.max(1),
+        })
     }
 
     /// Notes the account's number of mined transactions.
@@ -147,6 +180,18 @@ mod tests {
         assert_eq!([9, 10].map(|now| nonces.is_looked_after(5, at(now))), [true, false]);
         assert_eq!([19, 20].map(|now| nonces.is_looked_after(6, at(now))), [true, false]);
         assert_eq!(nonces.take(5, [7], at(30)).nonce, 8, "the ledger has a transaction of an earlier process");
+    }
+
+    #[test]
+    fn only_this_hosts_transactions_are_replaced_and_an_empty_one_once_in_each_period() {
+        let nonces = Nonces::default();
+        nonces.note_sent(5, Sent::Call);
+        assert_eq!([4, 5].map(|nonce| nonces.may_replace(nonce, 100, 5)), [false, true], "4 is another program's");
+        nonces.note_sent(5, Sent::Empty { head: 100 });
+        assert_eq!([99, 100, 104, 105].map(|head| nonces.may_replace(5, head, 5)), [false, false, false, true]);
+        assert_eq!([100, 101].map(|head| nonces.may_replace(5, head, 0)), [false, true]);
+        (6..2000).for_each(|nonce| nonces.note_sent(nonce, Sent::Call));
+        assert_eq!([975, 976].map(|nonce| nonces.may_replace(nonce, 100, 5)), [false, true], "the last 1,024 are kept");
     }
 
     #[test]

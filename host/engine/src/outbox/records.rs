@@ -99,10 +99,6 @@ impl Records {
         }
     }
 
-    pub fn has_sent(&self, nonce: u64) -> bool {
-        self.sent.iter().any(|signed| signed.nonce == nonce)
-    }
-
     /// The sent transactions that no block holds, if the account has `mined` transactions. The oldest comes first.
     pub fn unmined(&self, mined: u64) -> Vec<SignedTransaction> {
         self.sent.iter().filter(|signed| signed.nonce >= mined).cloned().collect()

@@ -23,6 +23,7 @@ mod events;
 mod faults;
 mod fitness;
 mod full;
+mod gaps;
 mod gates;
 mod hosting;
 mod http;

@@ -1,0 +1,134 @@
+//! What a node does about its own transactions that wait with too low a fee, and that no task follows any more.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use eigenshift_chain::{Chain, Error, Header, LogFilter, Receipt, SignedTransaction, Signer, TransactionRequest};
+use eigenshift_ledger::Command;
+use eigenshift_testing::cluster::{Cluster, Plan, until};
+use eigenshift_types::{Address, B256, Bytes, EventLog, Outcome, U256};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+/// A chain on which gas gets ever more expensive. The first transaction stays pending, and so does its first replacement until it is
+/// sent again.
+struct Congested {
+    chain: Arc<dyn Chain>,
+    pending: Mutex<Vec<SignedTransaction>>,
+}
+
+impl Congested {
+    fn stays_pending(&self, transaction: &SignedTransaction) -> bool {
+        let mut pending = self.pending.lock();
+        let is_new = match pending.as_slice() {
+            [first, ..] if first.hash == transaction.hash => return true,
+            [] => true,
+            [first] => first.nonce == transaction.nonce,
+            _ => false,
+        };
+        if is_new {
+            pending.push(transaction.clone());
+        }
+        is_new
+    }
+}
+
+#[async_trait]
+impl Chain for Congested {
+    async fn send(&self, transaction: &SignedTransaction) -> Result<(), Error> {
+        if self.stays_pending(transaction) { Ok(()) } else { self.chain.send(transaction).await }
+    }
+
+    async fn pending_count(&self, account: Address) -> Result<u64, Error> {
+        let count = self.chain.pending_count(account).await?;
+        Ok(self.pending.lock().first().map_or(count, |first| count.max(first.nonce + 1)))
+    }
+
+    fn chain_id(&self) -> u64 {
+        self.chain.chain_id()
+    }
+
+    async fn head(&self) -> Result<Header, Error> {
+        self.chain.head().await
+    }
+
+    async fn finalized(&self) -> Result<Header, Error> {
+        self.chain.finalized().await
+    }
+
+    async fn header_by_number(&self, number: u64) -> Result<Option<Header>, Error> {
+        self.chain.header_by_number(number).await
+    }
+
+    async fn header_by_hash(&self, hash: B256) -> Result<Option<Header>, Error> {
+        self.chain.header_by_hash(hash).await
+    }
+
+    async fn call(&self, to: Address, data: Bytes, at: B256) -> Result<Bytes, Error> {
+        self.chain.call(to, data, at).await
+    }
+
+    async fn run_code(&self, code: Bytes, data: Bytes, at: B256) -> Result<Bytes, Error> {
+        self.chain.run_code(code, data, at).await
+    }
+
+    async fn logs(&self, filter: &LogFilter) -> Result<Vec<EventLog>, Error> {
+        self.chain.logs(filter).await
+    }
+
+    async fn transaction_count(&self, account: Address) -> Result<u64, Error> {
+        self.chain.transaction_count(account).await
+    }
+
+    async fn balance(&self, account: Address) -> Result<U256, Error> {
+        self.chain.balance(account).await
+    }
+
+    async fn prepare(
+        &self,
+        signer: &dyn Signer,
+        request: &TransactionRequest,
+        nonce: u64,
+        bump: u32,
+    ) -> Result<SignedTransaction, Error> {
+        self.chain.prepare(signer, request, nonce, bump).await
+    }
+
+    async fn receipt(&self, tx: B256) -> Result<Option<Receipt>, Error> {
+        self.chain.receipt(tx).await
+    }
+
+    fn heads(&self) -> watch::Receiver<Header> {
+        self.chain.heads()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn neither_an_abandoned_transaction_nor_its_stuck_replacement_holds_up_later_tasks() {
+    let plan = Plan {
+        // On this version, the aggregator can end a task without approvals.
+        settings: |settings| settings.ledger_version = 3,
+        timeouts: |timeouts| {
+            timeouts.stuck_after = Duration::from_secs(600);
+            timeouts.retry_most = Duration::from_millis(200);
+        },
+        submits: true,
+        ..Plan::of(1)
+    };
+    let mut cluster = Cluster::prepare(&plan).await;
+    let congested = Arc::new(Congested { chain: Arc::clone(&cluster.chain), pending: Mutex::default() });
+    cluster.operators[0].chain = Some(Arc::clone(&congested) as _);
+    cluster.run(0, cluster.native(0)).await;
+    cluster.wait_voters(1).await;
+
+    let task = cluster.request("abandoned", []).await;
+    until("a pending transaction", || !congested.pending.lock().is_empty()).await;
+    let outcome = Outcome::Failed { reason: "nobody follows its transaction".to_owned() };
+    cluster.handle(0).propose(&Command::Close { task, outcome, at: None }).await.unwrap();
+
+    let later = cluster.request("later", []).await;
+    assert!(matches!(cluster.ended(later).await.1, Outcome::Finalized { .. }));
+    assert_eq!(congested.pending.lock().len(), 2, "the first replacement was stuck, too");
+    cluster.end().await;
+}
