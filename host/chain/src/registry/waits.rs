@@ -2,12 +2,19 @@
 //!
 //! The contracts do not say when that time ends. So this module asks what they would answer in later blocks.
 
-use alloy_primitives::Address;
+use std::collections::BTreeMap;
+
+use alloy_primitives::{Address, Bytes, U256};
 use alloy_sol_types::SolCall;
 use eigenshift_types::TableRegistry;
+use serde_json::json;
 
 use super::operator_set as abi;
+use crate::chain::READER;
 use crate::{Chain, Error, EthereumChain, TransactionRequest};
+
+/// Code that returns `block.number`: NUMBER, PUSH 0, MSTORE, PUSH 32, PUSH 0, RETURN.
+const BLOCK_NUMBER: &str = "0x4360005260206000f3";
 
 /// What keeps an operator from its next step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,6 +24,8 @@ pub enum Wait {
     Until(u64),
     /// For ever: the operator must do something first.
     Forever,
+    /// The operator cannot go on now, and the endpoint cannot tell whether waiting helps: it ignores block overrides, as Besu does.
+    Unknown,
 }
 
 enum What {
@@ -51,6 +60,19 @@ impl Allocations<'_> {
         })
     }
 
+    /// Whether contracts see this block number when `eth_call` asks for it.
+    async fn overrides_number(&self, number: u64) -> Result<bool, Error> {
+        let number = U256::from(number);
+        let state = BTreeMap::from([(READER, json!({ "code": BLOCK_NUMBER }))]);
+        let params = json!([{ "to": READER }, "latest", state, { "number": number }]);
+        let reply = match self.source.raw_request("eth_call", params).await {
+            Err(Error::Refused { .. }) => return Ok(false),
+            reply => reply?,
+        };
+        let seen: Bytes = serde_json::from_value(reply).map_err(Error::malformed)?;
+        Ok(U256::try_from_be_slice(&seen) == Some(number))
+    }
+
     /// Finds the first block in which the operator may do something, at most `most` blocks from now.
     async fn wait(&self, what: &What, most: u32) -> Result<Wait, Error> {
         let now = self.source.head().await?.block.number;
@@ -59,7 +81,8 @@ impl Allocations<'_> {
             return Ok(Wait::No);
         }
         if !self.may(what, free).await? {
-            return Ok(Wait::Forever);
+            // Without the override, a wait that will end looks the same. Setting the allocation delay again would restart it.
+            return Ok(if self.overrides_number(free).await? { Wait::Forever } else { Wait::Unknown });
         }
         while free - last_held > 1 {
             let middle = last_held.midpoint(free);

@@ -16,6 +16,7 @@ mod operators;
 mod properties;
 mod signatures;
 mod tables;
+mod waits;
 mod wallet;
 mod web3signer;
 mod world;

@@ -19,6 +19,16 @@ sol! {
 pub(super) const REGISTER: &str = "register with the AVS";
 const SET_DELAY: &str = "set the allocation delay, which EigenLayer needs before the first allocation";
 pub(super) const PUBLISH: &str = "publish the node's URL";
+const MAY_ALLOCATE: &str = "EigenLayer lets the operator allocate stake";
+const MAY_JOIN: &str = "the operator can join the operator set that it has left";
+
+/// Says that something is not possible now, and that the endpoint cannot tell when it will be.
+fn unknown_wait(what: &str) -> CliError {
+    CliError::NotYet(format!(
+        "the endpoint cannot tell when {what}: it ignores block overrides in `eth_call`, as Besu does; run `eigenshift \
+         operator register` with an endpoint of another client in `source-rpc`, or in `rpc` if that is not set"
+    ))
+}
 
 /// Returns whether another program published this socket: nodes of this project publish URLs.
 pub(super) fn is_foreign(socket: &str) -> bool {
@@ -146,9 +156,8 @@ impl Operator {
         if let Some(percent) = self.avs.allocate.filter(|_| !enrolment.allocations.iter().any(is_allocated)) {
             match allocations.until_allocating().await? {
                 Wait::No => {}
-                Wait::Until(block) => {
-                    return Err(self.not_before(block, "EigenLayer lets the operator allocate stake").await?);
-                }
+                Wait::Until(block) => return Err(self.not_before(block, MAY_ALLOCATE).await?),
+                Wait::Unknown => return Err(unknown_wait(MAY_ALLOCATE)),
                 Wait::Forever => return Ok(Some((SET_DELAY, allocations.set_delay()))),
             }
             return Ok(Some(("allocate stake to the AVS", contracts.allocate(account, percent).await?)));
@@ -156,8 +165,10 @@ impl Operator {
         if enrolment.is_member {
             return Ok(None);
         }
-        if let Wait::Until(block) = allocations.until_joining(&set).await? {
-            return Err(self.not_before(block, "the operator can join the operator set that it has left").await?);
+        match allocations.until_joining(&set).await? {
+            Wait::No | Wait::Forever => {}
+            Wait::Until(block) => return Err(self.not_before(block, MAY_JOIN).await?),
+            Wait::Unknown => return Err(unknown_wait(MAY_JOIN)),
         }
         // Registrars of EigenLayer that keep sockets read one. The others ignore it.
         let socket = Bytes::from((self.url.clone(),).abi_encode_params());
