@@ -142,7 +142,7 @@ pub struct Journaled {
 
 impl Journaled {
     /// Opens a database as [`open`] does. After a crash, makes the changes in the journal again. The journal takes `journal_bytes`, a
-    /// multiple of 4,096.
+    /// positive multiple of 4,096.
     pub fn open(
         env: &Env,
         path: &Path,
@@ -156,24 +156,30 @@ impl Journaled {
         let open =
             || -> io::Result<Backend> { Ok(Backend { file: env.disk.open(&path)?, failure: Arc::clone(&failure) }) };
         let mut file = open()?;
+        let mut records = Vec::new();
         let openings = read_number(&database, OPENINGS)?.unwrap_or_default();
         let last = journal::last_opening(&file, journal_bytes)?;
         if let Some(round) = read_number(&database, ROUND)? {
-            let records = match read_number(&database, JOURNAL)? {
+            records = match read_number(&database, JOURNAL)? {
                 Some(id) => journal::read(&file, journal_bytes, id, round)?,
                 None => journal::read_of_0_1(&file, journal_bytes, round)?,
             };
-            // Before the file changes, the database must be whole without it.
-            end_journal(&database, |write| records.iter().try_for_each(|record| repeat(write, record)))?;
         } else if last.used && last.number > openings && database.begin_read()?.list_tables()?.next().is_some() {
             // It was closed in order, and is whole. But it does not have what was written later.
             return Err(redb::Error::Corrupted("it is older than its journal".to_owned()));
         }
         let opening = last.number.max(openings).saturating_add(1);
+        // Before the file changes, the database must be whole without it, and must have counted this opening. Then no crash leaves the
+        // journal ahead of its database: only a restored copy is behind.
+        end_journal(&database, |write| {
+            records.iter().try_for_each(|record| repeat(write, record))?;
+            write.open_table(OPENINGS)?.insert((), opening)?;
+            Ok(())
+        })?;
         let mut id = [0; 8];
         env.random.fill(&mut id);
         let id = u64::from_be_bytes(id);
-        let (mut first, length) = (journal::first_block(id, opening), journal::length(journal_bytes));
+        let (mut first, length) = (journal::first_blocks(id, opening), journal::length(journal_bytes));
         if file.len()? == length as u64 {
             file.write(0, &first)?;
             file.sync_data()?;
@@ -183,8 +189,8 @@ impl Journaled {
             file = open()?;
         }
         let write = database.begin_write()?;
-        for (table, number) in [(ROUND, id), (JOURNAL, id), (OPENINGS, opening)] {
-            write.open_table(table)?.insert((), number)?;
+        for table in [ROUND, JOURNAL] {
+            write.open_table(table)?.insert((), id)?;
         }
         commit_durably(write)?;
         Ok(Self { database, journal: Mutex::new(Journal::new(file, journal_bytes, id)), failure })
@@ -558,6 +564,64 @@ mod tests {
         restore(PATH, &today[0]);
         restore(JOURNAL_FILE, &yesterday[1]);
         assert_eq!(day(40..41).unwrap(), Some(40), "a closed database needs no journal");
+    }
+
+    #[test]
+    fn an_old_database_is_an_error_although_the_last_opening_wrote_no_record() {
+        let machine = Machine::new(&World::default(), 1);
+        add(&open_journaled(&machine).unwrap(), 1).unwrap();
+        let old = machine.disk.read(Path::new(PATH), 1 << 24).unwrap().unwrap();
+        let database = open_journaled(&machine).unwrap();
+        database.write(|write| repeat(write, &2_u64.to_be_bytes()).map(|()| None)).unwrap();
+        drop(database);
+        machine.disk.write_atomic(Path::new(PATH), &old).unwrap();
+        assert!(matches!(open_journaled(&machine).err(), Some(redb::Error::Corrupted(_))));
+    }
+
+    #[test]
+    fn a_power_cut_during_an_opening_never_makes_a_closed_database_look_old() {
+        let mut interrupted = 0;
+        for seed in 0..100 {
+            let mut machine = Machine::new(&World::rough(seed), 1);
+            add(&open_journaled(&machine).unwrap(), 1).unwrap();
+            machine.disk.cut_power_within(40, &Dice::new(seed));
+            interrupted += u32::from(open_journaled(&machine).is_err());
+            machine.crash();
+            assert_eq!(newest(&open_journaled(&machine).unwrap()), Some(1), "seed {seed}");
+        }
+        assert!(interrupted > 10, "only {interrupted}");
+    }
+
+    #[test]
+    fn an_opening_that_release_0_2_did_not_finish_does_not_make_the_database_look_old() {
+        let machine = Machine::new(&World::default(), 1);
+        add(&open_with_id(&machine, 1000).unwrap(), 1).unwrap();
+        let journal = machine.disk.open(Path::new(JOURNAL_FILE)).unwrap();
+        journal.write_at(0, &journal::first_block_of_0_2(2000, 2)).unwrap();
+        assert_eq!(newest(&open_journaled(&machine).unwrap()), Some(1));
+    }
+
+    struct FixedId(u64);
+
+    impl crate::Random for FixedId {
+        fn fill(&self, buffer: &mut [u8]) {
+            buffer.copy_from_slice(&self.0.to_be_bytes());
+        }
+    }
+
+    fn open_with_id(machine: &Machine, id: u64) -> Result<Journaled, redb::Error> {
+        let env = Env { random: Arc::new(FixedId(id)), ..machine.env() };
+        Journaled::open(&env, Path::new(PATH), 1 << 20, 8 * 4096, repeat)
+    }
+
+    #[test]
+    fn a_record_of_an_earlier_opening_never_passes_for_a_later_round() {
+        let mut machine = Machine::new(&World::default(), 1);
+        add(&open_with_id(&machine, 1000).unwrap(), 1).unwrap();
+        let idle = open_with_id(&machine, 999).unwrap();
+        machine.crash();
+        drop(idle);
+        assert_eq!(newest(&open_journaled(&machine).unwrap()), Some(1));
     }
 
     #[test]

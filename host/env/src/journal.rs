@@ -5,11 +5,11 @@
 //! left of earlier ones.
 //!
 //! ```text
-//! block 0    "EIGENJNL", version, id, CRC-32 of these; number of the opening, CRC-32 of all before it; all numbers are big-endian
+//! block 0    "EIGENJNL", version, id, CRC-32 of these; number of the opening, CRC-32 of all before it; flags
 //! block 1-   records, each from the beginning of a block: round, length, CRC-32 of round, place and record; the record
 //! ```
-//! The id is that of the file's first round. The openings of the file are counted. Its owner stores both, too, so that it notices a
-//! journal of another time.
+//! All numbers are big-endian. The id is that of the file's first round. The openings of the file are counted. Its owner stores both,
+//! too, so that it notices a journal of another time.
 
 use redb::{StorageBackend, StorageError};
 
@@ -22,6 +22,11 @@ const HEADER: usize = 16;
 const MAGIC: &[u8; 8] = b"EIGENJNL";
 /// Version of the file: of its layout and of its records. Release 0.1 wrote version 1, which has no block 0.
 const VERSION: u32 = 2;
+
+/// Offset of the flags in block 0. Release 0.2 writes a zero there, and does not read it.
+const FLAGS: usize = 36;
+/// Flag: the owner stored the number of the opening before it wrote block 0.
+const COUNTED_FIRST: u8 = 1;
 
 /// Most rounds of one file. More would need centuries.
 const MOST_ROUNDS: u64 = 1 << 48;
@@ -114,7 +119,7 @@ pub(crate) fn read<F: StorageBackend>(
         None => return Err(corrupted("the first block of its journal is damaged")),
     }
     // A new round begins only when the one before has a record. So the file begins with one of these two, or with a record that was
-    // not finished. In the first round, it may begin with what an earlier process has left.
+    // not finished. In the first round, a file of release 0.2 may begin with what an earlier process has left.
     if let Some((found, _)) = record_at(&bytes, BLOCK) {
         let (found, now) = (found.wrapping_sub(id), round.wrapping_sub(id));
         if found < MOST_ROUNDS && found > now {
@@ -136,15 +141,18 @@ fn header(bytes: &[u8]) -> Option<(u32, u64)> {
     Some((u32::from_be_bytes(*version), u64::from_be_bytes(*id.first_chunk()?)))
 }
 
-/// Returns block 0 of a file with this id, at its `opening`.
-pub(crate) fn first_block(id: u64, opening: u64) -> Vec<u8> {
+/// Returns blocks 0 and 1 of a file with this id, at its `opening`. The owner must have stored that number already.
+///
+/// Block 1 is empty. A record of an earlier opening has a random round, which could pass for a later round of this one.
+pub(crate) fn first_blocks(id: u64, opening: u64) -> Vec<u8> {
     let mut block = [MAGIC.as_slice(), &VERSION.to_be_bytes(), &id.to_be_bytes()].concat();
     let sum = crc32fast::hash(&block);
     block.extend_from_slice(&sum.to_be_bytes());
     block.extend_from_slice(&opening.to_be_bytes());
     let sum = crc32fast::hash(&block);
     block.extend_from_slice(&sum.to_be_bytes());
-    block.resize(BLOCK, 0);
+    block.push(COUNTED_FIRST);
+    block.resize(2 * BLOCK, 0);
     block
 }
 
@@ -152,7 +160,7 @@ pub(crate) fn first_block(id: u64, opening: u64) -> Vec<u8> {
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Opening {
     pub(crate) number: u64,
-    /// Whether a record was added since.
+    /// Whether the owner has certainly stored this number. Release 0.2 stored it after block 0, so there only a record proves that.
     pub(crate) used: bool,
 }
 
@@ -168,8 +176,9 @@ pub(crate) fn last_opening<F: StorageBackend>(file: &F, room: usize) -> Result<O
         let (content, rest) = bytes.split_first_chunk::<32>()?;
         let sum = u32::from_be_bytes(*rest.first_chunk()?);
         let number = u64::from_be_bytes(*content.last_chunk()?);
-        // The file may still begin with a record of an earlier opening.
-        let used = record_at(&bytes, BLOCK).is_some_and(|(round, _)| round.wrapping_sub(id) < MOST_ROUNDS);
+        // A file of release 0.2 may still begin with a record of an earlier opening.
+        let has_record = record_at(&bytes, BLOCK).is_some_and(|(round, _)| round.wrapping_sub(id) < MOST_ROUNDS);
+        let used = has_record || bytes.get(FLAGS).is_some_and(|flags| flags & COUNTED_FIRST != 0);
         (sum == crc32fast::hash(content)).then_some(Opening { number, used })
     };
     Ok(opening().unwrap_or_default())
@@ -222,6 +231,15 @@ impl<F: StorageBackend> Journal<F> {
         self.end = end;
         Ok(true)
     }
+}
+
+/// Returns block 0 as release 0.2 wrote it.
+#[cfg(test)]
+pub(crate) fn first_block_of_0_2(id: u64, opening: u64) -> Vec<u8> {
+    let mut block = first_blocks(id, opening);
+    block.truncate(FLAGS);
+    block.resize(BLOCK, 0);
+    block
 }
 
 /// Returns the file that release 0.1 would have written with the same records.
