@@ -19,10 +19,14 @@ pub(crate) async fn final_number(chain: &dyn Chain) -> Result<u64, Error> {
 
 fn final_or_assumed(finalized: Result<u64, Error>, head: u64) -> Result<u64, Error> {
     match finalized {
-        // Some endpoints answer with an error when there is no final block.
-        Err(Error::NotFinalized | Error::Refused { .. }) => Ok(head.saturating_sub(ASSUMED_FINAL)),
+        Err(error) if lacks_finality(&error) => Ok(head.saturating_sub(ASSUMED_FINAL)),
         finalized => finalized,
     }
+}
+
+/// Whether a request for the block `finalized` failed because there is none. Some endpoints reply with null, others with an error.
+const fn lacks_finality(error: &Error) -> bool {
+    matches!(error, Error::NotFinalized | Error::Refused { .. })
 }
 
 /// Whether a block has enough confirmations and is still canonical.
@@ -32,20 +36,36 @@ pub(crate) async fn is_confirmed(desk: &Desk, block: BlockRef) -> Result<bool, E
 }
 
 /// Number of the newest block with enough confirmations. Without the setting `confirmations`, the newest finalized
-/// block. None if there is no such block yet.
+/// block, or that at depth [`ASSUMED_FINAL`] if the endpoint has none. None if there is no such block yet.
 pub(crate) async fn confirmed_number(desk: &Desk) -> Result<Option<u64>, Error> {
-    match desk.setting(|settings| settings.confirmations) {
-        Some(blocks) => Ok(desk.chain.head().await?.block.number.checked_sub(blocks)),
-        None => match desk.chain.finalized().await {
-            Ok(header) => Ok(Some(header.block.number)),
-            Err(Error::NotFinalized) => Ok(None),
-            Err(error) => Err(error),
+    let confirmations = desk.setting(|settings| settings.confirmations);
+    let finalized = async { desk.chain.finalized().await.map(|header| header.block.number) };
+    let head = async { desk.chain.head().await.map(|header| header.block.number) };
+    newest_confirmed(confirmations, finalized, head).await
+}
+
+/// Awaits only the block numbers that it needs.
+async fn newest_confirmed(
+    confirmations: Option<u64>,
+    finalized: impl Future<Output = Result<u64, Error>>,
+    head: impl Future<Output = Result<u64, Error>>,
+) -> Result<Option<u64>, Error> {
+    let depth = match confirmations {
+        Some(blocks) => blocks,
+        None => match finalized.await {
+            Err(error) if lacks_finality(&error) => ASSUMED_FINAL,
+            finalized => return finalized.map(Some),
         },
-    }
+    };
+    Ok(head.await?.checked_sub(depth))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::future::ready;
+
+    use futures::FutureExt;
+
     use super::*;
 
     #[test]
@@ -53,5 +73,21 @@ mod tests {
         assert_eq!(final_or_assumed(Ok(990), 1000), Ok(990));
         assert_eq!([1000, 100].map(|head| final_or_assumed(Err(Error::NotFinalized), head)), [Ok(872), Ok(0)]);
         assert_eq!(final_or_assumed(Err(Error::NoTable), 1000), Err(Error::NoTable));
+    }
+
+    #[test]
+    fn without_finality_a_block_is_confirmed_at_depth_128_but_not_during_an_outage() {
+        let confirmed = |confirmations: Option<u64>, finalized: Result<u64, Error>, head: Result<u64, Error>| {
+            newest_confirmed(confirmations, ready(finalized), ready(head)).now_or_never().unwrap()
+        };
+        let refused = || Error::Refused { code: -32_602, message: "unknown block tag".to_owned() };
+        let outage = || Error::Unavailable("overloaded".to_owned());
+        assert_eq!(confirmed(None, Ok(700), Ok(1000)), Ok(Some(700)));
+        assert_eq!(confirmed(Some(3), Ok(700), Ok(1000)), Ok(Some(997)));
+        assert_eq!(confirmed(None, Err(Error::NotFinalized), Ok(1000)), Ok(Some(872)));
+        assert_eq!(confirmed(None, Err(refused()), Ok(1000)), Ok(Some(872)));
+        assert_eq!(confirmed(None, Err(Error::NotFinalized), Ok(127)), Ok(None));
+        assert_eq!(confirmed(None, Err(outage()), Ok(1000)), Err(outage()));
+        assert_eq!(confirmed(None, Err(refused()), Err(refused())), Err(refused()), "it refuses every request");
     }
 }
