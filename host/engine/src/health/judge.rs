@@ -14,6 +14,7 @@ use super::reach::Reach;
 use super::{ANSWER, Health};
 use crate::bls_key::BlsSigner;
 use crate::desk::Desk;
+use crate::ledger::CommandError;
 use crate::outbox::Funds;
 use crate::requests;
 
@@ -146,11 +147,64 @@ async fn report(desk: &Desk, node: NodeId, obstacle: Option<Obstacle>) {
     if known.is_none_or(|known| known == obstacle) {
         return;
     }
-    match obstacle {
-        Some(obstacle) => tracing::warn!("node {node} can neither lead nor aggregate: {obstacle}"),
-        None => tracing::info!("node {node} can lead and aggregate again"),
+    let proposed = desk.ledger.propose(&Command::Fitness { node, obstacle }).await;
+    trace_report(node, obstacle, proposed.map(drop));
+}
+
+/// Tells the operator of a report only when the ledger has it. Until then it has no effect, and is proposed again.
+fn trace_report(node: NodeId, obstacle: Option<Obstacle>, proposed: Result<(), CommandError>) {
+    match (proposed, obstacle) {
+        (Ok(()), Some(obstacle)) => tracing::warn!("node {node} can neither lead nor aggregate: {obstacle}"),
+        (Ok(()), None) => tracing::info!("node {node} can lead and aggregate again"),
+        (Err(error), _) => tracing::debug!(?obstacle, "the fitness of node {node} is not logged yet: {error}"),
     }
-    if let Err(error) = desk.ledger.propose(&Command::Fitness { node, obstacle }).await {
-        tracing::debug!("the fitness of node {node} is not logged yet: {error}");
+}
+
+#[cfg(test)]
+mod tests {
+    use parking_lot::Mutex;
+    use tracing::span::{Attributes, Id, Record};
+    use tracing::{Event, Level, Metadata, Subscriber};
+
+    use super::*;
+
+    /// Collects the level of each event.
+    struct Levels(Arc<Mutex<Vec<Level>>>);
+
+    impl Subscriber for Levels {
+        fn enabled(&self, _: &Metadata<'_>) -> bool {
+            true
+        }
+
+        fn event(&self, event: &Event<'_>) {
+            self.0.lock().push(*event.metadata().level());
+        }
+
+        fn new_span(&self, _: &Attributes<'_>) -> Id {
+            Id::from_u64(1)
+        }
+
+        fn record(&self, _: &Id, _: &Record<'_>) {}
+
+        fn record_follows_from(&self, _: &Id, _: &Id) {}
+
+        fn enter(&self, _: &Id) {}
+
+        fn exit(&self, _: &Id) {}
+    }
+
+    #[test]
+    fn the_operator_hears_of_a_change_of_fitness_only_when_the_ledger_has_it() {
+        let levels = |proposed: Result<(), CommandError>| {
+            let seen = Arc::new(Mutex::new(Vec::new()));
+            tracing::subscriber::with_default(Levels(Arc::clone(&seen)), || {
+                for obstacle in [Some(Obstacle::Stopping), None] {
+                    trace_report(NodeId(1), obstacle, proposed.clone());
+                }
+            });
+            seen.lock().clone()
+        };
+        assert_eq!(levels(Err(CommandError::NoLeader(LOOK))), [Level::DEBUG, Level::DEBUG]);
+        assert_eq!(levels(Ok(())), [Level::WARN, Level::INFO]);
     }
 }
