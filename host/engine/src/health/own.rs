@@ -146,6 +146,17 @@ mod tests {
     }
 
     #[test]
+    fn two_failed_readings_are_an_obstacle_only_if_at_most_a_minute_lies_between_them() {
+        let obstacle_after = |ms| {
+            let mut own = Own::default();
+            own.see_reading(Reading::Operators, Some("no state"), at(0));
+            own.see_reading(Reading::Operators, Some("no state"), at(ms));
+            own.next(true, at(0), at(ms))
+        };
+        assert_eq!([60_000, 60_001, 7_200_000].map(obstacle_after), [Some(Obstacle::ChainSilent), None, None]);
+    }
+
+    #[test]
     fn undelivered_responses_are_a_problem_only_when_they_last_and_the_member_is_up() {
         let (mut own, up) = (Own::default(), [NodeId(2), NodeId(3)].into());
         for (node, reached, ms) in
