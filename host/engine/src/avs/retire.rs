@@ -6,14 +6,18 @@ use super::AvsHandle;
 
 impl AvsHandle {
     /// Hands leadership to another voter, if one is fit, and waits until the tasks that this node aggregates have ended.
-    /// Gives up after `limit`. The leader then marks this node as down and gives its tasks, with their transactions, to
-    /// another member.
+    /// Gives up after `limit`, also in the middle of a transfer. The leader then marks this node as down and gives its
+    /// tasks, with their transactions, to another member.
     pub async fn retire(&self, limit: Duration) {
-        let desk = &self.desk;
         self.health.stop();
-        let deadline = desk.now() + limit;
+        self.desk.env.timeout(limit, self.hand_over_duties()).await;
+    }
+
+    /// Has no time limit of its own: each unreachable successor costs several election timeouts.
+    async fn hand_over_duties(&self) {
+        let desk = &self.desk;
         let mut changes = self.changes();
-        while desk.now() < deadline {
+        loop {
             changes.borrow_and_update();
             // True if no other voter can take over. This node then stops as leader.
             let must_lead = self.leads() && !desk.group.hand_on().await && desk.group.successors().is_empty();
@@ -27,9 +31,6 @@ impl AvsHandle {
                 () = desk.env.clock.sleep(desk.timeouts.tick) => {}
                 () = desk.stop.cancelled() => return,
             }
-        }
-        if self.leads() {
-            desk.group.hand_on().await;
         }
     }
 }

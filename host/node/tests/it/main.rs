@@ -36,6 +36,7 @@ mod origins;
 mod pauses;
 mod plans;
 mod responses;
+mod retirement;
 mod rhythm;
 mod shadows;
 mod signers;
