@@ -139,6 +139,8 @@ pub async fn run(args: StatementArgs) -> Result<(), CliError> {
         println!(
             "  cast wallet sign --data --from-file {name} --ledger\n  eigenshift operator statement {name} --signature 0x..."
         );
+        println!("On a Ledger, enable \"Blind signing\" in the settings of the Ethereum app first.");
+        println!("With a Trezor, connect it to a browser wallet, and replace --ledger with --browser.");
         return Ok(());
     };
     // Some devices give 0 or 1 for v, or the higher s. The ledger takes one form only.

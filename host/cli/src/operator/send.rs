@@ -100,7 +100,8 @@ impl Operator {
             // The URL in the configuration may hold an access key.
             None => format!(
                 "Send it from your wallet, for example:\n  \
-                 cast send {to} {data} --from {from} --chain {id} --rpc-url \"$ETH_RPC_URL\" --ledger"
+                 cast send {to} {data} --from {from} --chain {id} --rpc-url \"$ETH_RPC_URL\" --ledger\n\
+                 On a Ledger, enable \"Blind signing\" in the settings of the Ethereum app first. With a Trezor, use --trezor."
             ),
         };
         say(&format!(
