@@ -76,6 +76,14 @@ systemctl kill --signal KILL operator-4
 sleep 1
 until_good 60 eigenshift ready --config /etc/eigenshift/operator-4.toml
 
+step "a node that hangs starts again"
+frozen=$(systemctl show --property MainPID --value operator-4)
+others=$(systemctl show --property MainPID --value operator-3)
+kill -STOP "$frozen"
+until_good 150 test ! -e "/proc/$frozen"
+until_good 60 eigenshift ready --config /etc/eigenshift/operator-4.toml
+[ "$others" = "$(systemctl show --property MainPID --value operator-3)" ]
+
 step "more mistakes: a port that is taken, a folder of another user, a full volume"
 sed 's#^http = .*#http = "127.0.0.1:8102"#' -i /etc/eigenshift/operator-4.toml
 systemctl restart operator-4

@@ -30,6 +30,8 @@ const CHECK_EVERY: Duration = Duration::from_secs(2);
 const PROGRESS: Duration = Duration::from_millis(200);
 /// The stack of the thread that compiles: the usual size of a main thread's.
 const STACK_BYTES: usize = 8 * 1024 * 1024;
+/// The highest `oom_score_adj`. Raising the score needs no privilege.
+const MAX_OOM_SCORE: &str = "1000";
 
 /// Runs a compiler process from start to end. `main` must call this first, while the process has only one thread.
 /// `args` are the four numbers that the host appends to the command line.
@@ -82,6 +84,8 @@ fn compile(args: impl IntoIterator<Item = OsString>) -> Result<i32, String> {
         .collect::<Option<_>>()
         .ok_or(USAGE)?;
     let [memory_bytes, seconds, max_component, only_idle] = *numbers.as_slice() else { return Err(USAGE.to_owned()) };
+    // When memory runs out, the kernel should kill this process and not the node. Without `/proc`, it chooses by size.
+    let _ = std::fs::write("/proc/self/oom_score_adj", MAX_OOM_SCORE);
     confine(Confinement { memory_bytes, cpu: Duration::from_secs(seconds) })
         .map_err(|error| format!("the process cannot be confined: {error}"))?;
     let mut input = Vec::new();
