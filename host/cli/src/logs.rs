@@ -1,8 +1,16 @@
 //! The log of `eigenshift run`: all lines go to standard error, and each AVS's lines also to memory for `eigenshift avs
 //! logs`.
+//!
+//! Once the log is installed, nothing may write to standard output or standard error directly: that blocks when their
+//! reader stalls.
 
+mod queue;
+
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt::{Debug, Write};
-use std::io::IsTerminal;
+use std::io::{self, IsTerminal};
+use std::sync::OnceLock;
+use std::time::Duration;
 
 use eigenshift_node::Logs;
 use tracing::field::{Field, Visit};
@@ -17,11 +25,71 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, fmt};
 
+use self::queue::Queue;
 use crate::audit::{Trail, is_audit};
 use crate::config::LogFormat;
 
 /// The field of spans and log lines that names their AVS.
 const AVS: &str = "avs";
+
+/// What may wait for the reader of standard error: about 20,000 lines.
+const MAX_QUEUED_BYTES: usize = 4 * 1024 * 1024;
+
+/// How long a process that may be about to end waits for that reader.
+pub(crate) const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Set only in a node's process.
+static STDERR: OnceLock<Queue> = OnceLock::new();
+
+/// Returns the queue for standard error. The first call starts it, and decides its format.
+fn stderr(format: LogFormat) -> io::Result<&'static Queue> {
+    if let Some(queue) = STDERR.get() {
+        return Ok(queue);
+    }
+    let queue = Queue::start(io::stderr(), format, MAX_QUEUED_BYTES)?;
+    Ok(STDERR.get_or_init(|| queue))
+}
+
+pub(crate) fn is_installed() -> bool {
+    STDERR.get().is_some()
+}
+
+/// Prints a line to standard error without blocking, whatever the log's filter is. Call [`flush`] before the process ends.
+pub(crate) fn print_error(text: &str) {
+    match stderr(LogFormat::Text) {
+        Ok(queue) => queue.push(format!("{text}\n").as_bytes()),
+        Err(_) => eprintln!("{text}"),
+    }
+}
+
+/// Waits until standard error has taken all queued lines, or until `timeout` has passed.
+pub(crate) fn flush(timeout: Duration) {
+    if let Some(queue) = STDERR.get() {
+        queue.drain(timeout);
+    }
+}
+
+/// Writes a warning to the log of a node, or to standard error of another command.
+pub(crate) fn warn(text: &str) {
+    if is_installed() || tracing::enabled!(tracing::Level::ERROR) {
+        tracing::warn!("{text}");
+    } else {
+        eprintln!("warning: {text}");
+    }
+}
+
+/// Replaces the default panic hook, which writes to standard error directly.
+fn queue_panics() {
+    std::panic::set_hook(Box::new(|panic| {
+        let thread = std::thread::current();
+        let backtrace = Backtrace::capture();
+        let frames =
+            if backtrace.status() == BacktraceStatus::Captured { format!("\n{backtrace}") } else { String::new() };
+        print_error(&format!("thread '{}' {panic}{frames}", thread.name().unwrap_or("<unnamed>")));
+        // The panic may end the process.
+        flush(FLUSH_TIMEOUT);
+    }));
+}
 
 /// Whether a span names its AVS.
 fn names_avs(metadata: &Metadata<'_>) -> bool {
@@ -70,11 +138,13 @@ fn filter<S: Subscriber + for<'a> LookupSpan<'a>>(text: &str) -> impl Filter<S> 
 
 /// Starts logging with a filter of the library `tracing`. The environment variable `RUST_LOG` wins over `text`, but
 /// neither concerns the audit trail.
-pub(crate) fn install(text: &str, format: LogFormat, logs: Logs, trail: Option<Trail>) {
+pub(crate) fn install(text: &str, format: LogFormat, logs: Logs, trail: Option<Trail>) -> io::Result<()> {
     let text = std::env::var("RUST_LOG").unwrap_or_else(|_| text.to_owned());
-    let lines = fmt::layer().with_writer(std::io::stderr);
+    let queue = stderr(format)?;
+    queue_panics();
+    let lines = fmt::layer().with_writer(move || queue);
     let lines = match format {
-        LogFormat::Text => lines.with_ansi(std::io::stderr().is_terminal()).boxed(),
+        LogFormat::Text => lines.with_ansi(io::stderr().is_terminal()).boxed(),
         LogFormat::Json => lines.json().with_span_list(false).boxed(),
     };
     let registry = tracing_subscriber::registry();
@@ -82,6 +152,7 @@ pub(crate) fn install(text: &str, format: LogFormat, logs: Logs, trail: Option<T
     let layers = registry.with(lines.with_filter(filter(&text))).with(PerAvs(logs).with_filter(filter(&text)));
     // Fails only if logging has started before: then the first call counts.
     let _ = layers.with(trail.map(|trail| trail.with_filter(audit))).try_init();
+    Ok(())
 }
 
 /// Returns the AVS whose span an event is in.

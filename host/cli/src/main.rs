@@ -17,6 +17,7 @@ mod forms;
 mod help;
 mod keys;
 mod logs;
+mod lookalikes;
 mod members;
 mod mistakes;
 mod operator;
@@ -27,18 +28,23 @@ mod ready;
 mod recover;
 mod run;
 mod settings;
+mod shutdown;
 mod statement;
 mod status;
+mod systemd;
 mod task;
 
-use std::os::unix::net::UnixDatagram;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::{Parser, Subcommand};
-use eigenshift_devkit::{demo, dev, say};
+use eigenshift_devkit::{demo, dev};
 use eigenshift_env::confine::forbid_core_dumps;
 use eigenshift_env::memory::keep_large_blocks_apart;
 use eigenshift_plugin::compile;
+
+/// How long a node that has stopped waits for its runtime's threads. One may be in a DNS lookup that nobody answers.
+const RUNTIME_EXIT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Run the operators of an EigenLayer AVS as one cluster, without a central aggregator.
 #[derive(Parser, Debug)]
@@ -140,20 +146,28 @@ fn main() -> ExitCode {
         eprintln!("eigenshift: cannot switch core dumps off, which would hold the node's keys: {error}");
         return ExitCode::FAILURE;
     }
-    match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
-        Ok(runtime) => runtime.block_on(command()),
+    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
+        Ok(runtime) => runtime,
         Err(error) => {
             eprintln!("eigenshift: cannot start threads: {error}");
-            ExitCode::FAILURE
+            return ExitCode::FAILURE;
         }
+    };
+    let code = runtime.block_on(command());
+    if logs::is_installed() {
+        runtime.shutdown_timeout(RUNTIME_EXIT_TIMEOUT);
+        logs::flush(logs::FLUSH_TIMEOUT);
     }
+    code
 }
 
 async fn command() -> ExitCode {
     // Chooses the cryptography for all TLS in this process. The call fails only if the choice is made already.
     #[allow(deprecated, reason = "ring has no post-quantum key exchange, but it is the only provider in this build")]
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let done = match Cli::parse().command {
+    let cli = Cli::parse();
+    let is_node = matches!(cli.command, Command::Run(_));
+    let done = match cli.command {
         Command::Demo(args) => match demo::run(args).await {
             Ok(summary) if summary.is_good() => Ok(()),
             Ok(_) => return ExitCode::FAILURE,
@@ -177,17 +191,22 @@ async fn command() -> ExitCode {
     match done {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("eigenshift: {error}");
-            tell_systemd(&error.to_string());
+            if is_node {
+                logs::print_error(&format!("eigenshift: {error}"));
+            } else {
+                eprintln!("eigenshift: {error}");
+            }
+            systemd::set_status(&error.to_string());
             ExitCode::FAILURE
         }
     }
 }
 
-/// Shows a text in `systemctl status`, which leaves out the log of a service that waits for its next start.
-fn tell_systemd(status: &str) {
-    if let (Some(socket), Ok(sender)) = (std::env::var_os("NOTIFY_SOCKET"), UnixDatagram::unbound()) {
-        // Without systemd, nobody needs to know.
-        let _ = sender.send_to(format!("STATUS={}", status.replace('\n', "; ")).as_bytes(), socket);
+/// Prints a line. A node logs it instead, as when it registers its operator: standard output could block.
+fn say(text: &str) {
+    if logs::is_installed() {
+        tracing::info!("{text}");
+    } else {
+        eigenshift_devkit::say(text);
     }
 }

@@ -13,7 +13,7 @@ use eigenshift_consensus::Timing;
 use eigenshift_engine::http::HttpClient;
 use eigenshift_engine::spending::default_limit;
 use eigenshift_engine::{AvsHandle, Timeouts, Timer};
-use eigenshift_env::real::termination;
+use eigenshift_env::real::{ignore_hangups, termination};
 use eigenshift_env::{Env, Pool};
 use eigenshift_node::{
     AvsOptions, AvsSetup, Entrance, Logic, Logs, Node, NodeError, NodeOptions, PluginHost, PluginOptions, Snapshots,
@@ -28,7 +28,8 @@ use parking_lot::Mutex;
 use crate::audit::Trail;
 use crate::config::{self, AvsConfig, NodeConfig, has_run};
 use crate::operator::{Operator, sorted};
-use crate::{CliError, keys, provided};
+use crate::shutdown::{RETIRE_TIMEOUT, Shutdown};
+use crate::{CliError, keys, provided, systemd};
 
 #[derive(Args, Debug)]
 pub struct RunArgs {
@@ -391,6 +392,9 @@ async fn start_all(node: &Node, avss: Vec<(AvsConfig, Result<Files, CliError>)>,
 
 /// Runs the node until the process receives a signal, or the node cannot go on.
 pub async fn run(args: RunArgs) -> Result<(), CliError> {
+    ignore_hangups().map_err(|error| CliError::Message(format!("cannot handle signals: {error}")))?;
+    // Before the keys are decrypted: with many AVSs, that takes longer than the watchdog waits.
+    systemd::start_watchdog();
     let config = config::read(&args.config)?;
     if let Some(unknown) = args.found.iter().find(|id| config.avss.iter().all(|avs| avs.id != **id)) {
         return Err(CliError::Message(format!("--found {unknown}: the configuration has no AVS of that id")));
@@ -401,7 +405,7 @@ pub async fn run(args: RunArgs) -> Result<(), CliError> {
     let logs = Logs::default();
     let trail = Trail::new(config.node.data_dir.join("audit"));
     let filter = config.node.log.as_deref().unwrap_or("info");
-    crate::logs::install(filter, config.node.log_format, logs.clone(), Some(trail));
+    crate::logs::install(filter, config.node.log_format, logs.clone(), Some(trail)).map_err(NodeError::Threads)?;
     for why in config::tolerated(&args.config) {
         tracing::warn!("the configuration has a mistake, and this node runs with it: {why}");
     }
@@ -418,8 +422,7 @@ pub async fn run(args: RunArgs) -> Result<(), CliError> {
     {
         return Err(why);
     }
-    let stop = termination();
-    tokio::pin!(stop);
+    let shutdown = Shutdown::on_signal().await.map_err(NodeError::Threads)?;
     let env = Env::real();
     let compiler = Compiler::this_executable([compile::CHILD.into()])
         .map_err(|error| CliError::Message(format!("cannot find the path of this program: {error}")))?;
@@ -441,17 +444,21 @@ pub async fn run(args: RunArgs) -> Result<(), CliError> {
     let mut fatal = node.fatal();
     let ended = tokio::select! {
         why = start_all(&node, avss, &shared) => Some(CliError::Node(why)),
-        () = &mut stop => None,
+        () = shutdown.begun() => None,
         why = fatal.wait_for(Option::is_some) => {
             let why = why.ok().and_then(|why| why.clone()).unwrap_or_default();
+            shutdown.begin();
             node.kill();
             return Err(CliError::Message(why));
         }
     };
+    shutdown.begin();
     if ended.is_none() {
         tracing::info!("handing leadership over and ending this node's tasks; a second signal stops the node at once");
         tokio::select! {
-            () = node.retire() => {}
+            retired = shared.env.timeout(RETIRE_TIMEOUT, node.retire()) => if retired.is_none() {
+                tracing::info!("no time is left for that: the other members take over when they miss this node");
+            },
             () = termination() => {}
         }
     }

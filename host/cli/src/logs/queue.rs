@@ -1,0 +1,205 @@
+//! A bounded queue in front of standard error. Only the queue's own thread waits for a reader that has stalled.
+
+use std::collections::VecDeque;
+use std::io::{self, Write};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex};
+use serde_json::json;
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
+
+use crate::config::LogFormat;
+
+/// Takes lines without blocking, and drops those that do not fit. A warning in their place says how many they were.
+pub(super) struct Queue(Arc<Shared>);
+
+struct Shared {
+    max_bytes: usize,
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+/// No two `Dropped` entries are adjacent, so the limit on `bytes` also bounds the number of entries.
+#[derive(Default)]
+struct State {
+    entries: VecDeque<Entry>,
+    /// The total length of the lines in `entries`.
+    bytes: usize,
+    /// Whether the thread has taken an entry that it has not written yet.
+    is_writing: bool,
+}
+
+enum Entry {
+    Line(Vec<u8>),
+    Dropped(u64),
+}
+
+impl Queue {
+    /// Starts the thread that writes to `sink`. It runs until the process exits.
+    pub(super) fn start(sink: impl Write + Send + 'static, format: LogFormat, max_bytes: usize) -> io::Result<Self> {
+        let shared = Arc::new(Shared { max_bytes, state: Mutex::default(), changed: Condvar::new() });
+        let writing = Arc::clone(&shared);
+        std::thread::Builder::new().name("log".to_owned()).spawn(move || writing.write_to(sink, format))?;
+        Ok(Self(shared))
+    }
+
+    /// `line` must end with a line break.
+    pub(super) fn push(&self, line: &[u8]) {
+        let mut state = self.0.state.lock();
+        if state.bytes + line.len() <= self.0.max_bytes {
+            state.bytes += line.len();
+            state.entries.push_back(Entry::Line(line.to_vec()));
+        } else if let Some(Entry::Dropped(count)) = state.entries.back_mut() {
+            *count += 1;
+        } else {
+            state.entries.push_back(Entry::Dropped(1));
+        }
+        self.0.changed.notify_all();
+    }
+
+    /// Waits until all lines are written. Returns false if that takes longer than `timeout`.
+    pub(super) fn drain(&self, timeout: Duration) -> bool {
+        let is_busy = |state: &mut State| state.is_writing || !state.entries.is_empty();
+        let mut state = self.0.state.lock();
+        !self.0.changed.wait_while_for(&mut state, is_busy, timeout).timed_out()
+    }
+}
+
+/// `tracing` formats an event first, and writes it with one call.
+impl Write for &Queue {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        self.push(line);
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Shared {
+    /// Marks the previous entry as written, and waits for the next one.
+    fn next_entry(&self) -> Entry {
+        let mut state = self.state.lock();
+        state.is_writing = false;
+        loop {
+            if let Some(entry) = state.entries.pop_front() {
+                if let Entry::Line(line) = &entry {
+                    state.bytes -= line.len();
+                }
+                state.is_writing = true;
+                return entry;
+            }
+            self.changed.notify_all();
+            self.changed.wait(&mut state);
+        }
+    }
+
+    fn write_to(&self, mut sink: impl Write, format: LogFormat) {
+        // Also counts the lines that the sink refuses, as a file on a full disk does.
+        let mut unreported = 0_u64;
+        loop {
+            let entry = self.next_entry();
+            if let Entry::Dropped(count) = &entry {
+                unreported += count;
+            }
+            if unreported > 0 && sink.write_all(warning(unreported, format).as_bytes()).is_ok() {
+                unreported = 0;
+            }
+            if let Entry::Line(line) = &entry
+                && sink.write_all(line).is_err()
+            {
+                unreported += 1;
+            }
+        }
+    }
+}
+
+/// The line that reports a gap. It bypasses `tracing`, so that neither a filter nor a full queue can hide it.
+fn warning(dropped: u64, format: LogFormat) -> String {
+    const TARGET: &str = "eigenshift::logs";
+    const MESSAGE: &str = "log lines were dropped: standard error did not take them; check the program that reads it";
+    let mut time = String::new();
+    // A line without a time is better than no line.
+    let _ = SystemTime.format_time(&mut Writer::new(&mut time));
+    match format {
+        LogFormat::Text => format!("{time}  WARN {TARGET}: {MESSAGE} dropped={dropped}\n"),
+        LogFormat::Json => {
+            let fields = json!({ "message": MESSAGE, "dropped": dropped });
+            let line = json!({ "timestamp": time, "level": "WARN", "fields": fields, "target": TARGET });
+            format!("{line}\n")
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::{self, Receiver, Sender};
+
+    use super::*;
+
+    /// Only ends a test that hangs.
+    const TIMEOUT: Duration = Duration::from_secs(180);
+
+    /// Shows each write to the test, and blocks until the test gives its result.
+    struct Gated {
+        writes: Sender<String>,
+        results: Receiver<io::Result<()>>,
+    }
+
+    impl Write for Gated {
+        fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+            self.writes.send(String::from_utf8(line.to_vec()).unwrap()).unwrap();
+            self.results.recv().unwrap().map(|()| line.len())
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    /// Returns a queue for four bytes, what it writes, and the sender of the writes' results.
+    fn gated(format: LogFormat) -> (Queue, Receiver<String>, Sender<io::Result<()>>) {
+        let (writes, written) = mpsc::channel();
+        let (gate, results) = mpsc::channel();
+        (Queue::start(Gated { writes, results }, format, 4).unwrap(), written, gate)
+    }
+
+    #[test]
+    fn a_stalled_reader_blocks_nobody_and_learns_how_many_lines_it_missed() {
+        let (queue, written, gate) = gated(LogFormat::Text);
+        queue.push(b"a\n");
+        assert_eq!(written.recv_timeout(TIMEOUT).unwrap(), "a\n");
+        for line in ["b\n", "c\n", "d\n", "e\n", "f\n"] {
+            queue.push(line.as_bytes());
+        }
+        assert!(!queue.drain(Duration::from_millis(1)));
+        for _ in 0..5 {
+            gate.send(Ok(())).unwrap();
+        }
+        assert!(queue.drain(TIMEOUT));
+        queue.push(b"g\n");
+        assert!(queue.drain(TIMEOUT));
+        let lines: Vec<String> = written.try_iter().collect();
+        assert_eq!(lines.len(), 4, "{lines:?}");
+        assert_eq!([&lines[0], &lines[1], &lines[3]], ["b\n", "c\n", "g\n"]);
+        assert!(lines[2].contains("WARN") && lines[2].ends_with(" dropped=3\n"), "{lines:?}");
+    }
+
+    #[test]
+    fn a_line_that_cannot_be_written_is_reported_in_the_format_of_the_log() {
+        let (queue, written, gate) = gated(LogFormat::Json);
+        for result in [Err(io::Error::from(io::ErrorKind::StorageFull)), Ok(()), Ok(())] {
+            gate.send(result).unwrap();
+        }
+        queue.push(b"a\n");
+        queue.push(b"b\n");
+        assert!(queue.drain(TIMEOUT));
+        let lines: Vec<String> = written.try_iter().collect();
+        let reported: serde_json::Value = serde_json::from_str(&lines[1]).unwrap();
+        assert_eq!(reported["fields"]["dropped"], 1);
+        assert_eq!(lines[2], "b\n");
+    }
+}
