@@ -50,7 +50,24 @@ pub fn read_bounded(path: &Path, max: u64) -> Result<Vec<u8>, FileError> {
 
 /// Reads a text that an editor may have saved as UTF-16, or with a byte order mark.
 pub fn read_text(path: &Path, max: u64) -> Result<String, FileError> {
-    decoded(&read_bounded(path, max)?).ok_or_else(|| file(path, "this is no text in UTF-8: save it in that encoding"))
+    let bytes = read_bounded(path, max)?;
+    decoded(&bytes).ok_or_else(|| file(path, not_utf8(&bytes)))
+}
+
+/// Says where a text stops being UTF-8, and what to do. Shows none of its bytes.
+#[must_use]
+pub fn not_utf8(bytes: &[u8]) -> String {
+    if is_utf16(bytes) {
+        return "the file is in UTF-16: save it in UTF-8".to_owned();
+    }
+    let valid = bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+    format!("line {}: this is no text in UTF-8: save it in that encoding", valid.matches('\n').count() + 1)
+}
+
+/// Whether a text is in UTF-16, as Windows PowerShell's `>` writes it. Without a byte order mark, it must begin with ASCII.
+#[must_use]
+pub fn is_utf16(bytes: &[u8]) -> bool {
+    matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [1..=127, 0, 1..=127, 0, ..] | [0, 1..=127, 0, 1..=127, ..])
 }
 
 fn decoded(bytes: &[u8]) -> Option<String> {
@@ -132,6 +149,14 @@ mod tests {
             assert_eq!(decoded(&bytes).as_deref(), Some(text), "{bytes:?}");
         }
         assert_eq!([&b"\xff\xfe1"[..], b"\xff"].map(decoded), [None, None]);
+    }
+
+    #[test]
+    fn a_text_in_another_encoding_is_refused_with_its_line() {
+        let latin1 = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(latin1.path(), b"a = 1\nb =\xa02\n").unwrap();
+        let said = read_text(latin1.path(), 100).unwrap_err().to_string();
+        assert!(said.contains(": line 2: "), "{said}");
     }
 
     #[test]

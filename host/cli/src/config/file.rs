@@ -2,11 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
-use eigenshift_env::files::{FileError, file, read_text};
+use eigenshift_env::files::{FileError, file, is_utf16, not_utf8, read_text};
 use eigenshift_plugin::written;
+use eigenshift_plugin::written::toml::{Mistake, What};
 use eigenshift_types::AvsId;
 
 use super::Config;
+use crate::lookalikes::{self, Lookalike};
 use crate::mistakes;
 
 const MAX_CONFIG: u64 = 1024 * 1024;
@@ -64,8 +66,29 @@ fn resolved(base: &Path, path: &Path) -> PathBuf {
     }
 }
 
+/// Names the encoding or the character that causes a mistake, if an editor would not show it.
+fn hidden_cause(text: &str, mistake: &Mistake) -> Option<String> {
+    if is_utf16(text.as_bytes()) {
+        return Some(not_utf8(text.as_bytes()));
+    }
+    let line = mistake.line;
+    let (column, lookalike) = Lookalike::find(text.lines().nth(line.checked_sub(1)?)?)?;
+    // Comments and strings may have any character. So it is the cause only if the parser gets further without it.
+    let is_syntax = |mistake: &Mistake| matches!(mistake.what, What::Syntax(_));
+    let repair = |(index, content): (usize, &str)| {
+        if index + 1 == line { lookalikes::replaced(content) } else { content.to_owned() }
+    };
+    let repaired: String = text.split_inclusive('\n').enumerate().map(repair).collect();
+    let is_cause = match written::toml::read::<Config>(&repaired) {
+        Ok(_) => true,
+        Err(next) => next.line != line || (is_syntax(mistake) && !is_syntax(&next)),
+    };
+    is_cause.then(|| format!("line {line}, column {column} has {lookalike}"))
+}
+
 fn deserialize(text: &str) -> Result<Config, String> {
-    let mut config: Config = written::toml::read(text).map_err(|mistake| mistakes::explain(&mistake))?;
+    let explain = |mistake: Mistake| hidden_cause(text, &mistake).unwrap_or_else(|| mistakes::explain(&mistake));
+    let mut config: Config = written::toml::read(text).map_err(explain)?;
     // URLs without a port have that of their scheme. `mistakes` finds those that are none.
     let complete = |url: &mut String, schemes: &[&str]| {
         if let Ok(whole) = written::listener_url(url, schemes) {
@@ -112,6 +135,26 @@ mod tests {
         ] {
             assert!(!parse(text).unwrap().avss.first().unwrap().join.is_empty());
         }
+    }
+
+    #[test]
+    fn a_character_that_looks_like_ascii_is_named_only_where_it_is_the_mistake() {
+        let id = "id = \"price-oracle\"";
+        let line = GOOD.lines().position(|content| content == id).unwrap() + 1;
+        for (written, expected) in [
+            (
+                "id = \"price-oracle\"\u{a0}",
+                ", column 20 has a non-breaking space (U+00A0): replace it with a plain space",
+            ),
+            ("id = \u{201c}price-oracle\u{201d}", ", column 6 has a typographic quote (U+201C): replace it with \""),
+            ("id\u{200b} = \"price-oracle\"", ", column 3 has an invisible character (U+200B): delete it"),
+            ("id = price-oracle # \u{201c}ours\u{201d}", ": write text in quotes"),
+        ] {
+            assert_eq!(parse(&GOOD.replacen(id, written, 1)).unwrap_err(), format!("line {line}{expected}"));
+        }
+        parse(&GOOD.replacen(id, &format!("{id} #\u{a0}\u{201c}ours\u{201d}"), 1)).unwrap();
+        let wide: String = GOOD.chars().flat_map(|character| [character, '\0']).collect();
+        assert!(parse(&wide).unwrap_err().contains("UTF-16"));
     }
 
     #[test]

@@ -19,6 +19,15 @@ pub enum KeyError {
     /// The number in the file is zero, or too large for a secret key of its type.
     #[error("{}: the number is not a secret key of this type; check the file, and the curve of a BLS key", .0.display())]
     Number(PathBuf),
+    /// The key file is in UTF-16, as Windows PowerShell's `>` writes it.
+    #[error("{}: the file is in UTF-16: save it in UTF-8", .0.display())]
+    Utf16(PathBuf),
+    /// A plain key has a character that is invisible or looks like ASCII. Such characters come with copied text.
+    #[error("{path}: line {line}, column {column} has {character}", path = path.display())]
+    Lookalike { path: PathBuf, line: usize, column: usize, character: String },
+    /// The file of a plain key has more than one line of text.
+    #[error("{path}: line {line} is a second line of text: the file must have only the key, on one line", path = path.display())]
+    KeyLines { path: PathBuf, line: usize },
     /// The key file is encrypted, and the configuration names no file with its password.
     #[error("{path}: the key is encrypted; write the password into a file, and name the file in `{key}`", path = path.display())]
     NoPassword { path: PathBuf, key: &'static str },
@@ -35,6 +44,9 @@ pub enum KeyError {
     /// The password does not open the key file, and it begins or ends with a space.
     #[error("{}: the password does not open the key file, and it begins or ends with a space: remove the space, if it is not a part of it", .0.display())]
     Spaces(PathBuf),
+    /// The password does not open the key file, and it has a line break. All lines of a password file belong to the password.
+    #[error("{}: the password does not open the key file, and it has more than one line: delete the other lines from the password file", .0.display())]
+    PasswordLines(PathBuf),
     /// The two passwords for a new key file are not the same.
     #[error("the two passwords differ; run the command again")]
     PasswordsDiffer,
@@ -59,11 +71,15 @@ impl KeyError {
             Self::File(_) => "file",
             Self::Keystore { error, .. } => error.code(),
             Self::Number(_) => "not-a-secret-key",
+            Self::Utf16(_) => "not-hex",
+            Self::Lookalike { .. } => "not-hex",
+            Self::KeyLines { .. } => "not-hex",
             Self::NoPassword { .. } => "password-missing",
             Self::NotEncrypted(_) => "not-encrypted",
             Self::Encrypted(_) => "not-hex",
             Self::NoTerminal { .. } => "no-terminal",
             Self::Spaces(_) => "wrong-password",
+            Self::PasswordLines(_) => "wrong-password",
             Self::PasswordsDiffer => "passwords-differ",
             Self::Variable => "password-not-utf8",
             Self::Exists(_) => "file-exists",

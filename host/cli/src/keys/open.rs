@@ -7,12 +7,14 @@ use eigenshift_bls::keystore::{self, AccountKeystore, Keystore, KeystoreError};
 use eigenshift_bls::{Curve, SecretKey};
 use eigenshift_chain::{Elsewhere, Signer, Wallet, Web3Signer};
 use eigenshift_env::Env;
-use eigenshift_env::files::{read_erased, warn_if_open, without_mark};
+use eigenshift_env::files::{is_utf16, read_erased, warn_if_open, without_mark};
 use eigenshift_node::OperatorKeys;
 use zeroize::Zeroizing;
 
 use super::{KeyError, Password, PasswordArgs};
 use crate::config::AvsConfig;
+use crate::logs;
+use crate::lookalikes::Lookalike;
 
 /// The content of a key file.
 pub(super) enum Content {
@@ -24,6 +26,9 @@ pub(super) enum Content {
 
 pub(super) fn read(path: &Path) -> Result<Content, KeyError> {
     let bytes = read_erased(path, keystore::MAX_LEN as u64)?;
+    if is_utf16(&bytes) {
+        return Err(KeyError::Utf16(path.to_owned()));
+    }
     let text = without_mark(&bytes);
     if text.trim_ascii_start().starts_with(b"{") {
         return Ok(Content::Encrypted(Zeroizing::new(text.to_vec())));
@@ -34,19 +39,26 @@ pub(super) fn read(path: &Path) -> Result<Content, KeyError> {
 
 /// Reads a plain key. A key without its leading zeros looks the same as one that was cut, so both get a warning.
 pub(super) fn plain_secret(path: &Path, text: &str) -> Result<Zeroizing<[u8; 32]>, KeyError> {
-    let secret = keystore::secret_from_text(text).map_err(|error| refused(path, error))?;
+    let secret =
+        keystore::secret_from_text(text).map_err(|error| flaw(path, text).unwrap_or_else(|| refused(path, error)))?;
     let digits = text.trim().trim_start_matches("0x").len();
     if digits < 64 {
         let cure = "if it was cut, it is another key now: copy it again. Otherwise put the zeros in front";
-        let warning = format!("{} has {digits} of 64 digits; {cure}", path.display());
-        // Only a node has a log.
-        if tracing::enabled!(tracing::Level::ERROR) {
-            tracing::warn!("{warning}");
-        } else {
-            eprintln!("warning: {warning}");
-        }
+        logs::warn(&format!("{} has {digits} of 64 digits; {cure}", path.display()));
     }
     Ok(secret)
+}
+
+/// Finds the character or the line that spoils a plain key. The error shows nothing of the key.
+fn flaw(path: &Path, text: &str) -> Option<KeyError> {
+    let mut lines = text.lines().enumerate().filter(|(_, content)| !content.trim().is_empty());
+    let (first, content) = lines.next()?;
+    let path = path.to_owned();
+    if let Some((second, _)) = lines.next() {
+        return Some(KeyError::KeyLines { path, line: second + 1 });
+    }
+    let (column, lookalike) = Lookalike::find(content.trim_end())?;
+    Some(KeyError::Lookalike { path, line: first + 1, column, character: lookalike.to_string() })
 }
 
 pub(super) fn refused(path: &Path, error: KeystoreError) -> KeyError {
@@ -78,6 +90,7 @@ fn open<File, Key>(
                 opened => opened,
             }
             .map_err(|error| match error {
+                KeystoreError::WrongPassword { .. } if given.contains('\n') => KeyError::PasswordLines(path.to_owned()),
                 KeystoreError::WrongPassword { .. } if given.trim() != given.as_str() => {
                     KeyError::Spaces(path.to_owned())
                 }

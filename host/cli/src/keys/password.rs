@@ -5,11 +5,12 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use eigenshift_env::files::{file, read_private};
+use eigenshift_env::files::{file, not_utf8, read_private};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use zeroize::Zeroizing;
 
 use super::KeyError;
+use crate::logs;
 
 /// The environment variable with the password for a command.
 pub(super) const VARIABLE: &str = "EIGENSHIFT_PASSWORD";
@@ -82,10 +83,19 @@ impl PasswordArgs {
 }
 
 /// Reads a password's file, without the line break that editors add at the end.
+///
+/// Further lines get only a warning: earlier releases have encrypted keys with all lines.
 fn read(path: &Path) -> Result<Zeroizing<String>, KeyError> {
     let bytes = read_private(path, MAX_PASSWORD as u64)?;
-    let text = std::str::from_utf8(&bytes).map_err(|_| file(path, "expected a password in UTF-8"))?;
-    Ok(Zeroizing::new(text.trim_end_matches(['\r', '\n']).to_owned()))
+    let text = std::str::from_utf8(&bytes).map_err(|_| file(path, not_utf8(&bytes)))?;
+    let password = text.trim_end_matches(['\r', '\n']);
+    if password.contains('\n') {
+        let path = path.display();
+        logs::warn(&format!(
+            "{path}: line 2 and all further lines are part of the password; other tools may ignore them"
+        ));
+    }
+    Ok(Zeroizing::new(password.to_owned()))
 }
 
 fn ask_password(question: &str) -> Result<Zeroizing<String>, KeyError> {
