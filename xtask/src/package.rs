@@ -2,6 +2,8 @@
 //!
 //! Two builds of one commit on one machine give the same bytes: every date is that of the commit.
 
+pub mod docker;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -24,8 +26,7 @@ const CYCLONEDX: Tool =
     Tool { name: "cargo-cyclonedx", version: "0.5.10", options: &[], purpose: "lists all dependencies" };
 
 /// Programs of Debian, each with its package.
-const PROGRAMS: [(&str, &str); 4] =
-    [("dpkg-deb", "dpkg"), ("gzip", "gzip"), ("mmdebstrap", "mmdebstrap"), ("buildah", "buildah")];
+const PROGRAMS: [(&str, &str); 3] = [("dpkg-deb", "dpkg"), ("gzip", "gzip"), ("mmdebstrap", "mmdebstrap")];
 
 /// Links programs for arm64 on another machine.
 const ARM64_LINKER: (&str, &str) = ("aarch64-linux-gnu-gcc", "gcc-aarch64-linux-gnu libc6-dev-arm64-cross");
@@ -42,7 +43,7 @@ pub fn debian(place: &Place, processor: Processor) -> PathBuf {
     folder(place).join(format!("eigenshift_{VERSION}_{}.deb", processor.debian()))
 }
 
-/// The container image, as an OCI archive.
+/// The container image, as `docker load` takes it.
 pub fn image(place: &Place, processor: Processor) -> PathBuf {
     folder(place).join(format!("eigenshift-{VERSION}-{}-image.tar", processor.rust()))
 }
@@ -102,7 +103,7 @@ pub fn write(place: &Place, processor: Processor) -> Result<()> {
         [parts.archive()?, parts.debian()?, parts.image()?, parts.dependencies()?, parts.compose()?].map(|path| {
             let bytes = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
             let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-            let sum: String = Sha256::digest(&bytes).iter().map(|byte| format!("{byte:02x}")).collect();
+            let sum = sha256(&bytes);
             println!("{:>6.1} MB  {}", bytes.len() as f64 / 1e6, path.display());
             Ok(format!("{sum}  {name}\n"))
         });
@@ -121,6 +122,19 @@ fn glibc(program: &[u8]) -> Option<String> {
     };
     let names = program.windows(NAME.len()).enumerate().filter(|(_, bytes)| *bytes == NAME);
     names.filter_map(|(at, _)| minor(at)).max().map(|minor| format!("2.{minor}"))
+}
+
+/// In hexadecimal digits.
+fn sha256(bytes: &[u8]) -> String {
+    Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Packs parts of a folder. All files get `date`, in seconds since 1970.
+fn dated_tar(path: &Path, folder: &Path, parts: &[&str], date: &str) -> Result<()> {
+    let mut tar = Command::new("tar");
+    tar.args(["--create", "--sort=name", "--owner=0", "--group=0", "--numeric-owner", "--mode=u+rw,go=rX"]);
+    tar.arg(format!("--mtime=@{date}")).arg("--file").arg(path);
+    place::run(tar.arg("--directory").arg(folder).args(parts), "tar")
 }
 
 /// Makes an empty folder.
@@ -204,24 +218,17 @@ impl<'a> Parts<'a> {
         }
         let path = folder(self.place).join(format!("{name}.tar.gz"));
         let unpacked = above.with_extension("tar");
-        self.tar(&unpacked, &above, &name)?;
+        dated_tar(&unpacked, &above, &[name.as_str()], &self.date)?;
         place::run(Command::new("gzip").args(["-9n", "--force"]).arg(&unpacked), "gzip")?;
         fs::rename(unpacked.with_extension("tar.gz"), &path)?;
         Ok(path)
     }
 
-    /// Packs a part of a folder.
-    fn tar(&self, path: &Path, folder: &Path, part: &str) -> Result<()> {
-        let mut tar = Command::new("tar");
-        tar.args(["--create", "--sort=name", "--owner=0", "--group=0", "--numeric-owner", "--mode=u+rw,go=rX"]);
-        tar.arg(format!("--mtime=@{}", self.date)).arg("--file").arg(path);
-        place::run(tar.arg("--directory").arg(folder).arg(part), "tar")
-    }
-
     fn debian(&self) -> Result<PathBuf> {
         let tree = empty(self.place.target().join("xtask/package/debian"))?;
         copy(&self.program, &tree.join("usr/bin/eigenshift"))?;
-        copy(&self.packaging("eigenshift.toml"), &tree.join("etc/eigenshift/eigenshift.toml"))?;
+        copy(&self.packaging("eigenshift.toml"), &tree.join("usr/share/eigenshift/eigenshift.toml"))?;
+        fs::create_dir_all(tree.join("etc/eigenshift"))?;
         copy(&self.packaging("eigenshift.service"), &tree.join("usr/lib/systemd/system/eigenshift.service"))?;
         let documents = tree.join("usr/share/doc/eigenshift");
         self.add_licences(&documents)?;
@@ -240,7 +247,7 @@ impl<'a> Parts<'a> {
                 place::run(Command::new("gzip").arg("-9n").arg(tree.join(&to)), "gzip")?;
             }
         }
-        for name in ["control", "conffiles", "postinst", "prerm", "postrm"] {
+        for name in ["control", "postinst", "prerm", "postrm"] {
             copy(&self.packaging("debian").join(name), &tree.join("DEBIAN").join(name))?;
         }
         let control = tree.join("DEBIAN/control");
@@ -274,39 +281,9 @@ impl<'a> Parts<'a> {
         }
         strap.arg(format!("--extract-hook=chown {IMAGE_USER} \"$1/var/lib/eigenshift\""));
         place::run(strap.arg(codename()?).arg(&root), "mmdebstrap")?;
-        let mut from = Command::new("buildah");
-        let container =
-            place::run_quietly(from.args(["from", "--arch", self.processor.debian(), "scratch"]), "buildah from")?
-                .trim()
-                .to_owned();
         let path = image(self.place, self.processor);
-        let work = || {
-            place::run_quietly(Command::new("buildah").args(["add", &container]).arg(&root).arg("/"), "buildah add")?;
-            let mut config = Command::new("buildah");
-            config.args([
-                "config",
-                "--arch",
-                self.processor.debian(),
-                "--user",
-                IMAGE_USER,
-                "--workingdir",
-                "/etc/eigenshift",
-            ]);
-            config.args(["--entrypoint", "[\"/usr/bin/eigenshift\"]", "--cmd", "run", "--stop-signal", "SIGTERM"]);
-            config.args(["--env", "PATH=/usr/bin", "--env", "HOME=/var/lib/eigenshift"]);
-            config.args(["--volume", "/var/lib/eigenshift", "--port", "7100", "--port", "8100"]);
-            config.args(["--label", &format!("org.opencontainers.image.version={VERSION}"), &container]);
-            place::run_quietly(&mut config, "buildah config")?;
-            let layout = empty(files.with_extension("oci"))?;
-            let target = format!("oci:{}:eigenshift:{VERSION}", layout.display());
-            let mut commit = Command::new("buildah");
-            commit.args(["commit", "--quiet", "--timestamp", &self.date, &container, &target]);
-            place::run_quietly(&mut commit, "buildah commit")?;
-            self.tar(&path, &layout, ".")
-        };
-        let built = work();
-        place::run_quietly(Command::new("buildah").args(["rm", &container]), "buildah rm")?;
-        built.map(|()| path)
+        docker::write(&path, &root, self.processor, &self.date)?;
+        Ok(path)
     }
 
     /// Lists all dependencies in CycloneDX's format.

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use eigenshift_testing::setup::place::{self, Place};
 
-use crate::package::{self, Processor, debian, image};
+use crate::package::{self, Processor, debian, docker, image};
 
 /// Runs as root in the fresh system, when it has started.
 const SCRIPT: &str = include_str!("packaged.sh");
@@ -31,19 +31,42 @@ const EXAMPLE: [&str; 4] = [
     "host/devkit/demo/price-oracle.avs.toml",
 ];
 
-pub fn check(place: &Place) -> Result<()> {
-    for (program, package) in
-        [("systemd-nspawn", "systemd-container"), ("mmdebstrap", "mmdebstrap"), ("podman", "podman"), ("runc", "runc")]
-    {
+/// The named volume for the container's data.
+const VOLUME: &str = "eigenshift-check";
+
+/// Programs of Debian, each with its package.
+const FOR_SYSTEM: [(&str, &str); 2] = [("systemd-nspawn", "systemd-container"), ("mmdebstrap", "mmdebstrap")];
+const FOR_CONTAINER: [(&str, &str); 2] = [("podman", "podman"), ("runc", "runc")];
+
+fn require(programs: &[(&str, &str)]) -> Result<()> {
+    for (program, package) in programs {
         let found = Command::new(program).arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status();
         ensure!(found.is_ok(), "{program} is missing: `apt-get install {package}`");
     }
+    Ok(())
+}
+
+/// Fails if [`stage`] cannot run here, and names the fix.
+pub fn require_stage_tools(place: &Place) -> Result<()> {
+    package::require_tools(place, Processor::OWN)?;
+    require(&FOR_CONTAINER)
+}
+
+/// The stage `packages`: builds them, loads the image, and runs it by its name.
+pub fn stage(place: &Place) -> Result<()> {
+    package::write(place, Processor::OWN)?;
+    with_image(place, || demo(VOLUME, "2", "the demo in a container"))
+}
+
+pub fn check(place: &Place) -> Result<()> {
+    require(&FOR_SYSTEM)?;
+    require(&FOR_CONTAINER)?;
     ensure!(
         debian(place, Processor::OWN).exists() && image(place, Processor::OWN).exists(),
         "there are no packages: run `cargo xtask package`"
     );
     in_debian(place)?;
-    in_container(place)
+    with_image(place, || in_container(place))
 }
 
 fn in_debian(place: &Place) -> Result<()> {
@@ -83,20 +106,38 @@ fn in_debian(place: &Place) -> Result<()> {
     fs::remove_dir_all(&system).with_context(|| format!("cannot remove {}", system.display()))
 }
 
-/// Runs the image as compose.yaml does.
+/// Podman reads Docker's archives and names, and needs no daemon.
+fn podman() -> Command {
+    let mut podman = Command::new("podman");
+    // These options also work where no systemd manages the machine.
+    podman.args(["--runtime=runc", "--cgroup-manager=cgroupfs"]);
+    podman
+}
+
+/// Loads the image as the manual says, and removes it after `work`.
+fn with_image(place: &Place, work: impl FnOnce() -> Result<()>) -> Result<()> {
+    let remove = || place::run_quietly(podman().args(["rmi", "--ignore", docker::QUALIFIED_NAME]), "podman rmi");
+    // An image from an earlier run would hide an archive with a wrong name.
+    remove()?;
+    place::run_quietly(podman().args(["load", "--input"]).arg(image(place, Processor::OWN)), "podman load")?;
+    let worked = work();
+    place::run_quietly(podman().args(["volume", "rm", "--force", VOLUME]), "podman volume rm")?;
+    remove()?;
+    worked
+}
+
+/// Runs the demo in the loaded image, with the restrictions of compose.yaml.
+fn demo(volume: &str, tasks: &str, what: &str) -> Result<()> {
+    let mut run = podman();
+    run.args(["run", "--rm", "--pull=never", "--network=none"]);
+    run.args(["--ulimit=nofile=4096:4096", "--ulimit=nproc=4096:4096"]);
+    run.args(["--read-only", "--tmpfs=/tmp", "--cap-drop=all", "--security-opt=no-new-privileges"]);
+    run.arg(format!("--volume={volume}:/var/lib/eigenshift"));
+    place::run(run.args([docker::NAME, "demo", "--tasks", tasks]), what)
+}
+
 fn in_container(place: &Place) -> Result<()> {
-    let archive = format!("oci-archive:{}", image(place, Processor::OWN).display());
-    let run = |volume: &str, arguments: &[&str]| {
-        let mut podman = Command::new("podman");
-        // These options also work where no systemd manages the machine.
-        podman.args(["--runtime=runc", "--cgroup-manager=cgroupfs", "run", "--rm", "--network=none"]);
-        podman.args(["--ulimit=nofile=4096:4096", "--ulimit=nproc=4096:4096"]);
-        podman.args(["--read-only", "--tmpfs=/tmp", "--cap-drop=all", "--security-opt=no-new-privileges"]);
-        podman.arg(format!("--volume={volume}:/var/lib/eigenshift"));
-        podman.arg(&archive).args(arguments);
-        podman
-    };
-    place::run(&mut run("eigenshift-check", &["demo", "--tasks", "4"]), "the demo in a container")?;
+    demo(VOLUME, "4", "the demo in a container")?;
     // A volume with the group and mode that Kubernetes gives it.
     let volume = place.target().join("xtask/package/volume");
     fs::create_dir_all(&volume)?;
@@ -107,8 +148,7 @@ fn in_container(place: &Place) -> Result<()> {
     for _ in 0..2 {
         of_group(&volume)?;
         let volume = volume.display().to_string();
-        place::run(&mut run(&volume, &["demo", "--tasks", "2"]), "the demo with a volume of a group")?;
+        demo(&volume, "2", "the demo with a volume of a group")?;
     }
-    place::run(Command::new("podman").args(["volume", "rm", "eigenshift-check"]), "podman volume rm")?;
     fs::remove_dir_all(&volume).with_context(|| format!("cannot remove {}", volume.display()))
 }
