@@ -84,7 +84,7 @@ pub enum Refusal {
     #[error("the task was given to another aggregator (assignment epoch {current}); look up the current one")]
     StaleAssignment { current: u64 },
     /// The command names a node that is not a member of the cluster. For a task's new aggregator, the node may also be
-    /// a member that is marked as down.
+    /// a member that is marked as down, or that is outbound-only.
     #[error("node {node} is not a live member; check the id in the list of members")]
     UnknownMember { node: NodeId },
     /// A member tried to remove another one, or to mark it as up. The leader may do that to every member, and each

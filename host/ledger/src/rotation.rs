@@ -59,12 +59,16 @@ pub struct RingMember {
 }
 
 /// Returns the members that can have a turn, ascending by operator id: those in the operator set that are fit. With rotating
-/// leadership they must also be voters. If nobody is fit to aggregate, those that are up must try.
+/// leadership they must also be voters. If nobody is fit to aggregate, those that are up and have a listener must try.
 #[must_use]
 pub fn ring(state: &State, set: &OperatorSet, mode: Mode) -> Vec<RingMember> {
     let fit =
         members(state, set, |node| state.is_fit(node) && (mode == Mode::Assignment || state.voters.contains(&node)));
-    if fit.is_empty() && mode == Mode::Assignment { members(state, set, |_| true) } else { fit }
+    if fit.is_empty() && mode == Mode::Assignment {
+        members(state, set, |node| !state.is_outbound_only(node))
+    } else {
+        fit
+    }
 }
 
 /// Returns the members in the operator set that are up and that `may` accepts, ascending by operator id.

@@ -391,13 +391,28 @@ impl State {
         self.members.iter().find(|(_, member)| member.operator() == operator).map(|(id, member)| (*id, member))
     }
 
-    /// Returns whether a member can lead and aggregate: it is up, and neither itself nor more than half of the voters say
-    /// that it cannot.
+    /// Whether a member has no listener. It signs, and never leads or aggregates. Always false before version 4.
+    #[must_use]
+    pub fn is_outbound_only(&self, node: NodeId) -> bool {
+        self.version() >= 4 && self.members.get(&node).is_some_and(|member| member.join.join.is_outbound_only())
+    }
+
+    /// Whether a voter other than `node` has a listener.
+    #[must_use]
+    pub fn has_reachable_voter_besides(&self, node: NodeId) -> bool {
+        self.voters
+            .iter()
+            .any(|voter| *voter != node && self.members.contains_key(voter) && !self.is_outbound_only(*voter))
+    }
+
+    /// Returns whether a member can lead and aggregate: it is up, it has a listener, and neither itself nor more than half of the
+    /// voters say that it cannot.
     #[must_use]
     pub fn is_fit(&self, node: NodeId) -> bool {
         let Some(member) = self.members.get(&node) else { return false };
         let against = member.obstacles.keys().filter(|by| self.voters.contains(by)).count();
-        !member.down && !member.obstacles.contains_key(&node) && against * 2 <= self.voters.len()
+        let is_healthy = !member.down && !member.obstacles.contains_key(&node) && against * 2 <= self.voters.len();
+        is_healthy && !self.is_outbound_only(node)
     }
 
     /// Identifies all that one member cannot change alone: who belongs to the cluster, its settings and its bundle.

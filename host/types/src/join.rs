@@ -6,6 +6,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::{BlockRef, ClusterId, NodeId, NodePublicKey, Service};
 
+/// The Raft URL of a member without a listener. No host has this name (RFC 6761), and nobody dials it.
+pub const OUTBOUND_RAFT_URL: &str = "https://outbound.invalid:1";
+/// The public URL of a member without a listener.
+pub const OUTBOUND_HTTP_URL: &str = "http://outbound.invalid:1";
+
 mod typed {
     #![allow(missing_docs, reason = "the macro's items mirror `super::Join`, which is documented")]
     use super::sol;
@@ -52,6 +57,12 @@ pub struct Join {
 }
 
 impl Join {
+    /// Whether the node accepts no connections. Only ledger version 4 and later give that a meaning.
+    #[must_use]
+    pub fn is_outbound_only(&self) -> bool {
+        self.raft_url == OUTBOUND_RAFT_URL
+    }
+
     /// Returns the EIP-712 hash that the operator's account signs.
     #[must_use]
     pub fn signing_hash(&self) -> B256 {

@@ -38,6 +38,14 @@ fn check_join(join: &SignedJoin) -> Result<(), Refusal> {
     Ok(())
 }
 
+/// Refuses a message that takes the listener from `node`, if nobody else could lead then.
+fn check_voter_remains(state: &State, node: NodeId, join: &SignedJoin) -> Result<(), Refusal> {
+    if state.version() >= 4 && join.join.is_outbound_only() && !state.has_reachable_voter_besides(node) {
+        return Err(Refusal::InvalidJoin { why: "the last voter with a listener cannot become outbound-only" });
+    }
+    Ok(())
+}
+
 /// Halts this node if the cluster's new settings name a version that this software does not support.
 fn check_versions(context: Context, settings: &Settings) -> Result<(), Halt> {
     settings.unknown_rules().map_or(Ok(()), |what| Err(Halt::UnknownRules { index: context.index, what }))
@@ -57,6 +65,9 @@ pub(super) fn bootstrap(
         return Ok(Err(Refusal::InvalidSettings { why }));
     }
     if bootstrap.settings.ledger_version >= 4 {
+        if bootstrap.join.join.is_outbound_only() {
+            return Ok(Err(Refusal::InvalidJoin { why: "the bootstrap node cannot be outbound-only" }));
+        }
         let Some(first) = first_index(bootstrap.epoch) else {
             return Ok(Err(Refusal::InvalidSettings { why: "the epoch is above 255" }));
         };
@@ -134,6 +145,7 @@ pub(super) fn add(
     }
     check_approvals(state, Claim::Join(&join), approvals)?;
     if let Some(replaced) = replaced {
+        check_voter_remains(state, replaced, &join)?;
         drop_member(state, replaced);
     }
     let node = NodeId(context.index);
@@ -147,6 +159,7 @@ pub(super) fn add(
 pub(super) fn change_urls(state: &mut State, context: Context, join: SignedJoin) -> Result<Reply, Refusal> {
     check_join(&join)?;
     let node = context.author;
+    check_voter_remains(state, node, &join)?;
     let member = state.members.get_mut(&node).ok_or(Refusal::UnknownMember { node })?;
     let (now, before) = (&join.join, &member.join.join);
     if (&now.service, now.cluster_id, now.operator, now.node_key)

@@ -364,7 +364,7 @@ pub(super) fn assign(
     if state.is_fit(current) && !idle {
         return Err(Refusal::AggregatorLives);
     }
-    if state.members.get(&aggregator).is_none_or(|member| member.down) {
+    if state.members.get(&aggregator).is_none_or(|member| member.down) || state.is_outbound_only(aggregator) {
         return Err(Refusal::UnknownMember { node: aggregator });
     }
     let task = unsettled_mut(state, index)?;

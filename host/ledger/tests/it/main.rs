@@ -13,6 +13,7 @@ mod endings;
 mod fitness;
 mod golden;
 mod lives;
+mod outbound_only;
 mod properties;
 mod queue;
 mod reorganisations;
