@@ -7,7 +7,8 @@
 //! - [`Group`]: one AVS's Raft group on this host: proposals, members, hand-over, leadership.
 //! - [`StateMachine`]: applies the committed entries of a group, on its own thread.
 //! - [`Store`]: `raft.redb` and the snapshots of all groups of a host. One thread writes it.
-//! - [`Transport`]: HTTP/2 over mutual TLS 1.3 between hosts, for all groups.
+//! - [`Transport`]: HTTP/2 over mutual TLS 1.3 between hosts, for all groups. A host without a listener dials the voters, and they
+//!   call it over these connections.
 //! - [`PeerBook`]: the members that a group trusts, with their keys.
 //! - [`error`]: why a call failed.
 //!
@@ -22,6 +23,7 @@
 //!   ([`StateMachine::approved`]). A leader that sends such things loses its followers.
 //! - A node answers a request only if its TLS key belongs to the member that the request names as its sender, and if
 //!   the cluster, the epoch and the group match.
+//! - A member without a listener gets no vote. Another host keeps one reversed connection of it: the newest.
 //! - Everything that another host sends has a size limit, which is checked before decoding.
 //!
 //! # Not here

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use eigenshift_types::join::OUTBOUND_RAFT_URL;
 use eigenshift_types::{NodeId, NodePublicKey};
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
@@ -20,6 +21,14 @@ pub struct Peer {
     pub raft_url: String,
     /// The member's node key, which is also its TLS key.
     pub key: NodePublicKey,
+}
+
+impl Peer {
+    /// Whether the member has no listener. Only the hosts that it has dialled can call it.
+    #[must_use]
+    pub fn is_outbound_only(&self) -> bool {
+        self.raft_url == OUTBOUND_RAFT_URL
+    }
 }
 
 #[derive(Debug, Default)]

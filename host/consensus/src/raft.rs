@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use eigenshift_types::NodePublicKey;
+use eigenshift_types::join::OUTBOUND_RAFT_URL;
 use openraft::type_config::alias;
 use serde::{Deserialize, Serialize};
 
@@ -36,6 +37,12 @@ pub(crate) struct Member {
     /// Shared, because openraft copies the list of members often.
     pub(crate) url: Arc<str>,
     pub(crate) key: NodePublicKey,
+}
+
+impl Member {
+    pub(crate) fn is_outbound_only(&self) -> bool {
+        &*self.url == OUTBOUND_RAFT_URL
+    }
 }
 
 impl From<Peer> for Member {

@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use super::Pulse;
 use crate::network::GroupClient;
 use crate::peers::Peer;
-use crate::raft::Raft;
+use crate::raft::{Member, Raft};
 use crate::record::VoteRecord;
 use crate::transport::Lane;
 use crate::transport::rpc::{Call, CallReply};
@@ -42,6 +42,30 @@ impl ElectionCheck {
     /// This node's last vote.
     pub(crate) fn vote(&self) -> VoteRecord {
         self.raft.server_metrics().borrow_watched().vote.into()
+    }
+
+    /// Whether this node leads, or has lately taken a message of a leader.
+    pub(crate) fn hears_leader(&self) -> bool {
+        let leads = self.raft.metrics().borrow_watched().state.is_leader();
+        leads || self.pulse.has_heard_within(self.client.timing.election_max)
+    }
+
+    /// The members that this node must be connected to if it has no listener: the voters and its leader. While it hears no leader, its
+    /// list of voters may be out of date, so these are all members with a listener.
+    pub(crate) fn callers(&self) -> Vec<Member> {
+        let book = &self.client.book;
+        let voters = self.voters.borrow().clone();
+        let leader = NodeId(self.vote().node);
+        let wants_all = !self.hears_leader();
+        let mut peers = book.members();
+        peers.retain(|peer| {
+            peer.node != self.client.identity.node && (wants_all || peer.node == leader || voters.contains(&peer.node))
+        });
+        let member = |peer: Peer| match book.redirected(peer.node) {
+            Some(url) => Member { url, key: peer.key },
+            None => Member::from(peer),
+        };
+        peers.into_iter().map(member).filter(|member| !member.is_outbound_only()).collect()
     }
 
     /// Stops following and electing this leader for some time. If more than half of the voters do the same, the time is enough to
@@ -120,8 +144,8 @@ impl ElectionCheck {
         let members = self.client.book.members();
         // A new node does not know who votes, and a node that was away for long knows nobody who still does.
         let knows_voters = members.iter().any(|peer| voters.contains(&peer.node));
-        let electorate: Vec<Peer> =
-            members.into_iter().filter(|peer| !knows_voters || voters.contains(&peer.node)).collect();
+        let may_vote = |peer: &Peer| if knows_voters { voters.contains(&peer.node) } else { !peer.is_outbound_only() };
+        let electorate: Vec<Peer> = members.into_iter().filter(may_vote).collect();
         let all = electorate.len();
         let lane = if knows_voters { Lane::Pulse } else { Lane::Census };
         let mut votes = usize::from(!knows_voters || voters.contains(&leader));

@@ -40,7 +40,7 @@ fn stopped(error: impl std::fmt::Display) -> Refusal {
 }
 
 /// Finds what the members have not approved in a change from `before` to `next`. Returns the voters that lose their vote
-/// although they still belong to the group: only dead ones may.
+/// although they still belong to the group and have a listener: only dead ones may.
 fn lost_votes(
     before: &MembershipRecord,
     next: &MembershipRecord,
@@ -59,7 +59,15 @@ fn lost_votes(
     if let Some(node) = before.nodes.keys().find(|node| !next.nodes.contains_key(node) && approved.contains_key(node)) {
         return Err(format!("nobody approved that node {node} leaves"));
     }
-    Ok(voters.difference(later).copied().filter(|node| approved.contains_key(node)).collect())
+    let is_outbound_only = |node: u64| next.nodes.get(&node).is_some_and(Member::is_outbound_only);
+    if let Some(node) = later.difference(voters).copied().find(|node| is_outbound_only(*node)) {
+        return Err(format!("node {node} is outbound-only, and would get a vote"));
+    }
+    Ok(voters
+        .difference(later)
+        .copied()
+        .filter(|node| approved.contains_key(node) && !is_outbound_only(*node))
+        .collect())
 }
 
 impl LogCheck {
@@ -205,6 +213,7 @@ impl LogCheck {
 #[cfg(test)]
 mod tests {
     use eigenshift_types::NodeKey;
+    use eigenshift_types::join::OUTBOUND_RAFT_URL;
 
     use super::*;
 
@@ -218,6 +227,19 @@ mod tests {
             configs: configs.iter().map(|voters| voters.iter().copied().collect()).collect(),
             nodes: nodes.iter().map(|node| (*node, member(*node))).collect(),
         }
+    }
+
+    #[test]
+    fn an_outbound_only_member_gets_no_vote_and_may_lose_one_while_it_lives() {
+        let with_voters = |configs: &[&[u64]]| {
+            let mut record = members(configs, &[1, 2, 3]);
+            record.nodes.insert(3, Member { url: OUTBOUND_RAFT_URL.into(), ..member(3) });
+            record
+        };
+        let learner = with_voters(&[&[1, 2]]);
+        let voter = with_voters(&[&[1, 2, 3]]);
+        assert!(lost_votes(&learner, &with_voters(&[&[1, 2], &[1, 2, 3]]), &learner.nodes).is_err());
+        assert_eq!(lost_votes(&voter, &with_voters(&[&[1, 2, 3], &[1, 2]]), &voter.nodes), Ok(BTreeSet::new()));
     }
 
     #[test]

@@ -61,7 +61,7 @@ impl Group {
         self.change(changes, RemovedVoter::StaysLearner, &metrics).await
     }
 
-    /// Makes a learner a voter. The learner must be alive and have almost the whole log.
+    /// Makes a learner a voter. The learner must be alive, and have a listener and almost the whole log.
     pub async fn promote(&self, node: NodeId) -> Result<(), MembershipError> {
         let (_changing, metrics) = self.begin_change().await?;
         if metrics.membership_config.get_node(&node.0).is_none() {
@@ -69,6 +69,9 @@ impl Group {
         }
         if metrics.membership_config.voter_ids().any(|voter| voter == node.0) {
             return Err(MembershipError::AlreadyMember(node));
+        }
+        if metrics.membership_config.get_node(&node.0).is_some_and(Member::is_outbound_only) {
+            return Err(MembershipError::Invalid(format!("node {node} is outbound-only, and cannot vote")));
         }
         // A new voter that is down could cost the group its quorum.
         let is_alive = self.is_alive(node).await;

@@ -76,8 +76,10 @@ impl MembershipCheck {
         let own = self.client.identity.node;
         let voters = self.voters.borrow().clone();
         let mut others = self.book.members();
-        // A node that has not applied a membership knows no voters yet. It asks all members.
-        others.retain(|peer| peer.node != own && (voters.is_empty() || voters.contains(&peer.node)));
+        // A node that has not applied a membership knows no voters yet. It asks all members that can be voters.
+        others.retain(|peer| {
+            peer.node != own && if voters.is_empty() { !peer.is_outbound_only() } else { voters.contains(&peer.node) }
+        });
         let mut poll = Poll { asked: others.len(), ..Poll::default() };
         let lane = if voters.is_empty() { Lane::Census } else { Lane::Host };
         let replies = join_all(others.into_iter().map(|peer| async move {

@@ -348,7 +348,15 @@ impl Group {
             Err(ProposeError::NotLeader { leader: Some(leader) }) if leader != self.0.node => leader,
             other => return other,
         };
-        self.propose_at(leader, command).await
+        match self.propose_at(leader, command.clone()).await {
+            // A node that no leader reaches, because its URL has changed, still knows the leader from before its restart.
+            Err(ProposeError::NotLeader { leader: Some(next) })
+                if next != leader && next != self.0.node && !self.hears_leader() =>
+            {
+                self.propose_at(next, command).await
+            }
+            result => result,
+        }
     }
 
     /// Proposes a command through any member that answers. For a node that hears no leader, because it has moved to another
@@ -456,6 +464,12 @@ impl Group {
     pub fn follows(&self, leader: NodeId) -> bool {
         let is_heard = self.0.endpoint.elections.pulse.has_heard_within(self.0.timing.election_max);
         is_heard && self.0.leadership.borrow().leader == Some(leader)
+    }
+
+    /// Whether this node leads, or has taken a message of any leader within `election_max`.
+    #[must_use]
+    pub fn hears_leader(&self) -> bool {
+        self.0.endpoint.elections.hears_leader()
     }
 
     /// Follows and elects a node no more, for four times `election_max`. If more than half of the voters do the

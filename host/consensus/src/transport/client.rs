@@ -1,4 +1,6 @@
 //! Connections to other hosts. They are opened when needed and shared by all groups.
+//!
+//! Pings check each connection, also while it is idle. One that answers none is closed, and the next call opens another.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -18,16 +20,17 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio_rustls::TlsConnector;
 
+use super::reverse::Reversed;
 use super::rpc::{CallReply, CallResult, HEARTBEATS_PATH, MAX_BODY_BYTES, PATH, Refusal, Request, WIRE_VERSION};
 use super::tls::{self, Credentials};
 use crate::raft::Member;
 
 /// The time limit for TCP, TLS and HTTP/2 together. Most callers give up earlier. The client still finishes connecting,
 /// so that the next call over a slow network finds an open connection.
-const CONNECT_LIMIT: Duration = Duration::from_secs(5);
+pub(super) const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 /// If the other host disappears without closing the connection, the connection ends after this time and [`PING_LIMIT`].
-const PING_EVERY: Duration = Duration::from_secs(2);
-const PING_LIMIT: Duration = Duration::from_secs(3);
+pub(super) const PING_EVERY: Duration = Duration::from_secs(2);
+pub(super) const PING_LIMIT: Duration = Duration::from_secs(3);
 /// How long a connection for [`Lane::Census`] stays open.
 const CENSUS: Duration = Duration::from_secs(5);
 /// How long a heartbeat waits for those of other groups to the same host.
@@ -63,7 +66,7 @@ pub(crate) enum CallError {
     Refused(Refusal),
 }
 
-type Sender = SendRequest<Full<Bytes>>;
+pub(super) type Sender = SendRequest<Full<Bytes>>;
 /// A connection that is being opened, or is open. Several callers can wait for it.
 type Connection = Shared<BoxFuture<'static, Result<Sender, String>>>;
 
@@ -97,11 +100,12 @@ pub(super) struct Client {
     connections: Arc<Mutex<BTreeMap<Destination, Connection>>>,
     /// The next heartbeats to each host.
     batches: Arc<Mutex<BTreeMap<Destination, Batch>>>,
+    pub(super) reversed: Arc<Reversed>,
 }
 
 impl Client {
     pub(super) fn new(env: Env, credentials: Option<Arc<Credentials>>) -> Self {
-        Self { env, credentials, connections: Arc::default(), batches: Arc::default() }
+        Self { env, credentials, connections: Arc::default(), batches: Arc::default(), reversed: Arc::default() }
     }
 
     pub(super) async fn call(
@@ -189,6 +193,13 @@ impl Client {
 
     /// Returns a connection that takes requests.
     async fn ready_connection(&self, to: &Member, lane: Lane) -> Result<Sender, CallError> {
+        // Whatever the URL: a host that has just given up its listener must be reached to log that.
+        if let Some(sender) = self.reversed.sender(&to.key) {
+            return Ok(sender);
+        }
+        if to.is_outbound_only() {
+            return Err(CallError::Unreachable("it is outbound-only, and has no connection to this node".into()));
+        }
         // The existing connection may turn out to be closed. The second attempt opens a new one.
         for _ in 0..2 {
             let mut sender = self.connection(to, lane).await.map_err(CallError::Unreachable)?;
@@ -250,11 +261,28 @@ fn text(error: impl std::fmt::Display) -> String {
 }
 
 async fn connect(env: &Env, credentials: Option<&Credentials>, to: &Member) -> Result<Sender, String> {
+    let stream = dial(env, credentials, to, tls::DIRECT).await?;
+    let (sender, connection) = handshake(stream).await?;
+    env.spawn(async move {
+        if let Err(error) = connection.await {
+            tracing::debug!(%error, "a connection to a peer ended");
+        }
+    });
+    Ok(sender)
+}
+
+/// Opens a stream to a member. `protocol` is an ALPN name.
+pub(super) async fn dial(
+    env: &Env,
+    credentials: Option<&Credentials>,
+    to: &Member,
+    protocol: &[u8],
+) -> Result<Box<dyn Stream>, String> {
     let uri: http::Uri = to.url.parse().map_err(text)?;
     let authority = uri.authority().ok_or("the URL names no host")?.as_str().to_owned();
     let stream: Box<dyn Stream> = match (credentials, uri.scheme_str()) {
         (Some(credentials), Some("https")) => {
-            let connector = TlsConnector::from(credentials.client(to.key).map_err(text)?);
+            let connector = TlsConnector::from(credentials.client(to.key, protocol).map_err(text)?);
             let name = tls::server_name().map_err(text)?;
             let plain = env.net.connect(&authority).await.map_err(text)?;
             Box::new(connector.connect(name, plain).await.map_err(text)?)
@@ -263,6 +291,14 @@ async fn connect(env: &Env, credentials: Option<&Credentials>, to: &Member) -> R
         (Some(_), _) => return Err(format!("{} is not https", to.url)),
         (None, _) => return Err(format!("{}: plain text is allowed only for http:// on loopback", to.url)),
     };
+    Ok(stream)
+}
+
+/// Drives a connection until it ends.
+type Driver = BoxFuture<'static, Result<(), String>>;
+
+/// Becomes the HTTP/2 client on a stream.
+pub(super) async fn handshake(stream: Box<dyn Stream>) -> Result<(Sender, Driver), String> {
     let (sender, connection) = http2::Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
         .keep_alive_interval(PING_EVERY)
@@ -271,12 +307,7 @@ async fn connect(env: &Env, credentials: Option<&Credentials>, to: &Member) -> R
         .handshake(TokioIo::new(stream))
         .await
         .map_err(text)?;
-    env.spawn(async move {
-        if let Err(error) = connection.await {
-            tracing::debug!(%error, "a connection to a peer ended");
-        }
-    });
-    Ok(sender)
+    Ok((sender, async move { connection.await.map_err(text) }.boxed()))
 }
 
 fn is_loopback(host: Option<&str>) -> bool {
@@ -289,9 +320,11 @@ fn is_loopback(host: Option<&str>) -> bool {
 mod tests {
     use std::convert::Infallible;
 
+    use eigenshift_env::sim::World;
     use eigenshift_types::{B256, ClusterId, Epoch, NodeId, NodeKey};
     use hyper::server::conn::http2 as server;
     use hyper::service::service_fn;
+    use tokio::io::AsyncReadExt;
     use tokio::net::TcpListener;
 
     use super::*;
@@ -322,6 +355,22 @@ mod tests {
             server::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service).await
         });
         (Member { url, key: NodeKey::from_seed(&[2; 32]).public() }, asked)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stalled_connection_is_closed_while_idle_and_the_next_call_opens_another() {
+        let world = World::steady(Duration::from_millis(1));
+        let listener = Env::simulated(&world, 2).net.listen("127.0.0.1:7002".parse().unwrap()).await.unwrap();
+        let to = Member { url: "http://127.0.0.1:7002".into(), key: NodeKey::from_seed(&[2; 32]).public() };
+        let client = Client::new(Env::simulated(&world, 1), None);
+        let limit = PING_EVERY + PING_LIMIT + Duration::from_secs(1);
+        for _ in 0..2 {
+            client.ready_connection(&to, Lane::Host).await.unwrap();
+            let (mut stalled, _) = tokio::time::timeout(limit, listener.accept()).await.unwrap().unwrap();
+            let closed = tokio::time::timeout(limit, stalled.read_to_end(&mut Vec::new())).await.is_ok();
+            assert!(closed, "a connection that answers no ping stays open");
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
     }
 
     #[tokio::test]

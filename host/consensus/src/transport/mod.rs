@@ -1,16 +1,18 @@
 //! HTTP/2 over mutual TLS 1.3 between hosts. All groups of a host share one listener and its connections.
 
 mod client;
+mod reverse;
 pub(crate) mod rpc;
 mod server;
 mod tls;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_env::Env;
+use eigenshift_types::join::OUTBOUND_RAFT_URL;
 use eigenshift_types::{AvsId, NodeKey, NodePublicKey};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
@@ -22,6 +24,7 @@ use crate::error::Error;
 use crate::raft::Member;
 use client::Client;
 pub(crate) use client::{CallError, Lane};
+use reverse::Dialer;
 use rpc::{CallReply, Refusal, Request, code};
 use server::Server;
 use tls::Credentials;
@@ -46,12 +49,13 @@ pub struct TransportOptions<'a> {
 pub struct Transport(Arc<TransportInner>);
 
 struct TransportInner {
-    address: SocketAddr,
+    /// `None` without a listener.
+    address: Option<SocketAddr>,
     secure: bool,
     client: Client,
     routes: Arc<Routes>,
     stop: watch::Sender<bool>,
-    /// The accept loop. It ends when the listener is closed.
+    /// The accept loop, or the loop that dials in its place. It ends when the transport has stopped.
     listening: Mutex<Option<JoinHandle<()>>>,
 }
 
@@ -79,6 +83,22 @@ impl Routes {
             }
         }
         is_known
+    }
+
+    /// The hosts that may have to call this one, each with the URLs under which the groups know it.
+    fn callers(&self) -> BTreeMap<NodePublicKey, BTreeSet<Arc<str>>> {
+        let mut hosts: BTreeMap<NodePublicKey, BTreeSet<Arc<str>>> = BTreeMap::new();
+        for endpoint in self.groups.read().values() {
+            let elections = &endpoint.elections;
+            if !elections.hears_leader() {
+                // The leader may have joined while this host was away. It cannot make itself known by a call.
+                endpoint.recheck_members.notify_one();
+            }
+            for member in elections.callers() {
+                hosts.entry(member.key).or_default().insert(member.url);
+            }
+        }
+        hosts
     }
 
     /// Returns the group that a request is for, if the sender may send it.
@@ -126,24 +146,39 @@ impl Transport {
             }
         };
         let listener = env.net.listen(options.listen).await?;
-        let address = listener.local_addr();
+        let address = Some(listener.local_addr());
         let (stop, stopped) = watch::channel(false);
-        let server = Arc::new(Server::new(env.clone(), Arc::clone(&routes), acceptor, stopped));
-        let listening = Mutex::new(Some(env.spawn(server.run(listener))));
         let secure = credentials.is_some();
         let client = Client::new(env.clone(), credentials);
+        let reversed = Arc::clone(&client.reversed);
+        let server = Arc::new(Server::new(env.clone(), Arc::clone(&routes), acceptor, stopped, reversed));
+        let listening = Mutex::new(Some(env.spawn(server.run(listener))));
         Ok(Self(Arc::new(TransportInner { address, secure, client, routes, stop, listening })))
     }
 
+    /// Starts without a listener. The transport keeps a connection open to each voter of its groups, and serves their calls on it.
+    pub fn outbound_only(key: &NodeKey, env: &Env) -> Result<Self, Error> {
+        let credentials = Arc::new(Credentials::new(key)?);
+        let routes = Arc::new(Routes::default());
+        let (stop, stopped) = watch::channel(false);
+        let client = Client::new(env.clone(), Some(Arc::clone(&credentials)));
+        let server = Arc::new(Server::new(env.clone(), Arc::clone(&routes), None, stopped.clone(), Arc::default()));
+        let dialer = Arc::new(Dialer { env: env.clone(), routes: Arc::clone(&routes), server, credentials });
+        let listening = Mutex::new(Some(env.spawn(dialer.run(stopped))));
+        Ok(Self(Arc::new(TransportInner { address: None, secure: true, client, routes, stop, listening })))
+    }
+
+    /// The listener's address, or `0.0.0.0:0` if there is none.
     #[must_use]
     pub fn local_addr(&self) -> SocketAddr {
-        self.0.address
+        self.0.address.unwrap_or(SocketAddr::from(([0, 0, 0, 0], 0)))
     }
 
     /// The URL for [`crate::Peer::raft_url`] if other hosts can reach [`Transport::local_addr`].
     #[must_use]
     pub fn local_url(&self) -> String {
-        format!("{}://{}", if self.0.secure { "https" } else { "http" }, self.0.address)
+        let Some(address) = self.0.address else { return OUTBOUND_RAFT_URL.to_owned() };
+        format!("{}://{address}", if self.0.secure { "https" } else { "http" })
     }
 
     /// Stops listening, closes the connections that other hosts opened, and makes no more calls.

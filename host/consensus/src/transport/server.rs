@@ -21,15 +21,15 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 
-use super::Routes;
+use super::reverse::Reversed;
 use super::rpc::{CallResult, HEARTBEATS_PATH, MAX_BODY_BYTES, PATH, Refusal, Request, WIRE_VERSION, code};
-use super::tls;
+use super::{Routes, client, tls};
 
-/// The most connections of hosts that have proved their keys. Strangers cannot take these places.
-const MAX_CONNECTIONS: usize = 512;
+/// The most connections of hosts that have proved their keys. Strangers cannot take these places. A member usually takes up
+/// to three.
+const MAX_CONNECTIONS: usize = 1024;
 /// The most connections of hosts that have not finished the TLS handshake.
 const MAX_HANDSHAKES: usize = 128;
-const MAX_STREAMS: u32 = 64;
 const MAX_HEADERS_BYTES: u32 = 16 << 10;
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(5);
 const BODY_LIMIT: Duration = Duration::from_secs(10);
@@ -37,8 +37,20 @@ const BODY_LIMIT: Duration = Duration::from_secs(10);
 const HANDLER_LIMIT: Duration = Duration::from_secs(60);
 /// How long the heartbeats of other groups wait for one of them.
 const QUICK: Duration = Duration::from_millis(20);
-const PING_EVERY: Duration = Duration::from_secs(5);
-const PING_LIMIT: Duration = Duration::from_secs(5);
+
+/// The HTTP/2 settings of one kind of connection.
+#[derive(Clone, Copy)]
+pub(super) struct Limits {
+    streams: u32,
+    ping_interval: Duration,
+    ping_timeout: Duration,
+}
+
+const DIRECT: Limits =
+    Limits { streams: 64, ping_interval: Duration::from_secs(5), ping_timeout: Duration::from_secs(5) };
+/// One connection carries all lanes. Only this side can replace it, so it must notice a stall as soon as a caller does.
+pub(super) const REVERSED: Limits =
+    Limits { streams: 256, ping_interval: client::PING_EVERY, ping_timeout: client::PING_LIMIT };
 
 pub(super) struct Server {
     env: Env,
@@ -48,12 +60,19 @@ pub(super) struct Server {
     stop: watch::Receiver<bool>,
     /// The connections of other hosts, by key. Without TLS, no host has a key.
     hosts: Arc<Places<Option<NodePublicKey>>>,
+    reversed: Arc<Reversed>,
 }
 
 impl Server {
-    pub(super) fn new(env: Env, routes: Arc<Routes>, tls: Option<TlsAcceptor>, stop: watch::Receiver<bool>) -> Self {
+    pub(super) fn new(
+        env: Env,
+        routes: Arc<Routes>,
+        tls: Option<TlsAcceptor>,
+        stop: watch::Receiver<bool>,
+        reversed: Arc<Reversed>,
+    ) -> Self {
         let hosts = Places::new(&env, MAX_CONNECTIONS);
-        Self { env, routes, tls, stop, hosts }
+        Self { env, routes, tls, stop, hosts, reversed }
     }
 
     /// Runs until the transport stops. Then it closes the listener and every connection.
@@ -76,34 +95,46 @@ impl Server {
         stream: Box<dyn Stream>,
         stranger: Place<Origin>,
     ) -> Result<(), String> {
-        let (stream, key) = match &self.tls {
-            None => (stream, None),
+        let (stream, key, is_reversed) = match &self.tls {
+            None => (stream, None, false),
             Some(acceptor) => {
                 let handshake = self.env.timeout(HANDSHAKE_LIMIT, acceptor.accept(stream)).await;
                 let stream = handshake.ok_or("the handshake took too long")?.map_err(|error| error.to_string())?;
                 let key = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).and_then(tls::key_of);
-                (Box::new(stream) as Box<dyn Stream>, Some(key.ok_or("the peer has no Ed25519 key")?))
+                let is_reversed = stream.get_ref().1.alpn_protocol() == Some(tls::REVERSED);
+                (Box::new(stream) as Box<dyn Stream>, Some(key.ok_or("the peer has no Ed25519 key")?), is_reversed)
             }
         };
         let host = self.hosts.take(key).ok_or("there are too many connections")?;
         drop(stranger);
+        let serving = async move {
+            match key {
+                Some(key) if is_reversed => self.reversed.keep(key, stream).await,
+                _ => self.serve_http(stream, key, DIRECT).await,
+            }
+        };
         tokio::select! {
             () = host.closed() => Err("another host needs the place".into()),
-            ended = self.serve_http(stream, key) => ended,
+            ended = serving => ended,
         }
     }
 
-    async fn serve_http(self: &Arc<Self>, stream: Box<dyn Stream>, key: Option<NodePublicKey>) -> Result<(), String> {
+    pub(super) async fn serve_http(
+        self: &Arc<Self>,
+        stream: Box<dyn Stream>,
+        key: Option<NodePublicKey>,
+        limits: Limits,
+    ) -> Result<(), String> {
         let service = service_fn(|request| {
             let server = Arc::clone(self);
             async move { Ok::<_, Infallible>(server.respond(key, request).await) }
         });
         http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
-            .max_concurrent_streams(MAX_STREAMS)
+            .max_concurrent_streams(limits.streams)
             .max_header_list_size(MAX_HEADERS_BYTES)
-            .keep_alive_interval(PING_EVERY)
-            .keep_alive_timeout(PING_LIMIT)
+            .keep_alive_interval(limits.ping_interval)
+            .keep_alive_timeout(limits.ping_timeout)
             .serve_connection(TokioIo::new(stream), service)
             .await
             .map_err(|error| error.to_string())

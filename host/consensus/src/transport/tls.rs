@@ -18,6 +18,10 @@ use crate::error::Error;
 const SPKI_HEAD: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
 /// The name in every certificate. It proves nothing: hosts check the key.
 const NAME: &str = "eigenshift";
+/// The ALPN name of a connection on which the dialling side sends the requests.
+pub(super) const DIRECT: &[u8] = b"h2";
+/// The ALPN name of a connection on which the dialling side serves them.
+pub(super) const REVERSED: &[u8] = b"eigenshift-reversed/1";
 
 /// Returns the Ed25519 key of a certificate, or `None` if the certificate has another kind of key.
 pub(super) fn key_of(certificate: &CertificateDer<'_>) -> Option<NodePublicKey> {
@@ -61,7 +65,7 @@ impl Credentials {
             .with_client_cert_verifier(verifier)
             .with_single_cert(vec![self.certificate.clone()], self.key.clone_key())
             .map_err(tls)?;
-        config.alpn_protocols = vec![b"h2".to_vec()];
+        config.alpn_protocols = vec![DIRECT.to_vec(), REVERSED.to_vec()];
         // Each connection must prove the key again, so sessions are not resumed.
         config.send_tls13_tickets = 0;
         config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -69,7 +73,7 @@ impl Credentials {
     }
 
     /// Returns the configuration for a connection to the host with the key `expected`.
-    pub(super) fn client(&self, expected: NodePublicKey) -> Result<Arc<ClientConfig>, Error> {
+    pub(super) fn client(&self, expected: NodePublicKey, protocol: &[u8]) -> Result<Arc<ClientConfig>, Error> {
         let admits = Arc::new(move |key: &NodePublicKey| *key == expected);
         let verifier = Arc::new(KeyVerifier { provider: Arc::clone(&self.provider), admits });
         let mut config = ClientConfig::builder_with_provider(Arc::clone(&self.provider))
@@ -79,7 +83,7 @@ impl Credentials {
             .with_custom_certificate_verifier(verifier)
             .with_client_auth_cert(vec![self.certificate.clone()], self.key.clone_key())
             .map_err(tls)?;
-        config.alpn_protocols = vec![b"h2".to_vec()];
+        config.alpn_protocols = vec![protocol.to_vec()];
         config.resumption = Resumption::disabled();
         Ok(Arc::new(config))
     }

@@ -1,7 +1,7 @@
 //! Clusters for the tests.
 
 use std::future::Future;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,6 +39,9 @@ const LATENCY: Duration = Duration::from_millis(1);
 
 /// A simulated node listens on this port plus its id. A free port could be that of a crashed node.
 const BASE_PORT: u16 = 7000;
+
+/// A node that is to listen here is outbound-only.
+pub const NO_LISTENER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
 /// A command that the state machine's check refuses.
 pub const INVALID: &[u8] = b"invalid";
@@ -215,7 +218,11 @@ impl Node {
         let store = Store::open(&env, directory).unwrap();
         let key = key_of(seed);
         let security = if options.secure { Security::Tls(&key) } else { Security::InsecureLoopback };
-        let transport = Transport::start(TransportOptions { listen, security }, &env).await.unwrap();
+        let transport = if listen.ip().is_unspecified() {
+            Transport::outbound_only(&key, &env).unwrap()
+        } else {
+            Transport::start(TransportOptions { listen, security }, &env).await.unwrap()
+        };
         let history = Arc::new(Mutex::new(History::default()));
         let group_options = GroupOptions {
             avs: options.avs.clone(),
@@ -345,6 +352,10 @@ impl Cluster {
 
     pub async fn learner(&self, id: u64, leader: &Node) -> Node {
         self.join(id, u8::try_from(id).unwrap(), loopback(), leader).await
+    }
+
+    pub async fn outbound_only(&self, id: u64, leader: &Node) -> Node {
+        self.join(id, u8::try_from(id).unwrap(), NO_LISTENER, leader).await
     }
 
     /// The node's operator joins again: the address and the key are the same, the node's id is not.

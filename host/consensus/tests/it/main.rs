@@ -13,4 +13,5 @@
 mod cluster;
 mod failures;
 mod members;
+mod outbound_only;
 mod strangers;
