@@ -9,6 +9,7 @@ use eigenshift_ledger::command::Obstacle;
 use eigenshift_ledger::queue::Closing;
 use eigenshift_ledger::settings::Settings;
 use eigenshift_ledger::{Member, Phase, State, Task, TriggerId};
+use eigenshift_types::join::OUTBOUND_HTTP_URL;
 use eigenshift_types::{
     Address, B256, BlockRef, Bytes, Certificate, ClusterId, Epoch, NodeId, OperatorId, OperatorSet, Outcome, Quorums,
     Service, TaskIndex, U256,
@@ -40,12 +41,20 @@ pub struct MemberStatus {
     /// What is wrong with it, in words. None if nothing is.
     #[serde(default)]
     pub trouble: Option<String>,
-    /// For how long it has not answered this node. None for this node itself.
+    /// For how long it has not answered this node. None for this node itself, and on a learner for outbound-only members.
     #[serde(default)]
     pub silent_ms: Option<u64>,
     /// The release that it runs, as it says. None until it has answered this node.
     #[serde(default)]
     pub release: Option<String>,
+}
+
+impl MemberStatus {
+    /// Whether it has no listener. Then it is not `fit`, although nothing is wrong with it.
+    #[must_use]
+    pub fn is_outbound_only(&self) -> bool {
+        self.http_url == OUTBOUND_HTTP_URL
+    }
 }
 
 /// What is wrong with a member.

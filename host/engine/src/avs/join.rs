@@ -11,6 +11,7 @@ use eigenshift_consensus::AskError;
 use eigenshift_env::Env;
 use eigenshift_ledger::command::Claim;
 use eigenshift_ledger::{Accepted, Command, State};
+use eigenshift_types::join::OUTBOUND_RAFT_URL;
 use eigenshift_types::{B256, BlockRef, ClusterId, Epoch, Join, NodeId, NodeSignature, Service, SignedJoin};
 use http::Uri;
 use serde::{Deserialize, Serialize};
@@ -104,6 +105,16 @@ pub enum JoinError {
     /// The member tried to connect to the operator's node. A firewall may be in the way, or the URL is wrong.
     #[error("{url} cannot be reached from here: {why}; correct the URL, or open the port")]
     Unreachable { url: String, why: String },
+    /// Leaders of release 0.2 cannot reach a member without a listener, and only the ledger version keeps them from leading.
+    #[error(
+        "outbound-only needs ledger version 4, and the cluster has version {0}; ask its operators to run `eigenshift cluster upgrade`, or open both ports and set raft-url and http-url instead"
+    )]
+    OutboundOnlyTooEarly(u32),
+    /// The node is the only voter with a listener, so nobody else could lead.
+    #[error(
+        "this node is the last voter with a listener, and cannot become outbound-only; set raft-url and http-url instead, until another operator with open ports votes"
+    )]
+    LastReachableVoter,
     /// The AVS keeps a list of its operators' URLs, and has another one for this operator.
     #[error("the AVS publishes {0:?} for this operator; join with that URL, or publish the new one")]
     OtherUrl(String),
@@ -147,6 +158,8 @@ impl JoinError {
             Self::NotRegistered => "not-registered",
             Self::BadUrl(_) => "bad-url",
             Self::Unreachable { .. } => "unreachable-url",
+            Self::OutboundOnlyTooEarly(_) => "outbound-only-too-early",
+            Self::LastReachableVoter => "last-reachable-voter",
             Self::OtherUrl(_) => "url-mismatch",
             Self::UnknownMember(_) => "unknown-member",
             Self::StillRegistered(_) => "still-registered",
@@ -169,6 +182,8 @@ impl JoinError {
             | Self::OldStatement(_)
             | Self::OldMembers(_)
             | Self::StaleBlock(_)
+            | Self::OutboundOnlyTooEarly(_)
+            | Self::LastReachableVoter
             | Self::OtherUrl(_)
             | Self::Ledger { .. }
             | Self::Leader { .. } => 409,
@@ -265,6 +280,10 @@ impl Joins {
         check_url(&join.raft_url, &["https", "http"])?;
         // Responses go to this URL without TLS: they are signed, and not secret.
         check_url(&join.http_url, &["http"])?;
+        let version = self.desk.ledger.read(State::version);
+        if join.is_outbound_only() && version < 4 {
+            return Err(JoinError::OutboundOnlyTooEarly(version));
+        }
         let lookup = self.lookups.allow(&self.desk, join.operator).await.ok_or(JoinError::Busy)?;
         let chain = &self.desk.chain;
         let head = chain.head().await.map_err(JoinError::not_now)?.block;
@@ -275,6 +294,9 @@ impl Joins {
         lookup.found();
         if !chain.is_canonical(recent).await.map_err(JoinError::not_now)? {
             return Err(JoinError::StaleBlock(recent));
+        }
+        if join.is_outbound_only() {
+            return Ok(());
         }
         // Only registered operators can make a member connect to a URL.
         probe(&self.desk.env, &self.http, &join.raft_url, &join.http_url).await
@@ -411,6 +433,14 @@ pub(super) async fn probe(env: &Env, http: &HttpClient, raft_url: &str, http_url
 pub struct Urls {
     pub raft: String,
     pub http: String,
+}
+
+impl Urls {
+    /// Whether these are the reserved URLs of a node without a listener.
+    #[must_use]
+    pub fn is_outbound_only(&self) -> bool {
+        self.raft == OUTBOUND_RAFT_URL
+    }
 }
 
 /// Checks that a URL has one of the schemes, a host and a port, and nothing else.

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use eigenshift_chain::Signer;
 use eigenshift_chain::signer::sign_join;
-use eigenshift_ledger::Command;
-use eigenshift_types::{B256, Join, SignedJoin};
+use eigenshift_ledger::{Command, State};
+use eigenshift_types::{B256, Join, NodeId, SignedJoin};
 
-use super::join::{Urls, probe};
+use super::join::{JoinError, Urls, probe};
 use crate::desk::{Backoff, Desk, text};
 use crate::health::Health;
 use crate::http::HttpClient;
@@ -36,6 +36,7 @@ pub(super) async fn publish(desk: Arc<Desk>, health: Arc<Health>, http: HttpClie
     });
     // Members try the URLs of a node that joins. Nobody has tried these.
     if (is_alone || !is_known)
+        && !urls.is_outbound_only()
         && let Err(error) = probe(&desk.env, &http, &urls.raft, &urls.http).await
     {
         tracing::warn!(
@@ -48,6 +49,16 @@ pub(super) async fn publish(desk: Arc<Desk>, health: Arc<Health>, http: HttpClie
         let Some(known) = known.filter(|known| (&known.raft_url, &known.http_url) != (&urls.raft, &urls.http)) else {
             return;
         };
+        let refusal = desk.ledger.read(|state| outbound_only_refusal(state, node)).filter(|_| urls.is_outbound_only());
+        let told =
+            std::mem::replace(&mut *health.outbound_only_error.lock(), refusal.as_ref().map(JoinError::to_string));
+        if let Some(refusal) = refusal {
+            if told.is_none() {
+                tracing::warn!(code = refusal.code(), "{refusal}");
+            }
+            desk.env.clock.sleep(backoff.next()).await;
+            continue;
+        }
         let wanted = Join { raft_url: urls.raft.clone(), http_url: urls.http.clone(), issuer: node, ..known };
         // An older statement would make those valid again that a newer one has revoked.
         let statement = statement.as_ref().filter(|SignedJoin { join, .. }| {
@@ -74,6 +85,14 @@ pub(super) async fn publish(desk: Arc<Desk>, health: Arc<Health>, http: HttpClie
         }
         desk.env.clock.sleep(backoff.next()).await;
     }
+}
+
+/// Why a member cannot give up its listener now.
+fn outbound_only_refusal(state: &State, node: NodeId) -> Option<JoinError> {
+    if state.version() < 4 {
+        return Some(JoinError::OutboundOnlyTooEarly(state.version()));
+    }
+    (!state.has_reachable_voter_besides(node)).then_some(JoinError::LastReachableVoter)
 }
 
 async fn sign(desk: &Desk, wallet: &dyn Signer, join: Join) -> Result<SignedJoin, eigenshift_chain::Error> {

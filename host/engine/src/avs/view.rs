@@ -33,7 +33,9 @@ impl AvsHandle {
         if let Some(why) = halted {
             return vec![format!("the AVS has stopped on this node: {why}")];
         }
-        let looking = join3(self.health.problems(), self.funds.is_empty(), self.ballot.survey());
+        let pays = !self.read(|state| state.is_outbound_only(self.desk.identity.node));
+        let lacks_funds = async { pays && self.funds.is_empty().await };
+        let looking = join3(self.health.problems(), lacks_funds, self.ballot.survey());
         let (mut problems, is_empty, _) = looking.instrument(self.span.clone()).await;
         if is_empty {
             problems

@@ -8,13 +8,14 @@
 //! - `own`: what this node has noticed, and its obstacles. [`judge`]: reports them once a second.
 //! - `heads`, `clocks`: whether this node's endpoint is behind, or its clock wrong. `contacts`: who answers, and how fast.
 //! - `accusations`: which leaders this node holds responsible for a fault. [`impeach`]: has them replaced.
-//! - `standstill`, `reach`: leaders that do nothing, or that nobody reaches.
+//! - `standstill`, `reach`: leaders that do nothing, or that nobody reaches. [`inbound`]: whether the leader reaches this node.
 
 mod accusations;
 mod clocks;
 mod contacts;
 mod heads;
 pub(crate) mod impeach;
+pub(crate) mod inbound;
 pub(crate) mod judge;
 mod own;
 mod reach;
@@ -23,6 +24,7 @@ mod standstill;
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_ledger::State;
 use eigenshift_ledger::command::Obstacle;
 use eigenshift_types::NodeId;
 use futures::future::join_all;
@@ -37,6 +39,7 @@ pub use clocks::clock_complaint;
 pub(crate) use contacts::Contacts;
 use contacts::Pace;
 pub(crate) use heads::PeerHeads;
+use inbound::Silence;
 use own::Own;
 pub(crate) use own::Reading;
 pub(crate) use reach::reaches;
@@ -45,6 +48,11 @@ pub(crate) use reach::reaches;
 const ANSWER: Duration = Duration::from_secs(1);
 /// An endpoint without a new block for so long has stopped, if others have newer ones.
 const STALE: Duration = Duration::from_secs(120);
+
+/// Whether `own` can call a member. One without a listener connects to the voters only.
+fn can_call(state: &State, own: NodeId, node: NodeId) -> bool {
+    node != own && (!state.is_outbound_only(node) || state.voters.contains(&own))
+}
 
 pub(crate) struct Health {
     desk: Arc<Desk>,
@@ -55,6 +63,9 @@ pub(crate) struct Health {
     changed: Notify,
     pub contacts: Contacts,
     pub clocks: Clocks,
+    silence: Mutex<Option<Silence>>,
+    /// Why the cluster cannot take this node as the outbound-only member that it is configured to be.
+    pub outbound_only_error: Mutex<Option<String>>,
     /// All AVSs of this host share it.
     peer_heads: Arc<PeerHeads>,
 }
@@ -63,7 +74,17 @@ impl Health {
     pub fn new(desk: Arc<Desk>, peer_heads: Arc<PeerHeads>) -> Self {
         let (own, contacts, clocks) = Default::default();
         let accusations = Mutex::new(Accusations::new(desk.identity.node, desk.timeouts.overdue));
-        Self { desk, own, accusations, changed: Notify::new(), contacts, clocks, peer_heads }
+        Self {
+            desk,
+            own,
+            accusations,
+            changed: Notify::new(),
+            contacts,
+            clocks,
+            silence: Mutex::default(),
+            outbound_only_error: Mutex::default(),
+            peer_heads,
+        }
     }
 
     /// The operator stops the AVS on this node.
@@ -140,8 +161,9 @@ impl Health {
                 .settings
                 .as_ref()
                 .is_some_and(|settings| state.voters.len() < settings.max_voters.min(3) as usize);
-            let is_asked =
-                |node: &&NodeId| **node != desk.identity.node && (lacks_voters || state.voters.contains(node));
+            let is_asked = |node: &&NodeId| {
+                can_call(state, desk.identity.node, **node) && (lacks_voters || state.voters.contains(node))
+            };
             let others = state.members.keys().filter(is_asked);
             // If all are marked as down and this node leads, some of them answer. Its own clock must not count alone then.
             let any_up = others.clone().any(|voter| is_up(&voter));
@@ -158,7 +180,10 @@ impl Health {
         let voters = desk.ledger.read(|state| state.voters.clone());
         let reached = self.contacts.reached(own, &voters);
         let leadership = *desk.group.leadership().borrow();
-        if reached * 2 <= voters.len() {
+        let silence = *self.silence.lock();
+        if let Some(why @ Silence::Unreachable(_)) = silence {
+            problems.push(why.to_string());
+        } else if reached * 2 <= voters.len() {
             let cure = "start the others, or give their addresses in `raft-urls` if they have new ones. If their disks are lost, \
                         the cluster has no majority for good: see `eigenshift cluster recover --help`";
             problems.push(format!(
@@ -169,7 +194,10 @@ impl Health {
             problems.push("nobody leads the cluster at the moment".to_owned());
         } else if leadership.leader == Some(own) && !leadership.ready {
             problems.push("it was elected to lead, but more than half of the voters do not follow it".to_owned());
+        } else {
+            problems.extend(silence.map(|why| why.to_string()));
         }
+        problems.extend(self.outbound_only_error.lock().clone());
         let complaint = self.clocks.complaint(desk.env.clock.as_ref());
         let obstacle = self.own.lock().obstacle;
         let is_named = |obstacle: &Obstacle| *obstacle == Obstacle::ChainBehind && complaint.is_some();
@@ -186,12 +214,12 @@ impl Health {
         problems
     }
 
-    /// Asks all other members for a sign of life.
+    /// Asks all other members that it can call for a sign of life.
     async fn ask_members(&self) {
         let desk = &self.desk;
-        let members: Vec<NodeId> = desk
-            .ledger
-            .read(|state| state.members.keys().copied().filter(|node| *node != desk.identity.node).collect());
+        let members: Vec<NodeId> = desk.ledger.read(|state| {
+            state.members.keys().copied().filter(|node| can_call(state, desk.identity.node, *node)).collect()
+        });
         let asking = members.into_iter().map(async |node| {
             let start = desk.now();
             let ask = |question| desk.group.ask(node, question, bytes::Bytes::new(), ANSWER);

@@ -15,7 +15,7 @@ use crate::replica::peer;
 pub(super) enum Change {
     Add(Peer),
     Promote(NodeId),
-    /// Takes the vote of a member that is down, so that a learner can get it.
+    /// Takes the vote of a member that has become outbound-only, or of one that is down, so that a learner can get it.
     Demote(NodeId),
     Move(Peer),
     Remove(NodeId),
@@ -127,6 +127,19 @@ pub(super) struct Group {
     pub peers: Vec<Peer>,
 }
 
+/// A voter that has given up its listener, if the other voters can do without it. Followers let it lose its vote only when the Raft group
+/// has its reserved URL. A leader hands over first.
+fn outbound_only_voter(state: &State, group: &Group) -> Option<NodeId> {
+    let voters: Vec<NodeId> = group.members.iter().filter(|(_, peer)| peer.voter).map(|(node, _)| *node).collect();
+    let marked = group.peers.iter().filter(|peer| peer.is_outbound_only()).map(|peer| peer.node);
+    let leaving = marked
+        .filter(|node| voters.contains(node))
+        .find(|node| *node != state.leader && state.is_outbound_only(*node))?;
+    let is_up = |node: NodeId| state.members.get(&node).is_some_and(|member| !member.down);
+    let up = voters.iter().filter(|voter| **voter != leaving && is_up(**voter)).count();
+    (up * 2 > voters.len().saturating_sub(1)).then_some(leaving)
+}
+
 /// The changes that the Raft group still needs: add nodes that joined, follow those with a new URL, make a learner a voter
 /// if there is room, and remove nodes that left. Without room, a learner takes the place of `absent`, a voter that is down for long.
 pub(super) fn missing_changes(state: &State, group: &Group, absent: Option<NodeId>) -> Vec<Change> {
@@ -147,7 +160,11 @@ pub(super) fn missing_changes(state: &State, group: &Group, absent: Option<NodeI
     }
     let most = state.settings.as_ref().map_or(1, |settings| settings.max_voters as usize);
     let lives = |node: &NodeId| state.members.get(node).is_some_and(|member| !member.down);
-    if let Some((learner, _)) = raft.iter().find(|(node, peer)| !peer.voter && lives(node)) {
+    // On any ledger version: followers refuse such a voter.
+    let listens = |node: &NodeId| state.members.get(node).is_some_and(|member| !member.join.join.is_outbound_only());
+    if let Some(voter) = outbound_only_voter(state, group) {
+        changes.push(Change::Demote(voter));
+    } else if let Some((learner, _)) = raft.iter().find(|(node, peer)| !peer.voter && lives(node) && listens(node)) {
         if raft.values().filter(|peer| peer.voter).count() < most {
             changes.push(Change::Promote(*learner));
         } else {

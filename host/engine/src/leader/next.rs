@@ -91,7 +91,7 @@ pub(super) fn next(
 pub(super) fn next_look(state: &State, seen: &Seen, memory: &Memory, timeouts: &Timeouts) -> Duration {
     let is_busy = state.rotation.is_moving()
         || state.checkpoint.0 > memory.digest_index
-        || state.members.keys().any(|node| !state.is_fit(*node))
+        || state.members.keys().any(|node| !state.is_fit(*node) && !state.is_outbound_only(*node))
         || state.unsettled_tasks().next().is_some();
     if is_busy {
         return timeouts.tick;

@@ -8,7 +8,8 @@ use eigenshift_consensus::{Peer, PeerHealth};
 use eigenshift_ledger::command::{ComplaintKind, Obstacle};
 use eigenshift_ledger::settings::{Expiry, Mode, Order, Policy, Settings};
 use eigenshift_ledger::{Command, State};
-use eigenshift_testing::ledger::{Sim, block};
+use eigenshift_testing::ledger::{Sim, block, sign_hash};
+use eigenshift_types::join::OUTBOUND_RAFT_URL;
 use eigenshift_types::{B256, NodeId, Outcome};
 
 use super::membership::{Change, Group, missing_changes};
@@ -408,4 +409,30 @@ fn the_raft_group_gets_the_ledgers_members_and_a_vote_only_when_one_is_free() {
     assert_eq!(missing(&sim, &whole, None), [], "a learner that is down gets no vote");
     whole.members.remove(&second);
     assert_eq!(missing(&sim, &whole, None), [Change::Add(former)]);
+}
+
+#[test]
+fn an_outbound_only_voter_loses_its_vote_when_the_others_can_do_without_it_and_never_gets_it_back() {
+    let mut sim = Sim::with(|settings| settings.ledger_version = 4);
+    let [second, third, fourth] = [1, 2, 3].map(|operator: usize| sim.operators[operator].node);
+    let health = PeerHealth { voter: true, silent_for: None };
+    let mut group = Group {
+        members: sim.operators.iter().map(|operator| (operator.node, health.clone())).collect(),
+        peers: sim.state().members.iter().map(|(node, member)| peer(*node, member)).collect(),
+    };
+    let mut join = sim.join(1, B256::repeat_byte(9));
+    join.join.raft_url = OUTBOUND_RAFT_URL.to_owned();
+    join.signature = sign_hash(&sim.operators[1].account, join.join.signing_hash());
+    sim.log_as(1, &Command::ChangeUrls { join: Box::new(join) });
+
+    let moved = peer(second, &sim.state().members[&second]);
+    assert_eq!(missing_changes(sim.state(), &group, None), [Change::Move(moved.clone())]);
+    group.peers[1] = moved;
+    assert_eq!(missing_changes(sim.state(), &group, None), [Change::Demote(second)]);
+    for node in [third, fourth] {
+        sim.log_as(0, &Command::Down { node });
+    }
+    assert_eq!(missing_changes(sim.state(), &group, None), [], "the remaining voters would have no majority");
+    group.members.get_mut(&second).unwrap().voter = false;
+    assert_eq!(missing_changes(sim.state(), &group, None), []);
 }

@@ -1,0 +1,70 @@
+//! Finds out when the leader's messages do not arrive. Such a node learns of no task and signs nothing, although its own calls work.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use eigenshift_types::NodeId;
+use futures::future::join_all;
+
+use super::Health;
+use crate::desk::Desk;
+use crate::requests;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// Checks in a row without a leader's message until that is a health issue. An election takes less time.
+const MAX_MISSED: u32 = 3;
+/// The member that is asked tries this node for two seconds.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
+const MAX_ASKED: usize = 5;
+
+/// Why this node has received nothing from a leader for some seconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Silence {
+    #[error(
+        "it receives no log entries and signs nothing, because node {0} cannot reach it: open the port of `raft-url` for all \
+         members, or set `outbound-only = true`"
+    )]
+    Unreachable(NodeId),
+    #[error("it receives no log entries and signs nothing: check the connection to the leader")]
+    Unexplained,
+}
+
+pub(crate) async fn run(health: Arc<Health>, is_outbound_only: bool) {
+    let desk = &health.desk;
+    let mut missed = 0_u32;
+    loop {
+        desk.env.clock.sleep(CHECK_INTERVAL).await;
+        missed = if desk.group.hears_leader() { 0 } else { missed.saturating_add(1) };
+        let silence = if missed < MAX_MISSED {
+            None
+        } else if is_outbound_only {
+            Some(Silence::Unexplained)
+        } else {
+            Some(cut_off_member(desk).await.map_or(Silence::Unexplained, Silence::Unreachable))
+        };
+        let before = std::mem::replace(&mut *health.silence.lock(), silence);
+        match silence {
+            _ if silence == before => {}
+            Some(why) => tracing::warn!("this node is not ready: {why}"),
+            None => tracing::info!("this node receives the log again"),
+        }
+    }
+}
+
+/// A member that this node reaches, and that says that it cannot reach this node.
+async fn cut_off_member(desk: &Desk) -> Option<NodeId> {
+    let own = desk.identity.node;
+    let voters = desk.ledger.read(|state| state.voters.clone());
+    let mut peers = desk.group.peers().members();
+    // A new member knows no voters yet.
+    peers.retain(|peer| {
+        peer.node != own && !peer.is_outbound_only() && (voters.is_empty() || voters.contains(&peer.node))
+    });
+    let asked: Vec<NodeId> = peers.iter().take(MAX_ASKED).map(|peer| peer.node).collect();
+    let asking = asked.into_iter().map(async |node: NodeId| {
+        let question = requests::json(&own).ok()?;
+        let reply = desk.group.ask(node, requests::REACHES, question, REPLY_TIMEOUT).await.ok()?;
+        (reply.as_ref() == b"false").then_some(node)
+    });
+    join_all(asking).await.into_iter().flatten().next()
+}
