@@ -10,7 +10,7 @@ mod cluster;
 mod file;
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -22,8 +22,9 @@ use eigenshift_plugin::Import;
 use eigenshift_plugin::egress::Rule;
 use eigenshift_plugin::manifest::{ConfigValue, Function, Receiver};
 use eigenshift_plugin::written;
+use eigenshift_types::join::{OUTBOUND_HTTP_URL, OUTBOUND_RAFT_URL};
 use eigenshift_types::{Address, Amount, AvsId, ClusterId, NodeId, Registry, RegistryKind, Service, TableRegistry};
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer, de};
 
 use crate::provided::AddressException;
 pub use cluster::{ClusterConfig, contradiction};
@@ -41,9 +42,36 @@ pub struct Span(#[serde(with = "written")] pub Duration);
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Config {
+    #[serde(deserialize_with = "node_section")]
     pub node: NodeConfig,
     #[serde(default, rename = "avs")]
     pub avss: Vec<AvsConfig>,
+}
+
+/// Stands for a missing `raft`. Nobody can listen there.
+const fn no_listener() -> SocketAddr {
+    SocketAddr::new(IpAddr::V4(Ipv4Addr::BROADCAST), 0)
+}
+
+/// Reads `[node]`, and gives an outbound-only node its reserved URLs.
+fn node_section<'de, D: Deserializer<'de>>(deserializer: D) -> Result<NodeConfig, D::Error> {
+    let node = NodeConfig::deserialize(deserializer)?;
+    if !node.outbound_only {
+        return if node.raft == no_listener() { Err(de::Error::missing_field("raft")) } else { Ok(node) };
+    }
+    if node.raft_url.is_some() || node.http_url.is_some() {
+        return Err(de::Error::custom(
+            "an outbound-only node has no URLs: delete raft-url and http-url, or outbound-only",
+        ));
+    }
+    if node.insecure_dev {
+        return Err(de::Error::custom("outbound-only needs TLS: delete insecure-dev, or outbound-only"));
+    }
+    Ok(NodeConfig {
+        raft_url: Some(OUTBOUND_RAFT_URL.to_owned()),
+        http_url: Some(OUTBOUND_HTTP_URL.to_owned()),
+        ..node
+    })
 }
 
 /// `[node]`: data directory, listeners, timing and log of the node.
@@ -55,10 +83,11 @@ pub struct NodeConfig {
     /// Required.
     /// Example: `data-dir = "data"`
     pub data_dir: PathBuf,
-    /// Address and port for the other members' Raft messages, which are protected by mutual TLS.
+    /// Address and port for the other members' Raft messages, which are protected by mutual TLS. A node with
+    /// `outbound-only` does not listen there, and may leave this key out.
     /// Required.
     /// Example: `raft = "0.0.0.0:7101"`
-    #[serde(with = "written")]
+    #[serde(default = "no_listener", with = "written")]
     pub raft: SocketAddr,
     /// Address and port of the public HTTP listener: status, tasks, joining and the operators' responses.
     /// Required.
@@ -79,6 +108,12 @@ pub struct NodeConfig {
     /// Default: `http://` and the address in `http`.
     /// Example: `http-url = "http://node.example.org:8100"`
     pub http_url: Option<String>,
+    /// Makes the node a member that needs no open port, in place of `raft-url` and `http-url`. It signs and observes, and never
+    /// votes, leads or aggregates. Only you use `http` then, so give it a loopback address. Its clusters need ledger version 4.
+    /// Default: `false`.
+    /// Example: `outbound-only = true`
+    #[serde(default)]
+    pub outbound_only: bool,
     /// Sends Raft messages without TLS. For development: it works on loopback addresses only.
     /// Default: `false`.
     /// Example: `insecure-dev = true`
@@ -487,6 +522,34 @@ impl AvsConfig {
                 avs: self.eigenlayer_avs.unwrap_or(self.service_manager),
                 id: self.operator_set,
             }),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GOOD: &str = include_str!("../../../examples/price-oracle/operator-2.toml");
+
+    fn in_place_of_raft(lines: &str) -> Result<Config, String> {
+        let raft = GOOD.lines().find(|line| line.starts_with("raft =")).unwrap();
+        parse(&GOOD.replacen(raft, lines, 1))
+    }
+
+    #[test]
+    fn outbound_only_replaces_the_raft_listener_and_both_urls() {
+        let node = in_place_of_raft("outbound-only = true").unwrap().node;
+        assert_eq!(node.raft_url.as_deref(), Some(OUTBOUND_RAFT_URL));
+        assert_eq!(node.http_url.as_deref(), Some(OUTBOUND_HTTP_URL));
+        for (lines, fix) in [
+            ("outbound-only = false", "`node.raft` is missing: add it"),
+            ("outbound-only = true\nraft-url = \"https://node:1\"", "delete raft-url and http-url, or outbound-only"),
+            ("outbound-only = true\nhttp-url = \"http://node:1\"", "delete raft-url and http-url, or outbound-only"),
+            ("outbound-only = true\ninsecure-dev = true", "delete insecure-dev, or outbound-only"),
+        ] {
+            let error = in_place_of_raft(lines).unwrap_err();
+            assert!(error.starts_with("line ") && error.ends_with(fix), "{lines}: {error}");
         }
     }
 }

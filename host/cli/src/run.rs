@@ -123,6 +123,9 @@ struct Shared {
 
 /// Returns the hosts of the node's URLs, each once: every HTTP request of a plugin looks them up.
 fn own_hosts(raft_url: &str, http_url: &str) -> Vec<Host> {
+    if raft_url == eigenshift_types::join::OUTBOUND_RAFT_URL {
+        return Vec::new();
+    }
     let host = |url| Target::of(url).map(|(target, _)| target.host).ok();
     let mut hosts: Vec<Host> = [raft_url, http_url].into_iter().filter_map(host).collect();
     hosts.dedup();

@@ -96,9 +96,11 @@ fn print(status: &AvsStatus, tasks: &[TaskStatus], answers: &BTreeMap<TaskIndex,
         let silence = match member.silent_ms {
             _ if member.node == status.node => "this node".to_owned(),
             Some(ms) => format!("silent for {} s", ms / 1000),
+            None if member.is_outbound_only() => "only voters can ask it".to_owned(),
             None => "never asked".to_owned(),
         };
-        let (node, operator, url) = (member.node, member.operator, &member.http_url);
+        let (node, operator) = (member.node, member.operator);
+        let url = if member.is_outbound_only() { "outbound-only" } else { member.http_url.as_str() };
         let release = member.release.as_deref().unwrap_or("unknown");
         println!("  node {node:<6} {role:<8} {operator} {stake}, {silence}, {url}, release {release}");
         if let Some(trouble) = &member.trouble {

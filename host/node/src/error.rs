@@ -163,6 +163,16 @@ pub enum NodeError {
         "this host was in a cluster of this AVS before: start without --found, and give join = [...] with its members; after a lost majority, use `eigenshift cluster recover`"
     )]
     FoundedBefore,
+    /// The first member of a cluster leads it, so the others must reach it.
+    #[error(
+        "an outbound-only node cannot bootstrap a cluster; do that on a node with open ports, raft-url and http-url, and let this one join"
+    )]
+    OutboundOnlyBootstrap,
+    /// Leaders of release 0.2 cannot reach a member without a listener. The node keeps trying.
+    #[error(
+        "outbound-only needs a cluster with ledger version 4; ask its operators to run `eigenshift cluster upgrade`, or open both ports and set raft-url and http-url instead"
+    )]
+    OutboundOnlyUnsupported,
     /// A successor is only for a cluster that has lost its majority for good. The node has changed nothing.
     #[error("no recovery: {0}")]
     NoRecovery(String),
@@ -240,6 +250,8 @@ impl NodeError {
             Self::SharedKey { .. } => "shared-bls-key",
             Self::Left => "left",
             Self::FoundedBefore => "founded-before",
+            Self::OutboundOnlyBootstrap => "outbound-only-bootstrap",
+            Self::OutboundOnlyUnsupported => "outbound-only-unsupported",
             Self::NoRecovery(_) => "no-recovery",
             Self::NoCluster(_) => "no-cluster",
             Self::OtherChain(..) => "other-chain",
@@ -259,6 +271,7 @@ impl NodeError {
             | Self::Engine(StartError::Guard(GuardError::Storage(_)) | StartError::Evidence(_))
             | Self::Chain(_)
             | Self::NoStatement(_)
+            | Self::OutboundOnlyUnsupported
             | Self::Threads(_)
             | Self::GroupStopped(_) => true,
             #[cfg(feature = "wasm")]
@@ -272,7 +285,7 @@ impl NodeError {
         match self {
             Self::Unknown(_) | Self::NotConfigured(_) => 404,
             Self::Duplicate | Self::Busy | Self::NotPaused(_) | Self::LastMember | Self::NoRecovery(_) => 409,
-            Self::Configuration(_) | Self::SharedKey { .. } => 422,
+            Self::Configuration(_) | Self::SharedKey { .. } | Self::OutboundOnlyBootstrap => 422,
             Self::Stopping | Self::NotLeft(_) => 503,
             _ => 500,
         }

@@ -7,7 +7,7 @@ use eigenshift_chain::{Chain, Signer, registry};
 use eigenshift_consensus::Peer;
 use eigenshift_engine::avs::join::{Challenge, ChallengeRequest, JoinError, Joined};
 use eigenshift_engine::avs::statement::{ProvenJoin, check_age};
-use eigenshift_engine::http::HttpClient;
+use eigenshift_engine::http::{HttpClient, PostError};
 use eigenshift_engine::{LedgerClient, Urls};
 use eigenshift_env::Env;
 use eigenshift_ledger::command::{Bootstrap, Publication};
@@ -64,6 +64,19 @@ pub(crate) async fn ask_for_challenge(http: &HttpClient, url: &str, service: &Se
     let asked = http.post(url, &format!("/v1/avs/{}/join/challenge", service.avs), &request, ANSWER).await;
     let challenge: Challenge = asked.map_err(|error| NodeError::Join(error.to_string()))?;
     if challenge.service == *service { Ok(challenge) } else { Err(NodeError::OtherService { url: url.to_owned() }) }
+}
+
+/// Explains why a member did not admit a node with these URLs.
+fn refused(urls: &Urls, error: PostError) -> NodeError {
+    let code = if let PostError::Refused { code, .. } = &error { code.as_str() } else { "" };
+    match code {
+        // Members of earlier releases try to reach the reserved URL.
+        "unreachable-url" | "outbound-only-too-early" if urls.is_outbound_only() => NodeError::OutboundOnlyUnsupported,
+        "unreachable-url" => NodeError::Join(format!(
+            "{error}. If you cannot open ports, set `outbound-only = true` in [node] instead of raft-url and http-url"
+        )),
+        _ => statement::refused(error),
+    }
 }
 
 pub(crate) fn chain_failed(error: eigenshift_chain::Error) -> NodeError {
@@ -128,6 +141,9 @@ impl Newcomer<'_> {
 
     /// The record of a new cluster with this node as its first member.
     pub async fn found(&self, start: StartOfLedger) -> Result<Record, NodeError> {
+        if self.urls.is_outbound_only() {
+            return Err(NodeError::OutboundOnlyBootstrap);
+        }
         if let Some(why) = start.settings.problem() {
             return Err(NodeError::Settings(why));
         }
@@ -178,7 +194,7 @@ impl Newcomer<'_> {
     /// Asks the members at `urls` in turn until one of them admits this node.
     ///
     /// Returns an error only when another try cannot help: a member serves another AVS, or names a member whose key no
-    /// registered operator signed, or the operator's statement does not count.
+    /// registered operator signed, or the operator's statement does not count, or the cluster takes no outbound-only members.
     pub async fn join(&self, urls: &[String], registry: Registry) -> Result<Record, NodeError> {
         if urls.is_empty() {
             return Err(NodeError::NoCluster(self.service.avs.clone()));
@@ -195,7 +211,9 @@ impl Newcomer<'_> {
                     Err(error @ (NodeError::OtherService { .. } | NodeError::UntrustedMember { .. })) => {
                         return Err(error);
                     }
-                    Err(error @ NodeError::NoStatement(_)) => refusal = Some(error),
+                    Err(error @ (NodeError::NoStatement(_) | NodeError::OutboundOnlyUnsupported)) => {
+                        refusal = Some(error)
+                    }
                     Err(error) => tracing::info!("not joined yet through {url}: {error}"),
                 }
             }
@@ -224,10 +242,12 @@ impl Newcomer<'_> {
             }
             let block = self.chain.head().await.map_err(chain_failed)?.block;
             let proven = ProvenJoin::new(statement.clone(), self.node_key, challenge.challenge, block, attempt);
-            http.post(url, &format!("{path}/statement"), &proven, ANSWER).await.map_err(statement::refused)?
+            http.post(url, &format!("{path}/statement"), &proven, ANSWER)
+                .await
+                .map_err(|error| refused(self.urls, error))?
         } else {
             let signed = self.sign_join(challenge.cluster_id, challenge.issuer, challenge.challenge).await?;
-            http.post(url, &path, &signed, ANSWER).await.map_err(|error| NodeError::Join(error.to_string()))?
+            http.post(url, &path, &signed, ANSWER).await.map_err(|error| refused(self.urls, error))?
         };
         let peers = self.trusted_peers(url, &challenge, &joined, registry).await?;
         Ok(Record { peers, ..self.record(challenge.cluster_id, challenge.epoch, joined.node) })
@@ -266,5 +286,22 @@ impl Newcomer<'_> {
             return untrusted(joined.node);
         }
         Ok(peers)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use eigenshift_types::join::{OUTBOUND_HTTP_URL, OUTBOUND_RAFT_URL};
+
+    use super::*;
+
+    #[test]
+    fn a_newcomer_with_closed_ports_learns_of_outbound_only_and_one_that_has_it_learns_of_the_upgrade() {
+        let explain = |raft: &str, http: &str| {
+            let error = PostError::Refused { status: 422, code: "unreachable-url".to_owned(), message: String::new() };
+            refused(&Urls { raft: raft.to_owned(), http: http.to_owned() }, error).to_string()
+        };
+        assert!(explain("https://node:1", "http://node:2").contains("set `outbound-only = true`"));
+        assert!(explain(OUTBOUND_RAFT_URL, OUTBOUND_HTTP_URL).contains("`eigenshift cluster upgrade`"));
     }
 }

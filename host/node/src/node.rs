@@ -240,7 +240,11 @@ impl Node {
         let key = Arc::new(identity::node_key(&env, &directory)?);
         let store = Store::open(&env, &directory.join("raft"))?;
         let security = if options.insecure_dev { Security::InsecureLoopback } else { Security::Tls(&key) };
-        let transport = Transport::start(TransportOptions { listen: options.raft, security }, &env).await;
+        let transport = if options.is_outbound_only() {
+            Transport::outbound_only(&key, &env)
+        } else {
+            Transport::start(TransportOptions { listen: options.raft, security }, &env).await
+        };
         let transport = transport.map_err(|error| match error {
             eigenshift_consensus::Error::Io(why) => NodeError::Listen { address: options.raft, why: why.to_string() },
             error => error.into(),

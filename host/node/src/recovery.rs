@@ -95,6 +95,9 @@ impl Inner {
         };
         let predecessor = handle.identity().cluster;
         let Some(url) = request.join.clone() else {
+            if self.urls.is_outbound_only() {
+                return Err(refused(&NodeError::OutboundOnlyBootstrap));
+            }
             let (succession, open) = handle.plan_successor().await.map_err(|error| refused(&error))?;
             let recovering = Recovering { epoch: succession.epoch, open: Some(open) };
             return Ok((Plan { predecessor, role: Role::Found(Box::new(succession)) }, recovering));

@@ -1,4 +1,4 @@
-//! The options of an AVS that few nodes need.
+//! The options that few nodes need.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,9 +6,25 @@ use std::time::Duration;
 use eigenshift_engine::{BlsKey, settings};
 use eigenshift_ledger::Settings;
 use eigenshift_ledger::queue::DEFAULT_DEADLINE_MS;
+use eigenshift_types::join::{OUTBOUND_HTTP_URL, OUTBOUND_RAFT_URL};
 use eigenshift_types::{ClusterId, NodeId, SignedJoin};
 
-use crate::node::AvsOptions;
+use crate::node::{AvsOptions, NodeOptions};
+
+impl NodeOptions {
+    /// Makes the node a member that accepts no connections from the others. It signs and observes, and never votes, leads or
+    /// aggregates. Its clusters need ledger version 4.
+    ///
+    /// This replaces both URLs by reserved ones. The node ignores `raft`, and serves `http` for its own operator.
+    #[must_use]
+    pub fn outbound_only(self) -> Self {
+        Self { raft_url: Some(OUTBOUND_RAFT_URL.to_owned()), http_url: Some(OUTBOUND_HTTP_URL.to_owned()), ..self }
+    }
+
+    pub(crate) fn is_outbound_only(&self) -> bool {
+        self.raft_url.as_deref() == Some(OUTBOUND_RAFT_URL)
+    }
+}
 
 /// [`AvsOptions`] and more. Programs name every field of that type, so new options come here: make this one with `from`, then set them.
 #[non_exhaustive]

@@ -146,6 +146,7 @@ pub(crate) fn cure(member: &MemberStatus, is_running: bool) -> &'static str {
     let is_unreached = member.down || member.obstacles.values().any(|why| *why == Obstacle::Unreachable);
     match (is_running, is_unreached) {
         (false, _) => "; start it with `eigenshift run`",
+        (true, true) if member.is_outbound_only() => "; let it connect to the raft-url of each voter",
         (true, true) => "; make raft-url and http-url reachable for all members",
         (true, false) => "",
     }
@@ -189,11 +190,22 @@ fn old_ledger(version: u32, members: &[MemberStatus]) -> Option<String> {
     ))
 }
 
-/// Asks the running node at `url` for its cluster's ledger version. An AVS that does not run has no finding.
-async fn ledger(env: &Env, url: &str, avs: &AvsConfig) -> Option<String> {
+/// Warns if the cluster lacks voters because too few of its members have a listener.
+fn few_reachable(members: &[MemberStatus]) -> Option<String> {
+    let all = members.len();
+    let reachable = members.iter().filter(|member| !member.is_outbound_only()).count();
+    (reachable < all.min(3)).then(|| {
+        format!(
+            "only {reachable} of {all} members can vote, because the others are outbound-only. The cluster stops when one voter \
+             fails: have at least three operators open their ports"
+        )
+    })
+}
+
+/// Asks the running node at `url` about its cluster. An AVS that does not run has no status.
+async fn cluster_status(env: &Env, url: &str, avs: &AvsConfig) -> Option<AvsStatus> {
     let path = format!("/v1/avs/{}/status", avs.id);
-    let status: AvsStatus = HttpClient::new(env).get(url, &path, ANSWER).await.ok()?;
-    old_ledger(status.settings.as_ref()?.ledger_version, &status.members)
+    HttpClient::new(env).get::<AvsStatus>(url, &path, ANSWER).await.ok()
 }
 
 /// Says which of the AVS's secrets every user of the machine can read.
@@ -329,7 +341,8 @@ pub async fn run(args: &DoctorArgs) -> Result<(), CliError> {
     if is_running {
         report.add("ports", Ok(format!("the node runs, and answers at {}", node.http)));
     } else {
-        for (key, address) in [("raft", Some(node.raft)), ("http", Some(node.http)), ("admin", node.admin)] {
+        let raft = (!node.outbound_only).then_some(node.raft);
+        for (key, address) in [("raft", raft), ("http", Some(node.http)), ("admin", node.admin)] {
             if let Some(address) = address {
                 report.add("ports", port(key, address));
             }
@@ -337,8 +350,13 @@ pub async fn run(args: &DoctorArgs) -> Result<(), CliError> {
     }
     for (avs, files) in avss.iter().zip(tokio::task::block_in_place(|| check::files(&config))) {
         look_at(&env, avs, files, &node, is_running, &mut report).await;
-        if is_running && let Some(warning) = ledger(&env, &own, avs).await {
-            report.line("warn", &format!("{} ledger", avs.id), &warning);
+        if is_running && let Some(AvsStatus { settings, members, .. }) = cluster_status(&env, &own, avs).await {
+            if let Some(warning) = settings.and_then(|settings| old_ledger(settings.ledger_version, &members)) {
+                report.line("warn", &format!("{} ledger", avs.id), &warning);
+            }
+            if let Some(warning) = few_reachable(&members) {
+                report.line("warn", &format!("{} voters", avs.id), &warning);
+            }
         }
     }
     if let Some(to) = &args.report {
@@ -356,6 +374,8 @@ pub async fn run(args: &DoctorArgs) -> Result<(), CliError> {
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::PermissionsExt;
+
+    use eigenshift_types::join::OUTBOUND_HTTP_URL;
 
     use super::*;
 
@@ -399,6 +419,24 @@ mod tests {
         }
         assert!(!old_ledger(3, &members[..2]).unwrap().contains("upgrade node"));
         assert_eq!(settings::without_ledger_version(&members, 3).as_deref(), Some("7"));
+    }
+
+    #[test]
+    fn a_cluster_with_outbound_only_members_and_fewer_than_three_others_gets_a_warning() {
+        let member = |url: &str| -> MemberStatus {
+            let member = serde_json::json!({
+                "node": 1, "operator": Address::ZERO, "http_url": url, "voter": false, "down": false, "fit": false,
+                "obstacles": {},
+            });
+            serde_json::from_str(&member.to_string()).unwrap()
+        };
+        let warning = |reachable: usize, outbound_only: usize| {
+            few_reachable(
+                &[vec![member("http://node:1"); reachable], vec![member(OUTBOUND_HTTP_URL); outbound_only]].concat(),
+            )
+        };
+        assert_eq!([warning(3, 4), warning(2, 0)], [None, None]);
+        assert!(warning(2, 5).unwrap().starts_with("only 2 of 7 members can vote"));
     }
 
     #[test]

@@ -23,6 +23,7 @@ mod keys;
 mod modules;
 mod nodes;
 mod operators;
+mod outbound_only;
 mod program;
 mod questions;
 mod requests;
