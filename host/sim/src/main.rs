@@ -11,7 +11,7 @@
 //! - `adversary`: malicious members that act from the seed. `outages`: floods, empty accounts, lost majorities.
 //!   `questions`: the AVS for both. `judge`: the rules for such a run.
 //! - `settings`: proposals and approvals of other settings. `statements`: joins without the operator's key.
-//! - `votes`: whether a vote outlasts a crash.
+//! - `votes`: whether a vote outlasts a crash. `ports`: operators that accept no connections.
 //! - `observer`: logic whose operators see different values. `observations`: what liars can do to it.
 //! - `versions`: whether good versions of the logic stay, and bad ones go.
 //! - `neighbour`: two AVSs with one account, workers that end, and deep reorganisations.
@@ -29,6 +29,7 @@ mod neighbour;
 mod observations;
 mod observer;
 mod outages;
+mod ports;
 mod questions;
 mod report;
 mod rotations;
@@ -167,6 +168,12 @@ async fn simulate(options: &Options) -> String {
     let steady = options.rounds.or((options.versions.is_some() || is_about_liars).then_some(Mode::Assignment));
     let drawn = if has_neighbour { Kind::Shared } else { Kind::Drawn };
     let kind = options.rotation.map(Kind::Rotating).or(steady.map(Kind::Steady)).unwrap_or(drawn);
+    let (kind, nodes) = if options.scenario.is_some_and(|(name, _)| name.starts_with("outbound-only")) {
+        let mode = if options.seed.is_multiple_of(2) { Mode::Assignment } else { Mode::Leadership };
+        (Kind::OutboundOnly(mode), ports::OPERATORS)
+    } else {
+        (kind, nodes)
+    };
     if let Some(what) = &options.slow {
         world.slow_down(options.nodes, rounds::slowness(what));
     }

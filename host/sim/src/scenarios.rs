@@ -20,7 +20,7 @@ use crate::contract;
 use crate::endpoint::Health;
 use crate::report::{fail, untested};
 use crate::storm::{Acknowledged, break_links_for_long, check_events, finish_one, isolate, leader, recover, request};
-use crate::{neighbour, observations, settings, statements, votes};
+use crate::{neighbour, observations, ports, settings, statements, votes};
 
 pub type Scenario = fn(Arc<Cluster>) -> BoxFuture<'static, ()>;
 
@@ -76,6 +76,9 @@ pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("slow-service", |cluster| observations::slow_service(cluster).boxed()),
     ("answer-and-disk-lost", |cluster| statements::answer_and_disk_lost(cluster).boxed()),
     ("shared-account", |cluster| neighbour::shared_account(cluster).boxed()),
+    ("outbound-only", |cluster| ports::outbound_only(cluster).boxed()),
+    ("outbound-only-switch", |cluster| ports::switch(cluster).boxed()),
+    ("ports-closed", |cluster| ports::closed(cluster).boxed()),
     ("panic", |_| async { drop(tokio::spawn(async { panic!("on purpose") }).await) }.boxed()),
     ("hang", |_| async { while std::hint::black_box(true) {} }.boxed()),
 ];

@@ -391,3 +391,23 @@ fn long_failing_questions_starve_no_others_and_keep_their_tasks() {
 fn long_a_successor_answers_what_is_open_and_nothing_else() {
     passes("lost-majority");
 }
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_seven_operators_of_which_four_are_outbound_only_answer_through_a_leaders_death_a_plugin_swap_and_restarts() {
+    for more in [&["--seed", "0", "--observe"][..], &["--seed", "1"]] {
+        let (passed, last) = run(&[&["--scenario", "outbound-only"][..], more].concat());
+        assert!(passed, "{more:?}: {last:?}");
+    }
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_members_close_and_open_their_ports_and_the_last_voter_keeps_its_listener() {
+    passes("outbound-only-switch");
+}
+
+#[test]
+fn a_follower_whose_ports_are_closed_is_not_ready_within_15_seconds_and_says_why() {
+    passes("ports-closed");
+}

@@ -13,10 +13,10 @@ use eigenshift_chain::{Chain, EmbeddedChain, EmbeddedOptions, Wallet};
 use eigenshift_env::Env;
 use eigenshift_env::sim::{Dice, Machine, World};
 use eigenshift_ledger::settings::{Expiry, Mode, Order as Rotate, Policy, RotationSettings};
-use eigenshift_ledger::{Settings, State};
+use eigenshift_ledger::{Member, Settings, State};
 use eigenshift_node::local::{deploy_registry, register_operators, setup};
 use eigenshift_node::{Curve, OperatorKeys};
-use eigenshift_types::{Address, Quorums, Service};
+use eigenshift_types::{Address, NodeId, Quorums, Service};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
@@ -25,11 +25,12 @@ use tracing::Instrument;
 use crate::contract::{self, THRESHOLD};
 use crate::endpoint::Endpoint;
 use crate::neighbour::Neighbour;
+use crate::ports::REACHABLE;
 use crate::questions::{self, Digests, Style};
 use crate::report::{fail, untested};
 use crate::truth::Truth;
 pub use operating::observe;
-pub use operator::{ALL_BUT_KEY, EVERYTHING, LOG, Operator, Order};
+pub use operator::{ALL_BUT_KEY, EVERYTHING, LOG, Operator, Order, Ports};
 
 pub const BLOCK: Duration = Duration::from_secs(1);
 const FINALITY: u64 = 4;
@@ -51,6 +52,8 @@ pub enum Kind {
     Rotating(Mode),
     /// Like [`Kind::Drawn`], on a chain whose blocks become final late. Each node runs a second AVS, with the same account.
     Shared,
+    /// The contract of [`Kind::Drawn`] with the settings of [`Kind::Steady`]. All but the first three operators are outbound-only.
+    OutboundOnly(Mode),
     /// All operators vote. Some are malicious, or there are outages. The AVS is that of `questions`.
     Attacked(Attack),
 }
@@ -116,7 +119,7 @@ impl Attack {
 
 impl Kind {
     const fn is_drawn(self) -> bool {
-        matches!(self, Self::Drawn | Self::Shared)
+        matches!(self, Self::Drawn | Self::Shared | Self::OutboundOnly(_))
     }
 }
 
@@ -208,9 +211,12 @@ fn steady(mode: Mode, registry: Address, publisher: Address, nodes: u64) -> Sett
     }
 }
 
-/// Describes the members if not everybody is one and fit.
+/// Describes the members if not everybody is one and healthy.
 pub fn missing_members(state: &State, everybody: usize) -> Option<String> {
-    let unfit = state.members.iter().filter(|(node, _)| !state.is_fit(**node));
+    let is_healthy = |node: NodeId, member: &Member| {
+        state.is_fit(node) || (state.is_outbound_only(node) && !member.down && !member.obstacles.contains_key(&node))
+    };
+    let unfit = state.members.iter().filter(|(node, member)| !is_healthy(**node, member));
     let unfit: Vec<_> = unfit.map(|(node, member)| (node, member.down, &member.obstacles)).collect();
     let (members, voters, leader) = (state.members.len(), &state.voters, state.leader);
     (members != everybody || !unfit.is_empty()).then(|| {
@@ -262,6 +268,7 @@ impl Cluster {
             chain_id: chain.chain_id(),
             service_manager,
         };
+        let has_outbound_only = matches!(kind, Kind::OutboundOnly(_));
         let mut orders = Vec::new();
         let operator = |(number, keys): (u64, OperatorKeys)| {
             let (sender, receiver) = mpsc::unbounded_channel();
@@ -277,8 +284,13 @@ impl Cluster {
                 obstacle: Mutex::default(),
                 cluster_id: Mutex::default(),
                 raft_port: Mutex::new(9000),
+                ports: Mutex::new(if has_outbound_only && number > REACHABLE {
+                    Ports::OutboundOnly
+                } else {
+                    Ports::Open
+                }),
                 sight: Arc::default(),
-                is_keyless: AtomicBool::new(seed % 3 == 2 && number > 1 && attack.is_none()),
+                is_keyless: AtomicBool::new(seed % 3 == 2 && number > 1 && attack.is_none() && !has_outbound_only),
                 statement: Mutex::default(),
                 backup: Mutex::default(),
                 replaced: Mutex::default(),
@@ -292,7 +304,7 @@ impl Cluster {
             Kind::Drawn => Settings { ledger_version, ..settings(registry, publisher.address(), &dice) },
             Kind::Attacked(attack) => attack.settings(registry, publisher.address(), &dice),
             Kind::Shared => Settings { confirmations: Some(1), ..settings(registry, publisher.address(), &dice) },
-            Kind::Steady(mode) => steady(mode, registry, publisher.address(), nodes),
+            Kind::Steady(mode) | Kind::OutboundOnly(mode) => steady(mode, registry, publisher.address(), nodes),
             Kind::Rotating(mode) => {
                 let steady = steady(mode, registry, publisher.address(), nodes);
                 Settings { rotation: RotationSettings { policy: Policy::AfterTask, ..steady.rotation }, ..steady }

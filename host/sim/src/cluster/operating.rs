@@ -22,7 +22,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::{Attack, Cluster, DATA, Operator, Order, until};
+use super::{Attack, Cluster, DATA, Operator, Order, Ports, until};
 use crate::logic::{Oracle, Versions, version};
 use crate::questions::{Answerer, Style};
 use crate::report::{fail, untested};
@@ -31,13 +31,26 @@ use crate::truth::{SETTINGS_PAUSE, Truth};
 impl Cluster {
     fn node_options(operator: &Operator) -> NodeOptions {
         let ip = operator.machine.lock().ip();
-        NodeOptions {
+        let options = NodeOptions {
             raft: (ip, *operator.raft_port.lock()).into(),
             http: (ip, 9001).into(),
             snapshots: Snapshots { every: 40, keep_logs: 20 },
             timing: Timing::default(),
             timeouts: Timeouts { stuck_after: Duration::from_secs(15), ..Timeouts::default() },
             ..loopback(Path::new(DATA))
+        };
+        let ports = *operator.ports.lock();
+        // Nobody knows ports 9100 and 9101.
+        match ports {
+            Ports::Open => options,
+            Ports::Closed => NodeOptions {
+                raft_url: Some(format!("https://{}", options.raft)),
+                http_url: Some(format!("http://{}", options.http)),
+                raft: (ip, 9100).into(),
+                http: (ip, 9101).into(),
+                ..options
+            },
+            Ports::OutboundOnly => NodeOptions { http: (ip, 9101).into(), ..options }.outbound_only(),
         }
     }
 

@@ -50,6 +50,15 @@ pub enum Order {
     Restore { file: usize },
 }
 
+/// Whether the others can connect to a node. A change takes effect when the node starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ports {
+    Open,
+    /// Connections to its URLs are refused.
+    Closed,
+    OutboundOnly,
+}
+
 pub struct Operator {
     /// From 1 on.
     pub number: u64,
@@ -66,6 +75,7 @@ pub struct Operator {
     /// The cluster that its configuration names.
     pub cluster_id: Mutex<Option<ClusterId>>,
     pub(super) raft_port: Mutex<u16>,
+    pub ports: Mutex<Ports>,
     pub sight: Arc<Mutex<Sight>>,
     /// Whether its account's key stays in a wallet, and what it has signed there.
     pub is_keyless: AtomicBool,

@@ -1,0 +1,175 @@
+//! Operators that accept no connections: by choice, or because of a firewall. A certificate needs five of the seven, and only three have a
+//! listener.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use eigenshift_ledger::Command;
+use eigenshift_node::local::setup;
+use eigenshift_types::TaskIndex;
+use tokio::time::{Instant, sleep};
+
+use crate::cluster::{BLOCK, Cluster, Operator, Order, Ports, until};
+use crate::contract;
+use crate::logic::version;
+use crate::report::{fail, untested};
+use crate::scenarios::{elected, found};
+use crate::storm::{Acknowledged, check_end, isolate, publish, recover};
+
+pub const OPERATORS: u64 = 7;
+/// The first so many operators have open ports.
+pub const REACHABLE: u64 = 3;
+
+const LIMIT: Duration = Duration::from_secs(60);
+/// A node that the leader cannot reach must say so within this time.
+const NOTICE_TIMEOUT: Duration = Duration::from_secs(15);
+/// More entries than a node keeps beside its snapshot.
+const BEYOND_THE_LOG: usize = 70;
+
+fn numbered(cluster: &Cluster, number: u64) -> &Operator {
+    cluster
+        .operators
+        .iter()
+        .find(|operator| operator.number == number)
+        .unwrap_or_else(|| untested("seven operators run"))
+}
+
+/// Asks the contract a question, and waits until all its questions have an answer.
+async fn ask(cluster: &Cluster, when: &str) {
+    const RULE: &str = "a cluster with outbound-only members answers questions";
+    let manager = cluster.service.service_manager;
+    let by_owner = setup(&cluster.chain, &cluster.env, &cluster.owner);
+    if let Err(error) = by_owner.send(manager, contract::create_task()).await {
+        fail(RULE, format_args!("{when}: no question was asked: {error}"));
+    }
+    let deadline = Instant::now() + LIMIT;
+    loop {
+        sleep(BLOCK).await;
+        let answers = contract::answers(&cluster.chain, manager).await.unwrap_or_default();
+        let answered: BTreeSet<TaskIndex> = answers.into_iter().map(|(task, _)| task).collect();
+        let mut open = contract::tasks(&cluster.chain, manager).await.unwrap_or_default();
+        open.retain(|task| !answered.contains(task));
+        if open.is_empty() && !answered.is_empty() {
+            return;
+        }
+        if Instant::now() >= deadline {
+            fail(RULE, format_args!("{when}: {open:?} have no answer"));
+        }
+    }
+}
+
+/// Waits until exactly the operators with open ports vote, and every node is ready.
+async fn settle(cluster: &Cluster) {
+    recover(cluster).await;
+    let wrong_vote = |operator: &Operator| {
+        let avs = operator.avs();
+        let votes = avs.read(|state| state.voters.contains(&avs.identity().node));
+        let ports = *operator.ports.lock();
+        (votes != (ports == Ports::Open))
+            .then(|| format!("operator {} has {ports:?}, and votes: {votes}", operator.number))
+    };
+    until("the members with a listener vote", LIMIT, || cluster.operators.iter().find_map(wrong_vote)).await;
+    // A change of voters may have one more step.
+    sleep(Duration::from_secs(2)).await;
+    for operator in &cluster.operators {
+        until_problems(operator, "a healthy node is ready", LIMIT, |problems| problems.is_empty()).await;
+    }
+}
+
+async fn until_problems(operator: &Operator, rule: &str, limit: Duration, holds: fn(&[String]) -> bool) {
+    let deadline = Instant::now() + limit;
+    loop {
+        let avs = operator.avs();
+        let problems = avs.problems().await;
+        if holds(&problems) {
+            return;
+        }
+        if Instant::now() >= deadline {
+            fail(rule, format_args!("operator {} says {problems:?} after {limit:?}", operator.number));
+        }
+        sleep(Duration::from_millis(500)).await;
+    }
+}
+
+async fn restart_with(operator: &Operator, ports: Ports) {
+    *operator.ports.lock() = ports;
+    operator.end(Order::Restart).await;
+    found("the node runs again", || operator.handle()).await;
+}
+
+/// Questions are answered through a leader's death, a new plugin version, and a restart of each operator.
+pub async fn outbound_only(cluster: Arc<Cluster>) {
+    cluster.settled().await;
+    settle(&cluster).await;
+    ask(&cluster, "at the start").await;
+
+    let leader = found("an operator leads", || elected(&cluster, None)).await;
+    // Its machine comes back within seconds, and must not help.
+    isolate(&cluster, leader.number, 0, true);
+    leader.end(Order::Crash).await;
+    ask(&cluster, "after the leader's death").await;
+    isolate(&cluster, leader.number, 0, false);
+    settle(&cluster).await;
+
+    // Only the voters can fetch it from there. The other members must get it from them.
+    let last = numbered(&cluster, OPERATORS);
+    publish(&cluster, last, 1).await;
+    let digest = version(1).digest();
+    let lacks_version = |operator: &Operator| {
+        let bundles = operator.avs().status().bundles;
+        (bundles.active != digest || !bundles.loaded.contains(&digest)).then(|| format!("operator {}", operator.number))
+    };
+    until("every member runs the new version", LIMIT, || cluster.operators.iter().find_map(lacks_version)).await;
+    ask(&cluster, "with the new version").await;
+
+    isolate(&cluster, last.number, 0, true);
+    let first = numbered(&cluster, 1).avs();
+    for _ in 0..BEYOND_THE_LOG {
+        if first.propose(&Command::Up { node: first.identity().node }).await.is_err() {
+            untested("a member needs a snapshot");
+        }
+    }
+    isolate(&cluster, last.number, 0, false);
+    settle(&cluster).await;
+
+    for operator in &cluster.operators {
+        operator.end(Order::Restart).await;
+        ask(&cluster, &format!("while operator {} restarts", operator.number)).await;
+        settle(&cluster).await;
+    }
+    check_end(&cluster, &Acknowledged::default()).await;
+}
+
+/// Voters give up their listeners until one is left, which cannot. Then two other members open their ports.
+pub async fn switch(cluster: Arc<Cluster>) {
+    cluster.settled().await;
+    // The second one is one of two voters: the cluster needs it to log its new URLs.
+    for number in [1, 2] {
+        restart_with(numbered(&cluster, number), Ports::OutboundOnly).await;
+        settle(&cluster).await;
+        ask(&cluster, "after a voter has closed its ports").await;
+    }
+    let last_voter = numbered(&cluster, 3);
+    restart_with(last_voter, Ports::OutboundOnly).await;
+    let is_told = |problems: &[String]| problems.iter().any(|problem| problem.contains("last voter with a listener"));
+    until_problems(last_voter, "the last voter is told to keep its listener", LIMIT, is_told).await;
+    restart_with(last_voter, Ports::Open).await;
+    for number in [1, 4] {
+        settle(&cluster).await;
+        restart_with(numbered(&cluster, number), Ports::Open).await;
+    }
+    settle(&cluster).await;
+    ask(&cluster, "after members have opened their ports").await;
+    check_end(&cluster, &Acknowledged::default()).await;
+}
+
+/// A firewall closes a follower's ports. Its own connections work.
+pub async fn closed(cluster: Arc<Cluster>) {
+    let [_, _, victim] = cluster.settled().await;
+    restart_with(victim, Ports::Closed).await;
+    let names_cause = |problems: &[String]| problems.iter().any(|problem| problem.contains("open the port"));
+    until_problems(victim, "a node that the leader cannot reach is not ready", NOTICE_TIMEOUT, names_cause).await;
+    restart_with(victim, Ports::Open).await;
+    settle(&cluster).await;
+}
