@@ -5,6 +5,7 @@
 //! - `languages`: builds the plugins in TypeScript and Python. `demo_plugin`: keeps the demo's plugin built with the sources.
 //! - `docs`: writes and checks the documentation. `walkthroughs`: runs its commands.
 //! - `fuzz`: runs the fuzz targets, for seconds or for hours. `sim`: runs the simulator.
+//! - `chaos`: runs real nodes in network namespaces, with faults.
 //! - `contracts`: compiles the Solidity contracts.
 //! - `bench`: runs the benchmarks. `node` measures a node alone, `mcl` the library that the curve arithmetic is compared with, and `scale`
 //!   draws how costs grow with the number of operators.
@@ -21,6 +22,7 @@
 //! Anything that a node needs at run time. Installing tools and building the Rust plugins: `eigenshift_testing::setup`.
 
 mod bench;
+mod chaos;
 mod checks;
 mod contracts;
 mod demo_plugin;
@@ -81,6 +83,8 @@ enum Command {
     Mixed,
     /// Simulate clusters with faults, one for each seed
     Sim(sim::Options),
+    /// Run four nodes in network namespaces, inject faults from a seed, and check the answers on chain; needs root
+    Chaos(chaos::Options),
     /// Fuzz the targets of host/bls/fuzz
     Fuzz {
         /// [TARGET] [SECONDS] fuzzes one target or each, by default for 600 seconds; TARGET FILE runs one input
@@ -169,6 +173,7 @@ fn run(place: &Place, command: Command) -> Result<()> {
         Command::Endurance(arguments) => stages::endurance(place, &arguments),
         Command::Mixed => releases::previous(place),
         Command::Sim(options) => sim::command(place, &options),
+        Command::Chaos(options) => chaos::command(place, &options),
         Command::Fuzz { arguments } => fuzz::command(place, &arguments),
         Command::Projects => walkthroughs::projects::of_releases(place),
         Command::Installed => installed::check(place),

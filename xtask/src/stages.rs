@@ -11,9 +11,10 @@ use clap::builder::PossibleValuesParser;
 use eigenshift_testing::setup::place::{self, Place};
 use eigenshift_testing::setup::{chain_tools, eigenlayer, guests};
 
-use crate::package::{self, Processor};
 use crate::suite::{Group, Options, Suite};
-use crate::{checks, contracts, demo_plugin, docs, fuzz, languages, page, releases, sim, walkthroughs};
+use crate::{
+    chaos, checks, contracts, demo_plugin, docs, fuzz, languages, packaged, page, releases, sim, walkthroughs,
+};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Tier {
@@ -72,8 +73,9 @@ const STAGES: &[Stage] = &[
     stage(Tier::Release, "nextest", nextest),
     stage(Tier::Release, "timing", crate::bench::timing),
     stage(Tier::Release, "fuzz", fuzz::stage),
+    stage(Tier::Release, "chaos", chaos::stage),
     stage(Tier::Release, "seeds", sim::release_stage),
-    stage(Tier::Release, "packages", |place| package::write(place, Processor::OWN)),
+    stage(Tier::Release, "packages", packaged::stage),
 ];
 
 #[derive(Args)]
@@ -111,7 +113,10 @@ pub fn test(place: &Place, arguments: &TestArgs) -> Result<()> {
     let selected: Vec<&Stage> = STAGES.iter().filter(|stage| arguments.selects(stage)).collect();
     if selected.iter().any(|stage| stage.name == "packages") {
         // That stage is the last one, hours from now.
-        package::require_tools(place, Processor::OWN)?;
+        packaged::require_stage_tools(place)?;
+    }
+    if selected.iter().any(|stage| stage.name == "chaos") {
+        chaos::require_root()?;
     }
     let mut times = Times::default();
     // Stages that the caller has named all run in the foreground.
