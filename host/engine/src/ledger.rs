@@ -120,7 +120,7 @@ impl LedgerClient {
     async fn log(&self, bytes: Bytes) -> Result<Option<Accepted>, CommandError> {
         let deadline = self.env.clock.monotonic() + PATIENCE;
         loop {
-            let hears_nobody = self.group.leadership().borrow().leader.is_none();
+            let hears_nobody = self.group.leadership().borrow().leader.is_none() || !self.group.hears_leader();
             let is_lost = hears_nobody && self.env.clock.monotonic() + PATIENCE / 2 >= deadline;
             let proposed = if is_lost {
                 self.group.propose_anywhere(bytes.clone()).await
