@@ -1,5 +1,6 @@
 //! Send the operator's transactions. If its key is elsewhere, print them for its wallet.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
@@ -14,6 +15,23 @@ use crate::{CliError, say};
 /// Longest wait for one transaction. Ethereum makes a block every 12 seconds.
 const TIMEOUT: Duration = Duration::from_secs(300);
 
+/// The steps that one run of a registration has taken.
+#[derive(Default)]
+struct TakenSteps(BTreeSet<&'static str>);
+
+impl TakenSteps {
+    /// Refuses a step that comes a second time. It would be paid again, and could come again without end.
+    fn add(&mut self, what: &'static str) -> Result<(), CliError> {
+        if self.0.insert(what) {
+            return Ok(());
+        }
+        Err(message(format!(
+            "the transaction to {what} was mined, but the endpoint still shows this step as missing; it is not sent \
+             again: check the endpoint, and run `eigenshift operator status`"
+        )))
+    }
+}
+
 impl Operator {
     /// Sends one transaction after the other until the operator is registered.
     pub async fn register(&self, metadata_url: &str) -> Result<(), CliError> {
@@ -22,9 +40,11 @@ impl Operator {
 
     /// Does the same as `register`. With `batch`, it writes each transaction into that file for a Safe.
     pub(super) async fn register_with(&self, metadata_url: &str, batch: Option<&Path>) -> Result<(), CliError> {
+        let mut taken = TakenSteps::default();
         loop {
             self.wait_for_earlier().await?;
             let Some((what, request)) = self.next_step(metadata_url).await? else { return Ok(()) };
+            taken.add(what)?;
             let sent = if self.uses_own_wallet(batch) {
                 self.ask_for(what, &request, batch).await
             } else {
@@ -162,5 +182,16 @@ impl Operator {
             Some(request) => self.send(what, chain, &request).await?,
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_takes_each_step_at_most_once() {
+        let mut taken = TakenSteps::default();
+        assert_eq!(["first", REGISTER, "first"].map(|what| taken.add(what).is_ok()), [true, true, false]);
     }
 }
