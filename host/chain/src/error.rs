@@ -1,6 +1,7 @@
 //! The error of this crate.
 
 use alloy_primitives::{Address, B256, Bytes, U256};
+use eigenshift_env::http::HttpError;
 
 use crate::revert::explain;
 
@@ -42,6 +43,9 @@ pub enum Error {
     /// The endpoint did not answer, or is overloaded.
     #[error("the chain cannot be reached: {0}; try again later, or use another endpoint")]
     Unavailable(String),
+    /// The connection fails until somebody changes the configuration. The text names the fix.
+    #[error("the endpoint cannot be used: {0}")]
+    Unusable(String),
     #[error("{what} took too long; try again")]
     Timeout { what: &'static str },
     #[error("the answer has more than {max} {unit}; request less, for example fewer blocks, or raise the limit")]
@@ -81,6 +85,16 @@ impl Error {
 
     pub(crate) fn malformed(what: impl std::fmt::Display) -> Self {
         Self::Malformed(shortened(&what.to_string()))
+    }
+}
+
+impl From<HttpError> for Error {
+    fn from(error: HttpError) -> Self {
+        match error {
+            HttpError::TooLarge(max) => Self::TooLarge { max, unit: "bytes" },
+            error if error.is_transient() => Self::Unavailable(shortened(&error.to_string())),
+            error => Self::Unusable(shortened(&error.to_string())),
+        }
     }
 }
 

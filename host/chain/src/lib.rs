@@ -24,6 +24,7 @@
 //! - An endpoint's answer has a maximum size. The crate checks that the answer fits the request.
 //! - The EVM never runs on the async runtime's threads.
 //! - A [`Wallet`]'s secret is zeroised on drop and cannot be printed or serialised.
+//! - A transaction goes to the next endpoint only if the one before does not reply, is overloaded, or lacks the method.
 //! - No error, log line or `Debug` output shows an endpoint's access key: see [`RpcUrl`].
 //!
 //! # Not here

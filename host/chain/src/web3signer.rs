@@ -9,15 +9,15 @@ use std::time::Duration;
 
 use alloy_primitives::{Address, B512, Signature, hex, keccak256};
 use async_trait::async_trait;
+use eigenshift_env::http::{Client, HttpError};
+use eigenshift_env::proxy::Proxies;
 use eigenshift_env::{Clock, Env};
 use futures::future::{Either, select};
-use reqwest::{Client, RequestBuilder, Url};
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::ethereum::{causes, client_builder};
+use crate::error::shortened;
 use crate::{Error, RpcUrl, Signer};
 
-const CONNECT: Duration = Duration::from_secs(1);
 /// Longest time for one signature, with the search for the key.
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// Longest answer, in bytes. A list of 7,800 keys fits.
@@ -48,17 +48,29 @@ fn failure(url: &RpcUrl, why: impl fmt::Display) -> Error {
 impl Web3Signer {
     /// Sends no request, so that a node starts while its signer is down. Fails only if TLS cannot be set up.
     pub fn new(url: RpcUrl, address: Address, env: &Env) -> Result<Self, Error> {
-        let builder = client_builder(&url, Vec::new()).connect_timeout(CONNECT);
-        let client = builder.build().map_err(|error| failure(&url, causes(&error)))?;
+        Self::with_proxies(url, address, &Proxies::default(), env)
+    }
+
+    /// Like [`Web3Signer::new`], for a signer that may be behind a proxy.
+    pub fn with_proxies(url: RpcUrl, address: Address, proxies: &Proxies, env: &Env) -> Result<Self, Error> {
+        let client = url.client(env, "", proxies).map_err(|error| failure(&url, error))?;
         Ok(Self { url, address, client, clock: Arc::clone(&env.clock), key: OnceLock::new() })
     }
 
-    /// Keeps the path, the query and the password of the configured URL: a proxy may need them.
-    fn route(&self, route: &str) -> Result<Url, String> {
-        let mut url = Url::parse(self.url.whole()).map_err(|error| error.to_string())?;
-        let path = format!("{}/api/v1/eth1/{route}", url.path().trim_end_matches('/'));
-        url.set_path(&path);
-        Ok(url)
+    /// Returns the body of a reply with status 200.
+    async fn ask(&self, route: &str, json: Option<Value>) -> Result<Vec<u8>, String> {
+        let json = json.map(|json| json.to_string().into_bytes());
+        let request = self.url.request(&format!("/api/v1/eth1/{route}"), json).map_err(|error| error.to_string())?;
+        let reply = self.client.send(request, MAX_ANSWER).await.map_err(|error| match error {
+            HttpError::Connection(cause) => format!("it cannot be reached: {}", shortened(&cause)),
+            error => shortened(&error.to_string()),
+        })?;
+        match reply.status().as_u16() {
+            200 => Ok(reply.into_body().into()),
+            403 => Err("HTTP status 403; add the URL's host to its --http-host-allowlist".to_owned()),
+            404 => Err("HTTP status 404; check that it runs in mode eth1, and has the key".to_owned()),
+            status => Err(format!("HTTP status {status}")),
+        }
     }
 
     async fn in_time<T>(&self, work: impl Future<Output = Result<T, String>>) -> Result<T, Error> {
@@ -69,7 +81,7 @@ impl Web3Signer {
     }
 
     async fn find_key(&self) -> Result<B512, String> {
-        let answer = ask(self.client.get(self.route("publicKeys")?)).await?;
+        let answer = self.ask("publicKeys", None).await?;
         let keys: Vec<String> =
             serde_json::from_slice(&answer).map_err(|_| "its answer is no list of keys; check the URL".to_owned())?;
         let key = keys
@@ -87,8 +99,7 @@ impl Web3Signer {
         };
         // web3signer hashes the data with Keccak-256.
         let body = json!({ "data": hex::encode_prefixed(message) });
-        let url = self.route(&format!("sign/{key}"))?;
-        let answer = ask(self.client.post(url).json(&body)).await?;
+        let answer = self.ask(&format!("sign/{key}"), Some(body)).await?;
         let signature = hex::decode(answer.trim_ascii()).ok().and_then(|bytes| Signature::from_raw(&bytes).ok());
         // Ethereum refuses a transaction with a high s (EIP-2).
         let signature = signature.ok_or_else(|| "its answer is no signature of 65 bytes".to_owned())?.normalized_s();
@@ -97,26 +108,6 @@ impl Web3Signer {
         }
         Ok(signature)
     }
-}
-
-/// Returns the body of an answer with status 200.
-async fn ask(request: RequestBuilder) -> Result<Vec<u8>, String> {
-    let lost = |error: reqwest::Error| format!("it cannot be reached: {}", causes(&error.without_url()));
-    let mut response = request.send().await.map_err(lost)?;
-    match response.status().as_u16() {
-        200 => {}
-        403 => return Err("HTTP status 403; add the URL's host to its --http-host-allowlist".to_owned()),
-        404 => return Err("HTTP status 404; check that it runs in mode eth1, and has the key".to_owned()),
-        status => return Err(format!("HTTP status {status}")),
-    }
-    let mut body = Vec::new();
-    while let Some(chunk) = response.chunk().await.map_err(lost)? {
-        if body.len().saturating_add(chunk.len()) > MAX_ANSWER {
-            return Err(format!("its answer has more than {MAX_ANSWER} bytes"));
-        }
-        body.extend_from_slice(&chunk);
-    }
-    Ok(body)
 }
 
 #[async_trait]

@@ -150,7 +150,8 @@ fn unreadable(avs: &AvsConfig) -> Vec<String> {
         ("bls-key", keys::bls_of_operator(avs).err().map(Into::into)),
         ("secrets", provided::secrets(&avs.secrets).err().map(Into::into)),
     ];
-    read.into_iter().filter_map(|(key, why)| Some(format!("{key}: {}", why?))).collect()
+    let of_endpoints = avs.endpoints().map(|(key, list)| (key, avs.connection(list, None).err().map(Into::into)));
+    read.into_iter().chain(of_endpoints).filter_map(|(key, why)| Some(format!("{key}: {}", why?))).collect()
 }
 
 /// Finds mistakes without starting the node. Blocks.

@@ -4,9 +4,11 @@
 //!
 //! - here: the keys of the node and of its AVSs.
 //! - `cluster`: the keys under `[avs.cluster]`, and the settings that they make.
+//! - `connections`: endpoints, their headers, and proxies.
 //! - `file`: finds the file, reads it and checks it.
 
 mod cluster;
+mod connections;
 mod file;
 
 use std::collections::BTreeMap;
@@ -28,6 +30,7 @@ use serde::{Deserialize, Deserializer, de};
 
 use crate::provided::AddressException;
 pub use cluster::{ClusterConfig, contradiction};
+pub use connections::{Endpoints, ProxySetting};
 #[cfg(test)]
 pub(crate) use file::parse;
 pub use file::{FILE, has_run, read, read_unchecked, tolerated};
@@ -166,7 +169,7 @@ pub struct AvsConfig {
     /// Example: `id = "price-oracle"`
     pub id: AvsId,
     /// JSON-RPC endpoint of the chain, `http://` or `https://`. Or a list of endpoints: when one does not answer, the node
-    /// uses the next one.
+    /// uses the next one. An endpoint that needs headers is a table: `{ url = "...", header-files = { Authorization = "rpc.token" } }`.
     /// Required.
     /// Example: `rpc = ["https://rpc.example.org", "http://10.0.0.9:8545"]`
     pub rpc: Endpoints,
@@ -178,6 +181,16 @@ pub struct AvsConfig {
     /// Default: `1s`.
     /// Example: `poll = "200ms"`
     pub poll: Option<Span>,
+    /// HTTP proxy for `rpc`, `source-rpc` and `sender-signer`: its URL, or `environment` to follow `HTTPS_PROXY`, `HTTP_PROXY`,
+    /// `ALL_PROXY` and `NO_PROXY`.
+    /// Default: none, whatever these variables say.
+    /// Example: `proxy = "http://proxy.example.org:3128"`
+    pub proxy: Option<ProxySetting>,
+    /// Domains, addresses and address ranges that are reached without `proxy` and `http-proxy`. Loopback always is.
+    /// Default: empty.
+    /// Example: `no-proxy = ["internal.example.org", "10.0.0.0/8"]`
+    #[serde(default)]
+    no_proxy: Vec<String>,
     /// Address of the contract that the plugin works with: usually the AVS's service manager, or its task manager.
     /// Required.
     /// Example: `service-manager = "0xe7f1725E7734CE288F8367e1Bb143E90bb3F0512"`
@@ -274,6 +287,10 @@ pub struct AvsConfig {
     /// Example: `http-addresses = ["api.internal=10.1.0.0/16"]`
     #[serde(default, with = "written")]
     pub http_addresses: Vec<AddressException>,
+    /// HTTP proxy for the plugin's requests, written like `proxy`. The node still resolves each name and checks its addresses.
+    /// Default: none.
+    /// Example: `http-proxy = "environment"`
+    pub http_proxy: Option<ProxySetting>,
     /// Most HTTP requests of the plugin at the same time, 1 to 16. A lower value in the manifest wins.
     /// Default: `16`.
     /// Example: `http-concurrency = 4`
@@ -434,33 +451,9 @@ pub struct TransactionConfig {
     pub max_value: Amount,
 }
 
-fn signer_url<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<RpcUrl>, D::Error> {
-    let wrong = |_| serde::de::Error::custom("write the URL of a web3signer, like http://127.0.0.1:9000");
+fn signer_url<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<RpcUrl>, D::Error> {
+    let wrong = |_| de::Error::custom("write the URL of a web3signer, like http://127.0.0.1:9000");
     String::deserialize(deserializer)?.parse().map(Some).map_err(wrong)
-}
-
-/// Endpoints of one chain: the one that is used first, and the others.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(try_from = "toml::Value")]
-pub struct Endpoints(pub RpcUrl, pub Vec<RpcUrl>);
-
-impl TryFrom<toml::Value> for Endpoints {
-    type Error = String;
-
-    fn try_from(value: toml::Value) -> Result<Self, Self::Error> {
-        let urls: Option<Vec<String>> = match value {
-            toml::Value::String(list) if list.split(',').all(|url| url.trim().starts_with("http")) => {
-                Some(list.split(',').map(|url| url.trim().to_owned()).collect())
-            }
-            toml::Value::String(url) => Some(vec![url]),
-            toml::Value::Array(urls) => urls.iter().map(|url| url.as_str().map(str::to_owned)).collect(),
-            _ => None,
-        };
-        let urls = urls.unwrap_or_default().into_iter().map(|url| url.parse());
-        let mut urls = urls.collect::<Result<Vec<RpcUrl>, _>>().map_err(|error| error.to_string())?.into_iter();
-        let first = urls.next().ok_or("give a URL, or a list of URLs")?;
-        Ok(Self(first, urls.collect()))
-    }
 }
 
 impl AvsConfig {
@@ -501,7 +494,9 @@ impl AvsConfig {
             (Some(&self.bls_key), &self.bls_password),
         ];
         let keys = keys.into_iter().filter_map(|(key, password)| password.as_ref().or(key));
-        keys.chain(self.secrets.values()).map(PathBuf::as_path).collect()
+        let headers =
+            self.endpoints().flat_map(|(_, list)| &list.0).flat_map(|endpoint| endpoint.header_files.values());
+        keys.chain(self.secrets.values()).chain(headers).map(PathBuf::as_path).collect()
     }
 
     /// Returns the highest fee that the node pays for gas, in wei.

@@ -9,7 +9,6 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use eigenshift_bls::Curve;
-use eigenshift_chain::RpcUrl;
 use eigenshift_consensus::Timing;
 use eigenshift_ledger::settings::Expiry;
 use eigenshift_plugin::written;
@@ -194,9 +193,9 @@ pub fn find_new(text: &str, config: &Config, goes_on: impl Fn(&AvsConfig) -> boo
             .filter_map(|(key, path)| unfilled(key, path));
         let joined = avs.join.iter().filter(|url| is_url(url, &["http"]));
         let of_join = joined.filter_map(|url| Some(format!("join: {}", written::listener_url(url, &["http"]).err()?)));
-        let endpoints = [("rpc", Some(&avs.rpc)), ("source-rpc", avs.source_rpc.as_ref())].into_iter();
-        let of_endpoints = endpoints
-            .filter(|(_, urls)| urls.is_some_and(|urls| urls.1.iter().chain([&urls.0]).any(RpcUrl::has_variable)))
+        let of_endpoints = avs
+            .endpoints()
+            .filter(|(_, list)| list.0.iter().any(|endpoint| endpoint.url.has_variable()))
             .map(|(key, _)| format!("{key}: variables like ${{KEY}} are not filled in here: write the whole URL"));
         let of_cluster = of_expiry(avs, |expiry| matches!(expiry, Expiry::Blocks(_)));
         let mistakes = of_function.chain(of_files).chain(of_join).chain(of_endpoints).chain(of_cluster);

@@ -86,7 +86,7 @@ pub(crate) fn check(avs: &AvsConfig) -> Result<(), String> {
 }
 
 /// Returns the options that give the plugin its secrets and its HTTP limits. Blocks the thread.
-pub(crate) fn options(avs: &AvsConfig, secrets: Secrets) -> TenantOptions {
+pub(crate) fn options(avs: &AvsConfig, secrets: Secrets) -> Result<TenantOptions, eigenshift_chain::Error> {
     let most = HttpPolicy::default();
     let http = HttpPolicy {
         allow: avs.http_allow.clone(),
@@ -99,9 +99,10 @@ pub(crate) fn options(avs: &AvsConfig, secrets: Secrets) -> TenantOptions {
         request_bytes: avs.http_request_bytes.unwrap_or(most.request_bytes),
         response_bytes: avs.http_response_bytes.unwrap_or(most.response_bytes),
         roots: avs.grants.contains(&Import::Http).then(|| Roots::for_plugin(avs.id.as_str())).flatten(),
+        proxies: avs.proxies(avs.http_proxy.as_ref())?,
         ..most
     };
-    TenantOptions { secrets, http, ..TenantOptions::default() }
+    Ok(TenantOptions { secrets, http, ..TenantOptions::default() })
 }
 
 #[cfg(test)]
@@ -153,7 +154,7 @@ mod tests {
             "http-concurrency = 2\nhttp-timeout = \"3s\"\nhttp-request-bytes = 4\nhttp-response-bytes = 5\ngrants = [";
         let http = |text: &str| {
             let config: crate::config::Config = written::toml::read(text).unwrap();
-            options(config.avss.first().unwrap(), Secrets::default()).http
+            options(config.avss.first().unwrap(), Secrets::default()).unwrap().http
         };
         let limits = |http: HttpPolicy| (http.concurrency, http.timeout, http.request_bytes, http.response_bytes);
         assert_eq!(limits(http(&text.replacen("grants = [", given, 1))), (2, Duration::from_secs(3), 4, 5));

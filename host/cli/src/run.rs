@@ -8,7 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use clap::Args;
 use eigenshift_bls::SecretKey;
-use eigenshift_chain::{Chain, Endpoints, EthereumChain, EthereumOptions, Signer};
+use eigenshift_chain::{Chain, Endpoints, EthereumChain, Signer};
 use eigenshift_consensus::Timing;
 use eigenshift_engine::http::HttpClient;
 use eigenshift_engine::spending::default_limit;
@@ -100,7 +100,8 @@ impl Files {
         let statement =
             crate::statement::of(avs).inspect_err(|why| tracing::warn!(avs = %avs.id, "{why}")).unwrap_or_default();
         let bundle = files::bundle(&avs.component, &avs.manifest)?;
-        let provided = provided::options(avs, provided::secrets(&avs.secrets)?);
+        let provided = provided::options(avs, provided::secrets(&avs.secrets)?)?;
+        avs.endpoints().try_for_each(|(_, endpoints)| avs.connection(endpoints, None).map(drop))?;
         Ok(Self { wallet, statement, sender, bls: Arc::new(bls), bundle, provided })
     }
 }
@@ -141,11 +142,8 @@ impl Shared {
         rpc: &config::Endpoints,
         chain_id: Option<u64>,
     ) -> Result<EthereumChain, NodeError> {
-        let defaults = EthereumOptions::default();
-        let poll_interval = avs.poll.map_or(defaults.poll_interval, |span| span.0);
-        let config::Endpoints(rpc, fallbacks) = rpc.clone();
-        let max_fee_per_gas = avs.max_fee_per_gas();
-        let options = EthereumOptions { chain_id, fallbacks, poll_interval, max_fee_per_gas, ..defaults };
+        let failed = |error| NodeError::Chain(format!("{}: {key}: {error}", avs.id));
+        let (rpc, options) = tokio::task::block_in_place(|| avs.connection(rpc, chain_id)).map_err(failed)?;
         loop {
             match self.endpoints.connect(&rpc, options.clone(), &self.env).await {
                 Ok(chain) => return Ok(chain),
@@ -153,7 +151,7 @@ impl Shared {
                     tracing::warn!(avs = %avs.id, "the endpoint in `{key}` does not answer yet: {error}");
                     self.env.clock.sleep(Duration::from_secs(1)).await;
                 }
-                Err(error) => return Err(NodeError::Chain(format!("{}: {key}: {error}", avs.id))),
+                Err(error) => return Err(failed(error)),
             }
         }
     }

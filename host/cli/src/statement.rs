@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use eigenshift_chain::{EthereumChain, EthereumOptions};
 use eigenshift_engine::Urls;
 use eigenshift_env::Env;
 use eigenshift_env::files::{file, read_text, unusable};
@@ -14,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::CliError;
 use crate::client::AvsArgs;
-use crate::config::{AvsConfig, Endpoints, NodeConfig};
+use crate::config::{AvsConfig, NodeConfig};
 
 const MAX_FILE: u64 = 64 * 1024;
 
@@ -168,9 +167,8 @@ async fn draft(node: &NodeConfig, avs: &AvsConfig, founds: bool) -> Result<Join,
     if urls.raft.ends_with(":0") || urls.http.ends_with(":0") {
         return Err(refuse("a statement names the node's URLs: give raft and http in [node] other ports than 0"));
     }
-    let (env, Endpoints(rpc, fallbacks)) = (Env::real(), avs.rpc.clone());
-    let options = EthereumOptions { chain_id: Some(avs.chain_id), fallbacks, ..EthereumOptions::default() };
-    let chain = EthereumChain::connect(&rpc, options, &env).await?;
+    let env = Env::real();
+    let chain = avs.connect(&avs.rpc, Some(avs.chain_id), &env).await?;
     let members = (!founds).then_some(avs.join.as_slice());
     let join = Draft { data_dir: &node.data_dir, service: avs.service(), operator, urls, members }
         .message(&env, &chain)

@@ -7,8 +7,8 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use eigenshift_aggregation::{Operators, check_certificate};
 use eigenshift_api::admin::TaskRequest;
+use eigenshift_chain::Chain;
 use eigenshift_chain::registry::{self, table};
-use eigenshift_chain::{Chain, EthereumChain, EthereumOptions};
 use eigenshift_devkit::author::Schema;
 use eigenshift_devkit::author::tasks::TextOrHex;
 use eigenshift_engine::Triggered;
@@ -20,7 +20,7 @@ use eigenshift_types::logic::CallError;
 use eigenshift_types::{AvsId, B256, Bytes, Certificate, OperatorSet, Outcome, Registry, TaskIndex};
 
 use crate::client::{AdminClient, AvsArgs, NodeClient};
-use crate::config::{AvsConfig, Endpoints};
+use crate::config::AvsConfig;
 use crate::questions::{self, QuestionCommand};
 use crate::{CliError, say};
 
@@ -110,7 +110,8 @@ async fn send(args: SendArgs) -> Result<(), CliError> {
                 return Ok(());
             }
             // The node may reach an endpoint that this command does not. Then only the timeout ends the wait.
-            let chain = connect(&node.section(&avs)?.rpc, None).await;
+            let section = node.section(&avs)?;
+            let chain = section.connect(&section.rpc, None, &Env::real()).await;
             let has_reverted = async |tx| {
                 let Ok(chain) = &chain else { return false };
                 matches!(chain.receipt(tx).await, Ok(Some(receipt)) if !receipt.success)
@@ -276,20 +277,16 @@ async fn verify(args: &VerifyArgs) -> Result<(), CliError> {
     Ok(())
 }
 
-async fn connect(endpoints: &Endpoints, chain_id: Option<u64>) -> Result<EthereumChain, eigenshift_chain::Error> {
-    let Endpoints(rpc, fallbacks) = endpoints.clone();
-    let options = EthereumOptions { chain_id, fallbacks, ..EthereumOptions::default() };
-    EthereumChain::connect(&rpc, options, &Env::real()).await
-}
-
 /// Reads the operators that could sign a task from the chains in the configuration.
 async fn operators(avs: &AvsConfig, quorums: &[u8], task: &TaskStatus) -> Result<OperatorSet, CliError> {
-    let (chain, at) = (connect(&avs.rpc, Some(avs.chain_id)).await?, task.reference_block);
+    let env = Env::real();
+    let chain = avs.connect(&avs.rpc, Some(avs.chain_id), &env).await?;
+    let at = task.reference_block;
     let Registry::OperatorSet(set) = avs.registry() else {
         return Ok(registry::operators(&chain, avs.registry(), avs.curve, quorums, at).await?);
     };
     let source = match &avs.source_rpc {
-        Some(rpc) => connect(rpc, None).await?,
+        Some(rpc) => avs.connect(rpc, None, &env).await?,
         None => chain.clone(),
     };
     let newest = table::newest(&chain, &set, at.hash).await?.ok_or(eigenshift_chain::Error::NoTable)?;

@@ -1,23 +1,14 @@
 //! An HTTP client for the listeners of nodes: JSON in, JSON out.
 
-use std::io;
-use std::pin::Pin;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use eigenshift_env::{Env, Stream};
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use eigenshift_env::Env;
+use eigenshift_env::http::Client;
+use eigenshift_env::proxy::Proxies;
 use http::{Method, Request, Uri, header};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::rt::{Read, ReadBufCursor, Write};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::{self, Connection};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tower::Service;
 
 /// Why a request has no answer.
 #[derive(Debug, thiserror::Error)]
@@ -60,21 +51,14 @@ fn shortened(mut text: String) -> String {
 #[derive(Clone)]
 pub struct HttpClient {
     env: Env,
-    client: Client<Connector, Full<Bytes>>,
+    client: Client,
 }
-
-/// Idle connections to one host, of all AVSs together.
-const IDLE_PER_HOST: usize = 16;
 
 impl HttpClient {
     /// A client over the environment's network.
     #[must_use]
     pub fn new(env: &Env) -> Self {
-        let client = Client::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_max_idle_per_host(IDLE_PER_HOST)
-            .build(Connector(env.clone()));
-        Self { env: env.clone(), client }
+        Self { env: env.clone(), client: Client::new(env, None, Proxies::default()) }
     }
 
     /// Posts `body` as JSON to `base` + `path`, and reads an answer of at most 4 MiB. Does not follow redirects.
@@ -137,7 +121,7 @@ impl HttpClient {
         &self,
         timeout: Duration,
         url: String,
-        request: Request<Full<Bytes>>,
+        request: Request<Bytes>,
     ) -> Result<A, PostError> {
         tokio::select! {
             answer = self.exchange(&url, request) => answer,
@@ -145,12 +129,11 @@ impl HttpClient {
         }
     }
 
-    async fn exchange<A: DeserializeOwned>(&self, url: &str, request: Request<Full<Bytes>>) -> Result<A, PostError> {
-        let unreachable = |why: String| PostError::Unreachable { url: url.to_owned(), why };
-        let answer = self.client.request(request).await.map_err(|error| unreachable(with_cause(&error)))?;
-        let status = answer.status();
-        let body = Limited::new(answer.into_body(), MAX_ANSWER).collect().await;
-        let bytes = body.map_err(|error| unreachable(error.to_string()))?.to_bytes();
+    async fn exchange<A: DeserializeOwned>(&self, url: &str, request: Request<Bytes>) -> Result<A, PostError> {
+        let reply = self.client.send(request, MAX_ANSWER).await;
+        let reply = reply.map_err(|error| PostError::Unreachable { url: url.to_owned(), why: error.to_string() })?;
+        let status = reply.status();
+        let bytes = reply.into_body();
         if !status.is_success() {
             let said = serde_json::from_slice::<ErrorBody>(&bytes);
             // `/readyz` answers 503 with what was asked for.
@@ -174,23 +157,11 @@ impl HttpClient {
     }
 }
 
-fn with_cause(error: &dyn std::error::Error) -> String {
-    match error.source() {
-        Some(cause) => format!("{error}: {}", with_cause(cause)),
-        None => error.to_string(),
-    }
-}
-
 fn url(base: &str, path: &str) -> String {
     format!("{}{path}", base.trim_end_matches('/'))
 }
 
-fn request(
-    url: &str,
-    method: Method,
-    headers: &[(&str, &str)],
-    body: Bytes,
-) -> Result<Request<Full<Bytes>>, PostError> {
+fn request(url: &str, method: Method, headers: &[(&str, &str)], body: Bytes) -> Result<Request<Bytes>, PostError> {
     let invalid = || PostError::Url(url.to_owned());
     let uri: Uri = url.parse().map_err(|_| invalid())?;
     if uri.scheme_str() != Some("http") || uri.host().is_none() {
@@ -200,53 +171,5 @@ fn request(
     for (name, value) in headers {
         request = request.header(*name, *value);
     }
-    request.body(Full::new(body)).map_err(|_| invalid())
-}
-
-#[derive(Clone)]
-struct Connector(Env);
-
-/// Makes a stream of the environment usable for hyper.
-struct Connected(TokioIo<Box<dyn Stream>>);
-
-impl Service<Uri> for Connector {
-    type Response = Connected;
-    type Error = io::Error;
-    type Future = BoxFuture<'static, io::Result<Connected>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, uri: Uri) -> Self::Future {
-        let authority = format!("{}:{}", uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(80));
-        let connecting = self.0.net.connect(&authority);
-        async move { Ok(Connected(TokioIo::new(connecting.await?))) }.boxed()
-    }
-}
-
-impl Connection for Connected {
-    fn connected(&self) -> connect::Connected {
-        connect::Connected::new()
-    }
-}
-
-impl Read for Connected {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: ReadBufCursor<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, buf)
-    }
-}
-
-impl Write for Connected {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(cx, bytes)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(cx)
-    }
+    request.body(body).map_err(|_| invalid())
 }

@@ -6,6 +6,7 @@
 //! # Layout
 //! - [`Env`]: the handle that callers pass around. [`Env::real`] and [`Env::simulated`] create one.
 //! - [`clock`], [`random`], [`threads`], [`processes`], [`disk`], [`net`]: one trait each, with its promises.
+//! - [`dial`], [`proxy`], [`http`]: open connections, also through a proxy; the HTTP client.
 //! - [`connections`]: accept connections, with limits that one host cannot use up.
 //! - [`confine`]: switch core dumps off; restrict a child process before it reads hostile input.
 //! - [`memory`]: how the process uses memory.
@@ -21,20 +22,20 @@
 //! - [`Processes::run`] kills the program when its time is up. When the program ends, all processes in its group are
 //!   killed too.
 //! - The seed alone determines a simulated environment, as long as its caller has one thread.
-//!
-//! # Not here
-//! Connections to Ethereum endpoints. The library alloy opens them without an [`Env`].
 
 pub mod clock;
 pub mod confine;
 pub mod connections;
 pub mod database;
+pub mod dial;
 pub mod disk;
 pub mod files;
+pub mod http;
 mod journal;
 pub mod memory;
 pub mod net;
 pub mod processes;
+pub mod proxy;
 pub mod random;
 pub mod real;
 pub mod sim;

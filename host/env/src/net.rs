@@ -10,9 +10,9 @@ pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-/// Opens and accepts connections. No method has a timeout: the caller sets one.
+/// Opens and accepts connections. The caller sets the timeouts.
 pub trait Net: Send + Sync {
-    /// Connects to `host:port`.
+    /// Connects to `host:port`. The addresses of a name [race](crate::dial::race).
     fn connect(&self, authority: &str) -> BoxFuture<'static, io::Result<Box<dyn Stream>>>;
 
     /// Returns every address of a host name, or the address itself if `host` is an IP address.

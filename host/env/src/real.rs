@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 
 use crate::disk::{Lock, RandomAccess, TEMPORARY, Usage, longer_than};
 use crate::threads::{Cores, Job};
-use crate::{Clock, Disk, Listener, Net, Pool, Random, Stream, Threads};
+use crate::{Clock, Disk, Listener, Net, Pool, Random, Stream, Threads, dial};
 
 /// Returns when the process receives SIGINT or SIGTERM.
 pub async fn termination() {
@@ -329,9 +329,8 @@ struct BoundListener {
     address: SocketAddr,
 }
 
-/// Sends small messages at once. By default TCP delays them to fill its packets.
-fn without_delay(stream: TcpStream) -> io::Result<Box<dyn Stream>> {
-    stream.set_nodelay(true)?;
+fn configured(stream: TcpStream) -> io::Result<Box<dyn Stream>> {
+    dial::configure(&stream)?;
     Ok(Box::new(stream))
 }
 
@@ -343,7 +342,7 @@ impl Listener for BoundListener {
     fn accept(&self) -> BoxFuture<'_, io::Result<(Box<dyn Stream>, SocketAddr)>> {
         async {
             let (stream, peer) = self.listener.accept().await?;
-            Ok((without_delay(stream)?, peer))
+            Ok((configured(stream)?, peer))
         }
         .boxed()
     }
@@ -352,7 +351,11 @@ impl Listener for BoundListener {
 impl Net for Tcp {
     fn connect(&self, authority: &str) -> BoxFuture<'static, io::Result<Box<dyn Stream>>> {
         let authority = authority.to_owned();
-        async move { without_delay(TcpStream::connect(authority).await?) }.boxed()
+        async move {
+            let addresses = tokio::net::lookup_host(authority).await?.collect();
+            dial::race(&SystemClock::default(), addresses, |address| Self.dial(address)).await
+        }
+        .boxed()
     }
 
     fn resolve(&self, host: &str, port: u16) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>> {
@@ -372,7 +375,7 @@ impl Net for Tcp {
     }
 
     fn dial(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Box<dyn Stream>>> {
-        async move { without_delay(TcpStream::connect(address).await?) }.boxed()
+        async move { configured(TcpStream::connect(address).await?) }.boxed()
     }
 
     fn listen(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Box<dyn Listener>>> {

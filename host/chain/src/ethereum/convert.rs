@@ -1,5 +1,6 @@
 //! Check an endpoint's answers and convert them into this crate's types.
 
+use alloy::network::AnyReceiptEnvelope;
 use alloy::rpc::json_rpc::{ErrorPayload, RpcError};
 use alloy::rpc::types::{Block, Log as RpcLog, TransactionReceipt};
 use alloy::transports::TransportError;
@@ -8,12 +9,8 @@ use eigenshift_types::{BlockRef, EventLog};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::transport::exchange_error;
+use super::replies::{exchange_error, is_busy};
 use crate::{Error, Header, LogFilter, Receipt};
-
-/// JSON-RPC codes after which the same request can succeed later: internal error, resource unavailable, limit exceeded
-/// (EIP-1474), and 429, which some providers put into the body.
-pub(super) const BUSY: [i64; 4] = [-32603, -32002, -32005, 429];
 
 /// JSON-RPC code of a revert (geth, anvil, reth, Erigon, Besu).
 const REVERTED: i64 = 3;
@@ -53,7 +50,7 @@ pub(super) fn is_revert(payload: &ErrorPayload) -> bool {
 }
 
 fn refused(payload: &ErrorPayload) -> Error {
-    if BUSY.contains(&payload.code) {
+    if is_busy(payload.code) {
         return Error::Unavailable(crate::error::shortened(&format!("code {}: {}", payload.code, payload.message)));
     }
     Error::refused(payload.code, &payload.message)
@@ -106,11 +103,11 @@ pub(super) fn logs(answer: Vec<RpcLog>, filter: &LogFilter) -> Result<Vec<EventL
     Ok(logs)
 }
 
-/// A receipt with the field that rollups of the OP stack add.
+/// A receipt of any transaction type, with the fields that rollups of the OP stack add.
 #[derive(Debug, Deserialize)]
 pub(super) struct RpcReceipt {
     #[serde(flatten)]
-    receipt: TransactionReceipt,
+    receipt: TransactionReceipt<AnyReceiptEnvelope<RpcLog>>,
     /// Wei that the sender paid for the transaction's data on Ethereum, besides the gas.
     #[serde(rename = "l1Fee")]
     l1_fee: Option<U256>,

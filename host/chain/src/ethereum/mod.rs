@@ -2,10 +2,12 @@
 
 pub mod anvil;
 mod convert;
+mod failover;
 mod headers;
 mod offers;
 mod places;
 mod poll;
+mod replies;
 mod shared;
 mod spans;
 mod target;
@@ -24,6 +26,7 @@ use alloy::rpc::types::state::{AccountOverride, StateOverride};
 use alloy::rpc::types::{BlockOverrides, Filter, TransactionInput, TransactionRequest as RpcRequest};
 use alloy_primitives::{Address, B256, Bytes, TxKind, U256};
 use async_trait::async_trait;
+use eigenshift_env::proxy::Proxies;
 use eigenshift_env::{Clock, Env};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -31,11 +34,11 @@ use tokio::sync::watch;
 use self::convert::{RpcReceipt, plain, simulated};
 use self::headers::Headers;
 use self::offers::Offers;
+use self::replies::{METHOD_NOT_FOUND, is_about_request};
 use self::spans::Spans;
 
 pub use self::shared::Endpoints;
-use self::transport::{BoundedHttp, is_about_request};
-pub(crate) use self::transport::{causes, client_builder};
+use self::transport::BoundedHttp;
 pub use self::url::RpcUrl;
 use crate::chain::READER;
 use crate::fees::{Fees, gas_limit};
@@ -45,9 +48,6 @@ use crate::{
     TransactionRequest,
 };
 use eigenshift_types::EventLog;
-
-/// JSON-RPC error code: the endpoint does not have the method.
-const METHOD_NOT_FOUND: i64 = -32601;
 
 /// Code that returns `block.number`: NUMBER, PUSH 0, MSTORE, PUSH 32, PUSH 0, RETURN.
 const BLOCK_NUMBER: [u8; 9] = [0x43, 0x60, 0, 0x52, 0x60, 32, 0x60, 0, 0xf3];
@@ -66,8 +66,8 @@ pub struct EthereumOptions {
     pub fallbacks: Vec<RpcUrl>,
     /// Time between two requests for the newest block.
     pub poll_interval: Duration,
-    /// Time limit of one request. Several endpoints share it equally. A request that must wait for others, see
-    /// `max_in_flight`, may wait for the same time before.
+    /// Timeout of one request. With n endpoints, the next one is asked as well after an n-th of it. A request that must wait for
+    /// others, see `max_in_flight`, may wait for the same time before.
     pub request_timeout: Duration,
     /// Most requests at the same time, besides one for the plugin of each AVS. Others wait. The reads of each plugin get a
     /// share of them, see [`Chain::for_plugin`].
@@ -82,6 +82,7 @@ pub struct EthereumOptions {
     pub max_fee_per_gas: u128,
     /// Root certificates (PEM) that are trusted for https, besides those of the system.
     pub extra_roots_pem: Option<String>,
+    pub proxies: Proxies,
 }
 
 impl Default for EthereumOptions {
@@ -97,6 +98,7 @@ impl Default for EthereumOptions {
             max_log_range: 2_000,
             max_fee_per_gas: 1_000_000_000_000,
             extra_roots_pem: None,
+            proxies: Proxies::default(),
         }
     }
 }
@@ -125,14 +127,14 @@ struct Connection {
 impl EthereumChain {
     /// Connects to an endpoint and starts to poll it. Must be called within a tokio runtime.
     pub async fn connect(url: &RpcUrl, options: EthereumOptions, env: &Env) -> Result<Self, Error> {
-        let transport = BoundedHttp::new(url, &options, Arc::clone(&env.clock))?;
+        let transport = BoundedHttp::new(url, &options, env)?;
         let provider = RootProvider::new(RpcClient::new(transport.clone(), false));
         let poller = RootProvider::new(RpcClient::new(transport.counted_apart(), false));
         let chain_id = provider.get_chain_id().await.map_err(plain)?;
         if let Some(expected) = options.chain_id.filter(|expected| *expected != chain_id) {
             return Err(Error::WrongChain { expected, found: chain_id });
         }
-        transport.expect_chain(chain_id);
+        transport.failover().expect_chain(chain_id);
         let (sender, heads) = watch::channel(newest_header(&provider).await?);
         let interval = options.poll_interval;
         let (headers, offers, clock) = (Headers::default(), Mutex::default(), Arc::clone(&env.clock));
@@ -163,7 +165,7 @@ impl EthereumChain {
 
     /// Compares the newest blocks of several endpoints. [`Chain::endpoints`] then has the result.
     pub async fn compare_endpoints(&self) {
-        self.connection.transport.compare_heads(false).await;
+        self.connection.transport.failover().compare_heads(false).await;
     }
 
     /// Returns the newest block's number, and the number that contracts see in that block. On Arbitrum, the two differ.
@@ -414,8 +416,8 @@ impl Chain for EthereumChain {
         if count > transaction.nonce {
             return Err(Error::NonceUsed { from: transaction.from, nonce: transaction.nonce });
         }
-        let waiting = self.provider.get_transaction_by_hash(transaction.hash).await.map_err(plain)?;
-        if waiting.is_some() { Ok(()) } else { Err(error) }
+        let waiting = self.raw_request("eth_getTransactionByHash", serde_json::json!([transaction.hash])).await?;
+        if waiting.is_null() { Err(error) } else { Ok(()) }
     }
 
     async fn receipt(&self, tx: B256) -> Result<Option<Receipt>, Error> {
@@ -444,7 +446,7 @@ impl Chain for EthereumChain {
     }
 
     fn endpoints(&self) -> Vec<EndpointStatus> {
-        self.connection.transport.endpoints()
+        self.connection.transport.failover().endpoints()
     }
 
     fn silent_for(&self) -> Duration {

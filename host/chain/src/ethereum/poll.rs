@@ -7,6 +7,7 @@ use std::time::Duration;
 use alloy::network::Ethereum;
 use alloy::providers::RootProvider;
 use eigenshift_env::Clock;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::{Connection, millis, newest_header};
@@ -50,35 +51,55 @@ pub(super) async fn run(
     clock: Arc<dyn Clock>,
     interval: Duration,
 ) {
+    let rhythm = Mutex::new(Rhythm { newest: clock.monotonic(), usual: Duration::ZERO });
+    // Side by side: the comparison waits for the slowest endpoint.
+    tokio::select! {
+        () = poll(&connection, &provider, &heads, &rhythm, clock.as_ref(), interval) => {}
+        () = compare(&connection, &rhythm, clock.as_ref(), interval) => {}
+    }
+}
+
+async fn compare(connection: &Weak<Connection>, rhythm: &Mutex<Rhythm>, clock: &dyn Clock, interval: Duration) {
     let mut compared_at = None;
-    let mut rhythm = Rhythm { newest: clock.monotonic(), usual: Duration::ZERO };
-    loop {
-        let Some(transport) = connection.upgrade().map(|connection| connection.transport.clone()) else { return };
+    while let Some(transport) = connection.upgrade().map(|connection| connection.transport.clone()) {
         let now = clock.monotonic();
-        // The longer nothing comes, the less often it is worth a look.
-        let late = rhythm.late(now);
+        // The longer no block comes, the less often a comparison is worth it.
+        let late = rhythm.lock().late(now);
         let pause = if late.is_zero() { COMPARE_EVERY } else { late.min(COMPARE_EVERY) };
-        if compared_at.is_none_or(|at| now.saturating_sub(at) >= pause) {
+        if transport.failover().is_probe_due() || compared_at.is_none_or(|at| now.saturating_sub(at) >= pause) {
             compared_at = Some(now);
-            transport.compare_heads(!late.is_zero()).await;
+            transport.failover().compare_heads(!late.is_zero()).await;
         }
         drop(transport);
+        clock.sleep(interval).await;
+    }
+}
+
+async fn poll(
+    connection: &Weak<Connection>,
+    provider: &RootProvider<Ethereum>,
+    heads: &watch::Sender<Header>,
+    rhythm: &Mutex<Rhythm>,
+    clock: &dyn Clock,
+    interval: Duration,
+) {
+    loop {
         clock.sleep(interval).await;
         if connection.strong_count() == 0 {
             return;
         }
-        match newest_header(&provider).await {
+        match newest_header(provider).await {
             Ok(head) => {
                 let is_far_back = head.block.number.saturating_add(FAR_BACK) < heads.borrow().block.number;
                 if let Some(connection) = connection.upgrade() {
                     if is_far_back {
-                        connection.transport.doubt_chain();
+                        connection.transport.failover().doubt_chain();
                     }
                     connection.headers.add(head);
                     connection.answered_at.store(millis(clock.monotonic()), Ordering::Relaxed);
                 }
                 if heads.send_if_modified(|last| std::mem::replace(last, head) != head) {
-                    rhythm.heard(clock.monotonic());
+                    rhythm.lock().heard(clock.monotonic());
                 }
             }
             Err(error) => tracing::debug!(%error, "cannot read the newest block"),

@@ -5,16 +5,19 @@ use std::fmt::Display;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use eigenshift_env::http::Client;
 use parking_lot::Mutex;
-use reqwest::Client;
 
 use super::RpcUrl;
+use super::replies::SEND;
 use crate::EndpointStatus;
 use crate::error::shortened;
 
-/// How long others are asked first after a failure. It doubles with each further one.
-const LEAST_REST: Duration = Duration::from_secs(5);
-const MOST_REST: Duration = Duration::from_secs(300);
+/// Time from a failure to the next probe. It doubles with each further failure.
+const MIN_BACKOFF: Duration = Duration::from_secs(5);
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
+/// An endpoint that takes so long to fail is too costly to try on the off chance.
+const SLOW_FAILURE: Duration = Duration::from_millis(500);
 /// How long others are asked first for a method that it has refused.
 const REFUSED: Duration = Duration::from_secs(600);
 
@@ -32,7 +35,9 @@ struct Record {
     /// Failures since its last answer, and the first one's reason.
     failures: u32,
     why: String,
-    rests_until: Duration,
+    /// Whether the last failure was slow.
+    is_unresponsive: bool,
+    probe_at: Duration,
     /// How much older its newest block was than that of another endpoint at the last look, in seconds, if that is too much.
     behind: Option<u64>,
     /// Methods that it refused, with its words, and when.
@@ -44,21 +49,31 @@ impl Target {
         Self { client, url, checked: AtomicBool::new(false), record: Mutex::default() }
     }
 
-    /// Sorts endpoints for a request: those that are fine come first, then those that refuse its method, then those whose rest ends
-    /// soonest.
+    /// The sort key for a request: healthy endpoints come first, then those that refuse its method, failed ones, and those that are behind.
     pub fn turn(&self, method: &str, now: Duration) -> impl Ord + use<> {
         let record = self.record.lock();
         let refuses = record.refused.get(method).is_some_and(|(_, at)| now.saturating_sub(*at) < REFUSED);
-        let rests_until = if record.rests_until > now { record.rests_until } else { Duration::ZERO };
-        (record.behind.is_some(), rests_until, refuses)
+        // A private endpoint keeps getting the transactions, whatever becomes of its reads.
+        let is_read = method != SEND;
+        (is_read && record.behind.is_some(), record.is_unresponsive, is_read && record.failures > 0, refuses)
     }
 
-    /// Notes that it cannot be used now.
-    pub fn failed(&self, now: Duration, why: &dyn Display) {
+    pub fn is_unresponsive(&self) -> bool {
+        self.record.lock().is_unresponsive
+    }
+
+    pub fn is_probe_due(&self, now: Duration) -> bool {
+        let record = self.record.lock();
+        record.failures > 0 && now >= record.probe_at
+    }
+
+    /// Notes that a request has failed after `waited`.
+    pub fn failed(&self, now: Duration, waited: Duration, why: &dyn Display) {
         // Another server may answer next time.
         self.checked.store(false, Ordering::Relaxed);
         let mut record = self.record.lock();
-        if now < record.rests_until {
+        record.is_unresponsive = waited >= SLOW_FAILURE;
+        if now < record.probe_at {
             return;
         }
         if record.failures == 0 {
@@ -66,8 +81,8 @@ impl Target {
             tracing::warn!("the endpoint at {} is out: {}", self.url, record.why);
         }
         record.failures = record.failures.saturating_add(1);
-        let rest = LEAST_REST.saturating_mul(1 << record.failures.saturating_sub(1).min(10));
-        record.rests_until = now.saturating_add(rest.min(MOST_REST));
+        let backoff = MIN_BACKOFF.saturating_mul(1 << record.failures.saturating_sub(1).min(10));
+        record.probe_at = now.saturating_add(backoff.min(MAX_BACKOFF));
     }
 
     /// Notes that it refuses a request of this method.
@@ -81,11 +96,16 @@ impl Target {
 
     /// Notes that it has answered a request of this method.
     pub fn answered(&self, method: &str) {
+        self.record.lock().refused.remove(method);
+        self.recovered();
+    }
+
+    pub fn recovered(&self) {
         let mut record = self.record.lock();
-        record.refused.remove(method);
+        record.is_unresponsive = false;
         if record.failures > 0 {
             tracing::info!("the endpoint at {} answers again", self.url);
-            (record.failures, record.rests_until) = (0, Duration::ZERO);
+            (record.failures, record.probe_at) = (0, Duration::ZERO);
         }
     }
 

@@ -1,9 +1,15 @@
-//! The URL of an endpoint. It often holds an access key.
+//! The URL and the headers of an endpoint or a signer. Both often hold an access key.
 
 use std::fmt;
 use std::str::FromStr;
 
-use reqwest::Url;
+use alloy_primitives::bytes::Bytes;
+use eigenshift_env::Env;
+use eigenshift_env::http::{Client, HttpError, Tls};
+use eigenshift_env::proxy::{Proxies, basic_authorization};
+use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request};
+use url::{Position, Url};
 use zeroize::Zeroizing;
 
 use crate::Error;
@@ -19,6 +25,8 @@ const SHORTEST_KEY: usize = 16;
 pub struct RpcUrl {
     whole: Zeroizing<String>,
     shown: String,
+    /// All values are marked as sensitive.
+    headers: HeaderMap,
 }
 
 impl FromStr for RpcUrl {
@@ -34,7 +42,15 @@ impl FromStr for RpcUrl {
         })?;
         let host = url.host_str().filter(|_| matches!(url.scheme(), "http" | "https")).ok_or_else(wrong)?;
         let port = url.port().map(|port| format!(":{port}")).unwrap_or_default();
-        Ok(Self { shown: format!("{}://{host}{port}", url.scheme()), whole: Zeroizing::new(text.to_owned()) })
+        // After an unescaped `/`, `?` or `#` in a password, a part of the credentials is parsed as host and port.
+        let is_ambiguous = url[Position::BeforePath..].contains('@');
+        let server = if is_ambiguous { "...".to_owned() } else { format!("{host}{port}") };
+        let mut headers = HeaderMap::new();
+        if !url.username().is_empty() || url.password().is_some() {
+            let authorization = basic_authorization(url.username(), url.password().unwrap_or_default());
+            headers.insert(AUTHORIZATION, authorization.ok_or_else(wrong)?);
+        }
+        Ok(Self { shown: format!("{}://{server}", url.scheme()), whole: Zeroizing::new(text.to_owned()), headers })
     }
 }
 
@@ -51,9 +67,39 @@ impl fmt::Debug for RpcUrl {
 }
 
 impl RpcUrl {
-    /// The whole URL, for requests only.
-    pub(crate) fn whole(&self) -> &str {
-        &self.whole
+    /// Adds a header to each request. No error contains its value.
+    pub fn with_header(mut self, name: &str, value: &[u8]) -> Result<Self, Error> {
+        let invalid = |why: &str| Error::InvalidInput(format!("header {name:?}: {why}"));
+        let name = HeaderName::try_from(name).map_err(|_| invalid("use letters, digits and hyphens in its name"))?;
+        let value = HeaderValue::from_bytes(value).ok().filter(|value| !value.is_empty());
+        let mut value = value.ok_or_else(|| invalid("write its value on one line"))?;
+        value.set_sensitive(true);
+        self.headers.try_insert(name, value).map_err(|_| invalid("there are too many headers"))?;
+        Ok(self)
+    }
+
+    /// Returns a client for this URL. Only for `https` does it read the system's certificate authorities.
+    pub(crate) fn client(&self, env: &Env, extra_roots_pem: &str, proxies: &Proxies) -> Result<Client, HttpError> {
+        let tls = self.shown.starts_with("https:").then(|| Tls::new(extra_roots_pem)).transpose()?;
+        Ok(Client::new(env, tls, proxies.clone()))
+    }
+
+    /// Returns a POST of `json`, or a GET without it. `route` is appended to the URL's path.
+    pub(crate) fn request(&self, route: &str, json: Option<Vec<u8>>) -> Result<Request<Bytes>, Error> {
+        let invalid = || Error::InvalidInput("the URL is too long, or has a character that needs an escape".to_owned());
+        let mut url = Url::parse(&self.whole).map_err(|_| invalid())?;
+        if !route.is_empty() {
+            url.set_path(&format!("{}{route}", url.path().trim_end_matches('/')));
+        }
+        let uri = format!("{}://{}", url.scheme(), &url[Position::BeforeHost..Position::AfterQuery]);
+        let request = Request::builder().uri(uri).header(ACCEPT, "*/*");
+        let request = match json {
+            Some(json) => request.method(Method::POST).header(CONTENT_TYPE, "application/json").body(json.into()),
+            None => request.body(Bytes::new()),
+        };
+        let mut request = request.map_err(|_| invalid())?;
+        request.headers_mut().extend(self.headers.clone());
+        Ok(request)
     }
 
     /// Whether the URL has a variable of the shell, like `${KEY}`, in the place of an access key.
@@ -62,13 +108,10 @@ impl RpcUrl {
         ["/${", "=${"].iter().any(|variable| self.whole.contains(variable))
     }
 
-    pub(super) fn is_https(&self) -> bool {
-        self.shown.starts_with("https:")
-    }
-
-    /// Removes what may be an access key from an answer: an endpoint can repeat its URL in an error, and errors are logged.
+    /// Removes what may be an access key from an answer: an endpoint can repeat its URL or a header in an error, and errors are logged.
     pub(super) fn hide_in(&self, answer: String) -> String {
-        let parts = self.whole.split(['/', '?', '&', '=', '@', ':', '#']);
+        let of_headers = self.headers.values().filter_map(|value| value.to_str().ok()).flat_map(|text| text.split(' '));
+        let parts = self.whole.split(['/', '?', '&', '=', '@', ':', '#']).chain(of_headers);
         let secret = parts.filter(|part| part.len() >= SHORTEST_KEY && !self.shown.contains(part));
         secret.fold(answer, |answer, part| if answer.contains(part) { answer.replace(part, "...") } else { answer })
     }
@@ -84,10 +127,10 @@ mod tests {
             ("https://rpc.example.org/v3/0123456789abcdef", "https://rpc.example.org"),
             ("https://0123456789abcdef@rpc.example.org:8545/?key=0123456789abcdef", "https://rpc.example.org:8545"),
             ("http://user:0123456789abcdef@[::1]:80/#0123456789abcdef", "http://[::1]"),
+            ("http://user:12/0123456789abcdef@rpc.example.org", "http://..."),
         ] {
             let url: RpcUrl = text.parse().unwrap();
             assert_eq!((url.to_string(), format!("{url:?}")), (shown.to_owned(), format!("RpcUrl({shown})")));
-            assert_eq!(url.whole(), text);
             let answer = url.hide_in(format!("no access to {text}, v3"));
             assert!(!answer.contains("0123456789abcdef") && answer.ends_with(", v3"), "{answer}");
         }
@@ -95,5 +138,18 @@ mod tests {
             let error = wrong.parse::<RpcUrl>().unwrap_err();
             assert!(!format!("{error} {error:?}").contains("0123456789abcdef"), "{error:?}");
         }
+    }
+
+    #[test]
+    fn credentials_and_headers_travel_as_headers_and_are_hidden_in_replies() {
+        let url: RpcUrl = "https://me:p%40ss%2F@rpc.example.org:8545/v3/?key=1#note".parse().unwrap();
+        let url = url.with_header("X-Token", b"Bearer 0123456789abcdef").unwrap();
+        let request = url.request("/sign", Some(b"{}".to_vec())).unwrap();
+        assert_eq!(request.uri(), "https://rpc.example.org:8545/v3/sign?key=1");
+        assert_eq!(request.headers()["authorization"], "Basic bWU6cEBzcy8=");
+        assert_eq!(request.headers()["x-token"], "Bearer 0123456789abcdef");
+        assert_eq!(url.hide_in("bad token 0123456789abcdef".to_owned()), "bad token ...");
+        let error = url.with_header("X-Token", b"0123456789abcdef\nHost: a").unwrap_err().to_string();
+        assert!(error.contains("one line") && !error.contains("0123"), "{error}");
     }
 }

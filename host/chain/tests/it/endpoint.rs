@@ -16,14 +16,14 @@ use tokio_rustls::rustls;
 use crate::world::{PATIENCE, answer_at, price, wallet, within};
 
 /// An access key, which no error may show.
-const KEY: &str = "0123456789abcdef0123456789abcdef";
+pub const KEY: &str = "0123456789abcdef0123456789abcdef";
 
-fn at(url: &str) -> RpcUrl {
+pub fn at(url: &str) -> RpcUrl {
     url.parse().unwrap()
 }
 
 /// A block in the form of an endpoint's answer.
-fn block(number: u64, hash: u8) -> Value {
+pub fn block(number: u64, hash: u8) -> Value {
     let zero = B256::ZERO;
     json!({
         "number": format!("{number:#x}"), "hash": B256::repeat_byte(hash), "parentHash": zero, "sha3Uncles": zero,
@@ -35,7 +35,7 @@ fn block(number: u64, hash: u8) -> Value {
 }
 
 /// The answers that [`EthereumChain::connect`] expects.
-fn healthy(method: &str) -> Reply {
+pub fn healthy(method: &str) -> Reply {
     match method {
         "eth_chainId" => Reply::Result(json!("0x7a69")),
         "eth_getBalance" => Reply::Result(json!("0xde0b6b3a7640000")),
@@ -45,7 +45,7 @@ fn healthy(method: &str) -> Reply {
 
 /// Connects to an endpoint that gives the answers of `script`. Where `script` returns none, the endpoint gives the
 /// answer of [`healthy`].
-async fn chain(
+pub async fn chain(
     options: EthereumOptions,
     script: impl Fn(&str, &Value) -> Option<Reply> + Send + Sync + 'static,
 ) -> EthereumChain {
@@ -53,7 +53,7 @@ async fn chain(
     EthereumChain::connect(&at(&format!("http://{address}")), options, &Env::real()).await.unwrap()
 }
 
-fn idle() -> EthereumOptions {
+pub fn idle() -> EthereumOptions {
     EthereumOptions {
         poll_interval: Duration::from_secs(3600),
         request_timeout: PATIENCE,
@@ -88,7 +88,7 @@ async fn users_with_equal_options_share_one_connection_while_it_is_in_use() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_receipts_fee_includes_what_a_rollup_charges_for_data_on_ethereum() {
+async fn a_rollups_receipts_parse_and_their_fee_includes_the_charge_for_data_on_ethereum() {
     let mut receipt = json!({
         "transactionHash": B256::ZERO, "transactionIndex": "0x0", "blockHash": B256::repeat_byte(1),
         "blockNumber": "0x64", "from": Address::ZERO, "to": Address::ZERO, "contractAddress": null, "type": "0x2",
@@ -98,6 +98,10 @@ async fn a_receipts_fee_includes_what_a_rollup_charges_for_data_on_ethereum() {
     // Each field comes on top of those before: data, the operator's fee since Isthmus, and since Jovian.
     for (field, value, fee) in [
         ("type", "0x2", 42_000_u64),
+        // A deposit of the OP stack, and Arbitrum's messages from Ethereum.
+        ("type", "0x7e", 42_000),
+        ("type", "0x64", 42_000),
+        ("type", "0x69", 42_000),
         ("l1Fee", "0x3e8", 43_000),
         ("operatorFeeConstant", "0x7", 43_007),
         ("operatorFeeScalar", "0x1e8480", 43_007 + 42_000),
@@ -205,7 +209,7 @@ async fn until_heard(chain: &EthereumChain) {
 }
 
 /// Polls a condition that no channel announces, until it is true.
-async fn until(what: &str, holds: impl Fn() -> bool) {
+pub async fn until(what: &str, holds: impl Fn() -> bool) {
     within(what, async {
         while !holds() {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -369,40 +373,43 @@ async fn invalid_urls_and_certificates_are_refused() {
     assert!(matches!(outcome, Err(Error::InvalidInput(_))), "{outcome:?}");
 }
 
-/// Makes a certificate authority (PEM), and a TLS server for 127.0.0.1 with a certificate of that authority.
-fn local_authority() -> (String, TlsAcceptor) {
+/// Makes a certificate authority (PEM), and a TLS server for 127.0.0.1 and rpc.invalid with a certificate of that authority.
+pub fn local_authority(protocol: &str) -> (String, TlsAcceptor) {
     let mut authority = rcgen::CertificateParams::new(Vec::new()).unwrap();
     authority.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     let authority_key = rcgen::KeyPair::generate().unwrap();
     let authority_certificate = authority.self_signed(&authority_key).unwrap();
     let issuer = rcgen::Issuer::new(authority, authority_key);
     let key = rcgen::KeyPair::generate().unwrap();
-    let leaf = rcgen::CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap().signed_by(&key, &issuer).unwrap();
+    let names = vec!["127.0.0.1".to_owned(), "rpc.invalid".to_owned()];
+    let leaf = rcgen::CertificateParams::new(names).unwrap().signed_by(&key, &issuer).unwrap();
     let key = rustls::pki_types::PrivateKeyDer::try_from(key.serialize_der()).unwrap();
     #[allow(deprecated, reason = "ring has no post-quantum key exchange, but it is the only provider in this build")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let config = rustls::ServerConfig::builder_with_provider(provider)
+    let mut config = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()
         .with_single_cert(vec![leaf.der().clone()], key)
         .unwrap();
+    config.alpn_protocols = vec![protocol.into()];
     (authority_certificate.pem(), TlsAcceptor::from(Arc::new(config)))
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn https_needs_a_trusted_authority() {
     let env = Env::real();
-    let (authority, tls) = local_authority();
+    let (authority, tls) = local_authority("http/1.1");
     let address = serve(Some(tls), |method, _| healthy(method)).await;
     let url = at(&format!("https://{address}"));
     let trusting = EthereumOptions { extra_roots_pem: Some(authority), ..idle() };
     let chain = EthereumChain::connect(&url, trusting, &env).await.unwrap();
     assert_eq!(chain.head().await.unwrap().block.number, 100);
-    let (elsewhere, _) = local_authority();
+    let (elsewhere, _) = local_authority("http/1.1");
     let distrusting = EthereumOptions { extra_roots_pem: Some(elsewhere), ..idle() };
-    let outcome = EthereumChain::connect(&url, distrusting, &env).await.map(drop);
-    assert!(matches!(outcome, Err(Error::Unavailable(_))), "{outcome:?}");
+    let error = EthereumChain::connect(&url, distrusting, &env).await.map(drop).unwrap_err();
+    let text = error.to_string();
+    assert!(!error.is_transient() && text.contains("SSL_CERT_FILE") && !text.contains("try again"), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

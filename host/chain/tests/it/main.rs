@@ -8,9 +8,11 @@
 )]
 
 mod anvil;
+mod connections;
 mod eigenlayer;
 mod embedded;
 mod endpoint;
+mod failover;
 mod layout;
 mod operators;
 mod properties;

@@ -50,6 +50,8 @@ pub fn read_unchecked(path: &Path) -> Result<(String, Config), FileError> {
             resolve(path);
         }
         avs.secrets.values_mut().for_each(resolve);
+        let endpoints = avs.source_rpc.iter_mut().chain([&mut avs.rpc]).flat_map(|list| &mut list.0);
+        endpoints.flat_map(|endpoint| endpoint.header_files.values_mut()).for_each(resolve);
         let passwords = [&mut avs.operator_password, &mut avs.sender_password, &mut avs.bls_password];
         let others = [&mut avs.operator_key, &mut avs.operator_join, &mut avs.sender_key];
         passwords.into_iter().chain(others).flatten().for_each(resolve);

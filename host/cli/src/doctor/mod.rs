@@ -14,8 +14,8 @@ use eigenshift_chain::Chain;
 use eigenshift_devkit::author::{self, AuthorError};
 use eigenshift_engine::http::{HttpClient, PostError};
 use eigenshift_engine::status::{AvsStatus, MemberStatus};
-use eigenshift_env::Env;
 use eigenshift_env::files::{create_private, exposed, file, unusable};
+use eigenshift_env::{Env, proxy};
 use eigenshift_ledger::command::Obstacle;
 use eigenshift_ledger::settings::LEDGER_VERSIONS;
 use eigenshift_plugin::Manifest;
@@ -251,6 +251,9 @@ async fn look_at(
     }
     if let Some(why) = check::public_publisher(avs) {
         report.add(&about("publishers"), Err(why));
+    }
+    if let Some(note) = avs.unused_proxy_variables(|name| proxy::variable(name).is_some()) {
+        report.line("note", &about("proxy"), &note);
     }
     let files = match files {
         Ok(files) => files,

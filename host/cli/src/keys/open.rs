@@ -134,8 +134,10 @@ pub(crate) fn bls_of_operator(avs: &AvsConfig) -> Result<SecretKey, KeyError> {
 /// Returns the account that sends the AVS's transactions, if the configuration names one. Blocks.
 pub(crate) fn of_sender(avs: &AvsConfig) -> Result<Option<Arc<dyn Signer>>, KeyError> {
     if let (Some(address), Some(url)) = (avs.sender, &avs.sender_signer) {
-        let signer =
-            Web3Signer::new(url.clone(), address, &Env::real()).map_err(|error| KeyError::Signer(error.to_string()))?;
+        let signer = avs
+            .proxies(avs.proxy.as_ref())
+            .and_then(|proxies| Web3Signer::with_proxies(url.clone(), address, &proxies, &Env::real()))
+            .map_err(|error| KeyError::Signer(error.to_string()))?;
         return Ok(Some(Arc::new(signer)));
     }
     let Some(path) = &avs.sender_key else { return Ok(None) };

@@ -12,13 +12,13 @@ use std::sync::Arc;
 
 use clap::{Args, Subcommand};
 use eigenshift_bls::SecretKey;
-use eigenshift_chain::{EthereumChain, EthereumOptions, Signer};
+use eigenshift_chain::{EthereumChain, Signer};
 use eigenshift_env::Env;
 use eigenshift_plugin::written;
 use eigenshift_types::{Address, AvsId, RegistryKind};
 
 use self::steps::PUBLISH;
-use crate::config::{self, AvsConfig, Endpoints, NodeConfig};
+use crate::config::{self, AvsConfig, NodeConfig};
 use crate::{CliError, keys, say, statement};
 
 #[derive(Subcommand, Debug)]
@@ -165,15 +165,9 @@ impl Operator {
         node: &NodeConfig,
         quorums: Vec<u8>,
     ) -> Result<Self, CliError> {
-        let connect = async |endpoints: &Endpoints, chain_id| {
-            let Endpoints(rpc, fallbacks) = endpoints.clone();
-            let max_fee_per_gas = avs.max_fee_per_gas();
-            let options = EthereumOptions { chain_id, fallbacks, max_fee_per_gas, ..EthereumOptions::default() };
-            EthereumChain::connect(&rpc, options, env).await
-        };
-        let chain = connect(&avs.rpc, Some(avs.chain_id)).await?;
+        let chain = avs.connect(&avs.rpc, Some(avs.chain_id), env).await?;
         let source = match &avs.source_rpc {
-            Some(rpc) => connect(rpc, None).await?,
+            Some(rpc) => avs.connect(rpc, None, env).await?,
             None => chain.clone(),
         };
         let url = node.http_url.clone().unwrap_or_else(|| format!("http://{}", node.http));

@@ -228,6 +228,7 @@ fn read_error(error: Error) -> ChainReadError {
         Error::Reverted(ref data) => ChainReadError::Reverted { data: data.clone(), why: error.to_string() },
         Error::UnknownBlock(_) | Error::NotFinalized => ChainReadError::UnknownBlock,
         Error::TooLarge { .. } | Error::InvalidInput(_) => ChainReadError::InvalidArgument(error.to_string()),
+        Error::Unusable(_) => ChainReadError::Unavailable(error.to_string()),
         error if error.is_transient() => ChainReadError::Unavailable(error.to_string()),
         error => ChainReadError::Other(error.to_string()),
     }

@@ -25,6 +25,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_env::proxy::Proxies;
 use eigenshift_env::{Clock, Env, Net};
 use eigenshift_types::Bytes;
 use http::{Request, Response};
@@ -73,6 +74,8 @@ pub struct HttpPolicy {
     pub response_bytes: u64,
     /// `None`: https requests fail, http requests work.
     pub roots: Option<Roots>,
+    /// Requests pass through a proxy in a tunnel to an address that this node has resolved and checked.
+    pub proxies: Proxies,
     /// Send only GET and HEAD.
     pub reads_only: bool,
     /// `None`: requests go to the network.
@@ -90,6 +93,7 @@ impl Default for HttpPolicy {
             request_bytes: 16 * 1024 * 1024,
             response_bytes: 16 * 1024 * 1024,
             roots: None,
+            proxies: Proxies::default(),
             reads_only: false,
             answers: None,
         }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_env::Stream;
+use eigenshift_env::dial::race;
 use eigenshift_types::Bytes;
 use futures::future::{BoxFuture, Either, join, select};
 use futures::{FutureExt, TryFutureExt};
@@ -30,10 +31,6 @@ const MAX_RESPONSE_HEADERS: usize = 100;
 const MAX_RESPONSE_HEAD_BYTES: usize = 64 * 1024;
 /// Addresses of one look-up that are checked; the others are ignored.
 const MAX_RESOLVED: usize = 64;
-/// Addresses of one request that are dialled, one after the other.
-const MAX_DIALLED: usize = 3;
-/// Longest time to connect to one address.
-const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Failed {
@@ -210,15 +207,23 @@ impl Client {
         own
     }
 
-    /// Dials the addresses one after the other until one of them answers.
-    async fn dial(&self, addresses: Vec<SocketAddr>) -> Result<Box<dyn Stream>, Error> {
-        for address in addresses.into_iter().take(MAX_DIALLED) {
-            let dialled = select(self.net.dial(address), self.clock.sleep(DIAL_TIMEOUT)).await;
-            if let Either::Left((Ok(stream), _)) = dialled {
-                return Ok(stream);
+    /// Connects to one of the checked addresses. A proxy gets the address, too: it could resolve the name to a blocked one.
+    async fn dial(&self, target: &Target, addresses: Vec<SocketAddr>) -> Result<Box<dyn Stream>, Error> {
+        let url = Uri::try_from(target.url("/")).map_err(|_| Error::HttpRequestUriInvalid)?;
+        let (net, clock) = (self.net.as_ref(), self.clock.as_ref());
+        let connected = match self.policy.proxies.of(&url) {
+            Some(proxy) => {
+                let tunnel = |address: SocketAddr| async move {
+                    proxy.tunnel(net, clock, &address.to_string()).await.map_err(std::io::Error::other)
+                };
+                race(clock, addresses, tunnel).await
             }
-        }
-        Err(Error::ConnectionRefused)
+            None => race(clock, addresses, |address| net.dial(address)).await,
+        };
+        connected.map_err(|error| {
+            tracing::debug!(%target, "the plugin's request failed: {error}");
+            Error::ConnectionRefused
+        })
     }
 
     /// Looks the host up, checks the addresses and connects to one of them.
@@ -229,7 +234,7 @@ impl Client {
         };
         let own = self.own_addresses(target, &resolved).await;
         let addresses = Policy { own, ..self.policy.addresses.clone() };
-        let stream = self.dial(filter(target, &resolved, &addresses)?).await?;
+        let stream = self.dial(target, filter(target, &resolved, &addresses)?).await?;
         let metered = Metered::new(stream, limits.request_bytes, limits.response_bytes, Arc::clone(cut));
         if target.scheme == Scheme::Http {
             return Ok(Box::new(metered));

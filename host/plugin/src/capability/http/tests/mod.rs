@@ -41,6 +41,9 @@ struct Recorder {
 }
 
 const PUBLIC: &str = "93.184.216.34";
+const PROXY: &str = "192.0.2.1:3128";
+/// An address that drops packets.
+const SILENT: &str = "2606:2800:220:1::1";
 
 impl Recorder {
     fn new(serve: Serve) -> Self {
@@ -67,7 +70,8 @@ impl Recorder {
 
 impl Net for Recorder {
     fn connect(&self, authority: &str) -> BoxFuture<'static, io::Result<Box<dyn Stream>>> {
-        panic!("the client dials {authority} by name: that looks the name up a second time");
+        assert_eq!(authority, PROXY, "the client dials by name: that looks the name up a second time");
+        self.dial(PROXY.parse().unwrap())
     }
 
     fn resolve(&self, host: &str, port: u16) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>> {
@@ -89,6 +93,9 @@ impl Net for Recorder {
 
     fn dial(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Box<dyn Stream>>> {
         self.dialled.lock().push(address);
+        if address.ip().to_string() == SILENT {
+            return std::future::pending().boxed();
+        }
         let (near, far) = tokio::io::duplex(16 * 1024);
         tokio::spawn((self.serve)(far));
         std::future::ready(Ok(Box::new(near) as Box<dyn Stream>)).boxed()
@@ -387,4 +394,37 @@ async fn connection_headers_the_host_header_and_too_many_headers_are_refused() {
 #[test]
 fn the_public_address_of_these_tests_is_valid() {
     assert!(PUBLIC.parse::<IpAddr>().is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_address_that_drops_packets_does_not_use_up_the_timeout() {
+    let net = Recorder::new(replying(HELLO).0).resolving_to(&[&[SILENT, PUBLIC]]);
+    fetch(&client(&net, HttpPolicy::default()), limits(), get("http://api.example.org/")).await.unwrap();
+    assert_eq!(net.dialled().len(), 2);
+}
+
+#[tokio::test]
+async fn a_proxy_gets_only_addresses_that_have_passed_the_filter() {
+    let (origin, seen) = replying(HELLO);
+    let heads = Arc::clone(&seen);
+    let proxy: Serve = Arc::new(move |mut stream| {
+        let (origin, heads) = (Arc::clone(&origin), Arc::clone(&heads));
+        async move {
+            let head = head(&mut stream).await;
+            heads.lock().push(head);
+            stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
+            origin(stream).await;
+        }
+        .boxed()
+    });
+    let net = Recorder::new(proxy).resolving_to(&[&["10.0.0.1"], &["10.0.0.1", PUBLIC]]);
+    let proxies = eigenshift_env::proxy::Proxies::all(format!("me:secret@{PROXY}").parse().unwrap());
+    let client = client(&net, HttpPolicy { proxies, ..HttpPolicy::default() });
+    let blocked = fetch(&client, limits(), get("http://api.example.org/")).await;
+    assert!(matches!(blocked, Err(Error::DestinationIpProhibited)) && net.dialled().is_empty());
+    let (_, _, body) = fetch(&client, limits(), get("http://api.example.org/")).await.unwrap();
+    assert_eq!((body.as_slice(), net.dialled()), (b"hello".as_slice(), vec![PROXY.to_owned()]));
+    let seen = seen.lock();
+    assert!(seen[0].starts_with("CONNECT 93.184.216.34:80 ") && seen[0].contains("proxy-authorization"), "{seen:?}");
+    assert!(seen[1].starts_with("GET / ") && !seen[1].contains("proxy-authorization"), "{seen:?}");
 }

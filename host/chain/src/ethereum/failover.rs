@@ -1,0 +1,295 @@
+//! Send JSON-RPC over HTTP to the best of several endpoints.
+//!
+//! A spare endpoint never makes things worse: the first one keeps its whole timeout, and no request waits for an endpoint that is known to
+//! be unresponsive once another one has replied. Failed endpoints are probed in the background.
+//!
+//! Errors never contain the URL's path, because the path may hold an access key: see [`RpcUrl`].
+
+use std::collections::BTreeMap;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use alloy::rpc::json_rpc::{Id, Request as RpcRequest, RequestPacket, ResponsePacket, ResponsePayload, RpcError};
+use alloy::transports::{TransportError, TransportErrorKind};
+use alloy_primitives::{Address, Bytes, U64, keccak256};
+use eigenshift_env::Env;
+use futures::StreamExt;
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use serde_json::{Value, json};
+
+use super::replies::{
+    AMBIGUOUS, INVALID_INPUT, OVERLOADED, Reply, SEND, Worth, custom, error_of, refusal, result_of, worth,
+};
+use super::target::Target;
+use super::{EthereumOptions, RpcUrl};
+use crate::error::shortened;
+use crate::{EndpointStatus, Error};
+
+/// How much older the newest block of an endpoint may be than that of another one, in seconds.
+const MOST_BEHIND: u64 = 30;
+
+const TIMED_OUT: Error = Error::Timeout { what: "the endpoint's answer" };
+
+/// An endpoint's newest block.
+struct Head {
+    number: u64,
+    /// In seconds since 1970.
+    time: u64,
+}
+
+pub(super) struct Failover {
+    /// In the order of the configuration.
+    targets: Vec<Target>,
+    /// Index of the target that replied last.
+    current: AtomicUsize,
+    /// The chain that all targets must serve.
+    chain_id: OnceLock<u64>,
+    max_bytes: usize,
+    timeout: Duration,
+    env: Env,
+}
+
+impl Failover {
+    pub fn new(url: &RpcUrl, options: &EthereumOptions, env: &Env) -> Result<Self, Error> {
+        let target = |url: &RpcUrl| {
+            let client = url.client(env, options.extra_roots_pem.as_deref().unwrap_or_default(), &options.proxies);
+            Ok(Target::new(client.map_err(|error| Error::InvalidInput(error.to_string()))?, url.clone()))
+        };
+        Ok(Self {
+            targets: std::iter::once(url).chain(&options.fallbacks).map(target).collect::<Result<_, Error>>()?,
+            current: AtomicUsize::new(0),
+            chain_id: OnceLock::new(),
+            max_bytes: options.max_response_bytes,
+            timeout: options.request_timeout,
+            env: env.clone(),
+        })
+    }
+
+    /// Sets the chain that the current target serves. From now on, a target of another chain is not used.
+    pub fn expect_chain(&self, chain_id: u64) {
+        let _ = self.chain_id.set(chain_id);
+        if let Some(target) = self.targets.get(self.current.load(Ordering::Relaxed)) {
+            target.checked.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Asks each endpoint again which chain it serves, before its next request.
+    pub fn doubt_chain(&self) {
+        self.targets.iter().for_each(|target| target.checked.store(false, Ordering::Relaxed));
+    }
+
+    pub fn endpoints(&self) -> Vec<EndpointStatus> {
+        let now = self.now();
+        self.targets.iter().map(|target| target.status(now)).collect()
+    }
+
+    fn now(&self) -> Duration {
+        self.env.clock.monotonic()
+    }
+
+    /// How long one endpoint is awaited before the next one is asked as well.
+    fn hedge_delay(&self) -> Duration {
+        self.timeout / u32::try_from(self.targets.len()).unwrap_or(u32::MAX)
+    }
+
+    /// Whether the backoff of a failed endpoint is over.
+    pub fn is_probe_due(&self) -> bool {
+        self.targets.iter().any(|target| target.is_probe_due(self.now()))
+    }
+
+    /// Probes several endpoints for their newest blocks. Those that are behind are used last until the next comparison. If no block comes
+    /// for longer than usual (`is_late`), an endpoint is behind as soon as it lacks one.
+    pub async fn compare_heads(&self, is_late: bool) {
+        if self.targets.len() < 2 {
+            return;
+        }
+        let heads = join_all(self.targets.iter().map(async |target| {
+            let started_at = self.now();
+            let head = self.within(self.timeout, self.newest(target)).await;
+            match &head {
+                Ok(_) => target.recovered(),
+                Err(why) => target.failed(self.now(), self.now().saturating_sub(started_at), why),
+            }
+            head.ok()
+        }));
+        let heads = heads.await;
+        // A block of the future proves nothing.
+        let latest = self.env.clock.unix_ms() / 1000 + MOST_BEHIND;
+        let known = heads.iter().flatten().filter(|head| head.time <= latest);
+        let Some(newest) = known.max_by_key(|head| (head.time, head.number)) else { return };
+        for (target, head) in self.targets.iter().zip(&heads) {
+            if let Some(head) = head {
+                let seconds = newest.time.saturating_sub(head.time);
+                let is_behind = seconds > MOST_BEHIND || (is_late && head.number < newest.number);
+                target.compared(is_behind.then_some(seconds));
+            }
+        }
+    }
+
+    async fn within<T>(
+        &self,
+        timeout: Duration,
+        work: impl Future<Output = Result<T, TransportError>>,
+    ) -> Result<T, TransportError> {
+        self.env.timeout(timeout, work).await.unwrap_or_else(|| Err(custom(TIMED_OUT)))
+    }
+
+    /// Asks the endpoints in turn until one has a final reply, or else returns the best. A plugin's request may be slow or refused
+    /// because of what it asks, so it marks no endpoint as bad.
+    pub async fn request(&self, packet: &RequestPacket, is_plugin: bool) -> Reply {
+        let method = packet.method_names().next().unwrap_or_default();
+        let started_at = self.now();
+        let mut untried: Vec<(usize, &Target)> = self.targets.iter().enumerate().collect();
+        untried.sort_by_cached_key(|(_, target)| target.turn(method, started_at));
+        let mut untried = untried.into_iter();
+        let mut attempts = FuturesUnordered::new();
+        // The targets of the running attempts, and when each began.
+        let mut awaited = BTreeMap::new();
+        let mut overloaded: Vec<(&Target, String)> = Vec::new();
+        let mut best = (Worth::Nothing, Err(TransportErrorKind::backend_gone()));
+        loop {
+            let has_reply = best.0 > Worth::Nothing;
+            if let Some((index, target)) = untried.find(|(_, target)| !(has_reply && target.is_unresponsive())) {
+                let left = self.timeout.saturating_sub(self.now().saturating_sub(started_at));
+                let timeout = if has_reply { self.hedge_delay() } else { left.max(self.hedge_delay()) };
+                awaited.insert(index, (target, self.now()));
+                attempts.push(async move { (index, self.within(timeout, self.ask_clarified(target, packet)).await) });
+            }
+            let ended = match untried.len() {
+                0 => Some(attempts.next().await),
+                _ => self.env.timeout(self.hedge_delay(), attempts.next()).await,
+            };
+            let Some(ended) = ended else { continue };
+            let Some((index, reply)) = ended else { break };
+            let Some((target, asked_at)) = awaited.remove(&index) else { break };
+            let (worth, now) = (worth(method, &reply), self.now());
+            match (&reply, refusal(&reply)) {
+                _ if worth == Worth::Answer => {
+                    target.answered(method);
+                    self.current.store(index, Ordering::Relaxed);
+                    overloaded.iter().for_each(|(other, why)| other.failed(now, Duration::ZERO, why));
+                    let overtaken = awaited.values().filter(|(_, since)| !is_plugin && *since <= asked_at);
+                    overtaken.for_each(|(other, _)| other.failed(now, self.timeout, &TIMED_OUT));
+                    return reply;
+                }
+                _ if is_plugin => {}
+                (Err(why), _) if worth == Worth::Nothing => target.failed(now, now.saturating_sub(asked_at), why),
+                (_, Some(why)) if error_of(&reply).is_some_and(|error| OVERLOADED.contains(&error.code)) => {
+                    overloaded.push((target, why));
+                }
+                (_, Some(why)) => target.refused(method, now, &why),
+                _ => {}
+            }
+            if worth > best.0 || best.0 == Worth::Nothing {
+                best = (worth, reply);
+            }
+        }
+        // If no endpoint did better, the request itself may exceed a limit.
+        overloaded.iter().for_each(|(target, why)| target.refused(method, self.now(), why));
+        best.1
+    }
+
+    async fn newest(&self, target: &Target) -> Result<Head, TransportError> {
+        let request = single("eth_getBlockByNumber", json!(["latest", false]))?;
+        let reply = Ok(self.ask_checked(target, &request).await?);
+        let head = || {
+            let block: Value = serde_json::from_str(result_of(&reply)?).ok()?;
+            let field = |name| serde_json::from_value::<U64>(block.get(name)?.clone()).ok().map(|value| value.to());
+            Some(Head { number: field("number")?, time: field("timestamp")? })
+        };
+        head().ok_or_else(|| {
+            let why = refusal(&reply).unwrap_or_else(|| "it has no newest block".to_owned());
+            custom(Error::Unavailable(shortened(&why)))
+        })
+    }
+
+    /// Replaces an ambiguous error code if a second request shows that the error is about the request, and not about the endpoint.
+    async fn ask_clarified(&self, target: &Target, packet: &RequestPacket) -> Reply {
+        let mut reply = self.ask_checked(target, packet).await;
+        if error_of(&reply).is_some_and(|error| AMBIGUOUS.contains(&error.code))
+            && let Some(control) = control_request(packet)
+            && result_of(&self.ask(target, &control).await).is_some()
+            && let Ok(ResponsePacket::Single(response)) = &mut reply
+            && let ResponsePayload::Failure(error) = &mut response.payload
+        {
+            error.code = INVALID_INPUT;
+        }
+        reply
+    }
+
+    async fn ask_checked(&self, target: &Target, packet: &RequestPacket) -> Reply {
+        if let Some(expected) = self.chain_id.get().filter(|_| !target.checked.load(Ordering::Relaxed)) {
+            let reply = Ok(self.ask(target, &single("eth_chainId", json!([]))?).await?);
+            let Some(found) = result_of(&reply) else {
+                // The endpoint has not seen the request, so this is no verdict on a transaction.
+                let is_send = packet.method_names().any(|method| method == SEND);
+                let why = shortened(&refusal(&reply).unwrap_or_default());
+                return if is_send { Err(custom(Error::Unavailable(why))) } else { reply };
+            };
+            let found = serde_json::from_str::<U64>(found).unwrap_or_default();
+            if found.to::<u64>() != *expected {
+                let url = &target.url;
+                let why = format!("{url} serves another chain: {found}, not {expected}; correct the URL");
+                return Err(custom(Error::Unusable(why)));
+            }
+            target.checked.store(true, Ordering::Relaxed);
+        }
+        self.ask(target, packet).await
+    }
+
+    async fn ask(&self, target: &Target, packet: &RequestPacket) -> Reply {
+        let json = serde_json::to_vec(packet).map_err(RpcError::ser_err)?;
+        let request = target.url.request("", Some(json)).map_err(custom)?;
+        let max = self.max_bytes.saturating_mul(if is_indivisible(packet) { INDIVISIBLE } else { 1 });
+        let response = target.client.send(request, max).await.map_err(|error| custom(error.into()))?;
+        let status = response.status();
+        // With these status codes, the same request can succeed later. Ignore the body: it can hold a JSON-RPC error
+        // that looks final.
+        if matches!(status.as_u16(), 408 | 425 | 429 | 500..) {
+            return Err(custom(Error::Unavailable(format!("HTTP status {}", status.as_u16()))));
+        }
+        // An answer that is not UTF-8 is no JSON either.
+        let body = target.url.hide_in(String::from_utf8(response.into_body().into()).unwrap_or_default());
+        match serde_json::from_str(&body) {
+            Ok(answer) => Ok(answer),
+            Err(err) if status.is_success() => Err(RpcError::DeserError { err, text: String::new() }),
+            Err(_) => {
+                let message = "the code is the HTTP status; check the URL and its access key";
+                Err(custom(Error::refused(status.as_u16().into(), message)))
+            }
+        }
+    }
+}
+
+fn single(method: &'static str, params: Value) -> Result<RequestPacket, TransportError> {
+    Ok(RequestPacket::Single(RpcRequest::new(method, Id::Number(0), params).serialize().map_err(RpcError::ser_err)?))
+}
+
+/// Returns a request that has a result if the endpoint can run calls at all, or if it has the transaction of `packet` already.
+fn control_request(packet: &RequestPacket) -> Option<RequestPacket> {
+    let request = packet.as_single()?;
+    match request.method() {
+        "eth_call" => single("eth_call", json!([{ "to": Address::ZERO }, "latest"])).ok(),
+        SEND => {
+            let [raw]: [Bytes; 1] = serde_json::from_str(request.params()?.get()).ok()?;
+            single("eth_getTransactionByHash", json!([keccak256(raw)])).ok()
+        }
+        _ => None,
+    }
+}
+
+/// By this factor, the reply to a request that cannot be split may exceed the limit. By default that is 64 MiB, or 100,000 events.
+const INDIVISIBLE: usize = 8;
+
+/// Whether a request asks for the events of one block or of one transaction. Anybody can fill either with events.
+fn is_indivisible(packet: &RequestPacket) -> bool {
+    let Some(request) = packet.as_single() else { return false };
+    let is_one_block = || {
+        let [filter]: [Value; 1] = serde_json::from_str(request.params()?.get()).ok()?;
+        Some(filter.get("fromBlock")? == filter.get("toBlock")?)
+    };
+    request.method() == "eth_getTransactionReceipt"
+        || (request.method() == "eth_getLogs" && is_one_block() == Some(true))
+}

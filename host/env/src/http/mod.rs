@@ -1,0 +1,150 @@
+//! The HTTP client for endpoints, signers and members' public listeners.
+//!
+//! It keeps connections open between requests, and never follows a redirect, which could lead into the node's own network. It has no
+//! timeout of its own. When a caller abandons a slow request, all connections to that server are replaced: a load balancer can stall them
+//! without closing them.
+
+mod connector;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::PROXY_AUTHORIZATION;
+use http::uri::Scheme;
+use http::{Request, Response, StatusCode};
+use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
+use hyper_util::client::legacy;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use parking_lot::Mutex;
+
+use self::connector::Connector;
+pub use self::connector::Tls;
+use crate::Env;
+use crate::dial::KEEPALIVE_INTERVAL;
+use crate::proxy::Proxies;
+
+/// A request that is abandoned after so long has timed out. Before that, its caller has only lost interest.
+const STALL_TIMEOUT: Duration = Duration::from_secs(1);
+const MAX_IDLE_PER_SERVER: usize = 32;
+/// Members choose their URLs, so the number of servers needs a bound.
+const MAX_SERVERS: usize = 1024;
+
+/// No variant has the path or the credentials of a URL.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum HttpError {
+    #[error("{0}")]
+    Connection(String),
+    #[error("the reply has more than {0} bytes")]
+    TooLarge(usize),
+    #[error("its certificate is from an unknown authority; add that to the system's, or name it in SSL_CERT_FILE")]
+    UnknownIssuer,
+    #[error("the TLS handshake failed: {0}; check the URL's scheme, host and port, and this machine's clock")]
+    Handshake(String),
+    #[error("no usable certificate authorities: {0}; install ca-certificates, or correct SSL_CERT_FILE")]
+    Roots(String),
+    #[error("the proxy at {0} demands credentials; correct user and password in its URL")]
+    ProxyCredentials(String),
+    #[error("the proxy at {0} forbids the connection; allow the host there, or list it in `no-proxy`")]
+    ProxyForbids(String),
+}
+
+impl HttpError {
+    /// Whether a retry can succeed without a change of the configuration.
+    #[must_use]
+    pub const fn is_transient(&self) -> bool {
+        matches!(self, Self::Connection(_))
+    }
+
+    /// Returns the connector's error among the causes of `error`, or else all their texts.
+    fn of(error: &(dyn std::error::Error + 'static)) -> Self {
+        let causes = || std::iter::successors(Some(error), |error| error.source());
+        let known = causes().find_map(|cause| cause.downcast_ref::<Self>()).cloned();
+        known.unwrap_or_else(|| Self::Connection(causes().map(ToString::to_string).collect::<Vec<_>>().join(": ")))
+    }
+}
+
+type Pool = legacy::Client<Connector, Full<Bytes>>;
+
+/// Clones share their connections.
+#[derive(Clone)]
+pub struct Client {
+    connector: Connector,
+    /// By host and port.
+    pools: Arc<Mutex<BTreeMap<String, Arc<Pool>>>>,
+}
+
+/// Retires a pool if it is dropped late, and before its request has ended.
+struct InFlight<'a> {
+    client: &'a Client,
+    pool: Arc<Pool>,
+    started_at: Option<Duration>,
+}
+
+impl Drop for InFlight<'_> {
+    fn drop(&mut self) {
+        let now = self.client.connector.env.clock.monotonic();
+        if self.started_at.is_some_and(|started_at| now.saturating_sub(started_at) >= STALL_TIMEOUT) {
+            self.client.pools.lock().retain(|_, pool| !Arc::ptr_eq(pool, &self.pool));
+        }
+    }
+}
+
+impl Client {
+    /// Without `tls`, only `http://` URLs work.
+    #[must_use]
+    pub fn new(env: &Env, tls: Option<Tls>, proxies: Proxies) -> Self {
+        Self { connector: Connector { env: env.clone(), tls, proxies: Arc::new(proxies) }, pools: Arc::default() }
+    }
+
+    fn pool(&self, server: &str) -> Arc<Pool> {
+        let mut pools = self.pools.lock();
+        if let Some(pool) = pools.get(server) {
+            return Arc::clone(pool);
+        }
+        if pools.len() >= MAX_SERVERS {
+            pools.clear();
+        }
+        let pool = legacy::Client::builder(TokioExecutor::new())
+            .timer(TokioTimer::new())
+            .pool_timer(TokioTimer::new())
+            .pool_max_idle_per_host(MAX_IDLE_PER_SERVER)
+            .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
+            .http2_keep_alive_timeout(KEEPALIVE_INTERVAL)
+            .http2_keep_alive_while_idle(true)
+            .build(self.connector.clone());
+        Arc::clone(pools.entry(server.to_owned()).or_insert(Arc::new(pool)))
+    }
+
+    /// Sends a request with an absolute URL, and reads a reply of at most `max_bytes`.
+    pub async fn send(&self, mut request: Request<Bytes>, max_bytes: usize) -> Result<Response<Bytes>, HttpError> {
+        // An `https` request passes in a tunnel, and its server must not see the proxy's credentials.
+        let is_plain = request.uri().scheme() == Some(&Scheme::HTTP);
+        let proxy = self.connector.proxies.of(request.uri()).filter(|_| is_plain);
+        if let Some(authorization) = proxy.and_then(|proxy| proxy.authorization()) {
+            request.headers_mut().insert(PROXY_AUTHORIZATION, authorization.clone());
+        }
+        let pool = self.pool(request.uri().authority().map_or("", |authority| authority.as_str()));
+        let mut in_flight = InFlight { client: self, pool, started_at: Some(self.connector.env.clock.monotonic()) };
+        let outcome = exchange(&in_flight.pool, request, max_bytes).await;
+        in_flight.started_at = None;
+        match (outcome?, proxy) {
+            (reply, Some(proxy)) if reply.status() == StatusCode::PROXY_AUTHENTICATION_REQUIRED => {
+                Err(proxy.refusal(reply.status()))
+            }
+            (reply, _) => Ok(reply),
+        }
+    }
+}
+
+async fn exchange(pool: &Pool, request: Request<Bytes>, max_bytes: usize) -> Result<Response<Bytes>, HttpError> {
+    let reply = pool.request(request.map(Full::new)).await.map_err(|error| HttpError::of(&error))?;
+    let (head, body) = reply.into_parts();
+    match Limited::new(body, max_bytes).collect().await {
+        Ok(body) => Ok(Response::from_parts(head, body.to_bytes())),
+        Err(error) if error.is::<LengthLimitError>() => Err(HttpError::TooLarge(max_bytes)),
+        Err(error) => Err(HttpError::of(error.as_ref())),
+    }
+}
