@@ -1,7 +1,7 @@
 //! Reads and writes the cluster's ledger: reads are local, commands go through the leader.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -46,6 +46,8 @@ pub struct LedgerClient {
     key: Arc<NodeKey>,
     identity: Identity,
     ids: Arc<CommandIds>,
+    /// Set when a command has waited for [`SLOW_PROPOSAL`].
+    was_slow: Arc<AtomicBool>,
 }
 
 /// A command id must be higher than all that earlier processes of this node used.
@@ -66,6 +68,7 @@ impl CommandIds {
 
 /// How long the client looks for a leader that takes a command.
 const PATIENCE: Duration = Duration::from_secs(10);
+const SLOW_PROPOSAL: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(25);
 /// Pause between two tries of a node that asks all members, because it has heard no leader for half of [`PATIENCE`].
 const LOST_PAUSE: Duration = Duration::from_secs(1);
@@ -75,7 +78,7 @@ impl LedgerClient {
     #[must_use]
     pub fn new(replica: Replica, group: Group, env: Env, key: Arc<NodeKey>, identity: Identity) -> Self {
         let ids = Arc::new(CommandIds::new(env.clock.unix_ms()));
-        Self { replica, group, env, key, identity, ids }
+        Self { replica, group, env, key, identity, ids, was_slow: Arc::default() }
     }
 
     /// The key that signs for this node.
@@ -113,7 +116,17 @@ impl LedgerClient {
         let used = self.read(|state| state.members.get(&node).map_or(0, |member| member.commands.highest().0));
         let signed = SignedCommand::new(&self.key, cluster, epoch, node, self.ids.next(used), command);
         // In a box, because a dozen tasks of each AVS call this: they would all hold these 4 KB while they sleep.
-        Box::pin(self.log(signed.encode().into())).await
+        let mut logging = Box::pin(self.log(signed.encode().into()));
+        if let Some(outcome) = self.env.timeout(SLOW_PROPOSAL, &mut logging).await {
+            return outcome;
+        }
+        self.was_slow.store(true, Ordering::Relaxed);
+        logging.await
+    }
+
+    /// Whether a command has had to wait for the leader since the last call.
+    pub(crate) fn take_was_slow(&self) -> bool {
+        self.was_slow.swap(false, Ordering::Relaxed)
     }
 
     /// Proposes the same bytes until they are logged.

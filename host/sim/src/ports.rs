@@ -24,6 +24,8 @@ pub const REACHABLE: u64 = 3;
 const LIMIT: Duration = Duration::from_secs(60);
 /// A node that the leader cannot reach must say so within this time.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(15);
+/// For three questions in a row. Less than the time between two routine checks of the leader.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(25);
 /// More entries than a node keeps beside its snapshot.
 const BEYOND_THE_LOG: usize = 70;
 
@@ -171,5 +173,35 @@ pub async fn closed(cluster: Arc<Cluster>) {
     let names_cause = |problems: &[String]| problems.iter().any(|problem| problem.contains("open the port"));
     until_problems(victim, "a node that the leader cannot reach is not ready", NOTICE_TIMEOUT, names_cause).await;
     restart_with(victim, Ports::Open).await;
+    settle(&cluster).await;
+}
+
+/// A firewall closes the leader's ports. Its heartbeats still arrive, so no election timeout ends its term.
+pub async fn leader_firewalled(cluster: Arc<Cluster>) {
+    cluster.settled().await;
+    ask(&cluster, "at the start").await;
+    let leader = found("an operator leads", || elected(&cluster, None)).await;
+    cluster.world.firewall(leader.number, true);
+    for other in cluster.operators.iter().filter(|other| other.number != leader.number) {
+        cluster.world.break_connections(leader.number, other.number);
+    }
+    let start = Instant::now();
+    for _ in 0..3 {
+        ask(&cluster, "behind the leader's firewall").await;
+    }
+    if start.elapsed() > FAILOVER_TIMEOUT {
+        fail("a leader that nobody reaches is replaced", format_args!("three questions took {:?}", start.elapsed()));
+    }
+    cluster.world.firewall(leader.number, false);
+    settle(&cluster).await;
+}
+
+/// No fault at all: questions, and idle minutes between them.
+pub async fn healthy(cluster: Arc<Cluster>) {
+    cluster.settled().await;
+    for _ in 0..3 {
+        ask(&cluster, "without a fault").await;
+        sleep(Duration::from_secs(40)).await;
+    }
     settle(&cluster).await;
 }

@@ -78,6 +78,8 @@ pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("shared-account", |cluster| neighbour::shared_account(cluster).boxed()),
     ("outbound-only", |cluster| ports::outbound_only(cluster).boxed()),
     ("outbound-only-switch", |cluster| ports::switch(cluster).boxed()),
+    ("healthy", |cluster| ports::healthy(cluster).boxed()),
+    ("leader-firewalled", |cluster| ports::leader_firewalled(cluster).boxed()),
     ("ports-closed", |cluster| ports::closed(cluster).boxed()),
     ("panic", |_| async { drop(tokio::spawn(async { panic!("on purpose") }).await) }.boxed()),
     ("hang", |_| async { while std::hint::black_box(true) {} }.boxed()),

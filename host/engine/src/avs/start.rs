@@ -25,7 +25,7 @@ use crate::desk::{Desk, Timeouts};
 use crate::event_log::EventFinder;
 use crate::evidence::{EvidenceError, EvidenceStore};
 use crate::guard::{Guard, GuardError, Owner};
-use crate::health::{Health, impeach, inbound, judge};
+use crate::health::{Health, impeach, inbound, judge, reach};
 use crate::leader::{membership, stake, work};
 use crate::ledger::{Identity, LedgerClient};
 use crate::logic::versions::{BundleStore, LoadedVersions};
@@ -267,6 +267,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     desk.drive(audit, Audit::run);
     desk.drive(backlog, Backlog::run);
     desk.drive(health.clone(), impeach::run);
+    desk.drive(health.clone(), reach::run);
     let is_outbound_only = options.urls.is_outbound_only();
     desk.drive(health.clone(), move |health| inbound::run(health, is_outbound_only));
     let bls = if let BlsKey::Elsewhere(signer) = bls { Some(signer) } else { None };

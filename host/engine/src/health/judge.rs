@@ -10,7 +10,6 @@ use eigenshift_ledger::{Command, State};
 use eigenshift_types::NodeId;
 
 use super::heads::lacks_blocks;
-use super::reach::Reach;
 use super::{ANSWER, Health};
 use crate::bls_key::BlsSigner;
 use crate::desk::Desk;
@@ -37,7 +36,6 @@ pub(crate) async fn run(health: Arc<Health>, funds: Arc<Funds>) {
     let desk = &health.desk;
     desk.catch_up().await;
     let mut judge = Judge::default();
-    let mut reach = Reach::default();
     loop {
         let head = *desk.chain.heads().borrow();
         if health.own.lock().see_head(head.block, desk.now()) {
@@ -48,7 +46,6 @@ pub(crate) async fn run(health: Arc<Health>, funds: Arc<Funds>) {
         health.own.lock().obstacle = obstacle;
         report(desk, desk.identity.node, obstacle).await;
         judge_others(&health).await;
-        reach.look(&health).await;
         tokio::select! {
             () = desk.env.clock.sleep(LOOK) => {}
             () = health.changed.notified() => {}

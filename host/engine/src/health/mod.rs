@@ -18,7 +18,7 @@ pub(crate) mod impeach;
 pub(crate) mod inbound;
 pub(crate) mod judge;
 mod own;
-mod reach;
+pub(crate) mod reach;
 mod standstill;
 
 use std::sync::Arc;

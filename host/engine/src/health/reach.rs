@@ -2,6 +2,7 @@
 //! unless somebody makes them on its own node.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_consensus::{AskError, Group};
@@ -16,12 +17,13 @@ use crate::requests;
 const EVERY: Duration = Duration::from_secs(30);
 /// Time until the next question to one that does not.
 const AGAIN: Duration = Duration::from_secs(3);
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the leader may take to answer.
 const ANSWER: Duration = Duration::from_secs(2);
 
 /// When this node asks its leader (monotonic).
 #[derive(Default)]
-pub(crate) struct Reach {
+struct Reach {
     /// The leader, and its term.
     of: Option<(NodeId, u64)>,
     next: Duration,
@@ -37,15 +39,28 @@ pub(crate) async fn reaches(group: &Group, node: NodeId) -> bool {
     !matches!(asked, Err(AskError::Unreachable { .. } | AskError::NoAnswer { .. }))
 }
 
+/// This has a task of its own: whatever proposes a command waits for the very leader that is in question.
+pub(crate) async fn run(health: Arc<Health>) {
+    health.desk.catch_up().await;
+    let mut reach = Reach::default();
+    loop {
+        reach.look(&health).await;
+        health.desk.env.clock.sleep(LOOK_INTERVAL).await;
+    }
+}
+
 impl Reach {
-    pub async fn look(&mut self, health: &Health) {
+    async fn look(&mut self, health: &Health) {
         let (desk, own) = (&health.desk, health.desk.identity.node);
+        let was_slow = desk.ledger.take_was_slow();
         let leadership = *desk.group.leadership().borrow();
         let Some(leader) = leadership.leader.filter(|leader| *leader != own) else { return };
         let now = desk.now();
         let of = Some((leader, leadership.term));
         if self.of != of {
             *self = Self { of, next: now + EVERY, ..Self::default() };
+        } else if was_slow {
+            health.suspect_leader();
         }
         let is_suspect = health.own.lock().leader_is_suspect;
         if now < self.earliest || (now < self.next && !is_suspect) {

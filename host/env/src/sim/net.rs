@@ -52,6 +52,8 @@ pub(super) struct State {
     listeners: BTreeMap<SocketAddr, Listening>,
     /// Links that carry nothing, as (sender, receiver).
     cut: BTreeSet<(u64, u64)>,
+    /// Machines that refuse all new connections.
+    firewalled: BTreeSet<u64>,
     /// Of 1,000 packets, so many are lost.
     loss: u64,
     /// Messages from and to machines that lose some.
@@ -139,7 +141,18 @@ impl World {
         if state.ended.contains(&from) {
             return Err(io::ErrorKind::NetworkDown.into());
         }
-        state.listeners.get(&target).cloned().ok_or_else(|| io::ErrorKind::ConnectionRefused.into())
+        let listening = state.listeners.get(&target).filter(|found| !state.firewalled.contains(&found.owner.machine));
+        listening.cloned().ok_or_else(|| io::ErrorKind::ConnectionRefused.into())
+    }
+
+    /// Makes a machine refuse new connections, or accept them again. Its own connections work.
+    pub fn firewall(&self, machine: u64, is_closed: bool) {
+        let firewalled = &mut self.0.net.lock().firewalled;
+        if is_closed {
+            firewalled.insert(machine);
+        } else {
+            firewalled.remove(&machine);
+        }
     }
 
     fn is_cut(&self, from: Life, to: Life) -> bool {
