@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::counters::Counters;
 use crate::event_log::EventFinder;
+use crate::guard::Guard;
 use crate::ledger::{Identity, LedgerClient};
 use crate::logic::Callbacks;
 use crate::logic::versions::LoadedVersions;
@@ -89,6 +90,7 @@ pub(crate) struct Desk {
     pub ledger: LedgerClient,
     pub group: Group,
     pub chain: Arc<dyn Chain>,
+    pub guard: Guard,
     pub versions: LoadedVersions,
     pub operator_sets: OperatorSets,
     /// Threads for curve arithmetic.

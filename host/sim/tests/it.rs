@@ -9,14 +9,17 @@ const HANG_LIMIT_SECONDS: &str = "840";
 
 /// Runs the simulator. Returns whether all rules held, and the last lines of its output.
 fn run(arguments: &[&str]) -> (bool, Vec<String>) {
+    let (passed, text) = output_of(arguments);
+    (passed, text.lines().rev().take(3).map(str::to_owned).collect())
+}
+
+fn output_of(arguments: &[&str]) -> (bool, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_eigenshift-sim"))
         .args(["--limit", HANG_LIMIT_SECONDS])
         .args(arguments)
         .output()
         .unwrap();
-    let text = String::from_utf8(output.stdout).unwrap();
-    let last = text.lines().rev().take(3).map(str::to_owned).collect();
-    (output.status.success(), last)
+    (output.status.success(), String::from_utf8(output.stdout).unwrap())
 }
 
 fn repeats_itself(arguments: &[&str]) {
@@ -363,6 +366,8 @@ fn long_a_leader_can_neither_skip_a_question_nor_give_it_up() {
     passes("questions-skipped");
     passes("questions-planned");
     passes("answers-reused");
+    passes("numbers-reused");
+    passes("closed-as-answered");
 }
 
 #[test]
@@ -410,4 +415,17 @@ fn long_members_close_and_open_their_ports_and_the_last_voter_keeps_its_listener
 #[test]
 fn a_follower_whose_ports_are_closed_is_not_ready_within_15_seconds_and_says_why() {
     passes("ports-closed");
+}
+
+#[test]
+fn a_leader_whose_ports_are_closed_is_replaced_as_soon_as_a_command_waits_for_it() {
+    let (passed, last) = run(&["--scenario", "leader-firewalled", "--nodes", "4", "--seed", "0"]);
+    assert!(passed, "{last:?}");
+}
+
+#[test]
+fn a_healthy_cluster_logs_no_warning() {
+    let (passed, log) = output_of(&["--scenario", "healthy", "--nodes", "4", "--seed", "0", "--verbose"]);
+    let warnings: Vec<&str> = log.lines().filter(|line| line.contains(" WARN ") || line.contains(" ERROR ")).collect();
+    assert!(passed && log.contains(" INFO ") && warnings.is_empty(), "{warnings:#?}");
 }

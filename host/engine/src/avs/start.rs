@@ -145,6 +145,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         group,
         operator_sets: OperatorSets::new(Arc::clone(&options.chain), options.source),
         chain: options.chain,
+        guard: guard.clone(),
         versions: LoadedVersions::new(options.callbacks),
         bls_pool: options.bls_pool,
         io_pool: io_pool.clone(),

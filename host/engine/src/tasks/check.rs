@@ -71,6 +71,16 @@ pub(super) async fn check_dropped(chain: &dyn Chain, block: BlockRef) -> Result<
     }
 }
 
+/// Checks that this operator has signed a task's index for no other event that is still on the chain.
+pub(super) async fn check_index(desk: &Desk, spec: &TaskSpec) -> Result<(), NoResponse> {
+    let (guard, index) = (desk.guard.clone(), spec.index);
+    let blocks = desk.io_pool.run(move || guard.event_blocks(index)).await.map_err(NoResponse::later)?;
+    for block in blocks.map_err(NoResponse::later)?.into_iter().filter(|block| *block != spec.reference_block) {
+        check_dropped(&*desk.chain, block).await?;
+    }
+    Ok(())
+}
+
 /// Checks that this node's chain has a reference block, with this time.
 pub(super) async fn check_block(chain: &dyn Chain, block: BlockRef, time: u64) -> Result<Header, NoResponse> {
     let header = chain.header_by_hash(block.hash).await.map_err(NoResponse::later)?;

@@ -19,7 +19,7 @@ use eigenshift_types::{
 use parking_lot::Mutex;
 
 use super::audit::Audit;
-use super::check::{NoResponse, check_operator_set};
+use super::check::{NoResponse, check_index, check_operator_set};
 use super::complaints::complain;
 use super::respond::Responder;
 use crate::blocks::{MOST_BEHIND, final_number};
@@ -225,8 +225,18 @@ async fn check_question(responder: Arc<Responder>, task: Task) {
     let (desk, index) = (&responder.desk, task.spec.index);
     let Some(logic) = desk.logic_of(&task.spec).filter(|_| desk.ledger.read(State::version) >= 4) else { return };
     let (mut backoff, give_up) = (Backoff::new(&desk.timeouts), desk.now() + desk.timeouts.overdue);
+    // Until then, this node's endpoint may only have missed a reorganisation.
+    let suspect_at = desk.now() + desk.timeouts.overdue / 2;
     let why = loop {
-        match responder.origins.check_request(&task, logic.as_ref()).await {
+        let checked = match responder.origins.check_request(&task, logic.as_ref()).await {
+            // If the cluster numbers the tasks, only the signers know that the index is another question's.
+            Ok(()) => match check_index(desk, &task.spec).await {
+                Err(NoResponse::Unconfirmed(why)) if desk.now() >= suspect_at => Err(NoResponse::Invalid(why)),
+                checked => checked,
+            },
+            failed => failed,
+        };
+        match checked {
             Err(NoResponse::Invalid(why)) => break why,
             Err(NoResponse::Later(..) | NoResponse::Unconfirmed(_)) if desk.now() < give_up => {
                 desk.env.clock.sleep(backoff.next()).await;

@@ -303,7 +303,13 @@ fn create_task(view: &View<'_>) -> Option<Command> {
         bundle_digest: state.bundle,
     };
     let mut submits = true;
-    for _ in 0..dice.below(3) {
+    // A task with this index inherits the transactions of an answered one.
+    let answered = || Some(view.pick(state.tasks.values().filter(|task| !task.intents.is_empty()))?.spec.index);
+    let reuses_indexes = view.cluster.attack.is_some_and(|attack| attack.reuses_indexes);
+    if reuses_indexes {
+        spec.index = answered().unwrap_or(spec.index);
+    }
+    for _ in 0..if reuses_indexes { 0 } else { dice.below(3) } {
         match (dice.below(17), &mut trigger) {
             (0..4, _) => {
                 // Another origin is of use only with another request. Its index is that of an open question, or of one to come.
@@ -324,10 +330,7 @@ fn create_task(view: &View<'_>) -> Option<Command> {
             (10, _) => submits = false,
             (11, _) => spec.set_digest = state.latest_set?,
             (12, _) => spec.quorums.thresholds = vec![100],
-            // The task inherits the transactions of an answered one.
-            (13..16, _) => {
-                spec.index = view.pick(state.tasks.values().filter(|task| !task.intents.is_empty()))?.spec.index;
-            }
+            (13..16, _) => spec.index = answered()?,
             _ => {
                 spec.reference_block = view.far_block()?;
                 if let TriggerId::Event { block_hash, .. } = &mut trigger {

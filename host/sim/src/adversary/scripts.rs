@@ -9,7 +9,7 @@ use super::{Mishap, Tactic, Trick};
 use crate::cluster::Attack;
 use crate::questions::Style;
 
-pub const NAMES: [&str; 13] = [
+pub const NAMES: [&str; 15] = [
     "invented-requests",
     "invented-requests-on-version-2",
     "events-twice",
@@ -18,6 +18,8 @@ pub const NAMES: [&str; 13] = [
     "followers-starved",
     "transactions-never-sent",
     "answers-reused",
+    "numbers-reused",
+    "closed-as-answered",
     "url-change-replayed",
     "tasks-failed",
     "certificates-falsified",
@@ -37,6 +39,7 @@ pub fn find(name: &str) -> Option<(Attack, Vec<Tactic>)> {
         ..Attack::honest(Style::Ignores)
     };
     let sticky = Attack { rotation: Some((Mode::Leadership, Policy::Sticky)), ..cluster };
+    let reusing = |style| Attack { style, reuses_indexes: true, ..sticky };
     let follower = |commands: &[&'static str]| Tactic {
         leads: false,
         withholds: true,
@@ -53,7 +56,9 @@ pub fn find(name: &str) -> Option<(Attack, Vec<Tactic>)> {
         "successors-marked-down" => (sticky, leader(&["Down"])),
         "followers-starved" => (sticky, Tactic { tricks: vec![Trick::Starve], ..leader(&[]) }),
         "transactions-never-sent" => (cluster, follower(&["Certificate", "Intent"])),
-        "answers-reused" => (sticky, leader(&["CreateTask", "EndTask"])),
+        "answers-reused" => (reusing(Style::Ignores), leader(&["CreateTask", "Certificate"])),
+        "numbers-reused" => (reusing(Style::ClusterNumbered), leader(&["CreateTask", "Certificate"])),
+        "closed-as-answered" => (reusing(Style::ClusterNumbered), leader(&["CreateTask", "UpdateQueue"])),
         "url-change-replayed" => (cluster, Tactic { mishap: Some(Mishap::NewUrls), ..follower(&["AddOperator"]) }),
         "tasks-failed" => (cluster, follower(&["Close", "EndTask"])),
         "certificates-falsified" => (cluster, follower(&["Certificate"])),

@@ -17,6 +17,7 @@ use crate::operator_sets::missing_stake;
 use crate::refusals::Refusal;
 use crate::requests;
 use crate::tasks::assess::{Assessment, assess, block_time, filters, find_event, is_answered};
+use crate::tasks::check::{check_index, task_of_event};
 use crate::tasks::events::MIN_WAIT;
 use crate::tasks::proofs::{NOT_LOADED, certificates};
 use crate::tasks::verify::certificate_fault;
@@ -88,13 +89,22 @@ async fn has_answer(desk: &Arc<Desk>, id: &QuestionId, task: Option<&Task>, at: 
     let Some(event) = find_event(desk, id).await? else { return Ok(false) };
     match (assess(desk, &event, at).await, task) {
         (Ok(Assessment::Answered), _) => Ok(true),
-        // If the cluster numbers the tasks, only the task has its index. Closing for this reason frees the event for another task.
+        // If the cluster numbers the tasks, only the task has its index.
         (_, Some(task)) => {
             let logic = desk.logic_of(&task.spec).ok_or(NOT_LOADED)?;
-            is_answered(logic.as_ref(), &desk.task(&task.spec), at).await.map_err(text)
+            let is_answered = is_answered(logic.as_ref(), &desk.task(&task.spec), at).await.map_err(text)?;
+            Ok(is_answered && has_own_index(desk, task).await?)
         }
         (assessed, None) => assessed.map(|_| false).map_err(text),
     }
+}
+
+/// Whether a task's index can be that of its event. A leader may have taken the index of a question that has its answer.
+async fn has_own_index(desk: &Desk, task: &Task) -> Result<bool, String> {
+    let (index, block) = (task.spec.index, task.spec.reference_block);
+    let logic = desk.logic_of(&task.spec).ok_or(NOT_LOADED)?;
+    let Ok(Some(new)) = task_of_event(desk, &task.trigger, block, logic.as_ref()).await else { return Ok(false) };
+    Ok(new.index.is_none_or(|of_contract| of_contract == index) && check_index(desk, &task.spec).await.is_ok())
 }
 
 async fn is_rejected(desk: &Arc<Desk>, id: &QuestionId, task: Option<&Task>) -> Result<bool, String> {
@@ -102,7 +112,7 @@ async fn is_rejected(desk: &Arc<Desk>, id: &QuestionId, task: Option<&Task>) -> 
         return Ok(true);
     }
     match task {
-        Some(task) => is_result_refused(desk, task).await,
+        Some(task) => Ok(is_result_refused(desk, task).await? && has_own_index(desk, task).await?),
         // The ledger knows the events that a former version of the plugin listened for.
         None => match find_event(desk, id).await? {
             Some(event) => {
