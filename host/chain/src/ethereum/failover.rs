@@ -5,6 +5,7 @@
 //!
 //! Errors never contain the URL's path, because the path may hold an access key: see [`RpcUrl`].
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -90,7 +91,13 @@ impl Failover {
     }
 
     /// How long one endpoint is awaited before the next one is asked as well.
-    fn hedge_delay(&self) -> Duration {
+    fn hedge_delay(&self, method: &str) -> Duration {
+        // A header is cheap, and a node that gets none for two seconds gives up its duties.
+        if method == "eth_getBlockByNumber" { self.share() / 4 } else { self.share() }
+    }
+
+    /// One endpoint's share of the timeout.
+    fn share(&self) -> Duration {
         self.timeout / u32::try_from(self.targets.len()).unwrap_or(u32::MAX)
     }
 
@@ -148,18 +155,19 @@ impl Failover {
         // The targets of the running attempts, and when each began.
         let mut awaited = BTreeMap::new();
         let mut overloaded: Vec<(&Target, String)> = Vec::new();
-        let mut best = (Worth::Nothing, Err(TransportErrorKind::backend_gone()));
+        // Of equal replies, that of the preferred endpoint counts: a misconfigured spare must not make an outage look permanent.
+        let mut best = ((Worth::Nothing, Reverse(usize::MAX)), Err(TransportErrorKind::backend_gone()));
         loop {
-            let has_reply = best.0 > Worth::Nothing;
+            let has_reply = best.0.0 > Worth::Nothing;
             if let Some((index, target)) = untried.find(|(_, target)| !(has_reply && target.is_unresponsive())) {
                 let left = self.timeout.saturating_sub(self.now().saturating_sub(started_at));
-                let timeout = if has_reply { self.hedge_delay() } else { left.max(self.hedge_delay()) };
+                let timeout = if has_reply { self.share() } else { left.max(self.share()) };
                 awaited.insert(index, (target, self.now()));
                 attempts.push(async move { (index, self.within(timeout, self.ask_clarified(target, packet)).await) });
             }
             let ended = match untried.len() {
                 0 => Some(attempts.next().await),
-                _ => self.env.timeout(self.hedge_delay(), attempts.next()).await,
+                _ => self.env.timeout(self.hedge_delay(method), attempts.next()).await,
             };
             let Some(ended) = ended else { continue };
             let Some((index, reply)) = ended else { break };
@@ -182,8 +190,8 @@ impl Failover {
                 (_, Some(why)) => target.refused(method, now, &why),
                 _ => {}
             }
-            if worth > best.0 || best.0 == Worth::Nothing {
-                best = (worth, reply);
+            if (worth, Reverse(index)) > best.0 {
+                best = ((worth, Reverse(index)), reply);
             }
         }
         // If no endpoint did better, the request itself may exceed a limit.

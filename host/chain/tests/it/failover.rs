@@ -92,7 +92,7 @@ async fn polling_goes_on_while_a_spare_endpoint_hangs() {
 #[derive(Default)]
 struct ManualClock {
     now: Mutex<Duration>,
-    /// While this is set, a sleep of half an hour ends at once.
+    /// While this is set, a sleep of some minutes ends at once.
     hurries: AtomicBool,
 }
 
@@ -106,14 +106,14 @@ impl Clock for ManualClock {
     }
 
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
-        if duration == HOUR / 2 && self.hurries.load(Ordering::SeqCst) {
+        if (HOUR / 8..HOUR).contains(&duration) && self.hurries.load(Ordering::SeqCst) {
             return Box::pin(std::future::ready(()));
         }
         Box::pin(tokio::time::sleep(duration))
     }
 }
 
-/// Connects to two endpoints. While the clock hurries, half of the timeout is over at once.
+/// Connects to two endpoints. While the clock hurries, the first one is not awaited before the spare is asked.
 async fn hurried(first: &RpcUrl, spare: RpcUrl) -> (EthereumChain, Arc<ManualClock>) {
     let clock = Arc::new(ManualClock::default());
     let options = EthereumOptions { fallbacks: vec![spare], request_timeout: HOUR, ..idle() };

@@ -65,7 +65,10 @@ impl Tls {
         let name = name.map_err(|error| HttpError::Handshake(error.to_string()))?;
         self.0.connect(name, stream).await.map_err(|error| {
             match error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>()) {
-                Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => HttpError::UnknownIssuer,
+                // The signature is bad if a known authority has the same name.
+                Some(rustls::Error::InvalidCertificate(
+                    CertificateError::UnknownIssuer | CertificateError::BadSignature,
+                )) => HttpError::UnknownIssuer,
                 Some(cause @ (rustls::Error::InvalidCertificate(_) | rustls::Error::InvalidMessage(_))) => {
                     HttpError::Handshake(cause.to_string())
                 }
