@@ -90,6 +90,16 @@ async fn plan(source: &dyn TaskSource, block: BlockRef, trigger: &Trigger) -> Re
     }
 }
 
+fn check_flag(task: &Task, logic: &dyn Callbacks) -> Result<(), NoResponse> {
+    // With the wrong flag, the task would end at its certificate, or never.
+    let is_flag_wrong =
+        if task.submits { logic.source().is_some() && !logic.submits() } else { logic.submission().is_some() };
+    if is_flag_wrong {
+        return Err(NoResponse::invalid("the task and its plugin disagree on whether the result goes on chain"));
+    }
+    Ok(())
+}
+
 impl Origins {
     pub fn new(desk: Arc<Desk>, health: Arc<Health>, causes: Arc<Causes>) -> Self {
         Self {
@@ -104,12 +114,7 @@ impl Origins {
 
     /// `creator` is the member that led when the task reached this node.
     pub(super) async fn check(&self, task: &Task, logic: &dyn Callbacks, creator: NodeId) -> Result<(), NoResponse> {
-        // With the wrong flag, the task would end at its certificate, or never.
-        let is_flag_wrong =
-            if task.submits { logic.source().is_some() && !logic.submits() } else { logic.submission().is_some() };
-        if is_flag_wrong {
-            return Err(NoResponse::invalid("the task and its plugin disagree on whether the result goes on chain"));
-        }
+        check_flag(task, logic)?;
         if self.desk.identity.epoch.0 > 0 && self.desk.ledger.read(State::version) < 4 {
             return Err(NoResponse::never("a successor of a cluster needs ledger version 4"));
         }
@@ -123,6 +128,19 @@ impl Origins {
             (_, None) => Err(NoResponse::invalid(OTHER_TASK)),
             _ if self.causes.has_created(task) => Ok(()),
             (_, Some(source)) => self.check_timer_or_request(task, logic, source, creator).await,
+        }
+    }
+
+    /// Checks a task that this operator has signed before. A leader can create it again with other fields, and the signatures would fit.
+    /// What cannot be checked now passes: the endpoint may have lost the state of the task's block since.
+    pub(super) async fn check_again(&self, task: &Task, logic: &dyn Callbacks) -> Result<(), NoResponse> {
+        check_flag(task, logic)?;
+        if !matches!(task.trigger, TriggerId::Event { .. }) {
+            return Ok(());
+        }
+        match self.check_request(task, logic).await {
+            Err(invalid @ NoResponse::Invalid(_)) => Err(invalid),
+            _ => Ok(()),
         }
     }
 

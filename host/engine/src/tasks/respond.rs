@@ -119,6 +119,9 @@ impl Responder {
             return Err(if is_inherited { NoResponse::Final(why) } else { NoResponse::Invalid(why) });
         }
         if !stored.is_empty() {
+            if let Some(logic) = desk.logic_of(&task.spec) {
+                self.origins.check_again(task, logic.as_ref()).await?;
+            }
             // This node signed them before a restart. Do not ask the plugin again: it might answer something else.
             return self.keys.complete(desk, stored).await.map_err(NoResponse::later);
         }
