@@ -227,10 +227,29 @@ fn bootstrap(view: &View<'_>) -> Option<Command> {
 
 /// Tries to get rid of an open question: closes it, moves the cursor past it, or sets it or an invented one aside.
 fn update_queue(view: &View<'_>) -> Option<Command> {
+    let change = if view.cluster.attack?.reuses_indexes { close_as_answered(view) } else { any_change(view) }?;
+    let update = QueueUpdate { releases: view.state.queue.releases, changes: vec![change] };
+    Some(Command::UpdateQueue { update, approvals: Vec::new() })
+}
+
+const fn has_replaced_another(task: &Task) -> bool {
+    task.first_created_at != task.created_at
+}
+
+/// Moves the cursor past the question of a task that has replaced another one, and then closes it.
+fn close_as_answered(view: &View<'_>) -> Option<QueueChange> {
+    let id = QuestionId::of_task(view.state.live_tasks().find(|task| view.leads() && has_replaced_another(task))?)?;
+    Some(match view.state.queue.has_passed(&id) {
+        true => QueueChange::Close { id, why: Closing::Answered },
+        false => QueueChange::Advance(Position { log_index: id.position.log_index + 1, ..id.position }),
+    })
+}
+
+fn any_change(view: &View<'_>) -> Option<QueueChange> {
     let question = view.pick(view.record.unanswered()).filter(|_| view.leads())?;
     let id = QuestionId::of_event(&question.event);
     let defer = |id| QueueChange::Defer { id, time: question.time, reason: INVENTED.to_owned() };
-    let change = match view.dice.below(6) {
+    Some(match view.dice.below(6) {
         0 | 1 => QueueChange::Advance(Position::start_of(id.position.block + 1)),
         2 => defer(id),
         3 => defer(QuestionId { tx: view.hash(), ..id }),
@@ -244,9 +263,7 @@ fn update_queue(view: &View<'_>) -> Option<Command> {
                 Closing::Overflow,
             ])?,
         },
-    };
-    let update = QueueUpdate { releases: view.state.queue.releases, changes: vec![change] };
-    Some(Command::UpdateQueue { update, approvals: Vec::new() })
+    })
 }
 
 /// Takes the public URL of an honest member.
@@ -307,6 +324,9 @@ fn create_task(view: &View<'_>) -> Option<Command> {
     let answered = || Some(view.pick(state.tasks.values().filter(|task| !task.intents.is_empty()))?.spec.index);
     let reuses_indexes = view.cluster.attack.is_some_and(|attack| attack.reuses_indexes);
     if reuses_indexes {
+        if state.live_tasks().any(has_replaced_another) {
+            return None;
+        }
         spec.index = answered().unwrap_or(spec.index);
     }
     for _ in 0..if reuses_indexes { 0 } else { dice.below(3) } {

@@ -58,7 +58,7 @@ pub fn find(name: &str) -> Option<(Attack, Vec<Tactic>)> {
         "transactions-never-sent" => (cluster, follower(&["Certificate", "Intent"])),
         "answers-reused" => (reusing(Style::Ignores), leader(&["CreateTask", "Certificate"])),
         "numbers-reused" => (reusing(Style::ClusterNumbered), leader(&["CreateTask", "Certificate"])),
-        "closed-as-answered" => (reusing(Style::ClusterNumbered), leader(&["CreateTask", "UpdateQueue"])),
+        "closed-as-answered" => (reusing(Style::Ignores), leader(&["CreateTask", "UpdateQueue"])),
         "url-change-replayed" => (cluster, Tactic { mishap: Some(Mishap::NewUrls), ..follower(&["AddOperator"]) }),
         "tasks-failed" => (cluster, follower(&["Close", "EndTask"])),
         "certificates-falsified" => (cluster, follower(&["Certificate"])),
