@@ -11,7 +11,7 @@ use eigenshift_env::Env;
 use eigenshift_testing::cluster::{Cluster, Plan, keep_leader};
 use eigenshift_types::{Join, NodeKey, Outcome};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 
 /// Connections of one kind that strangers open to a listener. No listener keeps more than 512.
@@ -55,12 +55,20 @@ async fn trickle(mut stream: TcpStream, request: String) {
     }
 }
 
+/// Connects from another address than the members'. From theirs, a member's TLS handshake would have to outrun the strangers' reconnects,
+/// which depends on the machine's speed.
+async fn connect_from_elsewhere(authority: &str) -> TcpStream {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 2], 0).into()).unwrap();
+    socket.connect(authority.parse().unwrap()).await.unwrap()
+}
+
 /// Holds a connection. A second after the node has closed it, connects again.
 async fn hold(authority: String, mut stream: TcpStream) {
     loop {
         let _ = stream.read(&mut [0]).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
-        stream = TcpStream::connect(&authority).await.unwrap();
+        stream = connect_from_elsewhere(&authority).await;
     }
 }
 
@@ -110,7 +118,7 @@ async fn begin(attack: Attack, cluster: &Cluster, strangers: &mut JoinSet<()>) {
             }
             Attack::Silence => {
                 for _ in 0..EACH {
-                    let stream = TcpStream::connect(authority(&raft_url)).await.unwrap();
+                    let stream = connect_from_elsewhere(&authority(&raft_url)).await;
                     strangers.spawn(hold(authority(&raft_url), stream));
                 }
             }
