@@ -139,8 +139,9 @@ impl Clocks {
         }
     }
 
-    /// Asks other voters for their clocks, unless this node has done so lately. Takes up to a second.
-    pub async fn compare(&self, clock: &dyn Clock, group: &Group, others: Vec<NodeId>) {
+    /// Asks other voters for their clocks, unless this node has done so lately. Takes up to a second, or two if
+    /// a clock differs from this node's: then it also asks those that are marked as `down`, because the leader sets these marks.
+    pub async fn compare(&self, clock: &dyn Clock, group: &Group, others: Vec<NodeId>, down: Vec<NodeId>) {
         let _asking = self.asking.lock().await;
         let (now, own) = (clock.monotonic(), own(clock));
         {
@@ -154,13 +155,16 @@ impl Clocks {
             }
             seen.asked = Some((now, own));
         }
-        let asking = others.into_iter().map(async |voter| {
+        let ask = async |voter: NodeId| {
             let start = clock.monotonic();
             let answer = group.ask(voter, requests::TIME, bytes::Bytes::new(), ANSWER).await?;
             let time: Option<i64> = serde_json::from_slice(&answer).ok();
             Ok(time.map(|time| time.saturating_sub(millis((start + clock.monotonic()) / 2))))
-        });
-        let answers = join_all(asking).await;
+        };
+        let mut answers = join_all(others.into_iter().map(ask)).await;
+        if answers.iter().flatten().flatten().any(|time: &i64| time.abs_diff(own) >= TOLERANCE) {
+            answers.extend(join_all(down.into_iter().map(ask)).await);
+        }
         let is_silent = answers.iter().any(|answer| !matches!(answer, Ok(_) | Err(AskError::Refused { .. })));
         let clocks: Vec<i64> = [own].into_iter().chain(answers.into_iter().flatten().flatten()).collect();
         let mut seen = self.seen.lock();

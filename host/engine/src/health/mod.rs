@@ -154,7 +154,7 @@ impl Health {
     /// Finds out whether this node's clock is wrong.
     pub async fn compare_clocks(&self) {
         let desk = &self.desk;
-        let others = desk.ledger.read(|state| {
+        let (up, down) = desk.ledger.read(|state| {
             let is_up = |voter: &&NodeId| state.members.get(voter).is_some_and(|member| !member.down);
             // Members of a new cluster get their votes only after they have joined. Until then, one wrong clock would have the majority.
             let lacks_voters = state
@@ -167,9 +167,9 @@ impl Health {
             let others = state.members.keys().filter(is_asked);
             // If all are marked as down and this node leads, some of them answer. Its own clock must not count alone then.
             let any_up = others.clone().any(|voter| is_up(&voter));
-            others.filter(|voter| !any_up || is_up(voter)).copied().collect()
+            others.partition::<Vec<NodeId>, _>(|voter| !any_up || is_up(voter))
         });
-        self.clocks.compare(desk.env.clock.as_ref(), &desk.group, others).await;
+        self.clocks.compare(desk.env.clock.as_ref(), &desk.group, up, down).await;
     }
 
     /// What keeps this node from its duty. Asks all members, so it takes up to a second.
