@@ -1,6 +1,7 @@
 //! How the node reaches an AVS's endpoints, signer and web services: URLs, headers and proxies.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::path::PathBuf;
 
 use eigenshift_chain::{Error, EthereumChain, EthereumOptions, RpcUrl};
@@ -14,11 +15,19 @@ use super::AvsConfig;
 
 const MAX_HEADER_BYTES: u64 = 8 * 1024;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Endpoint {
     pub url: RpcUrl,
     /// The file with the value of each header.
     pub header_files: BTreeMap<String, PathBuf>,
+}
+
+/// Leaves the paths out, because `doctor --report` prints this: somebody may have written a token in place of its file.
+impl fmt::Debug for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}", self.url)?;
+        self.header_files.keys().try_for_each(|name| write!(f, " with {name:?}"))
+    }
 }
 
 impl TryFrom<Value> for Endpoint {
@@ -187,6 +196,14 @@ mod tests {
         assert_eq!(first, plain("https://a.example").with_header("authorization", value.as_bytes()).unwrap());
         assert_eq!(options.fallbacks, [plain("https://b.example")]);
         assert!(avs.secret_files().contains(&path.as_path()));
+    }
+
+    #[test]
+    fn a_token_in_place_of_its_file_is_never_shown() {
+        let avs =
+            avs(&format!("rpc = {{ url = \"https://a.example\", header-files = {{ X-Key = {SECRET:?} }} }}")).unwrap();
+        let shown = format!("{avs:#?} {}", avs.connection(&avs.rpc, None).unwrap_err());
+        assert!(shown.contains("X-Key") && !shown.contains("s3cr"), "{shown}");
     }
 
     #[test]

@@ -88,10 +88,7 @@ const UNDERSTOOD: &[(&str, &str)] = &[
     ),
     ("registry = 0x5FbDB2315678afecb367f032d93F642f64180aa3", "registry: 0x5fbdb2315678afecb367f032d93f642f64180aa3"),
     ("registry = \"5FbDB2315678afecb367f032d93F642f64180aa3\"", "registry: 0x5fbdb2315678afecb367f032d93f642f64180aa3"),
-    (
-        "rpc = \"http://a.example/key, http://b.example/key\"",
-        "RpcUrl(http://a.example), header_files: {} }, Endpoint { url: RpcUrl(http://b.example)",
-    ),
+    ("rpc = \"http://a.example/key, http://b.example/key\"", "[RpcUrl(http://a.example), RpcUrl(http://b.example)]"),
     ("log = \"WARNING\"", "log: Some(\"WARNING\")"),
     ("log = \"warning\"", "log: Some(\"warning\")"),
     ("log = \"warn,eigenshift_engine=debug\"", "log: Some("),
