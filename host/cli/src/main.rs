@@ -162,9 +162,6 @@ fn main() -> ExitCode {
 }
 
 async fn command() -> ExitCode {
-    // Chooses the cryptography for all TLS in this process. The call fails only if the choice is made already.
-    #[allow(deprecated, reason = "ring has no post-quantum key exchange, but it is the only provider in this build")]
-    let _ = rustls::crypto::ring::default_provider().install_default();
     let cli = Cli::parse();
     let is_node = matches!(cli.command, Command::Run(_));
     let done = match cli.command {
