@@ -15,7 +15,7 @@ mod transport;
 mod url;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use alloy::eips::{BlockId, BlockNumberOrTag};
@@ -50,7 +50,7 @@ use crate::{
 use eigenshift_types::EventLog;
 
 /// Code that returns `block.number`: NUMBER, PUSH 0, MSTORE, PUSH 32, PUSH 0, RETURN.
-const BLOCK_NUMBER: [u8; 9] = [0x43, 0x60, 0, 0x52, 0x60, 32, 0x60, 0, 0xf3];
+pub(crate) const BLOCK_NUMBER: [u8; 9] = [0x43, 0x60, 0, 0x52, 0x60, 32, 0x60, 0, 0xf3];
 
 /// Pauses after which a refused call at a known block is repeated.
 const AFTER_REFUSAL: [Duration; 2] = [Duration::from_millis(200), Duration::from_millis(800)];
@@ -122,6 +122,8 @@ struct Connection {
     clock: Arc<dyn Clock>,
     /// Monotonic time of the last answer to a request for the newest block, in milliseconds.
     answered_at: AtomicU64,
+    /// Whether an endpoint has ever returned the block `finalized`.
+    has_finality: AtomicBool,
 }
 
 impl EthereumChain {
@@ -140,8 +142,18 @@ impl EthereumChain {
         let (headers, offers, clock) = (Headers::default(), Mutex::default(), Arc::clone(&env.clock));
         let answered_at = AtomicU64::new(millis(clock.monotonic()));
         let spans = Spans::new(options.max_log_range);
-        let connection =
-            Arc::new(Connection { transport, chain_id, options, heads, headers, offers, spans, clock, answered_at });
+        let connection = Arc::new(Connection {
+            transport,
+            chain_id,
+            options,
+            heads,
+            headers,
+            offers,
+            spans,
+            clock,
+            answered_at,
+            has_finality: AtomicBool::new(false),
+        });
         env.spawn(poll::run(Arc::downgrade(&connection), poller, sender, Arc::clone(&env.clock), interval));
         Ok(Self { connection, provider })
     }
@@ -280,7 +292,19 @@ impl Chain for EthereumChain {
     }
 
     async fn finalized(&self) -> Result<Header, Error> {
-        header_at(&self.provider, BlockId::finalized()).await?.ok_or(Error::NotFinalized)
+        let has_finality = &self.connection.has_finality;
+        match header_at(&self.provider, BlockId::finalized()).await {
+            Ok(Some(header)) => {
+                has_finality.store(true, Ordering::Relaxed);
+                Ok(header)
+            }
+            // Callers would fall back to a fixed depth, which can be far less than finality.
+            Ok(None) | Err(Error::Refused { .. }) if has_finality.load(Ordering::Relaxed) => {
+                Err(Error::Unavailable("the endpoint has stopped returning the block `finalized`".to_owned()))
+            }
+            Ok(None) => Err(Error::NotFinalized),
+            Err(error) => Err(error),
+        }
     }
 
     async fn header_by_number(&self, number: u64) -> Result<Option<Header>, Error> {

@@ -11,10 +11,8 @@ use serde_json::json;
 
 use super::operator_set as abi;
 use crate::chain::READER;
+use crate::ethereum::BLOCK_NUMBER;
 use crate::{Chain, Error, EthereumChain, TransactionRequest};
-
-/// Code that returns `block.number`: NUMBER, PUSH 0, MSTORE, PUSH 32, PUSH 0, RETURN.
-const BLOCK_NUMBER: &str = "0x4360005260206000f3";
 
 /// What keeps an operator from its next step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +61,7 @@ impl Allocations<'_> {
     /// Whether contracts see this block number when `eth_call` asks for it.
     async fn overrides_number(&self, number: u64) -> Result<bool, Error> {
         let number = U256::from(number);
-        let state = BTreeMap::from([(READER, json!({ "code": BLOCK_NUMBER }))]);
+        let state = BTreeMap::from([(READER, json!({ "code": Bytes::from(BLOCK_NUMBER) }))]);
         let params = json!([{ "to": READER }, "latest", state, { "number": number }]);
         let reply = match self.source.raw_request("eth_call", params).await {
             Err(Error::Refused { .. }) => return Ok(false),

@@ -53,6 +53,18 @@ pub async fn chain(
     EthereumChain::connect(&at(&format!("http://{address}")), options, &Env::real()).await.unwrap()
 }
 
+pub fn transaction() -> SignedTransaction {
+    SignedTransaction {
+        hash: keccak256([2]),
+        raw: Bytes::from_static(&[2]),
+        nonce: 0,
+        from: Address::ZERO,
+        calldata_hash: B256::ZERO,
+        value: U256::ZERO,
+        max_fee: U256::ZERO,
+    }
+}
+
 pub fn idle() -> EthereumOptions {
     EthereumOptions {
         poll_interval: Duration::from_secs(3600),
@@ -311,16 +323,7 @@ async fn answers_that_do_not_fit_the_request_are_refused() {
     malformed(chain.logs(&LogFilter { address: Address::ZERO, ..filter.clone() }).await.unwrap_err());
     malformed(chain.logs(&LogFilter { topics0: vec![B256::ZERO], ..filter.clone() }).await.unwrap_err());
     malformed(chain.logs(&LogFilter { from: 51, ..filter }).await.unwrap_err());
-    let transaction = SignedTransaction {
-        hash: keccak256([2]),
-        raw: Bytes::from_static(&[2]),
-        nonce: 0,
-        from: Address::ZERO,
-        calldata_hash: B256::ZERO,
-        value: U256::ZERO,
-        max_fee: U256::ZERO,
-    };
-    malformed(chain.send(&transaction).await.unwrap_err());
+    malformed(chain.send(&transaction()).await.unwrap_err());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -635,4 +638,20 @@ async fn an_endpoint_that_leads_to_another_chain_is_not_used_any_more() {
     })
     .await;
     assert!(chain.endpoints()[0].trouble().unwrap().contains("another chain"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_missing_finalized_block_is_an_outage_once_the_endpoint_has_had_one() {
+    for missing in [|| Reply::Result(Value::Null), || Reply::Error(json!({"code": -32000, "message": "m"}))] {
+        let has_it = Arc::new(AtomicBool::new(false));
+        let flag = Arc::clone(&has_it);
+        let script =
+            move |_: &str, params: &Value| (params[0] == "finalized" && !flag.load(Ordering::SeqCst)).then(missing);
+        let chain = chain(idle(), script).await;
+        assert!(matches!(chain.finalized().await, Err(Error::NotFinalized | Error::Refused { .. })));
+        has_it.store(true, Ordering::SeqCst);
+        chain.finalized().await.unwrap();
+        has_it.store(false, Ordering::SeqCst);
+        assert!(matches!(chain.finalized().await, Err(Error::Unavailable(_))));
+    }
 }

@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
-use eigenshift_chain::{Chain, Error, EthereumChain, EthereumOptions, RpcUrl, SignedTransaction};
+use alloy_primitives::{Address, B256, Bytes, keccak256};
+use eigenshift_chain::{Chain, Error, EthereumChain, EthereumOptions, RpcUrl};
 use eigenshift_env::{Clock, Env};
 use eigenshift_testing::chain::endpoint::{Reply, serve};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use crate::endpoint::{at, chain, healthy, idle, until};
+use crate::endpoint::{at, chain, healthy, idle, transaction, until};
 use crate::world::within;
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -36,18 +36,6 @@ async fn recorded(script: impl Fn(&str) -> Option<Reply> + Send + Sync + 'static
 
 fn count(methods: &Methods, method: &str) -> usize {
     methods.lock().iter().filter(|seen| *seen == method).count()
-}
-
-fn transaction() -> SignedTransaction {
-    SignedTransaction {
-        hash: keccak256([2]),
-        raw: Bytes::from_static(&[2]),
-        nonce: 0,
-        from: Address::ZERO,
-        calldata_hash: B256::ZERO,
-        value: U256::ZERO,
-        max_fee: U256::ZERO,
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,6 +1,6 @@
 //! When EigenLayer lets an operator go on, according to endpoints that treat block overrides differently.
 
-use alloy_primitives::{Address, B256, Bytes, U256};
+use alloy_primitives::{Address, Bytes, U256};
 use alloy_sol_types::{SolCall, SolValue, sol};
 use eigenshift_chain::registry::waits::{Allocations, Wait};
 use eigenshift_chain::{EthereumChain, EthereumOptions, RpcUrl};
@@ -8,6 +8,7 @@ use eigenshift_env::Env;
 use eigenshift_testing::chain::endpoint::{Reply, serve};
 use serde_json::{Value, json};
 
+use crate::endpoint::block;
 use crate::world::PATIENCE;
 
 sol! {
@@ -18,17 +19,6 @@ const HEAD: u64 = 100;
 const MANAGER: Address = Address::repeat_byte(7);
 /// Blocks until a new allocation delay is in force.
 const CONFIGURATION_DELAY: u32 = 50;
-
-fn head() -> Value {
-    let zero = B256::ZERO;
-    json!({
-        "number": U256::from(HEAD), "hash": B256::repeat_byte(1), "parentHash": zero, "sha3Uncles": zero,
-        "miner": Address::ZERO, "stateRoot": zero, "transactionsRoot": zero, "receiptsRoot": zero,
-        "logsBloom": Bytes::from(vec![0; 256]), "difficulty": "0x0", "gasLimit": "0x1c9c380", "gasUsed": "0x0",
-        "timestamp": "0x6553f100", "extraData": "0x", "mixHash": zero, "nonce": "0x0000000000000000",
-        "baseFeePerGas": "0x3b9aca00", "size": "0x200", "uncles": [], "transactions": [],
-    })
-}
 
 /// What a call returns in block `number`. Any other contract than the manager returns that number.
 fn output(call: &Value, number: u64, in_force_from: u64) -> Vec<u8> {
@@ -52,7 +42,7 @@ async fn wait(in_force_from: u64, honours_overrides: bool) -> Wait {
             let number = asked.filter(|_| honours_overrides).map_or(HEAD, |number| number.to::<u64>());
             Reply::Result(json!(Bytes::from(output(&params[0], number, in_force_from))))
         }
-        _ => Reply::Result(head()),
+        _ => Reply::Result(block(HEAD, 1)),
     })
     .await;
     let url: RpcUrl = format!("http://{address}").parse().unwrap();
