@@ -39,7 +39,6 @@ use crate::answers::Answers;
 use crate::bundles::{Bundles, propose};
 use crate::desk::Desk;
 use crate::evidence::EvidenceStore;
-use crate::guard::Guard;
 use crate::health::Health;
 use crate::ledger::{CommandError, Identity};
 use crate::outbox::Funds;
@@ -68,7 +67,6 @@ pub struct AvsHandle {
     bundles: Arc<Bundles>,
     health: Arc<Health>,
     funds: Arc<Funds>,
-    guard: Guard,
     evidence: Arc<EvidenceStore>,
     answers: Arc<Answers>,
     times: Arc<Times>,
@@ -168,10 +166,10 @@ impl AvsHandle {
         self.ballot.withdraw().instrument(self.span.clone()).await
     }
 
-    /// Holds the reason once the disk of the signing guard has failed, as [`Guard::failure`].
+    /// Holds the reason once the disk of the signing guard has failed, as [`Guard::failure`](crate::guard::Guard::failure).
     #[must_use]
     pub fn guard_failure(&self) -> watch::Receiver<Option<String>> {
-        self.guard.failure()
+        self.desk.guard.failure()
     }
 
     /// Evidence that this node has against operators that signed two answers, the oldest first.
@@ -184,7 +182,7 @@ impl AvsHandle {
     /// data directory.
     pub async fn shutdown(&self) {
         self.stop();
-        let guard = self.guard.clone();
+        let guard = self.desk.guard.clone();
         // An error means that the pool has ended, and with it all uses of the guard.
         let _ = self.desk.io_pool.run(move || guard.close()).await;
     }

@@ -190,7 +190,6 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         bundles: bundles.clone(),
         health: health.clone(),
         funds: outbox.funds.clone(),
-        guard: guard.clone(),
         evidence: evidence.clone(),
         answers: answers.clone(),
         times: Arc::default(),
@@ -215,7 +214,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     let responder = Responder {
         desk: desk.clone(),
         account: wallet.address(),
-        keys: Keys { bls: bls.clone(), guard: guard.clone() },
+        keys: Keys { bls: bls.clone(), guard },
         courier,
         bundles: bundles.clone(),
         observing: observing.clone(),
@@ -245,7 +244,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     desk.drive(runner.certifier.clone(), Certifier::run);
     desk.drive(runner, Runner::run);
     desk.drive(observing, Observing::run);
-    desk.drive((desk.clone(), guard.clone()), |(desk, guard)| prune::run(desk, guard));
+    desk.drive(desk.clone(), prune::run);
     desk.drive((outbox, replaced.clone()), |(outbox, replaced)| reorgs::run(outbox, replaced));
     // Leading. These loops remember things between terms, so they are no workers.
     let sources = triggers::Sources {
@@ -283,7 +282,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         let history = file(options.directory.join("versions.json"));
         desk.drive((bundles.clone(), history), |(bundles, history)| activate::run(bundles, history));
         desk.drive(bundles, shadow::run);
-        desk.drive((desk.clone(), guard), |(desk, guard)| disagreements::run(desk, guard));
+        desk.drive(desk.clone(), disagreements::run);
     }
     Ok(handle)
 }

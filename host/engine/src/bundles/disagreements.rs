@@ -7,13 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use eigenshift_env::Pool;
 use eigenshift_ledger::{Command, Phase, State, Task};
 use eigenshift_types::{B256, Outcome, ResponseKey, TaskIndex};
 
 use super::trial::{HISTORY, Record};
 use crate::desk::Desk;
-use crate::guard::{Guard, GuardedTask, SignedResponse};
+use crate::guard::{GuardedTask, SignedResponse};
 
 /// A task that has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,7 +68,7 @@ struct Trial {
 }
 
 /// Compares each task once, until the AVS stops.
-pub(crate) async fn run(desk: Arc<Desk>, guard: Guard) {
+pub(crate) async fn run(desk: Arc<Desk>) {
     let mut changes = desk.ledger.changes();
     // Remember the compared tasks: a task ends more than once if its receipt is disputed.
     let mut compared = BTreeSet::new();
@@ -89,7 +88,7 @@ pub(crate) async fn run(desk: Arc<Desk>, guard: Guard) {
         }
         for task in ended {
             compared.insert(task.task.index);
-            compare(&desk, &guard, &mut trial, &task).await;
+            compare(&desk, &mut trial, &task).await;
         }
         if changes.changed().await.is_err() {
             return;
@@ -98,15 +97,15 @@ pub(crate) async fn run(desk: Arc<Desk>, guard: Guard) {
 }
 
 /// Returns the answers of this operator that differ, or none if it has not answered.
-async fn own_differences(io_pool: &Pool, guard: &Guard, task: &EndedTask) -> Option<Vec<Command>> {
-    let (guard, guarded) = (guard.clone(), task.task);
+async fn own_differences(desk: &Desk, task: &EndedTask) -> Option<Vec<Command>> {
+    let (guard, guarded) = (desk.guard.clone(), task.task);
     // Without the guard's record there is nothing to compare. `respond` reports the guard's error.
-    let signed = io_pool.run(move || guard.signed(guarded)).await.ok()?.ok()?;
+    let signed = desk.io_pool.run(move || guard.signed(guarded)).await.ok()?.ok()?;
     (!signed.is_empty()).then(|| differing(task, &signed))
 }
 
-async fn compare(desk: &Arc<Desk>, guard: &Guard, trial: &mut Trial, task: &EndedTask) {
-    let Some(commands) = own_differences(&desk.io_pool, guard, task).await else { return };
+async fn compare(desk: &Arc<Desk>, trial: &mut Trial, task: &EndedTask) {
+    let Some(commands) = own_differences(desk, task).await else { return };
     trial.now.add(!commands.is_empty());
     if commands.is_empty() {
         return;
@@ -114,7 +113,7 @@ async fn compare(desk: &Arc<Desk>, guard: &Guard, trial: &mut Trial, task: &Ende
     trial.kept.extend(commands);
     let before = match trial.before {
         Some(before) => before,
-        None => *trial.before.insert(history(desk, guard).await),
+        None => *trial.before.insert(history(desk).await),
     };
     if !trial.now.is_worse_than(before) {
         desk.counters.count("disagreement", "chance");
@@ -132,14 +131,14 @@ async fn compare(desk: &Arc<Desk>, guard: &Guard, trial: &mut Trial, task: &Ende
 }
 
 /// How often this operator's answers differed with the bundles before the active one.
-async fn history(desk: &Desk, guard: &Guard) -> Record {
+async fn history(desk: &Desk) -> Record {
     let tasks: Vec<EndedTask> = desk.ledger.read(|state| {
         let ended = state.ended_since(0).filter(|task| task.spec.bundle_digest != state.bundle);
         ended.take(HISTORY).filter_map(EndedTask::of).collect()
     });
     let mut record = Record::default();
     for task in tasks {
-        if let Some(differing) = own_differences(&desk.io_pool, guard, &task).await {
+        if let Some(differing) = own_differences(desk, &task).await {
             record.add(!differing.is_empty());
         }
     }

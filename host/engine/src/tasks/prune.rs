@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use crate::desk::Desk;
-use crate::guard::{Floor, Guard};
+use crate::guard::Floor;
 
-pub(crate) async fn run(desk: Arc<Desk>, guard: Guard) {
+pub(crate) async fn run(desk: Arc<Desk>) {
     let mut done = Floor::default();
     loop {
         desk.env.clock.sleep(desk.timeouts.overdue * 2).await;
         let Some(floor) = desk.ledger.read(Floor::of).filter(|floor| *floor != done) else { continue };
         loop {
-            let guard = guard.clone();
+            let guard = desk.guard.clone();
             match desk.io_pool.run(move || guard.prune(floor)).await {
                 Ok(Ok(0)) => done = floor,
                 Ok(Ok(_)) => continue,
