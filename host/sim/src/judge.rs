@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::{BLOCK, Cluster, Operator, until};
-use crate::questions::{self, IGNORED, INVALID, Request, TRAPS, askManyCall};
+use crate::questions::{self, IGNORED, INVALID, Request, Response, TRAPS, askManyCall};
 use crate::report::fail;
 
 /// The reason that malicious members give for everything.
@@ -287,8 +287,16 @@ impl Judge {
                 self.cluster.chain.heads().borrow().block.number < task.spec.reference_block.number + blocks
             }
         };
+        // No attempt can succeed with another question's certificate, so the voters may end it. The question still needs its answer.
+        let is_of_another = |question: &Question| {
+            let responses = task.certificates.values().filter_map(|known| Response::abi_decode(&known.payload).ok());
+            task.first_created_at != task.created_at
+                && responses.map(|response| response.question).any(|index| index != question.request.index)
+        };
         let is_its_task = |question: &Question| {
-            question.trigger(&self.cluster) == task.trigger && task.spec.request == question.request.abi_encode()
+            question.trigger(&self.cluster) == task.trigger
+                && task.spec.request == question.request.abi_encode()
+                && !is_of_another(question)
         };
         let must_be_answered = is_early || self.cluster.attack.is_some_and(|attack| attack.has_honest_leader);
         // The voters may end an attempt whose operator set is invented.
