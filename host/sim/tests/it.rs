@@ -429,3 +429,13 @@ fn a_healthy_cluster_logs_no_warning() {
     let warnings: Vec<&str> = log.lines().filter(|line| line.contains(" WARN ") || line.contains(" ERROR ")).collect();
     assert!(passed && log.contains(" INFO ") && warnings.is_empty(), "{warnings:#?}");
 }
+
+/// In seed 85 the leader creates a signed task again with another flag. In 879 it marks the voters with right clocks as down.
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_neither_a_task_created_again_nor_false_clocks_lose_a_question() {
+    for (seed, nodes) in [("85", "4"), ("879", "7")] {
+        let (passed, last) = run(&["--adversary", "--seed", seed, "--nodes", nodes]);
+        assert!(passed, "seed {seed}: {last:?}");
+    }
+}
