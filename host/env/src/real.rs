@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use rand::TryRngCore;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpStream, ToSocketAddrs};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
@@ -334,6 +334,11 @@ fn configured(stream: TcpStream) -> io::Result<Box<dyn Stream>> {
     Ok(Box::new(stream))
 }
 
+async fn connect_any(target: impl ToSocketAddrs) -> io::Result<Box<dyn Stream>> {
+    let addresses: Vec<SocketAddr> = tokio::net::lookup_host(target).await?.collect();
+    dial::race(&SystemClock::default(), addresses, |address| Tcp.dial(address)).await
+}
+
 impl Listener for BoundListener {
     fn local_addr(&self) -> SocketAddr {
         self.address
@@ -350,12 +355,7 @@ impl Listener for BoundListener {
 
 impl Net for Tcp {
     fn connect(&self, authority: &str) -> BoxFuture<'static, io::Result<Box<dyn Stream>>> {
-        let authority = authority.to_owned();
-        async move {
-            let addresses = tokio::net::lookup_host(authority).await?.collect();
-            dial::race(&SystemClock::default(), addresses, |address| Self.dial(address)).await
-        }
-        .boxed()
+        connect_any(authority.to_owned()).boxed()
     }
 
     fn resolve(&self, host: &str, port: u16) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>> {
@@ -390,7 +390,46 @@ impl Net for Tcp {
 
 #[cfg(test)]
 mod tests {
+    use tokio::net::TcpSocket;
+    use tokio::time::timeout;
+
     use super::*;
+
+    /// Refuses connections until it listens.
+    fn bound_socket() -> (TcpSocket, SocketAddr) {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+        let address = socket.local_addr().unwrap();
+        (socket, address)
+    }
+
+    #[tokio::test]
+    async fn a_host_is_reached_although_its_first_address_drops_packets() {
+        // Linux drops each SYN while a listener's accept queue is full.
+        let (socket, silent) = bound_socket();
+        let _full = socket.listen(0).unwrap();
+        let mut queued = vec![TcpStream::connect(silent).await.unwrap()];
+        while let Ok(stream) = timeout(Duration::from_millis(100), TcpStream::connect(silent)).await {
+            queued.push(stream.unwrap());
+        }
+        let (socket, healthy) = bound_socket();
+        let listener = socket.listen(1).unwrap();
+        let addresses = [silent, healthy];
+        let connecting = async {
+            let _stream = connect_any(addresses.as_slice()).await.unwrap();
+            listener.accept().await.unwrap();
+        };
+        // The kernel alone gives up on an address after two minutes.
+        timeout(Duration::from_secs(30), connecting).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_failed_connection_names_the_address_that_was_tried() {
+        let (_socket, address) = bound_socket();
+        let error = Tcp.connect(&address.to_string()).await.err().unwrap();
+        assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
+        assert!(error.to_string().starts_with(&format!("{address}: ")), "{error}");
+    }
 
     #[test]
     fn background_threads_pause_at_the_start_of_each_period() {

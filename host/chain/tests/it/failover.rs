@@ -119,6 +119,30 @@ async fn a_slow_endpoint_keeps_its_whole_timeout_beside_a_spare() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_private_endpoint_whose_reads_fail_still_gets_the_transactions() {
+    let accepts = |method: &str| (method == "eth_sendRawTransaction").then(|| Reply::Result(json!(keccak256([2]))));
+    let (public, methods) = recorded(accepts).await;
+    let (private, _) = recorded(move |method| match method {
+        "eth_getBlockByNumber" => Some(Reply::Status(502, String::new())),
+        _ => accepts(method),
+    })
+    .await;
+    let (chain, _clock) = hurried(&private, public).await;
+    assert!(chain.endpoints()[0].out.is_some());
+    chain.send(&transaction()).await.unwrap();
+    assert_eq!(count(&methods, "eth_sendRawTransaction"), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_misconfigured_spare_does_not_make_an_outage_look_permanent() {
+    let (first, _) = recorded(|_| Some(Reply::Status(502, String::new()))).await;
+    let (spare, _) = recorded(|_| Some(Reply::Status(401, String::new()))).await;
+    let options = EthereumOptions { fallbacks: vec![spare], ..idle() };
+    let error = EthereumChain::connect(&first, options, &Env::real()).await.map(drop).unwrap_err();
+    assert!(error.is_transient() && error.to_string().contains("502"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_refused_request_does_not_wait_for_a_spare_that_is_known_to_hang() {
     let hangs = Arc::new(AtomicBool::new(false));
     let is_hanging = Arc::clone(&hangs);
