@@ -28,7 +28,7 @@ use parking_lot::Mutex;
 use crate::audit::Trail;
 use crate::config::{self, AvsConfig, NodeConfig, has_run};
 use crate::operator::{Operator, sorted};
-use crate::shutdown::{RETIRE_TIMEOUT, Shutdown};
+use crate::shutdown::Shutdown;
 use crate::{CliError, keys, provided, systemd};
 
 #[derive(Args, Debug)]
@@ -453,18 +453,7 @@ pub async fn run(args: RunArgs) -> Result<(), CliError> {
             return Err(CliError::Message(why));
         }
     };
-    shutdown.begin();
-    if ended.is_none() {
-        tracing::info!("handing leadership over and ending this node's tasks; a second signal stops the node at once");
-        tokio::select! {
-            retired = shared.env.timeout(RETIRE_TIMEOUT, node.retire()) => if retired.is_none() {
-                tracing::info!("no time is left for that: the other members take over when they miss this node");
-            },
-            () = termination() => {}
-        }
-    }
-    tracing::info!("stopping");
-    node.shutdown().await;
+    shutdown.stop(&shared.env, node, ended.is_none(), termination()).await;
     ended.map_or(Ok(()), Err)
 }
 

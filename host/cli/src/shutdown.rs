@@ -5,15 +5,33 @@
 use std::io;
 use std::time::Duration;
 
+use eigenshift_env::Env;
 use eigenshift_env::real::termination;
+use eigenshift_node::Node;
 use tokio::sync::{oneshot, watch};
 
 /// The time for leadership transfers and open tasks. The rest is for closing the databases.
-pub(crate) const RETIRE_TIMEOUT: Duration = Duration::from_secs(7);
+const RETIRE_TIMEOUT: Duration = Duration::from_secs(7);
 /// The time after which the process exits, whatever it is doing. Like a crash, this loses nothing that was acknowledged.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(9_500);
 /// The time for the log line that says so.
 const LAST_LINE_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// The two steps in which a node stops. Either may hang: the first on peers, the second on the disk.
+pub(crate) trait Stoppable {
+    async fn hand_over(&self);
+    async fn close(self);
+}
+
+impl Stoppable for Node {
+    async fn hand_over(&self) {
+        self.retire().await;
+    }
+
+    async fn close(self) {
+        self.shutdown().await;
+    }
+}
 
 pub(crate) struct Shutdown {
     has_begun: watch::Sender<bool>,
@@ -68,6 +86,30 @@ impl Shutdown {
         self.has_begun.send_replace(true);
     }
 
+    /// Stops `node` under the deadline. With `hands_over`, it first passes its duties on, unless `second_signal` comes.
+    pub(crate) async fn stop(
+        &self,
+        env: &Env,
+        node: impl Stoppable,
+        hands_over: bool,
+        second_signal: impl Future<Output = ()>,
+    ) {
+        self.begin();
+        if hands_over {
+            tracing::info!(
+                "handing leadership over and ending this node's tasks; a second signal stops the node at once"
+            );
+            tokio::select! {
+                retired = env.timeout(RETIRE_TIMEOUT, node.hand_over()) => if retired.is_none() {
+                    tracing::info!("no time is left for that: the other members take over when they miss this node");
+                },
+                () = second_signal => {}
+            }
+        }
+        tracing::info!("stopping");
+        node.close().await;
+    }
+
     /// Returns when the countdown runs.
     pub(crate) async fn begun(&self) {
         let mut has_begun = self.has_begun.subscribe();
@@ -84,9 +126,64 @@ fn exit_now() {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::mpsc;
+    use std::future::{pending, ready};
+    use std::sync::{Arc, mpsc};
+
+    use eigenshift_env::Clock;
+    use futures::FutureExt;
+    use futures::future::BoxFuture;
+    use parking_lot::Mutex;
 
     use super::*;
+
+    /// A clock that jumps to the end of each sleep.
+    #[derive(Default)]
+    struct JumpingClock(Mutex<Duration>);
+
+    impl Clock for JumpingClock {
+        fn unix_ms(&self) -> u64 {
+            0
+        }
+
+        fn monotonic(&self) -> Duration {
+            *self.0.lock()
+        }
+
+        fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
+            *self.0.lock() += duration;
+            ready(()).boxed()
+        }
+    }
+
+    /// A node whose peers and disk never reply. It reports when it begins to close its files.
+    struct StuckNode(mpsc::Sender<()>);
+
+    impl Stoppable for StuckNode {
+        async fn hand_over(&self) {
+            pending::<()>().await;
+        }
+
+        async fn close(self) {
+            self.0.send(()).unwrap();
+            pending::<()>().await;
+        }
+    }
+
+    #[tokio::test]
+    async fn a_node_that_is_cut_off_closes_its_files_before_the_deadline_which_also_covers_that() {
+        let clock = Arc::new(JumpingClock::default());
+        let mut env = Env::real();
+        env.clock = clock.clone();
+        let (expire, expired) = mpsc::channel();
+        let shutdown =
+            Shutdown::start(pending::<()>(), Duration::ZERO, move || expire.send(()).unwrap()).await.unwrap();
+        let (close, closing) = mpsc::channel();
+        assert!(shutdown.stop(&env, StuckNode(close), true, pending::<()>()).now_or_never().is_none());
+        assert!(closing.try_recv().is_ok(), "the node waits for its peers without a limit");
+        let waited = clock.monotonic();
+        assert!(!waited.is_zero() && waited < SHUTDOWN_TIMEOUT, "{waited:?}");
+        expired.recv_timeout(Duration::from_secs(180)).unwrap();
+    }
 
     #[tokio::test]
     async fn the_deadline_expires_while_the_runtime_is_blocked() {
