@@ -1,6 +1,7 @@
 //! What a node does about its own transactions that wait with too low a fee, and that no task follows any more.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -11,19 +12,21 @@ use eigenshift_types::{Address, B256, Bytes, EventLog, Outcome, U256};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-/// A chain on which gas gets ever more expensive. The first transaction stays pending, and so does its first replacement until it is
-/// sent again.
+/// A chain on which gas gets ever more expensive. The first transaction that could be mined stays pending, and so does its first
+/// replacement until it is sent again.
 struct Congested {
     chain: Arc<dyn Chain>,
     pending: Mutex<Vec<SignedTransaction>>,
+    /// Whether another program's transaction has the next nonce. The endpoint drops it when the node sends its first one.
+    has_foreign: AtomicBool,
 }
 
 impl Congested {
-    fn stays_pending(&self, transaction: &SignedTransaction) -> bool {
+    fn stays_pending(&self, transaction: &SignedTransaction, is_next: bool) -> bool {
         let mut pending = self.pending.lock();
         let is_new = match pending.as_slice() {
             [first, ..] if first.hash == transaction.hash => return true,
-            [] => true,
+            [] => is_next,
             [first] => first.nonce == transaction.nonce,
             _ => false,
         };
@@ -37,11 +40,13 @@ impl Congested {
 #[async_trait]
 impl Chain for Congested {
     async fn send(&self, transaction: &SignedTransaction) -> Result<(), Error> {
-        if self.stays_pending(transaction) { Ok(()) } else { self.chain.send(transaction).await }
+        self.has_foreign.store(false, Ordering::SeqCst);
+        let is_next = self.chain.transaction_count(transaction.from).await? == transaction.nonce;
+        if self.stays_pending(transaction, is_next) { Ok(()) } else { self.chain.send(transaction).await }
     }
 
     async fn pending_count(&self, account: Address) -> Result<u64, Error> {
-        let count = self.chain.pending_count(account).await?;
+        let count = self.chain.pending_count(account).await? + u64::from(self.has_foreign.load(Ordering::SeqCst));
         Ok(self.pending.lock().first().map_or(count, |first| count.max(first.nonce + 1)))
     }
 
@@ -104,8 +109,8 @@ impl Chain for Congested {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn neither_an_abandoned_transaction_nor_its_stuck_replacement_holds_up_later_tasks() {
+/// Starts one node that never raises the fee of a task's transaction.
+async fn start(has_foreign: bool) -> (Cluster, Arc<Congested>) {
     let plan = Plan {
         // On this version, the aggregator can end a task without approvals.
         settings: |settings| settings.ledger_version = 3,
@@ -117,11 +122,29 @@ async fn neither_an_abandoned_transaction_nor_its_stuck_replacement_holds_up_lat
         ..Plan::of(1)
     };
     let mut cluster = Cluster::prepare(&plan).await;
-    let congested = Arc::new(Congested { chain: Arc::clone(&cluster.chain), pending: Mutex::default() });
+    let congested = Arc::new(Congested {
+        chain: Arc::clone(&cluster.chain),
+        pending: Mutex::default(),
+        has_foreign: AtomicBool::new(has_foreign),
+    });
     cluster.operators[0].chain = Some(Arc::clone(&congested) as _);
     cluster.run(0, cluster.native(0)).await;
     cluster.wait_voters(1).await;
+    (cluster, congested)
+}
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stuck_empty_transaction_is_replaced_although_no_task_had_its_nonce() {
+    let (cluster, congested) = start(true).await;
+    let task = cluster.request("behind a gap", []).await;
+    assert!(matches!(cluster.ended(task).await.1, Outcome::Finalized { .. }));
+    assert_eq!(congested.pending.lock().len(), 2, "the empty transaction and its first replacement were stuck");
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn neither_an_abandoned_transaction_nor_its_stuck_replacement_holds_up_later_tasks() {
+    let (cluster, congested) = start(false).await;
     let task = cluster.request("abandoned", []).await;
     until("a pending transaction", || !congested.pending.lock().is_empty()).await;
     let outcome = Outcome::Failed { reason: "nobody follows its transaction".to_owned() };
