@@ -197,6 +197,24 @@ async fn an_operator_registers_step_by_step_and_learns_what_is_missing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_step_that_stays_missing_after_its_transaction_is_paid_only_once() {
+    let (node, chain, _, operator) = start_chain(&Env::real()).await;
+    // This code returns 32 zero bytes to every call. So it accepts each registration, and knows no operator.
+    let registry = Address::repeat_byte(7);
+    chain.raw_request("anvil_setCode", json!([registry, "0x60206000f3"])).await.unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    write(
+        folder.path(),
+        "eigenshift.toml",
+        &config(node.url(), Address::repeat_byte(5), &format!("registry = \"{registry}\""), 8101),
+    );
+    write_keys(folder.path());
+    let stopped = operator_command(folder.path(), &["register"]);
+    assert!(stopped.code == Some(1) && stopped.err.contains("it is not sent again"), "{stopped:?}");
+    assert_eq!(chain.transaction_count(operator.address()).await.unwrap(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_commands_of_the_page_about_registering_work_in_their_order() {
     let place = Place::new().await;
     place.deposit(100).await;
