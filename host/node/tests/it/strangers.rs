@@ -14,11 +14,22 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 
-/// Connections of one kind that strangers open to a listener. No listener keeps more than 512.
-const EACH: usize = 550;
+/// Trickling connections of one kind to each HTTP listener, which keeps 512.
+const TRICKLING: usize = 550;
 
-/// Strangers that ask each node to join.
-const JOINING: usize = 4;
+/// The part of an attack that costs a node CPU time for as long as it lasts.
+#[derive(Clone, Copy)]
+struct Load {
+    /// Silent connections to each Raft listener. It keeps 128, so the others reconnect every second.
+    silent: usize,
+    /// Strangers that ask each node to join.
+    joining: usize,
+}
+
+/// Keeps every listener full, and leaves a slow machine time for the nodes' own work.
+const LIGHT: Load = Load { silent: 140, joining: 1 };
+
+const HEAVY: Load = Load { silent: 550, joining: 4 };
 
 /// Tasks whose median time counts.
 const TASKS: usize = 15;
@@ -99,7 +110,7 @@ async fn ask_to_join(env: Env, chain: Arc<dyn Chain>, raft_url: String, http_url
 }
 
 /// Attacks all nodes until `strangers` are shut down. Returns when the connections are open.
-async fn begin(attack: Attack, cluster: &Cluster, strangers: &mut JoinSet<()>) {
+async fn begin(attack: Attack, load: Load, cluster: &Cluster, strangers: &mut JoinSet<()>) {
     for number in cluster.live() {
         let (raft_url, http_url) = (cluster.node(number).raft_url().to_owned(), cluster.http_url(number));
         let authority = |url: &str| url.split_once("://").unwrap().1.to_owned();
@@ -110,20 +121,20 @@ async fn begin(attack: Attack, cluster: &Cluster, strangers: &mut JoinSet<()>) {
                     format!("GET {} HTTP/1.1\r\nhost: a\r\n\r\n", cluster.path("status")),
                     format!("POST {} HTTP/1.1\r\nhost: a\r\ncontent-length: 900\r\n\r\n", cluster.path("responses")),
                 ] {
-                    for _ in 0..EACH {
+                    for _ in 0..TRICKLING {
                         let stream = TcpStream::connect(authority(&http_url)).await.unwrap();
                         strangers.spawn(trickle(stream, request.clone()));
                     }
                 }
             }
             Attack::Silence => {
-                for _ in 0..EACH {
+                for _ in 0..load.silent {
                     let stream = connect_from_elsewhere(&authority(&raft_url)).await;
                     strangers.spawn(hold(authority(&raft_url), stream));
                 }
             }
             Attack::Joins => {
-                for _ in 0..JOINING {
+                for _ in 0..load.joining {
                     let (env, chain) = (cluster.env.clone(), Arc::clone(&cluster.chain));
                     let path = cluster.path("join");
                     strangers.spawn(ask_to_join(env, chain, raft_url.clone(), http_url.clone(), path));
@@ -147,19 +158,19 @@ async fn task_time(cluster: &Cluster, when: &str) -> Duration {
 }
 
 /// Starts two of three operators, which are a quorum.
-async fn start() -> Cluster {
+async fn start(timing_factor: u32) -> Cluster {
     let settings = |settings: &mut eigenshift_ledger::Settings| {
         keep_leader(settings);
         settings.quorums.thresholds = vec![60];
     };
-    Cluster::start(Plan { running: 2, settings, ..Plan::of(3) }).await
+    Cluster::start(Plan { running: 2, settings, timing_factor, ..Plan::of(3) }).await
 }
 
 /// Lets the third operator join under all attacks at once. Returns how long its start took.
-async fn join_under_all_attacks(cluster: &mut Cluster) -> Duration {
+async fn join_under_all_attacks(cluster: &mut Cluster, load: Load) -> Duration {
     let mut strangers = JoinSet::new();
     for attack in ATTACKS {
-        begin(attack, cluster, &mut strangers).await;
+        begin(attack, load, cluster, &mut strangers).await;
     }
     let since = Instant::now();
     let logic = cluster.native(2);
@@ -174,28 +185,29 @@ async fn join_under_all_attacks(cluster: &mut Cluster) -> Duration {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long-running: `cargo xtask test long`"]
 async fn long_tasks_are_answered_under_each_attack_and_an_operator_joins_under_all() {
-    let mut cluster = start().await;
+    // A learner is promoted only if it replies to a heartbeat within one interval.
+    let mut cluster = start(4).await;
     for attack in ATTACKS {
         let mut strangers = JoinSet::new();
-        begin(attack, &cluster, &mut strangers).await;
+        begin(attack, LIGHT, &cluster, &mut strangers).await;
         task_time(&cluster, &format!("during {attack:?}")).await;
         strangers.shutdown().await;
     }
-    join_under_all_attacks(&mut cluster).await;
+    join_under_all_attacks(&mut cluster, LIGHT).await;
     cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "compares times: `cargo xtask bench timing`"]
 async fn timing_a_task_takes_at_most_twice_as_long_under_each_attack_and_an_operator_joins_soon_under_all() {
-    let mut cluster = start().await;
+    let mut cluster = start(1).await;
     for attack in ATTACKS {
         // Other programs only make tasks slower. So the quickest round counts.
         let (mut before, mut during) = (Duration::MAX, Duration::MAX);
         for round in 0..ROUNDS {
             before = before.min(task_time(&cluster, &format!("before {attack:?} {round}")).await);
             let mut strangers = JoinSet::new();
-            begin(attack, &cluster, &mut strangers).await;
+            begin(attack, HEAVY, &cluster, &mut strangers).await;
             during = during.min(task_time(&cluster, &format!("during {attack:?} {round}")).await);
             strangers.shutdown().await;
             eprintln!("{attack:?}, round {round}: a task took {before:?} before it, and {during:?} during it");
@@ -205,7 +217,7 @@ async fn timing_a_task_takes_at_most_twice_as_long_under_each_attack_and_an_oper
         }
         assert!(during <= 2 * before, "{attack:?}: a task took {before:?} before it, and {during:?} during it");
     }
-    let took = join_under_all_attacks(&mut cluster).await;
+    let took = join_under_all_attacks(&mut cluster, HEAVY).await;
     eprintln!("all attacks: a join took {took:?}");
     assert!(took <= JOIN, "a join took {took:?}");
     cluster.end().await;

@@ -144,6 +144,8 @@ pub struct Plan {
     /// Whether the test waits for an election, or until a member is marked as down. Both then take about three seconds.
     /// Otherwise they take about ten, so that a stalled machine causes neither.
     pub failover: bool,
+    /// Multiplies the heartbeat interval and the election timeouts, for a test whose own load delays heartbeats.
+    pub timing_factor: u32,
 }
 
 impl Plan {
@@ -162,6 +164,7 @@ impl Plan {
             anvil: None,
             block: BLOCK,
             failover: false,
+            timing_factor: 1,
         }
     }
 }
@@ -189,6 +192,7 @@ pub struct Cluster {
     pub plugins: PluginHost,
     /// See [`Plan::failover`]. Change it only while no node runs.
     pub failover: bool,
+    timing_factor: u32,
 }
 
 /// A plugin host for all nodes of a test. It keeps compiled plugins for the next test: compiling one that comes with the
@@ -202,6 +206,14 @@ pub fn caching_host(env: &Env) -> Host {
     let cache_dir = Some(crate::process::compiled());
     let options = HostOptions { cache_dir, compiler: Compiler::InThisProcess, ..HostOptions::default() };
     Host::new(options, env).unwrap()
+}
+
+/// Prints the nodes' logs with the test's output if `RUST_LOG` is set.
+fn init_logging() {
+    if let Ok(filter) = tracing_subscriber::EnvFilter::try_from_default_env() {
+        // Fails if another test of this process was first.
+        let _ = tracing_subscriber::fmt().with_test_writer().with_env_filter(filter).try_init();
+    }
 }
 
 /// A random address of 127.0.0.0/8, but not 127.0.0.1.
@@ -223,6 +235,7 @@ impl Cluster {
 
     /// Sets up everything, but starts no node.
     pub async fn prepare(plan: &Plan) -> Self {
+        init_logging();
         let env = Env::real();
         let directory = tempfile::tempdir().unwrap();
         let owner = Wallet::random(&env).unwrap();
@@ -295,13 +308,15 @@ impl Cluster {
             timers: plan.timers.clone(),
             plugins: PluginHost::Own(plan.compiler.clone()),
             failover: plan.failover,
+            timing_factor: plan.timing_factor,
         }
     }
 
     pub fn node_options(&self, number: usize, directory: &Path) -> NodeOptions {
         let mut options = NodeOptions { plugins: self.plugins.clone(), ..loopback(directory) };
         let milliseconds = if self.failover { [250, 1_000, 2_000, 3_000] } else { [500, 4_000, 6_000, 10_000] };
-        let [heartbeat, election_min, election_max, down_after] = milliseconds.map(Duration::from_millis);
+        let [heartbeat, election_min, election_max, down_after] =
+            milliseconds.map(|value| Duration::from_millis(value) * self.timing_factor);
         options.timing.heartbeat = heartbeat;
         options.timing.election_min = election_min;
         options.timing.election_max = election_max;
