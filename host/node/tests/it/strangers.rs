@@ -22,7 +22,7 @@ const TRICKLING: usize = 550;
 struct Load {
     /// Silent connections to each Raft listener. It keeps 128, so the others reconnect every second.
     silent: usize,
-    /// Strangers that ask each node to join.
+    /// Unregistered clients that ask each node to join.
     joining: usize,
 }
 
