@@ -55,7 +55,7 @@ impl TriggerId {
 pub struct Member {
     /// The message with which the operator joined.
     pub join: SignedJoin,
-    /// Log index at which the node became a member. It signs only tasks that were created later.
+    /// Log index at which the node became a member. It signs only later tasks, and those for which [`State::is_inherited`] holds.
     pub joined_at: u64,
     /// Whether the leader marked the member as down, because it did not respond.
     pub down: bool,
