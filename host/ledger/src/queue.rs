@@ -287,18 +287,6 @@ impl State {
         }
     }
 
-    /// Whether this cluster is a successor, and the task's question was asked before it was bootstrapped.
-    ///
-    /// Nobody checks the block in the bootstrap node's join, so the question must precede the joins of the other members, too.
-    #[must_use]
-    pub fn is_inherited(&self, task: &Task) -> bool {
-        let is_successor = self.cluster.as_ref().is_some_and(|cluster| cluster.epoch.0 > 0);
-        let joins = || self.members.values().map(|member| &member.join.join);
-        let has_bootstrap_join = || joins().any(|join| join.issuer == NodeId(0));
-        let precedes_all = |id: QuestionId| joins().all(|join| id.position.block <= join.block.number);
-        is_successor && has_bootstrap_join() && QuestionId::of_task(task).is_some_and(precedes_all)
-    }
-
     /// The task of a question that waits, or whose task is unsettled.
     #[must_use]
     pub fn task_of(&self, id: &QuestionId) -> Option<&Task> {

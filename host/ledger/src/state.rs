@@ -55,7 +55,8 @@ impl TriggerId {
 pub struct Member {
     /// The message with which the operator joined.
     pub join: SignedJoin,
-    /// Log index at which the node became a member. It signs only later tasks, and those for which [`State::is_inherited`] holds.
+    /// The node signs only tasks that were created after this log index, because an earlier node of its operator may have signed the
+    /// others. It is the index of its join or, in a successor, the value of [`State::last_departure`] at that time.
     pub joined_at: u64,
     /// Whether the leader marked the member as down, because it did not respond.
     pub down: bool,
@@ -310,6 +311,10 @@ pub struct State {
     /// Empty before version 4.
     #[serde(default, skip_serializing_if = "Queue::is_default")]
     pub queue: Queue,
+    /// Only in a successor: the log index at which a member last left or was replaced, or 0. Its first tasks may need the stake of
+    /// operators that join later, because survivors that signed a question in the predecessor cannot sign it again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_departure: Option<u64>,
 }
 
 /// How far an index may be above `next_index` if the cluster numbers the task.

@@ -233,10 +233,18 @@ async fn lose_majority(cluster: &Arc<Cluster>, judge: &Judge, dice: &Dice, lost:
         return;
     };
     let url = founder.node.lock().as_ref().map(|node| node.http_url().to_owned());
+    // The successor may create tasks that need the stake of an operator that joins later.
+    let is_late = cluster.attack.is_some_and(|attack| attack.is_scripted) || dice.once_in(2);
+    let late = victims.last().map(|victim| victim.number).filter(|_| is_late);
+    late.iter().for_each(|late| isolate(cluster, *late, 0, true));
     cluster.truth.begin_successor();
     cluster.recover(founder, RecoverRequest::default()).await;
     for survivor in survivors.iter().filter(|survivor| survivor.number != founder.number) {
         cluster.recover(survivor, RecoverRequest { join: url.clone(), ..RecoverRequest::default() }).await;
+    }
+    if let Some(late) = late {
+        sleep(Duration::from_secs(40)).await;
+        isolate(cluster, late, 0, false);
     }
     judge.until_all_vote().await;
 }

@@ -28,6 +28,7 @@ impl Operator {
 }
 
 pub struct Sim {
+    pub epoch: Epoch,
     pub machine: Machine,
     pub operators: Vec<Operator>,
     pub set: OperatorSet,
@@ -88,6 +89,7 @@ impl Sim {
         let set = assemble(block(5), &[0], operators.iter().map(record).collect()).unwrap();
         Self {
             machine: Machine::default(),
+            epoch: EPOCH,
             operators,
             set,
             // The founder is node 1. Every other node gets the index of the entry that adds it as its id. So the test's
@@ -109,7 +111,11 @@ impl Sim {
     }
 
     pub fn with(change: impl FnOnce(&mut Settings)) -> Self {
-        let mut sim = Self::empty();
+        Self::of_epoch(EPOCH, change)
+    }
+
+    pub fn of_epoch(epoch: Epoch, change: impl FnOnce(&mut Settings)) -> Self {
+        let mut sim = Self { epoch, ..Self::empty() };
         let mut settings = Settings::new(Address::repeat_byte(9));
         settings.retention = 8;
         // Version 2 has the rules that all versions share. Tests of later rules name their version.
@@ -138,7 +144,7 @@ impl Sim {
         join.signature = sign_hash(&self.operators[0].account, join.join.signing_hash());
         Command::Bootstrap(Box::new(Bootstrap {
             service: service(),
-            epoch: EPOCH,
+            epoch: self.epoch,
             settings,
             join,
             bundle_digest: B256::repeat_byte(0xb0),
@@ -166,7 +172,7 @@ impl Sim {
 
     /// Signatures of all voters.
     pub fn approvals(&self, claim: Claim) -> Vec<(NodeId, NodeSignature)> {
-        let bytes = claim.approval(CLUSTER, EPOCH);
+        let bytes = claim.approval(CLUSTER, self.epoch);
         let voters = self.operators.iter().filter(|operator| self.state().voters.contains(&operator.node));
         voters.map(|operator| (operator.node, operator.key.sign(&bytes))).collect()
     }
@@ -196,7 +202,7 @@ impl Sim {
     pub fn signed(&mut self, operator: usize, command: &Command) -> SignedCommand {
         self.next_id += 1;
         let author = &self.operators[operator];
-        SignedCommand::new(&author.key, CLUSTER, EPOCH, author.node, CommandId(self.next_id), command)
+        SignedCommand::new(&author.key, CLUSTER, self.epoch, author.node, CommandId(self.next_id), command)
     }
 
     /// Logs a command that an operator's node signs.

@@ -63,11 +63,9 @@ pub(super) fn next(state: &State, local: &Local<'_>, first_seen: &mut Since<Task
     let mut duties = Duties::default();
     for task in state.unsettled_tasks() {
         let Task { aggregator, assignment_epoch, disputed, .. } = *task;
-        // A task from before this node joined may have the signature of an earlier node of the same operator, whose disk is lost. A
-        // successor accepts that risk for inherited questions: survivors that signed them cannot sign again, so this stake is needed.
-        let may_sign = |joined| task.first_created_at > joined || state.is_inherited(task);
-        // A node that was offline sees tasks as open that ended long ago.
-        if task.is_live() && local.caught_up && joined.is_some_and(may_sign) {
+        // A node that was offline sees tasks as open that ended long ago. A task from before this node joined may have the signature of an
+        // earlier node of the same operator, whose disk is lost.
+        if task.is_live() && local.caught_up && joined.is_some_and(|joined| task.first_created_at > joined) {
             let url = state.members.get(&aggregator).map(|member| member.join.join.http_url.clone());
             let certified = task.certificates.keys().cloned().collect();
             duties.answer.insert(task.id(), Destination { aggregator, url, assignment_epoch, certified });

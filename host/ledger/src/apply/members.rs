@@ -74,6 +74,7 @@ pub(super) fn bootstrap(
         state.next_index = first;
         state.index_floor = first;
         state.activations = first.into();
+        state.last_departure = (bootstrap.epoch.0 > 0).then_some(0);
         state
             .publications
             .extend(bootstrap.publication.clone().map(|publication| (bootstrap.bundle_digest, publication)));
@@ -146,11 +147,11 @@ pub(super) fn add(
     check_approvals(state, Claim::Join(&join), approvals)?;
     if let Some(replaced) = replaced {
         check_voter_remains(state, replaced, &join)?;
-        drop_member(state, replaced);
+        drop_member(state, context, replaced);
     }
     let node = NodeId(context.index);
     push_bounded(&mut state.challenges, challenge, MAX_CHALLENGES);
-    let member = Member::new(join, context.index, Window::default());
+    let member = Member::new(join, state.last_departure.unwrap_or(context.index), Window::default());
     state.members.insert(node, member);
     Ok(Reply::Accepted(Accepted::Member(node)))
 }
@@ -189,12 +190,13 @@ pub(super) fn remove(
     if context.author != node {
         check_approvals(state, Claim::Removal(node), approvals)?;
     }
-    drop_member(state, node);
+    drop_member(state, context, node);
     Ok(ACCEPTED)
 }
 
-fn drop_member(state: &mut State, node: NodeId) {
+fn drop_member(state: &mut State, context: Context, node: NodeId) {
     state.members.remove(&node);
+    state.last_departure = state.last_departure.map(|_| context.index);
     for member in state.members.values_mut() {
         member.obstacles.remove(&node);
     }

@@ -185,3 +185,27 @@ fn a_successor_numbers_above_its_predecessors() {
         assert_eq!(first, expected.map(|first: u32| (first, first, first.into())));
     }
 }
+
+#[test]
+fn a_new_member_of_a_successor_may_sign_the_tasks_that_no_former_member_has_seen() {
+    let signs_after =
+        |sim: &Sim, operator: usize| sim.state().member_of(sim.operators[operator].address()).unwrap().1.joined_at;
+    let rejoin = |sim: &mut Sim, operator: usize, challenge: u8| {
+        let join = sim.add(sim.join(operator, B256::repeat_byte(challenge)));
+        must(sim, 0, &join);
+    };
+    let first = Sim::of_epoch(Epoch(0), |settings| settings.ledger_version = 4);
+    assert_eq!(signs_after(&first, 3), first.operators[3].node.0, "it is no successor");
+
+    let mut sim = Sim::of_epoch(Epoch(1), |settings| settings.ledger_version = 4);
+    assert_eq!(signs_after(&sim, 3), 0);
+    rejoin(&mut sim, 3, 10);
+    assert_eq!(signs_after(&sim, 3), sim.index, "it replaces a node that has lost its disk");
+
+    let mut sim = Sim::of_epoch(Epoch(1), |settings| settings.ledger_version = 4);
+    let removal = sim.remove(2);
+    must(&mut sim, 0, &removal);
+    let removed_at = sim.index;
+    rejoin(&mut sim, 2, 11);
+    assert_eq!(signs_after(&sim, 2), removed_at);
+}

@@ -6,7 +6,7 @@ use eigenshift_ledger::state::PlannedTask;
 use eigenshift_ledger::{Command, Phase};
 use eigenshift_testing::ledger::{Sim, block};
 use eigenshift_types::logic::Trigger;
-use eigenshift_types::{Address, B256, Bytes, Epoch, Outcome};
+use eigenshift_types::{Address, B256, Bytes, Outcome};
 
 use super::*;
 
@@ -80,29 +80,6 @@ fn a_node_answers_only_tasks_that_began_after_it_joined() {
     let mut state = sim.state().clone();
     state.tasks.get_mut(&0).unwrap().created_at = sim.index;
     assert_eq!(tasks(&state, node), [1], "also if an older one begins again after a reorganisation");
-}
-
-#[test]
-fn a_late_member_of_a_successor_answers_only_questions_from_before_the_recovery() {
-    let (sim, founder, late) = with_task(true);
-    let answers = |epoch: u64, asked: u64, founder_issuer: u64, founder_block: u64| {
-        let mut state = sim.state().clone();
-        state.cluster.as_mut().unwrap().epoch = Epoch(epoch);
-        state.members.get_mut(&late).unwrap().joined_at = sim.index + 1;
-        let join = &mut state.members.get_mut(&founder).unwrap().join.join;
-        join.issuer = NodeId(founder_issuer);
-        join.block = block(founder_block);
-        let task = state.tasks.get_mut(&0).unwrap();
-        task.trigger = TriggerId::Event { chain_id: 1, block_hash: B256::ZERO, tx: B256::ZERO, log_index: 0 };
-        task.spec.reference_block = block(asked);
-        count(&state, late)[0] == 1
-    };
-    // The other members have joined at block 5.
-    assert!(answers(1, 4, 0, 4));
-    assert!(!answers(0, 4, 0, 4), "the cluster is no successor");
-    assert!(!answers(1, 5, 0, 4), "it was asked after the recovery");
-    assert!(!answers(1, 6, 0, u64::MAX), "the bootstrap node claims a later block");
-    assert!(!answers(1, 4, 1, 4), "the time of the recovery is no longer known");
 }
 
 #[test]
