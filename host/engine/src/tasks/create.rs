@@ -57,7 +57,7 @@ pub enum TriggerError {
     #[error("not now: {0}; try again")]
     NotNow(String),
     /// This node cannot read what a task needs.
-    #[error("not now: {0}; try again")]
+    #[error("the leader cannot read the chain: {0}")]
     Chain(String),
     /// The members have too little stake to answer a task, or the AVS's chain has no valid operator table.
     #[error("no task can be answered now: {0}; try again")]
@@ -460,11 +460,12 @@ impl TaskCreator {
         let operators = desk.operator_sets.at(&settings, &header).await;
         let TaskOperators { set, table_time } = operators.map_err(|error| match error {
             Error::NoTable => TriggerError::NoOperators(error.to_string()),
-            Error::UnknownBlock(_)
+            // Endpoints have no common code for a pruned state.
+            Error::UnknownBlock(_) | Error::Refused { .. }
                 if block.number.saturating_add(STATES) < desk.chain.heads().borrow().block.number =>
             {
                 TriggerError::Chain(format!(
-                    "the leader's endpoints lack the state of block {}: it needs an archive endpoint",
+                    "it needs an archive endpoint for the state of block {}: {error}",
                     block.number
                 ))
             }
