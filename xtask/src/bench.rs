@@ -60,5 +60,6 @@ pub fn command(place: &Place, BenchArgs { groups: names }: &BenchArgs) -> Result
 
 /// Runs the tests that compare times, one at a time. They need a quiet machine.
 pub fn timing(place: &Place) -> Result<()> {
-    Suite::build(place)?.run_group(Group::Timing, |_| true, &Options { serial: true, ..Options::default() })
+    let variables = vec![("EIGENSHIFT_OPTIMISED", node::build_release(place)?)];
+    Suite::build(place)?.run_group(Group::Timing, |_| true, &Options { variables, serial: true })
 }

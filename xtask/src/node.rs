@@ -5,7 +5,7 @@
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -84,11 +84,16 @@ fn is_ready() -> bool {
     ask().is_some()
 }
 
-pub fn bench(place: &Place) -> Result<()> {
+/// Builds the program as it is released, and returns its path.
+pub fn build_release(place: &Place) -> Result<PathBuf> {
     let mut build = place.cargo(&place.root);
     build.args(["build", "--quiet", "--release", "--locked", "--package", "eigenshift"]);
     place::run(&mut build, "building eigenshift")?;
-    let program = place.target().join("release/eigenshift");
+    Ok(place.target().join("release/eigenshift"))
+}
+
+pub fn bench(place: &Place) -> Result<()> {
+    let program = build_release(place)?;
     println!("binary_mib {:.1} MiB", fs::metadata(&program)?.len() as f64 / f64::from(1 << 20));
 
     let folder = place.root.join("target/xtask/node");

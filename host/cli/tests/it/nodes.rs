@@ -107,10 +107,10 @@ fn write_private(path: &Path, content: &[u8]) {
 }
 
 /// Makes blocks on a timer while the receiver has `true`.
-async fn mine(env: Env, chain: EthereumChain, mut mines: watch::Receiver<bool>) {
+async fn mine(env: Env, chain: EthereumChain, interval: Duration, mut mines: watch::Receiver<bool>) {
     while mines.wait_for(|mines| *mines).await.is_ok() {
         chain.raw_request("evm_mine", serde_json::json!([])).await.unwrap();
-        env.clock.sleep(BLOCK).await;
+        env.clock.sleep(interval).await;
     }
 }
 
@@ -124,6 +124,10 @@ impl Place {
     /// Starts a chain with the example's contracts, and writes a configuration file for each operator. After that, the
     /// chain makes blocks on a timer.
     pub async fn new() -> Self {
+        Self::with_block_interval(BLOCK).await
+    }
+
+    pub async fn with_block_interval(interval: Duration) -> Self {
         let env = Env::real();
         let anvil = AnvilNode::start(
             &AnvilOptions { mining: Mining::PerTransaction, ..AnvilOptions::new(anvil_program()) },
@@ -139,7 +143,7 @@ impl Place {
         assert!(said.contains("EUR/USD@ecb"), "{said}");
         chain.raw_request("evm_setAutomine", serde_json::json!([false])).await.unwrap();
         let (mines, mut mining) = (watch::Sender::new(true), JoinSet::new());
-        mining.spawn(mine(env.clone(), chain.clone(), mines.subscribe()));
+        mining.spawn(mine(env.clone(), chain.clone(), interval, mines.subscribe()));
         let mut place = Self {
             http: HttpClient::new(&env),
             env,

@@ -30,7 +30,10 @@ struct Squares {
 
 impl Squares {
     async fn start(settings: &str) -> Self {
-        let place = Place::new().await;
+        Self::start_at(Place::new().await, settings).await
+    }
+
+    async fn start_at(place: Place, settings: &str) -> Self {
         let code = std::fs::read_to_string(root().join("plugins/onchain-squares/contracts/out/Squares.json")).unwrap();
         let owner = development_wallet().unwrap();
         let contract =
@@ -165,7 +168,10 @@ async fn timing_a_flood_of_10500_questions_is_answered_once_in_linear_time() {
     let _alone = alone();
     let mut times = Vec::new();
     for count in [1_050, 10_500] {
-        let (time, memory) = Squares::start("").await.flood(count).await;
+        // Anvil keeps the states of about 4,000 blocks, and the last question needs that of its own block.
+        let mut place = Place::with_block_interval(Duration::from_secs(1)).await;
+        place.program = std::env::var_os("EIGENSHIFT_OPTIMISED").expect("run `cargo xtask test timing`").into();
+        let (time, memory) = Squares::start_at(place, "").await.flood(count).await;
         println!("{count} questions: {:.1} s, at most {memory} KiB for a node", time.as_secs_f64());
         times.push(time);
     }
