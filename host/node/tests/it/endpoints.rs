@@ -135,8 +135,11 @@ async fn ask(chain: &EmbeddedChain, method: &str, params: &Value) -> Reply {
 impl Rig {
     /// Starts four operators. The first one leads, and its endpoint will have a fault. With `beside`, it has a good one, too.
     async fn start(beside: bool) -> Self {
-        let timers = vec![Timer { name: "slot".to_owned(), every: Duration::from_secs(1) }];
-        let mut cluster = Cluster::prepare(&Plan { submits: true, timers, settings: keep_leader, ..Plan::of(4) }).await;
+        // Timers and blocks do not slow down with the machine. At higher rates, they alone saturate a loaded one.
+        let timers = vec![Timer { name: "slot".to_owned(), every: Duration::from_secs(3) }];
+        let block = Duration::from_millis(250);
+        let plan = Plan { submits: true, timers, settings: keep_leader, block, timing_factor: 2, ..Plan::of(4) };
+        let mut cluster = Cluster::prepare(&plan).await;
         let chain = cluster.embedded.clone().unwrap();
         let by_owner = setup(&chain, &cluster.env, &cluster.owner);
         let creation = TransactionRequest { data: Bytes::from_static(&EMITTER), ..TransactionRequest::default() };
@@ -156,7 +159,7 @@ impl Rig {
         let options = EthereumOptions {
             fallbacks: if beside { vec![url(Arc::default()).await] } else { Vec::new() },
             request_timeout: Duration::from_secs(2),
-            poll_interval: Duration::from_millis(100),
+            poll_interval: block,
             max_response_bytes: 256 * 1024,
             ..EthereumOptions::default()
         };
@@ -287,7 +290,7 @@ async fn each_fault_of_the_only_endpoint(limit: Duration) {
         }
         rig.cluster.end().await;
     };
-    stream::iter(FAULTS).for_each_concurrent(3, one).await;
+    stream::iter(FAULTS).for_each_concurrent(2, one).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -314,7 +314,8 @@ impl Cluster {
 
     pub fn node_options(&self, number: usize, directory: &Path) -> NodeOptions {
         let mut options = NodeOptions { plugins: self.plugins.clone(), ..loopback(directory) };
-        let milliseconds = if self.failover { [250, 1_000, 2_000, 3_000] } else { [500, 4_000, 6_000, 10_000] };
+        // Raft discards a heartbeat's reply that takes longer than the interval.
+        let milliseconds = if self.failover { [250, 1_000, 2_000, 3_000] } else { [1_000, 4_000, 6_000, 10_000] };
         let [heartbeat, election_min, election_max, down_after] =
             milliseconds.map(|value| Duration::from_millis(value) * self.timing_factor);
         options.timing.heartbeat = heartbeat;
@@ -443,11 +444,14 @@ impl Cluster {
         self.operators.iter().for_each(|operator| operator.probe.release_answers());
     }
 
-    /// Waits until every running node sees at least `voters` voters.
+    /// Waits until every running node sees at least `voters` voters. A learner is promoted only when it has replied to a heartbeat in
+    /// time, which can take long on a loaded machine.
     pub async fn wait_voters(&self, voters: usize) {
-        for number in self.live() {
-            let enough = |state: &State| (state.voters.len() >= voters).then_some(());
-            wait(self.handle(number), "everybody votes", enough).await;
+        let deadline = tokio::time::Instant::now() + LONG_LIMIT;
+        while self.live().any(|number| self.handle(number).read(|state| state.voters.len() < voters)) {
+            let views = || self.live().map(|number| self.handle(number).group().health()).collect::<Vec<_>>();
+            assert!(tokio::time::Instant::now() < deadline, "no {voters} voters within {LONG_LIMIT:?}: {:#?}", views());
+            tokio::time::sleep(LOOK).await;
         }
     }
 
