@@ -79,8 +79,14 @@ impl Inner {
         let directory = self.directory(avs);
         self.disk(move |env| plan.write(env, &directory)).await?;
         tracing::warn!(%avs, epoch = %recovering.epoch, "leaving a cluster without a majority for its successor");
-        for (question, tx) in recovering.open.iter().flat_map(|open| &open.oldest) {
-            tracing::info!(target: "eigenshift::audit", event = "open-at-loss", %avs, question, %tx);
+        if let Some(open) = &recovering.open {
+            let skipped = !open.are_answered;
+            if skipped && open.count > 0 {
+                tracing::warn!(%avs, "the successor skips {} questions: the plugin cannot say which are answered", open.count);
+            }
+            for (question, tx) in &open.oldest {
+                tracing::info!(target: "eigenshift::audit", event = "open-at-loss", %avs, question, %tx, skipped);
+            }
         }
         drop(self.begin_resume(avs, setup)?);
         Ok(recovering)

@@ -3,8 +3,9 @@
 use eigenshift_ledger::queue::{Intake, Position, QuestionId, Queue, Waiting};
 use eigenshift_ledger::settings::LEDGER_VERSION;
 use eigenshift_ledger::state::first_index;
-use eigenshift_ledger::{Settings, State};
-use eigenshift_types::{B256, Epoch, NodeId, TaskIndex};
+use eigenshift_ledger::{Phase, Settings, State, Task};
+use eigenshift_types::logic::{self, NewTask, Trigger, TriggerPlan};
+use eigenshift_types::{B256, BlockRef, Epoch, NodeId, Outcome, TaskIndex};
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 
@@ -12,8 +13,9 @@ use super::AvsHandle;
 use crate::Publication;
 use crate::desk::text;
 use crate::event_log::Pager;
+use crate::logic::{Callbacks, caught};
 use crate::requests::{self, RequestError};
-use crate::tasks::assess::{Assessment, assess, filters, first_open};
+use crate::tasks::assess::{Assessment, assess, filters, find_event, first_open, is_answered};
 
 /// Questions in each list of a report.
 const MAX_LISTED: usize = 1000;
@@ -120,8 +122,8 @@ impl AvsHandle {
                 "node {node} has applied {theirs} log entries, and this one {applied}: run this command there, or stop that node"
             )));
         }
-        let not_loaded = || RequestError::not_now("the active bundle is not loaded here yet");
-        let are_answered = desk.active_logic().ok_or_else(not_loaded)?.submission().is_some();
+        let logic =
+            desk.active_logic().ok_or_else(|| RequestError::not_now("the active bundle is not loaded here yet"))?;
         let from = first_open(desk).await.map_err(RequestError::not_now)?;
         let head = desk.chain.head().await.map_err(RequestError::not_now)?.block;
         let known = self.read(|state| {
@@ -143,8 +145,10 @@ impl AvsHandle {
                 "the task indices are used up: deploy a new service manager, and bootstrap a new cluster",
             ));
         }
-        let mut open = OpenAtLoss { are_answered, ..OpenAtLoss::default() };
-        self.list_open(&plan.queue, head.number, &mut open).await.map_err(RequestError::not_now)?;
+        let mut open = OpenAtLoss::default();
+        let newest = self.list_open(&plan.queue, head.number, &mut open).await.map_err(RequestError::not_now)?;
+        let are_answered = self.recognizes_answers(logic.as_ref(), newest, head).await?;
+        open.are_answered = are_answered;
         if !are_answered {
             plan.start_block = head.number.saturating_add(1);
             plan.queue = Queue { deadline_ms: plan.queue.deadline_ms, ..Queue::default() };
@@ -152,10 +156,45 @@ impl AvsHandle {
         Ok((plan, open))
     }
 
-    /// Lists the waiting questions, and the events up to the block `to` that have no task. The plugin is asked only about the first ones.
-    async fn list_open(&self, queue: &Queue, to: u64, open: &mut OpenAtLoss) -> Result<(), String> {
+    /// Whether `is-answered` will work in the successor. It will not if the cluster numbers the tasks and the contract stores answers by
+    /// that index: the successor uses new indices, so an answered question that this node has missed would be signed again.
+    async fn recognizes_answers(
+        &self,
+        logic: &dyn Callbacks,
+        open: Option<QuestionId>,
+        head: BlockRef,
+    ) -> Result<bool, RequestError> {
         let desk = &self.desk;
+        if logic.submission().is_none() || open.is_none() {
+            return Ok(logic.submission().is_some());
+        }
+        let answered = self.read(|state| {
+            let is_answered = |task: &&Task| matches!(task.phase, Phase::Closed(Outcome::Finalized { .. }));
+            let mut newest_first = state.tasks.values().rev().filter(is_answered);
+            newest_first.find_map(|task| Some((QuestionId::of_task(task)?, task.spec.clone())))
+        });
+        for id in open.into_iter().chain(answered.as_ref().map(|(id, _)| *id)) {
+            let event = find_event(desk, &id).await.map_err(RequestError::not_now)?;
+            let Some((event, source)) = event.zip(logic.source()) else { continue };
+            match caught(source.on_trigger(id.block(), &Trigger::Event(event))).await {
+                // The contract numbers the tasks.
+                Ok(TriggerPlan::Create(NewTask { index: Some(_), .. }) | TriggerPlan::Transact(_)) => return Ok(true),
+                Err(error) if error.may_pass() => return Err(RequestError::not_now(error)),
+                _ => {}
+            }
+        }
+        let Some((_, spec)) = answered else { return Ok(false) };
+        let renumbered = logic::Task { index: TaskIndex::MAX, ..desk.task(&spec) };
+        is_answered(logic, &renumbered, head).await.map_err(RequestError::not_now)
+    }
+
+    /// Lists the waiting questions, and the events up to the block `to` that have no task. The plugin is asked only about the first ones.
+    /// Returns the last of those.
+    async fn list_open(&self, queue: &Queue, to: u64, open: &mut OpenAtLoss) -> Result<Option<QuestionId>, String> {
+        let desk = &self.desk;
+        let mut last = None;
         let mut add = |id: QuestionId| {
+            last = if open.count < MAX_LISTED { Some(id) } else { last };
             open.count += 1;
             open.oldest.extend((open.count <= MAX_LISTED).then(|| (id.to_string(), id.tx)));
             open.count
@@ -175,6 +214,6 @@ impl AvsHandle {
             }
             from = Position::start_of(page.last_block.saturating_add(1));
         }
-        Ok(())
+        Ok(last)
     }
 }
