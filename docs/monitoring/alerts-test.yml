@@ -182,6 +182,20 @@ tests:
               description: "`eigenshift status` says why. Usually operators are down, their accounts are empty, or they need an archive endpoint. After the fix, `eigenshift task retry` skips the backoff."
   - interval: 1m
     input_series:
+      - series: 'eigenshift_deep_reorgs_total{avs="x",instance="a",across="cursor"}'
+        values: 0x5 1x5
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: EigenShiftDeepReorg
+      - eval_time: 8m
+        alertname: EigenShiftDeepReorg
+        exp_alerts:
+          - exp_labels: {avs: "x"}
+            exp_annotations:
+              summary: "A reorg has replaced final blocks of the chain of x"
+              description: "Questions in the new blocks get no task, up to the block that the log names. Their users must ask again. If only one node reports this, check its endpoint."
+  - interval: 1m
+    input_series:
       - series: 'eigenshift_questions_closed_total{avs="x",instance="a",reason="answered"}'
         values: 0+1x11
       - series: 'eigenshift_questions_closed_total{avs="x",instance="a",reason="gone"}'

@@ -35,6 +35,11 @@ groups:
         annotations:
           summary: "Questions of {{ $labels.avs }} were given up: {{ $labels.reason }}"
           description: "`eigenshift task questions` lists them. Their users must ask again. For `rejected`, look at the plugin's log; for `deadline` and `overflow`, `eigenshift status` says why attempts fail."
+      - alert: EigenShiftDeepReorg
+        expr: sum by (avs) (increase(eigenshift_deep_reorgs_total[15m])) > 0
+        annotations:
+          summary: "A reorg has replaced final blocks of the chain of {{ $labels.avs }}"
+          description: "Questions in the new blocks get no task, up to the block that the log names. Their users must ask again. If only one node reports this, check its endpoint."
       - alert: EigenShiftSignatureMissed
         expr: |
           sum by (avs, instance) (increase(eigenshift_own_responses_total{result="missed"}[1h]))

@@ -72,7 +72,8 @@ const REQUESTS: [Metric<RequestTotals, f64>; 3] = [
 
 /// Events with their own metric: the event, the metric, its meaning, its label, and the label's values. Each value is there
 /// from the start, as 0: Prometheus does not see a counter rise that begins with 1.
-const OWN_EVENTS: [(&str, &str, &str, &str, &[&str]); 3] = [
+const OWN_EVENTS: [(&str, &str, &str, &str, &[&str]); 4] = [
+    ("reorg", "deep_reorgs", "Reorgs of final blocks whose questions were already handled", "across", &["cursor"]),
     (
         "question",
         "questions_closed",

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use eigenshift_chain::Error;
 use eigenshift_ledger::queue::{Intake, Position, QuestionId};
 use eigenshift_ledger::{State, Task};
-use eigenshift_types::EventLog;
 use eigenshift_types::logic::EventFilter;
+use eigenshift_types::{BlockRef, EventLog};
 use parking_lot::Mutex;
 
 use super::assess::{Assessment, assess, block_time, filters, find_event, first_open, window_floor};
@@ -52,6 +53,8 @@ struct Memory {
     uncounted: u64,
     pager: Pager,
     next_scan: Duration,
+    /// The last block before the ledger's cursor, as this node has seen it.
+    anchor: Option<BlockRef>,
 }
 
 impl Backlog {
@@ -91,12 +94,39 @@ impl Backlog {
             }
             let has_space = was_full && self.known.lock().watched.len() < MAX_WATCHED;
             if has_space || desk.now() >= memory.next_scan {
+                if let Err(error) = self.check_anchor(&mut memory.anchor).await {
+                    tracing::debug!("the block before the cursor is not readable: {error}");
+                }
                 let has_more =
                     self.scan(&mut memory).await.inspect_err(|error| tracing::debug!("events not read: {error}"));
                 memory.next_scan =
                     desk.now() + if has_more == Ok(true) { Duration::ZERO } else { desk.timeouts.overdue / 2 };
             }
         }
+    }
+
+    /// Reports a reorg across the cursor. The cursor cannot move back: the signing guard is pruned below it.
+    async fn check_anchor(&self, anchor: &mut Option<BlockRef>) -> Result<(), Error> {
+        let desk = &self.audit.desk;
+        let block =
+            async |number| Ok::<_, Error>(desk.chain.header_by_number(number).await?.map(|header| header.block));
+        if let Some(known) = *anchor {
+            // A shorter chain has no such block yet.
+            let Some(current) = block(known.number).await? else { return Ok(()) };
+            if current != known {
+                *anchor = Some(current);
+                desk.counters.count("reorg", "cursor");
+                tracing::warn!(
+                    "a reorg has replaced the final block {known}: questions in the new blocks up to this number get no task, and \
+                     their users must ask again"
+                );
+            }
+        }
+        let last = desk.ledger.read(|state| state.queue.cursor?.block.checked_sub(1));
+        if let Some(last) = last.filter(|last| anchor.is_none_or(|known| known.number != *last)) {
+            *anchor = block(last).await?.or(*anchor);
+        }
+        Ok(())
     }
 
     async fn judge(&self) -> Result<(), String> {

@@ -8,7 +8,7 @@ use eigenshift_ledger::command::CreateTask;
 use eigenshift_ledger::{Command, Settings, State, TriggerId};
 use eigenshift_node::local::setup;
 use eigenshift_testing::cluster::logic::Probe;
-use eigenshift_testing::cluster::{Cluster, Plan, until, wait};
+use eigenshift_testing::cluster::{Cluster, Plan, until, wait, within, within_long};
 use eigenshift_types::logic::{CallError, Trigger, TriggerPlan};
 use eigenshift_types::{Address, B256, Bytes};
 
@@ -172,5 +172,60 @@ async fn the_signatures_for_a_task_do_not_count_when_it_begins_again_with_anothe
     handle.propose(&Command::CreateTask(Box::new(CreateTask { trigger, spec, submits: false }))).await.unwrap();
     cluster.blocks(10).await;
     handle.read(|state| assert!(state.tasks[&0].certificates.is_empty()));
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reorg_across_the_cursor_is_reported_and_later_events_get_their_tasks() {
+    let plan = Plan { timeouts: |timeouts| timeouts.overdue = Duration::from_secs(2), ..Plan::of(1) };
+    let (Alone { cluster, .. }, [contract, _]) = listening(plan).await;
+    emit(&cluster, &[contract]).await;
+    tasks(&cluster, 1).await;
+    for _ in 0..70 {
+        cluster.embedded.as_ref().unwrap().mine_now().await.unwrap();
+    }
+    let cursor = wait(cluster.handle(0), "the cursor moves", |state| state.queue.cursor).await;
+    let reports = || cluster.handle(0).counters().get("reorg", "cursor");
+    assert_eq!(reports(), 0);
+    within("the report", async {
+        // The node may not have read the block before the cursor yet.
+        while reports() == 0 {
+            cluster.operators[0].sight.replace_blocks(cursor.block);
+            cluster.blocks(2).await;
+        }
+    })
+    .await;
+    emit(&cluster, &[contract]).await;
+    tasks(&cluster, 2).await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_100000_events_at_once_stay_on_chain_are_counted_and_get_their_tasks_in_turn() {
+    /// Init code of a contract that emits 1,000 events whenever it is called.
+    const FLOODER: &str = "716103e85b602a5f5fa16001900380600357005f526012600ef3";
+    let plan = Plan { timeouts: |timeouts| timeouts.overdue = Duration::from_secs(12), ..Plan::of(1) };
+    let alone = Alone::prepare(plan).await;
+    let Cluster { chain, env, owner, .. } = &alone.cluster;
+    let creation = TransactionRequest { data: FLOODER.parse().unwrap(), ..TransactionRequest::default() };
+    let contract = setup(chain.as_ref(), env, owner).run(&creation).await.unwrap().contract.unwrap();
+    alone.probe.hear(contract);
+    let Alone { cluster, .. } = alone.start().await;
+    cluster.hold_answers();
+    for _ in 0..100 {
+        emit(&cluster, &[contract]).await;
+        cluster.embedded.as_ref().unwrap().mine_now().await.unwrap();
+    }
+    within_long("the backlog is counted", async {
+        while cluster.handle(0).status().questions.open != 100_000 {
+            cluster.blocks(5).await;
+        }
+    })
+    .await;
+    cluster.release_answers();
+    tasks(&cluster, 20).await;
+    let size = cluster.handle(0).read(|state| state.size);
+    assert!(size < 1 << 20, "the ledger has {size} bytes");
     cluster.end().await;
 }

@@ -44,6 +44,8 @@ struct Hidden {
     witness: Option<Box<dyn Fn(B256) + Send>>,
     /// How often the operator has asked for events.
     scans: u64,
+    /// Other hashes for the blocks with these numbers.
+    replaced: BTreeMap<u64, B256>,
 }
 
 /// What an endpoint refuses.
@@ -104,6 +106,15 @@ impl Sight {
     /// Switches the endpoint off, or on again.
     pub fn kill(&self, dead: bool) {
         self.0.lock().dead_since = dead.then(Instant::now);
+    }
+
+    /// Gives the blocks before `end` a hash that they have not had before, as a reorg would.
+    pub fn replace_blocks(&self, end: u64) {
+        let replaced = &mut self.0.lock().replaced;
+        for number in 0..end {
+            let hash = replaced.entry(number).or_default();
+            *hash = keccak256(*hash);
+        }
     }
 
     pub fn lag(&self, blocks: u64) {
@@ -168,7 +179,13 @@ impl Chain for Forgetful {
     }
 
     async fn header_by_number(&self, number: u64) -> Result<Option<Header>, Error> {
-        self.chain.header_by_number(number).await
+        let mut header = self.chain.header_by_number(number).await?;
+        if let Some(header) = &mut header
+            && let Some(hash) = self.sight.0.lock().replaced.get(&number)
+        {
+            header.block.hash = *hash;
+        }
+        Ok(header)
     }
 
     async fn header_by_hash(&self, hash: B256) -> Result<Option<Header>, Error> {
