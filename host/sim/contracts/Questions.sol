@@ -25,8 +25,12 @@ contract Questions {
     error UnknownRequest();
     error AlreadyAnswered();
     error ThresholdNotMet();
+    error WindowClosed();
 
     uint256 private constant THRESHOLD_PERCENTAGE = 60;
+    /// A question with this bit in its number can be answered only for so many blocks.
+    uint64 private constant URGENT = 1 << 59;
+    uint256 private constant WINDOW = 40;
 
     ICertificateChecker private immutable registry;
     uint32 private count;
@@ -52,6 +56,7 @@ contract Questions {
     function answer(Request calldata request, Response calldata response, bytes calldata proof) external {
         if (requestHashes[response.question] != keccak256(abi.encode(request))) revert UnknownRequest();
         if (isAnswered[response.question]) revert AlreadyAnswered();
+        if (request.number & URGENT != 0 && block.number > request.createdBlock + WINDOW) revert WindowClosed();
         isAnswered[response.question] = true;
         (uint96[] memory signed, uint96[] memory total) =
             registry.checkCertificate(keccak256(abi.encode(response)), hex"00", request.createdBlock, proof);

@@ -15,7 +15,7 @@ use eigenshift_ledger::settings::Expiry;
 use eigenshift_ledger::state::{Complaints, TaskId};
 use eigenshift_ledger::{Phase, State, Task, TriggerId};
 use eigenshift_node::local::setup;
-use eigenshift_types::{Address, EventLog, NodeId, OperatorSet, Outcome};
+use eigenshift_types::{Address, B256, EventLog, NodeId, OperatorSet, Outcome};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -83,8 +83,16 @@ pub struct Judge {
     /// The number of the next question. It is locked while the owner's account sends.
     next_number: tokio::sync::Mutex<u64>,
     is_finishing: AtomicBool,
-    /// The operators that have lost their guards, and the questions that had an answer by then.
-    loss: Mutex<(BTreeSet<u64>, BTreeSet<u32>)>,
+    loss: Mutex<Loss>,
+}
+
+/// A lost majority.
+#[derive(Clone, Default)]
+struct Loss {
+    without_guard: BTreeSet<u64>,
+    /// The head's number at that time, and the questions that had an answer by then.
+    block: u64,
+    answered: BTreeSet<u32>,
 }
 
 impl Judge {
@@ -151,7 +159,17 @@ impl Judge {
 
     /// These operators lose their signing guards now.
     pub fn note_loss(&self, operators: impl Iterator<Item = u64>) {
-        *self.loss.lock() = (operators.collect(), self.record().answers.keys().copied().collect());
+        let block = self.cluster.chain.heads().borrow().block.number;
+        let answered = self.record().answers.keys().copied().collect();
+        *self.loss.lock() = Loss { without_guard: operators.collect(), block, answered };
+    }
+
+    /// The recovery has listed these questions, as `BLOCK:LOG_INDEX`, and said that the successor skips them.
+    pub fn note_skipped(&self, listed: &[(String, B256)]) {
+        let record = self.record();
+        let ids = record.questions.iter().map(|question| QuestionId::of_event(&question.event));
+        let skipped = ids.filter(|id| listed.contains(&(id.to_string(), id.tx)));
+        self.closed.lock().extend(skipped.map(|id| (id, Closing::Abandoned)));
     }
 
     async fn watch(self: Arc<Self>) {
@@ -219,6 +237,10 @@ impl Judge {
     /// A question is given up only for a reason that holds.
     fn check_closings(&self, state: &State) {
         let (record, now) = (self.record(), self.cluster.chain.heads().borrow().timestamp);
+        // Attempts that are under way keep their places.
+        if state.queue.waiting.len() > self.cluster.settings.max_waiting() + state.unsettled.len() {
+            fail("the waiting questions are bounded", format_args!("{} wait", state.queue.waiting.len()));
+        }
         let mut known = self.closed.lock();
         for Closed { id, why, .. } in state.queue.closed.iter().filter(|closed| closed.why.gives_up()) {
             let Some(question) = record.unanswered().find(|question| QuestionId::of_event(&question.event) == *id)
@@ -371,7 +393,7 @@ impl Judge {
         if self.cluster.settings.ledger_version >= 4 {
             self.until_all_answered().await;
         }
-        let (without_guard, answered_before) = self.loss.lock().clone();
+        let loss = self.loss.lock().clone();
         // The chain is read last, so that it has the question of each digest.
         let digests = self.cluster.digests.lock().clone();
         let record = self.read_chain().await.map_or_else(|_| self.record(), Arc::new);
@@ -385,8 +407,9 @@ impl Judge {
                         format_args!("{} has signed {request:?}", operator.number),
                     );
                 }
-                let was_open_at_loss =
-                    without_guard.contains(&operator.number) && !answered_before.contains(&request.index);
+                let was_open_at_loss = loss.without_guard.contains(&operator.number)
+                    && u64::from(request.createdBlock) <= loss.block
+                    && !loss.answered.contains(&request.index);
                 if signed.insert((operator.number, request), digest).is_some() && !was_open_at_loss {
                     fail(
                         "nobody signs two answers to one question",

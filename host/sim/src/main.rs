@@ -129,7 +129,12 @@ fn options() -> Option<Options> {
 /// Simulates one cluster with malicious members, or with outages. Returns what the run prints.
 async fn attack(options: &Options) -> String {
     let has_outages = options.outages || options.script.is_some_and(|name| outages::NAMES.contains(&name));
-    let (seed, nodes) = (options.seed, if has_outages { 4 } else { options.nodes.max(4) });
+    let seed = options.seed;
+    let nodes = match options.script {
+        Some(outages::LEADER_WITHOUT_STAKE) => 7,
+        _ if has_outages => 4,
+        _ => options.nodes.max(4),
+    };
     let (world, truth, dice) = (World::rough(seed), Truth::default(), Dice::new(seed ^ 0xbad));
     let how = options.script.map_or_else(
         || if options.outages { "--outages" } else { "--adversary" }.to_owned(),

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_env::sim::Dice;
+use eigenshift_ledger::State;
+use eigenshift_ledger::queue::Closing;
 use eigenshift_ledger::settings::{Mode, Policy};
 use eigenshift_node::RecoverRequest;
 use tokio::time::{Instant, sleep};
@@ -12,9 +14,9 @@ use tokio::time::{Instant, sleep};
 use crate::cluster::{Attack, BLOCK, Cluster, Operator, Order, until};
 use crate::endpoint::Health;
 use crate::judge::Judge;
-use crate::questions::{IGNORED, INVALID, STUCK, Service, Style, TRAPS};
+use crate::questions::{IGNORED, INVALID, STUCK, Service, Style, TRAPS, URGENT};
 use crate::report::{fail, untested};
-use crate::storm::{any, isolate, seconds};
+use crate::storm::{any, isolate, leader, seconds};
 
 /// Events in one reply of an endpoint, unless they are in one block.
 const MAX_LOGS: usize = 24;
@@ -35,9 +37,15 @@ pub enum Outage {
     Stuck(Duration),
     /// So many operators lose their disks.
     LostMajority(usize),
+    /// The accounts are empty until the contract's response window has closed for some questions.
+    WindowMissed,
+    /// More questions fail than may wait.
+    Overflow,
+    /// The leader reaches a majority of the voters, but not the threshold of the stake.
+    LeaderWithoutStake,
 }
 
-pub const NAMES: [&str; 8] = [
+pub const NAMES: [&str; 12] = [
     "flood",
     "empty-accounts",
     "service-down",
@@ -46,7 +54,14 @@ pub const NAMES: [&str; 8] = [
     "questions-that-trap",
     "one-question-stuck",
     "lost-majority",
+    "skipped-at-loss",
+    "response-window",
+    "too-many-waiting",
+    LEADER_WITHOUT_STAKE,
 ];
+
+/// This scenario needs seven operators. The others have four.
+pub const LEADER_WITHOUT_STAKE: &str = "leader-without-stake";
 
 /// Returns the cluster and the outage of a scenario.
 pub fn find(name: &str) -> Option<(Attack, Vec<Outage>)> {
@@ -66,6 +81,14 @@ pub fn find(name: &str) -> Option<(Attack, Vec<Outage>)> {
         "questions-that-trap" => (usual, Outage::BadQuestions(14)),
         "one-question-stuck" => (Attack { observes: true, retention: 4, ..usual }, Outage::Stuck(6 * MINUTE)),
         "lost-majority" => (Attack { style: Style::ClusterNumbered, ..usual }, Outage::LostMajority(3)),
+        "skipped-at-loss" => {
+            (Attack { style: Style::ClusterNumbered, keys_by_task: true, ..usual }, Outage::LostMajority(3))
+        }
+        "response-window" => (Attack { deadline: Some(3 * MINUTE), ..usual }, Outage::WindowMissed),
+        "too-many-waiting" => (Attack { observes: true, retention: 4, ..usual }, Outage::Overflow),
+        LEADER_WITHOUT_STAKE => {
+            (Attack { rotation: Some((Mode::Assignment, Policy::Sticky)), ..usual }, Outage::LeaderWithoutStake)
+        }
         _ => return None,
     };
     Some((cluster, vec![outage]))
@@ -175,7 +198,7 @@ async fn play(cluster: &Arc<Cluster>, judge: &Judge, dice: &Dice, outage: Outage
                 // Each has had its first attempt by then.
                 sleep(Duration::from_secs(130)).await;
                 for _ in 0..8 {
-                    starves_nobody(judge).await;
+                    answers_soon(judge, "questions that keep failing starve no others").await;
                 }
             }
         }
@@ -193,10 +216,53 @@ async fn play(cluster: &Arc<Cluster>, judge: &Judge, dice: &Dice, outage: Outage
             *cluster.web_service.lock() = Service::Up;
         }
         Outage::LostMajority(lost) => lose_majority(cluster, judge, dice, lost).await,
+        Outage::WindowMissed => miss_window(cluster, judge).await,
+        Outage::Overflow => {
+            judge.ask(TRAPS, 24).await;
+            let is_below_limit = || {
+                let has_overflown =
+                    |state: &State| state.queue.closed.iter().any(|closed| closed.why == Closing::Overflow);
+                (judge.read(has_overflown) != Some(true)).then(String::new)
+            };
+            until("the waiting questions are bounded", 5 * MINUTE, is_below_limit).await;
+        }
+        Outage::LeaderWithoutStake => {
+            let Some(leader) = leader(cluster) else { untested("somebody leads") };
+            let others = || cluster.operators.iter().map(|other| other.number).filter(|other| *other != leader).take(3);
+            let cut = |cut| {
+                for other in others() {
+                    cluster.world.cut(leader, other, cut);
+                    cluster.world.cut(other, leader, cut);
+                }
+            };
+            cut(true);
+            sleep(Duration::from_secs(5)).await;
+            answers_soon(judge, "a leader that reaches too little stake hands over").await;
+            cut(false);
+        }
     }
 }
 
-async fn starves_nobody(judge: &Judge) {
+async fn miss_window(cluster: &Cluster, judge: &Judge) {
+    judge.ask(URGENT, 4).await;
+    set_endpoints(cluster, Health::NoGas);
+    sleep(MINUTE).await;
+    set_endpoints(cluster, Health::Good);
+    sleep(MINUTE).await;
+    if !judge.record().unanswered().any(|question| question.request.number & URGENT != 0) {
+        untested("a response window closes");
+    }
+    for operator in &cluster.operators {
+        if operator.endpoint.useless_transactions().await.unwrap_or_default() > 0 {
+            fail(
+                "nobody sends a transaction that reverts in a simulation",
+                format_args!("operator {} has", operator.number),
+            );
+        }
+    }
+}
+
+async fn answers_soon(judge: &Judge, rule: &'static str) {
     let start = Instant::now();
     let number = judge.ask(0, 1).await;
     let is_open = || {
@@ -204,7 +270,7 @@ async fn starves_nobody(judge: &Judge) {
         let is_asked = record.questions.iter().any(|question| question.request.number == number);
         (!is_asked || record.unanswered().any(|question| question.request.number == number)).then(String::new)
     };
-    until("questions that keep failing starve no others", Duration::from_secs(25), is_open).await;
+    until(rule, Duration::from_secs(25), is_open).await;
     sleep(Duration::from_secs(15).saturating_sub(start.elapsed())).await;
 }
 
@@ -238,7 +304,15 @@ async fn lose_majority(cluster: &Arc<Cluster>, judge: &Judge, dice: &Dice, lost:
     let late = victims.last().map(|victim| victim.number).filter(|_| is_late);
     late.iter().for_each(|late| isolate(cluster, *late, 0, true));
     cluster.truth.begin_successor();
-    cluster.recover(founder, RecoverRequest::default()).await;
+    let skipped = cluster.recover(founder, RecoverRequest::default()).await.open.filter(|open| !open.are_answered);
+    if let Some(skipped) = skipped {
+        if cluster.attack.is_some_and(|attack| !attack.keys_by_task) {
+            fail("a successor answers the open questions", format_args!("it skips {}", skipped.count));
+        }
+        // The judge's record may lag by a block.
+        sleep(BLOCK * 2).await;
+        judge.note_skipped(&skipped.oldest);
+    }
     for survivor in survivors.iter().filter(|survivor| survivor.number != founder.number) {
         cluster.recover(survivor, RecoverRequest { join: url.clone(), ..RecoverRequest::default() }).await;
     }

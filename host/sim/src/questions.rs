@@ -7,7 +7,7 @@ use std::time::Duration;
 use alloy_sol_types::{SolCall, SolEvent, SolValue, sol};
 use async_trait::async_trait;
 use eigenshift_chain::deploy::Setup;
-use eigenshift_chain::{Chain, Error};
+use eigenshift_chain::{Chain, Error, LogFilter};
 use eigenshift_engine::Callbacks;
 use eigenshift_engine::logic::signer::Signer;
 use eigenshift_engine::logic::{Observer, TaskSource, TaskSubmission};
@@ -38,6 +38,8 @@ sol! {
 
 const CODE: &str = include_str!("../contracts/out/Questions.json");
 
+/// The contract accepts the answer to a question with this bit in its number only for 40 blocks.
+pub const URGENT: u64 = 1 << 59;
 /// Bits in a question's number that say what the logic makes of it.
 pub const IGNORED: u64 = 1 << 60;
 pub const INVALID: u64 = 1 << 61;
@@ -110,6 +112,8 @@ pub struct Answerer {
     pub chain: Arc<dyn Chain>,
     pub digests: Digests,
     pub observes: bool,
+    /// Whether `is_answered` knows an answer only by the index of its task.
+    pub keys_by_task: bool,
     pub service: Arc<Mutex<Service>>,
     /// Until when this process must not be asked about a question.
     pub delays: Mutex<BTreeMap<Request, Instant>>,
@@ -240,7 +244,7 @@ impl TaskSource for Answerer {
             }
             (Trigger::Timer { slot, .. }, Style::Transacts) => ask(*slot),
             (Trigger::Request(number), Style::Transacts) => {
-                ask(u64::from_be_bytes(number.as_ref().try_into().map_err(|_| invalid("send eight bytes"))?) % IGNORED)
+                ask(u64::from_be_bytes(number.as_ref().try_into().map_err(|_| invalid("send eight bytes"))?) % URGENT)
             }
             (Trigger::Request(request), Style::EventsOnly) => create(None, request.clone()),
             _ => TriggerPlan::Ignore("the contract creates the tasks".to_owned()),
@@ -267,6 +271,13 @@ impl TaskSubmission for Answerer {
 
     async fn is_answered(&self, task: &Task, block: BlockRef) -> Result<bool, CallError> {
         let Ok((_, response)) = self.response(task) else { return Ok(false) };
+        if self.keys_by_task {
+            let topics0 = vec![Answered::SIGNATURE_HASH];
+            let events =
+                self.chain.logs(&LogFilter { address: self.contract, topics0, from: 0, to: block.number }).await;
+            let events = events.map_err(|error| CallError::Unavailable(error.to_string()))?;
+            return Ok(events.iter().filter_map(answered).any(|known| known.task == task.index));
+        }
         let call = isAnsweredCall { index: response.question }.abi_encode();
         let reply = self.chain.call(self.contract, call.into(), block.hash).await;
         let reply = reply.map_err(|error| CallError::Unavailable(error.to_string()))?;

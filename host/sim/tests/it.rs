@@ -389,12 +389,26 @@ fn long_questions_outlast_an_outage_until_their_deadline() {
 fn long_failing_questions_starve_no_others_and_keep_their_tasks() {
     passes("questions-that-trap");
     passes("one-question-stuck");
+    passes("too-many-waiting");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_nobody_pays_for_an_answer_after_the_contracts_response_window() {
+    passes("response-window");
+}
+
+#[test]
+#[ignore = "long-running: `cargo xtask test long`"]
+fn long_a_leader_that_reaches_too_little_stake_hands_over() {
+    passes("leader-without-stake");
 }
 
 #[test]
 #[ignore = "long-running: `cargo xtask test long`"]
 fn long_a_successor_answers_what_is_open_and_nothing_else() {
     passes("lost-majority");
+    passes("skipped-at-loss");
 }
 
 #[test]

@@ -71,6 +71,8 @@ pub struct Attack {
     /// Whether there are no malicious members, only outages.
     pub is_honest: bool,
     pub observes: bool,
+    /// Whether the logic knows an answer only by the index of its task.
+    pub keys_by_task: bool,
     /// Whether a malicious leader gives each task the index of an answered one, if there is one.
     pub reuses_indexes: bool,
     /// It also sets how many questions may wait.
@@ -96,6 +98,7 @@ impl Attack {
             has_honest_leader: false,
             is_honest: true,
             observes: false,
+            keys_by_task: false,
             reuses_indexes: false,
             retention: 1024,
             deadline: None,

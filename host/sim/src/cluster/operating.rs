@@ -15,7 +15,8 @@ use eigenshift_ledger::Settings;
 use eigenshift_node::local::loopback;
 use eigenshift_node::statement::Draft;
 use eigenshift_node::{
-    AvsOptions, AvsSetup, Deadline, Entrance, Logic, Node, NodeError, NodeOptions, RecoverRequest, Snapshots, Source,
+    AvsOptions, AvsSetup, Deadline, Entrance, Logic, Node, NodeError, NodeOptions, RecoverRequest, Recovering,
+    Snapshots, Source,
 };
 use eigenshift_types::{AvsId, SignedJoin};
 use tokio::sync::mpsc;
@@ -72,7 +73,7 @@ impl Cluster {
         let oracle = self.oracle(operator, env, &chain);
         let others = Arc::new(Versions { oracle: oracle.clone() });
         let logic = match self.attack {
-            Some(Attack { style, observes, .. }) => {
+            Some(Attack { style, observes, keys_by_task, .. }) => {
                 let (contract, digests) = (self.service.service_manager, Arc::clone(&self.digests));
                 Logic::Native(Arc::new(Answerer {
                     style,
@@ -80,6 +81,7 @@ impl Cluster {
                     chain: Arc::clone(&chain),
                     digests,
                     observes,
+                    keys_by_task,
                     service: Arc::clone(&self.web_service),
                     delays: Default::default(),
                 }))
@@ -275,15 +277,17 @@ impl Cluster {
     }
 
     /// The operator runs `eigenshift cluster recover`, and waits until its node is in the successor.
-    pub async fn recover(&self, operator: &Operator, request: RecoverRequest) {
+    pub async fn recover(&self, operator: &Operator, request: RecoverRequest) -> Recovering {
         let Some(node) = operator.node.lock().clone() else { untested("a survivor runs") };
-        let epoch = match node.recover(self.avs_setup(operator, &operator.env()), request).await {
-            Ok(recovering) => recovering.epoch,
+        let recovering = match node.recover(self.avs_setup(operator, &operator.env()), request).await {
+            Ok(recovering) => recovering,
             Err(error) => fail("survivors can recover", format_args!("operator {}: {error}", operator.number)),
         };
+        let epoch = recovering.epoch;
         let is_outside =
             || operator.handle().is_none_or(|avs| avs.identity().epoch != epoch).then(|| format!("{:?}", node.list()));
         until("survivors can recover", Duration::from_secs(60), is_outside).await;
+        recovering
     }
 
     /// Takes the newer file again, if one was restored. Returns false if none was.
