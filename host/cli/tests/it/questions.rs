@@ -33,6 +33,13 @@ impl Squares {
         Self::start_at(Place::new().await, settings).await
     }
 
+    async fn optimised() -> Self {
+        // Anvil keeps the states of about 4,000 blocks, and a flood's last question needs that of its own block.
+        let mut place = Place::with_block_interval(Duration::from_secs(1)).await;
+        place.program = std::env::var_os("EIGENSHIFT_OPTIMISED").expect("run `cargo xtask test timing`").into();
+        Self::start_at(place, "").await
+    }
+
     async fn start_at(place: Place, settings: &str) -> Self {
         let code = std::fs::read_to_string(root().join("plugins/onchain-squares/contracts/out/Squares.json")).unwrap();
         let owner = development_wallet().unwrap();
@@ -62,11 +69,17 @@ impl Squares {
     /// Asks so many questions, with creation code that calls `ask` in a loop.
     async fn ask(&mut self, count: usize) {
         let (selector, from) = (hex::encode(&keccak256("ask(uint256)")[..4]), development_wallet().unwrap().address());
-        for first in (0..count).step_by(PER_TRANSACTION) {
+        // Anvil can choose a used nonce while it mines a block.
+        let next_nonce = self.cluster.place.chain.pending_count(from).await.unwrap();
+        for (first, nonce) in (0..count).step_by(PER_TRANSACTION).zip(next_nonce..) {
             let (many, to) = (PER_TRANSACTION.min(count - first), hex::encode(self.contract));
             let data =
                 format!("0x63{selector}60e01b5f5261{many:04x}5b806004525f5f60245f5f73{to}5af1506001900380600d5700");
-            self.rpc("eth_sendTransaction", json!([{ "from": from, "data": data, "gas": "0xf42400" }])).await;
+            self.rpc(
+                "eth_sendTransaction",
+                json!([{ "from": from, "nonce": format!("{nonce:#x}"), "data": data, "gas": "0xf42400" }]),
+            )
+            .await;
         }
         self.asked += count;
     }
@@ -166,16 +179,14 @@ async fn long_a_flood_beyond_all_limits_of_the_ledger_is_answered_once() {
 #[ignore = "measures time: `cargo xtask test timing`"]
 async fn timing_a_flood_of_10500_questions_is_answered_once_in_linear_time() {
     let _alone = alone();
-    let mut times = Vec::new();
+    let mut runs = Vec::new();
     for count in [1_050, 10_500] {
-        // Anvil keeps the states of about 4,000 blocks, and the last question needs that of its own block.
-        let mut place = Place::with_block_interval(Duration::from_secs(1)).await;
-        place.program = std::env::var_os("EIGENSHIFT_OPTIMISED").expect("run `cargo xtask test timing`").into();
-        let (time, memory) = Squares::start_at(place, "").await.flood(count).await;
+        let (time, memory) = Squares::optimised().await.flood(count).await;
         println!("{count} questions: {:.1} s, at most {memory} KiB for a node", time.as_secs_f64());
-        times.push(time);
+        runs.push((time, memory));
     }
-    assert!(times[1] < 20 * times[0], "{times:?}");
+    assert!(runs[1].0 < 20 * runs[0].0, "the time grows faster than the backlog: {runs:?}");
+    assert!(runs[1].1 * 5 < 6 * runs[0].1, "the memory grows by more than 20 %: {runs:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -240,4 +251,34 @@ async fn long_a_survivor_recovers_as_the_page_says_and_each_question_is_answered
     squares.check_audit_trails();
     let tasks = squares.cluster.place.tasks(founder).await.unwrap();
     assert!(tasks.iter().all(|task| task.index >= 2), "an answered question has a task again: {tasks:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long-running: `cargo xtask test long`"]
+async fn long_a_successor_beside_the_living_cluster_creates_no_task_and_its_node_can_go_back() {
+    let _alone = alone();
+    let mut squares = Squares::start("").await;
+    let Cluster { place, operators, .. } = &mut squares.cluster;
+    let old_id = place.status(4).await.unwrap().cluster_id.to_string();
+    for number in [1, 2, 3] {
+        operators.remove(&number).unwrap().kill();
+    }
+    let recover =
+        async || Some(place.command(4, &["cluster", "recover", "--found"])).filter(|said| said.out.contains("epoch 1"));
+    place.until("operator 4 bootstraps a successor", recover).await;
+    for number in [1, 2, 3] {
+        operators.insert(number, place.start(number));
+    }
+    squares.ask(2).await;
+    squares.until_all_answered().await;
+    let place = &squares.cluster.place;
+    assert!(place.tasks(4).await.unwrap().is_empty());
+
+    place.command(4, &["avs", "pause", "price-oracle"]).good();
+    place.command(4, &["avs", "remove", "price-oracle", "--force"]).good();
+    place.set(4, "cluster-id", old_id);
+    place.command(4, &["avs", "add", "price-oracle"]).good();
+    let is_back = async || place.status(4).await.filter(|status| status.members.len() == 4 && status.ended_tasks == 2);
+    place.until("operator 4 is back", is_back).await;
+    squares.check_audit_trails();
 }
