@@ -37,6 +37,8 @@ pub enum Outage {
     Stuck(Duration),
     /// So many operators lose their disks.
     LostMajority(usize),
+    /// Three operators lose their disks. The survivor has signed the open questions, so the successor needs all of them.
+    LateMember,
     /// The accounts are empty until the contract's response window has closed for some questions.
     WindowMissed,
     /// More questions fail than may wait.
@@ -45,7 +47,7 @@ pub enum Outage {
     LeaderWithoutStake,
 }
 
-pub const NAMES: [&str; 12] = [
+pub const NAMES: [&str; 13] = [
     "flood",
     "empty-accounts",
     "service-down",
@@ -54,6 +56,7 @@ pub const NAMES: [&str; 12] = [
     "questions-that-trap",
     "one-question-stuck",
     "lost-majority",
+    "late-member",
     "skipped-at-loss",
     "response-window",
     "too-many-waiting",
@@ -81,6 +84,7 @@ pub fn find(name: &str) -> Option<(Attack, Vec<Outage>)> {
         "questions-that-trap" => (usual, Outage::BadQuestions(14)),
         "one-question-stuck" => (Attack { observes: true, retention: 4, ..usual }, Outage::Stuck(6 * MINUTE)),
         "lost-majority" => (Attack { style: Style::ClusterNumbered, ..usual }, Outage::LostMajority(3)),
+        "late-member" => (Attack { style: Style::ClusterNumbered, ..usual }, Outage::LateMember),
         "skipped-at-loss" => {
             (Attack { style: Style::ClusterNumbered, keys_by_task: true, ..usual }, Outage::LostMajority(3))
         }
@@ -215,7 +219,8 @@ async fn play(cluster: &Arc<Cluster>, judge: &Judge, dice: &Dice, outage: Outage
             sleep(end.saturating_duration_since(Instant::now())).await;
             *cluster.web_service.lock() = Service::Up;
         }
-        Outage::LostMajority(lost) => lose_majority(cluster, judge, dice, lost).await,
+        Outage::LostMajority(lost) => lose_majority(cluster, judge, dice, lost, true).await,
+        Outage::LateMember => lose_majority(cluster, judge, dice, 3, false).await,
         Outage::WindowMissed => miss_window(cluster, judge).await,
         Outage::Overflow => {
             judge.ask(TRAPS, 24).await;
@@ -274,19 +279,24 @@ async fn answers_soon(judge: &Judge, rule: &'static str) {
     sleep(Duration::from_secs(15).saturating_sub(start.elapsed())).await;
 }
 
-/// Some operators lose their disks while questions are open. One survivor may have missed the last answers.
-async fn lose_majority(cluster: &Arc<Cluster>, judge: &Judge, dice: &Dice, lost: usize) {
+/// Some operators lose their disks while questions are open. With `may_lag`, one survivor may have missed the last answers.
+async fn lose_majority(cluster: &Arc<Cluster>, judge: &Judge, dice: &Dice, lost: usize, may_lag: bool) {
     let mut operators: Vec<&Operator> = cluster.operators.iter().collect();
     operators.rotate_left(dice.below(4) as usize);
     let (victims, survivors) = operators.split_at(lost);
     let Some(lagging) = survivors.first().map(|survivor| survivor.number) else { untested("somebody survives") };
-    isolate(cluster, lagging, 0, cluster.attack.is_some_and(|attack| attack.is_scripted) || dice.once_in(2));
+    isolate(
+        cluster,
+        lagging,
+        0,
+        may_lag && (cluster.attack.is_some_and(|attack| attack.is_scripted) || dice.once_in(2)),
+    );
     judge.ask(0, 2).await;
     sleep(Duration::from_secs(15)).await;
     // These are signed, but not submitted.
     set_endpoints(cluster, Health::NoGas);
     judge.ask(0, 2).await;
-    sleep(seconds(dice, 10)).await;
+    sleep(if may_lag { seconds(dice, 10) } else { Duration::from_secs(10) }).await;
     victims.iter().for_each(|victim| victim.order(Order::Wipe));
     judge.note_loss(victims.iter().map(|victim| victim.number));
     sleep(Duration::from_secs(4)).await;

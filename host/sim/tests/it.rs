@@ -408,6 +408,7 @@ fn long_a_leader_that_reaches_too_little_stake_hands_over() {
 #[ignore = "long-running: `cargo xtask test long`"]
 fn long_a_successor_answers_what_is_open_and_nothing_else() {
     passes("lost-majority");
+    passes("late-member");
     passes("skipped-at-loss");
 }
 

@@ -3,9 +3,9 @@
 use eigenshift_ledger::queue::{Intake, Position, QuestionId, Queue, Waiting};
 use eigenshift_ledger::settings::LEDGER_VERSION;
 use eigenshift_ledger::state::first_index;
-use eigenshift_ledger::{Phase, Settings, State, Task};
+use eigenshift_ledger::{Phase, Settings, State};
 use eigenshift_types::logic::{self, NewTask, Trigger, TriggerPlan};
-use eigenshift_types::{B256, BlockRef, Epoch, NodeId, Outcome, TaskIndex};
+use eigenshift_types::{B256, BlockRef, Epoch, NodeId, Outcome, TaskIndex, TaskSpec};
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +22,8 @@ const MAX_LISTED: usize = 1000;
 /// What fits into the successor's first log entry. Beyond that, `is-answered` alone keeps it from taking up answered questions.
 const MAX_MARKS: usize = 16_384;
 const MAX_WAITING: usize = 2048;
+/// Tasks on which a recovery tries `is-answered`.
+const MAX_SAMPLES: usize = 16;
 /// This node may lag behind the lost members by so many task indices.
 const INDEX_MARGIN: TaskIndex = 1 << 23;
 
@@ -168,12 +170,15 @@ impl AvsHandle {
         if logic.submission().is_none() || open.is_none() {
             return Ok(logic.submission().is_some());
         }
-        let answered = self.read(|state| {
-            let is_answered = |task: &&Task| matches!(task.phase, Phase::Closed(Outcome::Finalized { .. }));
-            let mut newest_first = state.tasks.values().rev().filter(is_answered);
-            newest_first.find_map(|task| Some((QuestionId::of_task(task)?, task.spec.clone())))
+        // The contract may have answered a task whose end this node has missed.
+        let samples: Vec<(QuestionId, TaskSpec)> = self.read(|state| {
+            let questions = || state.tasks.values().filter_map(|task| Some((QuestionId::of_task(task)?, task)));
+            let answered =
+                questions().rfind(|(_, task)| matches!(task.phase, Phase::Closed(Outcome::Finalized { .. })));
+            let samples = answered.into_iter().chain(questions()).take(MAX_SAMPLES);
+            samples.map(|(id, task)| (id, task.spec.clone())).collect()
         });
-        for id in open.into_iter().chain(answered.as_ref().map(|(id, _)| *id)) {
+        for id in open.into_iter().chain(samples.first().map(|(id, _)| *id)) {
             let event = find_event(desk, &id).await.map_err(RequestError::not_now)?;
             let Some((event, source)) = event.zip(logic.source()) else { continue };
             match caught(source.on_trigger(id.block(), &Trigger::Event(event))).await {
@@ -183,9 +188,13 @@ impl AvsHandle {
                 _ => {}
             }
         }
-        let Some((_, spec)) = answered else { return Ok(false) };
-        let renumbered = logic::Task { index: TaskIndex::MAX, ..desk.task(&spec) };
-        is_answered(logic, &renumbered, head).await.map_err(RequestError::not_now)
+        for (_, spec) in &samples {
+            let renumbered = logic::Task { index: TaskIndex::MAX, ..desk.task(spec) };
+            if is_answered(logic, &renumbered, head).await.map_err(RequestError::not_now)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Lists the waiting questions, and the events up to the block `to` that have no task. The plugin is asked only about the first ones.
