@@ -67,6 +67,9 @@ const STAGES: &[Stage] = &[
     stage(Tier::Extended, "walkthroughs", walkthroughs::run),
     background(Tier::Extended, "book", docs::book),
     stage(Tier::Release, "advisories", checks::advisories),
+    stage(Tier::Release, "extra-long", |place| {
+        Suite::build(place)?.run_group(Group::ExtraLong, |_| true, &Options::default())
+    }),
     stage(Tier::Release, "found", sim::find_planted),
     stage(Tier::Release, "all-releases", releases::all),
     stage(Tier::Release, "projects", walkthroughs::projects::of_releases),

@@ -25,6 +25,8 @@ const TIMED_OUT: i32 = 124;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Group {
     Long,
+    /// Too long for CI's time limit.
+    ExtraLong,
     /// Comparisons of times, which depend on the machine.
     Timing,
     /// Writes the frozen files of a release.
@@ -41,6 +43,8 @@ impl Group {
             Some(Self::Timing)
         } else if function.starts_with("long_") {
             Some(Self::Long)
+        } else if function.starts_with("extra_long_") {
+            Some(Self::ExtraLong)
         } else if function.starts_with("leaves_") {
             Some(Self::Freeze)
         } else if ["testing/member", "testing/replay"].contains(&package) || test.starts_with("changes::") {

@@ -172,8 +172,8 @@ fn long_an_operator_goes_on_by_itself_after_its_disk_was_full_for_long() {
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
-fn long_an_operator_forgets_nothing_on_a_disk_that_fails_each_minute() {
+#[ignore = "too long for CI: `cargo xtask test extra-long`"]
+fn extra_long_an_operator_forgets_nothing_on_a_disk_that_fails_each_minute() {
     assert!(run(&["--scenario", "disk-fails-each-minute"]).0);
 }
 
@@ -205,8 +205,8 @@ fn a_panic_and_a_hang_fail_the_run() {
 
 /// With three operators, the complaint of one is enough. `cargo xtask sim --versions` runs 1,000 tasks for each seed.
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
-fn long_among_320_tasks_whose_answers_differ_by_chance_good_versions_stay_and_bad_ones_go_with_their_reason() {
+#[ignore = "too long for CI: `cargo xtask test extra-long`"]
+fn extra_long_among_320_tasks_whose_answers_differ_by_chance_good_versions_stay_and_bad_ones_go_with_their_reason() {
     let (passed, last) = run(&["--short-versions", "--nodes", "3"]);
     assert!(passed && last[0].starts_with("5 good versions stay"), "{last:?}");
 }
@@ -277,8 +277,8 @@ fn long_an_answer_that_does_not_follow_from_the_observations_needs_the_threshold
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
-fn long_seven_operators_that_never_see_the_same_value_answer_each_task_with_one_dead_and_one_lying() {
+#[ignore = "too long for CI: `cargo xtask test extra-long`"]
+fn extra_long_seven_operators_that_never_see_the_same_value_answer_each_task_with_one_dead_and_one_lying() {
     passes("observed-40-times");
 }
 
@@ -377,16 +377,16 @@ fn long_a_flood_among_ignored_events_is_answered_once() {
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
-fn long_questions_outlast_an_outage_until_their_deadline() {
+#[ignore = "too long for CI: `cargo xtask test extra-long`"]
+fn extra_long_questions_outlast_an_outage_until_their_deadline() {
     passes("service-down");
     passes("past-the-deadline");
     passes("old-states");
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
-fn long_failing_questions_starve_no_others_and_keep_their_tasks() {
+#[ignore = "too long for CI: `cargo xtask test extra-long`"]
+fn extra_long_failing_questions_starve_no_others_and_keep_their_tasks() {
     passes("questions-that-trap");
     passes("one-question-stuck");
     passes("too-many-waiting");
@@ -413,8 +413,9 @@ fn long_a_successor_answers_what_is_open_and_nothing_else() {
 }
 
 #[test]
-#[ignore = "long-running: `cargo xtask test long`"]
-fn long_seven_operators_of_which_four_are_outbound_only_answer_through_a_leaders_death_a_plugin_swap_and_restarts() {
+#[ignore = "too long for CI: `cargo xtask test extra-long`"]
+fn extra_long_seven_operators_of_which_four_are_outbound_only_answer_through_a_leaders_death_a_plugin_swap_and_restarts()
+ {
     for more in [&["--seed", "0", "--observe"][..], &["--seed", "1"]] {
         let (passed, last) = run(&[&["--scenario", "outbound-only"][..], more].concat());
         assert!(passed, "{more:?}: {last:?}");
