@@ -178,13 +178,15 @@ impl AvsHandle {
             let samples = answered.into_iter().chain(questions()).take(MAX_SAMPLES);
             samples.map(|(id, task)| (id, task.spec.clone())).collect()
         });
+        // One unreadable block must not prevent a recovery that another question can decide.
+        let mut undecided = None;
         for id in open.into_iter().chain(samples.first().map(|(id, _)| *id)) {
             let event = find_event(desk, &id).await.map_err(RequestError::not_now)?;
             let Some((event, source)) = event.zip(logic.source()) else { continue };
             match caught(source.on_trigger(id.block(), &Trigger::Event(event))).await {
                 // The contract numbers the tasks.
                 Ok(TriggerPlan::Create(NewTask { index: Some(_), .. }) | TriggerPlan::Transact(_)) => return Ok(true),
-                Err(error) if error.may_pass() => return Err(RequestError::not_now(error)),
+                Err(error) if error.may_pass() => undecided = Some((id, error)),
                 _ => {}
             }
         }
@@ -194,7 +196,10 @@ impl AvsHandle {
                 return Ok(true);
             }
         }
-        Ok(false)
+        let Some((id, error)) = undecided else { return Ok(false) };
+        Err(RequestError::not_now(format!(
+            "the plugin cannot read question {id}: {error}; try again, with an archive endpoint in `rpc` if its block is old"
+        )))
     }
 
     /// Lists the waiting questions, and the events up to the block `to` that have no task. The plugin is asked only about the first ones.
