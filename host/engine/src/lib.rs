@@ -17,7 +17,7 @@
 //!   against operators that signed two.
 //! - [`replica`], [`ledger`]: this node's copy of the ledger, and commands to the leader.
 //! - [`status`], [`counters`], [`answers`], [`times`]: what an operator sees.
-//! - `desk`: what all of these work with. Small tools: [`http`], `bls_key`, `event_log`, `note_file`, `operator_sets`,
+//! - `ctx`: what all of these work with. Small tools: [`http`], `bls_key`, `event_log`, `note_file`, `operator_sets`,
 //!   `refusals`, `requests`, `since`.
 //!
 //! No two of these modules use each other, also not through others. A test checks that.
@@ -35,47 +35,44 @@
 //! The ledger's rules (`eigenshift-ledger`), replication (`eigenshift-consensus`), listeners (`eigenshift-api`), files
 //! and configuration (`eigenshift-node`).
 
-pub mod answers;
-mod approvals;
 pub mod avs;
-mod blocks;
-mod bls_key;
 mod bundles;
-pub mod counters;
-mod desk;
-mod event_log;
-pub mod evidence;
-pub mod guard;
+mod chain;
+mod context;
 mod health;
-pub mod http;
 mod leader;
-pub mod ledger;
 pub mod logic;
-mod note_file;
-pub mod observed;
-mod operator_sets;
 mod outbox;
-mod refusals;
-pub mod replica;
-mod requests;
+mod replication;
+mod rpc;
 pub mod settings;
-mod since;
-pub mod spending;
+mod signing;
 pub mod status;
 mod tasks;
-pub mod times;
+mod telemetry;
+mod util;
 
 pub use avs::join::Urls;
 pub use avs::{AvsHandle, AvsOptions, HostServices};
-pub use bls_key::{BlsKey, BlsSigner};
-pub use desk::Timeouts;
+pub use context::Timeouts;
 pub use eigenshift_chain::RequestTotals;
 pub use eigenshift_ledger::command::{Publication, Shadow};
 pub use health::clock_complaint;
-pub use ledger::{Identity, LedgerClient};
+pub use logic::observed;
 pub use logic::{Callbacks, Timer};
-pub use replica::Replica;
-pub use requests::RequestError;
-pub use tasks::collect::Rejection;
+pub use outbox::spending;
+pub use replication::ledger;
+pub use replication::ledger::{Identity, LedgerClient};
+pub use replication::replica;
+pub use replication::replica::Replica;
+pub use rpc::http;
+pub use rpc::requests::RequestError;
+pub use signing::bls_key::{BlsKey, BlsSigner};
+pub use signing::evidence;
+pub use signing::guard;
+pub use tasks::aggregate::collect::Rejection;
 pub use tasks::create::{TriggerError, Triggered};
-pub use tasks::deliver::Ack;
+pub use tasks::respond::deliver::Ack;
+pub use telemetry::answers;
+pub use telemetry::counters;
+pub use telemetry::times;

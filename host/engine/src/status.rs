@@ -18,8 +18,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::health::Contacts;
 use crate::logic::versions::Asks;
-pub use crate::spending::SpendingStatus;
-use crate::times::{TaskTimes, millis};
+pub use crate::outbox::spending::SpendingStatus;
+use crate::telemetry::times::{TaskTimes, millis};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberStatus {

@@ -8,8 +8,8 @@ use eigenshift_types::Address;
 use parking_lot::Mutex;
 
 use crate::health::PeerHeads;
-use crate::http::HttpClient;
 use crate::outbox::Nonces;
+use crate::rpc::http::HttpClient;
 
 /// What the AVSs of one host share: connections to other operators, what these know of the chains, and the nonces of each account.
 /// Cheap to clone.

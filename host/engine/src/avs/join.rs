@@ -18,11 +18,12 @@ use serde::{Deserialize, Serialize};
 
 use super::statement::Admitted;
 use super::strangers::{Challenges, Lookups};
-use crate::desk::Desk;
-use crate::http::{HttpClient, PostError};
-use crate::ledger::CommandError;
+use crate::context::AvsContext;
+use crate::leader::approvals;
 use crate::logic::caught;
-use crate::{approvals, requests};
+use crate::replication::ledger::CommandError;
+use crate::rpc::http::{HttpClient, PostError};
+use crate::rpc::requests;
 
 /// A node's request for a challenge. Nodes of release 0.1 send `null` instead.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -218,7 +219,7 @@ const MAX_URL: usize = 256;
 
 /// Issues challenges and admits operators.
 pub(crate) struct Joins {
-    pub(super) desk: Arc<Desk>,
+    pub(super) ctx: Arc<AvsContext>,
     pub(super) challenges: Challenges,
     pub(super) admitted: Admitted,
     lookups: Lookups,
@@ -226,24 +227,24 @@ pub(crate) struct Joins {
 }
 
 impl Joins {
-    pub fn new(desk: Arc<Desk>, http: HttpClient) -> Self {
+    pub fn new(ctx: Arc<AvsContext>, http: HttpClient) -> Self {
         Self {
-            challenges: Challenges::new(&desk.env),
+            challenges: Challenges::new(&ctx.env),
             lookups: Lookups::new(),
             admitted: Admitted::default(),
-            desk,
+            ctx,
             http,
         }
     }
 
     pub fn challenge(&self) -> Challenge {
-        let identity = self.desk.identity;
+        let identity = self.ctx.identity;
         Challenge {
-            service: self.desk.service.clone(),
+            service: self.ctx.service.clone(),
             cluster_id: identity.cluster,
             epoch: identity.epoch,
             issuer: identity.node,
-            challenge: self.challenges.issue(&self.desk.env),
+            challenge: self.challenges.issue(&self.ctx.env),
         }
     }
 
@@ -251,22 +252,22 @@ impl Joins {
     pub async fn check(&self, signed: &SignedJoin) -> Result<(), JoinError> {
         let join = &signed.join;
         self.check_cluster(join)?;
-        let is_own = join.issuer == self.desk.identity.node;
-        if !is_own || !self.challenges.is_valid(&self.desk.env, join.challenge) || self.is_used(join) {
+        let is_own = join.issuer == self.ctx.identity.node;
+        if !is_own || !self.challenges.is_valid(&self.ctx.env, join.challenge) || self.is_used(join) {
             return Err(JoinError::UnknownChallenge);
         }
         self.check_message(signed, join.block).await
     }
 
     pub(super) fn check_cluster(&self, join: &Join) -> Result<(), JoinError> {
-        if join.service != self.desk.service {
+        if join.service != self.ctx.service {
             return Err(JoinError::WrongService);
         }
-        if join.cluster_id == self.desk.identity.cluster { Ok(()) } else { Err(JoinError::WrongCluster) }
+        if join.cluster_id == self.ctx.identity.cluster { Ok(()) } else { Err(JoinError::WrongCluster) }
     }
 
     pub(super) fn is_used(&self, join: &Join) -> bool {
-        self.desk.ledger.read(|state| state.challenges.contains(&join.challenge_hash()))
+        self.ctx.ledger.read(|state| state.challenges.contains(&join.challenge_hash()))
     }
 
     /// Checks signature, URLs, registration and block, and that the node can be reached. Cheap checks come first: anybody
@@ -280,12 +281,12 @@ impl Joins {
         check_url(&join.raft_url, &["https", "http"])?;
         // Responses go to this URL without TLS: they are signed, and not secret.
         check_url(&join.http_url, &["http"])?;
-        let version = self.desk.ledger.read(State::version);
+        let version = self.ctx.ledger.read(State::version);
         if join.is_outbound_only() && version < 4 {
             return Err(JoinError::OutboundOnlyTooEarly(version));
         }
-        let lookup = self.lookups.allow(&self.desk, join.operator).await.ok_or(JoinError::Busy)?;
-        let chain = &self.desk.chain;
+        let lookup = self.lookups.allow(&self.ctx, join.operator).await.ok_or(JoinError::Busy)?;
+        let chain = &self.ctx.chain;
         let head = chain.head().await.map_err(JoinError::not_now)?.block;
         if head.number.abs_diff(recent.number) > HEAD_DISTANCE {
             return Err(JoinError::StaleBlock(recent));
@@ -299,12 +300,12 @@ impl Joins {
             return Ok(());
         }
         // Only registered operators can make a member connect to a URL.
-        probe(&self.desk.env, &self.http, &join.raft_url, &join.http_url).await
+        probe(&self.ctx.env, &self.http, &join.raft_url, &join.http_url).await
     }
 
     /// Asks the AVS's own operator directory. If the AVS has none, asks the registry contract.
     async fn check_registration(&self, join: &Join, head: BlockRef) -> Result<(), JoinError> {
-        let logic = self.desk.active_logic();
+        let logic = self.ctx.active_logic();
         let logic = logic.ok_or_else(|| JoinError::not_now("the active bundle is not loaded here yet"))?;
         let is_registered = match logic.directory() {
             Some(directory) => {
@@ -316,9 +317,9 @@ impl Joins {
                 caught(directory.is_registered_operator(head, join.operator)).await.map_err(JoinError::not_now)?
             }
             None => {
-                let registry = self.desk.setting(|settings| Some(settings.registry));
+                let registry = self.ctx.setting(|settings| Some(settings.registry));
                 let registry = registry.ok_or_else(|| JoinError::not_now("the ledger has no settings yet"))?;
-                let asked = self.desk.operator_sets.is_registered(registry, join.operator).await;
+                let asked = self.ctx.operator_sets.is_registered(registry, join.operator).await;
                 asked.map_err(JoinError::not_now)?
             }
         };
@@ -327,30 +328,30 @@ impl Joins {
 
     /// Approves a new member as a voter.
     pub async fn approve(&self, signed: &SignedJoin) -> Result<NodeSignature, JoinError> {
-        if self.desk.ledger.read(|state| is_replayed(state, &signed.join)) {
+        if self.ctx.ledger.read(|state| is_replayed(state, &signed.join)) {
             return Err(JoinError::UnknownChallenge);
         }
         self.check_message(signed, signed.join.block).await?;
-        Ok(approvals::sign(&self.desk, Claim::Join(signed)))
+        Ok(approvals::sign(&self.ctx, Claim::Join(signed)))
     }
 
     /// Approves as a voter that a member is removed: its operator is not registered any more.
     pub async fn approve_removal(&self, node: NodeId) -> Result<NodeSignature, JoinError> {
-        let member = self.desk.ledger.read(|state| state.members.get(&node).map(|member| member.join.join.clone()));
+        let member = self.ctx.ledger.read(|state| state.members.get(&node).map(|member| member.join.join.clone()));
         let member = member.ok_or(JoinError::UnknownMember(node))?;
-        let head = self.desk.chain.head().await.map_err(JoinError::not_now)?.block;
+        let head = self.ctx.chain.head().await.map_err(JoinError::not_now)?.block;
         match self.check_registration(&member, head).await {
             Err(JoinError::NotRegistered) => {}
             Err(error @ JoinError::NotNow(_)) => return Err(error),
             _ => return Err(JoinError::StillRegistered(node)),
         }
-        Ok(approvals::sign(&self.desk, Claim::Removal(node)))
+        Ok(approvals::sign(&self.ctx, Claim::Removal(node)))
     }
 
     /// Runs at the leader: removes a member if most voters find that its operator is not registered any more.
     pub async fn remove(&self, node: NodeId) -> Result<(), JoinError> {
         let approvals = approvals::collect(
-            &self.desk,
+            &self.ctx,
             Claim::Removal(node),
             requests::APPROVE_REMOVAL,
             &node,
@@ -358,7 +359,7 @@ impl Joins {
         )
         .await?;
         let reason = "its operator is not registered any more".to_owned();
-        match self.desk.ledger.propose(&Command::RemoveOperator { node, reason, approvals }).await {
+        match self.ctx.ledger.propose(&Command::RemoveOperator { node, reason, approvals }).await {
             Ok(_) => Ok(()),
             Err(CommandError::Refused { code, message }) => Err(JoinError::Ledger { code, message }),
             Err(error) => Err(JoinError::not_now(error)),
@@ -367,20 +368,15 @@ impl Joins {
 
     /// Runs at the leader: logs the new member when most voters have checked the message.
     pub async fn admit(&self, signed: SignedJoin) -> Result<Joined, JoinError> {
-        let approvals = approvals::collect(
-            &self.desk,
-            Claim::Join(&signed),
-            requests::APPROVE_JOIN,
-            &signed,
-            self.approve(&signed),
-        )
-        .await?;
+        let approvals =
+            approvals::collect(&self.ctx, Claim::Join(&signed), requests::APPROVE_JOIN, &signed, self.approve(&signed))
+                .await?;
         self.log(signed, approvals).await
     }
 
     pub(super) async fn log(&self, signed: SignedJoin, approvals: approvals::Approvals) -> Result<Joined, JoinError> {
         let command = Command::AddOperator { join: Box::new(signed), approvals };
-        let node = match self.desk.ledger.propose(&command).await {
+        let node = match self.ctx.ledger.propose(&command).await {
             Ok(Some(Accepted::Member(node))) => node,
             Ok(_) => return Err(JoinError::not_now("the ledger did not confirm the new member")),
             Err(CommandError::Refused { code, message }) => return Err(JoinError::Ledger { code, message }),
@@ -390,7 +386,7 @@ impl Joins {
     }
 
     pub(super) fn joined(&self, node: NodeId) -> Joined {
-        let members = self.desk.ledger.read(|state| {
+        let members = self.ctx.ledger.read(|state| {
             let record = |(node, member): (&NodeId, &eigenshift_ledger::Member)| MemberRecord {
                 node: *node,
                 join: member.join.clone(),

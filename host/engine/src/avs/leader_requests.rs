@@ -18,15 +18,15 @@ use tracing::Instrument;
 use super::AvsHandle;
 use super::join::{Challenge, JoinError, Joined};
 use super::statement::ProvenJoin;
-use crate::answers::Answer;
 use crate::bundles::{activate, fetch};
 use crate::health::reaches;
-use crate::refusals;
-use crate::requests::{self, RequestError, json, read, refusal};
+use crate::logic::refusals;
+use crate::rpc::requests::{self, RequestError, json, read, refusal};
 use crate::settings::FIRST_RELEASE;
+use crate::tasks::create::planned;
 use crate::tasks::create::{TriggerError, Triggered};
-use crate::tasks::planned;
-use crate::times::millis;
+use crate::telemetry::answers::Answer;
+use crate::telemetry::times::millis;
 
 /// How long a member waits for the leader's answer. The leader may wait 30 seconds until it can open another task.
 const ANSWER: Duration = Duration::from_secs(35);
@@ -70,18 +70,18 @@ impl AvsHandle {
     }
 
     async fn rotate_here(&self) -> Result<(), TriggerError> {
-        if !self.desk.leads() {
+        if !self.ctx.leads() {
             return Err(TriggerError::NotLeader);
         }
-        let logged = self.desk.ledger.propose(&Command::Rotate).await;
+        let logged = self.ctx.ledger.propose(&Command::Rotate).await;
         logged.map(drop).map_err(|error| TriggerError::NotNow(error.to_string()))
     }
 
     /// No task begins during a hand-over, so a member must not be able to ask for one after the other. Its node asks again after this
     /// refusal.
     async fn rotate_for(&self, member: NodeId) -> Result<(), TriggerError> {
-        if self.desk.leads() && self.desk.setting(|settings| settings.rotation.mode == Mode::Leadership) {
-            let now = self.desk.now();
+        if self.ctx.leads() && self.ctx.setting(|settings| settings.rotation.mode == Mode::Leadership) {
+            let now = self.ctx.now();
             let mut rotations = self.rotations.lock();
             rotations.retain(|_, at| now.saturating_sub(*at) < ROTATE_INTERVAL);
             if rotations.contains_key(&member) {
@@ -103,11 +103,11 @@ impl AvsHandle {
         RequestError: From<E>,
     {
         let not_leader = |message: &str| RequestError::new(TriggerError::NotLeader.code(), message);
-        let deadline = self.desk.now() + NO_LEADER;
+        let deadline = self.ctx.now() + NO_LEADER;
         loop {
-            let leader = self.desk.group.leadership().borrow().leader;
+            let leader = self.ctx.group.leadership().borrow().leader;
             let answer = match leader {
-                Some(leader) if leader == self.desk.identity.node => here().await.map_err(RequestError::from),
+                Some(leader) if leader == self.ctx.identity.node => here().await.map_err(RequestError::from),
                 Some(leader) => match self.ask(leader, kind, request).await {
                     Err(AskError::Refused { code, message, .. }) => Err(RequestError { code, message }),
                     answer => answer.map_err(|error| {
@@ -121,25 +121,25 @@ impl AvsHandle {
                 Err(error) if error.code == TriggerError::NotLeader.code() => {}
                 answer => return answer,
             }
-            if self.desk.now() >= deadline {
+            if self.ctx.now() >= deadline {
                 let message = format!("no leader answered within {NO_LEADER:?}; try again");
                 return Err(RequestError::new("no-leader", message));
             }
-            self.desk.env.clock.sleep(self.desk.timeouts.tick).await;
+            self.ctx.env.clock.sleep(self.ctx.timeouts.tick).await;
         }
     }
 
     /// Sends a request to another member and reads its JSON answer.
     async fn ask<T: DeserializeOwned>(&self, node: NodeId, kind: &str, body: &impl Serialize) -> Result<T, AskError> {
         let internal = |refusal: Refusal| AskError::Refused { node, code: refusal.code, message: refusal.message };
-        let answer = self.desk.group.ask(node, kind, json(body).map_err(internal)?, ANSWER).await?;
+        let answer = self.ctx.group.ask(node, kind, json(body).map_err(internal)?, ANSWER).await?;
         serde_json::from_slice(&answer).map_err(|error| internal(refusal("internal", error)))
     }
 
     /// Removes another member, whose operator is not registered with the AVS any more.
     pub async fn remove_member(&self, node: NodeId) -> Result<(), RequestError> {
         let here = || async {
-            if !self.desk.leads() {
+            if !self.ctx.leads() {
                 return Err(RequestError::from(TriggerError::NotLeader));
             }
             self.joins.remove(node).await.map_err(|error| RequestError::new(error.code(), &error))
@@ -155,7 +155,7 @@ impl AvsHandle {
 
     /// Refuses a node that would stop at once as a member. `newest` is the highest ledger version that it knows.
     pub fn check_newcomer(&self, newest: u32) -> Result<(), JoinError> {
-        let version = self.desk.setting(|settings| settings.ledger_version);
+        let version = self.ctx.setting(|settings| settings.ledger_version);
         if newest < version { Err(JoinError::TooOld(version)) } else { Ok(()) }
     }
 
@@ -173,9 +173,9 @@ impl AvsHandle {
     fn counted(&self, joined: Result<Joined, JoinError>) -> Result<Joined, JoinError> {
         if let Err(error) = &joined {
             if let JoinError::Leader { code, .. } = error {
-                self.desk.counters.count_foreign("join-refused", code);
+                self.ctx.counters.count_foreign("join-refused", code);
             } else {
-                self.desk.counters.count("join-refused", error.code());
+                self.ctx.counters.count("join-refused", error.code());
             }
         }
         joined
@@ -184,18 +184,18 @@ impl AvsHandle {
     async fn check_and_admit(&self, signed: SignedJoin) -> Result<Joined, JoinError> {
         self.joins.check(&signed).await?;
         let leader = self.admitting_leader()?;
-        if leader == self.desk.identity.node {
+        if leader == self.ctx.identity.node {
             return self.joins.admit(signed).await;
         }
         Ok(self.ask(leader, requests::JOIN, &signed).await?)
     }
 
     fn admitting_leader(&self) -> Result<NodeId, JoinError> {
-        self.desk.group.leadership().borrow().leader.ok_or_else(|| JoinError::not_now("nobody leads at the moment; if that lasts, this cluster has no majority, and its survivors must run `eigenshift cluster recover`"))
+        self.ctx.group.leadership().borrow().leader.ok_or_else(|| JoinError::not_now("nobody leads at the moment; if that lasts, this cluster has no majority, and its survivors must run `eigenshift cluster recover`"))
     }
 
     async fn check_and_admit_statement(&self, proven: ProvenJoin) -> Result<Joined, JoinError> {
-        if !self.joins.challenges.is_valid(&self.desk.env, proven.challenge) {
+        if !self.joins.challenges.is_valid(&self.ctx.env, proven.challenge) {
             return Err(JoinError::UnknownChallenge);
         }
         if let Some(joined) = self.joins.repeat(&proven) {
@@ -223,7 +223,7 @@ impl AvsHandle {
     }
 
     async fn admit_at(&self, leader: NodeId, proven: ProvenJoin) -> Result<Joined, JoinError> {
-        if leader == self.desk.identity.node {
+        if leader == self.ctx.identity.node {
             return self.joins.admit_statement(proven).await;
         }
         let joined: Joined = self.ask(leader, requests::JOIN_STATEMENT, &proven).await?;
@@ -236,7 +236,7 @@ impl AvsHandle {
         let members =
             self.read(|state| state.members.iter().map(|(node, member)| (*node, member.down)).collect::<Vec<_>>());
         let asked = members.into_iter().map(|(node, is_down)| async move {
-            let answer = if node == self.desk.identity.node {
+            let answer = if node == self.ctx.identity.node {
                 self.own_answer(task)
             } else if is_down {
                 Answer::unknown("it is down")
@@ -259,7 +259,7 @@ impl AvsHandle {
 
     async fn answer_of(&self, node: NodeId, task: TaskIndex) -> Answer {
         let body = json(&task).unwrap_or_default();
-        match self.desk.group.ask(node, requests::ANSWER, body, LOOK).await {
+        match self.ctx.group.ask(node, requests::ANSWER, body, LOOK).await {
             Ok(answer) => serde_json::from_slice(&answer).map_or_else(Answer::unknown, Answer::bounded),
             Err(error) => Answer::unknown(error),
         }
@@ -290,10 +290,10 @@ impl AvsHandle {
             requests::REMOVE => json(&self.joins.remove(read(body)?).await.map_err(refused)?),
             requests::APPROVE_REMOVAL => json(&self.joins.approve_removal(read(body)?).await.map_err(refused)?),
             requests::APPROVE_ACTIVATION => json(&activate::approve(&self.bundles, read(body)?).await?),
-            requests::APPROVE_MINED => json(&planned::approve_mined(&self.desk, &read(body)?).await?),
+            requests::APPROVE_MINED => json(&planned::approve_mined(&self.ctx, &read(body)?).await?),
             requests::APPROVE_END => json(&self.endings.approve(from, read(body)?).await?),
             requests::APPROVE_QUEUE => json(&self.queue.approve(from, &read(body)?).await?),
-            requests::REJECTS => json(&(self.desk.refusals.get(&read(body)?) == Some(refusals::Refusal::Invalid))),
+            requests::REJECTS => json(&(self.ctx.refusals.get(&read(body)?) == Some(refusals::Refusal::Invalid))),
             requests::RETRY => json(&self.retry_here(read(body)?)?),
             requests::OPPOSES => json(&self.health.opposes(from, read(body)?)),
             requests::CAUSE => json(&self.creator.causes.trigger(&read(body)?)),
@@ -307,13 +307,13 @@ impl AvsHandle {
                 let asked = frame::from_canonical(body).map_err(|error| refusal("malformed", error))?;
                 Ok(frame::canonical(&self.observing.give(from, &asked).await?).into())
             }
-            requests::HEAD => json(&self.desk.chain.heads().borrow().block.number),
-            requests::TIME => json(&self.desk.env.clock.unix_ms()),
+            requests::HEAD => json(&self.ctx.chain.heads().borrow().block.number),
+            requests::TIME => json(&self.ctx.env.clock.unix_ms()),
             requests::ANSWER => json(&self.own_answer(read(body)?)),
             requests::BUNDLE_PART => fetch::serve(self.bundles.store.as_deref(), body).await,
             requests::APPLIED => json(&self.read(|state| state.applied)),
             requests::REACHES => {
-                let reaches = reaches(&self.desk.group, read(body)?).await;
+                let reaches = reaches(&self.ctx.group, read(body)?).await;
                 if !reaches {
                     self.health.suspect_leader();
                 }
@@ -323,7 +323,7 @@ impl AvsHandle {
                 self.ballot.hear(from, body);
                 json(&self.ballot.stance())
             }
-            requests::DISK => json(&millis(self.desk.group.write_time())),
+            requests::DISK => json(&millis(self.ctx.group.write_time())),
             other => Err(refusal("unknown-question", other)),
         }
     }

@@ -35,24 +35,24 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::{Instrument, Span};
 
-use crate::answers::Answers;
 use crate::bundles::{Bundles, propose};
-use crate::desk::Desk;
-use crate::evidence::EvidenceStore;
+use crate::context::AvsContext;
 use crate::health::Health;
-use crate::ledger::{CommandError, Identity};
 use crate::outbox::Funds;
-use crate::replica::Replica;
-use crate::requests::{RequestError, refusal};
+use crate::replication::ledger::{CommandError, Identity};
+use crate::replication::replica::Replica;
+use crate::rpc::requests::{RequestError, refusal};
 use crate::settings::{Ballot, Proposal, SettingsError};
-use crate::tasks::backlog::Backlog;
-use crate::tasks::collect::{Collector, Rejection};
+use crate::signing::evidence::EvidenceStore;
+use crate::tasks::aggregate::collect::{Collector, Rejection};
+use crate::tasks::common::observe::Observing;
 use crate::tasks::create::TaskCreator;
-use crate::tasks::deliver::Ack;
-use crate::tasks::endings::Endings;
-use crate::tasks::observe::Observing;
 use crate::tasks::queue::Queue;
-use crate::times::Times;
+use crate::tasks::respond::deliver::Ack;
+use crate::tasks::verify::backlog::Backlog;
+use crate::tasks::verify::endings::Endings;
+use crate::telemetry::answers::Answers;
+use crate::telemetry::times::Times;
 pub use host::HostServices;
 use join::Joins;
 pub use start::{AvsOptions, StartError, start};
@@ -60,7 +60,7 @@ pub use start::{AvsOptions, StartError, start};
 /// A running AVS. Cheap to clone; [`AvsHandle::stop`] ends the AVS for all clones.
 #[derive(Clone)]
 pub struct AvsHandle {
-    desk: Arc<Desk>,
+    ctx: Arc<AvsContext>,
     replica: Replica,
     collector: Collector,
     creator: TaskCreator,
@@ -85,12 +85,12 @@ pub struct AvsHandle {
 impl AvsHandle {
     #[must_use]
     pub fn service(&self) -> &Service {
-        &self.desk.service
+        &self.ctx.service
     }
 
     #[must_use]
     pub fn identity(&self) -> Identity {
-        self.desk.identity
+        self.ctx.identity
     }
 
     /// Reads the ledger's state. `look` must be short: the node applies no entry while it runs.
@@ -106,13 +106,13 @@ impl AvsHandle {
 
     #[must_use]
     pub fn group(&self) -> &Group {
-        &self.desk.group
+        &self.ctx.group
     }
 
     /// Whether this node leads: a majority has confirmed it, and this node has applied all earlier entries.
     #[must_use]
     pub fn leads(&self) -> bool {
-        self.desk.leads()
+        self.ctx.leads()
     }
 
     /// Takes another operator's response to a task that this node aggregates.
@@ -122,7 +122,7 @@ impl AvsHandle {
 
     /// Signs a command and logs it without a check of its own. The ledger of each member checks it.
     pub async fn propose(&self, command: &Command) -> Result<Option<Accepted>, CommandError> {
-        self.desk.ledger.propose(command).await
+        self.ctx.ledger.propose(command).await
     }
 
     /// Records a transaction that the AVS team sent itself to answer a task. The task is finalized when the transaction
@@ -132,7 +132,7 @@ impl AvsHandle {
         let sender = self.funds.account;
         // The team chose the call and the nonce. The ledger does not need them.
         let intent = Intent { task, assignment_epoch, sender, nonce: 0, calldata_hash: B256::ZERO, tx };
-        self.desk.ledger.propose(&Command::Intent(intent)).await.map(drop)
+        self.ctx.ledger.propose(&Command::Intent(intent)).await.map(drop)
     }
 
     /// Proposes a bundle to all members, and returns its digest. Each member fetches and loads the bundle, and reports
@@ -143,7 +143,7 @@ impl AvsHandle {
 
     /// Proposes a bundle that was active before. Members keep the bytes of such bundles.
     pub async fn propose_former(&self, digest: B256, publication: Publication) -> Result<(), RequestError> {
-        propose::propose_former(&self.desk.ledger, digest, publication).await
+        propose::propose_former(&self.ctx.ledger, digest, publication).await
     }
 
     /// Stores this operator's approval of a bundle that waits for it. The node then loads the bundle.
@@ -166,10 +166,10 @@ impl AvsHandle {
         self.ballot.withdraw().instrument(self.span.clone()).await
     }
 
-    /// Holds the reason once the disk of the signing guard has failed, as [`Guard::failure`](crate::guard::Guard::failure).
+    /// Holds the reason once the disk of the signing guard has failed, as [`Guard::failure`](crate::signing::guard::Guard::failure).
     #[must_use]
     pub fn guard_failure(&self) -> watch::Receiver<Option<String>> {
-        self.desk.guard.failure()
+        self.ctx.guard.failure()
     }
 
     /// Evidence that this node has against operators that signed two answers, the oldest first.
@@ -182,17 +182,17 @@ impl AvsHandle {
     /// data directory.
     pub async fn shutdown(&self) {
         self.stop();
-        let guard = self.desk.guard.clone();
+        let guard = self.ctx.guard.clone();
         // An error means that the pool has ended, and with it all uses of the guard.
-        let _ = self.desk.io_pool.run(move || guard.close()).await;
+        let _ = self.ctx.io_pool.run(move || guard.close()).await;
     }
 
     /// Ends the AVS's loops and workers. The caller stops the Raft group.
     pub fn stop(&self) {
-        self.desk.stop.cancel();
+        self.ctx.stop.cancel();
         // Breaks a circle of references: the request handler holds this handle, which holds the group, which holds the
         // request handler.
-        self.desk
+        self.ctx
             .group
             .on_ask(Arc::new(|_, _, _| async { Err(refusal("stopping", "the AVS is stopping here")) }.boxed()));
     }

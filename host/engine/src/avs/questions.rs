@@ -5,8 +5,8 @@ use eigenshift_ledger::{Command, Phase, State, Task};
 use serde::{Deserialize, Serialize};
 
 use super::AvsHandle;
-use crate::ledger::CommandError;
-use crate::requests::{self, RequestError};
+use crate::replication::ledger::CommandError;
+use crate::rpc::requests::{self, RequestError};
 use crate::status::{ClosedQuestion, QuestionStatus, Questions, QuestionsStatus};
 use crate::tasks::create::{TriggerError, lacks_funds, lacks_stake};
 
@@ -86,8 +86,8 @@ fn obstacle(state: &State) -> Option<String> {
 impl AvsHandle {
     /// The timestamp that a block would have now.
     fn chain_time(&self) -> u64 {
-        let age = self.health.own.lock().head_age(self.desk.now());
-        self.desk.chain.heads().borrow().timestamp.saturating_add(age.as_secs())
+        let age = self.health.own.lock().head_age(self.ctx.now());
+        self.ctx.chain.heads().borrow().timestamp.saturating_add(age.as_secs())
     }
 
     pub(super) fn questions_status(&self) -> QuestionsStatus {
@@ -129,7 +129,7 @@ impl AvsHandle {
     }
 
     pub(super) fn retry_here(&self, id: Option<QuestionId>) -> Result<usize, RequestError> {
-        if self.desk.leads() { Ok(self.queue.hurry(id)) } else { Err(TriggerError::NotLeader.into()) }
+        if self.ctx.leads() { Ok(self.queue.hurry(id)) } else { Err(TriggerError::NotLeader.into()) }
     }
 
     /// Logs that this node's operator wants to give a question up. Returns how many more voters must.

@@ -10,26 +10,26 @@ impl AvsHandle {
     /// tasks, with their transactions, to another member.
     pub async fn retire(&self, limit: Duration) {
         self.health.stop();
-        self.desk.env.timeout(limit, self.hand_over_duties()).await;
+        self.ctx.env.timeout(limit, self.hand_over_duties()).await;
     }
 
     /// Has no time limit of its own: each unreachable successor costs several election timeouts.
     async fn hand_over_duties(&self) {
-        let desk = &self.desk;
+        let ctx = &self.ctx;
         let mut changes = self.changes();
         loop {
             changes.borrow_and_update();
             // True if no other voter can take over. This node then stops as leader.
-            let must_lead = self.leads() && !desk.group.hand_on().await && desk.group.successors().is_empty();
-            let node = desk.identity.node;
+            let must_lead = self.leads() && !ctx.group.hand_on().await && ctx.group.successors().is_empty();
+            let node = ctx.identity.node;
             let is_busy = self.read(|state| state.live_tasks().any(|task| task.aggregator == node));
             if !is_busy && (must_lead || !self.leads()) {
                 return;
             }
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() { return },
-                () = desk.env.clock.sleep(desk.timeouts.tick) => {}
-                () = desk.stop.cancelled() => return,
+                () = ctx.env.clock.sleep(ctx.timeouts.tick) => {}
+                () = ctx.stop.cancelled() => return,
             }
         }
     }

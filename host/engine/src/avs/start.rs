@@ -16,43 +16,44 @@ use tracing::Span;
 use super::join::{Joins, Urls};
 use super::urls::{self, NewUrls};
 use super::{AvsHandle, HostServices};
-use crate::answers::Answers;
-use crate::bls_key::BlsKey;
 use crate::bundles::shadow::{self, Shadows};
 use crate::bundles::{Bundles, activate, disagreements};
-use crate::counters::Counters;
-use crate::desk::{Desk, Timeouts};
-use crate::event_log::EventFinder;
-use crate::evidence::{EvidenceError, EvidenceStore};
-use crate::guard::{Guard, GuardError, Owner};
+use crate::chain::event_log::EventFinder;
+use crate::chain::operator_sets::OperatorSets;
+use crate::context::{AvsContext, Timeouts};
 use crate::health::{Health, impeach, inbound, judge, reach};
 use crate::leader::{membership, stake, work};
-use crate::ledger::{Identity, LedgerClient};
+use crate::logic::refusals::Refusals;
 use crate::logic::versions::{BundleStore, LoadedVersions};
 use crate::logic::{Callbacks, Timer};
-use crate::note_file::NoteFile;
-use crate::operator_sets::OperatorSets;
+use crate::outbox::spending::Spending;
 use crate::outbox::{Outbox, reorgs};
-use crate::refusals::Refusals;
-use crate::replica::Replica;
+use crate::replication::ledger::{Identity, LedgerClient};
+use crate::replication::replica::Replica;
 use crate::settings::Ballot;
-use crate::spending::Spending;
-use crate::tasks::audit::Audit;
-use crate::tasks::backlog::Backlog;
-use crate::tasks::certify::Certifier;
-use crate::tasks::collect::Collector;
+use crate::signing::bls_key::BlsKey;
+use crate::signing::evidence::{EvidenceError, EvidenceStore};
+use crate::signing::guard::{Guard, GuardError, Owner};
+use crate::tasks::aggregate::certify::Certifier;
+use crate::tasks::aggregate::collect::Collector;
+use crate::tasks::common::new_certificates::NewCertificates;
+use crate::tasks::common::observe::Observing;
+use crate::tasks::common::origin::Origins;
 use crate::tasks::create::TaskCreator;
-use crate::tasks::deliver::Courier;
-use crate::tasks::endings::Endings;
-use crate::tasks::new_certificates::NewCertificates;
-use crate::tasks::observe::Observing;
-use crate::tasks::origin::Origins;
+use crate::tasks::create::triggers;
 use crate::tasks::queue::{Queue, cursor, retry};
 use crate::tasks::respond::Responder;
+use crate::tasks::respond::deliver::Courier;
+use crate::tasks::respond::prune;
+use crate::tasks::respond::sign::Keys;
 use crate::tasks::runner::Runner;
-use crate::tasks::sign::Keys;
 use crate::tasks::submit::Submitter;
-use crate::tasks::{prune, triggers};
+use crate::tasks::verify::audit::Audit;
+use crate::tasks::verify::backlog::Backlog;
+use crate::tasks::verify::endings::Endings;
+use crate::telemetry::answers::Answers;
+use crate::telemetry::counters::Counters;
+use crate::util::json_file::NoteFile;
 
 /// How long an aggregator leaves responses unchecked until there are enough for a certificate. Then one check does for all, which
 /// saves a small cluster a tenth of its processor time.
@@ -136,7 +137,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     let operator_id = options.bls_pool.run(move || key.operator_id()).await.map_err(|_| StartError::Closed)?;
     let file = |path| NoteFile { env: env.clone(), pool: io_pool.clone(), path };
     let (nonces, configured) = (host.nonces(service.chain_id, sender.address()), options.callbacks.bundle_digest());
-    let desk = Arc::new(Desk {
+    let ctx = Arc::new(AvsContext {
         env: env.clone(),
         service,
         identity,
@@ -159,12 +160,11 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     });
 
     let spending = Spending::open(file(options.spending), options.max_spending).await;
-    let outbox = Arc::new(Outbox::new(desk.clone(), sender.clone(), nonces, spending));
-    let health = Arc::new(Health::new(desk.clone(), host.peer_heads));
-    let ballot =
-        Ballot::open(desk.clone(), file(options.directory.join("settings.json")), options.settings_pause).await;
+    let outbox = Arc::new(Outbox::new(ctx.clone(), sender.clone(), nonces, spending));
+    let health = Arc::new(Health::new(ctx.clone(), host.peer_heads));
+    let ballot = Ballot::open(ctx.clone(), file(options.directory.join("settings.json")), options.settings_pause).await;
     let bundles = Arc::new(Bundles {
-        desk: desk.clone(),
+        ctx: ctx.clone(),
         store: options.bundles,
         configured,
         publishers: options.publishers,
@@ -175,25 +175,25 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     });
     let aggregating =
         eigenshift_aggregation::Options { concurrency: env.threads.cores(), patience: PATIENCE, ..Default::default() };
-    let (aggregation, events) = eigenshift_aggregation::Service::start(aggregating, env, desk.bls_pool.clone());
-    let collector = Collector::new(desk.clone(), aggregation);
-    let observing = Arc::new(Observing::new(desk.clone(), health.clone()));
+    let (aggregation, events) = eigenshift_aggregation::Service::start(aggregating, env, ctx.bls_pool.clone());
+    let collector = Collector::new(ctx.clone(), aggregation);
+    let observing = Arc::new(Observing::new(ctx.clone(), health.clone()));
     let (answers, new_certificates) = (Arc::new(Answers::default()), Arc::new(NewCertificates::default()));
-    let audit = Arc::new(Audit::new(desk.clone(), health.clone()));
+    let audit = Arc::new(Audit::new(ctx.clone(), health.clone()));
     let backlog = Arc::new(Backlog::new(audit.clone()));
-    let queue = Arc::new(Queue::new(desk.clone(), health.clone()));
+    let queue = Arc::new(Queue::new(ctx.clone(), health.clone()));
     let handle = AvsHandle {
-        desk: desk.clone(),
+        ctx: ctx.clone(),
         replica,
         collector: collector.clone(),
-        creator: TaskCreator::new(desk.clone(), outbox.clone(), health.clone(), observing.clone()),
+        creator: TaskCreator::new(ctx.clone(), outbox.clone(), health.clone(), observing.clone()),
         bundles: bundles.clone(),
         health: health.clone(),
         funds: outbox.funds.clone(),
         evidence: evidence.clone(),
         answers: answers.clone(),
         times: Arc::default(),
-        joins: Arc::new(Joins::new(desk.clone(), host.http.clone())),
+        joins: Arc::new(Joins::new(ctx.clone(), host.http.clone())),
         ballot: Arc::new(ballot),
         observing: observing.clone(),
         endings: Arc::new(Endings::new(outbox.clone())),
@@ -202,29 +202,29 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         rotations: Arc::default(),
         span: Span::current(),
     };
-    desk.group.on_ask(handle.request_handler());
+    ctx.group.on_ask(handle.request_handler());
 
     let courier = Courier {
-        desk: desk.clone(),
+        ctx: ctx.clone(),
         collector: collector.clone(),
         http: host.http.clone(),
         health: health.clone(),
         answers: answers.clone(),
     };
     let responder = Responder {
-        desk: desk.clone(),
+        ctx: ctx.clone(),
         account: wallet.address(),
         keys: Keys { bls: bls.clone(), guard },
         courier,
         bundles: bundles.clone(),
         observing: observing.clone(),
         answers: answers.clone(),
-        origins: Origins::new(desk.clone(), health.clone(), handle.creator.causes.clone()),
+        origins: Origins::new(ctx.clone(), health.clone(), handle.creator.causes.clone()),
         audit: audit.clone(),
         queue: queue.clone(),
     };
     let certifier = Certifier {
-        desk: desk.clone(),
+        ctx: ctx.clone(),
         collector,
         events: events.into(),
         new_certificates: new_certificates.clone(),
@@ -232,23 +232,23 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     };
     let replaced = watch::Sender::new(());
     let runner = Arc::new(Runner {
-        desk: desk.clone(),
+        ctx: ctx.clone(),
         responder: Arc::new(responder),
         certifier: Arc::new(certifier),
-        submitter: Arc::new(Submitter { desk: desk.clone(), outbox: outbox.clone(), new_certificates, answers }),
+        submitter: Arc::new(Submitter { ctx: ctx.clone(), outbox: outbox.clone(), new_certificates, answers }),
         times: handle.times.clone(),
         reorgs: replaced.clone(),
     });
 
     // Tasks.
-    desk.drive(runner.certifier.clone(), Certifier::run);
-    desk.drive(runner, Runner::run);
-    desk.drive(observing, Observing::run);
-    desk.drive(desk.clone(), prune::run);
-    desk.drive((outbox, replaced.clone()), |(outbox, replaced)| reorgs::run(outbox, replaced));
+    ctx.drive(runner.certifier.clone(), Certifier::run);
+    ctx.drive(runner, Runner::run);
+    ctx.drive(observing, Observing::run);
+    ctx.drive(ctx.clone(), prune::run);
+    ctx.drive((outbox, replaced.clone()), |(outbox, replaced)| reorgs::run(outbox, replaced));
     // Leading. These loops remember things between terms, so they are no workers.
     let sources = triggers::Sources {
-        desk: desk.clone(),
+        ctx: ctx.clone(),
         health: health.clone(),
         backlog: backlog.clone(),
         queue: queue.clone(),
@@ -256,33 +256,31 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         timers: options.timers,
         reorgs: replaced,
     };
-    desk.drive(sources, triggers::run);
-    desk.drive((queue.clone(), handle.creator.clone()), |(queue, creator)| retry::run(queue, creator));
-    desk.drive(queue, cursor::run);
-    desk.drive(desk.clone(), stake::run);
-    desk.drive(desk.clone(), work::run);
-    desk.drive(desk.clone(), membership::run);
+    ctx.drive(sources, triggers::run);
+    ctx.drive((queue.clone(), handle.creator.clone()), |(queue, creator)| retry::run(queue, creator));
+    ctx.drive(queue, cursor::run);
+    ctx.drive(ctx.clone(), stake::run);
+    ctx.drive(ctx.clone(), work::run);
+    ctx.drive(ctx.clone(), membership::run);
     // This member in its cluster.
-    desk.drive((health.clone(), handle.funds.clone()), |(health, funds)| judge::run(health, funds));
-    desk.drive(audit, Audit::run);
-    desk.drive(backlog, Backlog::run);
-    desk.drive(health.clone(), impeach::run);
-    desk.drive(health.clone(), reach::run);
+    ctx.drive((health.clone(), handle.funds.clone()), |(health, funds)| judge::run(health, funds));
+    ctx.drive(audit, Audit::run);
+    ctx.drive(backlog, Backlog::run);
+    ctx.drive(health.clone(), impeach::run);
+    ctx.drive(health.clone(), reach::run);
     let is_outbound_only = options.urls.is_outbound_only();
-    desk.drive(health.clone(), move |health| inbound::run(health, is_outbound_only));
+    ctx.drive(health.clone(), move |health| inbound::run(health, is_outbound_only));
     let bls = if let BlsKey::Elsewhere(signer) = bls { Some(signer) } else { None };
-    desk.drive((health.clone(), sender, bls), |(health, sender, bls)| judge::watch_signers(health, sender, bls));
+    ctx.drive((health.clone(), sender, bls), |(health, sender, bls)| judge::watch_signers(health, sender, bls));
     let new = NewUrls { urls: options.urls, statement: options.statement, wallet };
-    desk.drive((desk.clone(), health, host.http, new), |(desk, health, http, new)| {
-        urls::publish(desk, health, http, new)
-    });
-    desk.drive(handle.ballot.clone(), Ballot::run);
+    ctx.drive((ctx.clone(), health, host.http, new), |(ctx, health, http, new)| urls::publish(ctx, health, http, new));
+    ctx.drive(handle.ballot.clone(), Ballot::run);
     // Versions of the plugin. Native logic has only one.
     if bundles.store.is_some() {
         let history = file(options.directory.join("versions.json"));
-        desk.drive((bundles.clone(), history), |(bundles, history)| activate::run(bundles, history));
-        desk.drive(bundles, shadow::run);
-        desk.drive(desk.clone(), disagreements::run);
+        ctx.drive((bundles.clone(), history), |(bundles, history)| activate::run(bundles, history));
+        ctx.drive(bundles, shadow::run);
+        ctx.drive(ctx.clone(), disagreements::run);
     }
     Ok(handle)
 }

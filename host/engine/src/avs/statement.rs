@@ -14,7 +14,8 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::join::{JoinError, Joined, Joins};
-use crate::{approvals, requests};
+use crate::leader::approvals;
+use crate::rpc::requests;
 
 /// How long a statement is good, in seconds of the chain's time.
 const LIFETIME: u64 = 7 * 24 * 3600;
@@ -96,7 +97,7 @@ impl Joins {
         let member = |state: &State| {
             state.members.iter().find(|(_, member)| member.join == proven.statement).map(|(node, _)| *node)
         };
-        let node = self.desk.ledger.read(member)?;
+        let node = self.ctx.ledger.read(member)?;
         let is_same_attempt = self.admitted.0.lock().contains(&(proven.attempt, node));
         is_same_attempt.then(|| self.joined(node))
     }
@@ -109,17 +110,17 @@ impl Joins {
             return Err(JoinError::BadProof);
         }
         let used = self.is_used(join).then_some("a node has joined with it already");
-        if let Some(why) = used.or_else(|| self.desk.ledger.read(|state| overtaken(state, join))) {
+        if let Some(why) = used.or_else(|| self.ctx.ledger.read(|state| overtaken(state, join))) {
             return Err(JoinError::OldStatement(why));
         }
         self.check_message(&proven.statement, proven.block).await?;
-        check_age(self.desk.chain.as_ref(), join).await
+        check_age(self.ctx.chain.as_ref(), join).await
     }
 
     /// Approves a new member as a voter.
     pub(super) async fn approve_statement(&self, proven: &ProvenJoin) -> Result<NodeSignature, JoinError> {
         self.check_statement(proven).await?;
-        Ok(approvals::sign(&self.desk, Claim::Join(&proven.statement)))
+        Ok(approvals::sign(&self.ctx, Claim::Join(&proven.statement)))
     }
 
     /// Runs at the leader: logs the new member when most voters have checked statement and proof. Goes on if the caller hangs up, so that
@@ -129,10 +130,10 @@ impl Joins {
             return Ok(joined);
         }
         let joins = Arc::clone(self);
-        let admitting = self.desk.spawn(async move {
+        let admitting = self.ctx.spawn(async move {
             let here = joins.approve_statement(&proven);
             let approvals = approvals::collect(
-                &joins.desk,
+                &joins.ctx,
                 Claim::Join(&proven.statement),
                 requests::APPROVE_STATEMENT,
                 &proven,

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 use zeroize::Zeroizing;
 
-use crate::desk::Desk;
+use crate::context::AvsContext;
 
 /// How long a challenge is valid.
 const VALID_FOR: Duration = Duration::from_secs(60);
@@ -59,7 +59,7 @@ impl Challenges {
 
 /// Milliseconds on the clock that nobody can set back.
 fn now(env: &Env) -> u64 {
-    crate::times::millis(env.clock.monotonic())
+    crate::telemetry::times::millis(env.clock.monotonic())
 }
 
 /// How many accounts this node looks up at a time without knowing anything about them.
@@ -107,11 +107,11 @@ impl Lookups {
     }
 
     /// Returns `None` if this node does not look up the account now.
-    pub async fn allow(&self, desk: &Desk, account: Address) -> Option<Lookup> {
+    pub async fn allow(&self, ctx: &AvsContext, account: Address) -> Option<Lookup> {
         if let Ok(place) = Arc::clone(&self.places).try_acquire_owned() {
             let (found, is_found) = oneshot::channel();
-            let clock = Arc::clone(&desk.env.clock);
-            desk.env.spawn(async move {
+            let clock = Arc::clone(&ctx.env.clock);
+            ctx.env.spawn(async move {
                 if is_found.await.is_err() {
                     clock.sleep(REST).await;
                 }
@@ -119,12 +119,12 @@ impl Lookups {
             });
             return Some(Lookup(Some(found)));
         }
-        self.has_stake(desk, account).await.then_some(Lookup(None))
+        self.has_stake(ctx, account).await.then_some(Lookup(None))
     }
 
-    async fn has_stake(&self, desk: &Desk, account: Address) -> bool {
+    async fn has_stake(&self, ctx: &AvsContext, account: Address) -> bool {
         let holds = |set: &Arc<OperatorSet>| set.by_address(account).is_some();
-        let now = desk.now();
+        let now = ctx.now();
         {
             let mut newest = self.newest.lock();
             let is_known = newest.set.as_ref().is_some_and(holds);
@@ -134,9 +134,9 @@ impl Lookups {
             }
             newest.read_at = Some(now);
         }
-        let Some(settings) = desk.setting(|settings| Some(settings.clone())) else { return false };
-        let head = *desk.chain.heads().borrow();
-        match desk.operator_sets.at(&settings, &head).await {
+        let Some(settings) = ctx.setting(|settings| Some(settings.clone())) else { return false };
+        let head = *ctx.chain.heads().borrow();
+        match ctx.operator_sets.at(&settings, &head).await {
             Ok(operators) => {
                 let has_stake = holds(&operators.set);
                 self.newest.lock().set = Some(operators.set);

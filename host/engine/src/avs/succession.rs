@@ -11,11 +11,11 @@ use serde::{Deserialize, Serialize};
 
 use super::AvsHandle;
 use crate::Publication;
-use crate::desk::text;
-use crate::event_log::Pager;
+use crate::chain::event_log::Pager;
+use crate::context::text;
 use crate::logic::{Callbacks, caught};
-use crate::requests::{self, RequestError};
-use crate::tasks::assess::{Assessment, assess, filters, find_event, first_open, is_answered};
+use crate::rpc::requests::{self, RequestError};
+use crate::tasks::common::assess::{Assessment, assess, filters, find_event, first_open, is_answered};
 
 /// Questions in each list of a report.
 const MAX_LISTED: usize = 1000;
@@ -80,17 +80,17 @@ fn inherited(state: &State, from: Position) -> Queue {
 impl AvsHandle {
     /// Fails unless the cluster has lost its majority, as far as this node can tell. Returns how far the other survivors have come.
     async fn survivors(&self) -> Result<Vec<(NodeId, u64)>, RequestError> {
-        let (desk, own) = (&self.desk, self.desk.identity.node);
+        let (ctx, own) = (&self.ctx, self.ctx.identity.node);
         let (members, voters) =
             self.read(|state| (state.members.keys().copied().collect::<Vec<_>>(), state.voters.clone()));
         let asking = members.into_iter().filter(|node| *node != own).map(async |node| {
-            let reply = desk.group.ask(node, requests::APPLIED, bytes::Bytes::new(), desk.timeouts.down_after).await;
+            let reply = ctx.group.ask(node, requests::APPLIED, bytes::Bytes::new(), ctx.timeouts.down_after).await;
             Some((node, serde_json::from_slice(&reply.ok()?).ok()?))
         });
         let others: Vec<(NodeId, u64)> = join_all(asking).await.into_iter().flatten().collect();
         let up = others.iter().map(|(node, _)| *node).chain([own]).filter(|node| voters.contains(node)).count();
-        let leader = desk.group.leadership().borrow().leader;
-        if up * 2 > voters.len() || leader.is_some_and(|leader| desk.group.follows(leader)) {
+        let leader = ctx.group.leadership().borrow().leader;
+        if up * 2 > voters.len() || leader.is_some_and(|leader| ctx.group.follows(leader)) {
             return Err(refused(format_args!(
                 "the cluster has not lost its majority: {up} of {} voters reply; `eigenshift status` says what is wrong with it",
                 voters.len()
@@ -102,7 +102,7 @@ impl AvsHandle {
     /// Checks that this node may leave its cluster for a successor with this epoch.
     pub async fn check_successor(&self, epoch: Epoch) -> Result<(), RequestError> {
         self.survivors().await?;
-        if epoch <= self.desk.identity.epoch {
+        if epoch <= self.ctx.identity.epoch {
             return Err(refused(
                 "that node is not in a successor of this cluster: its operator must run `eigenshift cluster recover --found`",
             ));
@@ -117,7 +117,7 @@ impl AvsHandle {
 
     /// Plans a successor. Changes nothing.
     pub async fn plan_successor(&self) -> Result<(Succession, OpenAtLoss), RequestError> {
-        let desk = &self.desk;
+        let ctx = &self.ctx;
         let applied = self.read(|state| state.applied);
         if let Some((node, theirs)) = self.survivors().await?.into_iter().find(|(_, theirs)| *theirs > applied) {
             return Err(refused(format_args!(
@@ -125,11 +125,11 @@ impl AvsHandle {
             )));
         }
         let logic =
-            desk.active_logic().ok_or_else(|| RequestError::not_now("the active bundle is not loaded here yet"))?;
-        let from = first_open(desk).await.map_err(RequestError::not_now)?;
-        let head = desk.chain.head().await.map_err(RequestError::not_now)?.block;
+            ctx.active_logic().ok_or_else(|| RequestError::not_now("the active bundle is not loaded here yet"))?;
+        let from = first_open(ctx).await.map_err(RequestError::not_now)?;
+        let head = ctx.chain.head().await.map_err(RequestError::not_now)?.block;
         let known = self.read(|state| {
-            let above = u64::from(state.next_index.saturating_add(INDEX_MARGIN) >> 24).max(desk.identity.epoch.0);
+            let above = u64::from(state.next_index.saturating_add(INDEX_MARGIN) >> 24).max(ctx.identity.epoch.0);
             let queue = inherited(state, from);
             Some(Succession {
                 epoch: Epoch(above.saturating_add(1)),
@@ -166,7 +166,7 @@ impl AvsHandle {
         open: Option<QuestionId>,
         head: BlockRef,
     ) -> Result<bool, RequestError> {
-        let desk = &self.desk;
+        let ctx = &self.ctx;
         if logic.submission().is_none() || open.is_none() {
             return Ok(logic.submission().is_some());
         }
@@ -181,7 +181,7 @@ impl AvsHandle {
         // One unreadable block must not prevent a recovery that another question can decide.
         let mut undecided = None;
         for id in open.into_iter().chain(samples.first().map(|(id, _)| *id)) {
-            let event = find_event(desk, &id).await.map_err(RequestError::not_now)?;
+            let event = find_event(ctx, &id).await.map_err(RequestError::not_now)?;
             let Some((event, source)) = event.zip(logic.source()) else { continue };
             match caught(source.on_trigger(id.block(), &Trigger::Event(event))).await {
                 // The contract numbers the tasks.
@@ -191,7 +191,7 @@ impl AvsHandle {
             }
         }
         for (_, spec) in &samples {
-            let renumbered = logic::Task { index: TaskIndex::MAX, ..desk.task(spec) };
+            let renumbered = logic::Task { index: TaskIndex::MAX, ..ctx.task(spec) };
             if is_answered(logic, &renumbered, head).await.map_err(RequestError::not_now)? {
                 return Ok(true);
             }
@@ -205,7 +205,7 @@ impl AvsHandle {
     /// Lists the waiting questions, and the events up to the block `to` that have no task. The plugin is asked only about the first ones.
     /// Returns the last of those.
     async fn list_open(&self, queue: &Queue, to: u64, open: &mut OpenAtLoss) -> Result<Option<QuestionId>, String> {
-        let desk = &self.desk;
+        let ctx = &self.ctx;
         let mut last = None;
         let mut add = |id: QuestionId| {
             last = if open.count < MAX_LISTED { Some(id) } else { last };
@@ -214,14 +214,14 @@ impl AvsHandle {
             open.count
         };
         let mut count = queue.waiting.keys().copied().map(&mut add).last().unwrap_or_default();
-        let (filters, mut pager, mut from) = (filters(desk).await?, Pager::default(), queue.cursor.unwrap_or_default());
+        let (filters, mut pager, mut from) = (filters(ctx).await?, Pager::default(), queue.cursor.unwrap_or_default());
         while from.block <= to && !filters.is_empty() {
-            let page = pager.read(&*desk.chain, &filters, from, to).await.map_err(text)?;
+            let page = pager.read(&*ctx.chain, &filters, from, to).await.map_err(text)?;
             for event in page.events {
-                let (id, head) = (QuestionId::of_event(&event), desk.chain.heads().borrow().block);
+                let (id, head) = (QuestionId::of_event(&event), ctx.chain.heads().borrow().block);
                 if self.read(|state| state.intake(&id)) == Intake::New
                     && (count >= MAX_LISTED
-                        || !matches!(assess(desk, &event, head).await, Ok(Assessment::Unwanted | Assessment::Answered)))
+                        || !matches!(assess(ctx, &event, head).await, Ok(Assessment::Unwanted | Assessment::Answered)))
                 {
                     count = add(id);
                 }

@@ -8,9 +8,9 @@ use eigenshift_ledger::{Command, State};
 use eigenshift_types::{B256, Join, NodeId, SignedJoin};
 
 use super::join::{JoinError, Urls, probe};
-use crate::desk::{Backoff, Desk, text};
+use crate::context::{AvsContext, Backoff, text};
 use crate::health::Health;
-use crate::http::HttpClient;
+use crate::rpc::http::HttpClient;
 
 pub(super) const UNSIGNED: &str = "the cluster has other URLs of this node: sign the new ones with `eigenshift operator statement`, \
     and start the node again";
@@ -25,19 +25,19 @@ pub(super) struct NewUrls {
 }
 
 /// Tells the cluster this node's URLs if the operator has changed them since the node joined.
-pub(super) async fn publish(desk: Arc<Desk>, health: Arc<Health>, http: HttpClient, new: NewUrls) {
+pub(super) async fn publish(ctx: Arc<AvsContext>, health: Arc<Health>, http: HttpClient, new: NewUrls) {
     let NewUrls { urls, statement, wallet } = new;
-    desk.catch_up().await;
-    let mut backoff = Backoff::new(&desk.timeouts);
-    let node = desk.identity.node;
-    let (is_alone, is_known) = desk.ledger.read(|state| {
+    ctx.catch_up().await;
+    let mut backoff = Backoff::new(&ctx.timeouts);
+    let node = ctx.identity.node;
+    let (is_alone, is_known) = ctx.ledger.read(|state| {
         let own = state.members.get(&node).map(|member| &member.join.join);
         (state.members.len() == 1, own.is_some_and(|own| (&own.raft_url, &own.http_url) == (&urls.raft, &urls.http)))
     });
     // Members try the URLs of a node that joins. Nobody has tried these.
     if (is_alone || !is_known)
         && !urls.is_outbound_only()
-        && let Err(error) = probe(&desk.env, &http, &urls.raft, &urls.http).await
+        && let Err(error) = probe(&ctx.env, &http, &urls.raft, &urls.http).await
     {
         tracing::warn!(
             code = error.code(),
@@ -45,18 +45,18 @@ pub(super) async fn publish(desk: Arc<Desk>, health: Arc<Health>, http: HttpClie
         );
     }
     loop {
-        let known = desk.ledger.read(|state| state.members.get(&node).map(|member| member.join.join.clone()));
+        let known = ctx.ledger.read(|state| state.members.get(&node).map(|member| member.join.join.clone()));
         let Some(known) = known.filter(|known| (&known.raft_url, &known.http_url) != (&urls.raft, &urls.http)) else {
             return;
         };
-        let refusal = desk.ledger.read(|state| outbound_only_refusal(state, node)).filter(|_| urls.is_outbound_only());
+        let refusal = ctx.ledger.read(|state| outbound_only_refusal(state, node)).filter(|_| urls.is_outbound_only());
         let told =
             std::mem::replace(&mut *health.outbound_only_error.lock(), refusal.as_ref().map(JoinError::to_string));
         if let Some(refusal) = refusal {
             if told.is_none() {
                 tracing::warn!(code = refusal.code(), "{refusal}");
             }
-            desk.env.clock.sleep(backoff.next()).await;
+            ctx.env.clock.sleep(backoff.next()).await;
             continue;
         }
         let wanted = Join { raft_url: urls.raft.clone(), http_url: urls.http.clone(), issuer: node, ..known };
@@ -72,9 +72,9 @@ pub(super) async fn publish(desk: Arc<Desk>, health: Arc<Health>, http: HttpClie
         let published = async {
             let join = match statement {
                 Some(statement) => statement.clone(),
-                None => sign(&desk, wallet.as_ref(), wanted).await.map_err(text)?,
+                None => sign(&ctx, wallet.as_ref(), wanted).await.map_err(text)?,
             };
-            desk.ledger.propose(&Command::ChangeUrls { join: Box::new(join) }).await.map_err(text)
+            ctx.ledger.propose(&Command::ChangeUrls { join: Box::new(join) }).await.map_err(text)
         };
         match published.await {
             Ok(_) => {
@@ -83,7 +83,7 @@ pub(super) async fn publish(desk: Arc<Desk>, health: Arc<Health>, http: HttpClie
             }
             Err(why) => tracing::debug!("the cluster does not know this node's new URLs yet: {why}"),
         }
-        desk.env.clock.sleep(backoff.next()).await;
+        ctx.env.clock.sleep(backoff.next()).await;
     }
 }
 
@@ -95,7 +95,7 @@ fn outbound_only_refusal(state: &State, node: NodeId) -> Option<JoinError> {
     (!state.has_reachable_voter_besides(node)).then_some(JoinError::LastReachableVoter)
 }
 
-async fn sign(desk: &Desk, wallet: &dyn Signer, join: Join) -> Result<SignedJoin, eigenshift_chain::Error> {
-    let (block, challenge) = (desk.chain.head().await?.block, B256::from(desk.env.random_32()));
+async fn sign(ctx: &AvsContext, wallet: &dyn Signer, join: Join) -> Result<SignedJoin, eigenshift_chain::Error> {
+    let (block, challenge) = (ctx.chain.head().await?.block, B256::from(ctx.env.random_32()));
     sign_join(wallet, Join { block, challenge, ..join }).await
 }

@@ -8,13 +8,13 @@ use futures::future::join3;
 use tracing::Instrument;
 
 use super::AvsHandle;
-use crate::counters::Counters;
-use crate::observed::Entry;
+use crate::logic::observed::Entry;
 use crate::status::{AvsStatus, BundlesStatus, ObservationStatus, Signers, TaskStatus, archive_advice};
-use crate::times::{Histogram, millis};
+use crate::telemetry::counters::Counters;
+use crate::telemetry::times::{Histogram, millis};
 
 impl AvsHandle {
-    /// How long each of the tasks' steps took: one histogram for each of [`Step::ALL`](crate::times::Step::ALL).
+    /// How long each of the tasks' steps took: one histogram for each of [`Step::ALL`](crate::telemetry::times::Step::ALL).
     #[must_use]
     pub fn steps(&self) -> [Histogram; 3] {
         self.times.steps()
@@ -23,7 +23,7 @@ impl AvsHandle {
     /// What requests to the endpoint of the AVS's chain have taken.
     #[must_use]
     pub fn request_totals(&self) -> RequestTotals {
-        self.desk.chain.request_totals()
+        self.ctx.chain.request_totals()
     }
 
     /// What keeps this node from its duty in the AVS. Asks all members, so it takes up to a second. [`AvsHandle::status`]
@@ -33,7 +33,7 @@ impl AvsHandle {
         if let Some(why) = halted {
             return vec![format!("the AVS has stopped on this node: {why}")];
         }
-        let pays = !self.read(|state| state.is_outbound_only(self.desk.identity.node));
+        let pays = !self.read(|state| state.is_outbound_only(self.ctx.identity.node));
         let lacks_funds = async { pays && self.funds.is_empty().await };
         let looking = join3(self.health.problems(), lacks_funds, self.ballot.survey());
         let (mut problems, is_empty, _) = looking.instrument(self.span.clone()).await;
@@ -47,7 +47,7 @@ impl AvsHandle {
     /// What the operator should look at, although the node can do its duty.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
-        let endpoints = self.desk.chain.endpoints().into_iter();
+        let endpoints = self.ctx.chain.endpoints().into_iter();
         endpoints
             .filter_map(|endpoint| Some(format!("the endpoint at {}: {}", endpoint.url, endpoint.trouble()?)))
             .chain(self.health.own.lock().lacks_statement.then(|| super::urls::UNSIGNED.to_owned()))
@@ -57,58 +57,58 @@ impl AvsHandle {
 
     #[must_use]
     pub fn counters(&self) -> &Counters {
-        &self.desk.counters
+        &self.ctx.counters
     }
 
     /// Resources that all versions of the AVS's plugin have used on this node. None for native logic.
     #[must_use]
     pub fn usage(&self) -> Option<Usage> {
-        let versions = &self.desk.versions;
+        let versions = &self.ctx.versions;
         versions.digests().into_iter().find_map(|digest| versions.get(digest)?.usage())
     }
 
     /// The task that a request would become now, at the newest block.
     #[must_use]
     pub fn next_task(&self, request: Bytes) -> logic::Task {
-        let head = *self.desk.chain.heads().borrow();
-        let (index, service) = (self.read(|state| state.next_index), self.desk.service.clone());
+        let head = *self.ctx.chain.heads().borrow();
+        let (index, service) = (self.read(|state| state.next_index), self.ctx.service.clone());
         logic::Task { index, request, service, reference_block: head.block, reference_time: head.timestamp }
     }
 
     #[must_use]
     pub fn status(&self) -> AvsStatus {
-        let desk = &self.desk;
-        let leadership = *desk.group.leadership().borrow();
-        let (own, now) = (desk.identity.node, desk.now());
-        let logic = desk.active_logic();
+        let ctx = &self.ctx;
+        let leadership = *ctx.group.leadership().borrow();
+        let (own, now) = (ctx.identity.node, ctx.now());
+        let logic = ctx.active_logic();
         let local = BundlesStatus {
             schema: logic.as_ref().and_then(|logic| logic.schema()),
             reads_input: logic.is_some_and(|logic| logic.source().is_some()),
             active_ms: self.times.since_swap(now),
             active_why: self.bundles.reason.lock().clone(),
-            names: desk.versions.names(),
-            loaded: desk.versions.digests(),
+            names: ctx.versions.names(),
+            loaded: ctx.versions.digests(),
             asks: self.bundles.unapproved.lock().clone(),
             shadows: self.bundles.shadows.progress(),
             ..BundlesStatus::default()
         };
-        let counters = desk.counters.all();
+        let counters = ctx.counters.all();
         let halted = self.replica.halted().borrow().as_ref().map(ToString::to_string);
         let (spending, contacts) = (self.funds.status(), &self.health.contacts);
         let head_age_ms = millis(self.health.own.lock().head_age(now));
         let signers = self.health.own.lock().signers.clone();
         let questions = self.questions_status();
         self.read(|state| AvsStatus {
-            service: desk.service.clone(),
-            node: desk.identity.node,
-            cluster_id: desk.identity.cluster,
-            epoch: desk.identity.epoch,
+            service: ctx.service.clone(),
+            node: ctx.identity.node,
+            cluster_id: ctx.identity.cluster,
+            epoch: ctx.identity.epoch,
             term: leadership.term,
             leader: leadership.leader.filter(|leader| {
                 let has_majority = contacts.reached(own, &state.voters) * 2 > state.voters.len();
                 has_majority && (*leader == own || contacts.answers(*leader))
             }),
-            leads: desk.leads(),
+            leads: ctx.leads(),
             applied: state.applied,
             members: crate::status::members(state, contacts, |node| self.ballot.release(node), now),
             settings: state.settings.clone(),
@@ -122,11 +122,11 @@ impl AvsHandle {
             questions,
             halted,
             spending,
-            head: desk.chain.heads().borrow().block,
+            head: ctx.chain.heads().borrow().block,
             head_age_ms,
             signers,
-            endpoints: desk.chain.endpoints(),
-            clock_error_ms: self.health.clocks.error(desk.env.clock.as_ref()),
+            endpoints: ctx.chain.endpoints(),
+            clock_error_ms: self.health.clocks.error(ctx.env.clock.as_ref()),
         })
     }
 
@@ -159,13 +159,13 @@ impl AvsHandle {
                 let operator = set.operators.get(entry.position)?.address;
                 Some(ObservationStatus { node: entry.node, operator, operator_id, stakes, value })
             };
-            Some(self.desk.observed(spec)?.entries.iter().filter_map(status).collect())
+            Some(self.ctx.observed(spec)?.entries.iter().filter_map(status).collect())
         };
         self.read(all).unwrap_or_default()
     }
 
     fn task_status(&self, state: &State, task: &Task) -> TaskStatus {
-        let now = self.desk.now();
+        let now = self.ctx.now();
         TaskStatus { times: self.times.of(task.spec.index, now), ..TaskStatus::of(state, task) }
     }
 }

@@ -18,11 +18,12 @@ use super::load::{Loaded, Loads};
 use super::shadow::{Shadows, Verdict};
 use super::trial::{History, last_good, reason};
 use super::{Bundles, is_revoked, last_approved, proposed, wanted};
-use crate::desk::{Backoff, Desk};
+use crate::context::{AvsContext, Backoff};
+use crate::leader::approvals;
 use crate::logic::versions::{BundleStore, LoadFailure};
-use crate::note_file::NoteFile;
-use crate::requests::RequestError;
-use crate::{approvals, requests};
+use crate::rpc::requests;
+use crate::rpc::requests::RequestError;
+use crate::util::json_file::NoteFile;
 
 /// What this node knows about bundles and the ledger does not.
 struct Local {
@@ -182,7 +183,7 @@ fn holder(state: &State, local: &Local, digest: B256) -> Option<NodeId> {
 }
 
 struct Driver {
-    desk: Arc<Desk>,
+    ctx: Arc<AvsContext>,
     bundles: Arc<Bundles>,
     store: Arc<dyn BundleStore>,
     loads: Loads,
@@ -206,9 +207,9 @@ struct CleanedAt {
 /// Runs until the AVS stops. Native logic has no bundles.
 pub(crate) async fn run(bundles: Arc<Bundles>, file: NoteFile) {
     let Some(store) = bundles.store.clone() else { return };
-    let desk = Arc::clone(&bundles.desk);
+    let ctx = Arc::clone(&bundles.ctx);
     let mut driver = Driver {
-        desk: Arc::clone(&desk),
+        ctx: Arc::clone(&ctx),
         bundles,
         store,
         loads: Loads::new(),
@@ -218,22 +219,22 @@ pub(crate) async fn run(bundles: Arc<Bundles>, file: NoteFile) {
         audited: None,
     };
     let mut history: History = file.read().await.unwrap_or_default();
-    desk.versions.left.lock().clone_from(&history.left);
-    let mut changes = desk.ledger.changes();
+    ctx.versions.left.lock().clone_from(&history.left);
+    let mut changes = ctx.ledger.changes();
     // Watch leadership, too. A majority confirms a new leader only after the leader's first entry is applied, and the
     // ledger may not change after that for a long time.
-    let mut leadership = desk.group.leadership();
-    let mut backoff = Backoff::new(&desk.timeouts);
+    let mut leadership = ctx.group.leadership();
+    let mut backoff = Backoff::new(&ctx.timeouts);
     // Drop and delete nothing before this node has caught up.
     let (mut caught_up, mut remembered) = (false, None);
     loop {
-        caught_up = caught_up || desk.catch_up().await;
+        caught_up = caught_up || ctx.catch_up().await;
         changes.borrow_and_update();
         leadership.borrow_and_update();
-        let activations = desk.ledger.read(|state| state.cluster.as_ref().map(|_| state.activations));
+        let activations = ctx.ledger.read(|state| state.cluster.as_ref().map(|_| state.activations));
         if caught_up && activations > remembered {
             remembered = activations;
-            remember(&desk, &mut history, &file).await;
+            remember(&ctx, &mut history, &file).await;
         }
         let all_done = driver.act(caught_up).await;
         if caught_up {
@@ -241,22 +242,22 @@ pub(crate) async fn run(bundles: Arc<Bundles>, file: NoteFile) {
             driver.clean_up().await;
         }
         if all_done {
-            backoff = Backoff::new(&desk.timeouts);
+            backoff = Backoff::new(&ctx.timeouts);
         }
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
             changed = leadership.changed() => if changed.is_err() { return },
             Some((digest, loaded)) = driver.loads.next() => driver.loaded(digest, loaded),
-            () = desk.env.clock.sleep(backoff.next()), if !all_done => {}
+            () = ctx.env.clock.sleep(backoff.next()), if !all_done => {}
         }
     }
 }
 
 /// Adds the active bundle to this node's history.
-async fn remember(desk: &Desk, history: &mut History, file: &NoteFile) {
+async fn remember(ctx: &AvsContext, history: &mut History, file: &NoteFile) {
     let before = history.clone();
-    desk.ledger.read(|state| history.see(state));
-    desk.versions.left.lock().clone_from(&history.left);
+    ctx.ledger.read(|state| history.see(state));
+    ctx.versions.left.lock().clone_from(&history.left);
     if *history != before
         && let Err(why) = file.write(history).await
     {
@@ -267,7 +268,7 @@ async fn remember(desk: &Desk, history: &mut History, file: &NoteFile) {
 impl Driver {
     /// Writes the active bundle, and why it is active, to the log and the audit trail: at the start, and when another one becomes active.
     fn audit_active(&mut self) {
-        let ledger = &self.desk.ledger;
+        let ledger = &self.ctx.ledger;
         let activations = ledger.read(|state| state.activations);
         if self.audited.replace(activations) != Some(activations) {
             let known = self.bundles.failure.lock().take();
@@ -282,21 +283,21 @@ impl Driver {
     /// Does what [`next`] says. Returns whether all of it worked.
     async fn act(&mut self, caught_up: bool) -> bool {
         let unapproved = self.forget_unwanted();
-        let desk = &self.desk;
-        desk.ledger.read(|state| self.bundles.shadows.retain(state));
+        let ctx = &self.ctx;
+        ctx.ledger.read(|state| self.bundles.shadows.retain(state));
         let local = Local {
-            node: desk.identity.node,
-            leads: desk.leads(),
+            node: ctx.identity.node,
+            leads: ctx.leads(),
             caught_up,
-            loaded: desk.versions.digests().into_iter().collect(),
+            loaded: ctx.versions.digests().into_iter().collect(),
             loading: self.loads.digests().clone(),
             refused: self.refused.clone(),
             unapproved,
             shadowing: self.bundles.shadows.digests(),
             verdicts: self.bundles.shadows.verdicts(),
-            left: desk.versions.left.lock().clone(),
+            left: ctx.versions.left.lock().clone(),
         };
-        let actions = desk.ledger.read(|state| next(state, &local));
+        let actions = ctx.ledger.read(|state| next(state, &local));
         let mut all_done = true;
         for action in actions {
             all_done &= match action {
@@ -305,20 +306,20 @@ impl Driver {
                     true
                 }
                 Action::Shadow(digest, terms) => {
-                    start_shadow(desk, self.store.as_ref(), &self.bundles.shadows, digest, terms).await
+                    start_shadow(ctx, self.store.as_ref(), &self.bundles.shadows, digest, terms).await
                 }
                 Action::Drop(digest) => {
-                    desk.versions.remove(digest);
+                    ctx.versions.remove(digest);
                     tracing::info!(bundle = %digest, "bundle dropped: no open task runs it");
                     true
                 }
-                Action::ReportReady(digest) => log(desk, Command::BundleReady { digest }, "bundle-ready").await,
+                Action::ReportReady(digest) => log(ctx, Command::BundleReady { digest }, "bundle-ready").await,
                 Action::ReportRefused(digest, why) => {
-                    log(desk, Command::BundleRefused { digest, why }, "bundle-refused").await
+                    log(ctx, Command::BundleRefused { digest, why }, "bundle-refused").await
                 }
                 Action::Activate(digest) => activate(&self.bundles, digest).await,
-                Action::HandOver(node) => hand_over(desk, node).await,
-                Action::LogOperatorSet => log_operator_set(desk).await,
+                Action::HandOver(node) => hand_over(ctx, node).await,
+                Action::LogOperatorSet => log_operator_set(ctx).await,
             };
         }
         all_done
@@ -327,8 +328,8 @@ impl Driver {
     /// Forgets the refusals of bundles that nobody needs any more, and which bundles wait for the operator without need.
     /// Returns those that still wait.
     fn forget_unwanted(&mut self) -> BTreeSet<B256> {
-        let (desk, store) = (&self.desk, self.store.as_ref());
-        let (wanted, before) = (desk.ledger.read(wanted), last_approved(&self.bundles, store));
+        let (ctx, store) = (&self.ctx, self.store.as_ref());
+        let (wanted, before) = (ctx.ledger.read(wanted), last_approved(&self.bundles, store));
         self.refused.retain(|digest, _| wanted.contains(digest));
         let mut unapproved = self.bundles.unapproved.lock();
         unapproved.retain(|digest, asks| {
@@ -341,9 +342,9 @@ impl Driver {
     fn loaded(&mut self, digest: B256, loaded: Loaded) {
         match loaded {
             Loaded::Logic(logic) => {
-                self.desk.versions.insert(logic);
+                self.ctx.versions.insert(logic);
                 // Wake the tasks that wait for the bundle.
-                self.desk.ledger.nudge();
+                self.ctx.ledger.nudge();
             }
             Loaded::Refused(why) => drop(self.refused.insert(digest, why)),
             Loaded::Unapproved(asks) => drop(self.bundles.unapproved.lock().insert(digest, asks)),
@@ -353,8 +354,8 @@ impl Driver {
 
     /// Deletes bundles from disk that nothing refers to. After a failure, tries again at the next change.
     async fn clean_up(&mut self) {
-        let purged = self.desk.group.health().purged;
-        let due = self.desk.ledger.read(|state| {
+        let purged = self.ctx.group.health().purged;
+        let due = self.ctx.ledger.read(|state| {
             let now = CleanedAt { activations: state.activations, proposed: proposed(state), purged };
             (self.cleaned_at.as_ref() != Some(&now)).then(|| (now, References::of(state)))
         });
@@ -372,7 +373,7 @@ impl Driver {
         match deleting.await {
             Ok(()) => self.cleaned_at = Some(now),
             Err(error) => {
-                self.desk.counters.count("bundle-collection", "failed");
+                self.ctx.counters.count("bundle-collection", "failed");
                 tracing::warn!("old bundles were not deleted: {error}");
             }
         }
@@ -380,15 +381,21 @@ impl Driver {
 }
 
 /// Starts to run a loaded bundle beside the active one. Returns whether that worked.
-async fn start_shadow(desk: &Desk, store: &dyn BundleStore, shadows: &Shadows, digest: B256, terms: Shadow) -> bool {
+async fn start_shadow(
+    ctx: &AvsContext,
+    store: &dyn BundleStore,
+    shadows: &Shadows,
+    digest: B256,
+    terms: Shadow,
+) -> bool {
     match store.load_shadow(digest, true).await {
         Ok(logic) => {
             tracing::info!(bundle = %digest, tasks = terms.tasks, "bundle runs in the shadow of the active one");
-            desk.ledger.read(|state| shadows.start(digest, logic, terms, state));
+            ctx.ledger.read(|state| shadows.start(digest, logic, terms, state));
             true
         }
         Err(why) => {
-            desk.counters.count("shadow", "not-loaded");
+            ctx.counters.count("shadow", "not-loaded");
             tracing::warn!(bundle = %digest, "bundle does not run in the shadow yet: {why}");
             false
         }
@@ -396,14 +403,14 @@ async fn start_shadow(desk: &Desk, store: &dyn BundleStore, shadows: &Shadows, d
 }
 
 /// Proposes a command. Returns whether it was logged.
-async fn log(desk: &Desk, command: Command, event: &'static str) -> bool {
-    match desk.ledger.propose(&command).await {
+async fn log(ctx: &AvsContext, command: Command, event: &'static str) -> bool {
+    match ctx.ledger.propose(&command).await {
         Ok(_) => {
-            desk.counters.count(event, "logged");
+            ctx.counters.count(event, "logged");
             true
         }
         Err(error) => {
-            desk.counters.count(event, "not-logged");
+            ctx.counters.count(event, "not-logged");
             tracing::debug!("{event} not logged yet: {error}");
             false
         }
@@ -412,15 +419,15 @@ async fn log(desk: &Desk, command: Command, event: &'static str) -> bool {
 
 /// Makes a bundle active, if the voters agree.
 async fn activate(bundles: &Bundles, digest: B256) -> bool {
-    let (desk, here) = (&bundles.desk, approve(bundles, digest));
-    let claim = Claim::Activation { digest, sequence: desk.ledger.read(|state| state.activations) };
-    match approvals::collect(desk, claim, requests::APPROVE_ACTIVATION, &digest, here).await {
+    let (ctx, here) = (&bundles.ctx, approve(bundles, digest));
+    let claim = Claim::Activation { digest, sequence: ctx.ledger.read(|state| state.activations) };
+    match approvals::collect(ctx, claim, requests::APPROVE_ACTIVATION, &digest, here).await {
         Ok(approvals) => {
             tracing::info!(bundle = %digest, "activating the bundle");
-            log(desk, Command::Activate { digest, approvals }, "bundle-activation").await
+            log(ctx, Command::Activate { digest, approvals }, "bundle-activation").await
         }
         Err(error) => {
-            desk.counters.count("bundle-activation", "not-approved");
+            ctx.counters.count("bundle-activation", "not-approved");
             tracing::debug!(bundle = %digest, "bundle not active yet: {error}");
             false
         }
@@ -429,47 +436,47 @@ async fn activate(bundles: &Bundles, digest: B256) -> bool {
 
 /// Approves as a voter that a bundle becomes active, by the stakes at the head of this node's chain.
 pub(crate) async fn approve(bundles: &Bundles, digest: B256) -> Result<NodeSignature, RequestError> {
-    let Bundles { desk, shadows, .. } = bundles;
-    let set = operator_set(desk).await.map_err(RequestError::not_now)?;
+    let Bundles { ctx, shadows, .. } = bundles;
+    let set = operator_set(ctx).await.map_err(RequestError::not_now)?;
     let has_passed = shadows.verdicts().get(&digest) == Some(&Verdict::Passed);
-    let was_left = desk.versions.left.lock().contains(&digest);
-    let checked = desk.ledger.read(|state| {
+    let was_left = ctx.versions.left.lock().contains(&digest);
+    let checked = ctx.ledger.read(|state| {
         rules::check_activation(state, digest, &set)?;
-        if let Some(why) = objection(state, digest, desk.identity.node, has_passed, was_left) {
+        if let Some(why) = objection(state, digest, ctx.identity.node, has_passed, was_left) {
             return Err(Refusal::InvalidBundle { why });
         }
         bundles.note_failure(state);
         Ok(Claim::Activation { digest, sequence: state.activations })
     });
     let claim = checked.map_err(|refusal: Refusal| RequestError::new(refusal.code(), &refusal))?;
-    Ok(approvals::sign(desk, claim))
+    Ok(approvals::sign(ctx, claim))
 }
 
 /// Reads the operator set at the head of the chain.
-async fn operator_set(desk: &Desk) -> Result<Arc<OperatorSet>, String> {
-    let settings = desk.ledger.read(|state| state.settings.clone()).ok_or("the ledger has no settings yet")?;
-    desk.operator_sets.newest(&settings).await.map_err(|error| error.to_string())
+async fn operator_set(ctx: &AvsContext) -> Result<Arc<OperatorSet>, String> {
+    let settings = ctx.ledger.read(|state| state.settings.clone()).ok_or("the ledger has no settings yet")?;
+    ctx.operator_sets.newest(&settings).await.map_err(|error| error.to_string())
 }
 
-async fn log_operator_set(desk: &Desk) -> bool {
-    match operator_set(desk).await {
-        Ok(set) => log(desk, Command::OperatorSet(Box::new(set.as_ref().clone())), "operator-set").await,
+async fn log_operator_set(ctx: &AvsContext) -> bool {
+    match operator_set(ctx).await {
+        Ok(set) => log(ctx, Command::OperatorSet(Box::new(set.as_ref().clone())), "operator-set").await,
         Err(error) => {
-            desk.counters.count("operator-set", "not-read");
+            ctx.counters.count("operator-set", "not-read");
             tracing::debug!("operator set not read yet: {error}");
             false
         }
     }
 }
 
-async fn hand_over(desk: &Desk, to: NodeId) -> bool {
-    match desk.group.hand_over(to).await {
+async fn hand_over(ctx: &AvsContext, to: NodeId) -> bool {
+    match ctx.group.hand_over(to).await {
         Ok(()) => {
-            desk.counters.count("bundle-hand-over", "completed");
+            ctx.counters.count("bundle-hand-over", "completed");
             true
         }
         Err(error) => {
-            desk.counters.count("bundle-hand-over", "failed");
+            ctx.counters.count("bundle-hand-over", "failed");
             tracing::debug!("this node still leads without the active bundle: {error}");
             false
         }

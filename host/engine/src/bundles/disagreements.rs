@@ -11,8 +11,8 @@ use eigenshift_ledger::{Command, Phase, State, Task};
 use eigenshift_types::{B256, Outcome, ResponseKey, TaskIndex};
 
 use super::trial::{HISTORY, Record};
-use crate::desk::Desk;
-use crate::guard::{GuardedTask, SignedResponse};
+use crate::context::AvsContext;
+use crate::signing::guard::{GuardedTask, SignedResponse};
 
 /// A task that has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,15 +68,15 @@ struct Trial {
 }
 
 /// Compares each task once, until the AVS stops.
-pub(crate) async fn run(desk: Arc<Desk>) {
-    let mut changes = desk.ledger.changes();
+pub(crate) async fn run(ctx: Arc<AvsContext>) {
+    let mut changes = ctx.ledger.changes();
     // Remember the compared tasks: a task ends more than once if its receipt is disputed.
     let mut compared = BTreeSet::new();
     let mut ends = 0;
     let mut trial = Trial { activation: 0, before: None, now: Record::default(), kept: Vec::new() };
     loop {
         changes.borrow_and_update();
-        let (activation, ended) = desk.ledger.read(|state| {
+        let (activation, ended) = ctx.ledger.read(|state| {
             let ended = ended_on_trial(state, std::mem::replace(&mut ends, state.ends), &compared);
             if !ended.is_empty() {
                 compared.retain(|index| state.tasks.contains_key(index));
@@ -88,7 +88,7 @@ pub(crate) async fn run(desk: Arc<Desk>) {
         }
         for task in ended {
             compared.insert(task.task.index);
-            compare(&desk, &mut trial, &task).await;
+            compare(&ctx, &mut trial, &task).await;
         }
         if changes.changed().await.is_err() {
             return;
@@ -97,15 +97,15 @@ pub(crate) async fn run(desk: Arc<Desk>) {
 }
 
 /// Returns the answers of this operator that differ, or none if it has not answered.
-async fn own_differences(desk: &Desk, task: &EndedTask) -> Option<Vec<Command>> {
-    let (guard, guarded) = (desk.guard.clone(), task.task);
+async fn own_differences(ctx: &AvsContext, task: &EndedTask) -> Option<Vec<Command>> {
+    let (guard, guarded) = (ctx.guard.clone(), task.task);
     // Without the guard's record there is nothing to compare. `respond` reports the guard's error.
-    let signed = desk.io_pool.run(move || guard.signed(guarded)).await.ok()?.ok()?;
+    let signed = ctx.io_pool.run(move || guard.signed(guarded)).await.ok()?.ok()?;
     (!signed.is_empty()).then(|| differing(task, &signed))
 }
 
-async fn compare(desk: &Arc<Desk>, trial: &mut Trial, task: &EndedTask) {
-    let Some(commands) = own_differences(desk, task).await else { return };
+async fn compare(ctx: &Arc<AvsContext>, trial: &mut Trial, task: &EndedTask) {
+    let Some(commands) = own_differences(ctx, task).await else { return };
     trial.now.add(!commands.is_empty());
     if commands.is_empty() {
         return;
@@ -113,17 +113,17 @@ async fn compare(desk: &Arc<Desk>, trial: &mut Trial, task: &EndedTask) {
     trial.kept.extend(commands);
     let before = match trial.before {
         Some(before) => before,
-        None => *trial.before.insert(history(desk).await),
+        None => *trial.before.insert(history(ctx).await),
     };
     if !trial.now.is_worse_than(before) {
-        desk.counters.count("disagreement", "chance");
+        ctx.counters.count("disagreement", "chance");
         return;
     }
     for command in trial.kept.drain(..) {
-        desk.counters.count("disagreement", "reported");
-        let desk = Arc::clone(desk);
-        desk.clone().spawn(async move {
-            if let Err(error) = desk.ledger.propose(&command).await {
+        ctx.counters.count("disagreement", "reported");
+        let ctx = Arc::clone(ctx);
+        ctx.clone().spawn(async move {
+            if let Err(error) = ctx.ledger.propose(&command).await {
                 tracing::warn!("disagreement not logged: {error}");
             }
         });
@@ -131,14 +131,14 @@ async fn compare(desk: &Arc<Desk>, trial: &mut Trial, task: &EndedTask) {
 }
 
 /// How often this operator's answers differed with the bundles before the active one.
-async fn history(desk: &Desk) -> Record {
-    let tasks: Vec<EndedTask> = desk.ledger.read(|state| {
+async fn history(ctx: &AvsContext) -> Record {
+    let tasks: Vec<EndedTask> = ctx.ledger.read(|state| {
         let ended = state.ended_since(0).filter(|task| task.spec.bundle_digest != state.bundle);
         ended.take(HISTORY).filter_map(EndedTask::of).collect()
     });
     let mut record = Record::default();
     for task in tasks {
-        if let Some(differing) = own_differences(desk, &task).await {
+        if let Some(differing) = own_differences(ctx, &task).await {
             record.add(!differing.is_empty());
         }
     }

@@ -13,27 +13,27 @@ use crate::logic::signer::SignError;
 /// Reports a failure of the plugin to the cluster, unless the version before it fails at the task, too. When a third of the stake has
 /// reported the active bundle, the leader rolls it back.
 pub(crate) fn report(bundles: &Arc<Bundles>, spec: &TaskSpec, error: &SignError) {
-    let desk = &bundles.desk;
+    let ctx = &bundles.ctx;
     let plugin_failed = match error {
         SignError::Call(error) => error.blame() == Blame::Plugin,
         SignError::Derivation | SignError::Rejected { .. } | SignError::Count { .. } => true,
         SignError::Guard(_) => false,
     };
-    let (node, digest) = (desk.identity.node, spec.bundle_digest);
-    let is_news = desk.ledger.read(|state| state.bundle == digest && !state.no_answers.contains_key(&node));
+    let (node, digest) = (ctx.identity.node, spec.bundle_digest);
+    let is_news = ctx.ledger.read(|state| state.bundle == digest && !state.no_answers.contains_key(&node));
     if !plugin_failed || !is_news {
         return;
     }
     let reason: String = error.to_string().chars().take(MAX_REASON).collect();
     let (bundles, index, spec) = (Arc::clone(bundles), spec.index, spec.clone());
     // Report in the background: the task's worker ends when the task ends, and the report must still be logged.
-    desk.spawn(async move {
-        let desk = &bundles.desk;
+    ctx.spawn(async move {
+        let ctx = &bundles.ctx;
         if !former_answers(&bundles, &spec).await {
-            return desk.counters.count("no-answer", "as-before");
+            return ctx.counters.count("no-answer", "as-before");
         }
-        desk.counters.count("no-answer", "reported");
-        if let Err(error) = desk.ledger.propose(&Command::NoAnswer { task: index, reason }).await {
+        ctx.counters.count("no-answer", "reported");
+        if let Err(error) = ctx.ledger.propose(&Command::NoAnswer { task: index, reason }).await {
             tracing::warn!(task = index, "the plugin's failure was not reported to the cluster: {error}");
         }
     });
@@ -41,17 +41,17 @@ pub(crate) fn report(bundles: &Arc<Bundles>, spec: &TaskSpec, error: &SignError)
 
 /// Whether the version before the active one has an answer to a task. Without such a version, nothing speaks for the active one.
 async fn former_answers(bundles: &Bundles, spec: &TaskSpec) -> bool {
-    let desk = &bundles.desk;
-    let left = desk.versions.left.lock().clone();
-    let (Some(store), Some(former)) = (&bundles.store, desk.ledger.read(|state| last_good(state, &left))) else {
+    let ctx = &bundles.ctx;
+    let left = ctx.versions.left.lock().clone();
+    let (Some(store), Some(former)) = (&bundles.store, ctx.ledger.read(|state| last_good(state, &left))) else {
         return true;
     };
     // Tasks that make the plugin fail may come from anybody, and each comparison loads a plugin.
-    if !desk.versions.may_compare(desk.now()) {
+    if !ctx.versions.may_compare(ctx.now()) {
         return false;
     }
     match store.load_shadow(former, false).await {
-        Ok(logic) => logic.answers_to_observed(&desk.task(spec), &desk.seen(spec)).await.is_ok(),
+        Ok(logic) => logic.answers_to_observed(&ctx.task(spec), &ctx.seen(spec)).await.is_ok(),
         Err(why) => {
             tracing::debug!(bundle = %former, "not asked: {why}");
             true

@@ -6,9 +6,9 @@ use eigenshift_ledger::apply::bundles::{MAX_COMPONENT_BYTES, MAX_MANIFEST_BYTES}
 use eigenshift_types::{B256, Bytes, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::desk::Desk;
+use crate::context::AvsContext;
 use crate::logic::versions::{BundleStore, LoadFailure, PART_BYTES};
-use crate::requests::{self, refusal};
+use crate::rpc::requests::{self, refusal};
 
 #[derive(Serialize, Deserialize)]
 struct PartRequest {
@@ -33,19 +33,19 @@ pub(crate) async fn serve(store: Option<&dyn BundleStore>, body: &[u8]) -> Resul
 }
 
 /// Fetches a bundle from the member that proposed it, or else from any other that has it.
-pub(super) async fn fetch(desk: &Desk, digest: B256) -> Result<Bytes, LoadFailure> {
-    let own = desk.identity.node;
-    let (proposer, members) = desk.ledger.read(|state| {
+pub(super) async fn fetch(ctx: &AvsContext, digest: B256) -> Result<Bytes, LoadFailure> {
+    let own = ctx.identity.node;
+    let (proposer, members) = ctx.ledger.read(|state| {
         let proposer = state.proposals.get(&digest).map(|proposal| proposal.by);
         (proposer, state.members.keys().copied().collect::<Vec<_>>())
     });
     let others = members.into_iter().filter(|node| Some(*node) != proposer);
     let mut why = "no other member has it".to_owned();
     for node in proposer.into_iter().chain(others).filter(|node| *node != own) {
-        match fetch_from(desk, node, digest).await {
+        match fetch_from(ctx, node, digest).await {
             Ok(bytes) => return Ok(bytes),
             Err(error) => {
-                desk.counters.count("bundle-fetch", "failed");
+                ctx.counters.count("bundle-fetch", "failed");
                 why = format!("node {node}: {error}");
             }
         }
@@ -53,13 +53,13 @@ pub(super) async fn fetch(desk: &Desk, digest: B256) -> Result<Bytes, LoadFailur
     Err(LoadFailure::NotNow(why))
 }
 
-async fn fetch_from(desk: &Desk, node: NodeId, digest: B256) -> Result<Bytes, String> {
+async fn fetch_from(ctx: &AvsContext, node: NodeId, digest: B256) -> Result<Bytes, String> {
     let most = u64::from(MAX_COMPONENT_BYTES) + u64::from(MAX_MANIFEST_BYTES) + LENGTH as u64;
     let mut bytes = BytesMut::new();
     loop {
         let request = PartRequest { digest, offset: bytes.len() as u64 };
         let request = serde_json::to_vec(&request).map_err(|error| error.to_string())?;
-        let answer = desk.group.ask(node, requests::BUNDLE_PART, request.into(), desk.timeouts.request).await;
+        let answer = ctx.group.ask(node, requests::BUNDLE_PART, request.into(), ctx.timeouts.request).await;
         let answer = answer.map_err(|error| error.to_string())?;
         let (length, part) = answer.split_first_chunk::<LENGTH>().ok_or("an answer without a length")?;
         let length = u64::from_be_bytes(*length);

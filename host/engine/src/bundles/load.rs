@@ -11,7 +11,7 @@ use tokio::sync::Semaphore;
 
 use super::fetch::fetch;
 use super::{Bundles, MAX_REASON, last_approved, wanted};
-use crate::desk::Backoff;
+use crate::context::Backoff;
 use crate::logic::Callbacks;
 use crate::logic::versions::{Asks, BundleStore, LoadFailure};
 
@@ -46,7 +46,7 @@ impl Loads {
     pub fn start(&mut self, bundles: &Arc<Bundles>, store: &Arc<dyn BundleStore>, digest: B256) {
         let (own, store, one_at_a_time) = (Arc::clone(bundles), Arc::clone(store), Arc::clone(&self.one_at_a_time));
         self.digests.insert(digest);
-        let loading = bundles.desk.spawn(async move { load(&own, store.as_ref(), &one_at_a_time, digest).await });
+        let loading = bundles.ctx.spawn(async move { load(&own, store.as_ref(), &one_at_a_time, digest).await });
         self.running.push(Box::pin(async move { (digest, loading.await.ok().flatten().unwrap_or(Loaded::NotWanted)) }));
     }
 
@@ -62,12 +62,12 @@ impl Loads {
 /// says about publishers does not count: other members wrote it. Returns false for the cluster's first bundle, which nobody signed:
 /// then it must be the configured one.
 fn check_publisher(bundles: &Bundles, digest: B256) -> Result<bool, String> {
-    let desk = &bundles.desk;
+    let ctx = &bundles.ctx;
     if digest == bundles.configured {
         return Ok(true);
     }
-    let publication = desk.ledger.read(|state| state.publication(digest).cloned());
-    match publication.map(|publication| publication.publisher(&desk.service, digest)) {
+    let publication = ctx.ledger.read(|state| state.publication(digest).cloned());
+    match publication.map(|publication| publication.publisher(&ctx.service, digest)) {
         Some(Some(publisher)) if bundles.publishers.contains(&publisher) => Ok(true),
         Some(Some(publisher)) => {
             Err(format!("publisher {publisher} is not among the publishers in this node's configuration"))
@@ -81,9 +81,9 @@ const OTHER_FIRST: &str = "no publisher signed it: it is the cluster's first bun
 
 /// Tries until the bundle is loaded or refused, until it waits for the operator, or until nobody needs it any more.
 async fn load(bundles: &Bundles, store: &dyn BundleStore, one_at_a_time: &Semaphore, digest: B256) -> Loaded {
-    let desk = &bundles.desk;
+    let ctx = &bundles.ctx;
     let untrusted = |why: String| {
-        desk.counters.count("bundle-load", "untrusted");
+        ctx.counters.count("bundle-load", "untrusted");
         tracing::error!(bundle = %digest, "bundle refused: {why}");
         Loaded::Refused(why)
     };
@@ -91,12 +91,12 @@ async fn load(bundles: &Bundles, store: &dyn BundleStore, one_at_a_time: &Semaph
         Ok(is_trusted) => is_trusted,
         Err(why) => return untrusted(why),
     };
-    let mut backoff = Backoff::new(&desk.timeouts);
-    while desk.ledger.read(|state| wanted(state).contains(&digest)) {
+    let mut backoff = Backoff::new(&ctx.timeouts);
+    while ctx.ledger.read(|state| wanted(state).contains(&digest)) {
         let loaded = async {
             let _loading = one_at_a_time.acquire().await.map_err(|closed| LoadFailure::NotNow(closed.to_string()))?;
             if !store.has(digest).await {
-                store.keep(digest, fetch(desk, digest).await?).await?;
+                store.keep(digest, fetch(ctx, digest).await?).await?;
             }
             if !is_trusted {
                 if !store.is_configured(digest).await? {
@@ -115,7 +115,7 @@ async fn load(bundles: &Bundles, store: &dyn BundleStore, one_at_a_time: &Semaph
         match loaded.await {
             Ok(refused @ Loaded::Refused(_)) => return refused,
             Ok(Loaded::Unapproved(asks)) => {
-                desk.counters.count("bundle-load", "unapproved");
+                ctx.counters.count("bundle-load", "unapproved");
                 tracing::warn!(
                     bundle = %digest,
                     "this node runs nothing of the bundle until you approve it: `eigenshift plugin approve {digest}`; {asks}"
@@ -123,17 +123,17 @@ async fn load(bundles: &Bundles, store: &dyn BundleStore, one_at_a_time: &Semaph
                 return Loaded::Unapproved(asks);
             }
             Ok(loaded) => {
-                desk.counters.count("bundle-load", "loaded");
+                ctx.counters.count("bundle-load", "loaded");
                 tracing::info!(bundle = %digest, "bundle loaded");
                 return loaded;
             }
             Err(LoadFailure::NotNow(why)) => {
-                desk.counters.count("bundle-load", "will-retry");
+                ctx.counters.count("bundle-load", "will-retry");
                 tracing::warn!(bundle = %digest, "bundle not loaded yet: {why}");
-                desk.env.clock.sleep(backoff.next()).await;
+                ctx.env.clock.sleep(backoff.next()).await;
             }
             Err(LoadFailure::Refused(why)) => {
-                desk.counters.count("bundle-load", "refused");
+                ctx.counters.count("bundle-load", "refused");
                 tracing::error!(bundle = %digest, "bundle refused: {why}");
                 return Loaded::Refused(why.chars().take(MAX_REASON).collect());
             }

@@ -28,13 +28,13 @@ use eigenshift_ledger::State;
 use eigenshift_types::{Address, B256};
 use parking_lot::Mutex;
 
-use crate::desk::Desk;
+use crate::context::AvsContext;
 use crate::logic::versions::{Asks, BundleStore};
 use shadow::Shadows;
 
 /// What this node knows of the AVS's bundles, besides those that it has loaded.
 pub(crate) struct Bundles {
-    pub desk: Arc<Desk>,
+    pub ctx: Arc<AvsContext>,
     /// None for native logic, which cannot be replaced while the node runs.
     pub store: Option<Arc<dyn BundleStore>>,
     /// Digest of the bundle that the operator configured.
@@ -84,7 +84,7 @@ fn wanted(state: &State) -> Vec<B256> {
 /// The last bundle that this node's operator approved: the newest one that is or was active. A new bundle that asks for
 /// more needs the operator's approval.
 fn last_approved(bundles: &Bundles, store: &dyn BundleStore) -> B256 {
-    bundles.desk.ledger.read(|state| {
+    bundles.ctx.ledger.read(|state| {
         let newest_first = std::iter::once(&state.bundle).chain(state.former_bundles.iter().rev());
         newest_first.copied().find(|digest| store.is_approved(*digest)).unwrap_or(bundles.configured)
     })

@@ -7,9 +7,9 @@ use eigenshift_ledger::command::{ProposeBundle, Publication};
 use eigenshift_types::{B256, Bundle, Bytes};
 
 use super::{Bundles, wanted};
-use crate::ledger::{CommandError, LedgerClient};
 use crate::logic::versions::BundleStore;
-use crate::requests::RequestError;
+use crate::replication::ledger::{CommandError, LedgerClient};
+use crate::rpc::requests::RequestError;
 
 fn store(bundles: &Bundles) -> Result<&Arc<dyn BundleStore>, RequestError> {
     let native = || RequestError::new("native", "this AVS has native logic, which is not swapped");
@@ -46,7 +46,7 @@ pub(crate) async fn propose(bundles: &Bundles, bytes: Bytes, publication: Public
     };
     // Log the proposal first: `clean_up` deletes stored bundles that nobody proposed. A member that asks for the bytes
     // before they are stored asks again.
-    log(&bundles.desk.ledger, proposal).await?;
+    log(&bundles.ctx.ledger, proposal).await?;
     store.keep(digest, bytes).await.map_err(RequestError::not_now)?;
     Ok(digest)
 }
@@ -68,14 +68,14 @@ pub(crate) async fn propose_former(
 /// Stores this operator's approval of a bundle. Refuses it before the node has the bundle: the operator could not know
 /// what it asks for.
 pub(crate) async fn approve(bundles: &Bundles, digest: B256) -> Result<(), RequestError> {
-    let (desk, store) = (&bundles.desk, store(bundles)?);
-    if !desk.ledger.read(|state| wanted(state).contains(&digest)) {
+    let (ctx, store) = (&bundles.ctx, store(bundles)?);
+    if !ctx.ledger.read(|state| wanted(state).contains(&digest)) {
         return Err(RequestError::new("unknown-bundle", format!("nobody proposed bundle {digest}")));
     }
     if !store.has(digest).await {
         return Err(RequestError::not_now(format_args!("this node has not fetched bundle {digest} yet: try again")));
     }
     store.approve(digest).await.map_err(RequestError::not_now)?;
-    desk.ledger.nudge();
+    ctx.ledger.nudge();
     Ok(())
 }

@@ -15,9 +15,9 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::Bundles;
-use crate::desk::Desk;
-use crate::guard::SignedResponse;
+use crate::context::AvsContext;
 use crate::logic::versions::ShadowLogic;
+use crate::signing::guard::SignedResponse;
 use crate::status::ShadowStatus;
 
 /// Largest number of tasks that wait for a comparison. Further tasks are not compared.
@@ -91,15 +91,15 @@ impl Shadows {
     }
 
     /// Queues a task for comparison, if a shadow still needs one.
-    pub fn offer(&self, desk: &Desk, spec: &TaskSpec, signed: &[SignedResponse]) {
+    pub fn offer(&self, ctx: &AvsContext, spec: &TaskSpec, signed: &[SignedResponse]) {
         if self.unfinished().is_empty() {
             return;
         }
         let answers = signed.iter().map(|signed| (signed.key.clone(), signed.digest)).collect();
         let (table_time, bundle) = (spec.table_time, spec.bundle_digest);
-        let sample = Sample { task: desk.task(spec), seen: desk.seen(spec), table_time, bundle, answers };
+        let sample = Sample { task: ctx.task(spec), seen: ctx.seen(spec), table_time, bundle, answers };
         if self.samples.try_send(sample).is_err() {
-            desk.counters.count("shadow", "left-out");
+            ctx.counters.count("shadow", "left-out");
         }
     }
 
@@ -153,24 +153,24 @@ fn difference(sample: &Sample, answers: Result<Vec<Signable>, CallError>) -> Res
 
 /// Compares the offered tasks until the AVS stops.
 pub(crate) async fn run(bundles: Arc<Bundles>) {
-    let Bundles { desk, shadows, .. } = &*bundles;
+    let Bundles { ctx, shadows, .. } = &*bundles;
     let mut samples = shadows.queue.lock().await;
     while let Some(sample) = samples.recv().await {
         // Skip the sample if another bundle has become active since. The sample has only the answers of the old one.
-        if desk.ledger.read(|state| state.bundle != sample.bundle) {
+        if ctx.ledger.read(|state| state.bundle != sample.bundle) {
             continue;
         }
         for (digest, logic) in shadows.unfinished() {
             match difference(&sample, logic.answers_to_observed(&sample.task, &sample.seen).await) {
                 Ok(difference) => {
                     let outcome = if difference.is_some() { "different" } else { "same" };
-                    desk.counters.count("shadow", outcome);
+                    ctx.counters.count("shadow", outcome);
                     if shadows.record(digest, difference) {
-                        desk.ledger.nudge();
+                        ctx.ledger.nudge();
                     }
                 }
                 Err(error) => {
-                    desk.counters.count("shadow", "not-compared");
+                    ctx.counters.count("shadow", "not-compared");
                     tracing::debug!(bundle = %digest, "not compared: {error}");
                 }
             }

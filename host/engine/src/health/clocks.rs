@@ -11,7 +11,7 @@ use eigenshift_types::NodeId;
 use futures::future::join_all;
 use parking_lot::Mutex;
 
-use crate::requests;
+use crate::rpc::requests;
 
 /// Clocks that differ by less count as equal. The time of a new block is some seconds old when a node first sees the block.
 const TOLERANCE: u64 = 5_000;

@@ -8,7 +8,7 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 
 use super::{ANSWER, Health};
-use crate::requests;
+use crate::rpc::requests;
 
 /// An endpoint that lacks so many blocks is behind.
 const BEHIND: u64 = 3;
@@ -55,19 +55,19 @@ fn reached_by_most(mut heads: Vec<Option<u64>>) -> Option<u64> {
 impl Health {
     /// The newest block number that more than half of the voters have reached. None if too few of them answer.
     pub(super) async fn common_head(&self) -> Option<u64> {
-        let desk = &self.desk;
-        let voters = desk.ledger.read(|state| state.voters.clone());
+        let ctx = &self.ctx;
+        let voters = ctx.ledger.read(|state| state.voters.clone());
         let heads = voters.iter().map(async |voter| {
-            if *voter == desk.identity.node {
-                return Some(desk.chain.heads().borrow().block.number);
+            if *voter == ctx.identity.node {
+                return Some(ctx.chain.heads().borrow().block.number);
             }
-            let (chain, host) = (desk.service.chain_id, desk.group.peers().get(*voter)?.key);
-            if let Some(head) = self.peer_heads.get(chain, host, desk.now()) {
+            let (chain, host) = (ctx.service.chain_id, ctx.group.peers().get(*voter)?.key);
+            if let Some(head) = self.peer_heads.get(chain, host, ctx.now()) {
                 return Some(head);
             }
-            let answer = desk.group.ask(*voter, requests::HEAD, bytes::Bytes::new(), ANSWER).await.ok()?;
+            let answer = ctx.group.ask(*voter, requests::HEAD, bytes::Bytes::new(), ANSWER).await.ok()?;
             let head = serde_json::from_slice(&answer).ok()?;
-            self.peer_heads.note(chain, host, head, desk.now());
+            self.peer_heads.note(chain, host, head, ctx.now());
             Some(head)
         });
         reached_by_most(join_all(heads).await)
@@ -76,7 +76,7 @@ impl Health {
     /// Whether this node's chain lacks blocks that most voters know. Then it cannot say what is not on the chain.
     pub async fn is_behind(&self) -> bool {
         let common = self.common_head().await;
-        let own = self.desk.chain.head().await;
+        let own = self.ctx.chain.head().await;
         own.map_or(true, |own| common.is_some_and(|common| lacks_blocks(own.block.number, common)))
     }
 }

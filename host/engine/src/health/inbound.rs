@@ -7,8 +7,8 @@ use eigenshift_types::NodeId;
 use futures::future::join_all;
 
 use super::Health;
-use crate::desk::Desk;
-use crate::requests;
+use crate::context::AvsContext;
+use crate::rpc::requests;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Checks in a row without a leader's message until that is a health issue. An election takes less time.
@@ -30,17 +30,17 @@ pub(super) enum Silence {
 }
 
 pub(crate) async fn run(health: Arc<Health>, is_outbound_only: bool) {
-    let desk = &health.desk;
+    let ctx = &health.ctx;
     let mut missed = 0_u32;
     loop {
-        desk.env.clock.sleep(CHECK_INTERVAL).await;
-        missed = if desk.group.hears_leader() { 0 } else { missed.saturating_add(1) };
+        ctx.env.clock.sleep(CHECK_INTERVAL).await;
+        missed = if ctx.group.hears_leader() { 0 } else { missed.saturating_add(1) };
         let silence = if missed < MAX_MISSED {
             None
         } else if is_outbound_only {
             Some(Silence::Unexplained)
         } else {
-            Some(cut_off_member(desk).await.map_or(Silence::Unexplained, Silence::Unreachable))
+            Some(cut_off_member(ctx).await.map_or(Silence::Unexplained, Silence::Unreachable))
         };
         let before = std::mem::replace(&mut *health.silence.lock(), silence);
         match silence {
@@ -52,10 +52,10 @@ pub(crate) async fn run(health: Arc<Health>, is_outbound_only: bool) {
 }
 
 /// A member that this node reaches, and that says that it cannot reach this node.
-async fn cut_off_member(desk: &Desk) -> Option<NodeId> {
-    let own = desk.identity.node;
-    let voters = desk.ledger.read(|state| state.voters.clone());
-    let mut peers = desk.group.peers().members();
+async fn cut_off_member(ctx: &AvsContext) -> Option<NodeId> {
+    let own = ctx.identity.node;
+    let voters = ctx.ledger.read(|state| state.voters.clone());
+    let mut peers = ctx.group.peers().members();
     // A new member knows no voters yet.
     peers.retain(|peer| {
         peer.node != own && !peer.is_outbound_only() && (voters.is_empty() || voters.contains(&peer.node))
@@ -63,7 +63,7 @@ async fn cut_off_member(desk: &Desk) -> Option<NodeId> {
     let asked: Vec<NodeId> = peers.iter().take(MAX_ASKED).map(|peer| peer.node).collect();
     let asking = asked.into_iter().map(async |node: NodeId| {
         let question = requests::json(&own).ok()?;
-        let reply = desk.group.ask(node, requests::REACHES, question, REPLY_TIMEOUT).await.ok()?;
+        let reply = ctx.group.ask(node, requests::REACHES, question, REPLY_TIMEOUT).await.ok()?;
         (reply.as_ref() == b"false").then_some(node)
     });
     join_all(asking).await.into_iter().flatten().next()

@@ -11,11 +11,11 @@ use eigenshift_types::NodeId;
 
 use super::heads::lacks_blocks;
 use super::{ANSWER, Health};
-use crate::bls_key::BlsSigner;
-use crate::desk::Desk;
-use crate::ledger::CommandError;
+use crate::context::AvsContext;
 use crate::outbox::Funds;
-use crate::requests;
+use crate::replication::ledger::CommandError;
+use crate::rpc::requests;
+use crate::signing::bls_key::BlsSigner;
 
 /// Time between two looks.
 const LOOK: Duration = Duration::from_secs(1);
@@ -33,21 +33,21 @@ struct Judge {
 }
 
 pub(crate) async fn run(health: Arc<Health>, funds: Arc<Funds>) {
-    let desk = &health.desk;
-    desk.catch_up().await;
+    let ctx = &health.ctx;
+    ctx.catch_up().await;
     let mut judge = Judge::default();
     loop {
-        let head = *desk.chain.heads().borrow();
-        if health.own.lock().see_head(head.block, desk.now()) {
-            health.clocks.see_block(&head, desk.env.clock.as_ref());
+        let head = *ctx.chain.heads().borrow();
+        if health.own.lock().see_head(head.block, ctx.now()) {
+            health.clocks.see_block(&head, ctx.env.clock.as_ref());
         }
         health.compare_clocks().await;
         let obstacle = judge.own_obstacle(&health, &funds).await;
         health.own.lock().obstacle = obstacle;
-        report(desk, desk.identity.node, obstacle).await;
+        report(ctx, ctx.identity.node, obstacle).await;
         judge_others(&health).await;
         tokio::select! {
-            () = desk.env.clock.sleep(LOOK) => {}
+            () = ctx.env.clock.sleep(LOOK) => {}
             () = health.changed.notified() => {}
             () = funds.refused.notified() => {}
         }
@@ -56,7 +56,7 @@ pub(crate) async fn run(health: Arc<Health>, funds: Arc<Funds>) {
 
 /// Finds out whether the signers outside this process work. Ends at once if there are none.
 pub(crate) async fn watch_signers(health: Arc<Health>, sender: Arc<dyn Signer>, bls: Option<Arc<dyn BlsSigner>>) {
-    let env = &health.desk.env;
+    let env = &health.ctx.env;
     loop {
         let bls = async {
             Some(env.timeout(SIGNERS, bls.as_ref()?.health()).await.unwrap_or(Err("it does not answer".to_owned())))
@@ -74,10 +74,10 @@ pub(crate) async fn watch_signers(health: Arc<Health>, sender: Arc<dyn Signer>, 
 impl Judge {
     /// The obstacles that need a question to the endpoint come last: a silent endpoint would delay the report.
     async fn own_obstacle(&mut self, health: &Health, funds: &Funds) -> Option<Obstacle> {
-        let desk = &health.desk;
+        let ctx = &health.ctx;
         self.looks = self.looks.wrapping_add(1);
-        let has_bundle = desk.active_logic().is_some();
-        let known = health.own.lock().next(has_bundle, desk.chain.silent_for(), desk.now());
+        let has_bundle = ctx.active_logic().is_some();
+        let known = health.own.lock().next(has_bundle, ctx.chain.silent_for(), ctx.now());
         if known.is_some() {
             return known;
         }
@@ -88,22 +88,22 @@ impl Judge {
             self.compare_chains(health).await;
         }
         // Members of release 0.1 know no better word for a wrong clock.
-        let is_wrong = health.clocks.error(desk.env.clock.as_ref()).is_some();
+        let is_wrong = health.clocks.error(ctx.env.clock.as_ref()).is_some();
         (self.is_behind || is_wrong).then_some(Obstacle::ChainBehind)
     }
 
     /// Compares this node's chain with what the others knew at the last comparison. So it does not matter who asks its
     /// endpoint more often.
     async fn compare_chains(&mut self, health: &Health) {
-        let (desk, node) = (&health.desk, health.desk.identity.node);
+        let (ctx, node) = (&health.ctx, health.ctx.identity.node);
         let has_duty =
-            desk.leads() || desk.ledger.read(|state| state.unsettled_tasks().any(|task| task.aggregator == node));
+            ctx.leads() || ctx.ledger.read(|state| state.unsettled_tasks().any(|task| task.aggregator == node));
         if !has_duty && !self.is_behind {
             self.common_head = None;
             return;
         }
         if let Some(common) = self.common_head
-            && let Ok(own) = desk.chain.head().await
+            && let Ok(own) = ctx.chain.head().await
         {
             self.is_behind = lacks_blocks(own.block.number, common);
         }
@@ -113,8 +113,8 @@ impl Judge {
 
 /// Reports the members that this node cannot reach or has suspended, and withdraws the reports that do not hold any more.
 async fn judge_others(health: &Health) {
-    let (desk, own, now) = (&health.desk, health.desk.identity.node, health.desk.now());
-    let (is_voter, mut suspects) = desk.ledger.read(|state| {
+    let (ctx, own, now) = (&health.ctx, health.ctx.identity.node, health.ctx.now());
+    let (is_voter, mut suspects) = ctx.ledger.read(|state| {
         let others = state.members.iter().filter(|(node, _)| **node != own);
         let reported = others.filter(|(_, member)| member.obstacles.contains_key(&own)).map(|(node, _)| *node);
         (state.voters.contains(&own), reported.collect::<BTreeSet<NodeId>>())
@@ -122,29 +122,29 @@ async fn judge_others(health: &Health) {
     suspects.extend(health.own.lock().unreachable(now));
     let suspended = health.accusations.lock().suspended();
     // Older ledger versions know no better reason.
-    let obstacle = if desk.ledger.read(State::version) >= 4 { Obstacle::Obstructive } else { Obstacle::Unreachable };
+    let obstacle = if ctx.ledger.read(State::version) >= 4 { Obstacle::Obstructive } else { Obstacle::Unreachable };
     for node in suspended.iter().filter(|_| is_voter) {
-        report(desk, *node, Some(obstacle)).await;
+        report(ctx, *node, Some(obstacle)).await;
     }
     for node in suspects.difference(&suspended).copied() {
-        let reached = desk.group.ask(node, requests::HEAD, bytes::Bytes::new(), ANSWER).await.is_ok();
+        let reached = ctx.group.ask(node, requests::HEAD, bytes::Bytes::new(), ANSWER).await.is_ok();
         if reached {
             health.own.lock().see_delivery(node, true, now);
         }
         if is_voter {
-            report(desk, node, (!reached).then_some(Obstacle::Unreachable)).await;
+            report(ctx, node, (!reached).then_some(Obstacle::Unreachable)).await;
         }
     }
 }
 
 /// Logs what this node says about a member, unless the ledger has it already.
-async fn report(desk: &Desk, node: NodeId, obstacle: Option<Obstacle>) {
-    let own = desk.identity.node;
-    let known = desk.ledger.read(|state| Some(state.members.get(&node)?.obstacles.get(&own).copied()));
+async fn report(ctx: &AvsContext, node: NodeId, obstacle: Option<Obstacle>) {
+    let own = ctx.identity.node;
+    let known = ctx.ledger.read(|state| Some(state.members.get(&node)?.obstacles.get(&own).copied()));
     if known.is_none_or(|known| known == obstacle) {
         return;
     }
-    let proposed = desk.ledger.propose(&Command::Fitness { node, obstacle }).await;
+    let proposed = ctx.ledger.propose(&Command::Fitness { node, obstacle }).await;
     trace_report(node, obstacle, proposed.map(drop));
 }
 

@@ -31,8 +31,8 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::desk::Desk;
-use crate::requests;
+use crate::context::AvsContext;
+use crate::rpc::requests;
 use accusations::Accusations;
 use clocks::Clocks;
 pub use clocks::clock_complaint;
@@ -55,7 +55,7 @@ fn can_call(state: &State, own: NodeId, node: NodeId) -> bool {
 }
 
 pub(crate) struct Health {
-    desk: Arc<Desk>,
+    ctx: Arc<AvsContext>,
     /// Never read the ledger while this is locked.
     pub own: Mutex<Own>,
     accusations: Mutex<Accusations>,
@@ -71,11 +71,11 @@ pub(crate) struct Health {
 }
 
 impl Health {
-    pub fn new(desk: Arc<Desk>, peer_heads: Arc<PeerHeads>) -> Self {
+    pub fn new(ctx: Arc<AvsContext>, peer_heads: Arc<PeerHeads>) -> Self {
         let (own, contacts, clocks) = Default::default();
-        let accusations = Mutex::new(Accusations::new(desk.identity.node, desk.timeouts.overdue));
+        let accusations = Mutex::new(Accusations::new(ctx.identity.node, ctx.timeouts.overdue));
         Self {
-            desk,
+            ctx,
             own,
             accusations,
             changed: Notify::new(),
@@ -101,23 +101,23 @@ impl Health {
 
     /// Asks for another leader in place of this member, which has logged something false.
     pub fn accuse(&self, node: NodeId, why: &str) {
-        self.desk.counters.count("leader", "accused");
-        self.accusations.lock().accuse(node, why, self.desk.now());
+        self.ctx.counters.count("leader", "accused");
+        self.accusations.lock().accuse(node, why, self.ctx.now());
     }
 
     /// Asks for another leader in place of those that have left some work undone for `span`.
     pub fn accuse_recent(&self, span: Duration, why: &str) {
-        self.desk.counters.count("leader", "accused");
+        self.ctx.counters.count("leader", "accused");
         tracing::warn!("this node asks for another leader: {why}");
-        self.accusations.lock().accuse_recent(span, why, self.desk.now());
+        self.accusations.lock().accuse_recent(span, why, self.ctx.now());
     }
 
     /// Whether this node is ready to leave a leader, or does not follow it anyway. A leader could send nothing to some voters, so that the
     /// others never find a majority against it.
     pub fn opposes(&self, asker: NodeId, leader: NodeId) -> bool {
-        self.accusations.lock().note_opposition(asker, leader, self.desk.now());
+        self.accusations.lock().note_opposition(asker, leader, self.ctx.now());
         let is_suspended = self.accusations.lock().suspended().contains(&leader);
-        is_suspended || self.may_leave(leader) || !self.desk.group.follows(leader)
+        is_suspended || self.may_leave(leader) || !self.ctx.group.follows(leader)
     }
 
     /// Whether this node knows of no reason why it could not lead.
@@ -140,7 +140,7 @@ impl Health {
 
     /// Notes how a reading ended. A node that fails at one for some seconds leaves leadership to others.
     pub fn see_reading(&self, reading: Reading, failure: Option<&str>) {
-        if self.own.lock().see_reading(reading, failure, self.desk.now()) {
+        if self.own.lock().see_reading(reading, failure, self.ctx.now()) {
             tracing::warn!("this node cannot read what tasks need: {}", failure.unwrap_or_default());
             self.changed.notify_one();
         }
@@ -148,13 +148,13 @@ impl Health {
 
     /// The time of most members' clocks, in milliseconds since 1970. None while nobody can say which clock is right.
     pub fn agreed_time(&self) -> Option<u64> {
-        self.clocks.unix_ms(self.desk.env.clock.as_ref())
+        self.clocks.unix_ms(self.ctx.env.clock.as_ref())
     }
 
     /// Finds out whether this node's clock is wrong.
     pub async fn compare_clocks(&self) {
-        let desk = &self.desk;
-        let (up, down) = desk.ledger.read(|state| {
+        let ctx = &self.ctx;
+        let (up, down) = ctx.ledger.read(|state| {
             let is_up = |voter: &&NodeId| state.members.get(voter).is_some_and(|member| !member.down);
             // Members of a new cluster get their votes only after they have joined. Until then, one wrong clock would have the majority.
             let lacks_voters = state
@@ -162,24 +162,24 @@ impl Health {
                 .as_ref()
                 .is_some_and(|settings| state.voters.len() < settings.max_voters.min(3) as usize);
             let is_asked = |node: &&NodeId| {
-                can_call(state, desk.identity.node, **node) && (lacks_voters || state.voters.contains(node))
+                can_call(state, ctx.identity.node, **node) && (lacks_voters || state.voters.contains(node))
             };
             let others = state.members.keys().filter(is_asked);
             // If all are marked as down and this node leads, some of them answer. Its own clock must not count alone then.
             let any_up = others.clone().any(|voter| is_up(&voter));
             others.partition::<Vec<NodeId>, _>(|voter| !any_up || is_up(voter))
         });
-        self.clocks.compare(desk.env.clock.as_ref(), &desk.group, up, down).await;
+        self.clocks.compare(ctx.env.clock.as_ref(), &ctx.group, up, down).await;
     }
 
     /// What keeps this node from its duty. Asks all members, so it takes up to a second.
     pub async fn problems(&self) -> Vec<String> {
         self.ask_members().await;
-        let (desk, own, now) = (&self.desk, self.desk.identity.node, self.desk.now());
+        let (ctx, own, now) = (&self.ctx, self.ctx.identity.node, self.ctx.now());
         let mut problems = Vec::new();
-        let voters = desk.ledger.read(|state| state.voters.clone());
+        let voters = ctx.ledger.read(|state| state.voters.clone());
         let reached = self.contacts.reached(own, &voters);
-        let leadership = *desk.group.leadership().borrow();
+        let leadership = *ctx.group.leadership().borrow();
         let silence = *self.silence.lock();
         if let Some(why @ Silence::Unreachable(_)) = silence {
             problems.push(why.to_string());
@@ -198,16 +198,16 @@ impl Health {
             problems.extend(silence.map(|why| why.to_string()));
         }
         problems.extend(self.outbound_only_error.lock().clone());
-        let complaint = self.clocks.complaint(desk.env.clock.as_ref());
+        let complaint = self.clocks.complaint(ctx.env.clock.as_ref());
         let obstacle = self.own.lock().obstacle;
         let is_named = |obstacle: &Obstacle| *obstacle == Obstacle::ChainBehind && complaint.is_some();
         problems.extend(obstacle.filter(|obstacle| !is_named(obstacle)).map(|obstacle| obstacle.to_string()));
         problems.extend(complaint);
         // On some chains, blocks come only on demand. So an old block is a fault only if others know newer ones.
-        let (head, age) = (desk.chain.heads().borrow().block.number, self.own.lock().head_age(now));
+        let (head, age) = (ctx.chain.heads().borrow().block.number, self.own.lock().head_age(now));
         let is_stale = age >= STALE && self.common_head().await.is_some_and(|common| common > head);
         // A member that is down is not this node's problem, nor is one that has left.
-        let up = desk
+        let up = ctx
             .ledger
             .read(|state| state.members.iter().filter(|(_, member)| !member.down).map(|(node, _)| *node).collect());
         problems.extend(self.own.lock().problems(&up, is_stale, now));
@@ -216,14 +216,14 @@ impl Health {
 
     /// Asks all other members that it can call for a sign of life.
     async fn ask_members(&self) {
-        let desk = &self.desk;
-        let members: Vec<NodeId> = desk.ledger.read(|state| {
-            state.members.keys().copied().filter(|node| can_call(state, desk.identity.node, *node)).collect()
+        let ctx = &self.ctx;
+        let members: Vec<NodeId> = ctx.ledger.read(|state| {
+            state.members.keys().copied().filter(|node| can_call(state, ctx.identity.node, *node)).collect()
         });
         let asking = members.into_iter().map(async |node| {
-            let start = desk.now();
-            let ask = |question| desk.group.ask(node, question, bytes::Bytes::new(), ANSWER);
-            let answer = async { ask(requests::APPLIED).await.ok().map(|_| desk.now().saturating_sub(start)) };
+            let start = ctx.now();
+            let ask = |question| ctx.group.ask(node, question, bytes::Bytes::new(), ANSWER);
+            let answer = async { ask(requests::APPLIED).await.ok().map(|_| ctx.now().saturating_sub(start)) };
             // A node of an earlier version does not know the second question.
             let disk =
                 async { serde_json::from_slice(&ask(requests::DISK).await.ok()?).ok().map(Duration::from_millis) };
@@ -231,6 +231,6 @@ impl Health {
             (node, answer.map(|answer| Pace { answer, disk: disk.unwrap_or_default() }))
         });
         let answers = join_all(asking).await.into_iter().collect();
-        self.contacts.note(&answers, desk.now());
+        self.contacts.note(&answers, ctx.now());
     }
 }

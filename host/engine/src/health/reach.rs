@@ -10,8 +10,8 @@ use eigenshift_types::NodeId;
 use futures::future::join_all;
 
 use super::Health;
-use crate::desk::Desk;
-use crate::requests;
+use crate::context::AvsContext;
+use crate::rpc::requests;
 
 /// Time between two questions to a leader that answers.
 const EVERY: Duration = Duration::from_secs(30);
@@ -41,21 +41,21 @@ pub(crate) async fn reaches(group: &Group, node: NodeId) -> bool {
 
 /// This has a task of its own: whatever proposes a command waits for the very leader that is in question.
 pub(crate) async fn run(health: Arc<Health>) {
-    health.desk.catch_up().await;
+    health.ctx.catch_up().await;
     let mut reach = Reach::default();
     loop {
         reach.look(&health).await;
-        health.desk.env.clock.sleep(LOOK_INTERVAL).await;
+        health.ctx.env.clock.sleep(LOOK_INTERVAL).await;
     }
 }
 
 impl Reach {
     async fn look(&mut self, health: &Health) {
-        let (desk, own) = (&health.desk, health.desk.identity.node);
-        let was_slow = desk.ledger.take_was_slow();
-        let leadership = *desk.group.leadership().borrow();
+        let (ctx, own) = (&health.ctx, health.ctx.identity.node);
+        let was_slow = ctx.ledger.take_was_slow();
+        let leadership = *ctx.group.leadership().borrow();
         let Some(leader) = leadership.leader.filter(|leader| *leader != own) else { return };
-        let now = desk.now();
+        let now = ctx.now();
         let of = Some((leader, leadership.term));
         if self.of != of {
             *self = Self { of, next: now + EVERY, ..Self::default() };
@@ -67,7 +67,7 @@ impl Reach {
             return;
         }
         health.own.lock().leader_is_suspect = false;
-        if reaches(&desk.group, leader).await {
+        if reaches(&ctx.group, leader).await {
             (self.next, self.failures) = (now + EVERY, 0);
             return;
         }
@@ -78,11 +78,11 @@ impl Reach {
             return;
         }
         self.earliest = self.next;
-        if most_agree(desk, leader).await {
-            desk.counters.count("leader", "left");
+        if most_agree(ctx, leader).await {
+            ctx.counters.count("leader", "left");
             tracing::warn!("this node leaves its leader, node {leader}: most voters cannot reach it");
             // Until another one leads, this node looks again, and stays away from a leader that nobody reaches.
-            desk.group.stop_following(leader);
+            ctx.group.stop_following(leader);
         } else {
             self.next = now + EVERY;
         }
@@ -91,13 +91,13 @@ impl Reach {
 
 /// Whether more than half of the voters cannot reach the leader, this node included. Each voter that is asked tries the leader, too, and
 /// then makes its own decision.
-async fn most_agree(desk: &Desk, leader: NodeId) -> bool {
-    let own = desk.identity.node;
-    let voters: BTreeSet<NodeId> = desk.ledger.read(|state| state.voters.clone());
+async fn most_agree(ctx: &AvsContext, leader: NodeId) -> bool {
+    let own = ctx.identity.node;
+    let voters: BTreeSet<NodeId> = ctx.ledger.read(|state| state.voters.clone());
     let Ok(question) = serde_json::to_vec(&leader) else { return false };
     let question = bytes::Bytes::from(question);
     let asking = voters.iter().filter(|voter| ![own, leader].contains(*voter)).map(async |voter| {
-        let answer = desk.group.ask(*voter, requests::REACHES, question.clone(), ANSWER * 2).await;
+        let answer = ctx.group.ask(*voter, requests::REACHES, question.clone(), ANSWER * 2).await;
         answer.is_ok_and(|answer| answer.as_ref() == b"false")
     });
     let agree =

@@ -6,8 +6,8 @@ use eigenshift_ledger::State;
 use eigenshift_ledger::settings::{Mode, Policy};
 
 use super::Health;
-use crate::desk::Timeouts;
-use crate::since::Since;
+use crate::context::Timeouts;
+use crate::util::since::Since;
 
 /// What changes when the leader works, if tasks move leadership.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,17 +35,17 @@ impl Standstill {
     /// Accuses a leader that creates no tasks for long: it may withhold them. Where tasks do not move leadership, does so after the same
     /// time anyway: this one may withhold only some. Leaves a leader whose hand-over stays due.
     pub fn look(&mut self, health: &Health) {
-        let desk = &health.desk;
-        let now = desk.now();
-        let (progress, leader) = desk.ledger.read(|state| (Progress::of(state), state.leader));
-        let policy = desk.setting(|settings| Some(settings.rotation.policy));
+        let ctx = &health.ctx;
+        let now = ctx.now();
+        let (progress, leader) = ctx.ledger.read(|state| (Progress::of(state), state.leader));
+        let policy = ctx.setting(|settings| Some(settings.rotation.policy));
         let lasts = self.lasts(progress, now);
-        if desk.leads() || limit(progress.is_due, policy, &desk.timeouts).is_none_or(|limit| lasts < limit) {
+        if ctx.leads() || limit(progress.is_due, policy, &ctx.timeouts).is_none_or(|limit| lasts < limit) {
             return;
         }
         *self = Self::default();
         if progress.is_due {
-            desk.counters.count("leader", "left");
+            ctx.counters.count("leader", "left");
             tracing::warn!("this node leaves its leader, which does not hand over, and suspends it for some minutes");
             health.accusations.lock().suspend(leader, now);
         } else {

@@ -8,8 +8,8 @@ use eigenshift_consensus::{MembershipError, Peer, PeerHealth};
 use eigenshift_ledger::State;
 use eigenshift_types::NodeId;
 
-use crate::desk::Desk;
-use crate::replica::peer;
+use crate::context::AvsContext;
+use crate::replication::replica::peer;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Change {
@@ -49,22 +49,22 @@ impl Absences {
     }
 }
 
-pub(crate) async fn run(desk: Arc<Desk>) {
-    let mut changes = desk.ledger.changes();
-    let mut leadership = desk.group.leadership();
+pub(crate) async fn run(ctx: Arc<AvsContext>) {
+    let mut changes = ctx.ledger.changes();
+    let mut leadership = ctx.group.leadership();
     let mut absences = Absences::default();
     loop {
         changes.borrow_and_update();
         leadership.borrow_and_update();
-        let now = desk.now();
-        desk.ledger.read(|state| absences.update(state, now));
-        let book = desk.group.peers();
-        book.anticipate(&desk.ledger.read(|state| moved(state, book.as_of(), &book.members())));
-        if !desk.leads() {
+        let now = ctx.now();
+        ctx.ledger.read(|state| absences.update(state, now));
+        let book = ctx.group.peers();
+        book.anticipate(&ctx.ledger.read(|state| moved(state, book.as_of(), &book.members())));
+        if !ctx.leads() {
             // The ledger changes often, and who is down seldom does: one look in a tick is enough.
             let change = async {
                 let changed = changes.changed().await;
-                desk.env.clock.sleep(desk.timeouts.tick).await;
+                ctx.env.clock.sleep(ctx.timeouts.tick).await;
                 changed
             };
             tokio::select! {
@@ -73,37 +73,37 @@ pub(crate) async fn run(desk: Arc<Desk>) {
             }
             continue;
         }
-        if let Err(error) = desk.group.finish_change().await {
+        if let Err(error) = ctx.group.finish_change().await {
             tracing::debug!("an earlier leader's change of voters is not finished yet: {error}");
         }
-        let group = Group { members: desk.group.health().members, peers: desk.group.peers().members() };
+        let group = Group { members: ctx.group.health().members, peers: ctx.group.peers().members() };
         let votes = |node| group.members.get(&node).is_some_and(|peer| peer.voter);
-        let absent = absences.longest(desk.timeouts.replace_after, desk.now(), votes);
-        let missing = desk.ledger.read(|state| missing_changes(state, &group, absent));
+        let absent = absences.longest(ctx.timeouts.replace_after, ctx.now(), votes);
+        let missing = ctx.ledger.read(|state| missing_changes(state, &group, absent));
         // Raft's own view of its members may be older than the ledger's: look again even when nothing is missing.
-        let pause = if missing.is_empty() { desk.timeouts.down_after } else { desk.timeouts.tick };
+        let pause = if missing.is_empty() { ctx.timeouts.down_after } else { ctx.timeouts.tick };
         for change in missing {
             let result = match change {
-                Change::Add(peer) => desk.group.add_learner(peer).await,
-                Change::Promote(node) => desk.group.promote(node).await,
-                Change::Demote(node) => desk.group.demote(node).await,
-                Change::Move(peer) => desk.group.move_member(peer).await,
-                Change::Remove(node) => desk.group.remove(node).await,
+                Change::Add(peer) => ctx.group.add_learner(peer).await,
+                Change::Promote(node) => ctx.group.promote(node).await,
+                Change::Demote(node) => ctx.group.demote(node).await,
+                Change::Move(peer) => ctx.group.move_member(peer).await,
+                Change::Remove(node) => ctx.group.remove(node).await,
             };
             match result {
-                Ok(()) => desk.counters.count("membership", "changed"),
+                Ok(()) => ctx.counters.count("membership", "changed"),
                 Err(
                     MembershipError::NotCaughtUp { .. } | MembershipError::ChangeInFlight | MembershipError::Uncertain,
                 ) => {}
                 Err(error) => {
-                    desk.counters.count("membership", "refused");
+                    ctx.counters.count("membership", "refused");
                     tracing::warn!("members not changed: {error}");
                 }
             }
         }
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
-            () = desk.env.clock.sleep(pause) => {}
+            () = ctx.env.clock.sleep(pause) => {}
         }
     }
 }

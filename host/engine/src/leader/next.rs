@@ -11,9 +11,9 @@ use eigenshift_ledger::state::{Complaints, TaskId};
 use eigenshift_ledger::{Member, Phase, State, Task};
 use eigenshift_types::{BlockRef, NodeId, Outcome, TaskIndex};
 
-use crate::blocks::MOST_BEHIND;
-use crate::desk::Timeouts;
-use crate::since::Since;
+use crate::context::Timeouts;
+use crate::context::blocks::MOST_BEHIND;
+use crate::util::since::Since;
 
 /// What the leader sees besides the ledger.
 pub(super) struct Seen {

@@ -6,7 +6,7 @@ use eigenshift_ledger::settings::{Mode, Order};
 use eigenshift_types::logic::{CallError, Candidate};
 use eigenshift_types::{OperatorId, OperatorSet};
 
-use crate::desk::Desk;
+use crate::context::AvsContext;
 use crate::logic::{Rotation, caught};
 
 /// The operators with their stakes, without those that `set` does not have.
@@ -28,8 +28,8 @@ pub(crate) async fn agrees(rotation: &dyn Rotation, choice: &Choice, set: &Opera
 
 /// Logs the next leader when the ledger leaves the choice to the AVS. If the AVS's logic has no rotation, or it fails,
 /// the operators take turns.
-pub(super) async fn choose_next(desk: &Desk) {
-    let undecided = desk.ledger.read(|state| {
+pub(super) async fn choose_next(ctx: &AvsContext) {
+    let undecided = ctx.ledger.read(|state| {
         let seed = state.rotation.undecided?;
         let set = state.sets.get(&state.latest_set?)?;
         let ring = rotation::ring(state, set, Mode::Leadership);
@@ -40,13 +40,13 @@ pub(super) async fn choose_next(desk: &Desk) {
         Some((seed, last, next_in_turn, candidates(&operators, set)))
     });
     let Some((seed, last, next_in_turn, candidates)) = undecided else { return };
-    let Some(logic) = desk.active_logic() else { return };
+    let Some(logic) = ctx.active_logic() else { return };
     let operator = match logic.rotation() {
         None => next_in_turn,
         Some(rotation) => match caught(rotation.next(&candidates, last, seed)).await {
             Ok(at) => candidates.get(at).map_or(next_in_turn, |candidate| candidate.operator_id),
             Err(error) => {
-                desk.counters.count("rotation", error.code());
+                ctx.counters.count("rotation", error.code());
                 tracing::warn!("the plugin names no next leader: {error}");
                 if error.may_pass() {
                     return;
@@ -55,7 +55,7 @@ pub(super) async fn choose_next(desk: &Desk) {
             }
         },
     };
-    if let Err(error) = desk.ledger.propose(&Command::Turn { seed, operator }).await {
+    if let Err(error) = ctx.ledger.propose(&Command::Turn { seed, operator }).await {
         tracing::debug!("next leader not logged yet: {error}");
     }
 }

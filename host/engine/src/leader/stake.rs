@@ -6,23 +6,23 @@ use std::time::Duration;
 use eigenshift_types::{Address, NodeId};
 use futures::future::join_all;
 
-use crate::desk::Desk;
-use crate::operator_sets::missing_stake;
-use crate::requests;
+use crate::chain::operator_sets::missing_stake;
+use crate::context::AvsContext;
+use crate::rpc::requests;
 
 /// A voter waits two seconds for each member that it is asked about.
 const POLL_TIMEOUT: Duration = Duration::from_secs(4);
 /// Members about which the voters are asked, those with the most stake.
 const MAX_ASKED: usize = 16;
 
-pub(crate) async fn run(desk: Arc<Desk>) {
-    while desk.wait_to_lead().await.is_some() {
-        desk.env.clock.sleep(desk.timeouts.down_after * 3).await;
-        if desk.leads()
-            && let Some(voter) = better_voter(&desk).await
+pub(crate) async fn run(ctx: Arc<AvsContext>) {
+    while ctx.wait_to_lead().await.is_some() {
+        ctx.env.clock.sleep(ctx.timeouts.down_after * 3).await;
+        if ctx.leads()
+            && let Some(voter) = better_voter(&ctx).await
         {
             tracing::warn!("this leader reaches too little stake, and hands over to node {voter}");
-            if let Err(error) = desk.group.hand_over(voter).await {
+            if let Err(error) = ctx.group.hand_over(voter).await {
                 tracing::debug!("hand-over failed: {error}");
             }
         }
@@ -30,14 +30,14 @@ pub(crate) async fn run(desk: Arc<Desk>) {
 }
 
 /// A fit voter that says that it reaches the members whose stake this leader lacks.
-async fn better_voter(desk: &Desk) -> Option<NodeId> {
-    let reached = desk.reachable_operators();
-    let (set, quorums, mut missing, voters) = desk.ledger.read(|state| {
+async fn better_voter(ctx: &AvsContext) -> Option<NodeId> {
+    let reached = ctx.reachable_operators();
+    let (set, quorums, mut missing, voters) = ctx.ledger.read(|state| {
         let (set, quorums) = (state.sets.get(&state.latest_set?)?, &state.settings.as_ref()?.quorums);
         missing_stake(set, quorums, reached.iter().copied())?;
         let members = state.members.iter().map(|(node, member)| (*node, member.operator()));
         let missing: Vec<(NodeId, Address)> = members.filter(|(_, operator)| !reached.contains(operator)).collect();
-        let voters = state.voters.iter().copied().filter(|voter| *voter != desk.identity.node && state.is_fit(*voter));
+        let voters = state.voters.iter().copied().filter(|voter| *voter != ctx.identity.node && state.is_fit(*voter));
         Some((set.clone(), quorums.clone(), missing, voters.collect::<Vec<_>>()))
     })?;
     missing
@@ -45,8 +45,7 @@ async fn better_voter(desk: &Desk) -> Option<NodeId> {
     missing.truncate(MAX_ASKED);
     for voter in voters {
         let asking = missing.iter().map(async |(node, operator)| {
-            let reply =
-                desk.group.ask(voter, requests::REACHES, requests::json(node).ok()?, POLL_TIMEOUT).await.ok()?;
+            let reply = ctx.group.ask(voter, requests::REACHES, requests::json(node).ok()?, POLL_TIMEOUT).await.ok()?;
             (reply.as_ref() == b"true").then_some(*operator)
         });
         let more = join_all(asking).await.into_iter().flatten();

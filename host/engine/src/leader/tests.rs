@@ -14,9 +14,9 @@ use eigenshift_types::{B256, NodeId, Outcome};
 
 use super::membership::{Change, Group, missing_changes};
 use super::next::{Memory, Seen, next, next_look, successor};
-use crate::desk::Timeouts;
-use crate::replica::peer;
-use crate::since::Since;
+use crate::context::Timeouts;
+use crate::replication::replica::peer;
+use crate::util::since::Since;
 
 const TIMEOUTS: Timeouts = Timeouts {
     down_after: Duration::from_secs(3),

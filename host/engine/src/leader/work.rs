@@ -12,8 +12,8 @@ use tokio::task::JoinHandle;
 
 use super::next::{Memory, Seen, next, next_look, successor};
 use super::rotation::choose_next;
-use crate::approvals;
-use crate::desk::Desk;
+use crate::context::AvsContext;
+use crate::leader::approvals;
 
 /// Tasks for whose end the leader collects approvals at a time, and the pause after the voters have refused one.
 const MAX_ENDINGS: usize = 32;
@@ -47,46 +47,46 @@ struct Rest {
     end: Duration,
 }
 
-fn look(desk: &Desk) -> Seen {
+fn look(ctx: &AvsContext) -> Seen {
     Seen {
-        node: desk.identity.node,
-        peers: desk.group.health().members,
-        head: desk.chain.heads().borrow().block,
-        first_seen: desk.first_seen.lock().clone(),
-        now: desk.now(),
+        node: ctx.identity.node,
+        peers: ctx.group.health().members,
+        head: ctx.chain.heads().borrow().block,
+        first_seen: ctx.first_seen.lock().clone(),
+        now: ctx.now(),
     }
 }
 
-pub(crate) async fn run(desk: Arc<Desk>) {
-    let mut changes = desk.ledger.changes();
+pub(crate) async fn run(ctx: Arc<AvsContext>) {
+    let mut changes = ctx.ledger.changes();
     let (mut successors, mut memory) = (Successors::default(), Memory::default());
     let mut endings = Endings::default();
     loop {
-        let Some(term) = desk.wait_to_lead().await else { return };
-        let seen = look(&desk);
+        let Some(term) = ctx.wait_to_lead().await else { return };
+        let seen = look(&ctx);
         if memory.lead(term, seen.now) {
             successors.failed.clear();
         }
         changes.borrow_and_update();
         let rests = |node| successors.rests(node, seen.now);
-        let commands = desk.ledger.read(|state| next(state, &seen, &mut memory, &desk.timeouts, rests));
+        let commands = ctx.ledger.read(|state| next(state, &seen, &mut memory, &ctx.timeouts, rests));
         let mut all_logged = true;
         for command in commands {
             if let Command::EndTask(end) = &command {
-                endings.begin(&desk, (end.task, end.created_at), command);
-            } else if let Err(error) = desk.ledger.propose(&command).await {
+                endings.begin(&ctx, (end.task, end.created_at), command);
+            } else if let Err(error) = ctx.ledger.propose(&command).await {
                 all_logged = false;
-                desk.counters.count("duty", "refused");
+                ctx.counters.count("duty", "refused");
                 tracing::debug!(?command, "not logged yet: {error}");
             }
         }
-        choose_next(&desk).await;
-        successors.hand_over(&desk).await;
-        let seen = look(&desk);
-        let pause = desk.ledger.read(|state| next_look(state, &seen, &memory, &desk.timeouts));
+        choose_next(&ctx).await;
+        successors.hand_over(&ctx).await;
+        let seen = look(&ctx);
+        let pause = ctx.ledger.read(|state| next_look(state, &seen, &memory, &ctx.timeouts));
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
-            () = desk.env.clock.sleep(if all_logged { pause } else { desk.timeouts.tick }) => {}
+            () = ctx.env.clock.sleep(if all_logged { pause } else { ctx.timeouts.tick }) => {}
         }
     }
 }
@@ -96,13 +96,13 @@ pub(crate) async fn run(desk: Arc<Desk>) {
 struct Endings(BTreeMap<TaskId, JoinHandle<Option<()>>>);
 
 impl Endings {
-    fn begin(&mut self, desk: &Arc<Desk>, task: TaskId, command: Command) {
+    fn begin(&mut self, ctx: &Arc<AvsContext>, task: TaskId, command: Command) {
         self.0.retain(|_, ending| !ending.is_finished());
         if self.0.len() >= MAX_ENDINGS || self.0.contains_key(&task) {
             return;
         }
-        let own = Arc::clone(desk);
-        let ending = desk.spawn(async move {
+        let own = Arc::clone(ctx);
+        let ending = ctx.spawn(async move {
             if let Err(error) = approvals::log_ending(&own, command).await {
                 own.counters.count("duty", "refused");
                 tracing::debug!(task = task.0, "task not ended yet: {error}");
@@ -130,17 +130,17 @@ impl Successors {
 
     /// Hands leadership to the member that the ledger names. If the hand-over fails [`TRIES`] times, marks that member
     /// as down. The ledger then names another one.
-    async fn hand_over(&mut self, desk: &Desk) {
-        let next = desk.ledger.read(|state| successor(state).filter(|next| *next != desk.identity.node));
+    async fn hand_over(&mut self, ctx: &AvsContext) {
+        let next = ctx.ledger.read(|state| successor(state).filter(|next| *next != ctx.identity.node));
         let Some(next) = next else { return };
-        if !self.can_win(desk, next).await {
-            desk.counters.count("hand-over", "failed");
-            return self.pass_over(next, &"it does not reach more than half of the voters", desk.now());
+        if !self.can_win(ctx, next).await {
+            ctx.counters.count("hand-over", "failed");
+            return self.pass_over(next, &"it does not reach more than half of the voters", ctx.now());
         }
-        let handed = desk.group.hand_over(next).await;
-        desk.counters.count("hand-over", outcome(&handed));
-        if let Some(command) = self.note(next, &handed, desk.now())
-            && let Err(error) = desk.ledger.propose(&command).await
+        let handed = ctx.group.hand_over(next).await;
+        ctx.counters.count("hand-over", outcome(&handed));
+        if let Some(command) = self.note(next, &handed, ctx.now())
+            && let Err(error) = ctx.ledger.propose(&command).await
         {
             tracing::debug!("{next} not marked as down: {error}");
         }
@@ -169,12 +169,12 @@ impl Successors {
     }
 
     /// Whether a member reaches enough voters to be elected, or did a moment ago.
-    async fn can_win(&mut self, desk: &Desk, next: NodeId) -> bool {
-        let clock = &desk.env.clock;
+    async fn can_win(&mut self, ctx: &AvsContext, next: NodeId) -> bool {
+        let clock = &ctx.env.clock;
         if self.able.get(&next).is_some_and(|since| clock.monotonic().saturating_sub(*since) < TRUST) {
             return true;
         }
-        let can_win = desk.group.can_win(next).await;
+        let can_win = ctx.group.can_win(next).await;
         if can_win {
             self.able.insert(next, clock.monotonic());
         }

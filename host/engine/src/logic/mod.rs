@@ -6,6 +6,8 @@
 //! - [`versions`]: the versions that are loaded, and where others come from.
 //! - [`wasm`]: a plugin as callbacks.
 
+pub mod observed;
+pub(crate) mod refusals;
 pub mod signer;
 pub mod versions;
 #[cfg(feature = "wasm")]

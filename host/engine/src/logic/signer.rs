@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use eigenshift_types::Bytes;
 use eigenshift_types::logic::{CallError, Signable};
 
-use crate::guard::GuardError;
+use crate::signing::guard::GuardError;
 
 /// Signs responses to one task with the operator's BLS key, and nothing else.
 #[async_trait]

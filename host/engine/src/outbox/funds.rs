@@ -7,8 +7,8 @@ use eigenshift_types::{Address, Amount, U256};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::desk::Desk;
-use crate::spending::{PaymentError, Spending, SpendingStatus};
+use crate::context::AvsContext;
+use crate::outbox::spending::{PaymentError, Spending, SpendingStatus};
 
 /// How long a node leaves transactions to the others when its operator finds gas too dear or does not allow one, or when its
 /// endpoint or its signer refuses them.
@@ -19,7 +19,7 @@ const ANSWER: Duration = Duration::from_secs(1);
 
 /// Times are monotonic.
 pub(crate) struct Funds {
-    desk: Arc<Desk>,
+    ctx: Arc<AvsContext>,
     /// The account that sends transactions.
     pub account: Address,
     pub(super) spending: Spending,
@@ -32,26 +32,26 @@ pub(crate) struct Funds {
 }
 
 impl Funds {
-    pub(super) fn new(desk: Arc<Desk>, account: Address, spending: Spending) -> Self {
-        Self { desk, account, spending, unpaid: Mutex::default(), refused: Notify::new(), balance: Mutex::default() }
+    pub(super) fn new(ctx: Arc<AvsContext>, account: Address, spending: Spending) -> Self {
+        Self { ctx, account, spending, unpaid: Mutex::default(), refused: Notify::new(), balance: Mutex::default() }
     }
 
     pub(super) fn cannot_pay(&self, why: PaymentError) {
-        *self.unpaid.lock() = Some((why, self.desk.now()));
+        *self.unpaid.lock() = Some((why, self.ctx.now()));
         self.refused.notify_one();
     }
 
     /// Whether this node can pay for transactions, as far as it knows.
     pub async fn can_pay(&self) -> bool {
         let Some((why, since)) = self.unpaid.lock().clone() else { return true };
-        let chain = self.desk.chain.as_ref();
+        let chain = self.ctx.chain.as_ref();
         let can_pay = match &why {
             PaymentError::NoFunds { account, need, .. } => chain.balance(*account).await.is_ok_and(|has| has >= need.0),
             PaymentError::DayLimit { next, .. } => self.spending.has_room(chain, *next).await,
             PaymentError::FeeLimit { .. }
             | PaymentError::NotAllowed(_)
             | PaymentError::Endpoint(_)
-            | PaymentError::Signer(_) => self.desk.now().saturating_sub(since) >= LEFT_TO_OTHERS,
+            | PaymentError::Signer(_) => self.ctx.now().saturating_sub(since) >= LEFT_TO_OTHERS,
         };
         if can_pay {
             *self.unpaid.lock() = None;
@@ -61,13 +61,13 @@ impl Funds {
 
     /// Whether the account has nothing, although the AVS sends answers on chain. Asks the endpoint unless it has done so lately.
     pub async fn is_empty(&self) -> bool {
-        let (desk, known) = (&self.desk, *self.balance.lock());
-        if desk.active_logic().is_none_or(|logic| !logic.submits()) {
+        let (ctx, known) = (&self.ctx, *self.balance.lock());
+        if ctx.active_logic().is_none_or(|logic| !logic.submits()) {
             *self.balance.lock() = None;
-        } else if known.is_none_or(|(_, since)| desk.now().saturating_sub(since) >= BALANCE)
-            && let Some(Ok(balance)) = desk.env.timeout(ANSWER, desk.chain.balance(self.account)).await
+        } else if known.is_none_or(|(_, since)| ctx.now().saturating_sub(since) >= BALANCE)
+            && let Some(Ok(balance)) = ctx.env.timeout(ANSWER, ctx.chain.balance(self.account)).await
         {
-            *self.balance.lock() = Some((Amount(balance), desk.now()));
+            *self.balance.lock() = Some((Amount(balance), ctx.now()));
         }
         self.balance.lock().is_some_and(|(balance, _)| balance.0.is_zero())
     }
@@ -77,7 +77,7 @@ impl Funds {
             account: self.account,
             today: self.spending.spent(),
             most_per_day: self.spending.limit,
-            most_per_gas: self.desk.chain.max_fee_per_gas().map(|fee| Amount(U256::from(fee))),
+            most_per_gas: self.ctx.chain.max_fee_per_gas().map(|fee| Amount(U256::from(fee))),
             balance: self.balance.lock().map(|(balance, _)| balance),
             unpaid: self.unpaid.lock().as_ref().map(|(why, _)| format!("{}: {why}", why.code())),
         }

@@ -14,6 +14,7 @@ mod funds;
 mod nonces;
 mod records;
 pub(crate) mod reorgs;
+pub mod spending;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,10 +25,10 @@ use eigenshift_types::logic::{Transaction, TransactionError};
 use eigenshift_types::{Address, B256, Bytes};
 use parking_lot::Mutex;
 
-use crate::desk::Desk;
-use crate::ledger::CommandError;
+use crate::context::AvsContext;
 use crate::logic::Callbacks;
-use crate::spending::{PaymentError, Spending};
+use crate::outbox::spending::{PaymentError, Spending};
+use crate::replication::ledger::CommandError;
 pub(crate) use funds::Funds;
 pub(crate) use nonces::Nonces;
 use nonces::Sent;
@@ -65,7 +66,7 @@ pub(crate) enum Prospect {
 }
 
 pub(crate) struct Outbox {
-    pub desk: Arc<Desk>,
+    pub ctx: Arc<AvsContext>,
     /// The account that signs transactions. Other members learn it from each announcement.
     sender: Arc<dyn Signer>,
     nonces: Arc<Nonces>,
@@ -76,16 +77,16 @@ pub(crate) struct Outbox {
 }
 
 impl Outbox {
-    pub fn new(desk: Arc<Desk>, sender: Arc<dyn Signer>, nonces: Arc<Nonces>, spending: Spending) -> Self {
-        let funds = Arc::new(Funds::new(Arc::clone(&desk), sender.address(), spending));
-        Self { desk, sender, nonces, records: Mutex::default(), filling: tokio::sync::Mutex::default(), funds }
+    pub fn new(ctx: Arc<AvsContext>, sender: Arc<dyn Signer>, nonces: Arc<Nonces>, spending: Spending) -> Self {
+        let funds = Arc::new(Funds::new(Arc::clone(&ctx), sender.address(), spending));
+        Self { ctx, sender, nonces, records: Mutex::default(), filling: tokio::sync::Mutex::default(), funds }
     }
 
     /// Checks a transaction against the rules for the logic that gave it. If only this node's operator does not allow it,
     /// the node leaves it to other members.
     pub fn allow(&self, logic: &dyn Callbacks, transaction: Transaction) -> Result<AllowedCall, TransactionError> {
         logic.check_transaction(&transaction).inspect_err(|error| {
-            self.desk.counters.count("transaction", error.code());
+            self.ctx.counters.count("transaction", error.code());
             tracing::error!(bundle = %logic.bundle_digest(), code = error.code(), "transaction refused: {error}");
             if error.is_operators() {
                 self.funds.cannot_pay(error.clone().into());
@@ -108,7 +109,7 @@ impl Outbox {
     ) -> Result<B256, AnnounceError> {
         let outbox = Arc::clone(self);
         let announcing = async move { outbox.announce_here(call, replaced, announcement).await };
-        self.desk.env.spawn(announcing).await.unwrap_or(Err(CommandError::Stopped.into()))
+        self.ctx.env.spawn(announcing).await.unwrap_or(Err(CommandError::Stopped.into()))
     }
 
     async fn announce_here(
@@ -117,19 +118,19 @@ impl Outbox {
         replaced: Option<Replaced>,
         announcement: impl FnOnce(&SignedTransaction) -> Command,
     ) -> Result<B256, AnnounceError> {
-        let (Desk { chain, ledger, .. }, own) = (&*self.desk, self.funds.account);
+        let (AvsContext { chain, ledger, .. }, own) = (&*self.ctx, self.funds.account);
         let (nonce, replacements, lease) = match replaced {
             Some(replaced) => (replaced.nonce, replaced.bump(), None),
             None => {
                 // Another program may use the account, too. Its transactions are not replaced.
                 let first = chain.pending_count(own).await?;
-                let announced = ledger.read(|state| announced_nonces(state, self.desk.identity.node, own));
-                let lease = self.nonces.take(first, announced, self.desk.now());
+                let announced = ledger.read(|state| announced_nonces(state, self.ctx.identity.node, own));
+                let lease = self.nonces.take(first, announced, self.ctx.now());
                 (lease.nonce, 0, Some(lease))
             }
         };
         let signed = self.sign(&call.0, nonce, replacements).await?;
-        let announced = Announced { call, signed, replacements, signed_at: self.desk.now() };
+        let announced = Announced { call, signed, replacements, signed_at: self.ctx.now() };
         let announced = ledger.read(|state| self.records.lock().add(state, announced));
         ledger.propose(&announcement(&announced.signed)).await?;
         if let Some(lease) = lease {
@@ -153,7 +154,7 @@ impl Outbox {
         nonce: u64,
         bump: u32,
     ) -> Result<SignedTransaction, AnnounceError> {
-        let chain = self.desk.chain.as_ref();
+        let chain = self.ctx.chain.as_ref();
         let (unpaid, error) = match chain.prepare(self.sender.as_ref(), request, nonce, bump).await {
             Ok(signed) => match self.funds.spending.count(chain, &signed).await {
                 Ok(()) => return Ok(signed),
@@ -172,7 +173,7 @@ impl Outbox {
 
     /// When nobody looks after a transaction any more, unless a worker does so again (monotonic).
     fn looks_end(&self) -> Duration {
-        self.desk.now() + self.desk.timeouts.retry_most * LOOKS
+        self.ctx.now() + self.ctx.timeouts.retry_most * LOOKS
     }
 
     fn empty(&self) -> TransactionRequest {
@@ -186,18 +187,18 @@ impl Outbox {
 
     async fn dry_run(&self, request: &TransactionRequest) -> Result<(), Error> {
         // No chain takes a transaction with this nonce (EIP-2681), so the signature is worth nothing.
-        self.desk.chain.prepare(self.sender.as_ref(), request, u64::MAX, 0).await.map(drop)
+        self.ctx.chain.prepare(self.sender.as_ref(), request, u64::MAX, 0).await.map(drop)
     }
 
     fn leave_to_others(&self, why: PaymentError) {
-        self.desk.counters.count("payment", why.code());
+        self.ctx.counters.count("payment", why.code());
         self.funds.cannot_pay(why);
     }
 
     async fn send(&self, signed: &SignedTransaction) -> Result<(), Error> {
         self.records.lock().note_sent(signed);
         self.nonces.note_sent(signed.nonce, Sent::Call);
-        self.desk.chain.send(signed).await
+        self.ctx.chain.send(signed).await
     }
 
     /// Sends a transaction again that the ledger names, if this process has signed it.
@@ -209,7 +210,7 @@ impl Outbox {
     /// What decides whether a transaction is sent again or replaced. None if this process has not signed it.
     pub fn known(&self, tx: B256) -> Option<Known> {
         let announced = self.records.lock().get(tx)?;
-        Some(announced.known(&self.nonces, self.desk.now(), self.desk.timeouts.stuck_after))
+        Some(announced.known(&self.nonces, self.ctx.now(), self.ctx.timeouts.stuck_after))
     }
 
     /// The call of a transaction that this process has signed.
@@ -226,18 +227,18 @@ impl Outbox {
     /// Whether a planned transaction may be of an earlier process of this node. Any leader can name this node's account in a plan, so this
     /// holds only if no empty transactions are needed to reach its nonce.
     pub async fn may_have_planned(&self, sender: Address, nonce: u64) -> Result<bool, Error> {
-        Ok(sender == self.funds.account && nonce <= self.desk.chain.pending_count(sender).await?)
+        Ok(sender == self.funds.account && nonce <= self.ctx.chain.pending_count(sender).await?)
     }
 
     /// Finds out what may happen to a transaction without a receipt. Sees to it that this node's own can be mined. Its sender does not
     /// show that it is this node's: `is_announcer` says whether this node has announced it.
     pub async fn prospect(&self, sender: Address, nonce: u64, is_announcer: bool) -> Result<Prospect, Error> {
-        let desk = &self.desk;
+        let ctx = &self.ctx;
         let is_own = is_announcer && sender == self.funds.account;
-        let mined = desk.chain.transaction_count(sender).await?;
-        let head = desk.chain.heads().borrow().block.number;
+        let mined = ctx.chain.transaction_count(sender).await?;
+        let head = ctx.chain.heads().borrow().block.number;
         if is_own {
-            self.nonces.see_mined(mined, desk.now());
+            self.nonces.see_mined(mined, ctx.now());
         }
         if mined > nonce {
             return Ok(Prospect::Lost);
@@ -247,7 +248,7 @@ impl Outbox {
         }
         // Workers that follow a transaction ask this at each block.
         self.nonces.look_after(nonce, self.looks_end());
-        if let Some(bump) = self.nonces.gap_before(nonce, head, desk.setting(|settings| settings.reassign_grace)) {
+        if let Some(bump) = self.nonces.gap_before(nonce, head, ctx.setting(|settings| settings.reassign_grace)) {
             let _filling = self.filling.lock().await;
             self.fill_gap(mined, nonce, bump).await?;
         }
@@ -262,12 +263,12 @@ impl Outbox {
     async fn fill_gap(&self, mined: u64, end: u64, bump: u32) -> Result<(), Error> {
         // Before this one, transactions wait that this node does not follow. Another program may have sent them, or this node for a task
         // that has moved on.
-        let first_missing = self.desk.chain.pending_count(self.funds.account).await?;
-        let head = self.desk.chain.heads().borrow().block.number;
-        let grace = self.desk.setting(|settings| settings.reassign_grace);
+        let first_missing = self.ctx.chain.pending_count(self.funds.account).await?;
+        let head = self.ctx.chain.heads().borrow().block.number;
+        let grace = self.ctx.setting(|settings| settings.reassign_grace);
         for nonce in mined..end {
             let is_open = nonce >= first_missing || self.nonces.may_replace(nonce, head, grace);
-            if !is_open || self.nonces.is_looked_after(nonce, self.desk.now()) {
+            if !is_open || self.nonces.is_looked_after(nonce, self.ctx.now()) {
                 continue;
             }
             let signed = match self.sign(&self.empty(), nonce, bump).await {
@@ -277,7 +278,7 @@ impl Outbox {
             };
             tracing::info!(nonce, "sending an empty transaction: later ones wait for this nonce");
             self.nonces.note_sent(nonce, Sent::Empty { head });
-            self.desk.chain.send(&signed).await?;
+            self.ctx.chain.send(&signed).await?;
         }
         Ok(())
     }

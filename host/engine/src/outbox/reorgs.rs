@@ -39,7 +39,7 @@ fn next(memory: &mut Memory, head: BlockRef, there: Option<BlockRef>) -> Actions
 
 /// Compares each new head with the last one. `replaced` changes with each reorganisation.
 pub(crate) async fn run(outbox: Arc<Outbox>, replaced: watch::Sender<()>) {
-    let chain = &outbox.desk.chain;
+    let chain = &outbox.ctx.chain;
     let mut heads = chain.heads();
     let mut memory = Memory { last: heads.borrow_and_update().block, again: 0 };
     while heads.changed().await.is_ok() {

@@ -27,11 +27,12 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use crate::desk::Desk;
-use crate::note_file::NoteFile;
-use crate::operator_sets::missing_stake;
+use crate::chain::operator_sets::missing_stake;
+use crate::context::AvsContext;
+use crate::leader::approvals;
+use crate::rpc::requests;
 use crate::status::ProposedSettings;
-use crate::{approvals, requests};
+use crate::util::json_file::NoteFile;
 use keys::differences;
 pub use keys::{deadline_key, keys};
 pub use rules::{Proposal, SettingsError, deadline_problem};
@@ -88,7 +89,7 @@ struct Known {
 
 /// The members' approvals of other settings.
 pub(crate) struct Ballot {
-    desk: Arc<Desk>,
+    ctx: Arc<AvsContext>,
     file: tokio::sync::Mutex<NoteFile>,
     pause: Duration,
     /// Never read the ledger while this is locked.
@@ -110,11 +111,11 @@ fn with_deadline(state: &State, settings: &Settings) -> Proposal {
 }
 
 impl Ballot {
-    pub async fn open(desk: Arc<Desk>, file: NoteFile, pause: Duration) -> Self {
-        let cluster = desk.identity.cluster;
+    pub async fn open(ctx: Arc<AvsContext>, file: NoteFile, pause: Duration) -> Self {
+        let cluster = ctx.identity.cluster;
         let own = file.read::<Own>().await.filter(|own| own.cluster == cluster);
         let known = Known { own: own.unwrap_or(Own { cluster, ..Own::default() }), ..Known::default() };
-        Self { desk, file: file.into(), pause, known: known.into(), news: Notify::new() }
+        Self { ctx, file: file.into(), pause, known: known.into(), news: Notify::new() }
     }
 
     async fn store(&self, change: impl FnOnce(&mut Own) + Send) -> Result<(), SettingsError> {
@@ -128,7 +129,7 @@ impl Ballot {
 
     /// For how long this node still signs no settings.
     fn pause_left(&self, revision: u64) -> Duration {
-        let (mut known, now) = (self.known.lock(), self.desk.now());
+        let (mut known, now) = (self.known.lock(), self.ctx.now());
         if revision <= known.own.settled {
             return Duration::ZERO;
         }
@@ -140,9 +141,9 @@ impl Ballot {
 
     pub fn stance(&self) -> Stance {
         let approves = self.known.lock().own.approves.clone();
-        let approves = approves.filter(|proposal| self.desk.ledger.read(|state| proposal.check(state).is_ok()));
+        let approves = approves.filter(|proposal| self.ctx.ledger.read(|state| proposal.check(state).is_ok()));
         let signable = approves.as_ref().filter(|proposal| self.pause_left(proposal.revision - 1).is_zero());
-        let signature = signable.map(|proposal| approvals::sign(&self.desk, claim(proposal)));
+        let signature = signable.map(|proposal| approvals::sign(&self.ctx, claim(proposal)));
         Stance { release: env!("CARGO_PKG_VERSION").to_owned(), ledger: LEDGER_VERSIONS, approves, signature }
     }
 
@@ -150,8 +151,8 @@ impl Ballot {
     pub fn hear(&self, from: NodeId, body: &[u8]) -> Option<()> {
         let mut stance: Stance = serde_json::from_slice(Some(body).filter(|body| body.len() <= MAX_STANCE)?).ok()?;
         stance.release = stance.release.chars().filter(char::is_ascii_graphic).take(32).collect();
-        let key = self.desk.ledger.read(|state| state.members.get(&from).map(|member| *member.key()))?;
-        let identity = self.desk.identity;
+        let key = self.ctx.ledger.read(|state| state.members.get(&from).map(|member| *member.key()))?;
+        let identity = self.ctx.identity;
         let signed =
             stance.approves.as_ref().map(|proposal| claim(proposal).approval(identity.cluster, identity.epoch));
         stance.signature.take_if(|signature| !signed.is_some_and(|signed| key.verifies(&signed, signature)));
@@ -160,7 +161,7 @@ impl Ballot {
     }
 
     fn note(&self, node: NodeId, stance: Stance) {
-        let (before, is_told) = self.desk.ledger.read(|state| {
+        let (before, is_told) = self.ctx.ledger.read(|state| {
             let mut known = self.known.lock();
             if !known.stances.contains_key(&node) {
                 known.stances.retain(|node, _| state.members.contains_key(node));
@@ -178,7 +179,7 @@ impl Ballot {
             tracing::info!(target: "eigenshift::audit", event = "member-release", node = node.0, release = stance.release);
         }
         if let Some(proposal) = stance.approves.filter(|proposal| is_told && approves.as_ref() != Some(proposal))
-            && let Ok(now) = self.desk.ledger.read(|state| proposal.check(state).map(|now| with_deadline(state, now)))
+            && let Ok(now) = self.ctx.ledger.read(|state| proposal.check(state).map(|now| with_deadline(state, now)))
         {
             let (digest, changes) = (proposal.digest(), differences(&now, &proposal).join("; "));
             tracing::info!(target: "eigenshift::audit", event = "settings-approval", node = node.0, %digest, changes);
@@ -188,12 +189,12 @@ impl Ballot {
 
     /// Exchanges stances with all members. Takes up to a second. Returns those that answered, and this node.
     pub async fn survey(&self) -> BTreeSet<NodeId> {
-        let (own, stance) = (self.desk.identity.node, self.stance());
+        let (own, stance) = (self.ctx.identity.node, self.stance());
         let body = requests::json(&stance).unwrap_or_default();
         self.note(own, stance);
-        let members: Vec<NodeId> = self.desk.ledger.read(|state| state.members.keys().copied().collect());
+        let members: Vec<NodeId> = self.ctx.ledger.read(|state| state.members.keys().copied().collect());
         let ask = async |node: NodeId| {
-            match self.desk.group.ask(node, requests::STANCE, body.clone(), ANSWER).await {
+            match self.ctx.group.ask(node, requests::STANCE, body.clone(), ANSWER).await {
                 Ok(answer) => self.hear(node, &answer)?,
                 Err(AskError::Refused { code, .. }) if code == requests::UNKNOWN => {
                     let release = FIRST_RELEASE.to_owned();
@@ -236,7 +237,7 @@ impl Ballot {
 
     /// Approves a proposal for this node's operator, in place of an earlier one.
     pub async fn propose(&self, proposal: Proposal) -> Result<B256, SettingsError> {
-        let Desk { ledger, operator_sets, .. } = &*self.desk;
+        let AvsContext { ledger, operator_sets, .. } = &*self.ctx;
         let (next, digest) = (&proposal.settings, proposal.digest());
         if ledger.read(|state| proposal.check(state).map(|now| now.quorums != next.quorums))? {
             let set = operator_sets.newest(next).await.map_err(|error| SettingsError::NotNow(error.to_string()))?;
@@ -259,7 +260,7 @@ impl Ballot {
     }
 
     fn find(&self, is_wanted: impl Fn(&Proposal) -> bool) -> Option<Proposal> {
-        self.desk.ledger.read(|state| {
+        self.ctx.ledger.read(|state| {
             let known = self.known.lock();
             let mut all = state.members.keys().filter_map(|node| known.stances.get(node)?.approves.as_ref());
             all.find(|known| is_wanted(known)).cloned()
@@ -278,20 +279,20 @@ impl Ballot {
 
     /// Takes this operator's approval back. A member that lies, or is out of reach, can use its signature until the next change.
     pub async fn withdraw(&self) -> Result<(), SettingsError> {
-        let next = self.desk.ledger.read(|state| state.settings_revision + 1);
+        let next = self.ctx.ledger.read(|state| state.settings_revision + 1);
         self.store(|own| (own.approves, own.declined) = (None, next)).await?;
         self.survey().await;
         Ok(())
     }
 
     fn active(&self) -> Option<Proposal> {
-        let ledger = &self.desk.ledger;
+        let ledger = &self.ctx.ledger;
         ledger.read(|state| Some(with_deadline(state, state.settings.as_ref()?)))
     }
 
     /// Runs until the AVS stops.
     pub async fn run(self: Arc<Self>) {
-        let Desk { ledger, env, .. } = &*self.desk;
+        let AvsContext { ledger, env, .. } = &*self.ctx;
         let (mut changes, mut before) = (ledger.changes(), self.active());
         loop {
             let active = self.active();
@@ -307,7 +308,7 @@ impl Ballot {
                 while ledger.read(|state| state.settings.as_ref().map(|_| state.settings_revision)) == revision {
                     changes.changed().await.ok()?;
                     // The ledger changes often, and its settings seldom do.
-                    env.clock.sleep(self.desk.timeouts.tick).await;
+                    env.clock.sleep(self.ctx.timeouts.tick).await;
                 }
                 Some(())
             };
@@ -356,8 +357,8 @@ impl Ballot {
         let answered = self.survey().await.into_iter();
         let knows = |stance: &Stance| stance.ledger.contains(&upgrade.settings.ledger_version);
         let knowing = answered.map(|node| (node, self.known.lock().stances.get(&node).is_some_and(knows))).collect();
-        let set = self.desk.operator_sets.newest(&upgrade.settings).await.map_err(|error| error.to_string())?;
-        if let Some(why) = self.desk.ledger.read(|state| rules::upgrade_obstacle(state, &set, &knowing)) {
+        let set = self.ctx.operator_sets.newest(&upgrade.settings).await.map_err(|error| error.to_string())?;
+        if let Some(why) = self.ctx.ledger.read(|state| rules::upgrade_obstacle(state, &set, &knowing)) {
             return Err(why);
         }
         // Meanwhile the upgrade may have been withdrawn, or this node's operator may have decided otherwise.
@@ -374,7 +375,7 @@ impl Ballot {
 
     /// Logs a proposal if more than half of the voters have signed it.
     async fn log(&self, proposal: Proposal) {
-        let voters = self.desk.ledger.read(|state| state.voters.clone());
+        let voters = self.ctx.ledger.read(|state| state.voters.clone());
         let signature = |voter: &NodeId| {
             let known = self.known.lock();
             let stance = known.stances.get(voter).filter(|stance| stance.approves.as_ref() == Some(&proposal))?;
@@ -389,7 +390,7 @@ impl Ballot {
             Some(deadline_ms) => Command::SettingsWithDeadline { settings, deadline_ms, revision, approvals },
             None => Command::ClusterSettings { settings, revision, approvals },
         };
-        if let Err(error) = self.desk.ledger.propose(&command).await {
+        if let Err(error) = self.ctx.ledger.propose(&command).await {
             tracing::debug!("the new settings are not logged, or another member was faster: {error}");
         }
     }

@@ -11,7 +11,7 @@ use eigenshift_ledger::{Settings, State};
 use eigenshift_types::{B256, NodeId, OperatorSet, frame, keccak256};
 use serde::{Deserialize, Serialize};
 
-use crate::operator_sets::missing_stake;
+use crate::chain::operator_sets::missing_stake;
 
 /// How far a threshold may fall in one change, in percentage points.
 const STEP: u8 = 10;

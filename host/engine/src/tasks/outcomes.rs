@@ -5,11 +5,11 @@ use eigenshift_ledger::queue::{Closed, Closing, QuestionId};
 use eigenshift_ledger::{Phase, State, Task};
 use eigenshift_types::{OperatorId, Outcome, TaskIndex};
 
-use crate::answers::Answers;
-use crate::counters::Counters;
-use crate::desk::Desk;
+use crate::context::AvsContext;
 use crate::status::{Signers, outcome_name};
-use crate::times::Times;
+use crate::telemetry::answers::Answers;
+use crate::telemetry::counters::Counters;
+use crate::telemetry::times::Times;
 
 /// An ended task, as this node's operator sees it.
 struct Ended {
@@ -78,7 +78,7 @@ impl Ended {
 }
 
 /// The values of `State::ends` and `Queue::closings` up to which ends are reported.
-pub(super) struct Outcomes {
+pub(crate) struct Outcomes {
     ends: u64,
     closings: u64,
 }
@@ -90,17 +90,17 @@ impl Outcomes {
     }
 
     /// Reports the tasks and the questions that have ended since the last look.
-    pub fn look(&mut self, desk: &Desk, answers: &Answers, times: &Times) {
-        let (ended, closed): (Vec<Ended>, Vec<Closed>) = desk.ledger.read(|state| {
+    pub fn look(&mut self, ctx: &AvsContext, answers: &Answers, times: &Times) {
+        let (ended, closed): (Vec<Ended>, Vec<Closed>) = ctx.ledger.read(|state| {
             let before = std::mem::replace(self, Self::after(state));
-            times.look(state, state.ended_since(before.ends), desk.now());
-            let ended = state.ended_since(before.ends).filter_map(|task| Ended::of(state, task, desk.operator_id));
+            times.look(state, state.ended_since(before.ends), ctx.now());
+            let ended = state.ended_since(before.ends).filter_map(|task| Ended::of(state, task, ctx.operator_id));
             let count = usize::try_from(self.closings.saturating_sub(before.closings)).unwrap_or(usize::MAX);
             (ended.collect(), state.queue.closed.iter().rev().take(count).copied().collect())
         });
-        ended.iter().rev().for_each(|ended| ended.report(&desk.counters, answers));
+        ended.iter().rev().for_each(|ended| ended.report(&ctx.counters, answers));
         for Closed { id, task, why } in closed.into_iter().rev() {
-            desk.counters.count("question", why.name());
+            ctx.counters.count("question", why.name());
             if why.gives_up() {
                 tracing::warn!(question = %id, tx = %id.tx, task, "question given up: {why}");
             } else {

@@ -1,23 +1,23 @@
-//! Keeps one worker for each of this node's [duties](super::duties), and looks at what the others have logged.
+//! Keeps one worker for each of this node's [duties](crate::tasks::common::duties), and looks at what the others have logged.
 
 use std::sync::Arc;
 
 use futures::FutureExt;
 use tokio::sync::watch;
 
-use super::certify::Certifier;
-use super::duties::{self, Duties, Local};
-use super::outcomes::Outcomes;
-use super::planned;
-use super::respond::Responder;
-use super::submit::Submitter;
-use super::verify::Verifier;
-use super::workers::Workers;
-use crate::desk::Desk;
-use crate::times::Times;
+use crate::context::AvsContext;
+use crate::tasks::aggregate::certify::Certifier;
+use crate::tasks::common::duties::{self, Duties, Local};
+use crate::tasks::create::planned;
+use crate::tasks::outcomes::Outcomes;
+use crate::tasks::respond::Responder;
+use crate::tasks::submit::Submitter;
+use crate::tasks::verify::Verifier;
+use crate::tasks::workers::Workers;
+use crate::telemetry::times::Times;
 
 pub(crate) struct Runner {
-    pub desk: Arc<Desk>,
+    pub ctx: Arc<AvsContext>,
     pub responder: Arc<Responder>,
     pub certifier: Arc<Certifier>,
     pub submitter: Arc<Submitter>,
@@ -28,11 +28,11 @@ pub(crate) struct Runner {
 
 impl Runner {
     pub async fn run(self: Arc<Self>) {
-        let Self { desk, responder, certifier, submitter, .. } = &*self;
+        let Self { ctx, responder, certifier, submitter, .. } = &*self;
         // A majority confirms a new leader after its first entry is applied. So leadership can change without the ledger.
-        let (mut changes, mut leadership) = (desk.ledger.changes(), desk.group.leadership());
+        let (mut changes, mut leadership) = (ctx.ledger.changes(), ctx.group.leadership());
         let mut reorgs = self.reorgs.subscribe();
-        let mut catching_up = desk.catch_up().boxed();
+        let mut catching_up = ctx.catch_up().boxed();
         let (mut answering, mut aggregating, mut submitting, mut following) =
             (Workers::default(), Workers::default(), Workers::default(), Workers::default());
         let mut verifier = Verifier::new(responder);
@@ -40,28 +40,28 @@ impl Runner {
         let mut outcomes: Option<Outcomes> = None;
         loop {
             let local = Local {
-                node: desk.identity.node,
-                leads: desk.leads(),
+                node: ctx.identity.node,
+                leads: ctx.leads(),
                 caught_up: outcomes.is_some(),
                 new_certificates: &submitter.new_certificates,
-                now: desk.now(),
+                now: ctx.now(),
             };
             let Duties { answer, aggregate, submit, follow } =
-                desk.ledger.read(|state| duties::next(state, &local, &mut desk.first_seen.lock()));
-            aggregating.reconcile(&desk.env, aggregate, worker(desk, certifier, Certifier::aggregate));
-            answering.reconcile(&desk.env, answer, worker(desk, responder, Responder::respond));
-            submitting.reconcile(&desk.env, submit, worker(desk, submitter, Submitter::submit));
+                ctx.ledger.read(|state| duties::next(state, &local, &mut ctx.first_seen.lock()));
+            aggregating.reconcile(&ctx.env, aggregate, worker(ctx, certifier, Certifier::aggregate));
+            answering.reconcile(&ctx.env, answer, worker(ctx, responder, Responder::respond));
+            submitting.reconcile(&ctx.env, submit, worker(ctx, submitter, Submitter::submit));
             let plan = |outbox, trigger, _| planned::follow(outbox, trigger);
-            following.reconcile(&desk.env, follow, worker(desk, &submitter.outbox, plan));
+            following.reconcile(&ctx.env, follow, worker(ctx, &submitter.outbox, plan));
             verifier.look();
             if let Some(outcomes) = &mut outcomes {
-                outcomes.look(desk, &submitter.answers, &self.times);
+                outcomes.look(ctx, &submitter.answers, &self.times);
             }
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() { return },
                 Ok(()) = leadership.changed() => {}
                 Ok(()) = reorgs.changed() => verifier.check_receipts_again(),
-                _ = &mut catching_up, if outcomes.is_none() => outcomes = Some(desk.ledger.read(Outcomes::after)),
+                _ = &mut catching_up, if outcomes.is_none() => outcomes = Some(ctx.ledger.read(Outcomes::after)),
             }
         }
     }
@@ -69,7 +69,7 @@ impl Runner {
 
 /// Makes the workers of one kind of duty. A worker that panics begins again. All end when the AVS stops, before the guard closes.
 fn worker<Part: Send + Sync + 'static, Key: Clone + Send + 'static, Value: Send + Sync + 'static, W>(
-    desk: &Arc<Desk>,
+    ctx: &Arc<AvsContext>,
     part: &Arc<Part>,
     work: fn(Arc<Part>, Key, watch::Receiver<Value>) -> W,
 ) -> impl Fn(Key, watch::Receiver<Value>) -> futures::future::BoxFuture<'static, ()>
@@ -78,7 +78,7 @@ where
 {
     move |key, value| {
         let part = Arc::clone(part);
-        let working = Arc::clone(desk).despite_panics(move || work(Arc::clone(&part), key.clone(), value.clone()));
-        desk.stop.clone().run_until_cancelled_owned(working).map(drop).boxed()
+        let working = Arc::clone(ctx).despite_panics(move || work(Arc::clone(&part), key.clone(), value.clone()));
+        ctx.stop.clone().run_until_cancelled_owned(working).map(drop).boxed()
     }
 }

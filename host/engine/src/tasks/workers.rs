@@ -17,7 +17,7 @@ struct Worker<Value> {
 }
 
 /// Dropping this ends all workers.
-pub(super) struct Workers<Key, Value> {
+pub(crate) struct Workers<Key, Value> {
     /// A worker that has finished stays here while its key is wanted, so that it does not begin again.
     wanted: BTreeMap<Key, Worker<Value>>,
     /// The locks of workers that were told to end, and still run.

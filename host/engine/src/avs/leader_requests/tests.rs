@@ -14,14 +14,14 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::TaskRequest;
-use crate::answers::Answer;
 use crate::avs::join::Joined;
 use crate::avs::statement::ProvenJoin;
-use crate::observed::{Asked, Given};
-use crate::requests;
+use crate::logic::observed::{Asked, Given};
+use crate::rpc::requests;
 use crate::settings::Stance;
 use crate::tasks::create::Triggered;
-use crate::tasks::deliver::Ack;
+use crate::tasks::respond::deliver::Ack;
+use crate::telemetry::answers::Answer;
 
 #[derive(Deserialize)]
 struct Request {

@@ -10,45 +10,45 @@ use eigenshift_types::logic::SubmissionDecision;
 use eigenshift_types::{BlockRef, NodeId};
 use futures::future::join_all;
 
-use crate::blocks::{MOST_BEHIND, confirmed_number};
-use crate::desk::{Desk, text};
+use crate::chain::operator_sets::missing_stake;
+use crate::context::blocks::{MOST_BEHIND, confirmed_number};
+use crate::context::{AvsContext, text};
 use crate::logic::caught;
-use crate::operator_sets::missing_stake;
-use crate::refusals::Refusal;
-use crate::requests;
-use crate::tasks::assess::{Assessment, assess, block_time, filters, find_event, is_answered};
-use crate::tasks::check::{check_index, task_of_event};
-use crate::tasks::events::MIN_WAIT;
-use crate::tasks::proofs::{NOT_LOADED, certificates};
+use crate::logic::refusals::Refusal;
+use crate::rpc::requests;
+use crate::tasks::common::assess::{Assessment, assess, block_time, filters, find_event, is_answered};
+use crate::tasks::common::check::{check_index, task_of_event};
+use crate::tasks::common::proofs::{NOT_LOADED, certificates};
+use crate::tasks::create::events::MIN_WAIT;
 use crate::tasks::verify::certificate_fault;
 
 /// How long a member may take to say whether its plugin rejects a question.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a question should be closed. None if it should get another attempt, also if this node cannot tell.
-pub(super) async fn reason(desk: &Arc<Desk>, id: &QuestionId) -> Option<Closing> {
+pub(super) async fn reason(ctx: &Arc<AvsContext>, id: &QuestionId) -> Option<Closing> {
     for why in [Closing::Gone, Closing::Answered, Closing::Rejected, Closing::Deadline] {
-        if holds(desk, id, why).await == Ok(true) {
+        if holds(ctx, id, why).await == Ok(true) {
             return Some(why);
         }
     }
     None
 }
 
-pub(super) async fn holds(desk: &Arc<Desk>, id: &QuestionId, why: Closing) -> Result<bool, String> {
-    let task = desk.ledger.read(|state| state.task_of(id).cloned());
+pub(super) async fn holds(ctx: &Arc<AvsContext>, id: &QuestionId, why: Closing) -> Result<bool, String> {
+    let task = ctx.ledger.read(|state| state.task_of(id).cloned());
     match why {
-        Closing::Gone => is_gone(desk, id).await,
+        Closing::Gone => is_gone(ctx, id).await,
         Closing::Answered => {
-            let Some(number) = confirmed_number(desk).await.map_err(text)? else { return Ok(false) };
-            let Some(header) = desk.chain.header_by_number(number).await.map_err(text)? else { return Ok(false) };
-            has_answer(desk, id, task.as_ref(), header.block).await
+            let Some(number) = confirmed_number(ctx).await.map_err(text)? else { return Ok(false) };
+            let Some(header) = ctx.chain.header_by_number(number).await.map_err(text)? else { return Ok(false) };
+            has_answer(ctx, id, task.as_ref(), header.block).await
         }
-        Closing::Rejected => is_rejected(desk, id, task.as_ref()).await,
+        Closing::Rejected => is_rejected(ctx, id, task.as_ref()).await,
         Closing::Deadline => {
             // The time in the ledger is the leader's word.
-            let (asked, now) = (block_time(desk, id.block()).await?, desk.chain.heads().borrow().timestamp);
-            Ok(desk.ledger.read(|state| is_over(state, id, asked, now)))
+            let (asked, now) = (block_time(ctx, id.block()).await?, ctx.chain.heads().borrow().timestamp);
+            Ok(ctx.ledger.read(|state| is_over(state, id, asked, now)))
         }
         // The ledger decides these.
         Closing::Abandoned | Closing::Overflow => Ok(false),
@@ -71,12 +71,12 @@ pub(super) fn is_over(state: &State, id: &QuestionId, asked: u64, now: u64) -> b
     })
 }
 
-async fn is_gone(desk: &Arc<Desk>, id: &QuestionId) -> Result<bool, String> {
-    let chain = &*desk.chain;
+async fn is_gone(ctx: &Arc<AvsContext>, id: &QuestionId) -> Result<bool, String> {
+    let chain = &*ctx.chain;
     match chain.header_by_number(id.position.block).await.map_err(text)? {
         Some(header) if header.block != id.block() => Ok(true),
         Some(_) => {
-            let found = desk.events.find(chain, &filters(desk).await?, id, desk.now()).await.map_err(text)?;
+            let found = ctx.events.find(chain, &filters(ctx).await?, id, ctx.now()).await.map_err(text)?;
             // An endpoint may know a new block before its receipts.
             Ok(found.is_none() && id.position.block.saturating_add(2) < chain.heads().borrow().block.number)
         }
@@ -85,64 +85,64 @@ async fn is_gone(desk: &Arc<Desk>, id: &QuestionId) -> Result<bool, String> {
 }
 
 /// Whether the contract has an answer after the block `at`. It is about the event, not the task: a leader may have invented the request.
-async fn has_answer(desk: &Arc<Desk>, id: &QuestionId, task: Option<&Task>, at: BlockRef) -> Result<bool, String> {
-    let Some(event) = find_event(desk, id).await? else { return Ok(false) };
-    match (assess(desk, &event, at).await, task) {
+async fn has_answer(ctx: &Arc<AvsContext>, id: &QuestionId, task: Option<&Task>, at: BlockRef) -> Result<bool, String> {
+    let Some(event) = find_event(ctx, id).await? else { return Ok(false) };
+    match (assess(ctx, &event, at).await, task) {
         (Ok(Assessment::Answered), _) => Ok(true),
         // If the cluster numbers the tasks, only the task has its index.
         (_, Some(task)) => {
-            let logic = desk.logic_of(&task.spec).ok_or(NOT_LOADED)?;
-            let is_answered = is_answered(logic.as_ref(), &desk.task(&task.spec), at).await.map_err(text)?;
-            Ok(is_answered && has_own_index(desk, task).await?)
+            let logic = ctx.logic_of(&task.spec).ok_or(NOT_LOADED)?;
+            let is_answered = is_answered(logic.as_ref(), &ctx.task(&task.spec), at).await.map_err(text)?;
+            Ok(is_answered && has_own_index(ctx, task).await?)
         }
         (assessed, None) => assessed.map(|_| false).map_err(text),
     }
 }
 
 /// Whether a task's index can be that of its event. A leader may have taken the index of a question that has its answer.
-async fn has_own_index(desk: &Desk, task: &Task) -> Result<bool, String> {
+async fn has_own_index(ctx: &AvsContext, task: &Task) -> Result<bool, String> {
     let (index, block) = (task.spec.index, task.spec.reference_block);
-    let logic = desk.logic_of(&task.spec).ok_or(NOT_LOADED)?;
-    let Ok(Some(new)) = task_of_event(desk, &task.trigger, block, logic.as_ref()).await else { return Ok(false) };
-    Ok(new.index.is_none_or(|of_contract| of_contract == index) && check_index(desk, &task.spec).await.is_ok())
+    let logic = ctx.logic_of(&task.spec).ok_or(NOT_LOADED)?;
+    let Ok(Some(new)) = task_of_event(ctx, &task.trigger, block, logic.as_ref()).await else { return Ok(false) };
+    Ok(new.index.is_none_or(|of_contract| of_contract == index) && check_index(ctx, &task.spec).await.is_ok())
 }
 
-async fn is_rejected(desk: &Arc<Desk>, id: &QuestionId, task: Option<&Task>) -> Result<bool, String> {
-    if is_called_invalid(desk, id).await? {
+async fn is_rejected(ctx: &Arc<AvsContext>, id: &QuestionId, task: Option<&Task>) -> Result<bool, String> {
+    if is_called_invalid(ctx, id).await? {
         return Ok(true);
     }
     match task {
-        Some(task) => Ok(is_result_refused(desk, task).await? && has_own_index(desk, task).await?),
+        Some(task) => Ok(is_result_refused(ctx, task).await? && has_own_index(ctx, task).await?),
         // The ledger knows the events that a former version of the plugin listened for.
-        None => match find_event(desk, id).await? {
+        None => match find_event(ctx, id).await? {
             Some(event) => {
-                let head = desk.chain.heads().borrow().block;
-                Ok(assess(desk, &event, head).await.map_err(text)? == Assessment::Unwanted)
+                let head = ctx.chain.heads().borrow().block;
+                Ok(assess(ctx, &event, head).await.map_err(text)? == Assessment::Unwanted)
             }
-            None => Ok(desk.events.find(&*desk.chain, &[], id, desk.now()).await.map_err(text)?.is_some()),
+            None => Ok(ctx.events.find(&*ctx.chain, &[], id, ctx.now()).await.map_err(text)?.is_some()),
         },
     }
 }
 
 /// Whether operators that reach the thresholds call a question invalid. Each is asked directly.
-async fn is_called_invalid(desk: &Arc<Desk>, id: &QuestionId) -> Result<bool, String> {
-    let trigger = id.trigger(desk.service.chain_id);
-    let own = desk.refusals.get(&trigger);
+async fn is_called_invalid(ctx: &Arc<AvsContext>, id: &QuestionId) -> Result<bool, String> {
+    let trigger = id.trigger(ctx.service.chain_id);
+    let own = ctx.refusals.get(&trigger);
     // A leader asks the others only if it has a reason to.
-    if own.is_none() && desk.leads() {
+    if own.is_none() && ctx.leads() {
         return Ok(false);
     }
-    let (members, settings) = desk.ledger.read(|state| {
+    let (members, settings) = ctx.ledger.read(|state| {
         let up = state.members.iter().filter(|(_, member)| !member.down);
         (up.map(|(node, member)| (*node, member.operator())).collect::<Vec<_>>(), state.settings.clone())
     });
     let (settings, body) =
         (settings.ok_or("the ledger has no settings yet")?, requests::json(&trigger).unwrap_or_default());
     let rejects = async |node: NodeId| {
-        if node == desk.identity.node {
+        if node == ctx.identity.node {
             return own == Some(Refusal::Invalid);
         }
-        desk.group
+        ctx.group
             .ask(node, requests::REJECTS, body.clone(), POLL_TIMEOUT)
             .await
             .is_ok_and(|reply| reply.as_ref() == b"true")
@@ -152,22 +152,22 @@ async fn is_called_invalid(desk: &Arc<Desk>, id: &QuestionId) -> Result<bool, St
     if operators.is_empty() {
         return Ok(false);
     }
-    let set = desk.operator_sets.newest(&settings).await.map_err(text)?;
+    let set = ctx.operator_sets.newest(&settings).await.map_err(text)?;
     Ok(missing_stake(&set, &settings.quorums, operators.into_iter()).is_none())
 }
 
 /// Whether the plugin's `submit` gives up on a complete and valid result, or gives a transaction that its manifest forbids.
-async fn is_result_refused(desk: &Arc<Desk>, task: &Task) -> Result<bool, String> {
-    let logic = desk.logic_of(&task.spec).ok_or(NOT_LOADED)?;
+async fn is_result_refused(ctx: &Arc<AvsContext>, task: &Task) -> Result<bool, String> {
+    let logic = ctx.logic_of(&task.spec).ok_or(NOT_LOADED)?;
     let is_complete = task.certificates.len() >= task.spec.keys_expected as usize;
     let Some(submission) = logic.submission().filter(|_| is_complete) else { return Ok(false) };
     for certificate in task.certificates.values() {
-        if certificate_fault(desk, logic.as_ref(), &task.spec, certificate).await.map_err(text)?.is_some() {
+        if certificate_fault(ctx, logic.as_ref(), &task.spec, certificate).await.map_err(text)?.is_some() {
             return Ok(false);
         }
     }
-    let (certificates, head) = (certificates(desk, task).await?, desk.chain.heads().borrow().block);
-    Ok(match caught(submission.submit(&desk.task(&task.spec), &certificates, true, head)).await.map_err(text)? {
+    let (certificates, head) = (certificates(ctx, task).await?, ctx.chain.heads().borrow().block);
+    Ok(match caught(submission.submit(&ctx.task(&task.spec), &certificates, true, head)).await.map_err(text)? {
         SubmissionDecision::Fail(_) => true,
         SubmissionDecision::NotYet => false,
         SubmissionDecision::Submit(call) => logic.check_transaction(&call).is_err_and(|error| !error.is_operators()),

@@ -8,10 +8,10 @@ use eigenshift_ledger::queue::{DEFAULT_DEADLINE_MS, Intake, Position, QuestionId
 use eigenshift_types::{BlockRef, EventLog};
 
 use super::Queue;
-use crate::blocks::final_number;
-use crate::desk::{Desk, text};
-use crate::event_log::{OVERLAP, Pager};
-use crate::tasks::assess::{Assessment, assess, block_time, filters, first_open};
+use crate::chain::event_log::{OVERLAP, Pager};
+use crate::context::blocks::final_number;
+use crate::context::{AvsContext, text};
+use crate::tasks::common::assess::{Assessment, assess, block_time, filters, first_open};
 
 /// While no marks are to be dropped, the cursor moves by at least so many blocks, so that an idle cluster logs little.
 const MIN_STEP: u64 = 256;
@@ -39,32 +39,31 @@ enum Stop {
 
 impl Progress {
     /// Checks one page of the events before `target`. `last_final` is a final block that is not before it.
-    async fn check(&mut self, desk: &Desk, target: Position, last_final: u64) -> Result<Stop, String> {
-        let releases = desk.ledger.read(|state| state.queue.releases);
+    async fn check(&mut self, ctx: &AvsContext, target: Position, last_final: u64) -> Result<Stop, String> {
+        let releases = ctx.ledger.read(|state| state.queue.releases);
         if std::mem::replace(&mut self.releases, releases) != releases {
             self.position = Position::default();
         }
-        self.position = self.position.max(first_open(desk).await.map_err(text)?);
+        self.position = self.position.max(first_open(ctx).await.map_err(text)?);
         if self.position >= target {
             return Ok(Stop::Target);
         }
         let page =
-            self.pager.read(&*desk.chain, &filters(desk).await?, self.position, target.block).await.map_err(text)?;
+            self.pager.read(&*ctx.chain, &filters(ctx).await?, self.position, target.block).await.map_err(text)?;
         let mut at = None;
         for event in page.events.iter().take_while(|event| Position::of(event) < target) {
             self.position = Position::of(event);
             let id = QuestionId::of_event(event);
-            let look =
-                |state: &State| (state.intake(&id), state.plans.contains_key(&id.trigger(desk.service.chain_id)));
-            match desk.ledger.read(look) {
+            let look = |state: &State| (state.intake(&id), state.plans.contains_key(&id.trigger(ctx.service.chain_id)));
+            match ctx.ledger.read(look) {
                 (_, true) => return Ok(Stop::Pending),
                 (Intake::Taken | Intake::Deferred, _) => continue,
                 (Intake::New, _) => {}
             }
             if at.is_none() {
-                at = desk.chain.header_by_number(last_final).await.map_err(text)?;
+                at = ctx.chain.header_by_number(last_final).await.map_err(text)?;
             }
-            if let Some(stop) = check_unknown(desk, event, at.ok_or("the final block is not known")?.block).await {
+            if let Some(stop) = check_unknown(ctx, event, at.ok_or("the final block is not known")?.block).await {
                 return Ok(stop);
             }
         }
@@ -74,38 +73,38 @@ impl Progress {
 }
 
 /// Checks an event that the ledger does not know. None if it needs no task.
-async fn check_unknown(desk: &Desk, event: &EventLog, last_final: BlockRef) -> Option<Stop> {
-    let (id, head) = (QuestionId::of_event(event), *desk.chain.heads().borrow());
-    let why = match assess(desk, event, last_final).await {
+async fn check_unknown(ctx: &AvsContext, event: &EventLog, last_final: BlockRef) -> Option<Stop> {
+    let (id, head) = (QuestionId::of_event(event), *ctx.chain.heads().borrow());
+    let why = match assess(ctx, event, last_final).await {
         Ok(Assessment::Unwanted | Assessment::Answered) => return None,
-        Ok(_) if assess(desk, event, head.block).await == Ok(Assessment::Answered) => return Some(Stop::Pending),
+        Ok(_) if assess(ctx, event, head.block).await == Ok(Assessment::Answered) => return Some(Stop::Pending),
         Ok(_) => "no leader has read its event".to_owned(),
         // The endpoint may lack the state of the final block only.
-        Err(_) if assess(desk, event, head.block).await == Ok(Assessment::Answered) => return None,
+        Err(_) if assess(ctx, event, head.block).await == Ok(Assessment::Answered) => return None,
         Err(error) => error.to_string(),
     };
     // If operators' plugins disagree on whether an event is a question, no leader may ever log it. That must not stop the cursor for good.
-    let limit = desk.ledger.read(State::deadline_ms).unwrap_or_default().max(DEFAULT_DEADLINE_MS) / 1000;
-    let is_lost = !desk.leads()
-        && block_time(desk, event.block).await.is_ok_and(|asked| head.timestamp > asked.saturating_add(2 * limit));
+    let limit = ctx.ledger.read(State::deadline_ms).unwrap_or_default().max(DEFAULT_DEADLINE_MS) / 1000;
+    let is_lost = !ctx.leads()
+        && block_time(ctx, event.block).await.is_ok_and(|asked| head.timestamp > asked.saturating_add(2 * limit));
     if !is_lost {
         return Some(Stop::Missed(id, why));
     }
-    desk.counters.count("question", "deadline");
+    ctx.counters.count("question", "deadline");
     tracing::warn!(question = %id, tx = %id.tx, "question given up: no leader has made a task of it");
     None
 }
 
 /// Whether all questions before a position are handled, as a voter sees it. A check that takes too long goes on at the next request.
 pub(super) async fn confirms(queue: &Queue, target: Position, releases: u64) -> Result<bool, String> {
-    let desk = &queue.desk;
-    let last_final = final_number(&*desk.chain).await.map_err(text)?;
+    let ctx = &queue.ctx;
+    let last_final = final_number(&*ctx.chain).await.map_err(text)?;
     if target.block > last_final {
         return Ok(false);
     }
     let mut progress = queue.progress.lock().await;
     loop {
-        match progress.check(desk, target, last_final).await? {
+        match progress.check(ctx, target, last_final).await? {
             Stop::Page => {}
             Stop::Target => return Ok(progress.releases == releases),
             Stop::Pending | Stop::Missed(..) => return Ok(false),
@@ -115,45 +114,45 @@ pub(super) async fn confirms(queue: &Queue, target: Position, releases: u64) -> 
 
 /// Moves the cursor while this node leads.
 pub(crate) async fn run(queue: Arc<Queue>) {
-    let desk = &queue.desk;
-    let mut pause = desk.timeouts.overdue / 2;
+    let ctx = &queue.ctx;
+    let mut pause = ctx.timeouts.overdue / 2;
     loop {
-        desk.env.clock.sleep(pause).await;
-        if desk.wait_to_lead().await.is_none() {
+        ctx.env.clock.sleep(pause).await;
+        if ctx.wait_to_lead().await.is_none() {
             return;
         }
         let has_more = advance(&queue).await.inspect_err(|why| tracing::debug!("the cursor has not moved: {why}"));
-        let is_crowded = desk.ledger.read(|state| {
+        let is_crowded = ctx.ledger.read(|state| {
             state.settings.as_ref().is_some_and(|settings| state.queue.marks.len() >= settings.max_marks() / 2)
         });
         pause = match has_more {
-            Ok(true) => desk.timeouts.tick,
-            _ if is_crowded => desk.timeouts.overdue / 12,
-            _ => desk.timeouts.overdue / 2,
+            Ok(true) => ctx.timeouts.tick,
+            _ if is_crowded => ctx.timeouts.overdue / 12,
+            _ => ctx.timeouts.overdue / 2,
         };
     }
 }
 
 /// Moves the cursor by at most one page. Returns whether it can move further.
 async fn advance(queue: &Queue) -> Result<bool, String> {
-    let desk = &queue.desk;
-    if desk.ledger.read(State::version) < 4 || filters(desk).await?.is_empty() {
+    let ctx = &queue.ctx;
+    if ctx.ledger.read(State::version) < 4 || filters(ctx).await?.is_empty() {
         return Ok(false);
     }
-    let last_final = final_number(&*desk.chain).await.map_err(text)?;
+    let last_final = final_number(&*ctx.chain).await.map_err(text)?;
     // The margin covers endpoints that disagree on what is final.
     let target = Position::start_of(last_final.saturating_sub(OVERLAP));
-    let from = first_open(desk).await.map_err(text)?;
+    let from = first_open(ctx).await.map_err(text)?;
     let is_worth = |to: Position| {
         let has_marks =
             |state: &State| state.queue.marks.first().is_some_and(|mark| (mark.0, mark.1) < (to.block, to.log_index));
-        to > from && (to.block >= from.block.saturating_add(MIN_STEP) || desk.ledger.read(has_marks))
+        to > from && (to.block >= from.block.saturating_add(MIN_STEP) || ctx.ledger.read(has_marks))
     };
     if !is_worth(target) {
         return Ok(false);
     }
     let mut progress = queue.progress.lock().await;
-    let stop = progress.check(desk, target, last_final).await?;
+    let stop = progress.check(ctx, target, last_final).await?;
     if let Stop::Missed(id, why) = &stop
         && queue.has_read(id)
     {

@@ -27,10 +27,10 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 
 use super::assess::{block_time, find_event};
-use crate::approvals;
-use crate::desk::Desk;
+use crate::context::AvsContext;
 use crate::health::Health;
-use crate::requests::{self, RequestError};
+use crate::leader::approvals;
+use crate::rpc::requests::{self, RequestError};
 use cursor::Progress;
 use schedule::Schedule;
 
@@ -42,7 +42,7 @@ const MAX_FAILED: usize = 4 * MAX_CHANGES;
 const NOT_CONFIRMED: &str = "not-approved";
 
 pub(crate) struct Queue {
-    desk: Arc<Desk>,
+    ctx: Arc<AvsContext>,
     health: Arc<Health>,
     /// Questions for which this node could not create a task, with the reasons.
     failed: Mutex<BTreeMap<QuestionId, String>>,
@@ -60,10 +60,10 @@ pub(crate) struct Queue {
 }
 
 impl Queue {
-    pub fn new(desk: Arc<Desk>, health: Arc<Health>) -> Self {
+    pub fn new(ctx: Arc<AvsContext>, health: Arc<Health>) -> Self {
         Self {
-            schedule: Mutex::new(Schedule::new(desk.timeouts.overdue)),
-            desk,
+            schedule: Mutex::new(Schedule::new(ctx.timeouts.overdue)),
+            ctx,
             health,
             failed: Mutex::default(),
             suspects: Mutex::default(),
@@ -95,7 +95,7 @@ impl Queue {
 
     /// This node's plugin calls the task of a question invalid, or answered.
     pub(super) fn suspect(&self, id: QuestionId) {
-        if self.desk.leads() && self.desk.setting(|settings| settings.ledger_version >= 4) {
+        if self.ctx.leads() && self.ctx.setting(|settings| settings.ledger_version >= 4) {
             self.suspects.lock().insert(id);
             self.news.notify_one();
         }
@@ -103,9 +103,9 @@ impl Queue {
 
     /// Makes the next attempt of a waiting question due now, or those of all. Returns how many there are.
     pub fn hurry(&self, id: Option<QuestionId>) -> usize {
-        let count = self.desk.ledger.read(|state| {
+        let count = self.ctx.ledger.read(|state| {
             let mut schedule = self.schedule.lock();
-            schedule.see(state, self.desk.now());
+            schedule.see(state, self.ctx.now());
             // Without a deadline, a task gets no second attempt.
             let gets_attempt = |waiting: &Waiting| waiting.task.is_none() || state.deadline_ms().is_some();
             let wanted = state.queue.waiting.iter().filter(|(known, _)| id.is_none_or(|id| id == **known));
@@ -122,8 +122,8 @@ impl Queue {
 
     /// Signs an update if this node confirms each of its changes.
     pub async fn approve(&self, from: NodeId, update: &QueueUpdate) -> Result<NodeSignature, RequestError> {
-        let desk = &self.desk;
-        if desk.group.leadership().borrow().leader != Some(from) || update.changes.len() > MAX_CHANGES {
+        let ctx = &self.ctx;
+        if ctx.group.leadership().borrow().leader != Some(from) || update.changes.len() > MAX_CHANGES {
             return Err(RequestError::not_now("only the leader updates the queue, with at most 64 changes"));
         }
         let _check = self.checks.try_acquire().map_err(|_| RequestError::not_now("it checks another update"))?;
@@ -135,18 +135,18 @@ impl Queue {
             }
         });
         checks.buffer_unordered(CONCURRENT).try_collect::<()>().await?;
-        Ok(approvals::sign(desk, Claim::Queue(update)))
+        Ok(approvals::sign(ctx, Claim::Queue(update)))
     }
 
     async fn confirms(&self, leader: NodeId, releases: u64, change: &QueueChange) -> Result<bool, String> {
-        let desk = &self.desk;
+        let ctx = &self.ctx;
         match change {
-            QueueChange::Defer { id, .. } if desk.ledger.read(|state| state.intake(id)) == Intake::Deferred => Ok(true),
+            QueueChange::Defer { id, .. } if ctx.ledger.read(|state| state.intake(id)) == Intake::Deferred => Ok(true),
             // Invented questions would push real ones out.
             QueueChange::Defer { id, time, .. } => {
-                Ok(find_event(desk, id).await?.is_some() && block_time(desk, id.block()).await? == *time)
+                Ok(find_event(ctx, id).await?.is_some() && block_time(ctx, id.block()).await? == *time)
             }
-            QueueChange::Close { id, why } => closing::holds(desk, id, *why).await,
+            QueueChange::Close { id, why } => closing::holds(ctx, id, *why).await,
             // The leader may keep this node's complaint about a task out of the log.
             QueueChange::Advance(_) if self.health.accuses(leader) => Ok(false),
             QueueChange::Advance(to) => cursor::confirms(self, *to, releases).await,
@@ -155,10 +155,10 @@ impl Queue {
 
     /// Logs changes that this node has checked.
     async fn log(&self, releases: u64, changes: Vec<QueueChange>) -> Result<(), RequestError> {
-        let (desk, update) = (&self.desk, QueueUpdate { releases, changes });
+        let (ctx, update) = (&self.ctx, QueueUpdate { releases, changes });
         let claim = Claim::Queue(&update);
-        let here = async { Ok::<_, RequestError>(approvals::sign(desk, claim)) };
-        let approvals = approvals::collect(desk, claim, requests::APPROVE_QUEUE, &update, here).await?;
-        desk.ledger.propose(&Command::UpdateQueue { update, approvals }).await.map(drop).map_err(RequestError::not_now)
+        let here = async { Ok::<_, RequestError>(approvals::sign(ctx, claim)) };
+        let approvals = approvals::collect(ctx, claim, requests::APPROVE_QUEUE, &update, here).await?;
+        ctx.ledger.propose(&Command::UpdateQueue { update, approvals }).await.map(drop).map_err(RequestError::not_now)
     }
 }

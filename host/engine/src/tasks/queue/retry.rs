@@ -12,9 +12,9 @@ use futures::{StreamExt, stream};
 use tokio::task::JoinHandle;
 
 use super::{CONCURRENT, NOT_CONFIRMED, Queue, closing};
-use crate::since::Since;
-use crate::tasks::assess::{block_time, find_event};
+use crate::tasks::common::assess::{block_time, find_event};
 use crate::tasks::create::{STATES, TaskCreator, TriggerError, free_places, has_room};
+use crate::util::since::Since;
 
 /// Tasks for waiting questions that are being created at a time. Each may wait for observations.
 const MAX_CREATIONS: usize = 8;
@@ -35,8 +35,8 @@ struct Retries {
 }
 
 pub(crate) async fn run(queue: Arc<Queue>, creator: TaskCreator) {
-    let desk = Arc::clone(&queue.desk);
-    let mut changes = desk.ledger.changes();
+    let ctx = Arc::clone(&queue.ctx);
+    let mut changes = ctx.ledger.changes();
     let mut retries = Retries {
         queue: Arc::clone(&queue),
         creator,
@@ -49,19 +49,19 @@ pub(crate) async fn run(queue: Arc<Queue>, creator: TaskCreator) {
     };
     loop {
         changes.borrow_and_update();
-        let has_attempts = desk.ledger.read(|state| {
-            queue.schedule.lock().see(state, desk.now());
+        let has_attempts = ctx.ledger.read(|state| {
+            queue.schedule.lock().see(state, ctx.now());
             state.deadline_ms().is_some() && state.live_tasks().any(|task| QuestionId::of_task(task).is_some())
         });
         retries.watch().await;
-        let wants_place = desk.leads() && retries.lead().await;
+        let wants_place = ctx.leads() && retries.lead().await;
         retries.creator.reserve(wants_place);
         let has_work =
-            !queue.schedule.lock().is_empty() || (desk.leads() && (has_attempts || !queue.failed.lock().is_empty()));
+            !queue.schedule.lock().is_empty() || (ctx.leads() && (has_attempts || !queue.failed.lock().is_empty()));
         // The ledger changes often: one look in a tick is enough.
         let change = async {
             let changed = if has_work { Ok(()) } else { changes.changed().await };
-            desk.env.clock.sleep(desk.timeouts.tick).await;
+            ctx.env.clock.sleep(ctx.timeouts.tick).await;
             changed
         };
         tokio::select! {
@@ -74,15 +74,15 @@ pub(crate) async fn run(queue: Arc<Queue>, creator: TaskCreator) {
 impl Retries {
     /// Accuses a leader that neglects a question, and finds out whether this node's endpoints can read the oldest one.
     async fn watch(&mut self) {
-        let Queue { desk, health, .. } = &*self.queue;
-        let (now, unit) = (desk.now(), desk.timeouts.overdue);
+        let Queue { ctx, health, .. } = &*self.queue;
+        let (now, unit) = (ctx.now(), ctx.timeouts.overdue);
         let neglected = self.queue.schedule.lock().neglected(now);
-        if let Some(id) = neglected.filter(|_| now >= self.next_accusation && !desk.leads() && health.is_fit()) {
+        if let Some(id) = neglected.filter(|_| now >= self.next_accusation && !ctx.leads() && health.is_fit()) {
             self.next_accusation = now + unit * 10;
             health.accuse_recent(unit, &format!("question {id} has had no attempt for a long time"));
         }
-        let oldest = desk.ledger.read(|state| Some((*state.queue.waiting.keys().next()?, state.settings.clone()?)));
-        let head = desk.chain.heads().borrow().block.number;
+        let oldest = ctx.ledger.read(|state| Some((*state.queue.waiting.keys().next()?, state.settings.clone()?)));
+        let head = ctx.chain.heads().borrow().block.number;
         let Some((id, settings)) = oldest.filter(|(id, _)| id.position.block.saturating_add(STATES) < head) else {
             *self.queue.unreadable.lock() = None;
             return;
@@ -91,7 +91,7 @@ impl Retries {
             self.next_probe = now + unit / 2;
             let registry = settings.registry.address();
             // Any contract would do. A revert shows that the state is there.
-            let read = desk.chain.call(registry, Default::default(), id.block_hash).await;
+            let read = ctx.chain.call(registry, Default::default(), id.block_hash).await;
             let is_missing = matches!(read, Err(Error::UnknownBlock(_) | Error::Refused { .. }));
             *self.queue.unreadable.lock() = is_missing.then_some(id.position.block);
         }
@@ -99,7 +99,7 @@ impl Retries {
 
     /// Does the leader's work. Returns whether an attempt needs the next free place.
     async fn lead(&mut self) -> bool {
-        let (queue, now) = (Arc::clone(&self.queue), self.queue.desk.now());
+        let (queue, now) = (Arc::clone(&self.queue), self.queue.ctx.now());
         self.creations.retain(|_, creation| !creation.is_finished());
         if now < self.next_look {
             return !self.creations.is_empty();
@@ -111,19 +111,19 @@ impl Retries {
         let (due, wants_place) = self.due(MAX_CHANGES - examined.len(), now).await;
         examined.extend(&due);
 
-        let desk = &queue.desk;
-        let examining = stream::iter(examined).map(async |id| Some((id, closing::reason(desk, &id).await?)));
+        let ctx = &queue.ctx;
+        let examining = stream::iter(examined).map(async |id| Some((id, closing::reason(ctx, &id).await?)));
         let closings: BTreeMap<QuestionId, Closing> =
             examining.buffered(CONCURRENT).filter_map(std::future::ready).collect().await;
         let mut changes: BTreeMap<QuestionId, QueueChange> = BTreeMap::new();
         for (&id, &why) in &closings {
             // The ledger need not hear of an event that it does not know, and that needs nothing.
-            if why.gives_up() || desk.ledger.read(|state| state.intake(&id)) != Intake::New {
+            if why.gives_up() || ctx.ledger.read(|state| state.intake(&id)) != Intake::New {
                 changes.insert(id, QueueChange::Close { id, why });
             }
         }
         for (id, reason) in failed.iter().filter(|(id, _)| !closings.contains_key(id)).cloned() {
-            if let Ok(time) = block_time(desk, id.block()).await {
+            if let Ok(time) = block_time(ctx, id.block()).await {
                 changes.insert(id, QueueChange::Defer { id, time, reason });
             }
         }
@@ -137,7 +137,7 @@ impl Retries {
             }
         }
         if !refused.is_empty() {
-            self.next_look = desk.now() + desk.timeouts.overdue / 60;
+            self.next_look = ctx.now() + ctx.timeouts.overdue / 60;
         }
         // If the voters do not agree to close a question, it stays open.
         for id in due.into_iter().filter(|id| !closings.contains_key(id) || refused.contains(id)) {
@@ -148,10 +148,10 @@ impl Retries {
 
     /// Questions that may have to be closed now, whether an attempt is due or not. Each is returned once in a while.
     fn endangered(&mut self, now: Duration) -> Vec<QuestionId> {
-        let desk = &self.queue.desk;
-        let time = desk.chain.heads().borrow().timestamp;
+        let ctx = &self.queue.ctx;
+        let time = ctx.chain.heads().borrow().timestamp;
         let mut found = std::mem::take(&mut *self.queue.suspects.lock());
-        desk.ledger.read(|state| {
+        ctx.ledger.read(|state| {
             let open = state.live_tasks().filter(|task| state.version() >= 4 && task.phase == Phase::Open);
             let open: BTreeMap<_, _> = open.filter_map(|task| Some((QuestionId::of_task(task)?, task))).collect();
             // The aggregator finds the answer of a transaction that it knows.
@@ -165,7 +165,7 @@ impl Retries {
             let asked = asked.chain(waiting.map(|(id, waiting)| (*id, waiting.time)));
             let over = asked.filter(|(id, asked)| closing::is_over(state, id, *asked, time)).map(|(id, _)| id);
             let is_recent = |id: &QuestionId| {
-                self.examined.get(id).is_some_and(|at| now.saturating_sub(at) < desk.timeouts.overdue / 12)
+                self.examined.get(id).is_some_and(|at| now.saturating_sub(at) < ctx.timeouts.overdue / 12)
             };
             let (recent, others): (Vec<_>, Vec<_>) = over.partition(is_recent);
             let next: Vec<_> = others.into_iter().take(MAX_CHANGES / 4).collect();
@@ -178,23 +178,23 @@ impl Retries {
 
     /// At most `most` questions whose attempts can begin now, and whether one lacks only a free place.
     async fn due(&mut self, most: usize, now: Duration) -> (Vec<QuestionId>, bool) {
-        let desk = &self.queue.desk;
+        let ctx = &self.queue.ctx;
         let mut due = self.queue.schedule.lock().due(now);
         let gets_attempt = |state: &State, id: &QuestionId| {
             state.queue.waiting.get(id).is_some_and(|waiting| waiting.task.is_none() || state.deadline_ms().is_some())
         };
-        desk.ledger.read(|state| due.retain(|id| gets_attempt(state, id) && !self.creations.contains_key(id)));
+        ctx.ledger.read(|state| due.retain(|id| gets_attempt(state, id) && !self.creations.contains_key(id)));
         if due.is_empty() {
             return (due, false);
         }
         if self.creator.obstacle().await.is_some() {
-            self.next_look = now + desk.timeouts.overdue / 60;
+            self.next_look = now + ctx.timeouts.overdue / 60;
             return (Vec::new(), false);
         }
-        let places = desk.setting(|settings| settings.max_open_tasks as usize);
+        let places = ctx.setting(|settings| settings.max_open_tasks as usize);
         let quota = self.queue.schedule.lock().quota(places, self.creator.is_contested(), now);
         let quota = quota.min(MAX_CREATIONS).saturating_sub(self.creations.len());
-        let free = desk.ledger.read(|state| if has_room(state) { free_places(state) } else { 0 });
+        let free = ctx.ledger.read(|state| if has_room(state) { free_places(state) } else { 0 });
         due.truncate(quota.min(free).min(most));
         (due, quota > 0 && free == 0)
     }
@@ -212,9 +212,9 @@ impl Retries {
         }
         // One question on which the voters disagree must not hold up the others.
         let mut refused = BTreeSet::new();
-        let give_up = self.queue.desk.now() + self.queue.desk.timeouts.request;
+        let give_up = self.queue.ctx.now() + self.queue.ctx.timeouts.request;
         for (id, change) in changes {
-            if self.queue.desk.now() >= give_up || self.queue.log(0, vec![change]).await.is_err() {
+            if self.queue.ctx.now() >= give_up || self.queue.log(0, vec![change]).await.is_err() {
                 refused.insert(id);
             }
         }
@@ -222,15 +222,15 @@ impl Retries {
     }
 
     async fn begin(&mut self, id: QuestionId) {
-        let desk = &self.queue.desk;
-        self.queue.schedule.lock().start(&id, desk.now());
-        let Some((task, created_at)) = desk.ledger.read(|state| state.task_of(&id).map(|task| task.id())) else {
-            let creation = desk.spawn(create(Arc::clone(&self.queue), self.creator.clone(), id));
+        let ctx = &self.queue.ctx;
+        self.queue.schedule.lock().start(&id, ctx.now());
+        let Some((task, created_at)) = ctx.ledger.read(|state| state.task_of(&id).map(|task| task.id())) else {
+            let creation = ctx.spawn(create(Arc::clone(&self.queue), self.creator.clone(), id));
             self.creations.insert(id, creation);
             return;
         };
-        match desk.ledger.propose(&Command::RetryTask { task, created_at }).await {
-            Ok(_) => desk.counters.count("attempt", "repeated"),
+        match ctx.ledger.propose(&Command::RetryTask { task, created_at }).await {
+            Ok(_) => ctx.counters.count("attempt", "repeated"),
             Err(error) => tracing::debug!(task, "no further attempt yet: {error}"),
         }
     }
@@ -238,22 +238,22 @@ impl Retries {
 
 /// Tries to create the first task of a waiting question.
 async fn create(queue: Arc<Queue>, creator: TaskCreator, id: QuestionId) {
-    let desk = &queue.desk;
-    let trigger = id.trigger(desk.service.chain_id);
-    if let Some(delay) = desk.refusals.delay(&trigger, desk.now()) {
-        return queue.schedule.lock().postpone(&id, desk.now() + delay.min(desk.timeouts.overdue * 5));
+    let ctx = &queue.ctx;
+    let trigger = id.trigger(ctx.service.chain_id);
+    if let Some(delay) = ctx.refusals.delay(&trigger, ctx.now()) {
+        return queue.schedule.lock().postpone(&id, ctx.now() + delay.min(ctx.timeouts.overdue * 5));
     }
-    let created = match find_event(desk, &id).await {
+    let created = match find_event(ctx, &id).await {
         Ok(Some(event)) => creator.create(&trigger, &Trigger::Event(event), Some(id.block()), Duration::ZERO).await,
         Ok(None) => Err(TriggerError::NotNow("the leader's endpoint does not have its event".to_owned())),
         Err(why) => Err(TriggerError::NotNow(why)),
     };
     match created {
-        Ok(_) => desk.counters.count("attempt", "repeated"),
-        Err(TriggerError::NoRoom(_) | TriggerError::NotLeader) => queue.schedule.lock().postpone(&id, desk.now()),
+        Ok(_) => ctx.counters.count("attempt", "repeated"),
+        Err(TriggerError::NoRoom(_) | TriggerError::NotLeader) => queue.schedule.lock().postpone(&id, ctx.now()),
         Err(error) => {
             if let TriggerError::Plugin(delay @ CallError::RetryAfter(_)) = &error {
-                desk.refusals.note(&trigger, Some(delay), desk.now());
+                ctx.refusals.note(&trigger, Some(delay), ctx.now());
             }
             queue.defer(id, &error.to_string());
         }

@@ -1,0 +1,4 @@
+//! Cached reads of events and operator sets from this node's chain endpoints.
+
+pub(crate) mod event_log;
+pub(crate) mod operator_sets;

@@ -1,0 +1,274 @@
+//! Signed observations, as members exchange them and as a task's request holds them.
+//!
+//! The ledger treats a request as bytes. So tasks with observations need no other ledger, certificate or contract. See
+//! `docs/protocol.md`, "Observations".
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use eigenshift_ledger::TriggerId;
+use eigenshift_types::logic::Observation;
+use eigenshift_types::{
+    Address, B256, BlockRef, Bytes, NodeId, NodePublicKey, NodeSignature, OperatorRecord, OperatorSet, Quorums,
+    TaskSpec, U256, frame, keccak256,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::chain::operator_sets::missing_stake;
+use crate::replication::ledger::Identity;
+
+/// How long a node repeats its value for a trigger. So a leader cannot ask until it likes the value.
+pub(crate) const KEPT: Duration = Duration::from_secs(60);
+/// The oldest value that the leader takes. Clocks differ a little.
+pub(crate) const OLDEST_GATHERED: Duration = Duration::from_secs(75);
+/// The oldest value in a task that operators answer. It is well above the leader's limit: no observer can choose a time that the leader
+/// takes and the others refuse.
+pub(crate) const OLDEST_LOGGED: Duration = Duration::from_secs(120);
+
+/// A request with observations begins with this.
+const MARK: &[u8] = b"eigenshift observed v1";
+/// The most that an observation takes in a request besides its value: node, position, time, signature, and MessagePack's marks.
+const AROUND_VALUE: usize = 9 + 3 + 9 + 66 + 4;
+/// The same around the plugin's request.
+const AROUND_REQUEST: usize = MARK.len() + 9;
+
+/// What the leader asks all members.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Asked {
+    pub trigger: TriggerId,
+    /// The plugin's own request.
+    pub request: Bytes,
+    pub reference_block: BlockRef,
+    pub reference_time: u64,
+    pub bundle: B256,
+}
+
+impl Asked {
+    pub(crate) fn of(trigger: &TriggerId, spec: &TaskSpec, request: Bytes) -> Self {
+        let TaskSpec { reference_block, reference_time, bundle_digest: bundle, .. } = *spec;
+        Self { trigger: trigger.clone(), request, reference_block, reference_time, bundle }
+    }
+
+    /// Stands for the question, in one cluster, in the observers' signatures.
+    pub(crate) fn digest(&self, identity: Identity) -> B256 {
+        keccak256(frame::canonical(&(identity.cluster, identity.epoch, self)))
+    }
+}
+
+/// A member's answer to [`Asked`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Given {
+    /// When the member observed it, in milliseconds since 1970.
+    pub at: u64,
+    pub value: Bytes,
+    /// By the node key.
+    pub signature: NodeSignature,
+}
+
+/// The bytes that an observer signs.
+pub(crate) fn signed(question: B256, node: NodeId, at: u64, value: &Bytes) -> Vec<u8> {
+    frame::canonical(&("eigenshift observation v1", question, node, at, value))
+}
+
+/// One observation in a task.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Entry {
+    pub node: NodeId,
+    /// Of the node's operator in the task's operator set.
+    pub position: usize,
+    pub given: Given,
+}
+
+/// The request of a task with observations.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Observed {
+    /// The plugin's own request.
+    pub request: Bytes,
+    /// Ascending by position, and so by operator id.
+    pub entries: Vec<Entry>,
+}
+
+/// An entry without the names of its fields, which would take half as much room again.
+type Packed = (NodeId, usize, u64, Bytes, NodeSignature);
+
+/// Returns the plugin's own request of a task, for people. The engine asks the task's logic whether the task has observations.
+#[must_use]
+pub fn request(spec: &TaskSpec) -> Bytes {
+    Observed::decode(&spec.request).map_or_else(|| spec.request.clone(), |observed| observed.request)
+}
+
+impl Observed {
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        let pack = |Entry { node, position, given }: &Entry| {
+            (*node, *position, given.at, given.value.clone(), given.signature)
+        };
+        let entries: Vec<Packed> = self.entries.iter().map(pack).collect();
+        [MARK, &frame::canonical(&(&self.request, entries))].concat().into()
+    }
+
+    #[must_use]
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let (request, entries): (Bytes, Vec<Packed>) = frame::from_canonical(bytes.strip_prefix(MARK)?).ok()?;
+        let unpack =
+            |(node, position, at, value, signature)| Entry { node, position, given: Given { at, value, signature } };
+        Some(Self { request, entries: entries.into_iter().map(unpack).collect() })
+    }
+
+    /// Takes the observations that fit into a request of `room` bytes, those with the most stake first.
+    pub(crate) fn fitting(request: Bytes, mut entries: Vec<Entry>, set: &OperatorSet, room: usize) -> Self {
+        let share = |record: &OperatorRecord| {
+            let shares = record.stakes.iter().zip(&set.quorums).map(|(stake, quorum)| {
+                stake.get().saturating_mul(U256::from(u32::MAX)).checked_div(quorum.total_stake.get())
+            });
+            shares.max()
+        };
+        entries.sort_by_cached_key(|entry| Reverse(set.operators.get(entry.position).map(share)));
+        let mut room = room.saturating_sub(AROUND_REQUEST + request.len());
+        entries
+            .retain(|entry| room.checked_sub(AROUND_VALUE + entry.given.value.len()).map(|left| room = left).is_some());
+        entries.sort_by_key(|entry| entry.position);
+        Self { request, entries }
+    }
+
+    /// The observations as the logic gets them, with a stake for each of the task's quorums.
+    pub(crate) fn seen(&self, set: &OperatorSet, quorums: &Quorums) -> Vec<Observation> {
+        self.entries.iter().filter_map(|entry| entry.observation(set, quorums)).collect()
+    }
+}
+
+impl Entry {
+    pub(crate) fn observation(&self, set: &OperatorSet, quorums: &Quorums) -> Option<Observation> {
+        let record = set.operators.get(self.position)?;
+        let stakes =
+            set.quorums.iter().zip(&record.stakes).filter(|(quorum, _)| quorums.numbers.contains(&quorum.number));
+        let stakes = stakes.map(|(_, stake)| stake.get()).collect();
+        Some(Observation { operator_id: record.id, stakes, value: self.given.value.clone() })
+    }
+}
+
+/// A member's account and node key.
+pub(crate) type Author = (Address, NodePublicKey);
+
+/// What the observations of one task must meet.
+pub(crate) struct Rules<'a> {
+    /// See [`Asked::digest`].
+    pub question: B256,
+    pub set: &'a OperatorSet,
+    pub quorums: &'a Quorums,
+    pub max_bytes: u32,
+    /// In milliseconds since 1970.
+    pub now: u64,
+    pub oldest: Duration,
+}
+
+impl Rules<'_> {
+    /// Checks one observation, and says what is wrong with it.
+    pub fn check_one(&self, entry: &Entry, (operator, key): Author) -> Result<(), &'static str> {
+        let Given { at, value, signature } = &entry.given;
+        if self.set.operators.get(entry.position).is_none_or(|record| record.address != operator) {
+            return Err("it has the place of another operator");
+        }
+        if value.len() > self.max_bytes as usize {
+            return Err("its value is longer than max-bytes");
+        }
+        if Duration::from_millis(self.now.abs_diff(*at)) > self.oldest {
+            return Err("its value is too old, or a clock is wrong");
+        }
+        if !key.verifies(&signed(self.question, entry.node, *at, value), signature) {
+            return Err("its signature does not fit the task");
+        }
+        Ok(())
+    }
+
+    /// Says in which quorum the observers have too little stake.
+    pub fn missing(&self, entries: &[Entry]) -> Option<String> {
+        let operators = entries.iter().filter_map(|entry| Some(self.set.operators.get(entry.position)?.address));
+        missing_stake(self.set, self.quorums, operators)
+    }
+
+    /// Checks all observations of a task.
+    pub fn check(&self, entries: &[Entry], author: impl Fn(NodeId) -> Option<Author>) -> Result<(), String> {
+        if !entries.is_sorted_by(|one, next| one.position < next.position) {
+            return Err("an operator is there twice, or out of order".to_owned());
+        }
+        if let Some(missing) = self.missing(entries) {
+            return Err(format!("there are too few observers: {missing}"));
+        }
+        entries.iter().try_for_each(|entry| {
+            let checked = author(entry.node).ok_or("it is no member").and_then(|author| self.check_one(entry, author));
+            checked.map_err(|why| format!("node {}: {why}", entry.node))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use eigenshift_types::Stake;
+
+    use super::*;
+    use eigenshift_testing::ledger::Sim;
+
+    const NOW: u64 = 1_800_000_000_000;
+
+    fn entry(sim: &Sim, position: usize, question: u8, age: u64, bytes: usize) -> Entry {
+        let address = sim.set.operators[position].address;
+        let observer = sim.operators.iter().find(|operator| operator.address() == address).unwrap();
+        let (at, value) = (NOW - age, Bytes::from(vec![7; bytes]));
+        let signature = observer.key.sign(&signed(B256::repeat_byte(question), observer.node, at, &value));
+        Entry { node: observer.node, position, given: Given { at, value, signature } }
+    }
+
+    #[test]
+    fn observations_count_if_enough_stake_signed_them_lately_for_this_question_each_operator_once() {
+        let sim = Sim::with(|_| {});
+        let (set, quorums) = (&sim.set, &sim.spec(0).quorums);
+        let rules = Rules { question: B256::ZERO, set, quorums, max_bytes: 8, now: NOW, oldest: OLDEST_LOGGED };
+        let author = |node| sim.state().members.get(&node).map(|member| (member.operator(), *member.key()));
+        let good = |position| entry(&sim, position, 0, 120_000, 8);
+        let changed = |given| Entry { given, ..good(2) };
+        assert_eq!(rules.check(&[good(0), good(1), good(2)], author), Ok(()));
+        for (third, why) in [
+            (vec![], "too few observers"),
+            (vec![good(2), entry(&sim, 2, 0, 0, 1)], "twice"),
+            (vec![good(3), good(2)], "out of order"),
+            (vec![Entry { position: 2, ..good(1) }], "place of another"),
+            (vec![good(2), Entry { position: 9, ..good(3) }], "place of another"),
+            (vec![Entry { node: NodeId(999), ..good(2) }], "no member"),
+            (vec![entry(&sim, 2, 0, 0, 9)], "longer"),
+            (vec![entry(&sim, 2, 0, 120_001, 8)], "too old"),
+            (vec![entry(&sim, 2, 1, 0, 8)], "signature"),
+            (vec![changed(Given { at: NOW, ..good(2).given })], "signature"),
+            (vec![changed(Given { value: Bytes::new(), ..good(2).given })], "signature"),
+        ] {
+            let said = rules.check(&[vec![good(0), good(1)], third].concat(), author).unwrap_err();
+            assert!(said.contains(why), "{why}: {said}");
+        }
+    }
+
+    #[test]
+    fn of_200_observers_with_the_longest_values_those_with_the_most_stake_fit_into_the_request() {
+        let mut set = Sim::with(|_| {}).set;
+        let record =
+            |stake: u64| OperatorRecord { stakes: vec![Stake::from(U256::from(stake))], ..set.operators[0].clone() };
+        set.operators = (1..=200).map(record).collect();
+        for (bytes, count) in [(32, 200), (256, 188), (4096, 15)] {
+            let given = Given { at: u64::MAX, value: vec![1; bytes].into(), signature: NodeSignature::default() };
+            let entries = (0..200).map(|position| Entry { node: NodeId(u64::MAX), position, given: given.clone() });
+            let observed = Observed::fitting(vec![2; 32].into(), entries.collect(), &set, 64 * 1024);
+            assert!(observed.entries.iter().map(|entry| entry.position).eq(200 - count..200), "{bytes} bytes");
+            assert!(observed.encode().len() <= 64 * 1024);
+            assert_eq!(Observed::decode(&observed.encode()), Some(observed));
+        }
+    }
+
+    #[test]
+    fn the_bytes_of_a_request_with_observations_never_change() {
+        let given = Given { at: 3, value: vec![4].into(), signature: NodeSignature::default() };
+        let observed =
+            Observed { request: vec![9].into(), entries: vec![Entry { node: NodeId(1), position: 2, given }] };
+        let expected =
+            [&b"eigenshift observed v1\x92\xc4\x01\x09\x91\x95\x01\x02\x03\xc4\x01\x04\xc4\x40"[..], &[0; 64]].concat();
+        assert_eq!(observed.encode().to_vec(), expected);
+    }
+}

@@ -1,0 +1,183 @@
+//! Reads and writes the cluster's ledger: reads are local, commands go through the leader.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use eigenshift_consensus::{Group, ProposeError};
+use eigenshift_env::Env;
+use eigenshift_ledger::{Accepted, Command, Refusal, Reply, SignedCommand, State};
+use eigenshift_types::{Certificate, ClusterId, CommandId, Epoch, NodeId, NodeKey};
+use tokio::sync::watch;
+
+use crate::replication::replica::Replica;
+
+/// Identifies this node in one cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Identity {
+    pub node: NodeId,
+    pub cluster: ClusterId,
+    /// Recovering a cluster starts a new epoch.
+    pub epoch: Epoch,
+}
+
+/// Why a command did not change the ledger.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum CommandError {
+    /// The ledger's rules forbid the command. `code` is that of [`eigenshift_ledger::Refusal::code`].
+    #[error("refused ({code}): {message}")]
+    Refused { code: String, message: String },
+    /// The command may still be logged. Read the state before you propose it again.
+    #[error("no leader took the command within {0:?}; it may still be logged")]
+    NoLeader(Duration),
+    #[error("the command is larger than an entry may be")]
+    TooLarge,
+    #[error("the group has stopped on this node")]
+    Stopped,
+}
+
+/// Reads the ledger on this node, and proposes commands to the leader as one member. Cheap to clone.
+#[derive(Clone)]
+pub struct LedgerClient {
+    replica: Replica,
+    group: Group,
+    env: Env,
+    key: Arc<NodeKey>,
+    identity: Identity,
+    ids: Arc<CommandIds>,
+    /// Set when a command has waited for [`SLOW_PROPOSAL`].
+    was_slow: Arc<AtomicBool>,
+}
+
+/// A command id must be higher than all that earlier processes of this node used.
+struct CommandIds(AtomicU64);
+
+impl CommandIds {
+    /// The state may not have the last used id yet, so begin with the time: no node proposes 1,024 commands in a millisecond.
+    const fn new(unix_ms: u64) -> Self {
+        Self(AtomicU64::new(unix_ms << 10))
+    }
+
+    /// `used` is the highest id in the state. It counts if the clock was set back.
+    fn next(&self, used: u64) -> CommandId {
+        self.0.fetch_max(used, Ordering::SeqCst);
+        CommandId(self.0.fetch_add(1, Ordering::SeqCst) + 1)
+    }
+}
+
+/// How long the client looks for a leader that takes a command.
+const PATIENCE: Duration = Duration::from_secs(10);
+const SLOW_PROPOSAL: Duration = Duration::from_secs(1);
+const PAUSE: Duration = Duration::from_millis(25);
+/// Pause between two tries of a node that asks all members, because it has heard no leader for half of [`PATIENCE`].
+const LOST_PAUSE: Duration = Duration::from_secs(1);
+
+impl LedgerClient {
+    /// `key` signs the commands of the member `identity`.
+    #[must_use]
+    pub fn new(replica: Replica, group: Group, env: Env, key: Arc<NodeKey>, identity: Identity) -> Self {
+        let ids = Arc::new(CommandIds::new(env.clock.unix_ms()));
+        Self { replica, group, env, key, identity, ids, was_slow: Arc::default() }
+    }
+
+    /// The key that signs for this node.
+    pub(crate) fn key(&self) -> &NodeKey {
+        &self.key
+    }
+
+    /// Reads the state, as [`Replica::read`].
+    pub fn read<R>(&self, look: impl FnOnce(&State) -> R) -> R {
+        self.replica.read(look)
+    }
+
+    /// Index of the last entry that this node has applied.
+    #[must_use]
+    pub fn changes(&self) -> watch::Receiver<u64> {
+        self.replica.changes()
+    }
+
+    /// Wakes all that wait for changes, as [`Replica::nudge`].
+    pub fn nudge(&self) {
+        self.replica.nudge();
+    }
+
+    /// Remembers that a certificate's signature is valid, as [`Replica::vouch`].
+    pub fn vouch(&self, certificate: &Certificate) {
+        self.replica.vouch(certificate);
+    }
+
+    /// Proposes a command and waits until this node has applied it.
+    ///
+    /// Returns none when the command changed nothing. Either the state was already as wanted, or an earlier try was
+    /// logged and its answer was lost. Read the state to find out which.
+    pub async fn propose(&self, command: &Command) -> Result<Option<Accepted>, CommandError> {
+        let Identity { node, cluster, epoch } = self.identity;
+        let used = self.read(|state| state.members.get(&node).map_or(0, |member| member.commands.highest().0));
+        let signed = SignedCommand::new(&self.key, cluster, epoch, node, self.ids.next(used), command);
+        // In a box, because a dozen tasks of each AVS call this: they would all hold these 4 KB while they sleep.
+        let mut logging = Box::pin(self.log(signed.encode().into()));
+        if let Some(outcome) = self.env.timeout(SLOW_PROPOSAL, &mut logging).await {
+            return outcome;
+        }
+        self.was_slow.store(true, Ordering::Relaxed);
+        logging.await
+    }
+
+    /// Whether a command has had to wait for the leader since the last call.
+    pub(crate) fn take_was_slow(&self) -> bool {
+        self.was_slow.swap(false, Ordering::Relaxed)
+    }
+
+    /// Proposes the same bytes until they are logged.
+    async fn log(&self, bytes: Bytes) -> Result<Option<Accepted>, CommandError> {
+        let deadline = self.env.clock.monotonic() + PATIENCE;
+        loop {
+            let hears_nobody = self.group.leadership().borrow().leader.is_none() || !self.group.hears_leader();
+            let is_lost = hears_nobody && self.env.clock.monotonic() + PATIENCE / 2 >= deadline;
+            let proposed = if is_lost {
+                self.group.propose_anywhere(bytes.clone()).await
+            } else {
+                self.group.propose_at_leader(bytes.clone()).await
+            };
+            match proposed {
+                Ok(applied) => {
+                    let left = deadline.saturating_sub(self.env.clock.monotonic());
+                    drop(self.env.timeout(left, self.changes().wait_for(|index| *index >= applied.index)).await);
+                    return match Reply::decode(&applied.reply) {
+                        Ok(Reply::Accepted(accepted)) => Ok(Some(accepted)),
+                        Ok(Reply::NoOp) => Ok(None),
+                        Ok(Reply::Refused { code, message }) => Err(CommandError::Refused { code, message }),
+                        Err(_) => Err(CommandError::Stopped),
+                    };
+                }
+                Err(ProposeError::TooLarge { .. }) => return Err(CommandError::TooLarge),
+                Err(ProposeError::Stopped) => return Err(CommandError::Stopped),
+                Err(ProposeError::Invalid { why }) => {
+                    let code = Refusal::UnknownCommand.code().to_owned();
+                    return Err(CommandError::Refused { code, message: why });
+                }
+                // Propose the same bytes again. If the first try was logged, the second changes nothing.
+                Err(ProposeError::NotLeader { .. } | ProposeError::Unreachable { .. } | ProposeError::Uncertain) => {}
+            }
+            if self.env.clock.monotonic() >= deadline {
+                return Err(CommandError::NoLeader(PATIENCE));
+            }
+            self.env.clock.sleep(if is_lost { LOST_PAUSE } else { PAUSE }).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_process_uses_higher_command_ids_with_an_old_state_or_a_clock_that_was_set_back() {
+        let earlier = CommandIds::new(5_000);
+        let last = (0..1_000).map(|_| earlier.next(0).0).max().unwrap();
+        assert!(CommandIds::new(5_001).next(0).0 > last);
+        let set_back = CommandIds::new(4_000);
+        assert_eq!([set_back.next(last).0, set_back.next(last).0], [last + 1, last + 2]);
+    }
+}

@@ -1,0 +1,4 @@
+//! Requests to other nodes: over HTTP, and over the Raft transport.
+
+pub mod http;
+pub mod requests;

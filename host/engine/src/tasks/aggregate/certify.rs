@@ -1,0 +1,171 @@
+//! Adds up signatures and logs certificates, at a task's aggregator.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use eigenshift_aggregation::{Event, Events, Evidence, Policy, TaskAggregation};
+use eigenshift_ledger::{Command, Settings};
+use eigenshift_types::{Certificate, TaskIndex};
+use futures::future::join3;
+use tokio::sync::{Mutex, watch};
+
+use crate::context::{AvsContext, Backoff};
+use crate::signing::evidence::EvidenceStore;
+use crate::tasks::aggregate::collect::{Collector, Counting};
+use crate::tasks::common::new_certificates::NewCertificates;
+
+pub(crate) struct Certifier {
+    pub ctx: Arc<AvsContext>,
+    pub collector: Collector,
+    /// What the aggregation service finds.
+    pub events: Mutex<Events>,
+    pub new_certificates: Arc<NewCertificates>,
+    pub evidence: Arc<EvidenceStore>,
+}
+
+impl Certifier {
+    /// Has the responses to a task counted. Under each assignment epoch, the count begins anew.
+    pub(crate) async fn aggregate(self: Arc<Self>, index: TaskIndex, mut epoch: watch::Receiver<u64>) {
+        let mut backoff = Backoff::new(&self.ctx.timeouts);
+        loop {
+            let current = *epoch.borrow_and_update();
+            let mut changes = self.ctx.ledger.changes();
+            if let Some(_counting) = self.open(index, current).await {
+                if epoch.changed().await.is_err() {
+                    return;
+                }
+                continue;
+            }
+            // `changes` also reports when this node has loaded a bundle.
+            tokio::select! {
+                Ok(()) = changes.changed() => {}
+                () = self.ctx.env.clock.sleep(backoff.next()) => {}
+            }
+        }
+    }
+
+    async fn open(&self, index: TaskIndex, epoch: u64) -> Option<Counting<'_>> {
+        let (code, why) = match aggregation_of(&self.ctx, index).await.map(|task| self.collector.open(task, epoch)) {
+            Some(Ok(counting)) => return Some(counting),
+            Some(Err(why)) => ("error", why),
+            // The task has ended, and so will this worker.
+            None if self.ctx.ledger.read(|state| state.live_task(index).is_none()) => return None,
+            None => ("operator-set", "the task's bundle or operator set is not here".to_owned()),
+        };
+        self.ctx.counters.count("aggregation-not-opened", code);
+        tracing::warn!(task = index, "cannot aggregate yet: {why}");
+        None
+    }
+
+    /// Logs certificates and stores evidence, until the AVS stops. This runs apart from the workers, which may end at any moment.
+    pub async fn run(self: Arc<Self>) {
+        let mut events = self.events.lock().await;
+        while let Some(event) = events.next().await {
+            let (ctx, certifier) = (Arc::clone(&self.ctx), Arc::clone(&self));
+            match event {
+                Event::Certified(certificate) => drop(ctx.spawn(async move {
+                    log(&certifier, &certificate).await;
+                    certifier.new_certificates.remove(&certificate);
+                })),
+                Event::Equivocation(proof) => {
+                    drop(self.ctx.spawn(keep_evidence(ctx, Arc::clone(&self.evidence), proof)))
+                }
+                // The ledger says when a task has ended.
+                Event::Expired { .. } | Event::Ended { .. } => {}
+            }
+        }
+    }
+}
+
+fn policy_of(settings: &Settings) -> Policy {
+    match settings.window_ms {
+        0 => Policy::AtQuorum,
+        window => {
+            Policy::Wait { at_most: Duration::from_millis(window), non_signers: settings.window_non_signers as usize }
+        }
+    }
+}
+
+async fn aggregation_of(ctx: &Arc<AvsContext>, index: TaskIndex) -> Option<TaskAggregation> {
+    let (task, set, keys, policy) = ctx.ledger.read(|state| {
+        let task = state.live_task(index)?.clone();
+        let set = state.sets.get(&task.spec.set_digest)?.clone();
+        let settings = state.settings.as_ref()?;
+        Some((task, set, settings.keys_per_task as usize, policy_of(settings)))
+    })?;
+    let max_keys = ctx.logic_of(&task.spec)?.max_keys();
+    // Decoding a new set's points takes milliseconds per operator.
+    let decoding = Arc::clone(ctx);
+    let operators = ctx.bls_pool.run(move || decoding.operator_sets.decoded(&set)).await.ok()??;
+    Some(TaskAggregation {
+        task: index,
+        operators,
+        quorums: task.spec.quorums.clone(),
+        policy,
+        // The leader decides in the ledger when a task expires.
+        expiry: eigenshift_aggregation::Expiry::Never,
+        max_keys: keys.min(max_keys),
+        certified: task
+            .certificates
+            .values()
+            .map(|certificate| (certificate.key.clone(), certificate.digest))
+            .collect(),
+    })
+}
+
+/// Logs a certificate. Tries again for as long as this node aggregates the task.
+async fn log(certifier: &Certifier, certificate: &Certificate) {
+    let Certifier { ctx, collector, new_certificates: new, .. } = certifier;
+    let mut backoff = Backoff::new(&ctx.timeouts);
+    loop {
+        let assignment = ctx.ledger.read(|state| {
+            let task = state.live_task(certificate.task)?;
+            let wanted = task.aggregator == ctx.identity.node && !task.certificates.contains_key(&certificate.key);
+            wanted.then_some((task.assignment_epoch, task.submits, task.created_at != task.first_created_at))
+        });
+        let Some((assignment_epoch, submits, has_begun_again)) = assignment else { return };
+        // The certificate may be from before the task began again, with another request. The ledger would not notice.
+        if has_begun_again && !collector.has_certified(certificate, assignment_epoch) {
+            return;
+        }
+        let command = Command::Certificate { assignment_epoch, certificate: Box::new(certificate.clone()) };
+        let (vouching, made) = (Arc::clone(ctx), certificate.clone());
+        let vouch = ctx.bls_pool.run(move || vouching.ledger.vouch(&made));
+        let submit = async {
+            if submits {
+                new.add(assignment_epoch, certificate);
+                ctx.ledger.nudge();
+            }
+        };
+        // The first of them begins first: the certificate must be before the transaction in the log.
+        let (logged, ..) = join3(ctx.ledger.propose(&command), submit, vouch).await;
+        match logged {
+            Ok(_) => return,
+            Err(error) => {
+                ctx.counters.count("certificate-not-logged", "will-retry");
+                tracing::warn!(task = certificate.task, "certificate not logged yet: {error}");
+            }
+        }
+        ctx.env.clock.sleep(backoff.next()).await;
+    }
+}
+
+/// Stores the proof that an operator signed two answers. Tries again until it is on disk: a restart would lose it.
+async fn keep_evidence(ctx: Arc<AvsContext>, store: Arc<EvidenceStore>, evidence: Evidence) {
+    let (task, operator) = (evidence.task, evidence.operator);
+    tracing::warn!(task, %operator, "an operator signed two answers to one question");
+    let mut backoff = Backoff::new(&ctx.timeouts);
+    loop {
+        let (store, proof) = (Arc::clone(&store), evidence.clone());
+        let Ok(stored) = ctx.io_pool.run(move || store.keep(proof)).await else { return };
+        match stored {
+            Ok(true) => return ctx.counters.count("equivocation", "kept"),
+            Ok(false) => return ctx.counters.count("equivocation", "no-room"),
+            Err(error) => {
+                ctx.counters.count("equivocation", "not-written");
+                tracing::error!("{error}");
+            }
+        }
+        ctx.env.clock.sleep(backoff.next()).await;
+    }
+}

@@ -1,0 +1,491 @@
+//! Checks and counts the operators' responses, at a task's aggregator.
+//!
+//! [`Collector::receive`] checks each response, cheap checks first: envelope, duplicate, open task, operator set, the
+//! digest that the plugin derives from the payload, and last the BLS signature. The listener has checked the size
+//! before.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use eigenshift_aggregation::{Accepted, KeyProgress, KeyStage, Response, ResponseError, TaskAggregation};
+use eigenshift_ledger::state::first_index;
+use eigenshift_types::logic::{AggregateKey, Blame, PeerResponse, ProcessError};
+use eigenshift_types::{
+    B256, Certificate, NodeId, OperatorId, ResponseEnvelope, ResponseKey, TaskIndex, TaskSpec, frame, keccak256,
+    signed_digest,
+};
+use parking_lot::Mutex;
+
+use crate::context::{AvsContext, text};
+use crate::logic::caught;
+use crate::tasks::respond::deliver::Ack;
+
+/// Why an aggregator did not take a response.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Rejection {
+    /// The sender belongs to another cluster, or to this one before it was recovered.
+    #[error("the response is for another cluster or epoch")]
+    WrongCluster,
+    /// The aggregator knows no member with this node id. The member may have been removed.
+    #[error("node {0} is no member; join first")]
+    NotAMember(NodeId),
+    /// The envelope's signature does not match the node key of the sender.
+    #[error("the envelope is not signed by node {0}")]
+    BadEnvelope(NodeId),
+    /// The operator sent many bad responses to this task, or many for tasks that the aggregator does not know yet.
+    #[error("node {0} sends more than is taken from one operator; wait a moment")]
+    TooMany(NodeId),
+    /// The task is finalized, done, expired or failed.
+    #[error("task {0} has ended")]
+    TaskEnded(TaskIndex),
+    /// The task was given to another aggregator. The operator sends its response there.
+    #[error("node {aggregator} aggregates this task (assignment epoch {assignment_epoch})")]
+    NotAggregator { aggregator: NodeId, assignment_epoch: u64 },
+    /// The operator has no stake in the task's quorums, so its signature would not count.
+    #[error("the operator has no stake in the task's quorums at its reference block")]
+    NotInOperatorSet,
+    /// The plugin refuses the response. Code and message are the plugin's own.
+    #[error("{message}")]
+    Plugin { code: String, message: String },
+    /// The aggregator's plugin or its aggregation service failed.
+    #[error("the response could not be processed now ({code}); send it again later")]
+    Unprocessed {
+        /// The code of the failure.
+        code: String,
+        /// Whether the payload caused it: it traps the plugin or uses up its limits.
+        payload: bool,
+    },
+    /// The plugin derives another key or digest from the payload than the envelope names.
+    #[error("the payload gives key {key} and digest {digest}, the envelope says otherwise")]
+    WrongDigest { key: ResponseKey, digest: B256 },
+    /// The aggregation service refuses the signature.
+    #[error("{message}")]
+    Aggregation { code: &'static str, message: String },
+    /// The aggregator's node is shutting down.
+    #[error("this node is shutting down")]
+    Stopping,
+}
+
+impl Rejection {
+    /// Stable machine-readable name; the plugin's own code for [`Rejection::Plugin`].
+    #[must_use]
+    pub fn code(&self) -> &str {
+        match self {
+            Self::WrongCluster => "wrong-cluster",
+            Self::NotAMember(_) => "not-a-member",
+            Self::BadEnvelope(_) => "bad-envelope",
+            Self::TooMany(_) => "too-many-responses",
+            Self::TaskEnded(_) => "task-ended",
+            Self::NotAggregator { .. } => "not-aggregator",
+            Self::NotInOperatorSet => "not-in-operator-set",
+            Self::Plugin { code, .. } | Self::Unprocessed { code, .. } => code,
+            Self::WrongDigest { .. } => "wrong-digest",
+            Self::Aggregation { code, .. } => code,
+            Self::Stopping => "stopping",
+        }
+    }
+
+    /// HTTP status of the reply.
+    #[must_use]
+    pub const fn status(&self) -> u16 {
+        match self {
+            Self::NotAMember(_) | Self::BadEnvelope(_) | Self::NotInOperatorSet => 403,
+            Self::WrongCluster | Self::NotAggregator { .. } => 409,
+            Self::TaskEnded(_) => 410,
+            Self::Plugin { .. } | Self::WrongDigest { .. } | Self::Aggregation { .. } => 422,
+            Self::TooMany(_) => 429,
+            Self::Unprocessed { .. } | Self::Stopping => 503,
+        }
+    }
+
+    /// Whether the sender is to blame. The aggregator finds out first whether the response did come from the sender.
+    fn blames_sender(&self) -> bool {
+        match self {
+            Self::Plugin { .. } | Self::WrongDigest { .. } | Self::Aggregation { .. } => true,
+            Self::Unprocessed { payload, .. } => *payload,
+            _ => false,
+        }
+    }
+}
+
+/// How many responses of one operator may wait because they came before their task, and for how long.
+const PARKED_PER_OPERATOR: usize = 16;
+const PARKED_FOR: Duration = Duration::from_secs(60);
+
+/// Bad responses that the aggregator takes from one operator per task. Each may cost a plugin call and a signature
+/// check.
+const REFUSED_PER_OPERATOR: u32 = 256;
+
+/// Plugin results that the aggregator remembers per task, and how many of them one operator may cause.
+const DERIVED: usize = 512;
+const DERIVED_PER_OPERATOR: usize = 32;
+
+/// What one operator has cost for one task.
+#[derive(Clone, Copy, Default)]
+struct Cost {
+    refused: u32,
+    /// Responses that are being checked now. They count like refused ones, so that sending many at once gains nothing.
+    under_way: u32,
+    /// Plugin results in [`OpenTask::derived`] that this operator caused.
+    remembered: usize,
+}
+
+/// An open task that this node aggregates.
+#[derive(Default)]
+struct OpenTask {
+    /// The ledger may have a later one already. Then this count is about to be dropped.
+    assignment_epoch: u64,
+    /// Responses that were counted.
+    counted: BTreeSet<(NodeId, ResponseKey, B256)>,
+    /// What the plugin derived from a payload, by a hash of the payload.
+    derived: BTreeMap<B256, Result<AggregateKey, Rejection>>,
+    costs: BTreeMap<NodeId, Cost>,
+}
+
+impl OpenTask {
+    /// Keeps a result of the plugin, if there is room for it and for its sender.
+    fn remember(&mut self, sender: NodeId, hash: B256, derived: &Result<AggregateKey, Rejection>) {
+        let cost = self.costs.entry(sender).or_default();
+        if self.derived.len() < DERIVED && cost.remembered < DERIVED_PER_OPERATOR {
+            cost.remembered += 1;
+            self.derived.insert(hash, derived.clone());
+        }
+    }
+}
+
+/// A response that came before its task.
+struct Parked {
+    /// Monotonic time.
+    since: Duration,
+    envelope: ResponseEnvelope,
+}
+
+#[derive(Default)]
+struct Tasks {
+    open: BTreeMap<TaskIndex, OpenTask>,
+    parked: BTreeMap<NodeId, VecDeque<Parked>>,
+}
+
+impl Tasks {
+    /// The open task that would count a response.
+    fn of(&self, envelope: &ResponseEnvelope) -> Option<&OpenTask> {
+        self.under(envelope.task, envelope.assignment_epoch)
+    }
+
+    fn under(&self, task: TaskIndex, assignment_epoch: u64) -> Option<&OpenTask> {
+        self.open.get(&task).filter(|open| open.assignment_epoch == assignment_epoch)
+    }
+}
+
+/// Counts a response as under way until this value is dropped.
+struct UnderWay<'a> {
+    tasks: &'a Mutex<Tasks>,
+    task: TaskIndex,
+    sender: NodeId,
+}
+
+impl<'a> UnderWay<'a> {
+    fn begin(tasks: &'a Mutex<Tasks>, task: TaskIndex, sender: NodeId) -> Self {
+        if let Some(open) = tasks.lock().open.get_mut(&task) {
+            open.costs.entry(sender).or_default().under_way += 1;
+        }
+        Self { tasks, task, sender }
+    }
+}
+
+impl Drop for UnderWay<'_> {
+    fn drop(&mut self) {
+        let mut tasks = self.tasks.lock();
+        // The task may have been closed and opened again: then this response is not in its costs.
+        if let Some(cost) = tasks.open.get_mut(&self.task).and_then(|open| open.costs.get_mut(&self.sender)) {
+            cost.under_way = cost.under_way.saturating_sub(1);
+        }
+    }
+}
+
+/// Takes responses for the tasks that this node aggregates. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Collector {
+    ctx: Arc<AvsContext>,
+    aggregation: eigenshift_aggregation::Handle,
+    tasks: Arc<Mutex<Tasks>>,
+    /// See [`Ack::boot_id`].
+    boot_id: B256,
+}
+
+impl Collector {
+    pub fn new(ctx: Arc<AvsContext>, aggregation: eigenshift_aggregation::Handle) -> Self {
+        Self { boot_id: B256::from(ctx.env.random_32()), ctx, aggregation, tasks: Arc::default() }
+    }
+
+    /// Checks a response and counts it. Keeps a response that came before its task, and counts it later. `from` is the member
+    /// whose own connection brought it, if one did.
+    pub async fn receive(&self, envelope: ResponseEnvelope, from: Option<NodeId>) -> Result<Ack, Rejection> {
+        let (task, sender) = (envelope.task, envelope.node);
+        let result = self.check(envelope, from).await;
+        match &result {
+            Ok(ack) => self.ctx.counters.count("response", if ack.counted { "counted" } else { "parked" }),
+            Err(rejection) => {
+                if let Rejection::Plugin { code, .. } = rejection {
+                    self.ctx.counters.count_foreign("response-refused", code);
+                } else {
+                    self.ctx.counters.count("response-refused", rejection.code());
+                }
+                if rejection.blames_sender() {
+                    self.charge(task, sender);
+                }
+            }
+        }
+        result
+    }
+
+    /// Counts a bad response of an operator.
+    fn charge(&self, task: TaskIndex, sender: NodeId) {
+        if let Some(open) = self.tasks.lock().open.get_mut(&task) {
+            open.costs.entry(sender).or_default().refused += 1;
+        }
+    }
+
+    async fn check(&self, envelope: ResponseEnvelope, from: Option<NodeId>) -> Result<Ack, Rejection> {
+        let identity = &self.ctx.identity;
+        if (envelope.cluster_id, envelope.epoch) != (identity.cluster, identity.epoch) {
+            return Err(Rejection::WrongCluster);
+        }
+        let sender = envelope.node;
+        let key = self.ctx.ledger.read(|state| state.members.get(&sender).map(|member| *member.key()));
+        let key = key.ok_or(Rejection::NotAMember(sender))?;
+        if from != Some(sender) && !envelope.is_signed_by(&key) {
+            return Err(Rejection::BadEnvelope(sender));
+        }
+        let ack = |counted| Ack { boot_id: self.boot_id, counted };
+        let counted = (sender, envelope.key.clone(), envelope.digest);
+        if let Some(open) = self.tasks.lock().of(&envelope) {
+            if open.counted.contains(&counted) {
+                return Ok(ack(true));
+            }
+            let cost = open.costs.get(&sender).copied().unwrap_or_default();
+            if cost.refused.saturating_add(cost.under_way) >= REFUSED_PER_OPERATOR {
+                return Err(Rejection::TooMany(sender));
+            }
+        }
+        let Some((spec, operator)) = self.look_up(&envelope)? else {
+            self.park(envelope)?;
+            return Ok(ack(false));
+        };
+        let _under_way = UnderWay::begin(&self.tasks, envelope.task, sender);
+        let derived = self.derive(&spec, operator, &envelope).await?;
+        if (derived.task_index, &derived.key, derived.digest) != (envelope.task, &envelope.key, envelope.digest) {
+            return Err(Rejection::WrongDigest { key: derived.key, digest: derived.digest });
+        }
+        // The task may have begun again, with another request, while the plugin worked.
+        if self.tasks.lock().of(&envelope).is_none() {
+            return Err(Rejection::Unprocessed {
+                code: ResponseError::NotOpen(spec.index).code().to_owned(),
+                payload: false,
+            });
+        }
+        let response = Response {
+            task: envelope.task,
+            key: envelope.key,
+            payload: envelope.payload,
+            extension: envelope.extension,
+            digest: envelope.digest,
+            operator,
+            signature: envelope.signature,
+        };
+        match self.aggregation.add(response).await {
+            Ok(Accepted::AlreadyCertified { digest }) if digest != counted.2 => {
+                // Another digest is certified, so the aggregation service did not check this signature. Charge the
+                // operator for it: it could send any number of such digests.
+                self.charge(spec.index, sender);
+                Ok(ack(true))
+            }
+            Ok(Accepted::Counted | Accepted::Duplicate | Accepted::AlreadyCertified { .. }) => {
+                let mut tasks = self.tasks.lock();
+                if let Some(open) =
+                    tasks.open.get_mut(&spec.index).filter(|open| open.assignment_epoch == envelope.assignment_epoch)
+                {
+                    open.counted.insert(counted);
+                }
+                Ok(ack(true))
+            }
+            Err(error @ (ResponseError::Busy | ResponseError::Closed | ResponseError::NotOpen(_))) => {
+                Err(Rejection::Unprocessed { code: error.code().to_owned(), payload: false })
+            }
+            Err(error) => Err(Rejection::Aggregation { code: error.code(), message: error.to_string() }),
+        }
+    }
+
+    /// A response's task and operator. None if this node does not know the task or its new assignment yet, or has not opened the task.
+    fn look_up(&self, envelope: &ResponseEnvelope) -> Result<Option<(TaskSpec, OperatorId)>, Rejection> {
+        let node = self.ctx.identity.node;
+        let is_open = self.tasks.lock().of(envelope).is_some();
+        self.ctx.ledger.read(|state| {
+            let Some(task) = state.tasks.get(&envelope.task) else {
+                // A contract's numbers are lower than those of a successor.
+                let is_contracts = first_index(self.ctx.identity.epoch).is_some_and(|first| envelope.task < first);
+                return if envelope.task >= state.index_floor || is_contracts {
+                    Ok(None)
+                } else {
+                    Err(Rejection::TaskEnded(envelope.task))
+                };
+            };
+            if !task.is_live() {
+                return Err(Rejection::TaskEnded(envelope.task));
+            }
+            if envelope.assignment_epoch > task.assignment_epoch {
+                return Ok(None);
+            }
+            if task.aggregator != node || envelope.assignment_epoch < task.assignment_epoch {
+                let (aggregator, assignment_epoch) = (task.aggregator, task.assignment_epoch);
+                return Err(Rejection::NotAggregator { aggregator, assignment_epoch });
+            }
+            if !is_open {
+                return Ok(None);
+            }
+            let set = state.sets.get(&task.spec.set_digest);
+            let operator = state.members.get(&envelope.node).map(|member| member.operator());
+            let record = set.zip(operator).and_then(|(set, operator)| set.by_address(operator));
+            Ok(Some((task.spec.clone(), record.ok_or(Rejection::NotInOperatorSet)?.id)))
+        })
+    }
+
+    /// Keeps a response until its task is open here.
+    fn park(&self, envelope: ResponseEnvelope) -> Result<(), Rejection> {
+        let now = self.ctx.now();
+        let mut tasks = self.tasks.lock();
+        let parked = tasks.parked.entry(envelope.node).or_default();
+        parked.retain(|parked| now.saturating_sub(parked.since) < PARKED_FOR);
+        if parked.iter().any(|parked| parked.envelope == envelope) {
+            return Ok(());
+        }
+        if parked.len() >= PARKED_PER_OPERATOR {
+            return Err(Rejection::TooMany(envelope.node));
+        }
+        parked.push_back(Parked { since: now, envelope });
+        Ok(())
+    }
+
+    /// Asks the plugin for the key and digest of a payload, once per payload and task.
+    async fn derive(
+        &self,
+        spec: &TaskSpec,
+        operator: OperatorId,
+        envelope: &ResponseEnvelope,
+    ) -> Result<AggregateKey, Rejection> {
+        // Key and digest of a payload are the same for all operators. A refusal may be about the sender, so it is
+        // remembered for that operator only.
+        let of_payload = keccak256(frame::canonical(&(&envelope.payload, &envelope.extension)));
+        let of_sender = keccak256(frame::canonical(&(of_payload, operator)));
+        let known = self
+            .tasks
+            .lock()
+            .open
+            .get(&spec.index)
+            .and_then(|open| open.derived.get(&of_payload).or_else(|| open.derived.get(&of_sender)).cloned());
+        if let Some(known) = known {
+            return known;
+        }
+        let response = PeerResponse {
+            operator_id: operator,
+            payload: envelope.payload.clone(),
+            extension: envelope.extension.clone(),
+        };
+        let task = self.ctx.task(spec);
+        let Some(logic) = self.ctx.logic_of(spec) else {
+            return Err(Rejection::Unprocessed { code: "bundle-not-loaded".to_owned(), payload: false });
+        };
+        let derived = match caught(logic.on_leader_process_task_response(&task, &response)).await {
+            Ok(derived) => Ok(AggregateKey { digest: signed_digest(spec.table_time, derived.digest), ..derived }),
+            Err(ProcessError::Rejected { code, message }) => Err(Rejection::Plugin { code, message }),
+            Err(ProcessError::Call(error)) => {
+                let payload = error.blame() == Blame::Plugin;
+                return Err(Rejection::Unprocessed { code: error.code().to_owned(), payload });
+            }
+        };
+        if let Some(open) = self.tasks.lock().open.get_mut(&spec.index) {
+            open.remember(envelope.node, if derived.is_ok() { of_payload } else { of_sender }, &derived);
+        }
+        derived
+    }
+
+    /// Whether the count under this assignment epoch has certified the same digest.
+    pub fn has_certified(&self, certificate: &Certificate, assignment_epoch: u64) -> bool {
+        let is_same = |progress: &KeyProgress| {
+            (&progress.key, progress.digest, progress.stage)
+                == (&certificate.key, certificate.digest, KeyStage::Certified)
+        };
+        self.tasks.lock().under(certificate.task, assignment_epoch).is_some()
+            && self.aggregation.progress(certificate.task).is_some_and(|keys| keys.iter().any(is_same))
+    }
+
+    /// Counts responses for a task until the result is dropped. Also checks those that came before the task.
+    pub fn open(&self, aggregation: TaskAggregation, assignment_epoch: u64) -> Result<Counting<'_>, String> {
+        let task = aggregation.task;
+        self.aggregation.open(aggregation).map_err(text)?;
+        let counting = Counting { collector: self, task };
+        let early: Vec<ResponseEnvelope> = {
+            let mut tasks = self.tasks.lock();
+            tasks.open.insert(task, OpenTask { assignment_epoch, ..OpenTask::default() });
+            let mut early = Vec::new();
+            for parked in tasks.parked.values_mut() {
+                let (now, later): (VecDeque<_>, VecDeque<_>) =
+                    parked.drain(..).partition(|parked| parked.envelope.task == task);
+                *parked = later;
+                early.extend(now.into_iter().map(|parked| parked.envelope));
+            }
+            tasks.parked.retain(|_, parked| !parked.is_empty());
+            early
+        };
+        for envelope in early {
+            let (collector, sender) = (self.clone(), envelope.node);
+            self.ctx.env.spawn(async move {
+                // `receive` counts a refusal. The operator sends its response again.
+                let _ = collector.receive(envelope, Some(sender)).await;
+            });
+        }
+        Ok(counting)
+    }
+}
+
+/// A task whose responses are counted. Dropping this forgets the task and its responses.
+pub(crate) struct Counting<'a> {
+    collector: &'a Collector,
+    task: TaskIndex,
+}
+
+impl Drop for Counting<'_> {
+    fn drop(&mut self) {
+        self.collector.tasks.lock().open.remove(&self.task);
+        self.collector.aggregation.close(self.task);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_response_counts_only_under_the_assignment_that_is_open() {
+        let mut tasks = Tasks::default();
+        tasks.open.insert(7, OpenTask { assignment_epoch: 1, ..OpenTask::default() });
+        assert_eq!([0, 1, 2].map(|epoch| tasks.under(7, epoch).is_some()), [false, true, false]);
+    }
+
+    #[test]
+    fn neither_one_member_nor_all_fill_the_memory_with_results_of_the_plugin() {
+        let mut open = OpenTask::default();
+        let mut after = |sender: u64| {
+            for number in 0..40 {
+                open.remember(
+                    NodeId(sender),
+                    eigenshift_testing::ledger::block(sender * 40 + number).hash,
+                    &Err(Rejection::Stopping),
+                );
+            }
+            open.derived.len()
+        };
+        assert_eq!((after(0), (1..20).map(&mut after).max()), (32, Some(512)));
+    }
+}

@@ -1,0 +1,147 @@
+//! What this node's chain and plugin say about an event, and where the search for questions begins.
+
+use eigenshift_chain::Error;
+use eigenshift_ledger::queue::{Position, QuestionId};
+use eigenshift_ledger::{State, Task, TriggerId};
+use eigenshift_types::logic::{self, Blame, CallError, EventFilter, NewTask, Trigger, TriggerPlan};
+use eigenshift_types::{BlockRef, EventLog};
+
+use crate::chain::event_log::{OVERLAP, is_selected};
+use crate::context::blocks::final_number;
+use crate::context::{AvsContext, text};
+use crate::logic::{Callbacks, caught};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Assessment {
+    /// The plugin ignores or rejects the event.
+    Unwanted,
+    Answered,
+    /// The plugin wants a task for it.
+    Open,
+    /// The plugin wants to send a transaction.
+    Transacts,
+}
+
+/// The active plugin's event filters.
+pub(crate) async fn filters(ctx: &AvsContext) -> Result<Vec<EventFilter>, String> {
+    let logic = ctx.active_logic().ok_or("the active bundle is not loaded here yet")?;
+    let Some(source) = logic.source() else { return Ok(Vec::new()) };
+    caught(source.event_filters()).await.map_err(text)
+}
+
+/// Returns an event if this node's chain has it, and the active plugin listens for it.
+pub(crate) async fn find_event(ctx: &AvsContext, id: &QuestionId) -> Result<Option<EventLog>, String> {
+    let filters = filters(ctx).await?;
+    let event = ctx.events.find(&*ctx.chain, &filters, id, ctx.now()).await.map_err(text)?;
+    Ok(event.filter(|event| is_selected(&filters, event)))
+}
+
+/// Asks the active plugin what an event needs, given the contract's state after the block `at`.
+pub(crate) async fn assess(ctx: &AvsContext, event: &EventLog, at: BlockRef) -> Result<Assessment, CallError> {
+    let logic = ctx.active_logic().ok_or(CallError::Busy)?;
+    let Some(source) = logic.source() else { return Ok(Assessment::Unwanted) };
+    Ok(match caught(source.on_trigger(event.block, &Trigger::Event(event.clone()))).await {
+        Ok(TriggerPlan::Create(new)) if is_answered_before(ctx, logic.as_ref(), &new, event.block, at).await? => {
+            Assessment::Answered
+        }
+        Ok(TriggerPlan::Create(_)) => Assessment::Open,
+        Ok(TriggerPlan::Transact(_)) => Assessment::Transacts,
+        Ok(TriggerPlan::Ignore(_)) => Assessment::Unwanted,
+        Err(error) if error.blame() == Blame::Input => Assessment::Unwanted,
+        Err(error) => return Err(error),
+    })
+}
+
+/// Whether the contract has an answer to the task that an event in `block` would become.
+pub(crate) async fn is_answered_before(
+    ctx: &AvsContext,
+    logic: &dyn Callbacks,
+    new: &NewTask,
+    block: BlockRef,
+    at: BlockRef,
+) -> Result<bool, CallError> {
+    if logic.submission().is_none() {
+        return Ok(false);
+    }
+    let task = logic::Task {
+        index: new.index.unwrap_or_else(|| ctx.ledger.read(|state| state.free_index(0))),
+        request: new.request.clone(),
+        service: ctx.service.clone(),
+        reference_block: block,
+        reference_time: block_time(ctx, block).await.map_err(CallError::Unavailable)?,
+    };
+    if !is_answered(logic, &task, at).await? {
+        return Ok(false);
+    }
+    // If the cluster numbers the tasks, the contract may have an answer to another question under the next index.
+    Ok(new.index.is_some() || is_answered(logic, &logic::Task { index: u32::MAX, ..task }, at).await?)
+}
+
+/// Whether the contract has an answer to a task after the block `at`. A plugin that cannot tell holds up no task.
+pub(crate) async fn is_answered(logic: &dyn Callbacks, task: &logic::Task, at: BlockRef) -> Result<bool, CallError> {
+    let Some(submission) = logic.submission().filter(|_| at.number >= task.reference_block.number) else {
+        return Ok(false);
+    };
+    match caught(submission.is_answered(task, at)).await {
+        Err(error) if error.may_pass() => Err(error),
+        answered => Ok(answered == Ok(true)),
+    }
+}
+
+/// Whether a task is that of a question whose deadline has passed.
+pub(crate) fn is_past_deadline(ctx: &AvsContext, task: &Task) -> bool {
+    let now = ctx.chain.heads().borrow().timestamp;
+    QuestionId::of_task(task).is_some()
+        && ctx.ledger.read(|state| state.is_past_deadline(task.spec.reference_time, now))
+}
+
+/// The timestamp of a block on this node's chain.
+pub(crate) async fn block_time(ctx: &AvsContext, block: BlockRef) -> Result<u64, String> {
+    let header = ctx.chain.header_by_hash(block.hash).await.map_err(text)?.filter(|header| header.block == block);
+    header.map(|header| header.timestamp).ok_or_else(|| format!("block {block} is not known"))
+}
+
+/// The position from which questions may be unknown to the ledger.
+pub(crate) async fn first_open(ctx: &AvsContext) -> Result<Position, Error> {
+    let known = |state: &State| {
+        (state.queue.cursor, state.event_block, state.cluster.as_ref().map_or(0, |cluster| cluster.start_block))
+    };
+    let (cursor, event_block, start_block) = ctx.ledger.read(known);
+    let from = match cursor {
+        Some(cursor) => cursor,
+        None if event_block <= start_block => Position::default(),
+        // Blocks that are not final may have been replaced since the last event had its task.
+        None => Position::start_of(event_block.min(final_number(&*ctx.chain).await?).saturating_sub(OVERLAP)),
+    };
+    Ok(from.max(Position::start_of(start_block)).max(window_floor(ctx).await?))
+}
+
+/// Until the ledger has a cursor, it knows only a window of recent triggers. Once that is full, an event before the returned position has
+/// had its task, even if the window lacks it.
+pub(crate) async fn window_floor(ctx: &AvsContext) -> Result<Position, Error> {
+    let samples = |state: &State| {
+        let is_full = state.queue.cursor.is_none() && state.triggers.len() >= state.max_triggers();
+        is_full.then(|| (window_samples(state), state.event_block))
+    };
+    let Some((samples, event_block)) = ctx.ledger.read(samples) else { return Ok(Position::default()) };
+    if samples.is_empty() {
+        let has_begun =
+            ctx.ledger.read(|state| state.cluster.as_ref().is_some_and(|cluster| event_block > cluster.start_block));
+        let is_real = has_begun && event_block <= ctx.chain.heads().borrow().block.number;
+        return Ok(if is_real { Position::start_of(event_block.saturating_add(1)) } else { Position::default() });
+    }
+    let mut floor = Position::default();
+    for trigger in samples {
+        let TriggerId::Event { block_hash, log_index, .. } = trigger else { continue };
+        if let Some(header) = ctx.chain.header_by_hash(block_hash).await? {
+            floor = floor.max(Position { block: header.block.number, log_index });
+        }
+    }
+    Ok(floor)
+}
+
+/// The oldest event in the window, and one further in: the oldest may have had its task out of order.
+fn window_samples(state: &State) -> Vec<TriggerId> {
+    let events = || state.triggers.iter().filter(|trigger| matches!(trigger, TriggerId::Event { .. }));
+    [0, events().count() / 4].into_iter().filter_map(|at| events().nth(at).cloned()).collect()
+}

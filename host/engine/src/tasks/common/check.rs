@@ -1,0 +1,167 @@
+//! Compares what the leader logged about a task with this node's own chain and plugin. Nothing is believed because a leader says it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use eigenshift_bls::Curve;
+use eigenshift_chain::{Chain, Header};
+use eigenshift_ledger::command::ComplaintKind;
+use eigenshift_ledger::queue::QuestionId;
+use eigenshift_ledger::{Settings, State, Task, TriggerId};
+use eigenshift_types::logic::{CallError, NewTask, Trigger, TriggerPlan};
+use eigenshift_types::{Address, BlockRef, OperatorSet, TaskSpec};
+
+use crate::chain::event_log::is_selected;
+use crate::context::AvsContext;
+use crate::logic::{Callbacks, caught};
+use crate::tasks::common::complaints::complain;
+
+/// Why this node has no response to a task.
+pub(crate) enum NoResponse {
+    /// The task's bundle is not loaded yet.
+    NotLoaded,
+    /// This node's chain endpoint does not know the reference block yet.
+    UnknownBlock(BlockRef),
+    /// Another try may succeed, after this pause if the plugin asked for one.
+    Later(String, Option<Duration>),
+    /// This node's chain or the leader does not confirm the task yet. If that lasts, the leader has invented it.
+    Unconfirmed(String),
+    /// The contract has an answer. A reorganisation may drop it.
+    Answered,
+    /// No honest leader logs this task.
+    Invalid(String),
+    /// This node will never respond to the task.
+    Final(String),
+}
+
+impl NoResponse {
+    pub fn later(error: impl std::fmt::Display) -> Self {
+        Self::Later(error.to_string(), None)
+    }
+
+    pub fn never(error: impl std::fmt::Display) -> Self {
+        Self::Final(error.to_string())
+    }
+
+    pub fn invalid(why: impl std::fmt::Display) -> Self {
+        Self::Invalid(why.to_string())
+    }
+}
+
+pub(crate) fn call_failed(error: CallError) -> NoResponse {
+    match error {
+        CallError::RetryAfter(pause) => NoResponse::Later("the plugin asks to be called later".to_owned(), Some(pause)),
+        CallError::NotApplicable(_) | CallError::InvalidTask(_) | CallError::BadOutput(_) | CallError::Unsupported => {
+            NoResponse::never(error)
+        }
+        // The other errors may be temporary: this node is busy, or the plugin traps on data that will change.
+        error => NoResponse::later(error),
+    }
+}
+
+/// Checks that the chain has dropped a block. In that block, an event created another task with the same index, which
+/// this node has answered. As long as the block is on the chain, a second answer would contradict the first.
+pub(crate) async fn check_dropped(chain: &dyn Chain, block: BlockRef) -> Result<(), NoResponse> {
+    match chain.header_by_number(block.number).await.map_err(NoResponse::later)? {
+        Some(header) if header.block != block => Ok(()),
+        // This node's endpoint may be behind.
+        _ => Err(NoResponse::Unconfirmed(format!(
+            "block {block}, in which the task was answered, is still on the chain"
+        ))),
+    }
+}
+
+/// Checks that this operator has signed a task's index for no other event that is still on the chain.
+pub(crate) async fn check_index(ctx: &AvsContext, spec: &TaskSpec) -> Result<(), NoResponse> {
+    let (guard, index) = (ctx.guard.clone(), spec.index);
+    let blocks = ctx.io_pool.run(move || guard.event_blocks(index)).await.map_err(NoResponse::later)?;
+    for block in blocks.map_err(NoResponse::later)?.into_iter().filter(|block| *block != spec.reference_block) {
+        check_dropped(&*ctx.chain, block).await?;
+    }
+    Ok(())
+}
+
+/// Checks that this node's chain has a reference block, with this time.
+pub(crate) async fn check_block(chain: &dyn Chain, block: BlockRef, time: u64) -> Result<Header, NoResponse> {
+    let header = chain.header_by_hash(block.hash).await.map_err(NoResponse::later)?;
+    let header = header.ok_or(NoResponse::UnknownBlock(block))?;
+    if header.block != block || header.timestamp != time {
+        return Err(NoResponse::invalid("the chain has another number or time for the task's reference block"));
+    }
+    Ok(header)
+}
+
+/// Compares what the leader logged about the chain with this node's own chain endpoint. The operator has `account`, and a BLS key over
+/// `curve`.
+pub(crate) async fn check_against_chain(
+    ctx: &AvsContext,
+    task: &Task,
+    curve: Curve,
+    account: Address,
+) -> Result<(), NoResponse> {
+    let cluster_curve = ctx.setting(|settings| settings.curve);
+    if cluster_curve != curve {
+        return Err(NoResponse::Final(format!(
+            "the cluster signs over {cluster_curve}, this node's BLS key is over {curve}: configure the operator's key for that curve"
+        )));
+    }
+    match check_operator_set(ctx, &task.spec).await?.by_address(account) {
+        Some(record) if record.id == ctx.operator_id => Ok(()),
+        Some(record) => {
+            Err(NoResponse::Final(format!("the registry has another BLS key for this operator, id {}", record.id)))
+        }
+        None => Err(NoResponse::never("this operator has no stake in the task's quorums")),
+    }
+}
+
+/// Returns a task's operator set, if this node's chain has it at the reference block. Complains if the chain has another one.
+pub(crate) async fn check_operator_set(ctx: &AvsContext, spec: &TaskSpec) -> Result<Arc<OperatorSet>, NoResponse> {
+    let header = check_block(&*ctx.chain, spec.reference_block, spec.reference_time).await?;
+    let is_logged = |state: &State| state.sets.contains_key(&spec.set_digest).then(|| state.settings.clone())?;
+    let settings = ctx.ledger.read(is_logged);
+    let settings = settings.ok_or_else(|| NoResponse::never("the task's operator set is not in the ledger"))?;
+    // An open task keeps its quorums when the settings change.
+    let settings = Settings { quorums: spec.quorums.clone(), ..settings };
+    let own = ctx.operator_sets.at(&settings, &header).await.map_err(NoResponse::later)?;
+    if (own.set.digest, own.table_time) != (spec.set_digest, spec.table_time) {
+        let table = |time: Option<u32>| time.map_or_else(String::new, |time| format!(" of table {time}"));
+        let found = format!("{}{}", own.set.digest, table(own.table_time));
+        let evidence = format!("at block {} this node reads set {found}", spec.reference_block);
+        complain(ctx, ComplaintKind::OperatorSet, Some(spec.index), evidence).await;
+        return Err(NoResponse::Invalid(format!(
+            "the task names operator set {}{}, but this node's chain endpoint gives {found}",
+            spec.set_digest,
+            table(spec.table_time)
+        )));
+    }
+    Ok(own.set)
+}
+
+pub(crate) const OTHER_TASK: &str = "its plugin makes another task, or none, of the task's trigger";
+
+/// Returns the task that this node's plugin makes of an event in a block. None if the trigger is no event.
+pub(crate) async fn task_of_event(
+    ctx: &AvsContext,
+    trigger: &TriggerId,
+    block: BlockRef,
+    logic: &dyn Callbacks,
+) -> Result<Option<NewTask>, NoResponse> {
+    let Some(id) = QuestionId::of_trigger(trigger, block.number) else { return Ok(None) };
+    // With another hash, the same event would count as an unused trigger.
+    if id.block_hash != block.hash {
+        return Err(NoResponse::invalid("the task's event is not in its reference block"));
+    }
+    let source = logic.source().ok_or_else(|| NoResponse::invalid("the task's bundle makes no tasks of events"))?;
+    let filters = caught(source.event_filters()).await.map_err(call_failed)?;
+    let event = ctx.events.find(&*ctx.chain, &filters, &id, ctx.now()).await.map_err(NoResponse::later)?;
+    let event =
+        event.ok_or_else(|| NoResponse::Unconfirmed("its chain endpoint does not have the task's event".to_owned()))?;
+    if !is_selected(&filters, &event) {
+        return Err(NoResponse::invalid(OTHER_TASK));
+    }
+    match caught(source.on_trigger(block, &Trigger::Event(event))).await {
+        Ok(TriggerPlan::Create(new)) => Ok(Some(new)),
+        Ok(_) | Err(CallError::InvalidTrigger(_)) => Err(NoResponse::invalid(OTHER_TASK)),
+        Err(error) => Err(call_failed(error)),
+    }
+}

@@ -1,0 +1,52 @@
+//! Tells the cluster what this node finds wrong. The ledger acts when most voters say the same.
+
+use eigenshift_ledger::State;
+use eigenshift_ledger::command::{Command, ComplaintKind};
+use eigenshift_ledger::state::{Complaints, Phase};
+use eigenshift_types::{NodeId, TaskIndex};
+
+use crate::context::AvsContext;
+
+/// How often a complaint is repeated that the log does not show.
+const MAX_REPEATS: u32 = 20;
+
+/// Logs a complaint about the current leader or an aggregator.
+pub(crate) async fn complain(ctx: &AvsContext, kind: ComplaintKind, task: Option<TaskIndex>, evidence: String) {
+    ctx.counters.count("complaint", "logged");
+    tracing::warn!(?task, "complaint: {evidence}");
+    let (ledger, own) = (ctx.ledger.clone(), ctx.identity.node);
+    let subject = task.and_then(|index| ledger.read(|state| unheard(state, own, kind, index)));
+    let log = async move || {
+        let complaint =
+            Command::Complaint { term: ledger.read(|state| state.term), kind, task, evidence: evidence.clone() };
+        if let Err(error) = ledger.propose(&complaint).await {
+            tracing::warn!(?task, "complaint not logged: {error}");
+        }
+    };
+    log().await;
+    // A malicious leader drops the complaint that would free a question. The next leader must get it.
+    let Some(index) = task.filter(|_| subject.is_some()) else { return };
+    let (ledger, clock, interval) = (ctx.ledger.clone(), ctx.env.clock.clone(), ctx.timeouts.overdue / 2);
+    ctx.spawn(async move {
+        for _ in 0..MAX_REPEATS {
+            clock.sleep(interval).await;
+            if ledger.read(|state| unheard(state, own, kind, index)) != subject {
+                return;
+            }
+            log().await;
+        }
+    });
+}
+
+/// The attempt and the assignment of a task on which a voter's complaint would have an effect. None if the ledger has the complaint.
+fn unheard(state: &State, voter: NodeId, kind: ComplaintKind, index: TaskIndex) -> Option<(u64, u64)> {
+    let task = state.tasks.get(&index).filter(|_| state.version() >= 4 && state.voters.contains(&voter))?;
+    let is_own = |known: &Complaints| (known.kind, known.task) == (kind, Some(index)) && known.by.contains_key(&voter);
+    let assignment = match kind {
+        ComplaintKind::InvalidTask => 0,
+        ComplaintKind::Certificate if !task.certificates.is_empty() => task.assignment_epoch,
+        ComplaintKind::Receipt if matches!(task.phase, Phase::Closed(_)) => task.assignment_epoch,
+        _ => return None,
+    };
+    (!state.complaints.iter().any(is_own)).then_some((task.created_at, assignment))
+}

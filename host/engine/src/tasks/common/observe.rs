@@ -1,0 +1,289 @@
+//! Gives this operator's observations to the leader, and checks those in a task. Every member runs this.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use eigenshift_ledger::command::ComplaintKind;
+use eigenshift_ledger::queue::QuestionId;
+use eigenshift_ledger::{Task, TriggerId};
+use eigenshift_types::logic::{CallError, Question};
+use eigenshift_types::{B256, Bytes, NodeId, keccak256};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, OnceCell, Semaphore};
+
+use crate::context::AvsContext;
+use crate::health::Health;
+use crate::logic::observed::{Asked, Author, Given, KEPT, OLDEST_LOGGED, Observed, Rules, signed};
+use crate::logic::{Observer, caught};
+use crate::rpc::requests::RequestError;
+use crate::tasks::common::check::{NoResponse, check_block, task_of_event};
+use crate::tasks::common::complaints::complain;
+
+/// Calls of `observe` at a time.
+const CONCURRENT: usize = 64;
+/// Values that wait for their tasks.
+const MOST_KEPT: usize = 4096;
+/// Members, and as many former ones.
+const MOST_AUTHORS: usize = 2048;
+/// The ledger takes no longer name of a timer or key of a request.
+const MAX_NAME: usize = 128;
+/// The code with which a member refuses a question that its plugin calls invalid.
+pub(crate) const INVALID: &str = "plugin-invalid-task";
+
+/// This operator's value for one trigger.
+struct Kept {
+    /// When the node was first asked (monotonic), and in which term.
+    since: Duration,
+    term: u64,
+    /// Hash of the request in that question, and the number and time of its block.
+    request: B256,
+    block: u64,
+    reference_time: u64,
+    /// When the logic gave the value, and the value.
+    value: OnceCell<(u64, Bytes)>,
+}
+
+pub(crate) struct Observing {
+    ctx: Arc<AvsContext>,
+    health: Arc<Health>,
+    /// By trigger and bundle.
+    kept: Mutex<BTreeMap<(TriggerId, B256), Arc<Kept>>>,
+    has_kept: Notify,
+    calls: Semaphore,
+    /// When this process began (monotonic).
+    started: Duration,
+    /// An observer may leave the cluster before its task arrives. Then the ledger has lost its key.
+    authors: Mutex<BTreeMap<NodeId, Author>>,
+}
+
+fn refused(why: impl std::fmt::Display) -> RequestError {
+    RequestError::new("not-observed", why)
+}
+
+impl From<NoResponse> for RequestError {
+    fn from(why: NoResponse) -> Self {
+        match why {
+            NoResponse::Final(why) | NoResponse::Invalid(why) => refused(why),
+            NoResponse::Later(why, _) | NoResponse::Unconfirmed(why) => Self::not_now(why),
+            NoResponse::Answered => refused("the contract already has an answer"),
+            NoResponse::NotLoaded => Self::not_now("the bundle is not active or not loaded here"),
+            NoResponse::UnknownBlock(block) => Self::not_now(format_args!("its endpoint does not know block {block}")),
+        }
+    }
+}
+
+impl Observing {
+    pub fn new(ctx: Arc<AvsContext>, health: Arc<Health>) -> Self {
+        let calls = Semaphore::new(CONCURRENT);
+        Self {
+            started: ctx.now(),
+            ctx,
+            health,
+            kept: Mutex::default(),
+            has_kept: Notify::new(),
+            calls,
+            authors: Mutex::default(),
+        }
+    }
+
+    /// The time of most members' clocks, or else of this node's, in milliseconds since 1970.
+    pub fn time(&self) -> u64 {
+        self.health.agreed_time().unwrap_or_else(|| self.ctx.env.clock.unix_ms())
+    }
+
+    /// Returns this operator's signed value. The code `not-now` means that the leader may ask again at once.
+    pub async fn give(&self, from: NodeId, asked: &Asked) -> Result<Given, RequestError> {
+        let ctx = &self.ctx;
+        let leadership = *ctx.group.leadership().borrow();
+        if leadership.leader != Some(from) {
+            return Err(RequestError::not_now("it follows another leader"));
+        }
+        let is_long = matches!(&asked.trigger, TriggerId::Timer { name: key, .. } | TriggerId::Request { key } if key.len() > MAX_NAME);
+        let limit = ctx.setting(|settings| Some(settings.max_request_bytes as usize));
+        let limit = limit.ok_or_else(|| RequestError::not_now("it has not received the cluster's settings yet"))?;
+        if is_long || asked.request.len() > limit {
+            return Err(refused("the request, or the trigger's name, is too long"));
+        }
+        if ctx.ledger.read(|state| state.is_used_at(&asked.trigger, asked.reference_block.number)) {
+            return Err(refused("the trigger has its task already"));
+        }
+        let logic = ctx.active_logic().filter(|logic| logic.bundle_digest() == asked.bundle);
+        let logic = logic.ok_or(NoResponse::NotLoaded)?;
+        let observer = logic.observer().ok_or_else(|| refused("the active bundle does not observe"))?;
+        let _call = self.calls.try_acquire().map_err(|_| RequestError::not_now("it observes for 64 other tasks"))?;
+        check_block(&*ctx.chain, asked.reference_block, asked.reference_time).await?;
+        if !matches!(asked.trigger, TriggerId::Event { .. }) {
+            self.check_age(asked.reference_block.number).await?;
+        }
+        let of_event = task_of_event(ctx, &asked.trigger, asked.reference_block, logic.as_ref()).await?;
+        if of_event.is_some_and(|task| task.request != asked.request) {
+            return Err(refused("its plugin makes another task of the event"));
+        }
+        // A request may be sent again with another payload.
+        if !matches!(asked.trigger, TriggerId::Request { .. }) {
+            self.check_refusals(&asked.trigger)?;
+        }
+        self.learn_authors();
+        let kept = self.keep(asked, leadership.term)?;
+        let (at, value) = kept.value.get_or_try_init(|| self.observe(observer, asked)).await?.clone();
+        let signature = ctx.ledger.key().sign(&signed(asked.digest(ctx.identity), ctx.identity.node, at, &value));
+        Ok(Given { at, value, signature })
+    }
+
+    /// Keeps a leader from calling the plugin again too early. Each call may cost a request with the operator's API key.
+    fn check_refusals(&self, trigger: &TriggerId) -> Result<(), RequestError> {
+        let (refusals, now) = (&self.ctx.refusals, self.ctx.now());
+        if let Some(delay) = refusals.delay(trigger, now) {
+            return Err(refused(CallError::RetryAfter(Duration::from_secs(delay.as_secs() + 1))));
+        }
+        if refusals.is_invalid(trigger, self.ctx.timeouts.overdue * 5, now) {
+            return Err(RequestError::new(INVALID, "its plugin has called the question invalid"));
+        }
+        Ok(())
+    }
+
+    /// Refuses a block that has not been the reference block for minutes. A feed on chain would give an old value there.
+    async fn check_age(&self, block: u64) -> Result<(), RequestError> {
+        let (chain, lag) = (&self.ctx.chain, self.ctx.setting(|settings| settings.reference_lag));
+        let (head, successor) = (*chain.heads().borrow(), block.saturating_add(lag).saturating_add(1));
+        if successor >= head.block.number {
+            return Ok(());
+        }
+        let header = chain.header_by_number(successor).await.map_err(RequestError::not_now)?;
+        let header = header.ok_or_else(|| RequestError::not_now(format_args!("block {successor} is not known")))?;
+        if head.timestamp.saturating_sub(header.timestamp) > OLDEST_LOGGED.as_secs() {
+            return Err(refused("the reference block is more than two minutes behind"));
+        }
+        Ok(())
+    }
+
+    /// Returns the place of the trigger's value. The next leader gets the same value for its newer block, but no leader can pass off
+    /// what it had observed at an old block.
+    fn keep(&self, asked: &Asked, term: u64) -> Result<Arc<Kept>, RequestError> {
+        let (since, request, reference_time) = (self.ctx.now(), keccak256(&asked.request), asked.reference_time);
+        let mut all = self.kept.lock();
+        if all.len() >= MOST_KEPT {
+            return Err(RequestError::not_now("too many of its values wait for their tasks"));
+        }
+        let new = || {
+            Arc::new(Kept {
+                since,
+                term,
+                request,
+                block: asked.reference_block.number,
+                reference_time,
+                value: OnceCell::new(),
+            })
+        };
+        let kept = all.entry((asked.trigger.clone(), asked.bundle)).or_insert_with(new);
+        // A try that has ended without a value binds nobody.
+        if Arc::strong_count(kept) == 1 && !kept.value.initialized() {
+            *kept = new();
+        }
+        self.has_kept.notify_one();
+        if kept.request != request || kept.reference_time.abs_diff(reference_time) > KEPT.as_secs() {
+            return Err(refused("it was asked something else for this trigger less than a minute ago"));
+        }
+        Ok(Arc::clone(kept))
+    }
+
+    async fn observe(&self, observer: &dyn Observer, asked: &Asked) -> Result<(u64, Bytes), RequestError> {
+        let Asked { request, reference_block, reference_time, .. } = asked.clone();
+        let question = Question { request, service: self.ctx.service.clone(), reference_block, reference_time };
+        let value = caught(observer.observe(&question)).await;
+        self.ctx.counters.count("observation", if value.is_ok() { "given" } else { "failed" });
+        self.ctx.refusals.note(&asked.trigger, value.as_ref().err(), self.ctx.now());
+        let explain = |error| match error {
+            CallError::Busy => RequestError::not_now(error),
+            CallError::InvalidTask(_) => RequestError::new(INVALID, error),
+            error => refused(error),
+        };
+        Ok((self.time(), value.map_err(explain)?))
+    }
+
+    fn learn_authors(&self) {
+        self.ctx.ledger.read(|state| {
+            let mut authors = self.authors.lock();
+            if authors.len() >= MOST_AUTHORS {
+                authors.clear();
+            }
+            authors.extend(state.members.iter().map(|(node, member)| (*node, (member.operator(), *member.key()))));
+        });
+    }
+
+    /// Checks the observations of a task that this node has known since `arrived` (monotonic). Complains if they break a rule.
+    pub(crate) async fn check(
+        &self,
+        task: &Task,
+        observer: &dyn Observer,
+        arrived: Duration,
+    ) -> Result<(), NoResponse> {
+        let (ctx, spec) = (&self.ctx, task.spec.clone());
+        let observed = Observed::decode(&spec.request);
+        let own = self.kept.lock().remove(&(task.trigger.clone(), spec.bundle_digest));
+        if own.is_some()
+            && observed.iter().flat_map(|observed| &observed.entries).all(|entry| entry.node != ctx.identity.node)
+        {
+            ctx.counters.count("observation", "left-out");
+        }
+        self.learn_authors();
+        let set = ctx.ledger.read(|state| state.sets.get(&spec.set_digest).cloned());
+        let set = set.ok_or_else(|| NoResponse::never("the task's operator set is not in the ledger"))?;
+        let waited = crate::telemetry::times::millis(ctx.now().saturating_sub(arrived));
+        let max_bytes = observer.settings().max_bytes;
+        let times = || observed.iter().flat_map(|observed| &observed.entries).map(|entry| entry.given.at);
+        let (first, last) = (times().min().unwrap_or_default(), times().max().unwrap_or_default());
+        // The age counts at the first logging. The voters that saw it would have rejected the task.
+        let (is_question, is_retry) = ctx.ledger.read(|state| {
+            (
+                state.version() >= 4 && QuestionId::of_task(task).is_some(),
+                state.queue.waiting_for(task).is_some_and(|_| task.created_at != task.first_created_at),
+            )
+        });
+        let now = if is_retry { first.midpoint(last) } else { self.time().saturating_sub(waited) };
+        let uptime = crate::telemetry::times::millis(ctx.now().saturating_sub(self.started));
+        let is_witness = !is_retry && last.saturating_add(uptime) >= self.time();
+        let (authors, trigger, identity) = (self.authors.lock().clone(), task.trigger.clone(), ctx.identity);
+        let checking = move || {
+            let Observed { request, entries } = observed.ok_or("there are none")?;
+            let question = Asked::of(&trigger, &spec, request).digest(identity);
+            let rules = Rules { question, set: &set, quorums: &spec.quorums, max_bytes, now, oldest: OLDEST_LOGGED };
+            rules.check(&entries, |node| authors.get(&node).copied())
+        };
+        let Err(why) = ctx.bls_pool.run(checking).await.map_err(NoResponse::never)? else { return Ok(()) };
+        let why = format!("the task's observations do not count: {why}");
+        if is_question && !is_witness {
+            return Err(NoResponse::Final(why));
+        }
+        complain(ctx, ComplaintKind::Withholding, Some(task.spec.index), why.clone()).await;
+        Err(if is_question { NoResponse::Invalid(why) } else { NoResponse::Final(why) })
+    }
+
+    /// Forgets each value after a minute. Complains if its leader still leads and has made no task of it: it may dislike the result.
+    pub async fn run(self: Arc<Self>) {
+        let ctx = &self.ctx;
+        let mut complained = 0;
+        loop {
+            let oldest = self.kept.lock().values().map(|kept| kept.since).min();
+            let Some(oldest) = oldest else {
+                self.has_kept.notified().await;
+                continue;
+            };
+            let left = (oldest + KEPT).saturating_sub(ctx.now());
+            ctx.env.clock.sleep(left.max(ctx.timeouts.tick)).await;
+            let now = ctx.now();
+            let over: Vec<_> = self.kept.lock().extract_if(.., |_, kept| kept.since + KEPT <= now).collect();
+            let dropped = over.iter().find(|((trigger, _), kept)| {
+                let is_news = kept.term > complained && kept.value.initialized();
+                is_news && ctx.ledger.read(|state| state.term == kept.term && !state.is_used_at(trigger, kept.block))
+            });
+            if let Some((_, kept)) = dropped.filter(|_| !ctx.leads()) {
+                complained = kept.term;
+                let evidence = "the leader has had an observation of this node for a minute, and made no task of it";
+                complain(ctx, ComplaintKind::Withholding, None, evidence.to_owned()).await;
+                self.health.accuse(ctx.ledger.read(|state| state.leader), evidence);
+            }
+        }
+    }
+}

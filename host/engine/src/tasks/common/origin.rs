@@ -1,0 +1,354 @@
+//! Checks that a task comes from its trigger, before this operator signs. A leader could have any request answered otherwise, and a
+//! contract whose digest covers only the response would not notice.
+//!
+//! An event is on the chain, so every node can make its task again. The log has neither the payload of a request, nor the period of a timer
+//! in the leader's own configuration. If this node cannot make such a task again, it refuses it only where the task cannot be honest.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use eigenshift_chain::LogFilter;
+use eigenshift_consensus::AskError;
+use eigenshift_ledger::state::{TaskId, first_index};
+use eigenshift_ledger::{State, Task, TriggerId};
+use eigenshift_types::logic::{CallError, NewTask, Trigger, TriggerPlan};
+use eigenshift_types::{B256, BlockRef, Bytes, NodeId, TaskSpec, frame, keccak256};
+use parking_lot::Mutex;
+
+use crate::context::AvsContext;
+use crate::context::blocks::confirmed_number;
+use crate::health::Health;
+use crate::logic::{Callbacks, TaskSource, caught};
+use crate::rpc::requests;
+use crate::tasks::common::check::{NoResponse, OTHER_TASK, call_failed, task_of_event};
+use crate::telemetry::times::millis;
+
+const PREDECESSORS_INDEX: &str = "the task's index belongs to a predecessor of this cluster";
+/// How early a leader may use a timer's slot, in milliseconds. The clock of a node of release 0.1 may be wrong.
+pub(crate) const EARLY: u64 = 60_000;
+/// Tasks whose trigger their creator remembers.
+const MAX_CAUSES: usize = 256;
+/// Tasks of events for which a node remembers that it has confirmed them.
+const MAX_CONFIRMED: usize = 1024;
+/// How far back a node looks for an event of the plugin: in blocks on the chain, and in tasks in the ledger.
+const EVENT_BLOCKS: u64 = 500;
+const EVENT_SAMPLES: usize = 4;
+/// How long a node assumes that no contract numbers the tasks, before it looks again.
+const NUMBERING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The triggers of the timer and request tasks that this process has logged last, each with a hash of its task.
+#[derive(Default)]
+pub(crate) struct Causes(Mutex<VecDeque<(TriggerId, B256, Trigger)>>);
+
+fn hash(spec: &TaskSpec) -> B256 {
+    keccak256(frame::canonical(spec))
+}
+
+impl Causes {
+    pub(crate) fn note(&self, id: &TriggerId, trigger: &Trigger, spec: &TaskSpec) {
+        let mut causes = self.0.lock();
+        causes.truncate(MAX_CAUSES - 1);
+        causes.push_front((id.clone(), hash(spec), trigger.clone()));
+    }
+
+    pub fn trigger(&self, id: &TriggerId) -> Option<Trigger> {
+        self.0.lock().iter().find(|(known, ..)| known == id).map(|(.., trigger)| trigger.clone())
+    }
+
+    fn has_created(&self, task: &Task) -> bool {
+        self.0.lock().iter().any(|(id, spec, _)| *id == task.trigger && *spec == hash(&task.spec))
+    }
+}
+
+/// Whether a contract numbers the tasks of a bundle, and when this node found out (monotonic).
+#[derive(Clone, Copy)]
+struct Numbering {
+    bundle: B256,
+    by_contract: bool,
+    at: Duration,
+}
+
+pub(crate) struct Origins {
+    ctx: Arc<AvsContext>,
+    health: Arc<Health>,
+    causes: Arc<Causes>,
+    /// Number of a block that this node has seen finalized.
+    finalized: AtomicU64,
+    numbering: Mutex<Option<Numbering>>,
+    confirmed: Mutex<VecDeque<TaskId>>,
+}
+
+type Plan = Result<TriggerPlan, CallError>;
+
+/// Calls `on-trigger`. Fails only if another call may give something else.
+async fn plan(source: &dyn TaskSource, block: BlockRef, trigger: &Trigger) -> Result<Plan, NoResponse> {
+    match caught(source.on_trigger(block, trigger)).await {
+        Err(error) if error.may_pass() => Err(call_failed(error)),
+        plan => Ok(plan),
+    }
+}
+
+fn check_flag(task: &Task, logic: &dyn Callbacks) -> Result<(), NoResponse> {
+    // With the wrong flag, the task would end at its certificate, or never.
+    let is_flag_wrong =
+        if task.submits { logic.source().is_some() && !logic.submits() } else { logic.submission().is_some() };
+    if is_flag_wrong {
+        return Err(NoResponse::invalid("the task and its plugin disagree on whether the result goes on chain"));
+    }
+    Ok(())
+}
+
+impl Origins {
+    pub fn new(ctx: Arc<AvsContext>, health: Arc<Health>, causes: Arc<Causes>) -> Self {
+        Self {
+            ctx,
+            health,
+            causes,
+            finalized: AtomicU64::new(0),
+            numbering: Mutex::default(),
+            confirmed: Mutex::default(),
+        }
+    }
+
+    /// `creator` is the member that led when the task reached this node.
+    pub(crate) async fn check(&self, task: &Task, logic: &dyn Callbacks, creator: NodeId) -> Result<(), NoResponse> {
+        check_flag(task, logic)?;
+        if self.ctx.identity.epoch.0 > 0 && self.ctx.ledger.read(State::version) < 4 {
+            return Err(NoResponse::never("a successor of a cluster needs ledger version 4"));
+        }
+        match (&task.trigger, logic.source()) {
+            (TriggerId::Event { .. }, _) => self.check_event(task, logic).await,
+            _ if !self.is_own_index(task) => Err(NoResponse::invalid(PREDECESSORS_INDEX)),
+            _ if self.ctx.events_only => {
+                Err(NoResponse::invalid("no event created the task, and `events-only` is set"))
+            }
+            (TriggerId::Request { .. }, None) if task.spec.keys_expected == 1 => Ok(()),
+            (_, None) => Err(NoResponse::invalid(OTHER_TASK)),
+            _ if self.causes.has_created(task) => Ok(()),
+            (_, Some(source)) => self.check_timer_or_request(task, logic, source, creator).await,
+        }
+    }
+
+    /// Checks a task that this operator has signed before. A leader can create it again with other fields, and the signatures would fit.
+    /// What cannot be checked now passes: the endpoint may have lost the state of the task's block since.
+    pub(crate) async fn check_again(&self, task: &Task, logic: &dyn Callbacks) -> Result<(), NoResponse> {
+        check_flag(task, logic)?;
+        if !matches!(task.trigger, TriggerId::Event { .. }) {
+            return Ok(());
+        }
+        match self.check_request(task, logic).await {
+            Err(invalid @ NoResponse::Invalid(_)) => Err(invalid),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether the cluster may give a task this index. An operator that has lost its guard may have signed those of a predecessor.
+    fn is_own_index(&self, task: &Task) -> bool {
+        first_index(self.ctx.identity.epoch).is_some_and(|first| task.spec.index >= first)
+    }
+
+    fn is_same(&self, new: &NewTask, spec: &TaskSpec) -> bool {
+        new.request == self.ctx.task(spec).request
+            && new.keys_expected == spec.keys_expected
+            && new.index.is_none_or(|index| index == spec.index)
+    }
+
+    async fn check_event(&self, task: &Task, logic: &dyn Callbacks) -> Result<(), NoResponse> {
+        let (ctx, block) = (&self.ctx, task.spec.reference_block);
+        if ctx.ledger.read(|state| state.cluster.as_ref().is_some_and(|cluster| block.number < cluster.start_block)) {
+            return Err(NoResponse::invalid("the task's event is older than the cluster's start block"));
+        }
+        // A reorganisation can give the index of an unconfirmed event to another question, and the signature would fit that one.
+        if !self.is_deep_enough(block.number).await? {
+            return Err(NoResponse::Unconfirmed("the task's event is not confirmed yet".to_owned()));
+        }
+        self.check_request(task, logic).await
+    }
+
+    /// Whether this node has found that a task is the one of its event.
+    pub(crate) fn has_confirmed(&self, task: &Task) -> bool {
+        self.confirmed.lock().contains(&task.id())
+    }
+
+    /// Checks that the plugin makes this task of the task's event.
+    pub(crate) async fn check_request(&self, task: &Task, logic: &dyn Callbacks) -> Result<(), NoResponse> {
+        let own = task_of_event(&self.ctx, &task.trigger, task.spec.reference_block, logic).await?;
+        let new = own.filter(|new| self.is_same(new, &task.spec)).ok_or_else(|| NoResponse::invalid(OTHER_TASK))?;
+        if new.index.is_none() && !self.is_own_index(task) {
+            return Err(NoResponse::invalid(PREDECESSORS_INDEX));
+        }
+        let mut confirmed = self.confirmed.lock();
+        confirmed.truncate(MAX_CONFIRMED - 1);
+        confirmed.push_front(task.id());
+        Ok(())
+    }
+
+    /// Whether a block number has the cluster's confirmations. Asks the endpoint only if what this node knows is not enough.
+    async fn is_deep_enough(&self, number: u64) -> Result<bool, NoResponse> {
+        let confirmations = self.ctx.setting(|settings| settings.confirmations);
+        let known = match confirmations {
+            Some(0) => u64::MAX,
+            Some(blocks) => self.ctx.chain.heads().borrow().block.number.saturating_sub(blocks),
+            None => self.finalized.load(Ordering::Relaxed),
+        };
+        if number <= known {
+            return Ok(true);
+        }
+        let newest = confirmed_number(&self.ctx).await.map_err(NoResponse::later)?;
+        if confirmations.is_none() {
+            self.finalized.fetch_max(newest.unwrap_or_default(), Ordering::Relaxed);
+        }
+        Ok(newest.is_some_and(|newest| number <= newest))
+    }
+
+    async fn check_timer_or_request(
+        &self,
+        task: &Task,
+        logic: &dyn Callbacks,
+        source: &dyn TaskSource,
+        creator: NodeId,
+    ) -> Result<(), NoResponse> {
+        let (spec, block) = (&task.spec, task.spec.reference_block);
+        let (trigger, is_exact) = self.likely_trigger(task, source)?;
+        let own = plan(source, block, &trigger).await?;
+        if matches!(&own, Ok(TriggerPlan::Create(new)) if self.is_same(new, spec)) {
+            return Ok(());
+        }
+        if is_exact && source.is_reproducible() {
+            return Err(NoResponse::invalid(OTHER_TASK));
+        }
+        let why = if ignores_kind(source, block, &trigger, &own).await? {
+            "its plugin ignores this kind of trigger"
+        } else if matches!(own, Ok(TriggerPlan::Transact(_)))
+            || self.is_numbered_by_contract(logic, source, block).await?
+        {
+            "the task takes a number of the contract's tasks"
+        } else {
+            return Ok(());
+        };
+        // The plugin may make tasks of a few payloads or slots only. Then the creator can name the one that it had.
+        let named = if is_exact { Some(trigger) } else { self.ask_creator(creator, &task.trigger).await? };
+        let Some(named) = named else { return Err(NoResponse::invalid(why)) };
+        match plan(source, block, &named).await? {
+            Ok(TriggerPlan::Create(new)) if self.is_same(&new, spec) => Ok(()),
+            Ok(TriggerPlan::Create(new)) if !source.is_reproducible() && new.index.is_none() => Ok(()),
+            _ => Err(NoResponse::invalid(why)),
+        }
+    }
+
+    /// The trigger that the plugin has probably seen, and whether that is certain.
+    fn likely_trigger(&self, task: &Task, source: &dyn TaskSource) -> Result<(Trigger, bool), NoResponse> {
+        let TriggerId::Timer { name, start } = &task.trigger else {
+            return Ok((Trigger::Request(self.ctx.task(&task.spec).request), false));
+        };
+        if self.health.agreed_time().is_some_and(|now| task.trigger.begins_after(now.saturating_add(EARLY))) {
+            return Err(NoResponse::Unconfirmed("the timer's slot has not begun".to_owned()));
+        }
+        let timer = source.timers().into_iter().find(|timer| timer.name == *name);
+        let every = timer.as_ref().map_or(1000, |timer| millis(timer.every).max(1));
+        if timer.is_some() && !start.is_multiple_of(every) {
+            return Err(NoResponse::invalid("no slot of the timer begins at the task's time"));
+        }
+        Ok((Trigger::Timer { name: name.clone(), slot: start / every }, timer.is_some()))
+    }
+
+    /// Returns the trigger that the creator has given to its plugin. None if it names none of the right kind.
+    async fn ask_creator(&self, creator: NodeId, id: &TriggerId) -> Result<Option<Trigger>, NoResponse> {
+        let ctx = &self.ctx;
+        let named = if creator == ctx.identity.node {
+            self.causes.trigger(id)
+        } else {
+            let question = requests::json(id).unwrap_or_default();
+            match ctx.group.ask(creator, requests::CAUSE, question, ctx.timeouts.request).await {
+                Ok(answer) => serde_json::from_slice(&answer).ok().flatten(),
+                Err(AskError::Refused { .. }) => None,
+                Err(error) => return Err(NoResponse::Unconfirmed(format!("the task's trigger is not known: {error}"))),
+            }
+        };
+        Ok(named.filter(|named| match (named, id) {
+            (Trigger::Request(_), TriggerId::Request { .. }) => true,
+            (Trigger::Timer { name, .. }, TriggerId::Timer { name: logged, .. }) => name == logged,
+            _ => false,
+        }))
+    }
+
+    async fn is_numbered_by_contract(
+        &self,
+        logic: &dyn Callbacks,
+        source: &dyn TaskSource,
+        block: BlockRef,
+    ) -> Result<bool, NoResponse> {
+        let (bundle, now) = (logic.bundle_digest(), self.ctx.now());
+        let is_valid = |known: &Numbering| {
+            known.bundle == bundle && (known.by_contract || now.saturating_sub(known.at) < NUMBERING_INTERVAL)
+        };
+        if let Some(known) = self.numbering.lock().filter(is_valid) {
+            return Ok(known.by_contract);
+        }
+        let by_contract = self.find_numbering(logic, source, block).await?;
+        *self.numbering.lock() = Some(Numbering { bundle, by_contract, at: now });
+        Ok(by_contract)
+    }
+
+    /// A contract numbers the tasks if the plugin has it create them, or takes the index of a task from an event.
+    async fn find_numbering(
+        &self,
+        logic: &dyn Callbacks,
+        source: &dyn TaskSource,
+        block: BlockRef,
+    ) -> Result<bool, NoResponse> {
+        let ctx = &self.ctx;
+        let filters = caught(source.event_filters()).await.map_err(call_failed)?;
+        if filters.is_empty() {
+            return Ok(false);
+        }
+        let name = source.timers().into_iter().next().map_or_else(|| "timer".to_owned(), |timer| timer.name);
+        if let Ok(TriggerPlan::Transact(_)) = plan(source, block, &Trigger::Timer { name, slot: 0 }).await? {
+            return Ok(true);
+        }
+        for (trigger, block) in ctx.ledger.read(newest_events) {
+            if let Ok(Some(new)) = task_of_event(ctx, &trigger, block, logic).await {
+                return Ok(new.index.is_some());
+            }
+        }
+        // The leader may have withheld all events. A node whose endpoint refuses to look for them still signs.
+        let to = ctx.chain.heads().borrow().block.number;
+        for filter in filters {
+            let from = to.saturating_sub(EVENT_BLOCKS - 1);
+            let filter = LogFilter { address: filter.address, topics0: filter.topics0, from, to };
+            for event in ctx.chain.logs(&filter).await.unwrap_or_default().into_iter().rev().take(EVENT_SAMPLES) {
+                if let Ok(TriggerPlan::Create(new)) = plan(source, event.block, &Trigger::Event(event)).await? {
+                    return Ok(new.index.is_some());
+                }
+            }
+        }
+        Ok(false)
+    }
+}
+
+fn newest_events(state: &State) -> Vec<(TriggerId, BlockRef)> {
+    let events = state.tasks.values().rev().filter(|task| matches!(task.trigger, TriggerId::Event { .. }));
+    events.take(EVENT_SAMPLES).map(|task| (task.trigger.clone(), task.spec.reference_block)).collect()
+}
+
+/// Whether the plugin ignores triggers of this kind whatever they hold, and has another source of tasks. `own` is its plan for `trigger`.
+async fn ignores_kind(
+    source: &dyn TaskSource,
+    block: BlockRef,
+    trigger: &Trigger,
+    own: &Plan,
+) -> Result<bool, NoResponse> {
+    if !matches!(own, Ok(TriggerPlan::Ignore(_))) {
+        return Ok(false);
+    }
+    let other = match trigger {
+        Trigger::Timer { name, slot } => Trigger::Timer { name: name.clone(), slot: slot.wrapping_add(1) },
+        _ => Trigger::Request(Bytes::new()),
+    };
+    if !matches!(plan(source, block, &other).await?, Ok(TriggerPlan::Ignore(_))) {
+        return Ok(false);
+    }
+    Ok(!source.timers().is_empty() || !caught(source.event_filters()).await.map_err(call_failed)?.is_empty())
+}

@@ -1,0 +1,589 @@
+//! Creates tasks from triggers, at the leader.
+
+pub(crate) mod concurrent;
+pub(crate) mod events;
+pub(crate) mod gather;
+pub(crate) mod planned;
+pub(crate) mod triggers;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use eigenshift_chain::{Error, revert};
+use eigenshift_ledger::command::{Cause, Command, CreateTask, Obstacle};
+use eigenshift_ledger::queue::QuestionId;
+use eigenshift_ledger::{Accepted, Member, State, Task, TriggerId};
+use eigenshift_types::logic::{CallError, NewTask, TransactionError, Trigger, TriggerPlan};
+use eigenshift_types::{Address, B256, BlockRef, Bytes, OperatorSet, Quorums, TaskIndex, TaskSpec};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Semaphore, watch};
+
+use crate::chain::operator_sets::{self, TaskOperators};
+use crate::context::AvsContext;
+use crate::health::{Health, Reading};
+use crate::logic::{Callbacks, caught};
+use crate::outbox::{AnnounceError, Outbox};
+use crate::replication::ledger::CommandError;
+use crate::tasks::common::assess::{block_time, is_answered_before};
+use crate::tasks::common::observe::Observing;
+use crate::tasks::common::origin::Causes;
+use crate::tasks::create::gather::{NotGathered, gather};
+use crate::tasks::create::planned;
+
+/// What the leader did about a trigger.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", tag = "outcome")]
+pub enum Triggered {
+    /// It created this task.
+    Task { index: TaskIndex },
+    /// It sent this transaction, which creates the task on chain. The task follows when the transaction is confirmed.
+    Planned { tx: B256 },
+    /// The plugin wants no task, for this reason.
+    Ignored { reason: String },
+    /// An earlier trigger with the same id has created its task or transaction.
+    Used,
+}
+
+/// Why a trigger created no task.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TriggerError {
+    /// Only the leader creates tasks, and another node leads or is about to.
+    #[error("this node does not lead; send it to the leader")]
+    NotLeader,
+    /// The cluster has as many open tasks as its settings allow, or leadership is being handed over.
+    #[error("no task could be created within {0:?}: too many are open, or a hand-over is due; try again")]
+    NoRoom(Duration),
+    /// The plugin's `on-trigger` failed.
+    #[error("the plugin makes no task of it: {0}")]
+    Plugin(CallError),
+    /// The chain endpoint or the cluster did not answer.
+    #[error("not now: {0}; try again")]
+    NotNow(String),
+    /// This node cannot read what a task needs.
+    #[error("the leader cannot read the chain: {0}")]
+    Chain(String),
+    /// The members have too little stake to answer a task, or the AVS's chain has no valid operator table.
+    #[error("no task can be answered now: {0}; try again")]
+    NoOperators(String),
+    /// Operators with enough stake gave no value in time, or the plugin's `combine` makes no answer of the values.
+    #[error("no task, because {0}")]
+    NotObserved(String),
+    /// The plugin cannot create tasks from this kind of trigger, or its plan is not allowed.
+    #[error("unusable: {0}")]
+    Invalid(&'static str),
+    /// The task begins with a transaction, and the contract reverts it in a simulation.
+    #[error(
+        "the contract refuses the transaction that creates the task: {0}; correct the request, unless that reason passes"
+    )]
+    Reverted(String),
+    /// The task begins with a transaction that the plugin may not send.
+    #[error(transparent)]
+    Transaction(#[from] TransactionError),
+}
+
+impl TriggerError {
+    /// Stable machine-readable name.
+    #[must_use]
+    pub const fn code(&self) -> &'static str {
+        match self {
+            Self::NotLeader => "not-leader",
+            Self::NoRoom(_) => "no-room",
+            Self::Plugin(error) => error.code(),
+            Self::NotNow(_) | Self::Chain(_) | Self::Reverted(_) => "not-now",
+            Self::NoOperators(_) => "no-operators",
+            Self::NotObserved(_) => "not-observed",
+            Self::Invalid(_) => "invalid-trigger",
+            Self::Transaction(error) => error.code(),
+        }
+    }
+
+    pub(crate) fn not_now(error: impl std::fmt::Display) -> Self {
+        Self::NotNow(error.to_string())
+    }
+
+    fn chain(error: impl std::fmt::Display) -> Self {
+        Self::Chain(error.to_string())
+    }
+}
+
+/// How long an administrator's request waits while too many tasks are open, or while a hand-over is due.
+const ROOM: Duration = Duration::from_secs(30);
+
+/// Pause before the next try when another request took the last free place.
+const CROWDED: Duration = Duration::from_millis(5);
+
+/// Refusals of the ledger that are temporary: too many open tasks, a hand-over, or a bundle that was activated
+/// meanwhile.
+const PASSING: [&str; 3] = ["too-many-open-tasks", "hand-over-due", "wrong-bundle"];
+
+/// The ledger's refusal of an operator set that contradicts itself or is empty.
+const INVALID_SET: &str = "invalid-operator-set";
+
+/// The ledger's codes for a task that breaks a rule, so that another try would fail, too. If the cluster numbers the tasks, `index-used` is
+/// temporary: the next try takes another index.
+const INVALID_TASK: [&str; 3] = [INDEX_USED, "invalid-task", "too-large"];
+const INDEX_USED: &str = "index-used";
+
+const EVENTS_ONLY: &str = "the leader has `events-only` set, so only the contract's events make tasks";
+
+/// Requests that are handled at once. Others wait.
+const CONCURRENT: usize = 64;
+
+/// Creates tasks. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct TaskCreator {
+    ctx: Arc<AvsContext>,
+    outbox: Arc<Outbox>,
+    health: Arc<Health>,
+    observing: Arc<Observing>,
+    slots: Arc<Semaphore>,
+    /// One above the highest index that this process proposed, so that concurrent requests take different ones.
+    next_index: Arc<Mutex<TaskIndex>>,
+    /// Held by the request that logs an operator set.
+    logs_set: Arc<tokio::sync::Mutex<()>>,
+    pub causes: Arc<Causes>,
+    /// The term in which this node leads, while no event and no timer waits for room.
+    served: watch::Sender<Option<u64>>,
+    /// Whether the last task that this node created came from a request.
+    last_was_request: Arc<AtomicBool>,
+    /// Whether the last free place is kept for a waiting question.
+    reserved: Arc<AtomicBool>,
+}
+
+/// How many blocks back an endpoint must know states.
+pub(crate) const STATES: u64 = 100;
+
+/// Whether the ledger would take another task now.
+pub(crate) fn has_room(state: &State) -> bool {
+    !state.rotation.is_moving() && free_places(state) > 0
+}
+
+/// How many more tasks may be open.
+pub(crate) fn free_places(state: &State) -> usize {
+    let most = state.settings.as_ref().map_or(0, |settings| settings.max_open_tasks as usize);
+    most.saturating_sub(state.live_tasks().count())
+}
+
+/// The tasks that an event's transaction created before a reorganisation, which has moved it to another block or dropped its answer.
+fn former_tasks<'a>(state: &'a State, id: &'a TriggerId) -> impl Iterator<Item = &'a Task> {
+    state.tasks.values().filter(move |task| match (&task.trigger, id) {
+        (
+            TriggerId::Event { tx: former, block_hash: before, .. },
+            TriggerId::Event { tx: current, block_hash: now, .. },
+        ) => former == current && (before != now || (task.trigger == *id && !task.certificates.is_empty())),
+        _ => false,
+    })
+}
+
+/// Says in which quorum the members have too little stake to certify a task. Operators that join later do not answer the
+/// tasks from before.
+fn missing_stake(state: &State, set: &OperatorSet, quorums: &Quorums) -> Option<String> {
+    let missing = operator_sets::missing_stake(set, quorums, state.members.values().map(Member::operator))?;
+    Some(format!("too few operators have joined: {missing}"))
+}
+
+/// Says in which quorum the operators that are `up` have too little stake to certify a task.
+pub(crate) fn lacks_stake(state: &State, set: &OperatorSet, up: &BTreeSet<Address>) -> Option<String> {
+    let quorums = &state.settings.as_ref()?.quorums;
+    let down = || operator_sets::missing_stake(set, quorums, up.iter().copied());
+    missing_stake(state, set, quorums).or_else(|| Some(format!("too few operators are up: {}", down()?)))
+}
+
+/// Says so if no member can pay for a transaction. Attempts would then only fill the set of waiting questions.
+pub(crate) fn lacks_funds(state: &State) -> Option<String> {
+    let mut up = state.members.iter().filter(|(_, member)| !member.down);
+    (state.deadline_ms().is_some() && up.all(|(node, member)| member.obstacles.get(node) == Some(&Obstacle::NoFunds)))
+        .then(|| "no operator can pay for a transaction".to_owned())
+}
+
+impl TaskCreator {
+    pub fn new(ctx: Arc<AvsContext>, outbox: Arc<Outbox>, health: Arc<Health>, observing: Arc<Observing>) -> Self {
+        Self {
+            ctx,
+            outbox,
+            health,
+            observing,
+            slots: Arc::new(Semaphore::new(CONCURRENT)),
+            next_index: Arc::default(),
+            logs_set: Arc::default(),
+            causes: Arc::default(),
+            served: watch::Sender::new(None),
+            last_was_request: Arc::default(),
+            reserved: Arc::default(),
+        }
+    }
+
+    pub(crate) fn note_served(&self, term: Option<u64>) {
+        self.served.send_if_modified(|served| std::mem::replace(served, term) != term);
+    }
+
+    /// Whether a request must leave the next place to an event or a timer. Any member may send requests, so they get at most every
+    /// second place while these wait.
+    fn must_yield(&self, id: &TriggerId) -> bool {
+        let is_request = |id: &TriggerId| matches!(id, TriggerId::Request { .. });
+        let ctx = &self.ctx;
+        is_request(id)
+            && self.triggers_wait()
+            && ctx.active_logic().is_some_and(|logic| logic.source().is_some())
+            && self.last_was_request.load(Ordering::Relaxed)
+    }
+
+    fn triggers_wait(&self) -> bool {
+        *self.served.borrow() != Some(self.ctx.group.leadership().borrow().term)
+    }
+
+    /// Whether an event, a timer or a request waits for a place.
+    pub(crate) fn is_contested(&self) -> bool {
+        self.triggers_wait() || self.slots.available_permits() < CONCURRENT
+    }
+
+    pub(crate) fn reserve(&self, is_reserved: bool) {
+        self.reserved.store(is_reserved, Ordering::Relaxed);
+    }
+
+    /// Why no question can be answered now, whichever it is.
+    pub(crate) async fn obstacle(&self) -> Option<String> {
+        let (ctx, up) = (&self.ctx, self.ctx.reachable_operators());
+        let suspected = |state: &State| {
+            let latest = state.latest_set.and_then(|digest| state.sets.get(&digest));
+            state.settings.clone().filter(|_| latest.is_none_or(|set| lacks_stake(state, set, &up).is_some()))
+        };
+        if let Some(why) = ctx.ledger.read(lacks_funds) {
+            return Some(why);
+        }
+        // The missing operators may have left the registry since the last task.
+        match ctx.operator_sets.newest(&ctx.ledger.read(suspected)?).await {
+            Ok(set) => ctx.ledger.read(|state| lacks_stake(state, &set, &up)),
+            Err(error) => matches!(error, Error::NoTable).then(|| error.to_string()),
+        }
+    }
+
+    /// Refuses a question whose attempt would be in vain.
+    async fn check_question(&self, block: BlockRef) -> Result<(), TriggerError> {
+        let ctx = &self.ctx;
+        if let Some(why) = ctx.ledger.read(lacks_funds) {
+            return Err(TriggerError::NoOperators(why));
+        }
+        if ctx.ledger.read(State::deadline_ms).is_none() {
+            return Ok(());
+        }
+        let (asked, now) =
+            (block_time(ctx, block).await.map_err(TriggerError::NotNow)?, ctx.chain.heads().borrow().timestamp);
+        if ctx.ledger.read(|state| state.is_past_deadline(asked, now)) {
+            return Err(TriggerError::Invalid("the question's deadline has passed"));
+        }
+        Ok(())
+    }
+
+    /// Creates a task for an administrator. A second request with the same `key` creates none.
+    pub async fn request(&self, key: String, payload: Bytes) -> Result<Triggered, TriggerError> {
+        if self.ctx.events_only {
+            return Err(TriggerError::Invalid(EVENTS_ONLY));
+        }
+        let id = TriggerId::Request { key };
+        let _slot = self.slots.acquire().await.map_err(|_| TriggerError::NotLeader)?;
+        let trigger = Trigger::Request(payload);
+        let deadline = self.ctx.now() + ROOM;
+        loop {
+            let left = deadline.saturating_sub(self.ctx.now());
+            match self.create(&id, &trigger, None, left).await {
+                Err(TriggerError::NoRoom(_)) if left.is_zero() => return Err(TriggerError::NoRoom(ROOM)),
+                Err(TriggerError::NoRoom(_)) => self.ctx.env.clock.sleep(CROWDED).await,
+                done => return done,
+            }
+        }
+    }
+
+    /// Creates the task of a trigger. Waits at most `patience` until another task may be open. Chain reads for the task
+    /// see the state after `block`. If `block` is none, [`TaskCreator::reference_block`] chooses the block.
+    pub async fn create(
+        &self,
+        id: &TriggerId,
+        trigger: &Trigger,
+        block: Option<BlockRef>,
+        patience: Duration,
+    ) -> Result<Triggered, TriggerError> {
+        let created = self.try_create(id, trigger, block, patience).await;
+        // An ordinary endpoint has no older states.
+        let oldest = self.ctx.chain.heads().borrow().block.number.saturating_sub(STATES);
+        if block.is_none_or(|block| block.number >= oldest) {
+            match &created {
+                Err(TriggerError::Chain(why)) => self.health.see_reading(Reading::Operators, Some(why)),
+                Ok(_) | Err(TriggerError::NotLeader) => self.health.see_reading(Reading::Operators, None),
+                Err(_) => {}
+            }
+        }
+        created
+    }
+
+    async fn try_create(
+        &self,
+        id: &TriggerId,
+        trigger: &Trigger,
+        block: Option<BlockRef>,
+        patience: Duration,
+    ) -> Result<Triggered, TriggerError> {
+        let number = block.map_or(0, |block| block.number);
+        self.wait_for_room(id, number, patience).await?;
+        if self.ctx.ledger.read(|state| state.is_used_at(id, number)) {
+            return Ok(Triggered::Used);
+        }
+        let block = match block {
+            Some(block) => block,
+            None => self.reference_block().await?,
+        };
+        let logic = self.ctx.active_logic();
+        let logic = logic.ok_or_else(|| TriggerError::not_now("the active bundle is not loaded here yet"))?;
+        let plan = match (logic.source(), trigger) {
+            (Some(source), _) => caught(source.on_trigger(block, trigger)).await.map_err(TriggerError::Plugin)?,
+            (None, Trigger::Request(payload)) => {
+                TriggerPlan::Create(NewTask { index: None, request: payload.clone(), keys_expected: 1 })
+            }
+            (None, _) => {
+                return Err(TriggerError::Invalid("the bundle has no task-source, so only requests make tasks"));
+            }
+        };
+        match plan {
+            TriggerPlan::Create(_) if self.ctx.events_only && !matches!(trigger, Trigger::Event(_)) => {
+                Err(TriggerError::Invalid(EVENTS_ONLY))
+            }
+            TriggerPlan::Create(task) if matches!(trigger, Trigger::Event(_)) => {
+                let head = self.ctx.chain.heads().borrow().block;
+                if is_answered_before(&self.ctx, logic.as_ref(), &task, block, head)
+                    .await
+                    .map_err(TriggerError::Plugin)?
+                {
+                    return Ok(Triggered::Ignored { reason: "the contract already has an answer".to_owned() });
+                }
+                self.check_question(block).await?;
+                self.log(id, trigger, task, block, logic.as_ref()).await
+            }
+            TriggerPlan::Create(task) => self.log(id, trigger, task, block, logic.as_ref()).await,
+            TriggerPlan::Transact(transaction) if !transaction.value.is_zero() => {
+                Err(TriggerError::Invalid("a transaction that creates a task carries no value"))
+            }
+            TriggerPlan::Transact(transaction) => {
+                let cause = Cause { id: id.clone(), trigger: trigger.clone(), block };
+                let call = self.outbox.allow(logic.as_ref(), transaction)?;
+                match planned::announce(&self.outbox, cause, call, None).await {
+                    Ok(tx) => Ok(Triggered::Planned { tx }),
+                    Err(AnnounceError::Chain(Error::Reverted(data))) => {
+                        Err(TriggerError::Reverted(revert::explain(&data)))
+                    }
+                    Err(error) => Err(TriggerError::not_now(error)),
+                }
+            }
+            TriggerPlan::Ignore(reason) => Ok(Triggered::Ignored { reason }),
+        }
+    }
+
+    async fn wait_for_room(&self, id: &TriggerId, block: u64, patience: Duration) -> Result<(), TriggerError> {
+        let ctx = &self.ctx;
+        let mut changes = ctx.ledger.changes();
+        let mut served = self.served.subscribe();
+        let deadline = ctx.now() + patience;
+        loop {
+            changes.borrow_and_update();
+            served.borrow_and_update();
+            if !ctx.leads() {
+                return Err(TriggerError::NotLeader);
+            }
+            // A task that begins again takes the place of the former one.
+            let has_place = |state: &State| {
+                let has_waited =
+                    QuestionId::of_trigger(id, block).is_some_and(|id| state.queue.waiting.contains_key(&id));
+                let kept = usize::from(self.reserved.load(Ordering::Relaxed) && !has_waited);
+                (has_room(state) && free_places(state) > kept) || former_tasks(state, id).any(Task::is_live)
+            };
+            if ctx.ledger.read(has_place) && !self.must_yield(id) {
+                return Ok(());
+            }
+            let left = deadline.saturating_sub(ctx.now());
+            if left.is_zero() {
+                return Err(TriggerError::NoRoom(patience));
+            }
+            tokio::select! {
+                changed = changes.changed() => if changed.is_err() { return Err(TriggerError::NotLeader) },
+                _ = served.changed() => {}
+                // A node may lose leadership without applying an entry: look again after a tick.
+                () = ctx.env.clock.sleep(left.min(ctx.timeouts.tick)) => {}
+                () = ctx.stop.cancelled() => return Err(TriggerError::NotLeader),
+            }
+        }
+    }
+
+    /// The block whose state new tasks read: `reference-lag` blocks behind the head.
+    async fn reference_block(&self) -> Result<BlockRef, TriggerError> {
+        let chain = &self.ctx.chain;
+        let head = chain.head().await.map_err(TriggerError::chain)?;
+        let lag = self.ctx.setting(|settings| settings.reference_lag);
+        if lag == 0 {
+            return Ok(head.block);
+        }
+        let number = head.block.number.saturating_sub(lag);
+        let header = chain.header_by_number(number).await.map_err(TriggerError::chain)?;
+        header.map(|header| header.block).ok_or_else(|| TriggerError::NotNow(format!("block {number} is not known")))
+    }
+
+    /// Logs an operator set if the ledger does not have it yet. The stakes may change while many tasks begin. Then one of them logs
+    /// the new set for all.
+    async fn log_set(&self, set: &OperatorSet, block: BlockRef) -> Result<(), TriggerError> {
+        let ledger = &self.ctx.ledger;
+        let is_known = || ledger.read(|state| state.sets.contains_key(&set.digest));
+        if is_known() {
+            return Ok(());
+        }
+        let _logging = self.logs_set.lock().await;
+        if is_known() {
+            return Ok(());
+        }
+        let logged = ledger.propose(&Command::OperatorSet(Box::new(set.clone()))).await;
+        logged.map(drop).map_err(|error| match error {
+            CommandError::Refused { code, message } if code == INVALID_SET => {
+                tracing::warn!(%block, "no task can be created: {message}");
+                TriggerError::Invalid("the registry has no valid operator set at this block")
+            }
+            error => TriggerError::not_now(error),
+        })
+    }
+
+    /// Logs a new task, and its operator set if the ledger does not have it yet.
+    async fn log(
+        &self,
+        id: &TriggerId,
+        trigger: &Trigger,
+        task: NewTask,
+        block: BlockRef,
+        logic: &dyn Callbacks,
+    ) -> Result<Triggered, TriggerError> {
+        let ctx = &self.ctx;
+        let header = ctx.chain.header_by_hash(block.hash).await.map_err(TriggerError::chain)?;
+        let header = header.ok_or_else(|| TriggerError::NotNow(format!("block {block} is not known")))?;
+        let settings = ctx.ledger.read(|state| state.settings.clone()).ok_or(TriggerError::NotLeader)?;
+        let operators = ctx.operator_sets.at(&settings, &header).await;
+        let TaskOperators { set, table_time } = operators.map_err(|error| match error {
+            Error::NoTable => TriggerError::NoOperators(error.to_string()),
+            // Endpoints have no common code for a pruned state.
+            Error::UnknownBlock(_) | Error::Refused { .. }
+                if block.number.saturating_add(STATES) < ctx.chain.heads().borrow().block.number =>
+            {
+                TriggerError::Chain(format!(
+                    "it needs an archive endpoint for the state of block {}: {error}",
+                    block.number
+                ))
+            }
+            error => TriggerError::chain(error),
+        })?;
+        let up = ctx.reachable_operators();
+        if let Some(missing) = ctx.ledger.read(|state| lacks_stake(state, &set, &up)) {
+            return Err(TriggerError::NoOperators(missing));
+        }
+        self.log_set(&set, block).await?;
+        let former = ctx.ledger.read(|state| {
+            let former = former_tasks(state, id).find(|former| ctx.task(&former.spec).request == task.request);
+            former.map(|former| former.spec.index)
+        });
+        let task = NewTask { index: task.index.or(former), ..task };
+        let refusals = if task.index.is_some() { &INVALID_TASK[..] } else { &INVALID_TASK[1..] };
+        let mut spec = TaskSpec {
+            index: task.index.unwrap_or_else(|| ctx.ledger.read(|state| state.next_index)),
+            request: task.request,
+            keys_expected: task.keys_expected,
+            quorums: settings.quorums.clone(),
+            set_digest: set.digest,
+            reference_block: block,
+            reference_time: header.timestamp,
+            table_time,
+            bundle_digest: logic.bundle_digest(),
+        };
+        if let Some(observer) = logic.observer() {
+            let gathering = Box::pin(gather(ctx, &self.observing, observer, id, &spec, &set));
+            let failed = |NotGathered { why, is_invalid }| match trigger {
+                _ if !ctx.leads() => TriggerError::NotLeader,
+                Trigger::Event(_) if is_invalid => TriggerError::Plugin(CallError::InvalidTask(why)),
+                _ => TriggerError::NotObserved(why),
+            };
+            spec.request = gathering.await.map_err(failed)?;
+            // Other tasks may have replaced the set meanwhile.
+            self.log_set(&set, block).await?;
+        }
+        // Take the index last, so that a failure leaves no gap.
+        let index = task.index.unwrap_or_else(|| {
+            let mut next = self.next_index.lock();
+            let index = ctx.ledger.read(|state| state.free_index(*next));
+            *next = index.saturating_add(1);
+            index
+        });
+        spec.index = index;
+        if logic.source().is_some() && !matches!(trigger, Trigger::Event(_)) {
+            self.causes.note(id, trigger, &spec);
+        }
+        let create = CreateTask { trigger: id.clone(), spec, submits: logic.submits() };
+        let logged = ctx.ledger.propose(&Command::CreateTask(Box::new(create))).await;
+        if let Ok(Some(Accepted::Task { index, .. })) = logged {
+            self.last_was_request.store(matches!(trigger, Trigger::Request(_)), Ordering::Relaxed);
+            return Ok(Triggered::Task { index });
+        }
+        // The answer to this try was lost, or a repetition of the request was faster. A trigger that is free again has no task yet.
+        let own = |state: &State| {
+            state
+                .tasks
+                .values()
+                .rfind(|task| task.trigger == *id)
+                .filter(|_| state.is_used_at(id, block.number))
+                .map(|task| task.spec.index)
+        };
+        if let Some(index) = ctx.ledger.read(own) {
+            return Ok(Triggered::Task { index });
+        }
+        match logged {
+            Ok(_) => Err(TriggerError::not_now("whether the task was created is not known yet")),
+            // The task was made for settings that have been replaced meanwhile. Its trigger gets another try.
+            Err(CommandError::Refused { .. }) if ctx.setting(|now| *now != settings) => Err(TriggerError::NoRoom(ROOM)),
+            // A malicious leader may have taken the event's index. It becomes free when that task ends.
+            Err(CommandError::Refused { code, message })
+                if code == INDEX_USED
+                    && matches!(trigger, Trigger::Event(_))
+                    && ctx.ledger.read(|state| state.live_task(index).is_some()) =>
+            {
+                Err(TriggerError::NotNow(message))
+            }
+            Err(CommandError::Refused { code, message }) if refusals.contains(&code.as_str()) => {
+                tracing::warn!(task = index, "the plugin's task breaks a rule: {message}");
+                Err(TriggerError::Invalid(
+                    "the plugin's task breaks a rule of the cluster; the leader's log says which",
+                ))
+            }
+            Err(CommandError::Refused { code, .. }) if PASSING.contains(&code.as_str()) => {
+                Err(TriggerError::NoRoom(ROOM))
+            }
+            // This node lost leadership meanwhile.
+            Err(CommandError::Refused { code, .. }) if code == TriggerError::NotLeader.code() => {
+                Err(TriggerError::NotLeader)
+            }
+            Err(error) => Err(TriggerError::not_now(error)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use eigenshift_testing::ledger::Sim;
+
+    #[test]
+    fn no_task_begins_before_members_have_the_stake_to_certify_it() {
+        let mut sim = Sim::with(|_| {});
+        let quorums = Quorums { numbers: vec![0], thresholds: vec![67] };
+        let missing = |sim: &Sim| missing_stake(sim.state(), &sim.set, &quorums);
+        // Each of the four has 100. It does not matter whether a member is up.
+        sim.log_as(0, &sim.remove(1));
+        assert_eq!(missing(&sim), None);
+        sim.log_as(0, &sim.remove(2));
+        let why = missing(&sim).unwrap_or_default();
+        assert!(why.contains("their stake in quorum 0 is 200 of 400, and 67 % are needed"), "{why}");
+    }
+}

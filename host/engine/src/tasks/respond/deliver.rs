@@ -1,0 +1,142 @@
+//! Sends a signed response to the task's aggregator, again and again until its key is certified.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use eigenshift_consensus::AskError;
+use eigenshift_types::{B256, NodeSignature, ResponseEnvelope, TaskIndex, frame};
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use crate::context::{AvsContext, Backoff};
+use crate::health::Health;
+use crate::rpc::http::{HttpClient, PostError};
+use crate::rpc::requests;
+use crate::signing::guard::SignedResponse;
+use crate::tasks::aggregate::collect::Collector;
+use crate::tasks::common::duties::Destination;
+use crate::telemetry::answers::Answers;
+
+/// An aggregator's reply to a response that it does not refuse.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Ack {
+    /// Random for each start of the aggregator. Another value means that the aggregator has lost earlier responses.
+    /// Senders may ignore it, because they repeat a response until its key is certified.
+    pub boot_id: B256,
+    /// False if the aggregator has not opened the task yet. It then keeps the response for a minute.
+    pub counted: bool,
+}
+
+/// How long the aggregator may take to answer over the members' own connections. Then the response goes to its public
+/// listener.
+const DIRECT: Duration = Duration::from_secs(3);
+
+/// Why the aggregator did not take a response.
+#[derive(Debug, thiserror::Error)]
+enum Undelivered {
+    #[error("the aggregator has left the cluster")]
+    Gone,
+    #[error("{0}")]
+    Refused(String),
+    #[error("{direct}; and at its public listener: {public}")]
+    Unreachable { direct: AskError, public: PostError },
+}
+
+pub(crate) struct Courier {
+    pub ctx: Arc<AvsContext>,
+    /// Takes this operator's responses when this node is the aggregator.
+    pub collector: Collector,
+    pub http: HttpClient,
+    pub health: Arc<Health>,
+    pub answers: Arc<Answers>,
+}
+
+impl Courier {
+    /// Rests while the response's key is certified: the voters may drop that certificate. The worker that calls this ends with the task.
+    pub(crate) async fn deliver(
+        &self,
+        task: TaskIndex,
+        signed: SignedResponse,
+        mut destination: watch::Receiver<Destination>,
+    ) {
+        let ctx = &self.ctx;
+        let mut backoff = Backoff::new(&ctx.timeouts);
+        loop {
+            let target = destination.borrow_and_update().clone();
+            if target.certified.contains(&signed.key) {
+                if destination.changed().await.is_err() {
+                    return;
+                }
+                continue;
+            }
+            let pause = match self.send(task, &signed, &target).await {
+                Ok(Ack { counted: true, .. }) => {
+                    self.answers.delivered(task, None);
+                    self.health.own.lock().see_delivery(target.aggregator, true, ctx.now());
+                    backoff = Backoff::new(&ctx.timeouts);
+                    ctx.timeouts.resend
+                }
+                Ok(Ack { counted: false, .. }) => backoff.next(),
+                Err(why) => {
+                    self.answers.delivered(task, Some(&why.to_string()));
+                    let reached = !matches!(why, Undelivered::Unreachable { .. });
+                    self.health.own.lock().see_delivery(target.aggregator, reached, ctx.now());
+                    ctx.counters.count("response-undelivered", "will-retry");
+                    tracing::debug!(task, aggregator = %target.aggregator, "response not delivered yet: {why}");
+                    backoff.next()
+                }
+            };
+            tokio::select! {
+                changed = destination.changed() => if changed.is_err() { return },
+                () = ctx.env.clock.sleep(pause) => {}
+            }
+        }
+    }
+
+    async fn send(&self, task: TaskIndex, signed: &SignedResponse, target: &Destination) -> Result<Ack, Undelivered> {
+        let ctx = &self.ctx;
+        let envelope = ResponseEnvelope {
+            cluster_id: ctx.identity.cluster,
+            epoch: ctx.identity.epoch,
+            node: ctx.identity.node,
+            task,
+            assignment_epoch: target.assignment_epoch,
+            key: signed.key.clone(),
+            payload: signed.payload.clone(),
+            digest: signed.digest,
+            extension: signed.extension.clone(),
+            signature: signed.signature.clone(),
+            envelope_signature: NodeSignature::default(),
+        };
+        if target.aggregator == ctx.identity.node {
+            let own = Some(ctx.identity.node);
+            return self
+                .collector
+                .receive(envelope, own)
+                .await
+                .map_err(|rejection| Undelivered::Refused(rejection.to_string()));
+        }
+        let url = target.url.as_ref().ok_or(Undelivered::Gone)?;
+        let body = frame::canonical(&envelope).into();
+        let direct = match ctx.group.ask(target.aggregator, requests::RESPONSE, body, DIRECT).await {
+            Ok(ack) => {
+                return serde_json::from_slice(&ack).map_err(|error| Undelivered::Refused(error.to_string()));
+            }
+            Err(AskError::Refused { code, message, .. }) => {
+                return Err(Undelivered::Refused(format!("{code}: {message}")));
+            }
+            Err(error) => error,
+        };
+        // The other way takes longer, so a member that stays unreachable must not aggregate.
+        self.health.own.lock().see_delivery(target.aggregator, false, ctx.now());
+        // A member's own connection proves who sends. Here the signature does.
+        let envelope = envelope.signed(ctx.ledger.key());
+        let path = format!("/v1/avs/{}/responses", ctx.service.avs);
+        match self.http.post(url, &path, &envelope, ctx.timeouts.request).await {
+            Ok(ack) => Ok(ack),
+            Err(error @ PostError::Refused { .. }) => Err(Undelivered::Refused(error.to_string())),
+            Err(public) => Err(Undelivered::Unreachable { direct, public }),
+        }
+    }
+}

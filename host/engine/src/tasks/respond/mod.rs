@@ -1,0 +1,235 @@
+//! Answers a task. Every operator's node does this.
+
+pub(crate) mod deliver;
+pub(crate) mod prune;
+pub(crate) mod sign;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use eigenshift_ledger::command::ComplaintKind;
+use eigenshift_ledger::state::{TaskId, first_index};
+use eigenshift_ledger::{State, Task};
+use eigenshift_types::{Address, NodeId};
+use tokio::sync::watch;
+
+use crate::bundles::{Bundles, failures};
+use crate::context::{AvsContext, Backoff};
+use crate::logic::signer::SignError;
+use crate::logic::{Callbacks, answer};
+use crate::signing::guard::{GuardError, GuardedTask, SignedResponse};
+use crate::tasks::common::assess::{is_answered, is_past_deadline};
+use crate::tasks::common::check::{NoResponse, call_failed, check_against_chain, check_dropped};
+use crate::tasks::common::complaints::complain;
+use crate::tasks::common::duties::Destination;
+use crate::tasks::common::observe::Observing;
+use crate::tasks::common::origin::Origins;
+use crate::tasks::queue::Queue;
+use crate::tasks::respond::deliver::Courier;
+use crate::tasks::respond::sign::{Keys, TaskSigner};
+use crate::tasks::verify::audit::Audit;
+use crate::telemetry::answers::Answers;
+use eigenshift_ledger::queue::QuestionId;
+use eigenshift_types::logic::CallError;
+
+/// Target of the log lines that name each signed response, before it leaves this node. With them, a simulation finds an
+/// operator that signs two answers.
+const SIGNED: &str = "eigenshift_engine::signed";
+
+pub(crate) struct Responder {
+    pub ctx: Arc<AvsContext>,
+    /// The operator's account.
+    pub account: Address,
+    pub keys: Keys,
+    pub courier: Courier,
+    pub bundles: Arc<Bundles>,
+    pub observing: Arc<Observing>,
+    pub answers: Arc<Answers>,
+    pub origins: Origins,
+    pub audit: Arc<Audit>,
+    pub queue: Arc<Queue>,
+}
+
+impl Responder {
+    /// Signs this operator's response, then delivers it until it is certified.
+    pub(crate) async fn respond(self: Arc<Self>, id: TaskId, destination: watch::Receiver<Destination>) {
+        let (ctx, index) = (&self.ctx, id.0);
+        let task = ctx.ledger.read(|state| state.live_task(index).filter(|task| task.id() == id).cloned());
+        let Some(task) = task else { return };
+        let (mut backoff, arrived) = (Backoff::new(&ctx.timeouts), ctx.now());
+        let creator = ctx.ledger.read(|state| state.leader);
+        let mut has_objected = false;
+        self.answers.missing(index, "its plugin has not answered yet");
+        let signed = loop {
+            match self.prepare(&task, creator, arrived).await {
+                Ok(signed) => break signed,
+                Err(why) => {
+                    self.explain(&task, &why);
+                    has_objected = has_objected || self.object(&task, creator, arrived, &why).await;
+                    if !wait(ctx, &task, why, &mut backoff).await {
+                        return;
+                    }
+                }
+            }
+        };
+        let guarded = GuardedTask { trigger: None, ..GuardedTask::of(&task) };
+        for SignedResponse { key, digest, .. } in &signed {
+            tracing::trace!(target: SIGNED, operator = %ctx.operator_id, task = ?guarded, %key, %digest);
+        }
+        self.bundles.shadows.offer(ctx, &task.spec, &signed);
+        self.answers.signed(index, &signed);
+        self.audit.signed(&task);
+        let delivering = signed.into_iter().map(|signed| self.courier.deliver(index, signed, destination.clone()));
+        futures::future::join_all(delivering).await;
+    }
+
+    /// Objects to a task that is invalid, or that has stayed unconfirmed although this node's endpoint is not behind. Returns whether it did.
+    async fn object(&self, task: &Task, creator: NodeId, arrived: Duration, why: &NoResponse) -> bool {
+        let (ctx, health) = (&self.ctx, &self.audit.health);
+        let has_lasted = ctx.now().saturating_sub(arrived) >= ctx.timeouts.overdue / 2;
+        let why = match why {
+            NoResponse::Invalid(why) => why.as_str(),
+            NoResponse::Unconfirmed(why) if has_lasted && !health.is_behind().await => why.as_str(),
+            NoResponse::UnknownBlock(_) if has_lasted && !health.is_behind().await => {
+                "its reference block is not known"
+            }
+            _ => return false,
+        };
+        let evidence = format!("task {} is not valid: {why}", task.spec.index);
+        health.accuse(creator, &evidence);
+        if ctx.ledger.read(State::version) >= 4 {
+            complain(ctx, ComplaintKind::InvalidTask, Some(task.spec.index), evidence).await;
+        }
+        true
+    }
+
+    /// Returns this operator's signed responses. The guard has stored them.
+    async fn prepare(
+        &self,
+        task: &Task,
+        creator: NodeId,
+        arrived: Duration,
+    ) -> Result<Vec<SignedResponse>, NoResponse> {
+        let ctx = &self.ctx;
+        let (guard, guarded) = (self.keys.guard.clone(), GuardedTask::of(task));
+        let reading =
+            move || Ok((guard.signed(guarded)?, guard.event_blocks(guarded.index)?, guard.other_task(guarded)?));
+        let stored = ctx.io_pool.run(reading).await.unwrap_or(Err(GuardError::Closed));
+        let (stored, event_blocks, other_task) = stored.map_err(NoResponse::never)?;
+        if let Some(other) = other_task {
+            let why = format!("this operator has answered its trigger as task {other}");
+            // A successor cannot know what was signed in its predecessor.
+            let is_inherited = first_index(ctx.identity.epoch).is_some_and(|first| other < first);
+            return Err(if is_inherited { NoResponse::Final(why) } else { NoResponse::Invalid(why) });
+        }
+        if !stored.is_empty() {
+            if let Some(logic) = ctx.logic_of(&task.spec) {
+                self.origins.check_again(task, logic.as_ref()).await?;
+            }
+            // This node signed them before a restart. Do not ask the plugin again: it might answer something else.
+            return self.keys.complete(ctx, stored).await.map_err(NoResponse::later);
+        }
+        let logic = ctx.logic_of(&task.spec).ok_or(NoResponse::NotLoaded)?;
+        for block in &event_blocks {
+            check_dropped(&*ctx.chain, *block).await?;
+        }
+        check_against_chain(ctx, task, self.keys.bls.curve(), self.account).await?;
+        self.origins.check(task, logic.as_ref(), creator).await?;
+        if let Some(observer) = logic.observer() {
+            self.observing.check(task, observer, arrived).await?;
+        }
+        let question = QuestionId::of_task(task);
+        if let Some(id) = question {
+            self.check_question(id, task, logic.as_ref()).await?;
+        }
+        let signer = TaskSigner::new(Arc::clone(ctx), self.keys.clone(), task, Arc::clone(&logic), event_blocks);
+        let answered = answer(logic.as_ref(), &ctx.task(&task.spec), &ctx.seen(&task.spec), &signer).await;
+        if let Some(id) = question {
+            ctx.refusals.note(&task.trigger, answered.as_ref().err(), ctx.now());
+            if let Err(CallError::InvalidTask(_)) = answered {
+                self.queue.suspect(id);
+            }
+        }
+        let signed = match answered {
+            Ok(signables) => signer.sign_all(signables).await,
+            Err(error) => Err(SignError::Call(error)),
+        };
+        signed.inspect_err(|error| failures::report(&self.bundles, &task.spec, error)).map_err(|error| match error {
+            SignError::Call(error) => call_failed(error),
+            SignError::Guard(error @ GuardError::OtherBlock(_)) => NoResponse::later(error),
+            error => NoResponse::never(error),
+        })
+    }
+
+    /// Checks that a question is still open, and that the plugin has not asked for a delay in an earlier attempt.
+    async fn check_question(&self, id: QuestionId, task: &Task, logic: &dyn Callbacks) -> Result<(), NoResponse> {
+        let (ctx, head) = (&self.ctx, *self.ctx.chain.heads().borrow());
+        if let Some(delay) = ctx.refusals.delay(&task.trigger, ctx.now()) {
+            return Err(call_failed(CallError::RetryAfter(delay)));
+        }
+        if is_past_deadline(ctx, task) {
+            return Err(NoResponse::never("the question's deadline has passed"));
+        }
+        if is_answered(logic, &ctx.task(&task.spec), head.block).await.map_err(call_failed)? {
+            self.queue.suspect(id);
+            return Err(NoResponse::Answered);
+        }
+        Ok(())
+    }
+
+    /// Says why there is no response. It is a warning if this node gives up, or if its operator has to act.
+    fn explain(&self, task: &Task, why: &NoResponse) {
+        let (ctx, index, bundle) = (&self.ctx, task.spec.index, task.spec.bundle_digest);
+        let refused = |state: &State| state.bundle_reports.get(&bundle)?.refused.get(&ctx.identity.node).cloned();
+        let (text, warns) = match why {
+            NoResponse::NotLoaded if self.bundles.unapproved.lock().contains_key(&bundle) => {
+                (format!("its operator has not approved the task's bundle: `eigenshift plugin approve {bundle}`"), true)
+            }
+            NoResponse::NotLoaded => match ctx.ledger.read(refused) {
+                Some(why) => (format!("it refuses the task's bundle {bundle}: {why}"), true),
+                None => (format!("it has not loaded the task's bundle {bundle} yet"), false),
+            },
+            NoResponse::UnknownBlock(block) => (format!("its chain endpoint does not know block {block}"), false),
+            NoResponse::Answered => ("the contract already has an answer".to_owned(), false),
+            NoResponse::Later(why, _) | NoResponse::Unconfirmed(why) => (why.clone(), false),
+            NoResponse::Final(why) | NoResponse::Invalid(why) => (why.clone(), true),
+        };
+        let is_final = matches!(why, NoResponse::Final(_) | NoResponse::Invalid(_));
+        ctx.counters.count("no-answer", if is_final { "given-up" } else { "will-retry" });
+        self.answers.missing(index, &text);
+        if warns {
+            tracing::warn!(task = index, "no response: {text}");
+        } else {
+            tracing::debug!(task = index, "no response yet: {text}");
+        }
+    }
+}
+
+/// Waits until the next try. Returns false if no try can succeed.
+async fn wait(ctx: &AvsContext, task: &Task, why: NoResponse, backoff: &mut Backoff) -> bool {
+    match why {
+        NoResponse::NotLoaded => {
+            // `changes` also reports when this node has loaded a bundle.
+            let mut changes = ctx.ledger.changes();
+            while ctx.logic_of(&task.spec).is_none() {
+                if changes.changed().await.is_err() {
+                    return false;
+                }
+            }
+        }
+        NoResponse::UnknownBlock(_) => {
+            let (mut heads, pause) = (ctx.chain.heads(), backoff.next());
+            tokio::select! {
+                // A new block ends the pause early, but not when the pause has its full length. A lying leader may name
+                // a block that does not exist, and this node would ask for it at every new block.
+                Ok(()) = heads.changed(), if pause < ctx.timeouts.retry_most => {}
+                () = ctx.env.clock.sleep(pause) => {}
+            }
+        }
+        NoResponse::Later(_, pause) => ctx.env.clock.sleep(pause.unwrap_or_default().max(backoff.next())).await,
+        NoResponse::Answered => ctx.env.clock.sleep(ctx.timeouts.retry_most).await,
+        NoResponse::Unconfirmed(_) => ctx.env.clock.sleep(backoff.next()).await,
+        NoResponse::Final(_) | NoResponse::Invalid(_) => return false,
+    }
+    true
+}

@@ -1,0 +1,137 @@
+//! Signs this operator's responses to one task, and stores them in the signing guard.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use eigenshift_ledger::Task;
+use eigenshift_types::logic::{self, CallError, PeerResponse, ProcessError, Signable};
+use eigenshift_types::{BlockRef, Bytes, signed_digest};
+
+use crate::context::AvsContext;
+use crate::logic::signer::{SignError, Signer};
+use crate::logic::{Callbacks, caught};
+use crate::signing::bls_key::BlsKey;
+use crate::signing::guard::{Guard, GuardError, GuardedTask, SignedResponse};
+
+/// How long a signer outside this process may take.
+const SIGNER: Duration = Duration::from_secs(3);
+
+/// The operator's BLS key, and the guard that keeps it from signing twice. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Keys {
+    pub bls: BlsKey,
+    pub guard: Guard,
+}
+
+/// Signs responses to one task.
+///
+/// First it runs the callback that the aggregator will run, and signs only if that gives the same task, key and digest.
+/// So it never signs what the aggregator would refuse. It returns a signature only after the guard has stored it.
+pub(crate) struct TaskSigner {
+    ctx: Arc<AvsContext>,
+    keys: Keys,
+    guarded: GuardedTask,
+    /// See [`Guard::record`](crate::signing::guard::Guard::record).
+    dropped: Vec<BlockRef>,
+    table_time: Option<u32>,
+    task: logic::Task,
+    logic: Arc<dyn Callbacks>,
+}
+
+#[async_trait]
+impl Signer for TaskSigner {
+    async fn sign(&self, response: &Signable) -> Result<Bytes, SignError> {
+        let signed = self.sign_all(vec![response.clone()]).await?;
+        let found = signed.len();
+        signed.into_iter().next().map(|signed| signed.signature).ok_or(SignError::Count { found, most: 1 })
+    }
+}
+
+impl TaskSigner {
+    pub fn new(
+        ctx: Arc<AvsContext>,
+        keys: Keys,
+        task: &Task,
+        logic: Arc<dyn Callbacks>,
+        dropped: Vec<BlockRef>,
+    ) -> Self {
+        let (guarded, table_time) = (GuardedTask::of(task), task.spec.table_time);
+        Self { guarded, dropped, table_time, task: ctx.task(&task.spec), ctx, keys, logic }
+    }
+
+    pub async fn sign_all(&self, responses: Vec<Signable>) -> Result<Vec<SignedResponse>, SignError> {
+        let ctx = &self.ctx;
+        let most = ctx.setting(|settings| settings.keys_per_task as usize).min(self.logic.max_keys());
+        if responses.is_empty() || responses.len() > most {
+            return Err(SignError::Count { found: responses.len(), most });
+        }
+        for response in &responses {
+            self.check(response).await?;
+        }
+        let (bls, table_time) = (self.keys.bls.clone(), self.table_time);
+        let signing = move || -> Vec<SignedResponse> {
+            let sign = |response: Signable| {
+                let digest = signed_digest(table_time, response.digest);
+                let Signable { key, payload, extension, .. } = response;
+                // A signer outside this process must not see the digest before the guard has it.
+                let signature = if let BlsKey::Here(bls) = &bls { bls.sign(digest).encode() } else { Bytes::new() };
+                SignedResponse { signature, key, payload, digest, extension }
+            };
+            responses.into_iter().map(sign).collect()
+        };
+        let signed = ctx.bls_pool.run(signing).await.map_err(|_| GuardError::Closed)?;
+        let (guard, task, dropped) = (self.keys.guard.clone(), self.guarded, self.dropped.clone());
+        let record = signed.clone();
+        ctx.io_pool.run(move || guard.record(task, &record, &dropped)).await.map_err(|_| GuardError::Closed)??;
+        self.keys.complete(ctx, signed).await.map_err(SignError::Call)
+    }
+
+    async fn check(&self, response: &Signable) -> Result<(), SignError> {
+        let own = PeerResponse {
+            operator_id: self.ctx.operator_id,
+            payload: response.payload.clone(),
+            extension: response.extension.clone(),
+        };
+        let derived = caught(self.logic.on_leader_process_task_response(&self.task, &own)).await;
+        let derived = derived.map_err(|error| match error {
+            ProcessError::Call(error) => SignError::Call(error),
+            ProcessError::Rejected { code, message } => SignError::Rejected { code, message },
+        })?;
+        if (derived.task_index, &derived.key, derived.digest) == (self.task.index, &response.key, response.digest) {
+            Ok(())
+        } else {
+            Err(SignError::Derivation)
+        }
+    }
+}
+
+impl Keys {
+    /// Adds the signatures that stored responses lack. The guard need not store them: a digest has only one BLS signature.
+    pub(crate) async fn complete(
+        &self,
+        ctx: &AvsContext,
+        mut stored: Vec<SignedResponse>,
+    ) -> Result<Vec<SignedResponse>, CallError> {
+        let failed = |why: &str| CallError::Unavailable(format!("the BLS signer fails: {why}"));
+        for response in stored.iter_mut().filter(|response| response.signature.is_empty()) {
+            let digest = response.digest;
+            let signature = match self.bls.clone() {
+                BlsKey::Here(key) => ctx.bls_pool.run(move || Some(key.sign(digest))).await,
+                BlsKey::Elsewhere(signer) => {
+                    let answer = ctx.env.timeout(SIGNER, signer.sign(digest)).await;
+                    let signature =
+                        answer.ok_or_else(|| failed("no answer within 3 s"))?.map_err(|why| failed(&why))?;
+                    let checked = move || {
+                        eigenshift_bls::any::verify(&signer.public_key(), digest, &signature).then_some(signature)
+                    };
+                    ctx.bls_pool.run(checked).await
+                }
+            };
+            let signature = signature.map_err(|_| CallError::Busy)?;
+            response.signature =
+                signature.ok_or_else(|| failed("its signature is that of another key or digest"))?.encode();
+        }
+        Ok(stored)
+    }
+}

@@ -1,0 +1,262 @@
+//! Finds, at each member, the questions on chain that have no task yet. It counts them, and accuses a leader that withholds one.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use eigenshift_chain::Error;
+use eigenshift_ledger::queue::{Intake, Position, QuestionId};
+use eigenshift_ledger::{State, Task};
+use eigenshift_types::logic::EventFilter;
+use eigenshift_types::{BlockRef, EventLog};
+use parking_lot::Mutex;
+
+use crate::chain::event_log::{OVERLAP, Pager};
+use crate::context::blocks::confirmed_number;
+use crate::context::{AvsContext, text};
+use crate::tasks::common::assess::{Assessment, assess, block_time, filters, find_event, first_open, window_floor};
+use crate::tasks::verify::audit::{Audit, Deadline, LOOKS};
+
+/// The oldest questions are watched one by one. Later events are only counted.
+const MAX_WATCHED: usize = 32;
+/// Pages that are read in one look, and blocks whose events are counted.
+const MAX_PAGES: usize = 8;
+const MAX_COUNTED_BLOCKS: usize = 65_536;
+/// Accusations for one event. After that, no leader can make its task.
+const MAX_ROUNDS: u32 = 3;
+
+#[derive(Clone, Copy)]
+struct Watched {
+    /// Timestamp of the event's block.
+    time: u64,
+    deadline: Deadline,
+}
+
+#[derive(Default)]
+struct Known {
+    watched: BTreeMap<QuestionId, Watched>,
+    /// Events without a task after the watched ones, by block. The plugin has not been asked about them.
+    counted: BTreeMap<u64, usize>,
+}
+
+pub(crate) struct Backlog {
+    audit: Arc<Audit>,
+    /// Never read the ledger while this is locked.
+    known: Mutex<Known>,
+}
+
+/// What the loop remembers between two looks.
+#[derive(Default)]
+struct Memory {
+    /// The first event about which the plugin has not been asked, and the first block that has not been counted.
+    position: Option<Position>,
+    uncounted: u64,
+    pager: Pager,
+    next_scan: Duration,
+    /// The last block before the ledger's cursor, as this node has seen it.
+    anchor: Option<BlockRef>,
+}
+
+impl Backlog {
+    pub fn new(audit: Arc<Audit>) -> Self {
+        Self { audit, known: Mutex::default() }
+    }
+
+    /// About how many questions the ledger does not know yet, and the timestamp of the oldest.
+    pub fn size(&self, state: &State) -> (usize, Option<u64>) {
+        let known = self.known.lock();
+        let watched = || known.watched.iter().filter(|(id, _)| state.intake(id) == Intake::New);
+        // Tasks are created in the order of the chain. So the newest mark shows the progress since the last scan.
+        let (block, _, _) = state.queue.marks.last().copied().unwrap_or_default();
+        let taken =
+            if known.counted.contains_key(&block) { state.queue.marks.range((block, 0, 0)..).count() } else { 0 };
+        let counted: usize = known.counted.range(block..).map(|(_, count)| count).sum();
+        let oldest = known.watched.values().next().filter(|_| counted > taken);
+        let oldest = watched().map(|(_, watched)| watched).next().or(oldest);
+        (watched().count() + counted.saturating_sub(taken), oldest.map(|watched| watched.time))
+    }
+
+    /// The block of the oldest event that a leader may have withheld. This node reads events from there when it leads.
+    pub(crate) fn oldest_withheld(&self) -> Option<u64> {
+        let ids: Vec<QuestionId> = self.known.lock().watched.keys().copied().collect();
+        let is_new = |state: &State| ids.iter().find(|id| state.intake(id) == Intake::New).map(|id| id.position.block);
+        self.audit.ctx.ledger.read(is_new)
+    }
+
+    pub async fn run(self: Arc<Self>) {
+        let ctx = &self.audit.ctx;
+        let mut memory = Memory::default();
+        loop {
+            ctx.env.clock.sleep(ctx.timeouts.overdue / LOOKS).await;
+            let was_full = self.known.lock().watched.len() >= MAX_WATCHED;
+            if let Err(error) = self.judge().await {
+                tracing::debug!("questions not compared with the ledger: {error}");
+            }
+            let has_space = was_full && self.known.lock().watched.len() < MAX_WATCHED;
+            if has_space || ctx.now() >= memory.next_scan {
+                if let Err(error) = self.check_anchor(&mut memory.anchor).await {
+                    tracing::debug!("the block before the cursor is not readable: {error}");
+                }
+                let has_more =
+                    self.scan(&mut memory).await.inspect_err(|error| tracing::debug!("events not read: {error}"));
+                memory.next_scan =
+                    ctx.now() + if has_more == Ok(true) { Duration::ZERO } else { ctx.timeouts.overdue / 2 };
+            }
+        }
+    }
+
+    /// Reports a reorg across the cursor. The cursor cannot move back: the signing guard is pruned below it.
+    async fn check_anchor(&self, anchor: &mut Option<BlockRef>) -> Result<(), Error> {
+        let ctx = &self.audit.ctx;
+        let block = async |number| Ok::<_, Error>(ctx.chain.header_by_number(number).await?.map(|header| header.block));
+        if let Some(known) = *anchor {
+            // A shorter chain has no such block yet.
+            let Some(current) = block(known.number).await? else { return Ok(()) };
+            if current != known {
+                *anchor = Some(current);
+                ctx.counters.count("reorg", "cursor");
+                tracing::warn!(
+                    "a reorg has replaced the final block {known}: questions in the new blocks up to this number get no task, and \
+                     their users must ask again"
+                );
+            }
+        }
+        let last = ctx.ledger.read(|state| state.queue.cursor?.block.checked_sub(1));
+        if let Some(last) = last.filter(|last| anchor.is_none_or(|known| known.number != *last)) {
+            *anchor = block(last).await?.or(*anchor);
+        }
+        Ok(())
+    }
+
+    async fn judge(&self) -> Result<(), String> {
+        let (ctx, now) = (&self.audit.ctx, self.audit.ctx.now());
+        let watched = self.known.lock().watched.clone();
+        let floor = if watched.is_empty() { Position::default() } else { window_floor(ctx).await.map_err(text)? };
+        let mut has_accused = false;
+        for (id, Watched { time, deadline }) in watched {
+            let (intake, version) = ctx.ledger.read(|state| (state.intake(&id), state.version()));
+            let is_earlier = |task: &Task| QuestionId::of_task(task).is_some_and(|other| other < id);
+            let is_spent = deadline.rounds >= MAX_ROUNDS && (version < 4 || intake == Intake::Deferred);
+            let next = if intake == Intake::Taken || id.position < floor || is_spent {
+                None
+            } else if now < deadline.at {
+                continue;
+            } else if !self.is_open(&id).await? || (intake == Intake::Deferred && self.cannot_begin(&id).await) {
+                None
+            } else if !self.audit.health.is_fit() || self.audit.is_queued(is_earlier).await {
+                Some(Deadline { at: now + deadline.wait, ..deadline })
+            } else if std::mem::replace(&mut has_accused, true) {
+                Some(deadline.next(now))
+            } else {
+                Some(self.audit.accuse(deadline, &format!("an event in block {} has no task", id.block())))
+            };
+            let watched = &mut self.known.lock().watched;
+            match next {
+                Some(deadline) => watched.insert(id, Watched { time, deadline }),
+                None => watched.remove(&id),
+            };
+        }
+        Ok(())
+    }
+
+    async fn is_open(&self, id: &QuestionId) -> Result<bool, String> {
+        let ctx = &self.audit.ctx;
+        let Some(event) = find_event(ctx, id).await? else { return Ok(false) };
+        Ok(is_wanted(ctx, &event).await)
+    }
+
+    /// Whether this node could not create the task either.
+    async fn cannot_begin(&self, id: &QuestionId) -> bool {
+        let ctx = &self.audit.ctx;
+        let read = async {
+            let (settings, header) =
+                (ctx.ledger.read(|state| state.settings.clone())?, ctx.chain.header_by_hash(id.block_hash).await);
+            ctx.operator_sets.at(&settings, &header.ok()??).await.ok()
+        };
+        ctx.refusals.get(&id.trigger(ctx.service.chain_id)).is_some() || read.await.is_none()
+    }
+
+    /// Reads the events since the last scan. Returns whether there are more.
+    async fn scan(&self, memory: &mut Memory) -> Result<bool, String> {
+        let ctx = &self.audit.ctx;
+        let filters = filters(ctx).await?;
+        if filters.is_empty() {
+            *self.known.lock() = Known::default();
+            return Ok(false);
+        }
+        let newest = match ctx.setting(|settings| settings.confirmations) {
+            Some(blocks) => ctx.chain.heads().borrow().block.number.checked_sub(blocks),
+            None => confirmed_number(ctx).await.map_err(text)?,
+        };
+        let Some(to) = newest else { return Ok(false) };
+        let (version, cursor) = ctx.ledger.read(|state| (state.version(), state.queue.cursor));
+        let from = match memory.position {
+            Some(position) => position.max(cursor.unwrap_or_default()).max(window_floor(ctx).await.map_err(text)?),
+            None if version >= 4 => first_open(ctx).await.map_err(text)?,
+            // The ledger does not say which of the older events a leader has dropped.
+            None => first_open(ctx).await.map_err(text)?.max(Position::start_of(to.saturating_sub(OVERLAP))),
+        };
+        memory.position = Some(from);
+        for _ in 0..MAX_PAGES {
+            let is_full = self.known.lock().watched.len() >= MAX_WATCHED;
+            let has_more = if is_full {
+                self.count(&filters, to, memory).await?
+            } else {
+                self.watch(&filters, to, memory).await?
+            };
+            if !has_more {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Reads a page, and watches its questions as far as there is space. Returns whether there is more to read.
+    async fn watch(&self, filters: &[EventFilter], to: u64, memory: &mut Memory) -> Result<bool, String> {
+        let ctx = &self.audit.ctx;
+        let Some(from) = memory.position.filter(|from| from.block <= to) else { return Ok(false) };
+        let page = memory.pager.read(&*ctx.chain, filters, from, to).await.map_err(text)?;
+        let mut position = Position::start_of(page.last_block.saturating_add(1));
+        let mut rest: &[EventLog] = &[];
+        for (at, event) in page.events.iter().enumerate() {
+            let id = QuestionId::of_event(event);
+            if self.known.lock().watched.len() >= MAX_WATCHED {
+                (position, rest) = (id.position, page.events.get(at..).unwrap_or_default());
+                break;
+            }
+            if ctx.ledger.read(|state| state.intake(&id)) != Intake::Taken && is_wanted(ctx, event).await {
+                let deadline = Deadline::after(ctx.timeouts.overdue / 2, ctx.now());
+                let watched = Watched { time: block_time(ctx, event.block).await?, deadline };
+                self.known.lock().watched.insert(id, watched);
+            }
+        }
+        memory.position = Some(position);
+        self.note_counts(rest, ..=page.last_block);
+        memory.uncounted = memory.uncounted.max(page.last_block.saturating_add(1));
+        Ok(page.last_block < to)
+    }
+
+    /// Counts the events of the next page. Returns whether there is more to read.
+    async fn count(&self, filters: &[EventFilter], to: u64, memory: &mut Memory) -> Result<bool, String> {
+        let from = Position::start_of(memory.uncounted).max(memory.position.unwrap_or_default());
+        if from.block > to || self.known.lock().counted.len() >= MAX_COUNTED_BLOCKS {
+            return Ok(false);
+        }
+        let page = memory.pager.read(&*self.audit.ctx.chain, filters, from, to).await.map_err(text)?;
+        self.note_counts(&page.events, from.block..=page.last_block);
+        memory.uncounted = page.last_block.saturating_add(1);
+        Ok(page.last_block < to)
+    }
+
+    /// Replaces the counts of some blocks.
+    fn note_counts(&self, events: &[EventLog], blocks: impl std::ops::RangeBounds<u64>) {
+        let counted = &mut self.known.lock().counted;
+        counted.retain(|block, _| !blocks.contains(block));
+        events.iter().for_each(|event| *counted.entry(event.block.number).or_default() += 1);
+    }
+}
+
+async fn is_wanted(ctx: &AvsContext, event: &EventLog) -> bool {
+    let head = ctx.chain.heads().borrow().block;
+    matches!(assess(ctx, event, head).await, Ok(Assessment::Open | Assessment::Transacts))
+}

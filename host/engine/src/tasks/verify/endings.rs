@@ -1,0 +1,144 @@
+//! Decides, as a voter, whether a task may end without an answer. From ledger version 4 on, neither leader nor aggregator can end one alone.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use eigenshift_ledger::command::Claim;
+use eigenshift_ledger::settings::Expiry;
+use eigenshift_ledger::state::TaskId;
+use eigenshift_ledger::{Phase, Settings, Task, TriggerId};
+use eigenshift_types::logic::SubmissionDecision;
+use eigenshift_types::{NodeId, NodeSignature};
+use tokio::sync::Semaphore;
+
+use crate::context::blocks::MOST_BEHIND;
+use crate::leader::approvals;
+use crate::logic::caught;
+use crate::outbox::Outbox;
+use crate::rpc::requests::RequestError;
+use crate::tasks::common::assess::is_past_deadline;
+use crate::tasks::common::proofs::{NOT_LOADED, certificates};
+use crate::tasks::submit::submission::{expires_soon, is_complete};
+use crate::tasks::verify::certificate_fault;
+
+/// How much later than the leader a voter may have seen a task.
+const MAX_LAG: Duration = Duration::from_secs(1);
+/// So long after its expiry, a task may fail for any reason. This is the way out if its transactions succeed only in simulations.
+const GIVE_UP_AFTER: Duration = Duration::from_secs(3600);
+/// Failures that are checked at a time. Each check calls plugin and endpoint.
+const MAX_CHECKS: usize = 4;
+
+pub(crate) struct Endings {
+    outbox: Arc<Outbox>,
+    checks: Semaphore,
+}
+
+/// Whether a task's time is over, for a node that has known it for `age` and sees the block `head`.
+fn is_over(task: &Task, expiry: Expiry, age: Duration, head: u64) -> bool {
+    let has_expired = match expiry {
+        Expiry::Ms(ms) => {
+            let life = Duration::from_millis(ms);
+            age.saturating_add(MAX_LAG.min(life / 10)) >= life
+        }
+        Expiry::Blocks(blocks) => head >= task.spec.reference_block.number.saturating_add(blocks),
+    };
+    let life = if let Expiry::Ms(ms) = expiry { Duration::from_millis(ms) } else { Duration::ZERO };
+    has_expired && (task.phase == Phase::Open || age >= life.saturating_add(GIVE_UP_AFTER))
+}
+
+impl Endings {
+    pub fn new(outbox: Arc<Outbox>) -> Self {
+        Self { outbox, checks: Semaphore::new(MAX_CHECKS) }
+    }
+
+    /// Signs that a task may end, if its time is over or this node could not finish it either.
+    pub async fn approve(&self, from: NodeId, id: TaskId) -> Result<NodeSignature, RequestError> {
+        let ctx = &self.outbox.ctx;
+        let known = ctx.ledger.read(|state| {
+            let task = state.unsettled_task(id).filter(|task| from == task.aggregator || from == state.leader)?;
+            Some((task.clone(), state.settings.clone()?))
+        });
+        let (task, settings) = known.ok_or_else(|| RequestError::not_now("you cannot end this task here"))?;
+        let head = ctx.chain.heads().borrow().block.number;
+        if !is_over(&task, settings.expiry, ctx.age(id), head) && !is_past_deadline(ctx, &task) {
+            let _check = self.checks.acquire().await;
+            if !self.cannot_finish(&task, &settings).await? {
+                return Err(RequestError::not_now("the task can still be answered"));
+            }
+        }
+        Ok(approvals::sign(ctx, Claim::Unanswered(id)))
+    }
+
+    async fn cannot_finish(&self, task: &Task, settings: &Settings) -> Result<bool, RequestError> {
+        let ctx = &self.outbox.ctx;
+        let head = ctx.chain.head().await.map_err(RequestError::not_now)?.block;
+        let reference = task.spec.reference_block;
+        if reference.number > head.number.saturating_add(MOST_BEHIND) {
+            return Ok(true);
+        }
+        if let TriggerId::Event { .. } = task.trigger {
+            let header = ctx.chain.header_by_number(reference.number).await.map_err(RequestError::not_now)?;
+            if header.is_some_and(|header| header.block != reference) {
+                return Ok(true);
+            }
+        }
+        let logic = ctx.logic_of(&task.spec).ok_or_else(|| RequestError::not_now(NOT_LOADED))?;
+        let Some(submission) = logic.submission().filter(|_| !task.certificates.is_empty()) else { return Ok(false) };
+        // With a false certificate, an aggregator could make any task look hopeless.
+        for certificate in task.certificates.values() {
+            if certificate_fault(ctx, logic.as_ref(), &task.spec, certificate)
+                .await
+                .map_err(RequestError::not_now)?
+                .is_some()
+            {
+                return Ok(false);
+            }
+        }
+        let view = ctx.task(&task.spec);
+        if caught(submission.is_answered(&view, head)).await.map_err(RequestError::not_now)? {
+            return Ok(true);
+        }
+        let is_final = (task.phase != Phase::Open && is_complete(task))
+            || expires_soon(task, settings.expiry, ctx.age(task.id()), head.number, ctx.timeouts.final_call);
+        let certificates = certificates(ctx, task).await.map_err(RequestError::not_now)?;
+        Ok(
+            match caught(submission.submit(&view, &certificates, is_final, head))
+                .await
+                .map_err(RequestError::not_now)?
+            {
+                SubmissionDecision::Fail(_) => true,
+                SubmissionDecision::NotYet => false,
+                SubmissionDecision::Submit(transaction) => match logic.check_transaction(&transaction) {
+                    Err(error) => !error.is_operators(),
+                    // An open task expires instead. A contract may refuse an answer in the first blocks after its question.
+                    Ok(()) => {
+                        task.phase != Phase::Open
+                            && head.number > reference.number.saturating_add(settings.reassign_grace)
+                            && self.outbox.reverts(transaction).await
+                    }
+                },
+            },
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use eigenshift_testing::ledger::Sim;
+
+    use super::*;
+
+    #[test]
+    fn an_open_task_is_over_when_it_expires_and_one_with_a_transaction_an_hour_later() {
+        let mut sim = Sim::with(|_| {});
+        sim.log_as(0, &sim.create(0, true));
+        let open = sim.state().tasks[&0].clone();
+        let submitting = Task { phase: Phase::Submitting, ..open.clone() };
+        let by_time = |task, seconds| is_over(task, Expiry::Ms(60_000), Duration::from_secs(seconds), 0);
+        assert_eq!([58, 59].map(|seconds| by_time(&open, seconds)), [false, true]);
+        assert_eq!([3659, 3660].map(|seconds| by_time(&submitting, seconds)), [false, true]);
+        // The reference block is 10.
+        let by_blocks = |task, head| is_over(task, Expiry::Blocks(5), Duration::ZERO, head);
+        assert_eq!([by_blocks(&open, 14), by_blocks(&open, 15), by_blocks(&submitting, 15)], [false, true, false]);
+    }
+}

@@ -1,0 +1,484 @@
+//! Checks what the leader and the aggregators logged. Every member runs this.
+//!
+//! The ledger verifies signatures, but it calls no plugin and reads no chain. So each member asks its own plugin
+//! whether a certificate's payload gives the logged key and digest, and whether the rotation chooses the logged
+//! operator. It looks for receipt and operator set on its own chain. If something is wrong, the member logs a complaint. If members
+//! disagree about the state, it logs its own digest.
+
+pub(crate) mod audit;
+pub(crate) mod backlog;
+pub(crate) mod endings;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use eigenshift_ledger::command::{Command, ComplaintKind};
+use eigenshift_ledger::rotation::Choice;
+use eigenshift_ledger::state::TaskId;
+use eigenshift_ledger::{Phase, State, Task, TriggerId};
+use eigenshift_types::logic::{AggregateKey, Blame, CallError, ProcessError};
+use eigenshift_types::{
+    B256, BlockRef, Certificate, NodeId, OperatorSet, Outcome, ResponseKey, TaskSpec, signed_digest,
+};
+use parking_lot::Mutex;
+
+use crate::context::blocks::{MOST_BEHIND, final_number};
+use crate::context::{AvsContext, Backoff};
+use crate::leader::rotation;
+use crate::logic::signer::Rehearsal;
+use crate::logic::{Callbacks, answer, of_certified};
+use crate::replication::ledger::LedgerClient;
+use crate::tasks::common::check::{NoResponse, check_index, check_operator_set};
+use crate::tasks::common::complaints::complain;
+use crate::tasks::respond::Responder;
+use crate::tasks::submit::holds_answer;
+use crate::tasks::verify::audit::Audit;
+
+/// Blocks after that of a receipt until this node complains that it does not find the receipt.
+const PATIENCE: u64 = 2;
+
+/// A part of a task that this node checks once.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Subject {
+    /// The voters may drop a certificate. The next one comes under another assignment.
+    Certificate { key: ResponseKey, assignment_epoch: u64 },
+    /// After a dispute, members look for the receipt again, also for the same one.
+    Receipt { tx: B256, block: BlockRef, assignment_epoch: u64 },
+}
+
+/// What needs no check any more. Everything that is in the ledger at the start counts as checked, until a member complains about it.
+struct Checked {
+    subjects: BTreeSet<(TaskId, Subject)>,
+    /// The tasks from before the start.
+    assumed: BTreeSet<TaskId>,
+    /// Value of `State::ends` at the last call of `new_tasks`.
+    ends: u64,
+    /// Prune `subjects` when it has this many entries: twice as many as after the last pruning, plus [`ROOM`].
+    prune_at: usize,
+    /// Seed of the last rotation choice that counts as checked.
+    seed: Option<B256>,
+    /// Index of the last checkpoint for which this node has logged its digest.
+    digest_index: u64,
+}
+
+const ROOM: usize = 256;
+
+impl Checked {
+    fn all_of(state: &State) -> Self {
+        let subjects = state.tasks.values().flat_map(subjects).collect();
+        let seed = state.rotation.choice.as_ref().map(|choice| choice.seed);
+        let assumed = state.tasks.values().map(Task::id).collect();
+        Self { subjects, assumed, ends: state.ends, prune_at: 0, seed, digest_index: 0 }
+    }
+
+    /// Returns the tasks that have something new to check.
+    fn new_tasks(&mut self, state: &State) -> Vec<Task> {
+        let ended = state.ended_since(std::mem::replace(&mut self.ends, state.ends));
+        // The complaint of a voter that was restarting may be the one that the majority lacks.
+        let accused = state.complaints.iter().filter_map(|complaints| state.tasks.get(&complaints.task?));
+        let accused: Vec<&Task> = accused.filter(|task| self.assumed.remove(&task.id())).collect();
+        for subject in accused.iter().copied().flat_map(subjects) {
+            self.subjects.remove(&subject);
+        }
+        let changed = state.unsettled_tasks().chain(ended).chain(accused);
+        let new = changed.filter(|task| subjects(task).any(|subject| !self.subjects.contains(&subject)));
+        let new = new.cloned().collect();
+        if self.subjects.len() >= self.prune_at {
+            self.subjects.retain(|((index, _), _)| state.tasks.contains_key(index));
+            self.prune_at = 2 * self.subjects.len() + ROOM;
+        }
+        new
+    }
+
+    /// Returns the parts of a task that were not checked. From now on they count as checked.
+    fn new_subjects(&mut self, task: &Task) -> Vec<Subject> {
+        subjects(task).filter(|subject| self.subjects.insert(subject.clone())).map(|(_, subject)| subject).collect()
+    }
+
+    /// Returns a new rotation choice and its operator set. `None` while this node leads: the choice may be its own.
+    fn new_choice(&mut self, node: NodeId, state: &State) -> Option<(Choice, OperatorSet)> {
+        let choice = state.rotation.choice.clone().filter(|choice| Some(choice.seed) != self.seed)?;
+        if state.leader == node {
+            return None;
+        }
+        self.seed = Some(choice.seed);
+        let set = state.sets.get(&choice.set_digest).cloned()?;
+        Some((choice, set))
+    }
+
+    /// Returns this node's digest of the last checkpoint once, if a member has logged another one. More than half of the voters decide who
+    /// is wrong.
+    fn new_digest(&mut self, state: &State) -> Option<(u64, B256)> {
+        let (index, digest) = state.checkpoint;
+        let is_new = index > self.digest_index && state.digests.values().any(|other| *other != digest);
+        is_new.then(|| {
+            self.digest_index = index;
+            state.checkpoint
+        })
+    }
+}
+
+/// The transaction that answered a task, and its block.
+fn receipt(task: &Task) -> Option<(B256, BlockRef)> {
+    match task.phase {
+        Phase::Closed(Outcome::Finalized { tx, block }) => Some((tx, block)),
+        _ => None,
+    }
+}
+
+fn subjects(task: &Task) -> impl Iterator<Item = (TaskId, Subject)> {
+    let id = task.id();
+    let receipt =
+        receipt(task).map(|(tx, block)| Subject::Receipt { tx, block, assignment_epoch: task.assignment_epoch });
+    let certificate =
+        |key: &ResponseKey| Subject::Certificate { key: key.clone(), assignment_epoch: task.assignment_epoch };
+    task.certificates.keys().map(certificate).chain(receipt).map(move |subject| (id, subject))
+}
+
+/// Starts a check for each new entry. The checks run apart, and end with the AVS.
+pub(crate) struct Verifier<'a> {
+    ctx: &'a Arc<AvsContext>,
+    audit: &'a Arc<Audit>,
+    responder: &'a Arc<Responder>,
+    checked: Checked,
+    /// Digests of operator sets that this node has found on its chain.
+    genuine_sets: Arc<Mutex<BTreeSet<B256>>>,
+}
+
+impl<'a> Verifier<'a> {
+    pub fn new(responder: &'a Arc<Responder>) -> Self {
+        let Responder { ctx, audit, .. } = &**responder;
+        Self { ctx, audit, responder, checked: ctx.ledger.read(Checked::all_of), genuine_sets: Arc::default() }
+    }
+
+    pub fn look(&mut self) {
+        let (ctx, checked) = (self.ctx, &mut self.checked);
+        let (tasks, choice, digest) = ctx.ledger.read(|state| {
+            (checked.new_tasks(state), checked.new_choice(ctx.identity.node, state), checked.new_digest(state))
+        });
+        for task in tasks {
+            self.check_task(&task);
+        }
+        if let Some((choice, set)) = choice {
+            ctx.spawn(check_choice(Arc::clone(ctx), choice, set));
+        }
+        if let Some((index, digest)) = digest {
+            ctx.spawn(log_digest(ctx.ledger.clone(), index, digest));
+        }
+    }
+
+    fn check_task(&mut self, task: &Task) {
+        let ctx = self.ctx;
+        // The aggregator has checked its own entries before it logged them. After an assignment, they may be those of another one.
+        let is_own = task.aggregator == ctx.identity.node && task.assignment_epoch == 0;
+        let subjects = self.checked.new_subjects(task);
+        if is_own || subjects.is_empty() {
+            return;
+        }
+        if matches!(task.trigger, TriggerId::Event { .. }) && !self.responder.origins.has_confirmed(task) {
+            ctx.spawn(check_question(Arc::clone(self.responder), task.clone()));
+        }
+        for subject in subjects {
+            match subject {
+                Subject::Certificate { key, .. } => {
+                    ctx.spawn(check_certificate(Arc::clone(self.audit), task.clone(), key));
+                    if !self.genuine_sets.lock().contains(&task.spec.set_digest) {
+                        ctx.spawn(check_set(Arc::clone(ctx), Arc::clone(&self.genuine_sets), task.spec.clone()));
+                    }
+                }
+                Subject::Receipt { tx, block, .. } => {
+                    ctx.spawn(check_receipt(Arc::clone(self.audit), task.clone(), tx, block));
+                }
+            }
+        }
+    }
+
+    /// Looks again for all receipts that a reorganisation can have taken back, also for those of this node's own tasks.
+    pub fn check_receipts_again(&self) {
+        let ctx = Arc::clone(self.ctx);
+        let audit = Arc::clone(self.audit);
+        self.ctx.spawn(async move {
+            let Ok(last_final) = final_number(&*ctx.chain).await else { return };
+            for (task, (tx, block)) in ctx.ledger.read(|state| receipts_after(state, last_final)) {
+                ctx.spawn(check_receipt(Arc::clone(&audit), task, tx, block));
+            }
+        });
+    }
+}
+
+/// The tasks whose receipts are in blocks after this one, unless they are disputed already.
+fn receipts_after(state: &State, number: u64) -> Vec<(Task, (B256, BlockRef))> {
+    let answered = state.tasks.values().filter(|task| !task.disputed).filter_map(|task| Some((task, receipt(task)?)));
+    answered.filter(|(_, (_, block))| block.number > number).map(|(task, receipt)| (task.clone(), receipt)).collect()
+}
+
+/// With an invented operator set, a leader can certify its task alone, and end it before any operator has looked at it.
+async fn check_set(ctx: Arc<AvsContext>, genuine: Arc<Mutex<BTreeSet<B256>>>, spec: TaskSpec) {
+    if check_operator_set(&ctx, &spec).await.is_ok() {
+        let mut genuine = genuine.lock();
+        if genuine.len() >= ROOM {
+            genuine.clear();
+        }
+        genuine.insert(spec.set_digest);
+    }
+}
+
+/// A leader can use a question up: it gives the event the index, certificate and receipt of an answered task, and ends that task before
+/// any operator has looked at it.
+async fn check_question(responder: Arc<Responder>, task: Task) {
+    let (ctx, index) = (&responder.ctx, task.spec.index);
+    let Some(logic) = ctx.logic_of(&task.spec).filter(|_| ctx.ledger.read(State::version) >= 4) else { return };
+    let (mut backoff, give_up) = (Backoff::new(&ctx.timeouts), ctx.now() + ctx.timeouts.overdue);
+    // Until then, this node's endpoint may only have missed a reorganisation.
+    let suspect_at = ctx.now() + ctx.timeouts.overdue / 2;
+    let why = loop {
+        let checked = match responder.origins.check_request(&task, logic.as_ref()).await {
+            // If the cluster numbers the tasks, only the signers know that the index is another question's.
+            Ok(()) => match check_index(ctx, &task.spec).await {
+                Err(NoResponse::Unconfirmed(why)) if ctx.now() >= suspect_at => Err(NoResponse::Invalid(why)),
+                checked => checked,
+            },
+            failed => failed,
+        };
+        match checked {
+            Err(NoResponse::Invalid(why)) => break why,
+            Err(NoResponse::Later(..) | NoResponse::Unconfirmed(_)) if ctx.now() < give_up => {
+                ctx.env.clock.sleep(backoff.next()).await;
+            }
+            _ => return,
+        }
+    };
+    if ctx.ledger.read(|state| state.tasks.get(&index).is_some_and(|known| known.id() == task.id())) {
+        complain(ctx, ComplaintKind::InvalidTask, Some(index), format!("task {index} is not valid: {why}")).await;
+    }
+}
+
+async fn check_certificate(audit: Arc<Audit>, task: Task, key: ResponseKey) {
+    let (ctx, spec) = (&audit.ctx, &task.spec);
+    let Some((logic, certificate)) = ctx.logic_of(spec).zip(task.certificates.get(&key)) else { return };
+    let problem = match certificate_fault(ctx, logic.as_ref(), spec, certificate).await {
+        Ok(Some(problem)) => problem,
+        // Another aggregator would collect the same answer again, so one complaint is enough.
+        Ok(None)
+            if task.assignment_epoch == 0 && contradicts_observations(ctx, logic.as_ref(), spec, certificate).await =>
+        {
+            format!("the answer of key {key} does not follow from the task's observations")
+        }
+        _ => return,
+    };
+    audit.doubt(&task);
+    complain(ctx, ComplaintKind::Certificate, Some(spec.index), problem).await;
+}
+
+/// What this node's plugin finds wrong with a certificate. The ledger checks only that enough stake has signed its digest, for any task.
+pub(crate) async fn certificate_fault(
+    ctx: &AvsContext,
+    logic: &dyn Callbacks,
+    spec: &TaskSpec,
+    certificate: &Certificate,
+) -> Result<Option<String>, CallError> {
+    let task = ctx.task(spec);
+    let derived = of_certified(logic, &task, &certificate.payload).await;
+    if let Err(ProcessError::Call(error)) = &derived
+        && error.blame() != Blame::Plugin
+    {
+        return Err(error.clone());
+    }
+    // A certificate names no single operator and has no extension. A plugin that needs these rejects honest payloads, too.
+    if derived.is_err()
+        && let Ok(own) = answer(logic, &task, &ctx.seen(spec), &Rehearsal).await
+        && let Some(own) = own.first()
+        && of_certified(logic, &task, &own.payload).await.is_err()
+    {
+        return Ok(None);
+    }
+    Ok(fault(spec, certificate, &derived))
+}
+
+/// What is wrong with a certificate, given what this node's plugin derives from its payload.
+fn fault(spec: &TaskSpec, certificate: &Certificate, derived: &Result<AggregateKey, ProcessError>) -> Option<String> {
+    let key = &certificate.key;
+    match derived {
+        Ok(derived) => {
+            let digest = signed_digest(spec.table_time, derived.digest);
+            ((derived.task_index, &derived.key, digest) != (spec.index, key, certificate.digest))
+                .then(|| format!("the payload of key {key} gives key {} and digest {digest}", derived.key))
+        }
+        Err(ProcessError::Rejected { code, .. }) => Some(format!("the payload of key {key} is rejected: {code}")),
+        Err(ProcessError::Call(error)) if error.blame() == Blame::Plugin => {
+            Some(format!("the payload of key {key} makes the plugin fail: {}", error.code()))
+        }
+        // The call of the plugin failed on this node. That says nothing about the certificate.
+        Err(ProcessError::Call(_)) => None,
+    }
+}
+
+/// Whether this node's logic makes another answer of a task's observations. A node that has signed the certificate knows that it does not.
+async fn contradicts_observations(
+    ctx: &AvsContext,
+    logic: &dyn Callbacks,
+    spec: &TaskSpec,
+    certificate: &Certificate,
+) -> bool {
+    let position = |state: &State| state.sets.get(&spec.set_digest)?.position(ctx.operator_id);
+    if logic.observer().is_none() || ctx.ledger.read(position).is_some_and(|own| certificate.signers.contains(own)) {
+        return false;
+    }
+    let answers = answer(logic, &ctx.task(spec), &ctx.seen(spec), &Rehearsal).await;
+    answers
+        .is_ok_and(|answers| answers.iter().all(|own| signed_digest(spec.table_time, own.digest) != certificate.digest))
+}
+
+async fn log_digest(ledger: LedgerClient, index: u64, digest: B256) {
+    tracing::warn!(index, %digest, "members disagree about the state; this node logs its digest");
+    if let Err(error) = ledger.propose(&Command::StateDigest { index, digest }).await {
+        tracing::warn!(index, "digest not logged: {error}");
+    }
+}
+
+/// Looks for the receipt of a transaction that answered a task, until this node's chain should have it.
+async fn check_receipt(audit: Arc<Audit>, task: Task, tx: B256, block: BlockRef) {
+    let Audit { ctx, health, .. } = &*audit;
+    let index = task.spec.index;
+    let mut heads = ctx.chain.heads();
+    let first = heads.borrow().block.number;
+    // This node's endpoint may be behind. The aggregator may have invented the block.
+    let last = block.number.clamp(first, first.saturating_add(MOST_BEHIND)).saturating_add(PATIENCE);
+    loop {
+        let head = heads.borrow_and_update().block.number;
+        match ctx.chain.receipt(tx).await {
+            // After a reorganisation the transaction may be in another block.
+            Ok(Some(receipt)) if receipt.success => match holds_answer(ctx, &task, receipt.block).await {
+                Ok(false) if head >= last && !health.is_behind().await => {
+                    let problem = format!("transaction {tx} is mined, but the contract has no answer to the task");
+                    audit.doubt(&task);
+                    complain(ctx, ComplaintKind::Receipt, Some(index), problem).await;
+                    return;
+                }
+                Ok(false) => {}
+                // After an error this node cannot say that something is wrong.
+                Ok(true) | Err(_) => return,
+            },
+            // An endpoint that is behind the others does not have the receipt yet.
+            Ok(_) if head >= last && !health.is_behind().await => break,
+            _ => {}
+        }
+        if heads.changed().await.is_err() {
+            return;
+        }
+    }
+    let problem = format!("transaction {tx} has no successful receipt, though this node sees block {last}");
+    audit.doubt(&task);
+    complain(ctx, ComplaintKind::Receipt, Some(index), problem).await;
+}
+
+async fn check_choice(ctx: Arc<AvsContext>, choice: Choice, set: OperatorSet) {
+    let Some(logic) = ctx.versions.get(choice.bundle) else { return };
+    let Some(rotation) = logic.rotation() else { return };
+    // After an error this node cannot say whether the choice is wrong.
+    if let Ok(false) = rotation::agrees(rotation, &choice, &set).await {
+        let problem = format!("with seed {} the plugin does not choose operator {}", choice.seed, choice.chosen);
+        complain(&ctx, ComplaintKind::Rotation, None, problem).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use eigenshift_testing::ledger::{Sim, digest, key};
+
+    #[test]
+    fn each_certificate_is_checked_once_and_none_from_before_the_start() {
+        let mut sim = Sim::with(|settings| settings.keys_per_task = 2);
+        let certify = |sim: &mut Sim, index, key: &str| {
+            let aggregator = sim.state().tasks[&index].aggregator;
+            let aggregator = sim.operators.iter().position(|operator| operator.node == aggregator).unwrap();
+            sim.log_as(aggregator, &sim.certify(index, key, &[0, 1, 2], 1));
+        };
+        let new = |checked: &mut Checked, sim: &Sim| {
+            let tasks = checked.new_tasks(sim.state());
+            tasks.iter().flat_map(|task| checked.new_subjects(task)).collect::<Vec<_>>()
+        };
+        sim.log_as(0, &sim.create(0, true));
+        certify(&mut sim, 0, "before");
+        let mut checked = Checked::all_of(sim.state());
+        assert!(new(&mut checked, &sim).is_empty());
+        certify(&mut sim, 0, "after");
+        assert_eq!(new(&mut checked, &sim), [Subject::Certificate { key: key("after"), assignment_epoch: 0 }]);
+        assert!(new(&mut checked, &sim).is_empty());
+    }
+
+    #[test]
+    fn a_task_from_before_the_start_is_checked_once_a_member_complains_about_it() {
+        let mut sim = Sim::with(|_| {});
+        sim.log_as(0, &sim.create(0, true));
+        let mut state = sim.state().clone();
+        let outcome = Outcome::Finalized { tx: B256::ZERO, block: eigenshift_testing::ledger::block(20) };
+        state.tasks.get_mut(&0).unwrap().phase = Phase::Closed(outcome);
+        state.unsettled.clear();
+        let mut checked = Checked::all_of(&state);
+        let mut new =
+            |state: &State| checked.new_tasks(state).iter().flat_map(|task| checked.new_subjects(task)).count();
+        assert_eq!(new(&state), 0);
+        let (kind, by) = (ComplaintKind::Receipt, [(NodeId(2), String::new())].into());
+        state.complaints.push_back(eigenshift_ledger::state::Complaints { term: 1, kind, task: Some(0), by });
+        assert_eq!([new(&state), new(&state)], [1, 0]);
+    }
+
+    #[test]
+    fn each_receipt_is_checked_once_and_again_after_a_dispute() {
+        let mut sim = Sim::with(|_| {});
+        sim.log_as(0, &sim.create(0, true));
+        let mut state = sim.state().clone();
+        let mut checked = Checked::all_of(&state);
+        let mut new = |tx, assignment_epoch| {
+            let task = state.tasks.get_mut(&0).unwrap();
+            task.phase = Phase::Closed(Outcome::Finalized {
+                tx: B256::repeat_byte(tx),
+                block: eigenshift_testing::ledger::block(20),
+            });
+            task.assignment_epoch = assignment_epoch;
+            checked.new_subjects(task).len()
+        };
+        assert_eq!([new(1, 0), new(1, 0), new(2, 0), new(2, 1), new(2, 1)], [1, 0, 1, 1, 0]);
+    }
+
+    #[test]
+    fn a_node_logs_its_digest_once_when_another_member_has_another_one() {
+        let mut state = State { checkpoint: (64, B256::repeat_byte(1)), ..State::default() };
+        let mut checked = Checked::all_of(&state);
+        state.digests.insert(NodeId(1), B256::repeat_byte(1));
+        assert_eq!(checked.new_digest(&state), None);
+        state.digests.insert(NodeId(2), B256::repeat_byte(2));
+        assert_eq!([checked.new_digest(&state), checked.new_digest(&state)], [Some(state.checkpoint), None]);
+    }
+
+    #[test]
+    fn after_a_reorganisation_only_receipts_that_are_neither_final_nor_disputed_are_looked_for() {
+        let mut sim = Sim::with(|_| {});
+        sim.log_as(0, &sim.create(0, true));
+        let mut state = sim.state().clone();
+        assert!(receipts_after(&state, 0).is_empty());
+        let outcome = Outcome::Finalized { tx: B256::ZERO, block: eigenshift_testing::ledger::block(20) };
+        state.tasks.get_mut(&0).unwrap().phase = Phase::Closed(outcome);
+        assert_eq!([19, 20].map(|number| receipts_after(&state, number).len()), [1, 0]);
+        state.tasks.get_mut(&0).unwrap().disputed = true;
+        assert!(receipts_after(&state, 19).is_empty());
+    }
+
+    #[test]
+    fn a_certificate_is_wrong_if_the_plugin_says_so_and_not_if_its_call_fails() {
+        let mut sim = Sim::with(|_| {});
+        sim.log_as(0, &sim.create(0, false));
+        let (spec, certificate) = (sim.spec(0), sim.certificate(0, "k", &[0, 1, 2], 1));
+        let is_wrong = |derived| fault(&spec, &certificate, &derived).is_some();
+        let derived =
+            |task_index, name, answer| Ok(AggregateKey { task_index, key: key(name), digest: digest(answer) });
+        assert_eq!(
+            [derived(0, "k", 1), derived(1, "k", 1), derived(0, "j", 1), derived(0, "k", 2)].map(is_wrong),
+            [false, true, true, true]
+        );
+        assert!(is_wrong(Err(ProcessError::Rejected { code: "stale".to_owned(), message: String::new() })));
+        assert!(!is_wrong(Err(ProcessError::Call(CallError::Busy))));
+    }
+}

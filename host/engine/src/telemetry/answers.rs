@@ -1,0 +1,250 @@
+//! What operators did with tasks: which responses they signed, or why they have none.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use eigenshift_types::{B256, Bytes, NodeId, ResponseKey, TaskIndex};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use crate::signing::guard::SignedResponse;
+
+/// What one operator did with one task, as its own node says.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Answer {
+    Signed {
+        responses: Vec<SignedAnswer>,
+        /// Who refuses the last of them, and why.
+        refused: Option<String>,
+    },
+    /// The operator has no response, or none yet.
+    Missing { why: String },
+    /// The operator's node does not say what it did.
+    Unknown { why: String },
+}
+
+/// A response that an operator signed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SignedAnswer {
+    pub key: ResponseKey,
+    pub digest: B256,
+    /// The first 256 bytes of the payload.
+    pub payload: Bytes,
+    /// Size of the whole payload, in bytes.
+    pub size: usize,
+}
+
+/// Most bytes of a payload that are kept.
+const MAX_PAYLOAD: usize = 256;
+/// Most responses of one operator to one task that are kept.
+const MAX_RESPONSES: usize = 64;
+/// Longest reason, in characters.
+const MAX_REASON: usize = 1024;
+
+fn start(payload: &Bytes) -> Bytes {
+    Bytes::copy_from_slice(payload.get(..MAX_PAYLOAD).unwrap_or(payload))
+}
+
+fn cut(text: &str) -> String {
+    text.chars().map(|letter| if letter.is_control() { ' ' } else { letter }).take(MAX_REASON).collect()
+}
+
+impl fmt::Display for SignedAnswer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { key, digest, payload, size } = self;
+        write!(f, "{key} = {payload}")?;
+        // Without the digest, answers that differ in their ends look the same.
+        if payload.len() < *size { write!(f, "... ({size} bytes, digest {digest})") } else { Ok(()) }
+    }
+}
+
+impl fmt::Display for Answer {
+    /// Continues a sentence that begins with the operator's name.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Signed { responses, refused } => {
+                f.write_str("answered")?;
+                for (number, response) in responses.iter().enumerate() {
+                    write!(f, "{} {response}", if number == 0 { "" } else { "," })?;
+                }
+                refused.as_ref().map_or(Ok(()), |refused| write!(f, "; {refused}"))
+            }
+            Self::Missing { why } => write!(f, "has no answer: {why}"),
+            Self::Unknown { why } => write!(f, "does not say what it did: {why}"),
+        }
+    }
+}
+
+/// One line for each thing that operators did, the most frequent first. `name` names the operator of a node.
+pub fn reasons(answers: &BTreeMap<NodeId, Answer>, name: impl Fn(NodeId) -> String) -> Vec<String> {
+    let mut groups: Vec<(&Answer, Vec<String>)> = Vec::new();
+    for (node, answer) in answers {
+        match groups.iter_mut().find(|(first, _)| *first == answer) {
+            Some((_, names)) => names.push(name(*node)),
+            None => groups.push((answer, vec![name(*node)])),
+        }
+    }
+    groups.sort_by_key(|(_, names)| std::cmp::Reverse(names.len()));
+    groups.iter().map(|(answer, names)| format!("{}: {answer}", names.join(", "))).collect()
+}
+
+impl Answer {
+    pub(crate) fn missing(why: impl fmt::Display) -> Self {
+        Self::Missing { why: cut(&why.to_string()) }
+    }
+
+    pub(crate) fn unknown(why: impl fmt::Display) -> Self {
+        Self::Unknown { why: cut(&why.to_string()) }
+    }
+
+    fn signed(responses: &[SignedResponse]) -> Self {
+        let kept = responses.iter().take(MAX_RESPONSES).map(|response| SignedAnswer {
+            key: response.key.clone(),
+            digest: response.digest,
+            payload: start(&response.payload),
+            size: response.payload.len(),
+        });
+        Self::Signed { responses: kept.collect(), refused: None }
+    }
+
+    /// Shortens what another member sent.
+    pub(crate) fn bounded(self) -> Self {
+        match self {
+            Self::Signed { mut responses, refused } => {
+                responses.truncate(MAX_RESPONSES);
+                for response in &mut responses {
+                    response.payload = start(&response.payload);
+                }
+                Self::Signed { responses, refused: refused.as_deref().map(cut) }
+            }
+            Self::Missing { why } => Self::missing(why),
+            Self::Unknown { why } => Self::unknown(why),
+        }
+    }
+}
+
+/// Most tasks whose answers are kept.
+const MAX_TASKS: usize = 256;
+
+/// What this operator did with one task.
+struct Known {
+    answer: Answer,
+    /// Why the contract refuses the certified answer. Only the aggregator learns that.
+    revert: Option<String>,
+}
+
+/// What this operator did with the newest tasks.
+#[derive(Default)]
+pub(crate) struct Answers(Mutex<BTreeMap<TaskIndex, Known>>);
+
+impl Answers {
+    fn set(&self, task: TaskIndex, answer: Answer) {
+        let mut answers = self.0.lock();
+        let revert = answers.remove(&task).and_then(|known| known.revert);
+        answers.insert(task, Known { answer, revert });
+        while answers.len() > MAX_TASKS {
+            answers.pop_first();
+        }
+    }
+
+    pub fn signed(&self, task: TaskIndex, responses: &[SignedResponse]) {
+        self.set(task, Answer::signed(responses));
+    }
+
+    pub fn missing(&self, task: TaskIndex, why: &str) {
+        self.set(task, Answer::missing(why));
+    }
+
+    /// Notes why the aggregator refuses a signed response, or that it has taken one.
+    pub fn delivered(&self, task: TaskIndex, refusal: Option<&str>) {
+        if let Some(Known { answer: Answer::Signed { refused, .. }, .. }) = self.0.lock().get_mut(&task) {
+            *refused = refusal.map(|why| cut(&format!("the aggregator refuses it: {why}")));
+        }
+    }
+
+    /// Notes why the contract refuses the certified answer, or that it takes the answer.
+    pub fn submitted(&self, task: TaskIndex, revert: Option<&str>) {
+        if let Some(known) = self.0.lock().get_mut(&task) {
+            known.revert = revert.map(|why| cut(&format!("the contract refuses the answer: {why}")));
+        }
+    }
+
+    pub fn get(&self, task: TaskIndex) -> Answer {
+        let answers = self.0.lock();
+        let Some(Known { answer, revert }) = answers.get(&task) else {
+            return Answer::unknown("it remembers only the newest tasks since its start");
+        };
+        match (answer, revert) {
+            (Answer::Signed { responses, .. }, Some(_)) => {
+                Answer::Signed { responses: responses.clone(), refused: revert.clone() }
+            }
+            // The others certified an answer, and this operator aggregates the task.
+            (Answer::Missing { why }, Some(revert)) => Answer::missing(format_args!("{why}; {revert}")),
+            _ => answer.clone(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn response(payload: Vec<u8>) -> SignedResponse {
+        SignedResponse {
+            key: ResponseKey::new(Bytes::from_static(b"price")).unwrap(),
+            digest: B256::repeat_byte(payload.last().copied().unwrap_or_default()),
+            payload: payload.into(),
+            extension: Bytes::new(),
+            signature: Bytes::new(),
+        }
+    }
+
+    #[test]
+    fn payloads_that_differ_in_their_last_byte_never_look_the_same() {
+        for size in [65, MAX_PAYLOAD, MAX_PAYLOAD + 1] {
+            let shown = |last: u8| {
+                let mut payload = vec![0; size - 1];
+                payload.push(last);
+                Answer::signed(&[response(payload)]).bounded().to_string()
+            };
+            assert_ne!(shown(1), shown(2), "{size} bytes");
+            assert_eq!(shown(1).contains("... (257 bytes, digest 0x0101"), size > MAX_PAYLOAD, "{}", shown(1));
+        }
+    }
+
+    #[test]
+    fn the_aggregator_says_why_the_contract_refuses_the_answer_until_the_contract_takes_it() {
+        let answers = Answers::default();
+        answers.missing(1, "its plugin has not answered yet");
+        answers.submitted(1, Some("TooEarly"));
+        let refused = "; the contract refuses the answer: TooEarly";
+        assert_eq!(answers.get(1).to_string(), format!("has no answer: its plugin has not answered yet{refused}"));
+        answers.signed(1, &[response(vec![7])]);
+        answers.delivered(1, None);
+        assert_eq!(answers.get(1).to_string(), format!("answered price = 0x07{refused}"));
+        answers.submitted(1, None);
+        assert_eq!(answers.get(1).to_string(), "answered price = 0x07");
+    }
+
+    #[test]
+    fn operators_with_the_same_answer_share_a_line() {
+        let signed = |payload: u8| {
+            let key = ResponseKey::new(Bytes::from_static(b"price")).unwrap();
+            let (digest, payload) = (B256::repeat_byte(payload), vec![payload].into());
+            let response = SignedAnswer { key, digest, payload, size: 1 };
+            Answer::Signed { responses: vec![response], refused: None }
+        };
+        let missing = Answer::Missing { why: "the plugin failed: no price".to_owned() };
+        let answers = [signed(1), missing, signed(2), signed(2)];
+        let answers = (1..).map(NodeId).zip(answers).collect();
+        assert_eq!(
+            reasons(&answers, |node| format!("operator {node}")),
+            [
+                "operator 3, operator 4: answered price = 0x02",
+                "operator 1: answered price = 0x01",
+                "operator 2: has no answer: the plugin failed: no price",
+            ]
+        );
+    }
+}

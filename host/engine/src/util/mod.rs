@@ -1,0 +1,4 @@
+//! Utilities that depend on no other part of the engine.
+
+pub(crate) mod json_file;
+pub(crate) mod since;
