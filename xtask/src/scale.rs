@@ -67,7 +67,8 @@ fn draw(curves: &BTreeMap<String, Curve>) -> Result<String, Box<dyn std::error::
             let lines = lines.collect::<Result<Vec<_>, String>>()?;
             let points = || lines.iter().flat_map(|(_, points, _)| points);
             let sizes = points().map(|(size, _)| *size);
-            let (least, most) = (sizes.clone().fold(f64::MAX, f64::min), sizes.fold(1.0, f64::max));
+            let least = sizes.clone().fold(f64::MAX, f64::min);
+            let most = sizes.fold(1.0, f64::max);
             let top = points().map(|(_, value)| *value).fold(0.0, f64::max) * 1.25;
             let mut chart = ChartBuilder::on(&area)
                 .caption(title, (FONT, 18))

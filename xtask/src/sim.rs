@@ -150,7 +150,8 @@ pub fn command(place: &Place, options: &Options) -> Result<()> {
 
 /// Runs seeds. Fails if one of them breaks a rule, and prints what it printed.
 fn check(program: &Path, seeds: impl Iterator<Item = u64>, options: &Options) -> Result<()> {
-    let (mut passed, mut failed) = (0, Vec::new());
+    let mut passed = 0;
+    let mut failed = Vec::new();
     run_all(seeds.map(|seed| (seed, start(program, seed, options))), |seed, ended| {
         if ended.passed {
             passed += 1;

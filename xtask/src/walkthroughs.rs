@@ -194,7 +194,8 @@ fn operate(place: &Place) -> Result<()> {
     let script_of_four = format!("{TERMINALS}\ncd eigenshift\n{clean}\n{commands}\n{clean}");
     follow(place, "the commands of examples/price-oracle", &script_of_four)?;
 
-    let (run, register) = (read("docs/run-a-node.md")?, read("docs/register-an-operator.md")?);
+    let run = read("docs/run-a-node.md")?;
+    let register = read("docs/register-an-operator.md")?;
     let run = script(section(&run, "## Configure", "## Watch it")?);
     let register = script(section(&register, "## Keys", "## With EigenLayer's middleware")?);
     follow(

@@ -61,7 +61,8 @@ fn callbacks(chain: &Arc<dyn Chain>, registry: Address) -> TaskConsensusCallback
         on_submit_task_to_leader: Box::new(|_, counts, signer| {
             async move {
                 for count in counts {
-                    let (signed, digest) = (Signed { response: count.clone() }, digest(&count));
+                    let signed = Signed { response: count.clone() };
+                    let digest = digest(&count);
                     // `key` never fails, because the length of the key is fixed.
                     if let Ok(key) = key() {
                         signer.sign(key, &signed, digest).await?;

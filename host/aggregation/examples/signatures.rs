@@ -81,7 +81,8 @@ fn bls() {
     cheaper("bn254_verify_batch1000_same_times_cheaper", 1000.0, single["batch1000_same"]);
     cheaper("bn254_verify_batch64_distinct_times_cheaper", 64.0, single["batch64_distinct"]);
     let secret = bn254::SecretKey::from_bytes(&secret_bytes(1)).unwrap();
-    let (prepared, signature) = (bn254::PreparedKey::new(secret.g2()), secret.sign(digest(1)));
+    let prepared = bn254::PreparedKey::new(secret.g2());
+    let signature = secret.sign(digest(1));
     print("bn254_verify_prepared_us", median(50, || assert!(prepared.verify(digest(1), &signature))), "us");
     for count in [64, 1000] {
         let micros = certify(count);
@@ -140,8 +141,10 @@ fn references() -> f64 {
     use ark_bn254::{Bn254, Fr, G1Affine, G2Affine};
     use ark_ec::pairing::Pairing;
     use ark_ec::{AffineRepr, CurveGroup};
-    let (hash, secret) = (G1Affine::generator(), Fr::from(123_456_789_u64) * Fr::from(u64::MAX));
-    let (signature, key) = ((hash * secret).into_affine(), (G2Affine::generator() * secret).into_affine());
+    let hash = G1Affine::generator();
+    let secret = Fr::from(123_456_789_u64) * Fr::from(u64::MAX);
+    let signature = (hash * secret).into_affine();
+    let key = (G2Affine::generator() * secret).into_affine();
     let verify = median(100, || assert!(Bn254::pairing(hash, key) == Bn254::pairing(signature, G2Affine::generator())));
     print("ref_arkworks_bn254_verify_us", verify, "us");
     let product = median(50, || Bn254::multi_pairing([hash, -signature], [key, G2Affine::generator()]));
@@ -291,7 +294,8 @@ async fn quorum_latencies(env: &Env, flooded: bool) -> Vec<Duration> {
         let bad = attacker(task);
         let flood: Vec<_> = (0..if flooded { SENDERS } else { 0 })
             .map(|sender| {
-                let (handle, bad) = (handle.clone(), bad.clone());
+                let handle = handle.clone();
+                let bad = bad.clone();
                 tokio::spawn(async move {
                     for number in (sender..FLOOD / TASKS).step_by(SENDERS as usize) {
                         assert!(handle.add(with_new_key(&bad, number)).await.is_err());

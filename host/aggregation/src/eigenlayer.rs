@@ -88,7 +88,8 @@ pub fn non_signer_stakes_and_signature(
     parts: &ContractParts,
     indices: CheckSignaturesIndices,
 ) -> Result<NonSignerStakesAndSignature, EigenLayerError> {
-    let (absent, quorums) = (parts.non_signers.len(), parts.quorums.len());
+    let absent = parts.non_signers.len();
+    let quorums = parts.quorums.len();
     expect("nonSignerQuorumBitmapIndices", indices.nonSignerQuorumBitmapIndices.len(), absent)?;
     expect("quorumApkIndices", indices.quorumApkIndices.len(), quorums)?;
     expect("totalStakeIndices", indices.totalStakeIndices.len(), quorums)?;

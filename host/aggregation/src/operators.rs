@@ -200,7 +200,8 @@ fn decode(curve: Curve, records: &[OperatorRecord], quorums: usize) -> Result<Ve
             ContractKey::Bn254(_) if record.g2.is_empty() => PublicKey::weighted_sum(curve, []),
             ContractKey::Bn254(_) => PublicKey::decode(curve, &record.g2).map_err(wrong(Group::G2))?,
         };
-        let (stakes, table_index) = (record.stakes.clone(), record.table_index);
+        let stakes = record.stakes.clone();
+        let table_index = record.table_index;
         operators.push(Operator { id: record.id, contract_key, public_key, stakes, table_index });
     }
     let keys: Vec<(ContractKey, PublicKey)> =

@@ -51,8 +51,10 @@ mod tests {
     fn a_prepared_key_gives_the_verdicts_of_the_key_also_after_the_key_changed() {
         for curve in [Curve::Bn254, Curve::Bls12381] {
             let keys = PreparedKeys::default();
-            let (old, new) = (secret(curve, 1), secret(curve, 2));
-            let (id, digest) = (old.operator_id(), B256::repeat_byte(7));
+            let old = secret(curve, 1);
+            let new = secret(curve, 2);
+            let id = old.operator_id();
+            let digest = B256::repeat_byte(7);
             for secret in [&old, &new, &old] {
                 let key = keys.get(id, secret.public_key());
                 assert!(key.verify(digest, &secret.sign(digest)));

@@ -187,7 +187,8 @@ async fn authorize(State(admin): State<Admin>, request: Request, next: Next) -> 
     let given = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
     match given.and_then(|value| value.strip_prefix("Bearer ")) {
         Some(token) if admin.token.matches(token) => {
-            let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+            let method = request.method().clone();
+            let path = request.uri().path().to_owned();
             let response = next.run(request).await;
             let status = response.status().as_u16();
             tracing::info!(target: "eigenshift::audit", event = "admin-call", %method, path, status);
@@ -238,7 +239,8 @@ async fn replacements(
     path: Result<Path<(String, B256)>, PathRejection>,
 ) -> ApiResult<Vec<B256>> {
     let Path((avs, tx)) = path?;
-    let (mut changes, mut late) = (admin.avss.get(&avs)?.changes(), admin.env.clock.sleep(REPLACED));
+    let mut changes = admin.avss.get(&avs)?.changes();
+    let mut late = admin.env.clock.sleep(REPLACED);
     loop {
         let newer: Vec<B256> = admin.avss.get(&avs)?.read(|state| {
             let plans = state.plans.values();

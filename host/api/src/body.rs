@@ -36,10 +36,9 @@ pub async fn json<T: DeserializeOwned>(env: &Env, body: Body, max: usize) -> Res
     let bytes = bytes(env, body, max).await?;
     serde_json::from_slice(&bytes).map_err(|error| {
         let place = format!(" at line {} column {}", error.line(), error.column());
-        let (text, cure) = (
-            error.to_string(),
-            "write a JSON object; in it, bytes as \"0x\" and two digits for each, and numbers as digits without quotes",
-        );
+        let text = error.to_string();
+        let cure =
+            "write a JSON object; in it, bytes as \"0x\" and two digits for each, and numbers as digits without quotes";
         let why = if error.is_data() { field(text.trim_end_matches(&place)).unwrap_or(cure) } else { "it is no JSON" };
         ApiError::malformed(format!("the body cannot be read{place}: {why}"))
     })

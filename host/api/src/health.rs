@@ -111,7 +111,8 @@ impl Checkup {
             let condition = self.condition(&entry, fresh).await;
             (entry.avs, condition)
         });
-        let (disk, data_dir) = (self.env.disk.clone(), Arc::clone(&self.data_dir));
+        let disk = self.env.disk.clone();
+        let data_dir = Arc::clone(&self.data_dir);
         let (avss, disk) = join(join_all(looks), self.io_pool.run(move || disk.free(&data_dir))).await;
         let disk_free = disk.ok().and_then(Result::ok).flatten();
         *last = Findings { avss: avss.into_iter().collect(), disk_free, at: self.env.clock.monotonic() };
@@ -120,13 +121,15 @@ impl Checkup {
 
     /// Only a running AVS asks its members. An AVS that starts, or has problems, does not make the others ask more often.
     async fn condition(&self, entry: &AvsEntry, fresh: Option<&Condition>) -> Condition {
-        let (phase, clock) = (entry.phase, &self.env.clock);
+        let phase = entry.phase;
+        let clock = &self.env.clock;
         let problems = match self.avss.state(&entry.avs) {
             Some(AvsState::Running(avs)) => {
                 if let Some(fresh) = fresh {
                     return fresh.clone();
                 }
-                let (warnings, problems) = (avs.warnings(), avs.problems().await);
+                let warnings = avs.warnings();
+                let problems = avs.problems().await;
                 let fresh_until = clock.monotonic() + if problems.is_empty() { FRESH } else { FRESH_PROBLEMS };
                 return Condition { phase: Phase::Running, problems, warnings, fresh_until };
             }
@@ -146,7 +149,8 @@ pub(crate) async fn alive() -> &'static str {
 pub(crate) async fn ready(State(checkup): State<Checkup>) -> (StatusCode, Json<Ready>) {
     let found = checkup.look().await;
     let node = found.of_node();
-    let (mut problems, mut warnings) = (BTreeMap::new(), BTreeMap::new());
+    let mut problems = BTreeMap::new();
+    let mut warnings = BTreeMap::new();
     for (avs, state) in found.avss {
         problems.insert(avs.clone(), state.problems);
         warnings.insert(avs, state.warnings);

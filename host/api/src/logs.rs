@@ -114,7 +114,8 @@ mod tests {
     use super::*;
 
     fn opened(name: &str) -> (Logs, AvsId) {
-        let (logs, avs) = (Logs::default(), name.parse().unwrap());
+        let logs = Logs::default();
+        let avs = name.parse().unwrap();
         logs.open(&avs);
         (logs, avs)
     }

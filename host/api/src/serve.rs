@@ -28,7 +28,8 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 pub async fn serve(env: Env, listener: Box<dyn Listener>, router: Router, stop: CancellationToken) {
     let service = TowerToHyperService::new(router);
     connections::accept(&env, listener, MAX_CONNECTIONS, stop.cancelled(), |stream, _, place| {
-        let (service, place) = (service.clone(), Arc::new(place));
+        let service = service.clone();
+        let place = Arc::new(place);
         let answer = service_fn(move |request: Request<Incoming>| {
             let place = Arc::clone(&place);
             let answer = service.call(request.map(|body| Arriving { body, place: Arc::clone(&place) }));

@@ -261,8 +261,10 @@ pub fn verify(key: &PublicKey, digest: B256, signature: &Signature) -> bool {
 /// Returns for each signature whether it is valid. The digests may differ.
 #[must_use]
 pub fn verify_each(signatures: &[(PublicKey, B256, Signature)]) -> Vec<bool> {
-    let (mut bn254_positions, mut over_bn254) = (Vec::new(), Vec::new());
-    let (mut bls12381_positions, mut over_bls12381) = (Vec::new(), Vec::new());
+    let mut bn254_positions = Vec::new();
+    let mut over_bn254 = Vec::new();
+    let mut bls12381_positions = Vec::new();
+    let mut over_bls12381 = Vec::new();
     for (position, signature) in signatures.iter().enumerate() {
         match signature {
             (PublicKey::Bn254(key), digest, Signature::Bn254(signature)) => {

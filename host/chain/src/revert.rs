@@ -132,7 +132,8 @@ mod tests {
             let errors = compiled["abi"].as_array().into_iter().flatten().filter(|item| item["type"] == "error");
             for error in errors {
                 let inputs = error["inputs"].as_array().unwrap().iter().map(|input| input["type"].as_str().unwrap());
-                let (name, inputs) = (error["name"].as_str().unwrap(), inputs.collect::<Vec<_>>().join(","));
+                let name = error["name"].as_str().unwrap();
+                let inputs = inputs.collect::<Vec<_>>().join(",");
                 let data = keccak256(format!("{name}({inputs})")).split_at(4).0.to_vec();
                 assert!(explain(&data.into()).starts_with(name), "{name}({inputs})");
                 seen += 1;

@@ -92,8 +92,11 @@ pub(crate) async fn sign_transaction(
     };
     let signature = signer.sign(&transaction.encoded_for_signing()).await?;
     let signed = transaction.into_signed(signature);
-    let (tx, from, to) = (signed.hash(), signer.address(), request.to.unwrap_or_default());
-    let (value, calldata) = (request.value, &request.data);
+    let tx = signed.hash();
+    let from = signer.address();
+    let to = request.to.unwrap_or_default();
+    let value = request.value;
+    let calldata = &request.data;
     tracing::info!(
         target: "eigenshift::audit", event = "transaction", chain_id, %tx, %from, %to, nonce, %value, %calldata
     );

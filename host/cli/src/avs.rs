@@ -117,7 +117,8 @@ pub async fn pause(admin: &AdminClient, avs: &AvsId) -> Result<(), CliError> {
 
 /// Adds or resumes an AVS, and waits until it runs or fails.
 async fn start(args: &NameArgs, operation: &str) -> Result<(), CliError> {
-    let (admin, avs) = (AdminClient::new(&args.node.config)?, &args.name);
+    let admin = AdminClient::new(&args.node.config)?;
+    let avs = &args.name;
     let () = admin.post(&format!("/v1/avs/{avs}/{operation}"), &()).await?;
     until_started(&admin, avs).await.map(drop)
 }
@@ -150,7 +151,8 @@ pub async fn until_started(admin: &AdminClient, avs: &AvsId) -> Result<bool, Cli
 
 async fn logs(args: &LogsArgs) -> Result<(), CliError> {
     let NameArgs { name, node } = &args.avs;
-    let (admin, clock) = (AdminClient::new(&node.config)?, Env::real().clock);
+    let admin = AdminClient::new(&node.config)?;
+    let clock = Env::real().clock;
     let mut after = 0;
     loop {
         let page: Page = admin.get(&format!("/v1/avs/{name}/logs?after={after}")).await?;

@@ -62,7 +62,8 @@ pub fn find(text: &str, config: &Config) -> Vec<String> {
             mistakes.push(format!("id: another AVS is called {}; give each its own id", avs.id));
         }
         found.extend(mistakes.iter().map(|why| place_in_avs(text, index, avs, why)));
-        let (mut names, before) = (BTreeSet::new(), config.avss.iter().take(index).flat_map(|avs| &avs.timers).count());
+        let mut names = BTreeSet::new();
+        let before = config.avss.iter().take(index).flat_map(|avs| &avs.timers).count();
         for (TimerConfig { name, every }, number) in avs.timers.iter().zip(before..) {
             let zero = every.0.is_zero().then(|| format!("every: the timer {name:?} needs more than 0"));
             let twice =
@@ -119,7 +120,8 @@ fn of_node(node: &NodeConfig) -> Vec<Mistake> {
         ));
     }
     if let Some(down_after) = node.down_after.filter(|span| span.0 <= heartbeat) {
-        let (down_after, heartbeat) = (down_after.0, heartbeat);
+        let down_after = down_after.0;
+        let heartbeat = heartbeat;
         found.push(format!("down-after: {down_after:?} is too short, members are heard every {heartbeat:?} only"));
     }
     if node.admin.is_some_and(|admin| !admin.ip().is_loopback()) {
@@ -238,8 +240,9 @@ fn unfilled(key: &str, path: &Path) -> Option<String> {
 }
 
 fn of_accounts(avs: &AvsConfig) -> Vec<Mistake> {
-    let (has_key, is_elsewhere, has_signer) =
-        (avs.operator_key.is_some(), avs.operator.is_some(), avs.sender_signer.is_some());
+    let has_key = avs.operator_key.is_some();
+    let is_elsewhere = avs.operator.is_some();
+    let has_signer = avs.sender_signer.is_some();
     let mistakes = [
         (!has_key && !is_elsewhere, "name the operator's account with `operator`, or its key file with `operator-key`"),
         (has_key && is_elsewhere, "operator-key: `operator` names the account already; delete one of the two"),

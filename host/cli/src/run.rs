@@ -322,7 +322,8 @@ impl ConfigSource {
         avs: &AvsId,
         more: impl FnOnce(&AvsConfig) -> Result<T, CliError> + Send + 'static,
     ) -> Result<(AvsConfig, T), NodeError> {
-        let (path, avs) = (self.path.clone(), avs.clone());
+        let path = self.path.clone();
+        let avs = avs.clone();
         let reading = self.files.run(move || {
             let config = config::read(&path).map_err(invalid)?;
             let section = config.avss.into_iter().find(|section| section.id == avs);
@@ -376,7 +377,8 @@ fn has_failed(started: &Result<AvsHandle, NodeError>) -> bool {
 /// Starts all AVSs at the same time. Returns the first AVS's error if all of them failed. Otherwise never returns.
 async fn start_all(node: &Node, avss: Vec<(AvsConfig, Result<Files, CliError>)>, shared: &Shared) -> NodeError {
     let starting = avss.into_iter().map(|(avs, files)| {
-        let (id, shared) = (avs.id.clone(), shared.clone());
+        let id = avs.id.clone();
+        let shared = shared.clone();
         async move {
             let setup = async move { avs_setup(&avs, files.map_err(invalid)?, &shared).await };
             node.add_setup_with(&id, setup).await

@@ -211,7 +211,8 @@ fn changed(now: &Proposal, changes: &[String]) -> Result<Proposal, String> {
     for change in changes {
         let parts = change.split_once('=').filter(|_| !change.contains('\n'));
         let (key, value) = parts.ok_or_else(|| format!("{change:?} is no change: write KEY=VALUE, like expiry=5m"))?;
-        let (key, value) = (key.trim(), value.trim());
+        let key = key.trim();
+        let value = value.trim();
         if let Some(fixed) =
             ["start-block", "rotation-mode", "curve", "registry"].into_iter().find(|fixed| *fixed == key)
         {

@@ -74,7 +74,8 @@ fn typed_data(join: &Join, signature: Option<&Bytes>) -> Value {
 
 fn read(path: &Path) -> Result<(Join, Option<Bytes>), CliError> {
     let typed: Value = serde_json::from_str(&read_text(path, MAX_FILE)?).unwrap_or_default();
-    let (domain, message) = (|name: &str| typed.get("domain")?.get(name), |name: &str| typed.get("message")?.get(name));
+    let domain = |name: &str| typed.get("domain")?.get(name);
+    let message = |name: &str| typed.get("message")?.get(name);
     let join = json!({
         "service": { "avs": message("avs"), "chain_id": domain("chainId"), "service_manager": domain("verifyingContract") },
         "cluster_id": message("clusterId"),
@@ -119,7 +120,9 @@ pub fn of(avs: &AvsConfig) -> Result<Option<SignedJoin>, CliError> {
 
 pub async fn run(args: StatementArgs) -> Result<(), CliError> {
     let (node, id) = args.avs.connect()?;
-    let (avs, path, name) = (node.section(&id)?, &args.file, args.file.display());
+    let avs = node.section(&id)?;
+    let path = &args.file;
+    let name = args.file.display();
     let Some(signature) = args.signature else {
         if path.exists() {
             // A mistyped name must not cost a key file.

@@ -99,7 +99,8 @@ fn print(status: &AvsStatus, tasks: &[TaskStatus], answers: &BTreeMap<TaskIndex,
             None if member.is_outbound_only() => "only voters can ask it".to_owned(),
             None => "never asked".to_owned(),
         };
-        let (node, operator) = (member.node, member.operator);
+        let node = member.node;
+        let operator = member.operator;
         let url = if member.is_outbound_only() { "outbound-only" } else { member.http_url.as_str() };
         let release = member.release.as_deref().unwrap_or("unknown");
         println!("  node {node:<6} {role:<8} {operator} {stake}, {silence}, {url}, release {release}");

@@ -268,7 +268,8 @@ async fn verify(args: &VerifyArgs) -> Result<(), CliError> {
         let stakes = checked.stakes.iter().zip(&quorums.numbers);
         let stakes: Vec<String> =
             stakes.map(|(stake, quorum)| format!("{} of {} in quorum {quorum}", stake.signed, stake.total)).collect();
-        let (key, answer) = (&certificate.key, schema.response(&certificate.payload));
+        let key = &certificate.key;
+        let answer = schema.response(&certificate.payload);
         say(&format!("{key}  {answer}"));
         say(&format!("  verified: the digest {} is signed by a stake of {}", certificate.digest, stakes.join(", ")));
     }

@@ -360,7 +360,9 @@ impl Endpoint {
 
     async fn snapshot(&self, from: NodeId, chunk: SnapshotChunk) -> CallResult {
         self.check_leader(from, chunk.vote).await?;
-        let (vote, last, membership) = (chunk.vote, chunk.last, chunk.membership.clone());
+        let vote = chunk.vote;
+        let last = chunk.last;
+        let membership = chunk.membership.clone();
         let is_later = |at: LogIdRecord| last.is_none_or(|last| at > last);
         if last.is_none_or(|last| (last.term, last.node) > (vote.term, vote.node))
             || membership.at.is_some_and(is_later)

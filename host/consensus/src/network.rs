@@ -237,7 +237,8 @@ impl MemberLink {
         snapshot: Snapshot,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let body = snapshot.snapshot;
-        let (total, checksum) = (body.len() as u64, crc32fast::hash(&body));
+        let total = body.len() as u64;
+        let checksum = crc32fast::hash(&body);
         let mut offset = 0;
         loop {
             let end = body.len().min(offset + CHUNK_BYTES);
@@ -285,7 +286,8 @@ impl MemberLink {
     }
 
     async fn append_call(&self, call: AppendCall, option: &RPCOption) -> RpcResult<AppendEntriesResponse<Types>> {
-        let (vote, prev) = (call.vote, call.prev);
+        let vote = call.vote;
+        let prev = call.prev;
         let last = call.entries.last().map(|entry| entry.id).or(prev);
         let limit = match self.lane {
             Lane::Pulse => option.hard_ttl(),

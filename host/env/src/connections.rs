@@ -94,7 +94,8 @@ impl<O: Copy + Ord> Places<O> {
         if table.taken.len() >= self.most && !table.close_one(|_, _| 1) {
             return None;
         }
-        let (number, close) = (table.next, Arc::<Notify>::default());
+        let number = table.next;
+        let close = Arc::<Notify>::default();
         table.next += 1;
         let waits_since = Some(self.clock.monotonic());
         table.taken.insert(number, Taken { owner, waits_since, answer: 0, close: Arc::clone(&close) });

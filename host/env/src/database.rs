@@ -179,7 +179,8 @@ impl Journaled {
         let mut id = [0; 8];
         env.random.fill(&mut id);
         let id = u64::from_be_bytes(id);
-        let (mut first, length) = (journal::first_blocks(id, opening), journal::length(journal_bytes));
+        let mut first = journal::first_blocks(id, opening);
+        let length = journal::length(journal_bytes);
         if file.len()? == length as u64 {
             file.write(0, &first)?;
             file.sync_data()?;
@@ -397,10 +398,12 @@ mod tests {
 
     #[test]
     fn what_a_journaled_write_has_acknowledged_survives_power_cuts() {
-        let (mut cuts, mut unfinished) = (0, 0);
+        let mut cuts = 0;
+        let mut unfinished = 0;
         for seed in 0..300 {
             let mut machine = Machine::new(&World::rough(seed), 1);
-            let (dice, mut acknowledged) = (Dice::new(seed), None);
+            let dice = Dice::new(seed);
+            let mut acknowledged = None;
             for _ in 0..4 {
                 machine.disk.cut_power_within(60, &dice);
                 // Without power, the file may not even open.
@@ -524,7 +527,8 @@ mod tests {
         (0..3).for_each(|number| add(&database, number).unwrap());
         machine.crash();
         drop(database);
-        let (path, block) = (Path::new(JOURNAL_FILE), 4096);
+        let path = Path::new(JOURNAL_FILE);
+        let block = 4096;
         let whole = machine.disk.read(path, 1 << 24).unwrap().unwrap();
         let last = whole.chunks(block).rposition(|block| block.iter().any(|byte| *byte != 0)).unwrap();
         let open_damaged = |record: usize| {
@@ -626,10 +630,12 @@ mod tests {
 
     #[test]
     fn a_restart_does_not_trust_what_a_failing_disk_could_not_write() {
-        let (mut failed, mut lost) = (0, 0);
+        let mut failed = 0;
+        let mut lost = 0;
         for seed in 0..300 {
             let mut machine = Machine::new(&World::rough(seed), 1);
-            let (dice, mut acknowledged) = (Dice::new(seed), None);
+            let dice = Dice::new(seed);
+            let mut acknowledged = None;
             for fault in [true, true, false] {
                 let database = open_journaled(&machine).unwrap();
                 let found = newest(&database);
@@ -673,7 +679,8 @@ mod tests {
         machine.crash();
         drop(database);
         assert_eq!(newest(&open_journaled(&machine).unwrap()), Some(1));
-        let (read, all) = (machine.disk.bytes_read(), machine.disk.bytes());
+        let read = machine.disk.bytes_read();
+        let all = machine.disk.bytes();
         assert!(all > 16 << 20 && read < all / 10, "{read} of {all} bytes");
     }
 

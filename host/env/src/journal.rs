@@ -71,7 +71,8 @@ fn corrupted(why: &str) -> StorageError {
 /// Returns the records of a round, in their order. The first one begins at `start`.
 fn records(bytes: &[u8], start: usize, round: u64) -> Result<Vec<Vec<u8>>, StorageError> {
     let of_round = |offset| record_at(bytes, offset).filter(|(found, _)| *found == round).map(|(_, record)| record);
-    let (mut records, mut end) = (Vec::new(), start);
+    let mut records = Vec::new();
+    let mut end = start;
     while let Some(record) = of_round(end) {
         records.push(record.to_vec());
         end += room(record.len());
@@ -121,7 +122,8 @@ pub(crate) fn read<F: StorageBackend>(
     // A new round begins only when the one before has a record. So the file begins with one of these two, or with a record that was
     // not finished. In the first round, a file of release 0.2 may begin with what an earlier process has left.
     if let Some((found, _)) = record_at(&bytes, BLOCK) {
-        let (found, now) = (found.wrapping_sub(id), round.wrapping_sub(id));
+        let found = found.wrapping_sub(id);
+        let now = round.wrapping_sub(id);
         if found < MOST_ROUNDS && found > now {
             return Err(corrupted("it is older than its journal"));
         }

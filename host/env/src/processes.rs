@@ -169,7 +169,9 @@ impl Processes for OsProcesses {
             .process_group(0)
             .spawn()?;
         let mut group = ProcessGroup { child, reaped: false };
-        let (stdin, stdout, stderr) = (group.child.stdin.take(), group.child.stdout.take(), group.child.stderr.take());
+        let stdin = group.child.stdin.take();
+        let stdout = group.child.stdout.take();
+        let stderr = group.child.stderr.take();
         let (Some(mut stdin), Some(stdout), Some(stderr)) = (stdin, stdout, stderr) else {
             return Err(io::ErrorKind::BrokenPipe.into());
         };

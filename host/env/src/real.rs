@@ -433,7 +433,8 @@ mod tests {
 
     #[test]
     fn background_threads_pause_at_the_start_of_each_period() {
-        let (begin, moment) = (REST_EVERY * 7, Duration::from_nanos(1));
+        let begin = REST_EVERY * 7;
+        let moment = Duration::from_nanos(1);
         assert_eq!(rest_left(begin), Some(REST));
         assert_eq!(rest_left(begin + REST - moment), Some(moment));
         assert_eq!(rest_left(begin + REST), None);

@@ -232,7 +232,8 @@ impl Machine {
     #[must_use]
     pub fn prepare(&self, entries: &[LedgerEntry]) -> Cache {
         let mut prepared = Cache::default();
-        let (mut ids, mut checks) = (Vec::new(), Vec::new());
+        let mut ids = Vec::new();
+        let mut checks = Vec::new();
         for entry in entries {
             let Payload::Command(bytes) = &entry.payload else { continue };
             match SignedCommand::decode(bytes).and_then(|signed| signed.command()) {

@@ -262,7 +262,8 @@ impl Inner {
         operation: Operation,
         options: impl Future<Output = Result<AvsSetup, NodeError>> + Send + 'static,
     ) -> JoinHandle<Result<AvsHandle, NodeError>> {
-        let (avs, cancel) = (slot.avs.clone(), self.stop.child_token());
+        let avs = slot.avs.clone();
+        let cancel = self.stop.child_token();
         // Set this before the list shows the AVS as starting, so that a pause always cancels this start.
         *slot.cancel_start.lock() = cancel.clone();
         self.avss.set(&avs, AvsState::Starting);

@@ -139,7 +139,8 @@ impl Start {
         };
         self.check_chain(&options, known.as_ref().is_some_and(|record| !record.removed)).await?;
         let source = options.source.clone().unwrap_or_else(|| Arc::clone(&options.chain));
-        let (data_dir, avs) = (node.options.data_dir.clone(), options.service.avs.clone());
+        let data_dir = node.options.data_dir.clone();
+        let avs = options.service.avs.clone();
         let used = node.disk(move |env| UsedIds::read(env, &data_dir, &avs)).await?;
         let newcomer = Newcomer {
             env: &node.env,
@@ -195,7 +196,9 @@ impl Start {
         };
         newcomer.check_cluster(record.cluster)?;
         node.write_record(&options.service.avs, &record).await?;
-        let (used, cluster, id) = (used.clone(), record.cluster, record.node);
+        let used = used.clone();
+        let cluster = record.cluster;
+        let id = record.node;
         node.disk(move |env| used.add(env, cluster, id)).await?;
         node.inherit_guard(&directory, &record).await?;
         let replica = Replica::default();
@@ -277,8 +280,10 @@ impl Start {
         let first = options.chain.header_by_number(0);
         // Without an answer, the chain counts as the same.
         let Some(Ok(Some(first))) = self.node.env.timeout(FIRST_BLOCK_LIMIT, first).await else { return Ok(()) };
-        let (avs, hash) = (&options.service.avs, format!("{}\n", first.block.hash));
-        let (directory, written) = (self.node.directory(avs), hash.clone());
+        let avs = &options.service.avs;
+        let hash = format!("{}\n", first.block.hash);
+        let directory = self.node.directory(avs);
+        let written = hash.clone();
         let known = self.node.disk(move |env| {
             let path = directory.join(FIRST_BLOCK);
             let failed = |error: std::io::Error| directory_error(&path, &error);
@@ -341,7 +346,8 @@ impl Inner {
     }
 
     pub async fn write_record(&self, avs: &AvsId, record: &Record) -> Result<(), NodeError> {
-        let (directory, record) = (self.directory(avs), record.clone());
+        let directory = self.directory(avs);
+        let record = record.clone();
         self.disk(move |env| identity::write(env, &directory, &record)).await
     }
 
@@ -374,9 +380,11 @@ impl Inner {
     /// Hands the signing guard of this operator's earlier node on this host to the new node.
     async fn inherit_guard(&self, directory: &Path, record: &Record) -> Result<(), NodeError> {
         let Some(predecessor) = record.predecessor.filter(|_| !record.guarded) else { return Ok(()) };
-        let (path, key) = (directory.join(GUARD), self.key.public());
+        let path = directory.join(GUARD);
+        let key = self.key.public();
         let owner = move |node: NodeId| Owner { node, key };
-        let (from, to) = (owner(predecessor.node), owner(record.node));
+        let from = owner(predecessor.node);
+        let to = owner(record.node);
         self.disk(move |env| match Guard::pass_on(env, &path, from, to) {
             // The earlier node never signed.
             Err(GuardError::Missing) if !predecessor.guarded => Ok(()),
@@ -419,7 +427,8 @@ impl Inner {
 
     /// Returns a client with which this member reads and writes the ledger of a running group.
     pub fn ledger(&self, record: &Record, replica: &Replica, group: &Group) -> LedgerClient {
-        let (env, key) = (self.env.clone(), Arc::clone(&self.key));
+        let env = self.env.clone();
+        let key = Arc::clone(&self.key);
         LedgerClient::new(replica.clone(), group.clone(), env, key, record.identity())
     }
 
@@ -447,10 +456,15 @@ impl Inner {
         let (Some(group), Some(replica), Some(handle)) = (&opened.group, &opened.replica, &opened.handle) else {
             return;
         };
-        let (mut removed, mut halted, mut stopped) = (group.removed(), replica.halted(), group.stopped());
-        let (group, handle, stop) = (group.clone(), handle.clone(), self.stop.clone());
+        let mut removed = group.removed();
+        let mut halted = replica.halted();
+        let mut stopped = group.stopped();
+        let group = group.clone();
+        let handle = handle.clone();
+        let stop = self.stop.clone();
         let (node, slot): (Weak<Self>, _) = (Arc::downgrade(self), Arc::clone(slot));
-        let (broken, fatal) = (opened.disk_failure(), Arc::clone(&self.fatal));
+        let broken = opened.disk_failure();
+        let fatal = Arc::clone(&self.fatal);
         self.env.spawn(async move {
             let was_removed = tokio::select! {
                 // Record a removal even when the node stops at the same moment.

@@ -78,7 +78,8 @@ impl Inner {
                         "without this node, too few voters would answer; first bring the others back".to_owned();
                 }
                 Some(_) if !asked => {
-                    let (reason, approvals) = (REASON.to_owned(), Vec::new());
+                    let reason = REASON.to_owned();
+                    let approvals = Vec::new();
                     let command = Command::RemoveOperator { node: record.node, reason, approvals };
                     match ledger.propose(&command).await {
                         Ok(_) => asked = true,

@@ -64,7 +64,8 @@ pub async fn register_operators(owner: &Setup<'_>, registry: Address, operators:
         let head = owner.chain.head().await?.block;
         let account = operator.wallet.address();
         let digest = registry::pubkey_registration_digest(owner.chain, registry, account, head.hash).await?;
-        let (proof, bls) = (operator.bls.sign(digest), &operator.bls);
+        let proof = operator.bls.sign(digest);
+        let bls = &operator.bls;
         let data = registry::register_calldata(&proof, &bls.contract_key(), &bls.public_key())?;
         setup(owner.chain, owner.env, &operator.wallet).send(registry, data).await?;
     }

@@ -200,7 +200,8 @@ impl Newcomer<'_> {
             return Err(NodeError::NoCluster(self.service.avs.clone()));
         }
         let http = HttpClient::new(self.env);
-        let (mut pause, attempt) = (PAUSE, B256::from(self.env.random_32()));
+        let mut pause = PAUSE;
+        let attempt = B256::from(self.env.random_32());
         let mut refusals = 0;
         self.statement(false)?;
         loop {

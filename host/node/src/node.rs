@@ -121,7 +121,8 @@ impl Logic {
     /// A plugin without configuration and secrets. New versions do not need the operator's approval.
     #[must_use]
     pub fn plugin(bundle: Bundle, grants: Grants) -> Self {
-        let (approval, provided) = (Approval::default(), TenantOptions::default());
+        let approval = Approval::default();
+        let provided = TenantOptions::default();
         Self::Plugin(Box::new(PluginOptions { bundle, grants, approval, provided }))
     }
 }
@@ -391,7 +392,8 @@ fn remove_unfinished(disk: &dyn Disk, directory: &Path) {
 /// Reports the failure of the Raft store in `fatal`.
 fn watch_store(env: &Env, store: &Store, fatal: &Arc<watch::Sender<Option<String>>>, stop: &CancellationToken) {
     let mut poisoned = store.poisoned();
-    let (telling, stopping) = (Arc::clone(fatal), stop.clone());
+    let telling = Arc::clone(fatal);
+    let stopping = stop.clone();
     env.spawn(async move {
         tokio::select! {
             poison = poisoned.wait_for(Option::is_some) => {

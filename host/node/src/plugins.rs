@@ -113,7 +113,9 @@ impl Plugins {
 
     /// Opens the key-value store in an AVS's directory.
     pub async fn open_keyvalue(&self, env: &Env, directory: &Path) -> Result<KeyValueStore, NodeError> {
-        let (env, pool, directory) = (env.clone(), self.keyvalue_pool.clone(), directory.to_owned());
+        let env = env.clone();
+        let pool = self.keyvalue_pool.clone();
+        let directory = directory.to_owned();
         let opened = self.keyvalue_pool.run(move || {
             env.disk.create_dir_all(&directory).map_err(|error| directory_error(&directory, &error))?;
             let path = directory.join(KEYVALUE);
@@ -232,13 +234,15 @@ impl BundleFiles {
         &self,
         work: impl FnOnce(&Env, &Path) -> std::io::Result<T> + Send + 'static,
     ) -> Result<T, LoadFailure> {
-        let (env, directory) = (self.env.clone(), self.directory.clone());
+        let env = self.env.clone();
+        let directory = self.directory.clone();
         let done = self.io_pool.run(move || work(&env, &directory)).await.map_err(disk_failed)?;
         done.map_err(disk_failed)
     }
 
     async fn write(&self, bundle: &Bundle) -> Result<(), LoadFailure> {
-        let (digest, bytes) = (bundle.digest(), bundle.to_bytes());
+        let digest = bundle.digest();
+        let bytes = bundle.to_bytes();
         self.blocking(move |env, directory| {
             env.disk.create_dir_all(directory)?;
             env.disk.write_atomic(&bundle_path(directory, digest), &bytes)

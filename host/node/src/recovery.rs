@@ -111,7 +111,8 @@ impl Inner {
         let challenge = ask_for_challenge(&HttpClient::new(&self.env), &url, handle.service())
             .await
             .map_err(|error| refused(&error))?;
-        let (cluster, epoch) = (challenge.cluster_id, challenge.epoch);
+        let cluster = challenge.cluster_id;
+        let epoch = challenge.epoch;
         if request.cluster_id.is_some_and(|wanted| wanted != cluster) {
             return Err(refused(&format_args!("{url} is in cluster {cluster}; ask its operator for the right id")));
         }

@@ -22,7 +22,8 @@ impl Loaded {
     /// Says why the plugin cannot read a request. Its schema is only a text, so the plugin decides. The node asks the
     /// callback that checks responses: it depends only on its arguments, and no answer counts without it.
     pub async fn refusal(&self, avs: &AvsHandle, request: &Bytes) -> Option<CallError> {
-        let (service, active) = (avs.service(), avs.read(|state| state.bundle));
+        let service = avs.service();
+        let active = avs.read(|state| state.bundle);
         let own = |(id, logic): &(AvsId, Weak<WasmCallbacks>)| logic.upgrade().filter(|_| *id == service.avs);
         let logic = self.0.lock().iter().filter_map(own).find(|logic| logic.bundle_digest() == active)?;
         let schema = logic.schema().filter(|schema| schema.starts_with('(') && logic.source().is_none())?;

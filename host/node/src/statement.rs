@@ -46,7 +46,8 @@ impl Draft<'_> {
             (None, Some(members)) => first_answer(env, members, &service).await?,
             (None, None) => (ClusterId(B256::from(env.random_32())), NodeId(0)),
         };
-        let (block, challenge) = (chain.head().await.map_err(chain_failed)?.block, B256::from(env.random_32()));
+        let block = chain.head().await.map_err(chain_failed)?.block;
+        let challenge = B256::from(env.random_32());
         Ok(Join {
             service,
             cluster_id,
@@ -63,7 +64,8 @@ impl Draft<'_> {
 
 /// Returns cluster and id of the first member that answers.
 async fn first_answer(env: &Env, members: &[String], service: &Service) -> Result<(ClusterId, NodeId), NodeError> {
-    let (http, mut why) = (HttpClient::new(env), "it is empty".to_owned());
+    let http = HttpClient::new(env);
+    let mut why = "it is empty".to_owned();
     for url in members {
         match ask_for_challenge(&http, url, service).await {
             Ok(challenge) => return Ok((challenge.cluster_id, challenge.issuer)),

@@ -82,7 +82,9 @@ impl Others {
         let before = self.p99().await;
         let stop = Arc::new(AtomicBool::new(false));
         let attacker = tokio::spawn({
-            let (stage, attack, stop) = (Arc::clone(&self.0), Arc::clone(attack), Arc::clone(&stop));
+            let stage = Arc::clone(&self.0);
+            let attack = Arc::clone(attack);
+            let stop = Arc::clone(&stop);
             async move { stage.attack(&attack, loaded.as_ref(), &stop).await }
         });
         let during = self.p99().await;
@@ -91,7 +93,8 @@ impl Others {
         let after = self.p99().await;
         eprintln!("{}: {before:?} before it, {during:?} during it, {after:?} after it", attack.name);
         // Compare with the slower of the two quiet phases: the machine's own noise is not the attack's effect.
-        let (least, quiet) = (before.min(after), before.max(after));
+        let least = before.min(after);
+        let quiet = before.max(after);
         let times = during.as_secs_f64() / quiet.as_secs_f64();
         let steady = quiet.as_secs_f64() <= STEADY * least.as_secs_f64();
         steady.then_some(Slowed { times, added: during.saturating_sub(quiet) })
@@ -102,7 +105,9 @@ async fn measure(names: &[String]) -> bool {
     let directory = tempfile::tempdir().unwrap();
     let compiler = Compiler::Child { program: std::env::current_exe().unwrap(), args: vec![COMPILE.into()] };
     let others = Others(Arc::new(Stage::new(directory.path(), compiler, DEADLINE).await));
-    let (mut worst, mut most, mut fine) = (0.0_f64, Duration::ZERO, true);
+    let mut worst = 0.0_f64;
+    let mut most = Duration::ZERO;
+    let mut fine = true;
     let wanted = |attack: &Attack| names.is_empty() || names.iter().any(|name| name == attack.name);
     let attacks: Vec<Attack> = attacks().into_iter().filter(wanted).collect();
     if attacks.is_empty() {
@@ -110,7 +115,8 @@ async fn measure(names: &[String]) -> bool {
         return false;
     }
     for attack in attacks.into_iter().map(Arc::new) {
-        let (mut measured, mut wrong) = (Vec::new(), Vec::new());
+        let mut measured = Vec::new();
+        let mut wrong = Vec::new();
         for _ in 0..MEASUREMENTS {
             measured.extend(others.slowed(&attack, &mut wrong).await);
             if measured.iter().any(|slowed: &Slowed| !slowed.is_felt()) || measured.len() >= TRIES || !wrong.is_empty()

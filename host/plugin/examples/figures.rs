@@ -83,10 +83,16 @@ fn task() -> Task {
 }
 
 async fn calls(name: &str, plugin: &Plugin, env: &Env) {
-    let (task, chain) = (task(), Arc::new(NoChain) as Arc<dyn ChainReader>);
-    let (mut wall, mut cpu, mut around, mut caller) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let task = task();
+    let chain = Arc::new(NoChain) as Arc<dyn ChainReader>;
+    let mut wall = Vec::new();
+    let mut cpu = Vec::new();
+    let mut around = Vec::new();
+    let mut caller = Vec::new();
     for round in 0..WARM_UP + CALLS {
-        let (before, own, start) = (plugin.totals(), env.threads.cpu_time(), Instant::now());
+        let before = plugin.totals();
+        let own = env.threads.cpu_time();
+        let start = Instant::now();
         let answer = plugin.on_task_request(&task, Arc::clone(&chain)).await;
         let elapsed = start.elapsed();
         if round == 0
@@ -112,7 +118,8 @@ async fn calls(name: &str, plugin: &Plugin, env: &Env) {
 
 /// Calls a plugin without a pause.
 async fn keep_busy(neighbour: &Plugin) {
-    let (task, chain) = (task(), Arc::new(NoChain) as Arc<dyn ChainReader>);
+    let task = task();
+    let chain = Arc::new(NoChain) as Arc<dyn ChainReader>;
     loop {
         let _ = neighbour.on_task_request(&task, Arc::clone(&chain)).await;
     }
@@ -124,9 +131,11 @@ async fn throughput(prefix: &str, plugin: &Plugin) {
     let ended = Arc::new(AtomicU64::new(0));
     let callers: Vec<_> = (0..CALLERS)
         .map(|_| {
-            let (plugin, ended) = (plugin.clone(), Arc::clone(&ended));
+            let plugin = plugin.clone();
+            let ended = Arc::clone(&ended);
             tokio::spawn(async move {
-                let (task, chain) = (task(), Arc::new(NoChain) as Arc<dyn ChainReader>);
+                let task = task();
+                let chain = Arc::new(NoChain) as Arc<dyn ChainReader>;
                 loop {
                     let _ = plugin.on_task_request(&task, Arc::clone(&chain)).await;
                     ended.fetch_add(1, Ordering::Relaxed);

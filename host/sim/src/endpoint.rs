@@ -199,7 +199,8 @@ impl Chain for Endpoint {
     }
 
     async fn finalized(&self) -> Result<Header, Error> {
-        let (finalized, shared) = (self.chain.finalized().await?, self.shared()?);
+        let finalized = self.chain.finalized().await?;
+        let shared = self.shared()?;
         if finalized.block.number <= shared {
             return Ok(finalized);
         }

@@ -138,7 +138,8 @@ impl Judge {
 
     /// Asks so many questions in one transaction, with these bits in their numbers. Returns the first number.
     pub async fn ask(&self, kind: u64, many: u32) -> u64 {
-        let (cluster, mut next) = (&self.cluster, self.next_number.lock().await);
+        let cluster = &self.cluster;
+        let mut next = self.next_number.lock().await;
         let first = *next | kind;
         *next += u64::from(many);
         let owner = setup(&cluster.chain, &cluster.env, &cluster.owner);
@@ -190,8 +191,10 @@ impl Judge {
     }
 
     async fn read_chain(&self) -> Result<Record, Error> {
-        let (cluster, before) = (&self.cluster, self.record());
-        let (chain, head) = (&cluster.chain, cluster.chain.head().await?.block);
+        let cluster = &self.cluster;
+        let before = self.record();
+        let chain = &cluster.chain;
+        let head = cluster.chain.head().await?.block;
         let mut record = Record { operators: before.operators.clone(), ..Record::default() };
         if record.operators.is_none() {
             let settings = &cluster.settings;
@@ -236,7 +239,8 @@ impl Judge {
 
     /// A question is given up only for a reason that holds.
     fn check_closings(&self, state: &State) {
-        let (record, now) = (self.record(), self.cluster.chain.heads().borrow().timestamp);
+        let record = self.record();
+        let now = self.cluster.chain.heads().borrow().timestamp;
         // Attempts that are under way keep their places.
         if state.queue.waiting.len() > self.cluster.settings.max_waiting() + state.unsettled.len() {
             fail("the waiting questions are bounded", format_args!("{} wait", state.queue.waiting.len()));
@@ -272,7 +276,8 @@ impl Judge {
         drop(self.next_number.lock().await);
         sleep(BLOCK * 3).await;
         until("each question gets its answer", DRAIN_TIMEOUT, || {
-            let (record, closed) = (self.record(), self.closed.lock().clone());
+            let record = self.record();
+            let closed = self.closed.lock().clone();
             let is_accounted = |question: &Question| {
                 let id = QuestionId::of_event(&question.event);
                 let waits = || self.read(|state| state.queue.waiting.contains_key(&id)) == Some(true);
@@ -426,7 +431,8 @@ impl Judge {
         if signed.is_empty() {
             crate::report::untested("an honest operator signs");
         }
-        let (answered, given_up) = (record.answers.len(), self.closed.lock().len());
+        let answered = record.answers.len();
+        let given_up = self.closed.lock().len();
         format!("{answered} of {} questions answered, {given_up} given up", answered + record.unanswered().count())
     }
 }

@@ -135,7 +135,9 @@ async fn attack(options: &Options) -> String {
         _ if has_outages => 4,
         _ => options.nodes.max(4),
     };
-    let (world, truth, dice) = (World::rough(seed), Truth::default(), Dice::new(seed ^ 0xbad));
+    let world = World::rough(seed);
+    let truth = Truth::default();
+    let dice = Dice::new(seed ^ 0xbad);
     let how = options.script.map_or_else(
         || if options.outages { "--outages" } else { "--adversary" }.to_owned(),
         |name| format!("--scenario {name}"),
@@ -152,7 +154,9 @@ async fn attack(options: &Options) -> String {
         Some(outages) => outages::run(&cluster, &dice, &outages).await,
         None => adversary::run(&cluster, &dice, tactics).await,
     };
-    let (version, simulated, fingerprint) = (attack.version, world.age().as_secs_f64(), world.fingerprint());
+    let version = attack.version;
+    let simulated = world.age().as_secs_f64();
+    let fingerprint = world.fingerprint();
     format!("seed {seed}: version {version}, {summary}, {simulated:.1} simulated s, fingerprint {fingerprint:016x}")
 }
 
@@ -200,7 +204,9 @@ async fn simulate(options: &Options) -> String {
     }
     // The faults have their own dice: a change of the code does not change them.
     let tasks = storm::run(&cluster, &Dice::new(options.seed ^ 0x5eed)).await;
-    let (seed, simulated, fingerprint) = (options.seed, world.age().as_secs_f64(), world.fingerprint());
+    let seed = options.seed;
+    let simulated = world.age().as_secs_f64();
+    let fingerprint = world.fingerprint();
     format!("seed {seed}: {tasks} tasks, {simulated:.1} simulated s, fingerprint {fingerprint:016x}")
 }
 
@@ -213,7 +219,8 @@ fn main() -> ExitCode {
     };
     std::panic::set_hook(Box::new(|panic| report::fail("nothing panics", format_args!("{panic}"))));
     let start = Instant::now();
-    let (limit, rounds) = (options.limit, options.rounds.or(options.rotation).is_some());
+    let limit = options.limit;
+    let rounds = options.rounds.or(options.rotation).is_some();
     std::thread::spawn(move || {
         std::thread::sleep(Duration::from_secs(limit));
         report::fail("a run ends", format_args!("it hangs: stopped after {limit} s of real time"));

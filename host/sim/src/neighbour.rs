@@ -112,7 +112,8 @@ impl Street {
     }
 
     async fn fault(&self, kind: u64) {
-        let (cluster, dice) = (&self.cluster, &self.dice);
+        let cluster = &self.cluster;
+        let dice = &self.dice;
         let Some(victim) = any(cluster, dice) else { return };
         cluster.world.note((kind, victim.number));
         tracing::info!("fault {kind} at operator {}", victim.number);
@@ -191,7 +192,8 @@ impl Street {
 
     /// Has both AVSs send in the same blocks. Fails if one of them takes a nonce of the other.
     async fn send_together(&self) {
-        let (cluster, start) = (&self.cluster, Instant::now());
+        let cluster = &self.cluster;
+        let start = Instant::now();
         let first = async {
             for number in 0..3 {
                 storm::request(Arc::clone(cluster), 1, format!("together-{number}"), Acknowledged::default()).await;
@@ -253,7 +255,8 @@ pub async fn shared_account(cluster: Arc<Cluster>) {
     })
     .await;
 
-    let (acknowledged, mut working) = (Acknowledged::default(), JoinSet::new());
+    let acknowledged = Acknowledged::default();
+    let mut working = JoinSet::new();
     working.spawn(storm::work(Arc::clone(&cluster), dice.clone(), Arc::clone(&acknowledged)));
     working.spawn(Arc::clone(&street).work());
     // Each kind happens at least once, and two may overlap.

@@ -116,10 +116,10 @@ impl Liar {
     /// Returns the new task's index, if the ledger takes it.
     async fn propose(&self, key: &str, mut entries: Vec<Entry>) -> Option<TaskIndex> {
         entries.sort_by_key(|entry| entry.position);
-        let (index, request) =
-            (self.avs.read(|state| state.next_index), Observed { request: rounds::task(0), entries }.encode());
-        let (trigger, spec) =
-            (TriggerId::Request { key: key.to_owned() }, TaskSpec { index, request, ..self.spec.clone() });
+        let index = self.avs.read(|state| state.next_index);
+        let request = Observed { request: rounds::task(0), entries }.encode();
+        let trigger = TriggerId::Request { key: key.to_owned() };
+        let spec = TaskSpec { index, request, ..self.spec.clone() };
         self.avs.propose(&Command::CreateTask(Box::new(CreateTask { trigger, spec, submits: true }))).await.ok()?;
         self.avs.task(index).map(|_| index)
     }
@@ -171,8 +171,8 @@ pub async fn chosen(cluster: Arc<Cluster>) {
 pub async fn forged(cluster: Arc<Cluster>) {
     for key in ["changed", "twice", "too few", "other request", "other trigger", "old"] {
         let mut liar = Liar::new(&cluster).await;
-        let (trigger, request) =
-            (if key == "other trigger" { "?" } else { key }, rounds::task((key == "other request").into()));
+        let trigger = if key == "other trigger" { "?" } else { key };
+        let request = rounds::task((key == "other request").into());
         let mut entries = liar.ask(trigger, request).await;
         match key {
             "changed" => entries.iter_mut().take(1).for_each(|entry| entry.given.value = WILD.to_be_bytes().into()),
@@ -244,7 +244,8 @@ pub async fn slow_service(cluster: Arc<Cluster>) {
     recover(&cluster).await;
     check_events(&cluster).await;
     recover(&cluster).await;
-    let (avs, contract) = (leader(&cluster).await, cluster.service.service_manager);
+    let avs = leader(&cluster).await;
+    let contract = cluster.service.service_manager;
     let slow = contract::tasks(&cluster.chain, contract).await.unwrap_or_default().last().map_or(0, |last| last + 1);
     set_from(&cluster, 0, Sight::SlowFor(slow));
     for _ in 0..2 {

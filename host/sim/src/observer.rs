@@ -44,7 +44,8 @@ pub fn number(value: &[u8]) -> Option<u64> {
 impl Observer for Oracle {
     async fn observe(&self, question: &Question) -> Result<Bytes, CallError> {
         let index = contract::Task::abi_decode(&question.request).map(|task| task.index).ok();
-        let (sight, clock) = (*self.sight.lock(), &self.env.clock);
+        let sight = *self.sight.lock();
+        let clock = &self.env.clock;
         match sight {
             Sight::Nothing => std::future::pending().await,
             Sight::Garbage(bytes) => return Ok(vec![0xff; bytes].into()),

@@ -126,7 +126,10 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Recorder {
             "eigenshift_consensus::applied" if run.has_neighbour => {}
             "eigenshift_consensus::applied" => {
                 let mut number = |name| fields.take(name).parse().unwrap_or_default();
-                let (node, index, term, leader) = (number("node"), number("index"), number("term"), number("leader"));
+                let node = number("node");
+                let index = number("index");
+                let term = number("term");
+                let leader = number("leader");
                 run.truth.applied(node, index, Entry { term, leader, payload: fields.take("payload") });
             }
             "eigenshift_engine::signed" => {

@@ -23,7 +23,8 @@ const LIMIT: Duration = Duration::from_secs(180);
 
 /// Requests a task at an operator's node until it is taken. Returns the seconds until that node knows its answer is mined.
 async fn answered(at: &Operator, number: u32) -> f64 {
-    let (handle, start) = (at.avs(), Instant::now());
+    let handle = at.avs();
+    let start = Instant::now();
     let is_answered = || {
         let is_mined = |phase: &Phase| matches!(phase, Phase::Closed(Outcome::Finalized { .. }));
         let request = task(number);
@@ -46,7 +47,9 @@ async fn answered(at: &Operator, number: u32) -> f64 {
 /// Returns the figures of the cluster's mode.
 pub async fn measure(cluster: &Cluster) -> String {
     let [first, second, _] = cluster.settled().await;
-    let (mut quiet, mut failing, mut numbers) = (Vec::new(), Vec::new(), 0..);
+    let mut quiet = Vec::new();
+    let mut failing = Vec::new();
+    let mut numbers = 0..;
     let mut number = || numbers.next().unwrap_or_default();
     // Each operator takes each role.
     for operator in cluster.operators.iter().flat_map(|operator| [operator; 5]) {

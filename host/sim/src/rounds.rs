@@ -66,7 +66,8 @@ pub async fn count(cluster: &Cluster) -> String {
     let Some((_, handle)) = leading.filter(|(_, handle)| handle.leads()) else {
         fail(RULE, format_args!("the founder does not lead"))
     };
-    let (mut certified, mut sent) = (0.0_f64, 0.0_f64);
+    let mut certified = 0.0_f64;
+    let mut sent = 0.0_f64;
     // Each operator may aggregate one of the first tasks, and the others connect to it then.
     let first = u32::try_from(nodes).unwrap_or(u32::MAX);
     for index in 0..first + TASKS {

@@ -91,7 +91,8 @@ async fn fail_half_changed(cluster: &Cluster, newcomer: &Operator) -> u64 {
     let former = newcomer.handle().map(|handle| handle.identity().node);
     newcomer.order(Order::Leave);
     let half_changing = || {
-        let (node, leader) = (newcomer.handle()?.identity().node, leader(cluster)?);
+        let node = newcomer.handle()?.identity().node;
+        let leader = leader(cluster)?;
         let leading = cluster.operators.iter().find(|operator| operator.number == leader)?;
         let is_voter = leading.handle()?.read(|state| state.voters.contains(&node));
         (Some(node) != former && is_voter).then_some(leading)

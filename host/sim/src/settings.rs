@@ -59,7 +59,8 @@ pub async fn lie(cluster: &Cluster, liar: &Operator, dice: &Dice) {
         settings.ledger_version += u32::from(dice.once_in(2));
     };
     let Some(proposal) = next(&handle, change) else { return };
-    let (approves, signature) = (Some(proposal.clone()), Some(NodeSignature::default()));
+    let approves = Some(proposal.clone());
+    let signature = Some(NodeSignature::default());
     let stance = Stance { release: "9\n".repeat(100), ledger: 0..=9, approves, signature };
     let body = serde_json::to_vec(&stance).unwrap_or_default();
     let nodes: Vec<_> = cluster.operators.iter().filter_map(|other| Some(other.handle()?.identity().node)).collect();

@@ -78,7 +78,9 @@ pub fn leader(cluster: &Cluster) -> Option<u64> {
 /// Makes one fault, waits, and repairs it.
 async fn fault(cluster: &Cluster, dice: &Dice) {
     let Some(victim) = any(cluster, dice) else { return };
-    let (world, number, hold) = (&cluster.world, victim.number, seconds(dice, 8));
+    let world = &cluster.world;
+    let number = victim.number;
+    let hold = seconds(dice, 8);
     match dice.below(31) {
         0..3 => victim.order(Order::Crash),
         3..6 => {
@@ -177,7 +179,8 @@ async fn fault(cluster: &Cluster, dice: &Dice) {
 /// An operator signs something that is not true, or that it may not say.
 async fn lie(cluster: &Cluster, liar: &Operator, dice: &Dice) {
     let (Some(handle), Some(other)) = (liar.handle(), any(cluster, dice).and_then(Operator::handle)) else { return };
-    let (node, digest) = (other.identity().node, B256::repeat_byte(0x11));
+    let node = other.identity().node;
+    let digest = B256::repeat_byte(0x11);
     if node == handle.identity().node {
         // It may remove itself.
         return;
@@ -253,7 +256,9 @@ pub fn open_tasks(state: &State) -> Option<String> {
     let transaction = |sender: Address, nonce: u64| format!("transaction {nonce} of {sender}");
     let tasks = state.live_tasks().map(|task| {
         let latest = task.intents.last().map(|intent| transaction(intent.sender, intent.nonce));
-        let (index, phase, aggregator) = (task.spec.index, &task.phase, task.aggregator);
+        let index = task.spec.index;
+        let phase = &task.phase;
+        let aggregator = task.aggregator;
         format!("task {index} is {phase:?} at node {aggregator}, {} certificates, {latest:?}", task.certificates.len())
     });
     let plans = state.plans.iter().map(|(trigger, plan)| {
@@ -369,7 +374,8 @@ pub async fn finish_one(cluster: &Arc<Cluster>) {
     // Many older tasks would delay the new one until it expires.
     finish_all(cluster).await;
     for attempt in 0..8 {
-        let (key, acknowledged) = (format!("last-{attempt}"), Acknowledged::default());
+        let key = format!("last-{attempt}");
+        let acknowledged = Acknowledged::default();
         request(Arc::clone(cluster), 1, key.clone(), Arc::clone(&acknowledged)).await;
         if !acknowledged.lock().contains_key(&key) {
             continue;

@@ -20,7 +20,8 @@ pub struct InvalidAmount;
 
 fn parse(text: &str) -> Option<U256> {
     let (number, unit) = text.split_at(text.find(|letter: char| letter.is_ascii_alphabetic())?);
-    let (number, unit) = (number.trim_end(), unit.to_ascii_lowercase());
+    let number = number.trim_end();
+    let unit = unit.to_ascii_lowercase();
     let (_, decimals) =
         UNITS.into_iter().find(|(name, _)| *name == unit || (*name, unit.as_str()) == ("ether", "eth"))?;
     let (whole, fraction) = match number.split_once('.') {

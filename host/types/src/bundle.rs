@@ -24,7 +24,8 @@ impl Bundle {
     /// that when it loads the bundle.
     #[must_use]
     pub fn new(component: impl Into<Bytes>, manifest: impl Into<String>) -> Self {
-        let (component, manifest) = (component.into(), manifest.into());
+        let component = component.into();
+        let manifest = manifest.into();
         let mut both = Sha256::new();
         both.update(sha256(&component));
         both.update(sha256(manifest.as_bytes()));

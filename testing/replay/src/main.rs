@@ -22,8 +22,11 @@ const DIGEST_EVERY: u64 = 16;
 fn entry(line: &str) -> Result<LedgerEntry, Box<dyn Error>> {
     let mut words = line.split(' ');
     let mut word = || words.next().ok_or_else(|| format!("the line {line:?} has fewer than five words"));
-    let (index, term, leader) = (word()?.parse()?, word()?.parse()?, NodeId(word()?.parse()?));
-    let (kind, content) = (word()?, word()?);
+    let index = word()?.parse()?;
+    let term = word()?.parse()?;
+    let leader = NodeId(word()?.parse()?);
+    let kind = word()?;
+    let content = word()?;
     let payload = match kind {
         "blank" => Payload::Blank,
         "command" => Payload::Command(Bytes::from(hex::decode(content)?)),

@@ -132,12 +132,14 @@ pub fn of_release<A: AsRef<OsStr>>(program: &Path, folder: &Path, arguments: imp
 pub fn finish(command: &mut Command, limit: Duration) -> Finished {
     let mut child =
         Running(command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap());
-    let (out, err) = (collect(child.0.stdout.take()), collect(child.0.stderr.take()));
+    let out = collect(child.0.stdout.take());
+    let err = collect(child.0.stderr.take());
     let status = child.wait(limit);
     if status.is_none() {
         child.kill();
     }
-    let (out, err) = (out.join().unwrap(), err.join().unwrap());
+    let out = out.join().unwrap();
+    let err = err.join().unwrap();
     let status = status.unwrap_or_else(|| panic!("{command:?} still runs after {limit:?}\n{out}\n{err}"));
     Finished { code: status.code(), out, err }
 }

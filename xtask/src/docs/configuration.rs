@@ -90,7 +90,9 @@ const REQUIRED: &str = "Required.";
 const EXAMPLE: &str = "Example:";
 
 fn row(of: &str, key: &str, lines: &[String]) -> Result<String> {
-    let (mut meaning, mut default, mut example) = (String::new(), String::new(), String::new());
+    let mut meaning = String::new();
+    let mut default = String::new();
+    let mut example = String::new();
     let mut part = &mut meaning;
     for line in lines {
         let rest = if let Some(rest) = line.strip_prefix(DEFAULT) {
@@ -109,7 +111,9 @@ fn row(of: &str, key: &str, lines: &[String]) -> Result<String> {
         part.push_str(rest.trim());
     }
     let trimmed = |text: &str| cell(text.trim().trim_end_matches('.'));
-    let (meaning, default, example) = (trimmed(&meaning), trimmed(&default), trimmed(&example));
+    let meaning = trimmed(&meaning);
+    let default = trimmed(&default);
+    let example = trimmed(&example);
     for (what, text) in [
         ("a meaning", &meaning),
         ("a line `Default: ...` or `Required.`", &default),

@@ -112,7 +112,8 @@ fn value(key: &Value) -> String {
         (Value::String(_), pattern) if pattern.starts_with("^0x") => {
             let (least, most) = range("minLength", "maxLength");
             let bytes = |length: u64| length.saturating_sub(2) / 2;
-            let (least, most) = (grouped(bytes(least)), grouped(bytes(most)));
+            let least = grouped(bytes(least));
+            let most = grouped(bytes(most));
             let length = if least == most { most } else { format!("{least} to {most}") };
             format!("`0x` and {length} bytes")
         }

@@ -57,7 +57,8 @@ fn number(expression: &Expr) -> Option<u64> {
             _ => None,
         },
         Expr::Binary(both) => {
-            let (left, right) = (number(&both.left)?, number(&both.right)?);
+            let left = number(&both.left)?;
+            let right = number(&both.right)?;
             match both.op {
                 BinOp::Mul(_) => left.checked_mul(right),
                 BinOp::Shl(_) => left.checked_shl(u32::try_from(right).ok()?),

@@ -69,7 +69,8 @@ fn routes(text: &str) -> BTreeSet<String> {
 
 /// The environment variables of this project that the program reads.
 fn variables(root: &Path) -> Result<BTreeSet<String>> {
-    let (mut all, mut folders) = (BTreeSet::new(), vec![root.join("host")]);
+    let mut all = BTreeSet::new();
+    let mut folders = vec![root.join("host")];
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(&folder).with_context(|| format!("cannot list {}", folder.display()))? {
             let path = entry?.path();

@@ -125,7 +125,8 @@ fn with_own_version(text: &str) -> String {
 
 /// Brings the copy up to date. A file that has not changed keeps its time, so that little is built again.
 fn copy_sources(place: &Place, bugs: &[Bug]) -> Result<PathBuf> {
-    let (copy, changed) = (place.root.join(COPY), changed_files(place, bugs)?);
+    let copy = place.root.join(COPY);
+    let changed = changed_files(place, bugs)?;
     let files = sources::list(&place.root, &[""])?;
     let mut kept = BTreeSet::new();
     for file in files.iter().filter(|file| !changed.contains_key(*file)) {
@@ -192,7 +193,8 @@ pub fn command(place: &Place, options: &Options) -> Result<()> {
     let program = build_copy(place, &bugs, &OPTIMISED)?;
     let mut missed = Vec::new();
     for bug in bugs.iter().filter(|bug| options.names.is_empty() || options.names.contains(&bug.name)) {
-        let (mut tried, mut found) = (0, None);
+        let mut tried = 0;
+        let mut found = None;
         let run = |seed| {
             let mut run = start(&program, seed, options);
             run.env(VARIABLE, &bug.name);

@@ -74,7 +74,9 @@ impl Service {
             events,
             closed: false,
         };
-        let (state, wake, patience) = (Mutex::new(state), Notify::new(), options.patience);
+        let state = Mutex::new(state);
+        let wake = Notify::new();
+        let patience = options.patience;
         let aggregator = Arc::new(Aggregator { state, wake, patience, env: env.clone(), pool });
         let driver = Driver { aggregator: Arc::clone(&aggregator), options, keys: Arc::default() };
         // Nobody needs to wait for the driver, because it ends after the last handle.

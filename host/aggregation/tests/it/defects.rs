@@ -180,7 +180,8 @@ async fn a_slow_verification_delays_no_other_task(curve: Curve) {
     let mut work = Vec::new();
     for task in [1, 2] {
         handle.open(cluster.task(task, &[100], ms(0))).unwrap();
-        let (own, response) = (handle.clone(), cluster.response(task, "k", 0, 1));
+        let own = handle.clone();
+        let response = cluster.response(task, "k", 0, 1);
         callers.push(env.spawn(async move { own.add(response).await }));
         work.push(in_time(verification(&handle, &mut jobs, callers.len())).await);
     }

@@ -57,7 +57,8 @@ async fn responses_that_queue_up_are_verified_in_one_batch() {
     let (handle, mut events, env) = start(Options { concurrency: 1, ..Options::default() }, pool);
     handle.open(cluster.task(1, &[100], ms(0))).unwrap();
     let submit = |operator| {
-        let (handle, response) = (handle.clone(), cluster.response(1, "k", operator, 1));
+        let handle = handle.clone();
+        let response = cluster.response(1, "k", operator, 1);
         env.spawn(async move { handle.add(response).await })
     };
     let mut callers = vec![submit(0)];
@@ -94,7 +95,8 @@ async fn patience_saves_checks_and_delays_only_what_reaches_no_quorum() {
     let (handle, mut events, env) = start(Options { patience: ms(5), ..Options::default() }, pool);
     handle.open(cluster.task(1, &[67], ms(0))).unwrap();
     let submit = |operator, answer| {
-        let (handle, response) = (handle.clone(), cluster.response(1, "k", operator, answer));
+        let handle = handle.clone();
+        let response = cluster.response(1, "k", operator, answer);
         env.spawn(async move { handle.add(response).await })
     };
     let begin = env.clock.monotonic();
@@ -221,7 +223,8 @@ async fn a_verdict_after_the_task_was_closed_does_not_count(curve: Curve) {
     let (pool, mut jobs) = held_pool();
     let (handle, mut events, env) = start(Options::default(), pool);
     handle.open(cluster.task(1, &[100], ms(0))).unwrap();
-    let (caller, response) = (handle.clone(), cluster.response(1, "k", 0, 1));
+    let caller = handle.clone();
+    let response = cluster.response(1, "k", 0, 1);
     let caller = env.spawn(async move { caller.add(response).await });
     let job = jobs.recv().await.unwrap();
     handle.close(1);
@@ -308,7 +311,8 @@ async fn many_tasks_at_once_on_real_threads_are_all_certified() {
         }
         let mut callers = Vec::new();
         for operator in 0..8 {
-            let (handle, cluster) = (handle.clone(), Arc::clone(&cluster));
+            let handle = handle.clone();
+            let cluster = Arc::clone(&cluster);
             callers.push(env.spawn(async move {
                 for task in 0..12 {
                     let answer = handle.add(cluster.response(task, "k", operator, 1)).await;

@@ -128,7 +128,8 @@ fn each_broken_set_gives_its_own_error() {
         (
             // Swapped keys, whose plain sum is still right.
             |set, _| {
-                let (a, b) = (set.operators[0].g2.clone(), set.operators[1].g2.clone());
+                let a = set.operators[0].g2.clone();
+                let b = set.operators[1].g2.clone();
                 set.operators[0].g2 = b;
                 set.operators[1].g2 = a;
                 true
@@ -271,7 +272,8 @@ fn a_key_of_another_curve_is_refused_at_any_position() {
             // The first operator decides the curve of the set.
             let position = if other == 0 { 1 } else { other };
             let len = |curve: Curve| if curve == Curve::Bn254 { 64 } else { 96 };
-            let (of_set, found) = (secrets[0].curve(), secrets[position].curve());
+            let of_set = secrets[0].curve();
+            let found = secrets[position].curve();
             let expected = Error::OperatorKey { position, group: Group::G1, source: length(len(of_set), len(found)) };
             assert_eq!(assemble(block(), &[0], records()).unwrap_err(), expected);
             let mut set = Cluster::equal_on(most, 3).set;

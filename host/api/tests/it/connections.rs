@@ -27,7 +27,8 @@ async fn connect(address: SocketAddr, request: &[u8]) -> TcpStream {
 async fn held_connections_keep_nobody_out(request: &[u8]) {
     let env = Env::real();
     let listener = env.net.listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
-    let (address, stop) = (listener.local_addr(), CancellationToken::new());
+    let address = listener.local_addr();
+    let stop = CancellationToken::new();
     let router = public::router(env.clone(), Avss::default(), Path::new("."), Pool::inline());
     let serving = tokio::spawn(serve::serve(env, listener, router, stop.clone()));
     let mut held = Vec::new();

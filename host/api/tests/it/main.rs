@@ -206,7 +206,8 @@ async fn the_page_may_load_only_its_own_files() {
 async fn the_admin_listener_refuses_every_request_without_the_token() {
     let auth = header::AUTHORIZATION.as_str();
     let right = format!("Bearer {TOKEN}");
-    let (short, lower) = (&right[..right.len() - 1], right.replace("Bearer", "bearer"));
+    let short = &right[..right.len() - 1];
+    let lower = right.replace("Bearer", "bearer");
     for (method, path) in [("GET", "/v1/avs"), ("POST", "/v1/avs/a/tasks"), ("GET", "/nowhere"), ("PUT", "/v1/avs")] {
         for headers in
             [&[][..], &[(auth, "")], &[(auth, "Bearer ")], &[(auth, TOKEN)], &[(auth, short)], &[(auth, &*lower)]]
@@ -288,7 +289,8 @@ async fn metrics_show_the_avss_of_the_node_without_removed_ones() {
 async fn the_admin_listener_lists_avss_with_reasons_and_passes_operations_on() {
     let right = format!("Bearer {TOKEN}");
     let headers = [(header::AUTHORIZATION.as_str(), right.as_str())];
-    let (hosting, logs) = (Arc::<RecordedOperations>::default(), Logs::default());
+    let hosting = Arc::<RecordedOperations>::default();
+    let logs = Logs::default();
     logs.open(&"a".parse().unwrap());
     logs.write("a", "first".to_owned());
     let router = || admin_over(not_running(), logs.clone(), Arc::clone(&hosting));

@@ -41,7 +41,10 @@ fn main() {
     let number = |text| Fr::from_str(text, 10).expect("a number");
     let generator = G2::from_str(G2_GENERATOR, 10).expect("a point");
     let secret = number("12345678901234567890123456789012345678901234567890");
-    let (mut hash, mut signature, mut key, mut negated) = (G1::zero(), G1::zero(), G2::zero(), G2::zero());
+    let mut hash = G1::zero();
+    let mut signature = G1::zero();
+    let mut key = G2::zero();
+    let mut negated = G2::zero();
     G1::mul(&mut hash, &G1::from_str("1 1 2", 10).expect("a point"), &number("98765432109876543210987654321"));
     G1::mul(&mut signature, &hash.clone(), &secret);
     G2::mul(&mut key, &generator, &secret);
@@ -49,12 +52,14 @@ fn main() {
     for point in [&mut hash, &mut signature] {
         G1::normalize(point, &point.clone());
     }
-    let (key, negated) = (prepared(&key), prepared(&negated));
+    let key = prepared(&key);
+    let negated = prepared(&negated);
 
     let mut times: Vec<f64> = (0..RUNS)
         .map(|_| {
             let start = Instant::now();
-            let (mut product, mut result) = (GT::zero(), GT::zero());
+            let mut product = GT::zero();
+            let mut result = GT::zero();
             // SAFETY: the lines were made for this function.
             unsafe { mclBn_precomputedMillerLoop2(&mut product, &hash, key.as_ptr(), &signature, negated.as_ptr()) };
             final_exp(&mut result, &product);

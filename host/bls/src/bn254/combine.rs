@@ -71,7 +71,8 @@ fn sum_of_products<P: SWCurveConfig>(terms: &[(Affine<P>, u64)]) -> Projective<P
         }
         // A point must count as often as its digit says. `running` sums the buckets from the highest digit down, and
         // `total` sums `running` after each bucket. So the bucket of digit 3 is in `total` three times.
-        let (mut running, mut total) = (Projective::<P>::ZERO_BUCKET, Projective::<P>::ZERO_BUCKET);
+        let mut running = Projective::<P>::ZERO_BUCKET;
+        let mut total = Projective::<P>::ZERO_BUCKET;
         for digit in (0..per_window).rev() {
             for point in buckets.get(window * per_window + digit) {
                 running += point;
@@ -104,7 +105,8 @@ impl<P: SWCurveConfig> Buckets<P> {
                 }
             }
         }
-        let (mut points, mut starts) = (Vec::new(), vec![0]);
+        let mut points = Vec::new();
+        let mut starts = vec![0];
         for list in lists {
             points.extend(list);
             starts.push(points.len());
@@ -134,7 +136,8 @@ impl<P: SWCurveConfig> Buckets<P> {
         divisors.extend(lists().flat_map(|list| list.as_chunks::<2>().0).map(|[a, b]| divisor(a, b)));
         ark_ff::batch_inversion(&mut divisors);
         let mut inverses = divisors.into_iter();
-        let (mut points, mut starts) = (Vec::with_capacity(self.points.len() - pairs), vec![0]);
+        let mut points = Vec::with_capacity(self.points.len() - pairs);
+        let mut starts = vec![0];
         for list in lists() {
             let (pairs, rest) = list.as_chunks::<2>();
             let sums = pairs.iter().zip(inverses.by_ref()).filter_map(|([a, b], inverse)| sum(a, b, inverse));

@@ -340,7 +340,8 @@ impl Mul for Fq6 {
             re: dot6(x, [a.re, -a.im, b.re, -b.im, c.re, -c.im]),
             im: dot6(x, [a.im, a.re, b.im, b.re, c.im, c.re]),
         };
-        let (b, c) = (other.b.times_9_plus_u(), other.c.times_9_plus_u());
+        let b = other.b.times_9_plus_u();
+        let c = other.c.times_9_plus_u();
         Self { a: part(other.a, c, b), b: part(other.b, other.a, c), c: part(other.c, other.b, other.a) }
     }
 }
@@ -405,7 +406,8 @@ impl Fq12 {
     pub(super) fn unitary_square(self) -> Self {
         // The square of `x + y*t` with `t^2 = 9 + u`.
         let square = |x: Fq2, y: Fq2| {
-            let (xx, yy) = (x.square(), y.square());
+            let xx = x.square();
+            let yy = y.square();
             (xx + yy.times_9_plus_u(), (x + y).square() - xx - yy)
         };
         let (Fq6 { a, b, c }, Fq6 { a: d, b: e, c: f }) = (self.low, self.high);
@@ -422,7 +424,8 @@ impl Fq12 {
     pub(super) fn frobenius(self, times: usize, root: Fq2) -> Self {
         let map = |part: Fq2| if times % 2 == 1 { part.conjugate() } else { part };
         let root2 = root.square();
-        let (root3, root4) = (root2 * root, root2.square());
+        let root3 = root2 * root;
+        let root4 = root2.square();
         let (Fq6 { a, b, c }, Fq6 { a: d, b: e, c: f }) = (self.low, self.high);
         Self {
             low: Fq6 { a: map(a), b: map(b) * root2, c: map(c) * root4 },
@@ -450,7 +453,8 @@ mod tests {
 
     /// Elements at the edges, where a carry could get lost, and some between.
     fn elements() -> Vec<ark_bn254::Fq> {
-        let (one, two) = (ark_bn254::Fq::ONE, ark_bn254::Fq::from(2_u64));
+        let one = ark_bn254::Fq::ONE;
+        let two = ark_bn254::Fq::from(2_u64);
         // In Montgomery's form, this one is a single 1.
         let least = ark_bn254::Fq::new_unchecked(ark_ff::BigInt([1, 0, 0, 0]));
         let half = ark_bn254::Fq::from(ark_bn254::Fq::MODULUS_MINUS_ONE_DIV_TWO);
@@ -479,7 +483,8 @@ mod tests {
     #[test]
     fn extensions_calculate_as_arkworks_does() {
         for (x, y) in pairs() {
-            let (a, b) = (Fq12::new(x), Fq12::new(y));
+            let a = Fq12::new(x);
+            let b = Fq12::new(y);
             assert!(a.ark() == x);
             assert!((a * b).ark() == x * y, "{x} times {y}");
             assert!(a.square().ark() == x.square(), "the square of {x}");
@@ -487,8 +492,10 @@ mod tests {
             let line =
                 ark_bn254::Fq12::new(ark_bn254::Fq6::ONE, ark_bn254::Fq6::new(y.c0.c0, y.c0.c1, ark_bn254::Fq2::ZERO));
             assert!(a.times_line(&Line::new(b.low.a, b.low.b)).ark() == x * line, "{x} times the line {line}");
-            let (x, y) = (x.c0.c0, y.c1.c2);
-            let (a, b) = (Fq2::new(x), Fq2::new(y));
+            let x = x.c0.c0;
+            let y = y.c1.c2;
+            let a = Fq2::new(x);
+            let b = Fq2::new(y);
             assert!(a.scaled(b.re).ark() == ark_bn254::Fq2::new(x.c0 * y.c0, x.c1 * y.c0), "{x} times {}", y.c0);
             assert!((a - b).double().ark() == (x - y).double(), "{x} minus {y}");
         }

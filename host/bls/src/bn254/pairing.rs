@@ -205,7 +205,8 @@ mod fast {
         let mut step = |product: &mut Fq12| {
             for (factors, lines) in &mut remaining {
                 if let Some(line) = lines.next() {
-                    let (slope, offset) = (line.slope.scaled(factors.slope), line.offset.scaled(factors.offset));
+                    let slope = line.slope.scaled(factors.slope);
+                    let offset = line.offset.scaled(factors.offset);
                     *product = product.times_line(&field::Line::new(slope, offset));
                 }
             }
@@ -288,7 +289,8 @@ mod tests {
 
     /// Returns `count` random pairs and one more, with which their product is one.
     fn cancelling(count: u64) -> Vec<(G1Affine, G2Affine)> {
-        let (g1, g2) = (G1Affine::generator(), G2Affine::generator());
+        let g1 = G1Affine::generator();
+        let g2 = G2Affine::generator();
         let scalars = scalars(count);
         let mut pairs: Vec<(G1Affine, G2Affine)> =
             scalars.iter().map(|n| ((g1 * n).into_affine(), (g2 * n.square()).into_affine())).collect();

@@ -109,7 +109,8 @@ impl EncryptedSecret {
         if kdf::normalised(password).is_empty() {
             return Err(KeystoreError::EmptyPassword);
         }
-        let (mut salt, mut iv) = ([0; 32], [0; 16]);
+        let mut salt = [0; 32];
+        let mut iv = [0; 16];
         fill(&mut salt);
         fill(&mut iv);
         let derived = format.derive(kdf, password, &salt)?;

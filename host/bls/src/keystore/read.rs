@@ -132,7 +132,8 @@ fn derivation(function: &str, params: &Value) -> Result<(Kdf, Vec<u8>), Keystore
         }
         other => return Err(unsupported("key derivation", other)),
     };
-    let (least, most) = (32, 64);
+    let least = 32;
+    let most = 64;
     match need_number(params, "dklen")? {
         length if (least..=most).contains(&length) => {}
         found => return Err(KeystoreError::OutOfBounds { parameter: "dklen", found, least, most }),

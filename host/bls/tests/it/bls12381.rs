@@ -125,7 +125,8 @@ fn the_generators_have_the_known_eip_2537_encoding() {
 #[test]
 fn eip_2537_decoding_is_strict() {
     let secret = SecretKey::from_bytes(&[7; 32]).unwrap();
-    let (key, signature) = (secret.public_key(), secret.sign(B256::ZERO));
+    let key = secret.public_key();
+    let signature = secret.sign(B256::ZERO);
     assert_eq!(PublicKey::decode_eip2537(&key.encode_eip2537()), Ok(key));
     assert_eq!(Signature::decode_eip2537(&signature.encode_eip2537()), Ok(signature));
 

@@ -105,8 +105,9 @@ proptest! {
             let mut bytes = seed.iter().cycle();
             let fill = |buffer: &mut [u8]| buffer.fill_with(|| bytes.next().copied().unwrap_or(0).wrapping_add(1));
             let secret = eigenshift_bls::SecretKey::generate(curve, fill);
-            let (contract, public, signature) =
-                (secret.contract_key(), secret.public_key(), secret.sign(digest.into()));
+            let contract = secret.contract_key();
+            let public = secret.public_key();
+            let signature = secret.sign(digest.into());
             prop_assert_eq!(ContractKey::decode(curve, &contract.encode()), Ok(contract));
             prop_assert_eq!(PublicKey::decode(curve, &public.encode()), Ok(public));
             prop_assert_eq!(Signature::decode(curve, &signature.encode()), Ok(signature));
@@ -189,13 +190,15 @@ fn arkworks_flags_that_do_not_fit_the_point_are_refused() {
     let one = G1::generator().encode_arkworks();
     let two = G2::generator().encode_arkworks();
     for bits in [0x40, 0x80, 0xc0] {
-        let (mut first, mut second) = (one, two);
+        let mut first = one;
+        let mut second = two;
         first[63] |= bits;
         second[127] |= bits;
         assert_eq!(G1::decode_arkworks(&first), Err(DecodeError::NotCanonical), "{bits:x}");
         assert_eq!(G2::decode_arkworks(&second), Err(DecodeError::NotCanonical), "{bits:x}");
     }
-    let (mut first, mut second) = ((-G1::generator()).encode_arkworks(), (-G2::generator()).encode_arkworks());
+    let mut first = (-G1::generator()).encode_arkworks();
+    let mut second = (-G2::generator()).encode_arkworks();
     first[63] &= 0x3f;
     second[127] &= 0x3f;
     assert_eq!(G1::decode_arkworks(&first), Err(DecodeError::NotCanonical));
@@ -204,14 +207,16 @@ fn arkworks_flags_that_do_not_fit_the_point_are_refused() {
 
 #[test]
 fn arkworks_identity_is_no_operators_key() {
-    let (one, two) = (G1::identity().encode_arkworks(), G2::identity().encode_arkworks());
+    let one = G1::identity().encode_arkworks();
+    let two = G2::identity().encode_arkworks();
     assert_eq!((one[63], two[127]), (0x40, 0x40));
     assert_eq!(G1::decode_arkworks(&one), Err(DecodeError::Identity));
     assert_eq!(G2::decode_arkworks(&two), Err(DecodeError::Identity));
     // Zeros without the flag would be a second encoding of the identity. With the flag, all other bits must be zero.
     assert_eq!(G1::decode_arkworks(&[0; 64]), Err(DecodeError::NotCanonical));
     assert_eq!(G2::decode_arkworks(&[0; 128]), Err(DecodeError::NotCanonical));
-    let (mut one, mut two) = (one, two);
+    let mut one = one;
+    let mut two = two;
     one[0] = 1;
     two[64] = 1;
     assert_eq!(G1::decode_arkworks(&one), Err(DecodeError::NotCanonical));
@@ -250,7 +255,8 @@ macro_rules! compare_with_arkworks {
             let multiples = (0..8_u64)
                 .map(|n| (<$ours>::generator().mul_small(n), <$theirs>::generator().mul_bigint([n]).into_affine()));
             for (ours, theirs) in multiples.flat_map(|(ours, theirs)| [(ours, theirs), (-ours, -theirs)]) {
-                let (mut compressed, mut uncompressed) = (Vec::new(), Vec::new());
+                let mut compressed = Vec::new();
+                let mut uncompressed = Vec::new();
                 theirs.serialize_compressed(&mut compressed).unwrap();
                 theirs.serialize_uncompressed(&mut uncompressed).unwrap();
                 assert_eq!(ours.encode_compressed().to_vec(), compressed);

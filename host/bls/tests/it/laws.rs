@@ -23,7 +23,8 @@ type Signed = (PublicKey, B256, Signature);
 /// Returns signatures by different keys. The digests repeat.
 fn signatures(curve: Curve, count: u64, digests: u64) -> Vec<Signed> {
     let sign = |n: u64| {
-        let (secret, message) = (secret(curve, n + 1), digest(u8::try_from(n % digests).unwrap()));
+        let secret = secret(curve, n + 1);
+        let message = digest(u8::try_from(n % digests).unwrap());
         (secret.public_key(), message, secret.sign(message))
     };
     (0..count).map(sign).collect()
@@ -57,7 +58,8 @@ laws! {
 }
 
 fn a_signature_verifies_under_its_key_and_digest_only(curve: Curve) {
-    let (key, other) = (secret(curve, 5).public_key(), secret(curve, 6).public_key());
+    let key = secret(curve, 5).public_key();
+    let other = secret(curve, 6).public_key();
     let signature = secret(curve, 5).sign(digest(1));
     assert!(verify(&key, digest(1), &signature));
     assert!(!verify(&other, digest(1), &signature));

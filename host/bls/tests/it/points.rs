@@ -20,7 +20,8 @@ fn add_modulus(bytes: &mut [u8]) {
 
 #[test]
 fn short_and_long_encodings_are_refused() {
-    let (one, two) = (secret(5).g1().encode(), secret(5).g2().encode());
+    let one = secret(5).g1().encode();
+    let two = secret(5).g2().encode();
     for found in [0, 1, 31, 32, 63, 65, 96, 128, 1000] {
         let bytes: Vec<u8> = one.iter().copied().cycle().take(found).collect();
         assert_eq!(G1::decode(&bytes), Err(DecodeError::Length { expected: 64, found }));
@@ -111,7 +112,8 @@ proptest! {
 
     #[test]
     fn every_encoding_round_trips(n in 1_u64.., negate: bool) {
-        let (one, two) = (secret(n).g1(), secret(n).g2());
+        let one = secret(n).g1();
+        let two = secret(n).g2();
         let (one, two) = if negate { (-one, -two) } else { (one, two) };
         prop_assert_eq!(G1::decode(&one.encode()), Ok(one));
         prop_assert_eq!(G1::decode_compressed(&one.encode_compressed()), Ok(one));

@@ -157,7 +157,10 @@ mod tests {
         }
         versions.set(9, 91, 0);
         let read: Vec<_> = (0..12).map(|block| versions.at(block).copied()).collect();
-        let (none, three, five, nine) = (None, Some(30), Some(50), Some(91));
+        let none = None;
+        let three = Some(30);
+        let five = Some(50);
+        let nine = Some(91);
         assert_eq!(read, [none, none, none, three, three, five, five, five, five, nine, nine, nine]);
     }
 

@@ -215,7 +215,8 @@ impl Blockchain {
                 .build_fill();
             evm::simulate(self.view(head.number), self.chain_id, block, transaction).map(|done| done.gas)
         };
-        let (mut too_little, mut enough) = (used(most)?, most);
+        let mut too_little = used(most)?;
+        let mut enough = most;
         if used(too_little).is_ok() {
             return Ok(too_little);
         }
@@ -234,7 +235,8 @@ impl Blockchain {
         if self.receipts.contains_key(&verified.hash) {
             return Ok(());
         }
-        let (from, nonce) = (verified.from, verified.body.nonce);
+        let from = verified.from;
+        let nonce = verified.body.nonce;
         let next = self.nonce(from);
         if nonce < next {
             return Err(Error::NonceUsed { from, nonce });
@@ -278,7 +280,8 @@ impl Blockchain {
         let block = BlockRef { number, hash: sealed.hash_slow() };
         let header = Header { block, parent: parent.hash, timestamp };
 
-        let (mut logs, mut transactions) = (Vec::new(), Vec::new());
+        let mut logs = Vec::new();
+        let mut transactions = Vec::new();
         for Executed { transaction, success, contract, logs: emitted, gas_used } in executed {
             let tx = transaction.hash;
             let fee = U256::from(gas_used) * U256::from(transaction.price());

@@ -86,7 +86,8 @@ impl EmbeddedChain {
         if options.block_interval < Duration::from_millis(1) {
             return Err(Error::InvalidInput("block_interval must be at least a millisecond".to_owned()));
         }
-        let (chain_id, interval) = (options.chain_id, options.block_interval);
+        let chain_id = options.chain_id;
+        let interval = options.block_interval;
         let pool = env
             .threads
             .pool("embedded-chain", 1, QUEUE)
@@ -95,7 +96,9 @@ impl EmbeddedChain {
         let chain = Self { chain_id, blockchain: Arc::new(Mutex::new(blockchain)), pool, heads };
 
         // A weak reference, so that this timer does not keep the chain alive.
-        let (weak, pool, clock) = (Arc::downgrade(&chain.blockchain), chain.pool.clone(), Arc::clone(&env.clock));
+        let weak = Arc::downgrade(&chain.blockchain);
+        let pool = chain.pool.clone();
+        let clock = Arc::clone(&env.clock);
         env.spawn(async move {
             loop {
                 clock.sleep(interval).await;
@@ -184,7 +187,8 @@ impl Chain for EmbeddedChain {
         nonce: u64,
         bump: u32,
     ) -> Result<SignedTransaction, Error> {
-        let (from, simulated) = (signer.address(), request.clone());
+        let from = signer.address();
+        let simulated = request.clone();
         let estimate = self.run(move |blockchain| blockchain.estimate_gas(from, simulated)).await??;
         let gas = request.gas.unwrap_or_else(|| gas_limit(estimate));
         let fees = Fees::for_base_fee(evm::BASE_FEE.into(), TIP).bumped(bump);

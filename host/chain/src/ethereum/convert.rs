@@ -131,7 +131,8 @@ pub(super) fn receipt(tx: B256, answer: RpcReceipt) -> Result<Option<Receipt>, E
     let (Some(number), Some(hash)) = (answer.block_number, answer.block_hash) else {
         return Ok(None);
     };
-    let (success, contract) = (answer.inner.status(), answer.contract_address);
+    let success = answer.inner.status();
+    let contract = answer.contract_address;
     let logs = answer.inner.logs().iter().cloned().map(log).collect::<Result<Vec<_>, _>>()?;
     let gas = U256::from(answer.gas_used).saturating_mul(U256::from(answer.effective_gas_price));
     let by_gas = U256::from(answer.gas_used).saturating_mul(operator_fee_scalar.unwrap_or_default());
@@ -141,7 +142,8 @@ pub(super) fn receipt(tx: B256, answer: RpcReceipt) -> Result<Option<Receipt>, E
     };
     let others = [l1_fee.unwrap_or_default(), by_gas, operator_fee_constant.unwrap_or_default()];
     let fee = others.into_iter().fold(gas, U256::saturating_add);
-    let (block, contract) = (BlockRef { number, hash }, contract.filter(|_| success));
+    let block = BlockRef { number, hash };
+    let contract = contract.filter(|_| success);
     Ok(Some(Receipt { tx, block, success, contract, fee, logs }))
 }
 

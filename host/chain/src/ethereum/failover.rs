@@ -172,7 +172,8 @@ impl Failover {
             let Some(ended) = ended else { continue };
             let Some((index, reply)) = ended else { break };
             let Some((target, asked_at)) = awaited.remove(&index) else { break };
-            let (worth, now) = (worth(method, &reply), self.now());
+            let worth = worth(method, &reply);
+            let now = self.now();
             match (&reply, refusal(&reply)) {
                 _ if worth == Worth::Answer => {
                     target.answered(method);

@@ -139,7 +139,9 @@ impl EthereumChain {
         transport.failover().expect_chain(chain_id);
         let (sender, heads) = watch::channel(newest_header(&provider).await?);
         let interval = options.poll_interval;
-        let (headers, offers, clock) = (Headers::default(), Mutex::default(), Arc::clone(&env.clock));
+        let headers = Headers::default();
+        let offers = Mutex::default();
+        let clock = Arc::clone(&env.clock);
         let answered_at = AtomicU64::new(millis(clock.monotonic()));
         let spans = Spans::new(options.max_log_range);
         let connection = Arc::new(Connection {

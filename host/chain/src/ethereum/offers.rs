@@ -53,7 +53,8 @@ mod tests {
 
     #[test]
     fn the_oldest_offer_is_dropped_first_and_not_that_of_the_lowest_account() {
-        let (low, high) = (Address::repeat_byte(1), Address::repeat_byte(2));
+        let low = Address::repeat_byte(1);
+        let high = Address::repeat_byte(2);
         let fees = Fees { max: 80, tip: 8 };
         let mut offers = Offers::default();
         offers.add(high, 0, 0, fees);

@@ -132,7 +132,8 @@ mod tests {
     #[test]
     fn a_free_place_goes_to_the_host_then_to_the_avs_that_holds_the_fewest() {
         let places = Places::new(4);
-        let (greedy, modest) = (Share::default(), Share::default());
+        let greedy = Share::default();
+        let modest = Share::default();
         let held = take_all(&places, Some(&greedy));
         let _own = places.take(Some(modest.clone())).now_or_never().flatten().unwrap();
         let mut hosts = take_all(&places, None);

@@ -57,7 +57,8 @@ mod tests {
     #[test]
     fn the_span_fits_the_endpoint_soon_and_a_longer_one_is_tried_now_and_then() {
         let spans = Spans::new(2_000);
-        let (mut refusals, mut blocks) = (0, 0);
+        let mut refusals = 0;
+        let mut blocks = 0;
         for second in 0..1_200 {
             let now = Duration::from_secs(second);
             match spans.now(now) {

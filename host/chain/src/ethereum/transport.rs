@@ -96,7 +96,9 @@ impl Service<RequestPacket> for BoundedHttp {
 
     fn call(&mut self, packet: RequestPacket) -> Self::Future {
         self.meter.requests.fetch_add(packet.len() as u64, Ordering::Relaxed);
-        let (inner, share, meter) = (Arc::clone(&self.inner), self.share.clone(), Arc::clone(&self.meter));
+        let inner = Arc::clone(&self.inner);
+        let share = self.share.clone();
+        let meter = Arc::clone(&self.meter);
         Box::pin(async move {
             let began = inner.env.clock.monotonic();
             let answer = inner.request(&packet, share).await;

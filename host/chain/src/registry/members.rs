@@ -117,7 +117,9 @@ impl<'a> SetContracts<'a> {
         for strategy in self.strategies().await? {
             let call = abi::getAllocationCall { operator, set: self.set(), strategy };
             let found = self.ask(self.allocations, call).await?;
-            let (magnitude, pending, effect_block) = (found.currentMagnitude, found.pendingDiff, found.effectBlock);
+            let magnitude = found.currentMagnitude;
+            let pending = found.pendingDiff;
+            let effect_block = found.effectBlock;
             allocations.push(Allocation { strategy, magnitude, pending, effect_block });
         }
         Ok(allocations)
@@ -136,7 +138,8 @@ impl<'a> SetContracts<'a> {
             return Err(Error::InvalidInput("operator tables have keys over bn254 only".to_owned()));
         };
         let key_data = Bytes::from([&key.g1().encode()[..], &key.g2().encode()].concat());
-        let (set, data) = (self.set(), key_data.clone());
+        let set = self.set();
+        let data = key_data.clone();
         let digest = abi::getBN254KeyRegistrationMessageHashCall { operator, set, keyData: data };
         let signature = Bytes::copy_from_slice(&key.sign(self.ask(self.keys, digest).await?).encode());
         let call = abi::registerKeyCall { operator, set: self.set(), keyData: key_data, signature };

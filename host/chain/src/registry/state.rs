@@ -99,7 +99,8 @@ mod tests {
 
     #[test]
     fn a_set_has_its_digest_and_the_registrys_values() {
-        let (set, state) = (built(state()).unwrap(), state());
+        let set = built(state()).unwrap();
+        let state = state();
         assert_eq!(set.digest, set.compute_digest());
         assert_eq!(set.block.number, 4);
         assert_eq!(set.quorums[1].number, 3);

@@ -185,7 +185,8 @@ pub async fn update(
     let position = tables.iter().position(|table| (table.avs, table.id) == (set.avs, set.id));
     let missing = || Error::InvalidInput(format!("EigenLayer made no table of operator set {} of {}", set.id, set.avs));
     let position = position.ok_or_else(missing)?;
-    let (index, proof) = (u32::try_from(position).unwrap_or(u32::MAX), tree.proof(position));
+    let index = u32::try_from(position).unwrap_or(u32::MAX);
+    let proof = tree.proof(position);
     let table = tables.swap_remove(position).table;
     let call = abi::updateOperatorTableCall { time, globalRoot: global_root, index, proof, table };
     Ok(Some(TransactionRequest::call(updater, call.abi_encode())))

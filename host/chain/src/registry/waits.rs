@@ -74,7 +74,8 @@ impl Allocations<'_> {
     /// Finds the first block in which the operator may do something, at most `most` blocks from now.
     async fn wait(&self, what: &What, most: u32) -> Result<Wait, Error> {
         let now = self.source.head().await?.block.number;
-        let (mut last_held, mut free) = (now, now + u64::from(most) + 2);
+        let mut last_held = now;
+        let mut free = now + u64::from(most) + 2;
         if self.may(what, now).await? {
             return Ok(Wait::No);
         }

@@ -60,7 +60,8 @@ async fn fees_stop_at_the_operators_limit() {
     let node = AnvilNode::start(&options, &env).await.unwrap();
     let max = 20_000_000_000;
     let chain = node.connect(EthereumOptions { max_fee_per_gas: max, ..quick() }, &env).await.unwrap();
-    let (owner, request) = (wallet(1), price(Address::repeat_byte(4), 1));
+    let owner = wallet(1);
+    let request = price(Address::repeat_byte(4), 1);
     anvil::fund(&chain, &[owner.address()], U256::from(10).pow(U256::from(18))).await.unwrap();
     chain.prepare(&owner, &request, 0, 0).await.unwrap();
     let outcome = chain.prepare(&owner, &request, 0, 40).await;

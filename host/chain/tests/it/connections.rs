@@ -57,14 +57,16 @@ impl Balancer {
         let balancer = Arc::new(Self::default());
         let shared = Arc::clone(&balancer);
         let server = listen(move |stream| {
-            let (balancer, tls) = (Arc::clone(&shared), tls.clone());
+            let balancer = Arc::clone(&shared);
+            let tls = tls.clone();
             async move {
                 let service = service_fn(move |request| Arc::clone(&balancer).reply(request));
                 let stream = TokioIo::new(tls.accept(stream).await.unwrap());
                 http2::Builder::new(TokioExecutor::new()).serve_connection(stream, service).await
             }
         });
-        let (server, shared) = (server.await, Arc::clone(&balancer));
+        let server = server.await;
+        let shared = Arc::clone(&balancer);
         let address = listen(move |stream| Arc::clone(&shared).forward(stream, server)).await;
         (balancer, address, EthereumOptions { extra_roots_pem: Some(authority), ..idle() })
     }
@@ -181,7 +183,8 @@ async fn an_https_endpoint_behind_a_proxy_gets_its_headers_and_the_proxy_only_it
 #[tokio::test(flavor = "multi_thread")]
 async fn plain_http_requests_to_endpoints_and_signers_go_to_the_proxy() {
     let (proxies, heads) = proxy(None, serve(None, |method, _| healthy(method)).await).await;
-    let (url, env) = (at("http://rpc.invalid:8545"), Env::real());
+    let url = at("http://rpc.invalid:8545");
+    let env = Env::real();
     let options = EthereumOptions { proxies: proxies.clone(), ..idle() };
     EthereumChain::connect(&url, options, &env).await.unwrap();
     let head = heads.lock()[0].clone();
@@ -201,7 +204,8 @@ async fn a_proxy_that_refuses_or_never_replies_is_named_without_its_credentials(
         ("", "did not reply", true),
     ] {
         let options = EthereumOptions { proxies: proxy(Some(reply), server).await.0, ..options.clone() };
-        let (url, env) = (at("https://rpc.invalid"), Env::real());
+        let url = at("https://rpc.invalid");
+        let env = Env::real();
         let error: Error = within(words, EthereumChain::connect(&url, options.clone(), &env)).await.err().unwrap();
         let text = format!("{error} {error:?} {options:?}");
         assert!(text.contains("the proxy at 127.0.0.1:") && text.contains(words) && !text.contains(KEY), "{text}");

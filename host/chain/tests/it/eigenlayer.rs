@@ -83,7 +83,8 @@ impl Avs {
     }
 
     async fn register(&self, member: &Member, quorums: &[u8]) {
-        let (coordinator, operator) = (self.coordinator().await, member.wallet.address());
+        let coordinator = self.coordinator().await;
+        let operator = member.wallet.address();
         let url = "http://127.0.0.1:8100";
         self.setup(member).run(&coordinator.become_operator("https://operator.example")).await.unwrap();
         let request = coordinator.register(operator, &member.key, url, quorums).await.unwrap();
@@ -186,7 +187,8 @@ async fn a_set_stays_as_it_was_when_an_operator_leaves() {
     let set = avs.set(before, &[0]).await;
     assert_eq!(set.operators.len(), 3);
 
-    let (coordinator, leaving) = (avs.coordinator().await, &avs.members[1]);
+    let coordinator = avs.coordinator().await;
+    let leaving = &avs.members[1];
     let operator = leaving.wallet.address();
     let enrolment = coordinator.enrolment(operator, &[0, 1]).await.unwrap();
     assert!(enrolment.is_operator && enrolment.is_registered);
@@ -210,7 +212,8 @@ async fn a_set_stays_as_it_was_when_an_operator_leaves() {
 async fn a_stake_that_changes_during_a_task_counts_as_it_was_before() {
     let avs = Avs::start(&[&[0], &[0]]).await;
     let before = avs.world.head().await;
-    let (set, richer) = (avs.set(before, &[0]).await, &avs.members[0]);
+    let set = avs.set(before, &[0]).await;
+    let richer = &avs.members[0];
     avs.core.deposit(&avs.setup(richer), 500).await;
     let update = updateOperatorsCall { operators: vec![richer.wallet.address()] }.abi_encode();
     avs.setup(richer).send(avs.middleware.coordinator, update).await.unwrap();

@@ -82,7 +82,9 @@ async fn users_with_equal_options_share_one_connection_while_it_is_in_use() {
         healthy(method)
     })
     .await;
-    let (url, env, endpoints) = (at(&format!("http://{address}")), Env::real(), Endpoints::default());
+    let url = at(&format!("http://{address}"));
+    let env = Env::real();
+    let endpoints = Endpoints::default();
     let connect = |options| endpoints.connect(&url, options, &env);
     let times = || connected.load(Ordering::SeqCst);
     let alike: Vec<_> = futures::future::join_all((0..8).map(|_| connect(idle()))).await;
@@ -243,7 +245,8 @@ async fn reads_of_a_plugin_that_hang_hold_up_neither_the_host_nor_the_plugin_of_
         _ => None,
     })
     .await;
-    let (slow, other) = (chain.for_plugin().unwrap(), chain.for_plugin().unwrap());
+    let slow = chain.for_plugin().unwrap();
+    let other = chain.for_plugin().unwrap();
     // Twice as many reads as the endpoint gets at the same time.
     for _ in 0..2 * idle().max_in_flight {
         let slow = Arc::clone(&slow);
@@ -269,7 +272,8 @@ async fn an_account_that_cannot_pay_signs_nothing() {
         _ => None,
     })
     .await;
-    let (sender, request) = (wallet(1), price(Address::repeat_byte(4), 1));
+    let sender = wallet(1);
+    let request = price(Address::repeat_byte(4), 1);
     let error = chain.prepare(&sender, &request, 0, 0).await.unwrap_err();
     assert!(matches!(error, Error::NoFunds { have, .. } if have == U256::from(16)), "{error:?}");
 }
@@ -337,7 +341,8 @@ async fn a_long_range_of_logs_is_requested_in_parts_and_limited() {
             return None;
         }
         counter.fetch_add(1, Ordering::SeqCst);
-        let (from, to) = (number("fromBlock")?, number("toBlock")?);
+        let from = number("fromBlock")?;
+        let to = number("toBlock")?;
         assert!(to - from < 10);
         let log = json!({"address": Address::ZERO, "topics": [], "data": "0x", "blockHash": B256::ZERO,
             "blockNumber": format!("{from:#x}"), "transactionHash": B256::ZERO, "transactionIndex": "0x0",
@@ -430,7 +435,8 @@ async fn a_replacement_offers_more_also_after_the_base_fee_fell() {
         _ => None,
     })
     .await;
-    let (sender, request) = (wallet(1), price(Address::repeat_byte(4), 1));
+    let sender = wallet(1);
+    let request = price(Address::repeat_byte(4), 1);
     let mut last = max_fee(&chain.prepare(&sender, &request, 0, 0).await.unwrap());
     base_fee.store(1_000_000_000, Ordering::SeqCst);
     for bump in 1..4 {

@@ -57,7 +57,9 @@ impl fmt::Debug for Layout {
         writeln!(f, "seed {}: {} operators, quorums {:?}", self.seed, self.members.len(), self.quorums)?;
         for member in &self.members {
             let numbers = |stakes: &[Stake]| stakes.iter().map(|stake| stake.get()).collect::<Vec<_>>();
-            let (before, stakes, after) = (numbers(&member.before), numbers(&member.stakes), numbers(&member.after));
+            let before = numbers(&member.before);
+            let stakes = numbers(&member.stakes);
+            let after = numbers(&member.after);
             writeln!(f, "  {}: {before:?}, then {stakes:?}, then {after:?}", member.id.0)?;
         }
         Ok(())
@@ -96,7 +98,8 @@ impl Layout {
         let mut members: Vec<Member> = Vec::new();
         for _ in 0..operators {
             let stakes: Vec<Stake> = (0..quorums).map(|_| stake(rng)).collect();
-            let (before, after) = (changed(&stakes, rng), changed(&stakes, rng));
+            let before = changed(&stakes, rng);
+            let after = changed(&stakes, rng);
             let wallet = Wallet::from_bytes(&rng.random()).unwrap();
             let secret = secret(curve, rng);
             members.push(Member { wallet, id: secret.operator_id(), secret, before, stakes, after });
@@ -187,7 +190,9 @@ pub async fn registration(
     at: B256,
 ) -> TransactionRequest {
     let digest = registry::pubkey_registration_digest(world.chain(), registry, wallet.address(), at).await.unwrap();
-    let (proof, key, public) = (secret.sign(digest), secret.contract_key(), secret.public_key());
+    let proof = secret.sign(digest);
+    let key = secret.contract_key();
+    let public = secret.public_key();
     TransactionRequest::call(registry, registry::register_calldata(&proof, &key, &public).unwrap())
 }
 

@@ -196,7 +196,8 @@ async fn a_nonce_used_by_another_transaction_is_reported(world: World) {
     assert_ne!((loser.hash, loser.calldata_hash), (winner.hash, winner.calldata_hash));
     chain.send(&winner).await.unwrap();
     world.mine().await;
-    let (from, nonce) = (world.owner.address(), loser.nonce);
+    let from = world.owner.address();
+    let nonce = loser.nonce;
     assert_eq!(chain.send(&loser).await, Err(Error::NonceUsed { from, nonce }));
 }
 
@@ -217,7 +218,8 @@ async fn a_replacement_with_higher_fees_is_mined_instead(world: World) {
     world.mine().await;
     assert!(chain.receipt(last.hash).await.unwrap().unwrap().success);
     assert_eq!(chain.receipt(stuck.hash).await, Ok(None));
-    let (from, nonce) = (world.owner.address(), stuck.nonce);
+    let from = world.owner.address();
+    let nonce = stuck.nonce;
     assert_eq!(chain.send(&stuck).await, Err(Error::NonceUsed { from, nonce }));
 }
 
@@ -230,8 +232,10 @@ async fn two_transactions_in_a_row_share_a_block(world: World) {
     chain.send(&second).await.unwrap();
     chain.send(&first).await.unwrap();
     world.mine().await;
-    let (first, second) = (chain.receipt(first.hash).await.unwrap(), chain.receipt(second.hash).await.unwrap());
-    let (first, second) = (first.unwrap(), second.unwrap());
+    let first = chain.receipt(first.hash).await.unwrap();
+    let second = chain.receipt(second.hash).await.unwrap();
+    let first = first.unwrap();
+    let second = second.unwrap();
     assert_eq!(first.block, second.block);
     assert_eq!(second.logs[0].index, first.logs[0].index + 1);
     assert_eq!(answer_at(chain, feed, second.block.hash).await, Ok(2), "in the order of their nonces");

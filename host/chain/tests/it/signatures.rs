@@ -57,7 +57,8 @@ fn eip2537(point: &[u8]) -> Bytes {
 
 impl Question {
     fn calldata(&self, curve: Curve) -> Bytes {
-        let (digest, block) = (self.digest, self.block);
+        let digest = self.digest;
+        let block = self.block;
         let quorums = Bytes::copy_from_slice(&self.quorums);
         match curve {
             Curve::Bn254 => {
@@ -100,7 +101,8 @@ async fn ask_with_proof(world: &World, enrolled: &Enrolled, question: &Question,
         function checkCertificate(bytes32 digest, bytes quorumNumbers, uint32 referenceBlockNumber, bytes proof);
     }
     let quorums = Bytes::copy_from_slice(&question.quorums);
-    let (digest, block) = (question.digest, question.block);
+    let digest = question.digest;
+    let block = question.block;
     let question = checkCertificateCall { digest, quorumNumbers: quorums, referenceBlockNumber: block, proof };
     call(world, enrolled, question.abi_encode().into()).await
 }
@@ -133,7 +135,8 @@ impl Scene {
             let Enrolled { registry, layout, .. } = &enrolled;
             registry::operators(world.chain(), (*registry).into(), layout.curve, &layout.quorums, block).await.unwrap()
         };
-        let (set, before) = (at(enrolled.reference).await, at(enrolled.before).await);
+        let set = at(enrolled.reference).await;
+        let before = at(enrolled.before).await;
         Self { operators: Operators::from_set(&set).unwrap(), before: Operators::from_set(&before).ok(), enrolled }
     }
 
@@ -170,7 +173,8 @@ impl Scene {
         let thresholds = numbers.iter().map(|_| rng.random_range(1..=30)).collect();
         let quorums = Quorums { numbers: numbers.to_vec(), thresholds };
         let resolved = TaskQuorums::resolve(&self.operators, &quorums).ok()?;
-        let (mut signers, mut non_signers) = (Vec::new(), Vec::new());
+        let mut signers = Vec::new();
+        let mut non_signers = Vec::new();
         let mut bits = vec![false; self.operators.len()];
         for (position, operator) in self.operators.all().iter().enumerate() {
             match resolved.multiplicity(operator) {
@@ -515,10 +519,12 @@ async fn world_of(curve: Curve, sizes: &[usize], seed: u64) -> (World, Vec<Layou
 
 /// Checks `cases` certificates of each layout. Tries all mistakes in every `tampered`-th certificate.
 async fn the_contract_agrees(curve: Curve, sizes: &[usize], cases: usize, tampered: usize) {
-    let (seed, started) = (seed(), Instant::now());
+    let seed = seed();
+    let started = Instant::now();
     let mut rng = StdRng::seed_from_u64(seed);
     let (world, layouts) = world_of(curve, sizes, seed).await;
-    let (mut taken, mut setting_up) = (0, started.elapsed());
+    let mut taken = 0;
+    let mut setting_up = started.elapsed();
     let mut tamperings = BTreeMap::new();
     for layout in layouts {
         let begun = Instant::now();
@@ -632,7 +638,8 @@ async fn refusal(world: &World, wallet: &Wallet, request: &TransactionRequest) -
 async fn a_key_is_registered_once_and_only_with_its_secret() {
     for curve in [Curve::Bn254, Curve::Bls12381] {
         let world = World::embedded(Blocks::OnDemand).await;
-        let (first, second) = (&world.owner, &world.other);
+        let first = &world.owner;
+        let second = &world.other;
         let registry = deploy(&world, curve).await;
         let at = world.head().await.hash;
         let [own, other] = [5, 6].map(|byte| SecretKey::from_bytes(curve, &[byte; 32]).unwrap());
@@ -766,7 +773,8 @@ async fn long_checking_signatures_costs_no_more_gas_than_before() {
             }
             let world = World::embedded_with(Blocks::OnDemand, layout.accounts()).await;
             let scene = Scene::set(&world, layout).await;
-            let (all, mut rng) = (&scene.enrolled.layout.quorums, StdRng::seed_from_u64(7));
+            let all = &scene.enrolled.layout.quorums;
+            let mut rng = StdRng::seed_from_u64(7);
             for (absent, most_bn254, most_bls12381) in cases {
                 let case = scene.certify_as(all, |position| position >= absent, &mut rng).unwrap();
                 assert_eq!(case.question.non_signers.len(), absent);

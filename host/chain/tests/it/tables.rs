@@ -59,7 +59,8 @@ impl Avs {
 
     /// The members' accounts must have funds.
     async fn on(world: World, members: Vec<Wallet>) -> Self {
-        let (contracts, owner) = (eigenshift_testing::chain::eigenlayer(), world.setup());
+        let contracts = eigenshift_testing::chain::eigenlayer();
+        let owner = world.setup();
         let deployer = Deployer::new(&owner, &contracts).await;
         let source = Source::deploy(&deployer).await;
         let verifier = Verifier::deploy(&deployer).await;
@@ -77,7 +78,8 @@ impl Avs {
 
     /// Creates an operator set with the first members. Each allocates a tenth of its stake.
     async fn set(&self, id: u32, members: usize, max_staleness: u32) -> TableRegistry {
-        let (contracts, owner) = (eigenshift_testing::chain::eigenlayer(), self.world.setup());
+        let contracts = eigenshift_testing::chain::eigenlayer();
+        let owner = self.world.setup();
         let deployer = Deployer::new(&owner, &contracts).await;
         let strategies = vec![self.source.core.strategy];
         let set = self.source.create_set(&deployer, self.verifier, id, strategies, max_staleness).await;
@@ -92,8 +94,9 @@ impl Avs {
     }
 
     async fn register(&self, set: &TableRegistry, member: usize) {
-        let (contracts, setup, operator) =
-            (self.contracts(set).await, self.setup(member), self.members[member].address());
+        let contracts = self.contracts(set).await;
+        let setup = self.setup(member);
+        let operator = self.members[member].address();
         if !contracts.enrolment(self.world.chain(), operator).await.unwrap().is_operator {
             setup.run(&contracts.become_operator("")).await.unwrap();
         }
@@ -162,7 +165,8 @@ impl Avs {
 
 fn question(set: &TableRegistry, certificate: &abi::Certificate, thresholds: &[u16]) -> Bytes {
     let set = abi::OperatorSet { avs: set.avs, id: set.id };
-    let (certificate, thresholds) = (certificate.clone(), thresholds.to_vec());
+    let certificate = certificate.clone();
+    let thresholds = thresholds.to_vec();
     abi::verifyCertificateProportionCall { set, certificate, thresholds }.abi_encode().into()
 }
 
@@ -223,7 +227,8 @@ async fn tables_are_read_from_an_endpoint_too() {
 async fn a_certificate_is_good_on_every_chain_and_after_the_next_table() {
     let avs = Avs::start(4).await;
     let far = World::embedded_on(8453, Blocks::OnTimer, []).await;
-    let (near_owner, far_owner) = (avs.world.setup(), far.setup());
+    let near_owner = avs.world.setup();
+    let far_owner = far.setup();
     let far_verifier =
         Verifier::deploy(&Deployer::new(&far_owner, &eigenshift_testing::chain::eigenlayer()).await).await;
     let set = avs.set(0, 3, NEVER_STALE).await;
@@ -296,7 +301,8 @@ async fn a_table_that_is_stale_is_stale_for_the_contract_too() {
     let avs = Avs::start(1).await;
     let set = avs.set(0, 1, 2).await;
     avs.transport(&[set]).await;
-    let (table, certificate) = (avs.table(&set).await, avs.certificate(&set, &[]).await);
+    let table = avs.table(&set).await;
+    let certificate = avs.certificate(&set, &[]).await;
     let mut heads = avs.world.chain().heads();
     loop {
         let head = *heads.borrow_and_update();
@@ -316,7 +322,8 @@ async fn an_operator_that_registers_is_in_the_next_table() {
     let avs = Avs::start(2).await;
     let set = avs.set(0, 1, NEVER_STALE).await;
     avs.transport(&[set]).await;
-    let (chain, operator) = (avs.world.chain(), avs.members[1].address());
+    let chain = avs.world.chain();
+    let operator = avs.members[1].address();
     let before = avs.contracts(&set).await.enrolment(chain, operator).await.unwrap();
     assert!(!before.is_operator && before.key.is_none() && !before.is_member);
     assert_eq!((before.allocations[0].magnitude, before.weights), (0, vec![]));
@@ -350,7 +357,8 @@ async fn an_operator_that_is_slashed_during_a_task_has_its_old_weight_until_the_
     let set = avs.set(0, 3, NEVER_STALE).await;
     avs.transport(&[set]).await;
     let table = avs.table(&set).await;
-    let (operators, certificate) = (avs.operators(&set, &table).await, avs.certificate(&set, &[1]).await);
+    let operators = avs.operators(&set, &table).await;
+    let certificate = avs.certificate(&set, &[1]).await;
 
     let params = SlashParams {
         operator: avs.members[0].address(),
@@ -374,7 +382,8 @@ async fn an_operator_that_is_slashed_during_a_task_has_its_old_weight_until_the_
 #[tokio::test]
 async fn a_key_counts_once_also_with_several_types_of_weight() {
     let avs = Avs::start(3).await;
-    let (contracts, owner) = (eigenshift_testing::chain::eigenlayer(), avs.world.setup());
+    let contracts = eigenshift_testing::chain::eigenlayer();
+    let owner = avs.world.setup();
     let deployer = Deployer::new(&owner, &contracts).await;
     let second = avs.source.core.with_strategy(&deployer).await;
     second.deposit(&avs.setup(0), DEPOSIT).await;

@@ -52,7 +52,8 @@ fn a_signature_has_low_s_and_recovers_the_account() {
 #[tokio::test]
 async fn an_account_signs_its_own_joins_only() {
     let env = Env::real();
-    let (own, other) = (Wallet::random(&env).unwrap(), Wallet::random(&env).unwrap());
+    let own = Wallet::random(&env).unwrap();
+    let other = Wallet::random(&env).unwrap();
     assert!(sign_join(&own, join(&own)).await.unwrap().is_authentic());
     assert!(matches!(sign_join(&own, join(&other)).await, Err(Error::InvalidInput(_))));
 }
@@ -76,7 +77,8 @@ fn an_invalid_key_is_refused_and_not_printed() {
 
 #[test]
 fn a_key_file_opens_again_and_only_with_its_own_address() {
-    let (env, cheap) = (Env::real(), Kdf::Scrypt { n: 2, r: 8, p: 1 });
+    let env = Env::real();
+    let cheap = Kdf::Scrypt { n: 2, r: 8, p: 1 };
     let wallet = Wallet::random(&env).unwrap();
     let file = wallet.to_key_file("horse", cheap, &env).unwrap();
     let open = |file: &str, password| Wallet::open(&AccountKeystore::parse(file.as_bytes()).unwrap(), password);

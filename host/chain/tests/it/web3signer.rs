@@ -56,7 +56,8 @@ async fn serve(answer: impl Fn(&str, &str) -> (u16, String) + Send + 'static) ->
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            let (mut stream, mut head) = (BufReader::new(stream), String::new());
+            let mut stream = BufReader::new(stream);
+            let mut head = String::new();
             while !head.ends_with("\r\n\r\n") {
                 assert_ne!(stream.read_line(&mut head).await.unwrap(), 0, "{head}");
             }

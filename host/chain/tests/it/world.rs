@@ -90,7 +90,8 @@ impl World {
 
     pub async fn embedded_on(chain_id: u64, blocks: Blocks, accounts: impl IntoIterator<Item = Address>) -> Self {
         let env = Env::real();
-        let (owner, other) = (wallet(1), wallet(2));
+        let owner = wallet(1);
+        let other = wallet(2);
         let block_interval = match blocks {
             Blocks::OnTimer => Duration::from_millis(20),
             Blocks::OnDemand => Duration::from_secs(3600),
@@ -122,7 +123,8 @@ impl World {
 
     pub async fn anvil(blocks: Blocks) -> Self {
         let env = Env::real();
-        let (owner, other) = (wallet(1), wallet(2));
+        let owner = wallet(1);
+        let other = wallet(2);
         let mining = match blocks {
             Blocks::OnTimer => Mining::Mixed(Duration::from_millis(200)),
             Blocks::OnDemand => Mining::Never,

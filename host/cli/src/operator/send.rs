@@ -110,8 +110,10 @@ impl Operator {
         request: &TransactionRequest,
         batch: Option<&Path>,
     ) -> Result<(), CliError> {
-        let (id, from) = (chain.chain_id(), self.wallet.address());
-        let (to, data) = (request.to.unwrap_or_default(), &request.data);
+        let id = chain.chain_id();
+        let from = self.wallet.address();
+        let to = request.to.unwrap_or_default();
+        let data = &request.data;
         let how = match batch {
             Some(path) => {
                 safe::write(path, &safe::batch(what, id, from, request, self.env.clock.unix_ms()))?;

@@ -95,7 +95,8 @@ impl Operator {
                 "only EigenLayer's middleware publishes sockets; the nodes of this AVS tell each other",
             ));
         };
-        let (url, coordinator) = (self.public_url()?, self.coordinator().await?);
+        let url = self.public_url()?;
+        let coordinator = self.coordinator().await?;
         let enrolment = coordinator.enrolment(self.wallet.address(), &[]).await?;
         if !enrolment.is_registered {
             return Err(message(
@@ -116,13 +117,15 @@ impl Operator {
     /// Does the same as `next_step` for this project's own registry. There, the registry's owner allows operators and
     /// sets their stakes.
     async fn own_registry_step(&self) -> Result<Option<(&'static str, TransactionRequest)>, CliError> {
-        let (contract, account) = (self.avs.registry, self.wallet.address());
+        let contract = self.avs.registry;
+        let account = self.wallet.address();
         let head = self.source.head().await?.block.hash;
         if registry::is_registered(&self.source, self.avs.registry(), account, head).await? {
             return Ok(None);
         }
         let digest = registry::pubkey_registration_digest(&self.source, contract, account, head).await?;
-        let (key, public) = (self.bls.contract_key(), self.bls.public_key());
+        let key = self.bls.contract_key();
+        let public = self.bls.public_key();
         let data = registry::register_calldata(&self.bls.sign(digest), &key, &public)?;
         Ok(Some((REGISTER, TransactionRequest::call(contract, data))))
     }
@@ -138,7 +141,8 @@ impl Operator {
         set: TableRegistry,
         metadata_url: &str,
     ) -> Result<Option<(&'static str, TransactionRequest)>, CliError> {
-        let (contracts, account) = (self.set_contracts(set).await?, self.wallet.address());
+        let contracts = self.set_contracts(set).await?;
+        let account = self.wallet.address();
         let enrolment = contracts.enrolment(&self.chain, account).await?;
         self.check_key(enrolment.key)?;
         if !enrolment.is_operator {
@@ -192,14 +196,16 @@ impl Operator {
                 return Ok(Some(TransactionRequest::call(address, registry::deregister_calldata())));
             }
             Registry::OperatorSet(set) => {
-                let (contracts, account) = (self.set_contracts(set).await?, self.wallet.address());
+                let contracts = self.set_contracts(set).await?;
+                let account = self.wallet.address();
                 let head = self.source.head().await?.block.hash;
                 let is_member = registry::is_registered(&self.source, self.avs.registry(), account, head).await?;
                 return Ok(is_member.then(|| contracts.leave(account)));
             }
             Registry::Middleware { .. } => {}
         }
-        let (coordinator, account) = (self.coordinator().await?, self.wallet.address());
+        let coordinator = self.coordinator().await?;
+        let account = self.wallet.address();
         let all = (0..coordinator.quorum_count().await?).collect();
         let quorums = if self.quorums.is_empty() { all } else { self.quorums.clone() };
         let enrolment = coordinator.enrolment(account, &quorums).await?;

@@ -278,7 +278,8 @@ const JARGON: [&str; 9] = [
 
 #[test]
 fn no_option_or_argument_is_refused_in_the_words_of_a_parser() {
-    let (mut commands, mut refusals) = (vec![<crate::Cli as clap::CommandFactory>::command()], Vec::new());
+    let mut commands = vec![<crate::Cli as clap::CommandFactory>::command()];
+    let mut refusals = Vec::new();
     while let Some(command) = commands.pop() {
         commands.extend(command.get_subcommands().cloned());
         for argument in command.get_arguments().filter(|argument| argument.get_action().takes_values()) {
@@ -517,7 +518,8 @@ fn keys_for_accounts_that_do_not_go_together_are_named_with_the_cure() {
     let key = "operator-key = \"keys/operator-1.key\"";
     let operator = "operator = \"0x5FbDB2315678afecb367f032d93F642f64180aa3\"";
     let sender = "sender = 0xe7f1725E7734CE288F8367e1Bb143E90bb3F0512";
-    let (sender_key, signer) = ("sender-key = \"sender.key\"", "sender-signer = \"http://127.0.0.1:9000\"");
+    let sender_key = "sender-key = \"sender.key\"";
+    let signer = "sender-signer = \"http://127.0.0.1:9000\"";
     let read = |lines: &[&str]| parse(&GOOD.replacen(key, &lines.join("\n"), 1));
     read(&[operator, sender_key]).unwrap();
     read(&[operator, sender, signer]).unwrap();
@@ -545,7 +547,8 @@ fn keys_for_accounts_that_do_not_go_together_are_named_with_the_cure() {
 
 #[test]
 fn an_unfit_leader_can_hand_over_to_the_only_fit_member() {
-    let (leader, other) = (NodeId(1), NodeId(2));
+    let leader = NodeId(1);
+    let other = NodeId(2);
     assert!(has_successor(&[other], Some(leader), false));
     assert!(!has_successor(&[leader], Some(leader), false));
     assert!(!has_successor(&[other], Some(leader), true));

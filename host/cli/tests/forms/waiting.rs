@@ -119,7 +119,8 @@ async fn a_follower_is_asked_again_until_it_has_the_task() {
 
 fn admin(address: SocketAddr) -> AdminClient {
     let folder = tempfile::tempdir().unwrap();
-    let (path, data) = (folder.path().join("eigenshift.toml"), folder.path().join("data/operator-1"));
+    let path = folder.path().join("eigenshift.toml");
+    let data = folder.path().join("data/operator-1");
     std::fs::write(&path, super::with(&format!("admin = \"{address}\""))).unwrap();
     std::fs::create_dir_all(&data).unwrap();
     std::fs::write(data.join("admin.token"), "token").unwrap();

@@ -260,7 +260,8 @@ async fn members_of_0_1_are_named_when_they_cannot_observe_or_take_a_statement_a
     readers.upgrade_node(1).await;
     let place = &readers.cluster.place;
     let node = |number| readers.cluster.numbers.iter().find(|(_, known)| **known == number).unwrap().0.to_string();
-    let (second, third) = (node(2), node(3));
+    let second = node(2);
+    let third = node(3);
     let names = |text: &str, node: &str| {
         text.lines()
             .filter_map(|line| line.split_once("upgrade node "))

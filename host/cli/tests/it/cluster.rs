@@ -501,7 +501,8 @@ async fn a_data_directory_has_one_process_at_a_time() {
     // not know which node it is.
     let avs = place.data(1).join("avs/price-oracle");
     for (name, damaged) in [("identity", Some("garbage")), ("guard.redb", Some("garbage")), ("guard.redb", None)] {
-        let (file, aside) = (avs.join(name), avs.join("aside"));
+        let file = avs.join(name);
+        let aside = avs.join("aside");
         std::fs::rename(&file, &aside).unwrap();
         if let Some(bytes) = damaged {
             std::fs::write(&file, bytes).unwrap();

@@ -194,10 +194,12 @@ fn a_command_without_a_running_node_says_what_to_do() {
 #[test]
 fn output_that_nobody_reads_any_more_ends_a_command_in_silence() {
     let key = root().join("examples/price-oracle/keys/operator-1.bls");
-    let (folder, plugin) =
-        (tempfile::tempdir().unwrap(), root().join("testing/releases/0.1/plugins/incredible-squaring/plugin.wasm"));
+    let folder = tempfile::tempdir().unwrap();
+    let plugin = root().join("testing/releases/0.1/plugins/incredible-squaring/plugin.wasm");
     let project = folder.path().join("project");
-    let (key, plugin, project) = (key.to_str().unwrap(), plugin.to_str().unwrap(), project.to_str().unwrap());
+    let key = key.to_str().unwrap();
+    let plugin = plugin.to_str().unwrap();
+    let project = project.to_str().unwrap();
     for words in [
         &["keys", "show", key][..],
         &["plugin", "inspect", "--help"],
@@ -304,8 +306,8 @@ fn the_hidden_compiler_command_explains_itself_when_a_user_calls_it() {
 #[test]
 fn inspecting_a_plugin_shows_what_it_may_call_and_spend() {
     let inspect = |plugin: &str| {
-        let (component, manifest) =
-            (components().join(format!("{plugin}.wasm")), components().join(format!("{plugin}.avs.toml")));
+        let component = components().join(format!("{plugin}.wasm"));
+        let manifest = components().join(format!("{plugin}.avs.toml"));
         let words = ["plugin", "inspect", component.to_str().unwrap(), "--manifest", manifest.to_str().unwrap()];
         finish(&mut eigenshift(&root(), words), LIMIT).good()
     };

@@ -82,7 +82,8 @@ fn the_library_without_its_features_needs_neither_wasmtime_nor_revm() {
         cargo.args(["tree", "--package", "eigenshift-node", "--edges", "normal,build", "--prefix", "none", "--locked"]);
         finish(cargo.args(features).current_dir(root()), LIMIT).good()
     };
-    let (all, few) = (packages(&[]), packages(&["--no-default-features"]));
+    let all = packages(&[]);
+    let few = packages(&["--no-default-features"]);
     for name in ["wasmtime v", "revm v"] {
         let has = |packages: &str| packages.lines().any(|line| line.starts_with(name));
         assert!(has(&all) && !has(&few), "{name}");

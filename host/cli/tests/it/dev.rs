@@ -276,7 +276,9 @@ fn long_recorded_answers_take_the_place_of_a_service() {
 fn serve_squares(listener: &TcpListener) {
     let mut tasks = BTreeSet::new();
     for stream in listener.incoming() {
-        let (mut stream, mut request, mut part) = (stream.unwrap(), Vec::new(), [0; 4096]);
+        let mut stream = stream.unwrap();
+        let mut request = Vec::new();
+        let mut part = [0; 4096];
         let question: serde_json::Value = loop {
             let length = stream.read(&mut part).unwrap();
             assert_ne!(length, 0, "the request ends early");

@@ -85,7 +85,8 @@ fn parse(command: &str) -> Option<(Program, Vec<String>)> {
 
 /// Returns the commands of xtask and of the binary in all documents: in `sh` blocks and in code spans.
 fn commands() -> (Commands, Commands) {
-    let (mut xtask, mut binary) = (Commands::new(), Commands::new());
+    let mut xtask = Commands::new();
+    let mut binary = Commands::new();
     let mut add = |command: &str| {
         let Some((program, words)) = parse(command) else { return false };
         match program {
@@ -247,7 +248,8 @@ fn whole_configurations_and_manifests_in_the_documents_are_accepted() {
     let mut seen = (0, 0);
     for (path, text) in documents() {
         for block in markdown::blocks(&text).iter().filter(|block| block.info == "toml") {
-            let (text, place) = (block.lines.join("\n"), format!("{}:{}", path.display(), block.line));
+            let text = block.lines.join("\n");
+            let place = format!("{}:{}", path.display(), block.line);
             if block.lines.contains(&"[node]") {
                 std::fs::write(folder.path().join("eigenshift.toml"), text).unwrap();
                 let said = finish(&mut eigenshift(folder.path(), ["status"]), LIMIT).refused();

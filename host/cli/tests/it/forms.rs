@@ -326,9 +326,11 @@ fn an_encrypted_key_opens_after_an_editor_has_saved_it() {
 
 #[test]
 fn a_raft_port_that_is_taken_is_named() {
-    let (folder, taken) = (tempfile::tempdir().unwrap(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let folder = tempfile::tempdir().unwrap();
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     prepare(folder.path());
-    let (path, address) = (folder.path().join("eigenshift.toml"), taken.local_addr().unwrap());
+    let path = folder.path().join("eigenshift.toml");
+    let address = taken.local_addr().unwrap();
     write(&path, &fs::read_to_string(&path).unwrap().replacen("raft = ", &format!("raft = \"{address}\" # "), 1));
     let (_, said) = run(folder.path(), "run");
     assert!(said.contains(&format!("cannot listen on {address}")), "{said}");

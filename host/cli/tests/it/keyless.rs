@@ -41,9 +41,11 @@ fn wallet(operator: u8) -> Wallet {
 
 /// Hashes a struct without nested structs as EIP-712 says. Like a wallet, it knows only the file.
 fn hash_struct(typed: &Value, name: &str, values: &Value) -> B256 {
-    let (mut members, mut words) = (Vec::<String>::new(), Vec::<u8>::new());
+    let mut members = Vec::<String>::new();
+    let mut words = Vec::<u8>::new();
     for field in typed["types"][name].as_array().unwrap() {
-        let (kind, member) = (field["type"].as_str().unwrap(), field["name"].as_str().unwrap());
+        let kind = field["type"].as_str().unwrap();
+        let member = field["name"].as_str().unwrap();
         let text = values[member].as_str().map_or_else(|| values[member].to_string(), str::to_owned);
         // Addresses, numbers and 32 bytes all are one big-endian word.
         let word = if kind == "string" { keccak256(text).0 } else { text.parse::<U256>().unwrap().to_be_bytes::<32>() };
@@ -164,17 +166,21 @@ impl Place {
             by_owner.deploy(FORWARDER, &(avs.coordinator, avs.task_manager).abi_encode_params()).await.unwrap();
         by_owner.send(avs.task_manager, setAggregatorCall { aggregator: forwarder }.abi_encode()).await.unwrap();
         for operator in 1..=4 {
-            let (account, sender) = (wallet(operator), Wallet::from_bytes(&[0x50 + operator; 32]).unwrap());
+            let account = wallet(operator);
+            let sender = Wallet::from_bytes(&[0x50 + operator; 32]).unwrap();
             anvil::fund(&chain, &[account.address(), sender.address()], U256::from(10_u128.pow(20))).await.unwrap();
             core.deposit(&setup(&chain, &env, &account), 100).await;
         }
-        let (http, folder) = (HttpClient::new(&env), tempfile::tempdir().unwrap());
+        let http = HttpClient::new(&env);
+        let folder = tempfile::tempdir().unwrap();
         Self { env, anvil: node, chain, owner, avs, forwarder, http, folder }
     }
 
     /// Makes blocks on a timer, too, until the result is dropped.
     fn mine(&self) -> JoinSet<()> {
-        let (env, chain, mut mining) = (self.env.clone(), self.chain.clone(), JoinSet::new());
+        let env = self.env.clone();
+        let chain = self.chain.clone();
+        let mut mining = JoinSet::new();
         mining.spawn(async move {
             while chain.raw_request("evm_mine", json!([])).await.is_ok() {
                 env.clock.sleep(BLOCK).await;
@@ -251,7 +257,8 @@ impl Place {
 
     /// Runs a command of `eigenshift operator`. It must print `count` transactions. The wallet sends each when it appears.
     async fn send_printed(&self, machine: &Machine, words: &[&str], count: usize) {
-        let (account, output) = (wallet(machine.operator), words[0]);
+        let account = wallet(machine.operator);
+        let output = words[0];
         let mut command =
             Running::start(eigenshift(&machine.folder, ["operator"]).args(words), &machine.folder.join(output));
         for step in 0..count {

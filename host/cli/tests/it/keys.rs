@@ -100,7 +100,9 @@ fn on_terminal(folder: &Path, words: &[&str], answers: &[&str]) -> (Finished, St
     let mut command = eigenshift(folder, words);
     let command = command.stdin(input).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap();
-    let (mut ours, mut stderr, mut err) = (File::from(ours), child.stderr.take().unwrap(), String::new());
+    let mut ours = File::from(ours);
+    let mut stderr = child.stderr.take().unwrap();
+    let mut err = String::new();
     for answer in answers {
         // The command throws away what was typed before its question.
         while !err.ends_with(": ") {

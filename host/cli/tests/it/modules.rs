@@ -82,7 +82,8 @@ fn is_of_name(letter: char) -> bool {
 fn first_names(path: &str) -> Vec<String> {
     let first = |path: &str| path.trim_start().chars().take_while(|letter| is_of_name(*letter)).collect();
     let Some(group) = path.strip_prefix('{') else { return vec![first(path)] };
-    let (mut names, mut depth) = (vec![first(group)], 1);
+    let mut names = vec![first(group)];
+    let mut depth = 1;
     for (at, letter) in group.char_indices() {
         match letter {
             '{' => depth += 1,

@@ -85,7 +85,8 @@ impl Gate {
         let target = target.trim_start_matches("http://").to_owned();
         tokio::spawn(async move {
             while let Ok((mut caller, _)) = listener.accept().await {
-                let (target, mut is_open) = (target.clone(), is_open.clone());
+                let target = target.clone();
+                let mut is_open = is_open.clone();
                 tokio::spawn(async move {
                     let Ok(mut target) = TcpStream::connect(target).await else { return };
                     tokio::select! {
@@ -142,7 +143,8 @@ impl Place {
         let said = finish(&mut eigenshift(&root(), develop), STEP_TIMEOUT).good();
         assert!(said.contains("EUR/USD@ecb"), "{said}");
         chain.raw_request("evm_setAutomine", serde_json::json!([false])).await.unwrap();
-        let (mines, mut mining) = (watch::Sender::new(true), JoinSet::new());
+        let mines = watch::Sender::new(true);
+        let mut mining = JoinSet::new();
         mining.spawn(mine(env.clone(), chain.clone(), interval, mines.subscribe()));
         let mut place = Self {
             http: HttpClient::new(&env),
@@ -263,7 +265,8 @@ impl Place {
             OperatorKeys { wallet: Wallet::from_hex(&read("operator-key")).unwrap(), bls: bls.into() }
         };
         let operators: Vec<_> = (1..=OPERATORS).map(keys).collect();
-        let (owner, prices) = (development_wallet().unwrap(), Prices::read(None).unwrap());
+        let owner = development_wallet().unwrap();
+        let prices = Prices::read(None).unwrap();
         let deployed = contracts::deploy(&self.chain, &self.env, &owner, &operators, &prices).await.unwrap();
         contracts::write_row(&self.chain, &self.env, &owner, &deployed, &prices.rows[0]).await.unwrap();
         (self.registry, self.service_manager) = (deployed.registry.address(), deployed.oracle);
@@ -352,7 +355,9 @@ impl Place {
         // The first account owns the registry, and the second one is operator 1.
         let accounts = self.chain.raw_request("eth_accounts", serde_json::json!([])).await.unwrap();
         let operator = accounts[1].as_str().unwrap().parse().unwrap();
-        let (env, chain, registry) = (self.env.clone(), self.chain.clone(), self.registry);
+        let env = self.env.clone();
+        let chain = self.chain.clone();
+        let registry = self.registry;
         let mut changing = JoinSet::new();
         changing.spawn(async move {
             for stake in 101.. {
@@ -462,7 +467,8 @@ impl Place {
             let log = std::fs::read_to_string(self.log(number)).unwrap_or_default();
             let lines: Vec<&str> = log.lines().collect();
             let end = lines[lines.len().saturating_sub(20)..].join("\n");
-            let (status, tasks) = (self.status(number).await, self.tasks(number).await);
+            let status = self.status(number).await;
+            let tasks = self.tasks(number).await;
             report += &format!("== operator {number}\n{status:?}\n{tasks:?}\n{end}\n");
         }
         report

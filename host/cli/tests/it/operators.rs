@@ -73,7 +73,8 @@ pub async fn start_chain(env: &Env) -> (AnvilNode, EthereumChain, Wallet, Wallet
     let node = AnvilNode::start(&options, env).await.unwrap();
     let options = EthereumOptions { poll_interval: Duration::from_millis(20), ..EthereumOptions::default() };
     let chain = node.connect(options, env).await.unwrap();
-    let (owner, operator) = (Wallet::from_bytes(&[1; 32]).unwrap(), Wallet::from_bytes(&[2; 32]).unwrap());
+    let owner = Wallet::from_bytes(&[1; 32]).unwrap();
+    let operator = Wallet::from_bytes(&[2; 32]).unwrap();
     let ether = U256::from(10).pow(U256::from(21));
     anvil::fund(&chain, &[owner.address(), operator.address()], ether).await.unwrap();
     (node, chain, owner, operator)
@@ -88,7 +89,8 @@ pub fn write(folder: &Path, name: &str, text: &str) {
 
 /// Writes the operator's keys. That of its account is encrypted.
 fn write_keys(folder: &Path) {
-    let (operator, cheap) = (Wallet::from_bytes(&[2; 32]).unwrap(), Kdf::Scrypt { n: 2, r: 8, p: 1 });
+    let operator = Wallet::from_bytes(&[2; 32]).unwrap();
+    let cheap = Kdf::Scrypt { n: 2, r: 8, p: 1 };
     write(folder, "operator.json", &operator.to_key_file("correct horse", cheap, &Env::real()).unwrap());
     write(folder, "password", "correct horse\n");
     write(folder, "bls.key", &"03".repeat(32));
@@ -302,7 +304,8 @@ async fn an_operator_that_must_wait_for_eigenlayer_learns_until_when() {
     let owner = setup(&chain, &env, &owner);
     let contracts = eigenshift_testing::chain::eigenlayer();
     let deployer = Deployer::new(&owner, &contracts).await;
-    let (source, verifier) = (Source::deploy_with(&deployer, [40, 30]).await, Verifier::deploy(&deployer).await);
+    let source = Source::deploy_with(&deployer, [40, 30]).await;
+    let verifier = Verifier::deploy(&deployer).await;
     let set = source.create_set(&deployer, verifier, 5, vec![source.core.strategy], 3600).await;
     let by_operator = setup(&chain, &env, &operator);
     source.core.deposit(&by_operator, 1_000).await;
@@ -343,7 +346,8 @@ async fn an_operator_joins_an_operator_set_and_sees_when_it_is_in_the_operator_t
     let owner = setup(&chain, &env, &owner);
     let contracts = eigenshift_testing::chain::eigenlayer();
     let deployer = Deployer::new(&owner, &contracts).await;
-    let (source, verifier) = (Source::deploy(&deployer).await, Verifier::deploy(&deployer).await);
+    let source = Source::deploy(&deployer).await;
+    let verifier = Verifier::deploy(&deployer).await;
     let set = source.create_set(&deployer, verifier, 5, vec![source.core.strategy], 3600).await;
     source.core.deposit(&setup(&chain, &env, &operator), 1_000).await;
 
@@ -404,7 +408,8 @@ async fn an_operator_names_the_account_that_sends_its_transactions() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_the_key_transactions_are_printed_or_written_for_a_safe() {
     let place = Place::new().await;
-    let (folder, account) = (place.folder.path(), place.operator.address());
+    let folder = place.folder.path();
+    let account = place.operator.address();
     let rpc = place.node.url().replace("://", "://user:key-of-the-endpoint@");
     place.write("eigenshift.toml", &middleware_config(&rpc, &place.avs, 8101));
     take_key_away(folder, account, "sender-key = \"sender.key\"");
@@ -436,7 +441,8 @@ async fn without_the_key_the_sender_can_bring_the_operator_table() {
     let owner = setup(&chain, &env, &owner);
     let contracts = eigenshift_testing::chain::eigenlayer();
     let deployer = Deployer::new(&owner, &contracts).await;
-    let (source, verifier) = (Source::deploy(&deployer).await, Verifier::deploy(&deployer).await);
+    let source = Source::deploy(&deployer).await;
+    let verifier = Verifier::deploy(&deployer).await;
     let set = source.create_set(&deployer, verifier, 5, vec![source.core.strategy], 3600).await;
     let wallet = setup(&chain, &env, &operator);
     source.core.deposit(&wallet, 1_000).await;

@@ -68,11 +68,13 @@ impl Squares {
 
     /// Asks so many questions, with creation code that calls `ask` in a loop.
     async fn ask(&mut self, count: usize) {
-        let (selector, from) = (hex::encode(&keccak256("ask(uint256)")[..4]), development_wallet().unwrap().address());
+        let selector = hex::encode(&keccak256("ask(uint256)")[..4]);
+        let from = development_wallet().unwrap().address();
         // Anvil can choose a used nonce while it mines a block.
         let next_nonce = self.cluster.place.chain.pending_count(from).await.unwrap();
         for (first, nonce) in (0..count).step_by(PER_TRANSACTION).zip(next_nonce..) {
-            let (many, to) = (PER_TRANSACTION.min(count - first), hex::encode(self.contract));
+            let many = PER_TRANSACTION.min(count - first);
+            let to = hex::encode(self.contract);
             let data =
                 format!("0x63{selector}60e01b5f5261{many:04x}5b806004525f5f60245f5f73{to}5af1506001900380600d5700");
             self.rpc(
@@ -112,7 +114,8 @@ impl Squares {
     fn check_audit_trails(&self) {
         let mut transactions = 0;
         for number in ALL {
-            let (lines, mut signed) = (self.cluster.place.audit(number), BTreeMap::new());
+            let lines = self.cluster.place.audit(number);
+            let mut signed = BTreeMap::new();
             for line in lines.iter().filter(|line| line["event"] == "signature") {
                 let first = signed.entry(line["task"].to_string()).or_insert(&line["digest"]);
                 assert_eq!(*first, &line["digest"], "operator {number}: {line}");
@@ -218,7 +221,8 @@ async fn long_a_survivor_recovers_as_the_page_says_and_each_question_is_answered
         applied.push((place.until("nobody leads", has_no_leader).await.applied, number));
     }
     applied.sort_unstable();
-    let (other, founder) = (applied[0].1, applied[1].1);
+    let other = applied[0].1;
+    let founder = applied[1].1;
 
     let mut done = BTreeSet::new();
     let mut run = |number: usize, command: &'static str, url: &str, id: &str| {
@@ -233,7 +237,8 @@ async fn long_a_survivor_recovers_as_the_page_says_and_each_question_is_answered
     };
     place.until("the open questions are listed", dry_run).await;
     let said = run(founder, "eigenshift cluster recover --found", "", "").good();
-    let (url, id) = (place.url(founder), said.split_once("--cluster-id ").unwrap().1[..66].to_owned());
+    let url = place.url(founder);
+    let id = said.split_once("--cluster-id ").unwrap().1[..66].to_owned();
     assert!(said.contains(&url) && said.contains("epoch 1"), "{said}");
     let said = run(other, "eigenshift cluster recover --join URL --cluster-id ID", &url, &id).good();
     assert!(said.contains(&id), "{said}");

@@ -88,7 +88,8 @@ impl ElectionCheck {
     }
 
     pub(crate) async fn is_elected(&self, claim: VoteRecord) -> bool {
-        let (own, leader) = (self.vote(), (claim.term, claim.node));
+        let own = self.vote();
+        let leader = (claim.term, claim.node);
         // The Raft group itself refuses a leader of an earlier term.
         if claim.term < own.term || leader == (own.term, own.node) || *self.confirmed.lock() == Some(leader) {
             return true;

@@ -175,7 +175,10 @@ impl LeadershipWatcher {
 
     /// Makes one attempt to confirm that this node leads. Pauses after a failure.
     fn confirm(&self) -> Confirmation {
-        let (raft, env, limit, pause) = (self.raft.clone(), self.env.clone(), self.limit, self.pause);
+        let raft = self.raft.clone();
+        let env = self.env.clone();
+        let limit = self.limit;
+        let pause = self.pause;
         Box::pin(async move {
             let confirmed = env.timeout(limit, confirm(&raft)).await.unwrap_or(false);
             if !confirmed {

@@ -115,7 +115,8 @@ impl LogCheck {
     ) -> Result<(), Refusal> {
         let index = id.index;
         let before = self.raft.with_raft_state(move |state| {
-            let (effective, committed) = (state.membership_state.effective(), state.membership_state.committed());
+            let effective = state.membership_state.effective();
+            let committed = state.membership_state.committed();
             let is_other = |at: LogId| at.index >= index && LogIdRecord::from(at) != id;
             // The entry may take the place of another one, which was never committed.
             let last = if effective.log_id().is_some_and(is_other) { committed } else { effective };

@@ -482,7 +482,9 @@ async fn a_slow_group_does_not_delay_the_heartbeats_of_another() {
     let vote = VoteRecord { term: 5, node: 1, committed: true };
     let heartbeat = Call::Append(AppendCall { vote, prev: None, entries: Vec::new(), commit: None });
     let send = |group: &Group| {
-        let (client, to, heartbeat) = (Arc::clone(&group.0.client), to.clone(), heartbeat.clone());
+        let client = Arc::clone(&group.0.client);
+        let to = to.clone();
+        let heartbeat = heartbeat.clone();
         async move { client.call(second.node, &to, Lane::Pulse, heartbeat, LIMIT).await }
     };
     tokio::select! {

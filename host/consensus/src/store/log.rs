@@ -123,7 +123,8 @@ impl Store {
             // The writer may still have changes from the last time the group was open.
             opened.write(Change::Barrier).await?;
         }
-        let (db, owner) = (Arc::clone(&self.0.db), group.clone());
+        let db = Arc::clone(&self.0.db);
+        let owner = group.clone();
         let loading = move || {
             let loaded = load::load(&db, &owner);
             // openraft is about to reserve 1.5 MB of buffers.
@@ -225,7 +226,8 @@ fn read_older(
     let mut expected = range.start;
     for row in rows {
         let (key, value) = row.map_err(io::Error::other)?;
-        let (index, bytes) = (key.value().1, value.value());
+        let index = key.value().1;
+        let bytes = value.value();
         if index != expected {
             return Err(corrupt(format!("entry {expected} is missing")));
         }
@@ -314,7 +316,8 @@ impl RaftLogStorage<Types> for GroupStore {
             }
             (view.appends, records)
         };
-        let (view, write_ms) = (Arc::clone(&self.view), Arc::clone(&self.store.0.write_ms));
+        let view = Arc::clone(&self.view);
+        let write_ms = Arc::clone(&self.store.0.write_ms);
         let clock = Arc::clone(&self.store.0.env.clock);
         let start = clock.monotonic();
         let on_written: OnWritten = Box::new(move |result| {

@@ -85,7 +85,8 @@ fn save(store: &Store, group: &AvsId, file: &SnapshotFile) -> io::Result<()> {
 
 impl Store {
     pub(super) async fn remove_snapshots(&self, group: &AvsId) -> io::Result<()> {
-        let (store, group) = (self.clone(), group.clone());
+        let store = self.clone();
+        let group = group.clone();
         let removing = move || files(&store, &group)?.iter().try_for_each(|(_, path)| store.0.env.disk.remove(path));
         self.0.pool.run(removing).await.map_err(io::Error::other)?
     }

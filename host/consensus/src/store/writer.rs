@@ -110,7 +110,8 @@ pub(super) async fn run(
     poisoned: watch::Sender<Option<String>>,
     closed: watch::Sender<bool>,
 ) {
-    let (poisoned, closed) = (&poisoned, &closed);
+    let poisoned = &poisoned;
+    let closed = &closed;
     // Rust drops local variables in reverse order. So `db` is a local variable below: the database is closed before
     // `_report_end` reports it.
     let _report_end = ReportEnd { poisoned, closed };

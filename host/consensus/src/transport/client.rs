@@ -154,7 +154,8 @@ impl Client {
 
     /// Begins a batch, and sends it after a moment.
     fn gather(&self, to: &Member, limit: Duration) -> Batch {
-        let (client, to) = (self.clone(), to.clone());
+        let client = self.clone();
+        let to = to.clone();
         let task = self.env.spawn(async move {
             client.env.clock.sleep(GATHER).await;
             let batch = client.batches.lock().remove(&Destination::new(&to, Lane::Pulse));
@@ -237,7 +238,8 @@ impl Client {
 
     /// Closes a connection after a while. Requests that are under way keep it open.
     fn close_soon(&self, destination: Destination) {
-        let (connections, closing) = (Arc::downgrade(&self.connections), self.env.clock.sleep(CENSUS));
+        let connections = Arc::downgrade(&self.connections);
+        let closing = self.env.clock.sleep(CENSUS);
         self.env.spawn(async move {
             closing.await;
             if let Some(connections) = connections.upgrade() {
@@ -247,7 +249,8 @@ impl Client {
     }
 
     fn open(&self, to: Member) -> Connection {
-        let (env, credentials) = (self.env.clone(), self.credentials.clone());
+        let env = self.env.clone();
+        let credentials = self.credentials.clone();
         let task = self.env.spawn(async move {
             let connected = env.timeout(CONNECT_LIMIT, connect(&env, credentials.as_deref(), &to)).await;
             connected.unwrap_or_else(|| Err(format!("no connection within {CONNECT_LIMIT:?}")))
@@ -386,7 +389,8 @@ mod tests {
             to: NodeId(2),
             call: Call::Append(AppendCall { vote, prev: None, entries: Vec::new(), commit: None }),
         };
-        let (one, two) = (heartbeat("one"), heartbeat("two"));
+        let one = heartbeat("one");
+        let two = heartbeat("two");
         let send = |request| client.call(&to, Lane::Pulse, request, CONNECT_LIMIT);
         let (first, second) = tokio::join!(send(&one), send(&two));
         assert_eq!(first.unwrap(), CallReply::Append(AppendReply::Success));

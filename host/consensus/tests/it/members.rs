@@ -136,8 +136,10 @@ async fn a_node_that_was_removed_while_it_was_down_is_told_even_if_all_others_re
     for number in 0..12 {
         first.propose(&number.to_string()).await;
     }
-    let (first, second) = (first.crash().await, second.crash().await);
-    let (first, _second) = (first.restart().await, second.restart().await);
+    let first = first.crash().await;
+    let second = second.crash().await;
+    let first = first.restart().await;
+    let _second = second.restart().await;
     first.propose("later").await;
     let third = third.restart().await;
     is_true("telling the removed node", third.group.removed()).await;

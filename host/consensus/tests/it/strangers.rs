@@ -85,7 +85,8 @@ async fn a_members_key_is_valid_only_for_its_own_node_cluster_epoch_and_group() 
     let directory = TempDir::new().unwrap();
     let options = &cluster.options;
     let other = |options: ClusterOptions, id| {
-        let (first, directory) = (&first, &directory);
+        let first = &first;
+        let directory = &directory;
         async move {
             let node = outsider(&options, id, 2, first, directory).await;
             code(node.group.ask(NodeId(1), "hello", Bytes::new(), LIMIT).await)

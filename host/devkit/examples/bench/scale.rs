@@ -56,7 +56,8 @@ async fn tasks(cluster: &Cluster, size: usize, from: u32) -> Outcome<u32> {
     };
     // The first task logs the operator set, too.
     finish(from).await?;
-    let (start, before) = (Instant::now(), operators_cpu()?);
+    let start = Instant::now();
+    let before = operators_cpu()?;
     for number in from + 1..=from + TASKS {
         finish(number).await?;
     }

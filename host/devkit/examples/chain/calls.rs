@@ -37,7 +37,8 @@ pub async fn run(env: &Env) {
         ..Plan::of(NODES)
     };
     let cluster = Cluster::start(plan).await;
-    let (owner, contract) = (setup(&chain, env, &cluster.owner), cluster.registry.address());
+    let owner = setup(&chain, env, &cluster.owner);
+    let contract = cluster.registry.address();
     for operator in &cluster.operators {
         let stake = registry::set_stakes_calldata(operator.keys.wallet.address(), &[(0, Stake::from(STAKE))]);
         owner.send(contract, stake).await.unwrap();

@@ -37,7 +37,8 @@ impl Avs {
                 Self::Middleware { core, contracts }
             }
             Kind::Table => {
-                let (source, verifier) = (Source::deploy(&deployer).await, Verifier::deploy(&deployer).await);
+                let source = Source::deploy(&deployer).await;
+                let verifier = Verifier::deploy(&deployer).await;
                 // With 0, the table never gets stale.
                 let set = source.create_set(&deployer, verifier, 0, vec![source.core.strategy], 0).await;
                 Self::Table { source, verifier, set }

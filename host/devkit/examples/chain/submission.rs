@@ -88,7 +88,8 @@ async fn measure_gas(cluster: &mut Cluster, chain: &EthereumChain, avs: &Avs, ch
             cluster.run(number, Logic::plugin(shipped("price-oracle"), Grants::all())).await;
         }
         cluster.wait_voters(nodes).await;
-        let (first, second) = (answer(cluster, absent).await, answer(cluster, absent).await);
+        let first = answer(cluster, absent).await;
+        let second = answer(cluster, absent).await;
         if matches!(avs, Avs::Table { .. }) && absent > 0 {
             // EigenLayer's verifier stores an operator of a table the first time that the operator does not sign.
             print_gas(chain, first, avs.verifier(), &format!("{checker}_{absent}_first")).await;

@@ -110,7 +110,8 @@ impl<'a> Load<'a> {
                 Kind::Oracle => FEED.as_bytes().to_vec().into(),
                 Kind::Hand => vec![order::ANSWER].into(),
             };
-            let (handle, key) = (hosted.leader(at).clone(), format!("{name}-{number}"));
+            let handle = hosted.leader(at).clone();
+            let key = format!("{name}-{number}");
             asking.spawn(async move { handle.request_task(key, payload).await });
             number += 1;
         }

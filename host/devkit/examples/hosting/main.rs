@@ -47,7 +47,8 @@ fn mib(bytes: u64) -> f64 {
 /// Returns the processor time of an idle node, in percent of one core.
 async fn idle_percent() -> f64 {
     tokio::time::sleep(SETTLE).await;
-    let (start, before) = (Instant::now(), usage::cpu());
+    let start = Instant::now();
+    let before = usage::cpu();
     tokio::time::sleep(IDLE).await;
     (usage::cpu() - before).as_secs_f64() / start.elapsed().as_secs_f64() * 100.0 / NODES as f64
 }

@@ -189,9 +189,12 @@ impl Stage {
         let bundles: Vec<Bundle> = Kind::ALL.into_iter().map(Kind::bundle).collect();
         let founded = watch::Sender::new(0);
         let url = self.nodes[0].http_url().to_owned();
-        let (chain, tenants) = (&self.chain, &self.tenants);
+        let chain = &self.chain;
+        let tenants = &self.tenants;
         let adding = self.nodes.iter().enumerate().map(|(number, node)| {
-            let (bundles, founded, url) = (&bundles, &founded, &url);
+            let bundles = &bundles;
+            let founded = &founded;
+            let url = &url;
             async move {
                 let mut handles = Vec::new();
                 for (at, tenant) in tenants.iter().enumerate() {

@@ -119,7 +119,8 @@ struct Runner<'a> {
 
 impl Runner<'_> {
     async fn call<T>(&mut self, call: impl Future<Output = T>) -> T {
-        let (before, begun) = (self.plugin.totals().fuel, self.env.clock.monotonic());
+        let before = self.plugin.totals().fuel;
+        let begun = self.env.clock.monotonic();
         let result = call.await;
         self.fuel = self.fuel.max(self.plugin.totals().fuel - before);
         self.wall = self.wall.max(self.env.clock.monotonic().saturating_sub(begun));
@@ -127,7 +128,8 @@ impl Runner<'_> {
     }
 
     async fn responses(&mut self, chain: Arc<dyn ChainReader>) -> Result<Vec<Response>, ProcessError> {
-        let (plugin, task) = (self.plugin, &self.recorded.task);
+        let plugin = self.plugin;
+        let task = &self.recorded.task;
         let Some(settings) = plugin.observe_settings() else {
             let answers = self.call(plugin.on_task_request(task, chain)).await?;
             return self.signed(&answers).await;
@@ -152,7 +154,8 @@ impl Runner<'_> {
 
     /// Returns the values of the honest operators.
     async fn values(&mut self, chain: Arc<dyn ChainReader>, max_bytes: usize) -> Result<Vec<Bytes>, ProcessError> {
-        let (plugin, recorded) = (self.plugin, self.recorded);
+        let plugin = self.plugin;
+        let recorded = self.recorded;
         if recorded.observations.iter().any(|value| value.len() > max_bytes) {
             let message =
                 format!("an observation has more than {max_bytes} bytes: raise observe.max-bytes in avs.toml");
@@ -168,13 +171,15 @@ impl Runner<'_> {
     }
 
     async fn combined(&mut self, seen: &[Observation]) -> Result<Vec<Response>, ProcessError> {
-        let (plugin, task) = (self.plugin, &self.recorded.task);
+        let plugin = self.plugin;
+        let task = &self.recorded.task;
         let answers = self.call(plugin.combine(task, seen)).await?;
         self.signed(&answers).await
     }
 
     async fn signed(&mut self, answers: &[Bytes]) -> Result<Vec<Response>, ProcessError> {
-        let (plugin, task) = (self.plugin, &self.recorded.task);
+        let plugin = self.plugin;
+        let task = &self.recorded.task;
         let items = self.call(plugin.on_submit_task_to_leader(task, answers)).await?;
         for item in &items {
             self.check_counted(item).await?;
@@ -185,7 +190,8 @@ impl Runner<'_> {
     /// Gives the answer to the plugin as if another operator had sent it to this aggregator. The plugin must count the
     /// answer for the key and the digest that it signed.
     async fn check_counted(&mut self, item: &Signable) -> Result<(), ProcessError> {
-        let (plugin, task) = (self.plugin, &self.recorded.task);
+        let plugin = self.plugin;
+        let task = &self.recorded.task;
         let response = PeerResponse {
             operator_id: OperatorId(B256::repeat_byte(1)),
             payload: item.payload.clone(),
@@ -244,7 +250,9 @@ pub async fn store(env: &Env, manifest: &Manifest, folder: &Path) -> Result<Opti
     }
     let path = folder.join(format!("{}.redb", hex::encode(env.random_32())));
     let pool = env.threads.pool("keyvalue", 1, STORE_QUEUE).map_err(|error| file(&path, error))?;
-    let (env, own, place) = (env.clone(), pool.clone(), path.clone());
+    let env = env.clone();
+    let own = pool.clone();
+    let place = path.clone();
     let opened = pool.run(move || KeyValueStore::open(&env, &place, own, STORE_CACHE)).await;
     opened.map_err(|error| file(&path, error))?.map(Some).map_err(|error| file(&path, error))
 }

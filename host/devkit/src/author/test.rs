@@ -51,7 +51,8 @@ fn shown(schema: &Schema, result: &TaskResult) -> String {
         TaskResult::Responses(responses) if responses.is_empty() => "no responses".to_owned(),
         TaskResult::Responses(responses) => {
             let one = |response: &tasks::Response| {
-                let (answer, digest) = (schema.response(&response.payload.0), response.digest.to_string());
+                let answer = schema.response(&response.payload.0);
+                let digest = response.digest.to_string();
                 format!("key {}: {answer}; digest {digest:.18}", response.key.written())
             };
             responses.iter().map(one).collect::<Vec<_>>().join("; ")

@@ -69,7 +69,8 @@ pub fn draw(run: &DemoRun) -> String {
         "<svg xmlns='http://www.w3.org/2000/svg' width='{width}' height='{height}' viewBox='0 0 {width} {height}' role='img'>\n\
          <title>A run of eigenshift demo</title>\n<style>\n{STYLE}</style>\n"
     ));
-    let (card_width, card_height) = (width - 2, height - 2);
+    let card_width = width - 2;
+    let card_height = height - 2;
     picture.add(&format!("<rect x='1' y='1' width='{card_width}' height='{card_height}' rx='14' class='card'/>"));
     heading(&mut picture, run);
     operators(&mut picture, run);
@@ -91,7 +92,8 @@ fn heading(picture: &mut Picture, run: &DemoRun) {
     ];
     let claims: Vec<&str> = claims.into_iter().filter_map(|(holds, claim)| holds.then_some(claim)).collect();
     picture.text((28, 44), "title", claims.join(" "));
-    let (operators, prices) = (run.operators, run.tasks.len());
+    let operators = run.operators;
+    let prices = run.tasks.len();
     picture.text(
         (28, 69),
         "quiet",
@@ -132,7 +134,8 @@ fn tasks(picture: &mut Picture, run: &DemoRun) {
 }
 
 fn stopped(picture: &mut Picture, run: &DemoRun, crash: Crash) {
-    let (x, y) = (LEFT + COLUMN * crash.tasks_before, y(crash.operator));
+    let x = LEFT + COLUMN * crash.tasks_before;
+    let y = y(crash.operator);
     picture.add(&format!("<path d='M{} {}l16 16m0 -16l-16 16' class='cross'/>", x - 8, y - 8));
     let last = crash.tasks_before.checked_sub(1).and_then(|last| run.tasks.get(last));
     let when = last.map_or(String::new(), |task| format!(" after task {}", task.index));

@@ -54,7 +54,9 @@ impl View {
 
     /// Explains the threshold, and prints the head of the table.
     pub fn head(&self) {
-        let (threshold, operators, needed) = (contracts::THRESHOLD, self.operators, signatures_needed(self.operators));
+        let threshold = contracts::THRESHOLD;
+        let operators = self.operators;
+        let needed = signatures_needed(self.operators);
         say("\nFor each task, the operators read a price and sign it. The task's leader collects the signatures.");
         let enough = if needed < operators {
             format!("{needed} of {operators} operators are enough, and the leader does not wait for the rest.")

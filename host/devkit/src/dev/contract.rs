@@ -205,7 +205,8 @@ mod tests {
         let many = constructor(&["string", "address", "uint64", "address[]"]);
         let other = Address::repeat_byte(8);
         let given = ["EUR/USD", "registry", "12", &format!("[{other}]")];
-        let (text, number) = ("EUR/USD".to_owned(), 12_u64);
+        let text = "EUR/USD".to_owned();
+        let number = 12_u64;
         let expected = (text, registry, number, vec![other]).abi_encode_params();
         assert_eq!(parse(&many, &given).unwrap().deployment(registry).1, expected);
         for (types, given, why) in [

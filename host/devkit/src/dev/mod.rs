@@ -103,7 +103,8 @@ fn answered(tasks: &mut Tasks) -> impl Iterator<Item = &mut RecordedTask> {
 
 /// Chooses where the requests come from.
 fn requests(args: &DevArgs, tasks: &mut Tasks, plugin: &LoadedPlugin, target: Target<'_>) -> Result<Requests, Error> {
-    let (schema, has_source) = (plugin.schema.clone(), plugin.has_source);
+    let schema = plugin.schema.clone();
+    let has_source = plugin.has_source;
     if args.stdin {
         let requests = Requests::stdin(move |line| schema.input(line, has_source));
         return requests.map_err(|error| Error::Message(format!("standard input: {error}")));
@@ -160,7 +161,9 @@ pub async fn dev(args: DevArgs) -> Result<(), Error> {
             "There is no plugin in this folder, so this runs the demo's. `eigenshift plugin new` makes a project of your own.",
         );
     }
-    let (name, version, operators) = (&plugin.manifest.name, &plugin.manifest.version, args.operators);
+    let name = &plugin.manifest.name;
+    let version = &plugin.manifest.version;
+    let operators = args.operators;
     say(&format!("{name} {version} with {operators} operators; Ctrl-C stops"));
     let (stage, plugin) = tokio::select! {
         started = Stage::start(plugin, &tasks, target, &args, Built::of(&project)) => started?,

@@ -50,9 +50,11 @@ mod tests {
     #[test]
     fn avss_that_send_from_one_account_on_one_chain_never_take_the_same_nonce() {
         let host = HostServices::new(&Env::simulated(&World::default(), 1));
-        let (account, other) = (Address::repeat_byte(1), Address::repeat_byte(2));
+        let account = Address::repeat_byte(1);
+        let other = Address::repeat_byte(2);
         let now = std::time::Duration::ZERO;
-        let (first, second) = (host.nonces(1, account), host.nonces(1, account));
+        let first = host.nonces(1, account);
+        let second = host.nonces(1, account);
         first.take(5, [], now).keep(now);
         assert_eq!(second.take(5, [], now).nonce, 6);
         assert_eq!(host.nonces(1, other).take(5, [], now).nonce, 5);

@@ -99,7 +99,8 @@ impl AvsHandle {
             let queued =
                 asked.map(|asked| (now.saturating_sub(asked), "it waits on chain for a free place".to_owned()));
             let first = oldest.first().map(|first| (first.age_seconds, first.reason.clone())).max(queued);
-            let (open, oldest_age_seconds) = (oldest.len() + backlog, first.as_ref().map(|(age, _)| *age));
+            let open = oldest.len() + backlog;
+            let oldest_age_seconds = first.as_ref().map(|(age, _)| *age);
             oldest.truncate(MAX_LISTED);
             QuestionsStatus {
                 open,

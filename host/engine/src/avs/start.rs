@@ -127,16 +127,21 @@ pub enum StartError {
 pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartError> {
     let AvsOptions { service, identity, node_key, replica, group, bls, wallet, sender, host, io_pool, .. } = options;
     let owner = Owner { node: identity.node, key: node_key.public() };
-    let (guard_env, guard_path, guard_service, fresh) = (env.clone(), options.guard, service.clone(), options.fresh);
+    let guard_env = env.clone();
+    let guard_path = options.guard;
+    let guard_service = service.clone();
+    let fresh = options.fresh;
     let opening = move || Guard::open(&guard_env, &guard_path, owner, guard_service, fresh);
     let guard = io_pool.run(opening).await.map_err(|_| GuardError::Closed)??;
-    let (evidence_env, evidence_path) = (env.clone(), options.evidence);
+    let evidence_env = env.clone();
+    let evidence_path = options.evidence;
     let opening = move || EvidenceStore::open(&evidence_env, &evidence_path);
     let evidence = Arc::new(io_pool.run(opening).await.map_err(|_| GuardError::Closed)??);
     let key = bls.clone();
     let operator_id = options.bls_pool.run(move || key.operator_id()).await.map_err(|_| StartError::Closed)?;
     let file = |path| NoteFile { env: env.clone(), pool: io_pool.clone(), path };
-    let (nonces, configured) = (host.nonces(service.chain_id, sender.address()), options.callbacks.bundle_digest());
+    let nonces = host.nonces(service.chain_id, sender.address());
+    let configured = options.callbacks.bundle_digest();
     let ctx = Arc::new(AvsContext {
         env: env.clone(),
         service,
@@ -178,7 +183,8 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     let (aggregation, events) = eigenshift_aggregation::Service::start(aggregating, env, ctx.bls_pool.clone());
     let collector = Collector::new(ctx.clone(), aggregation);
     let observing = Arc::new(Observing::new(ctx.clone(), health.clone()));
-    let (answers, new_certificates) = (Arc::new(Answers::default()), Arc::new(NewCertificates::default()));
+    let answers = Arc::new(Answers::default());
+    let new_certificates = Arc::new(NewCertificates::default());
     let audit = Arc::new(Audit::new(ctx.clone(), health.clone()));
     let backlog = Arc::new(Backlog::new(audit.clone()));
     let queue = Arc::new(Queue::new(ctx.clone(), health.clone()));

@@ -157,7 +157,8 @@ mod tests {
     #[test]
     fn only_the_issuer_knows_a_challenge_and_no_bit_of_it_can_change() {
         let env = Env::real();
-        let (issuer, other) = (Challenges::new(&env), Challenges::new(&env));
+        let issuer = Challenges::new(&env);
+        let other = Challenges::new(&env);
         let challenge = issuer.issue(&env);
         assert!(issuer.is_valid(&env, challenge) && !other.is_valid(&env, challenge));
         assert_ne!(issuer.issue(&env), challenge);

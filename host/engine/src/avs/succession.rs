@@ -80,7 +80,8 @@ fn inherited(state: &State, from: Position) -> Queue {
 impl AvsHandle {
     /// Fails unless the cluster has lost its majority, as far as this node can tell. Returns how far the other survivors have come.
     async fn survivors(&self) -> Result<Vec<(NodeId, u64)>, RequestError> {
-        let (ctx, own) = (&self.ctx, self.ctx.identity.node);
+        let ctx = &self.ctx;
+        let own = self.ctx.identity.node;
         let (members, voters) =
             self.read(|state| (state.members.keys().copied().collect::<Vec<_>>(), state.voters.clone()));
         let asking = members.into_iter().filter(|node| *node != own).map(async |node| {
@@ -214,11 +215,14 @@ impl AvsHandle {
             open.count
         };
         let mut count = queue.waiting.keys().copied().map(&mut add).last().unwrap_or_default();
-        let (filters, mut pager, mut from) = (filters(ctx).await?, Pager::default(), queue.cursor.unwrap_or_default());
+        let filters = filters(ctx).await?;
+        let mut pager = Pager::default();
+        let mut from = queue.cursor.unwrap_or_default();
         while from.block <= to && !filters.is_empty() {
             let page = pager.read(&*ctx.chain, &filters, from, to).await.map_err(text)?;
             for event in page.events {
-                let (id, head) = (QuestionId::of_event(&event), ctx.chain.heads().borrow().block);
+                let id = QuestionId::of_event(&event);
+                let head = ctx.chain.heads().borrow().block;
                 if self.read(|state| state.intake(&id)) == Intake::New
                     && (count >= MAX_LISTED
                         || !matches!(assess(ctx, &event, head).await, Ok(Assessment::Unwanted | Assessment::Answered)))

@@ -96,6 +96,7 @@ fn outbound_only_refusal(state: &State, node: NodeId) -> Option<JoinError> {
 }
 
 async fn sign(ctx: &AvsContext, wallet: &dyn Signer, join: Join) -> Result<SignedJoin, eigenshift_chain::Error> {
-    let (block, challenge) = (ctx.chain.head().await?.block, B256::from(ctx.env.random_32()));
+    let block = ctx.chain.head().await?.block;
+    let challenge = B256::from(ctx.env.random_32());
     sign_join(wallet, Join { block, challenge, ..join }).await
 }

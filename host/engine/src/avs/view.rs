@@ -71,7 +71,8 @@ impl AvsHandle {
     #[must_use]
     pub fn next_task(&self, request: Bytes) -> logic::Task {
         let head = *self.ctx.chain.heads().borrow();
-        let (index, service) = (self.read(|state| state.next_index), self.ctx.service.clone());
+        let index = self.read(|state| state.next_index);
+        let service = self.ctx.service.clone();
         logic::Task { index, request, service, reference_block: head.block, reference_time: head.timestamp }
     }
 
@@ -79,7 +80,8 @@ impl AvsHandle {
     pub fn status(&self) -> AvsStatus {
         let ctx = &self.ctx;
         let leadership = *ctx.group.leadership().borrow();
-        let (own, now) = (ctx.identity.node, ctx.now());
+        let own = ctx.identity.node;
+        let now = ctx.now();
         let logic = ctx.active_logic();
         let local = BundlesStatus {
             schema: logic.as_ref().and_then(|logic| logic.schema()),
@@ -94,7 +96,8 @@ impl AvsHandle {
         };
         let counters = ctx.counters.all();
         let halted = self.replica.halted().borrow().as_ref().map(ToString::to_string);
-        let (spending, contacts) = (self.funds.status(), &self.health.contacts);
+        let spending = self.funds.status();
+        let contacts = &self.health.contacts;
         let head_age_ms = millis(self.health.own.lock().head_age(now));
         let signers = self.health.own.lock().signers.clone();
         let questions = self.questions_status();

@@ -226,7 +226,8 @@ pub(crate) async fn run(bundles: Arc<Bundles>, file: NoteFile) {
     let mut leadership = ctx.group.leadership();
     let mut backoff = Backoff::new(&ctx.timeouts);
     // Drop and delete nothing before this node has caught up.
-    let (mut caught_up, mut remembered) = (false, None);
+    let mut caught_up = false;
+    let mut remembered = None;
     loop {
         caught_up = caught_up || ctx.catch_up().await;
         changes.borrow_and_update();
@@ -328,8 +329,10 @@ impl Driver {
     /// Forgets the refusals of bundles that nobody needs any more, and which bundles wait for the operator without need.
     /// Returns those that still wait.
     fn forget_unwanted(&mut self) -> BTreeSet<B256> {
-        let (ctx, store) = (&self.ctx, self.store.as_ref());
-        let (wanted, before) = (ctx.ledger.read(wanted), last_approved(&self.bundles, store));
+        let ctx = &self.ctx;
+        let store = self.store.as_ref();
+        let wanted = ctx.ledger.read(wanted);
+        let before = last_approved(&self.bundles, store);
         self.refused.retain(|digest, _| wanted.contains(digest));
         let mut unapproved = self.bundles.unapproved.lock();
         unapproved.retain(|digest, asks| {
@@ -419,7 +422,8 @@ async fn log(ctx: &AvsContext, command: Command, event: &'static str) -> bool {
 
 /// Makes a bundle active, if the voters agree.
 async fn activate(bundles: &Bundles, digest: B256) -> bool {
-    let (ctx, here) = (&bundles.ctx, approve(bundles, digest));
+    let ctx = &bundles.ctx;
+    let here = approve(bundles, digest);
     let claim = Claim::Activation { digest, sequence: ctx.ledger.read(|state| state.activations) };
     match approvals::collect(ctx, claim, requests::APPROVE_ACTIVATION, &digest, here).await {
         Ok(approvals) => {

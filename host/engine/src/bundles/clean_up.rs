@@ -125,7 +125,8 @@ mod tests {
         ) {
             let mut clean_up = CleanUp::default();
             let mut on_disk: BTreeSet<B256> = ALL.map(bundle).collect();
-            let (mut history, mut purged) = (Vec::new(), 0);
+            let mut history = Vec::new();
+            let mut purged = 0;
             for (at, (run, cut)) in (1_u64..).zip(steps) {
                 // Only applied entries are purged, and purged entries never come back.
                 purged = purged.max(cut.min(at - 1));

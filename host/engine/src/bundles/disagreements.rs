@@ -98,7 +98,8 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
 
 /// Returns the answers of this operator that differ, or none if it has not answered.
 async fn own_differences(ctx: &AvsContext, task: &EndedTask) -> Option<Vec<Command>> {
-    let (guard, guarded) = (ctx.guard.clone(), task.task);
+    let guard = ctx.guard.clone();
+    let guarded = task.task;
     // Without the guard's record there is nothing to compare. `respond` reports the guard's error.
     let signed = ctx.io_pool.run(move || guard.signed(guarded)).await.ok()?.ok()?;
     (!signed.is_empty()).then(|| differing(task, &signed))

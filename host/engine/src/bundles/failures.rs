@@ -19,13 +19,16 @@ pub(crate) fn report(bundles: &Arc<Bundles>, spec: &TaskSpec, error: &SignError)
         SignError::Derivation | SignError::Rejected { .. } | SignError::Count { .. } => true,
         SignError::Guard(_) => false,
     };
-    let (node, digest) = (ctx.identity.node, spec.bundle_digest);
+    let node = ctx.identity.node;
+    let digest = spec.bundle_digest;
     let is_news = ctx.ledger.read(|state| state.bundle == digest && !state.no_answers.contains_key(&node));
     if !plugin_failed || !is_news {
         return;
     }
     let reason: String = error.to_string().chars().take(MAX_REASON).collect();
-    let (bundles, index, spec) = (Arc::clone(bundles), spec.index, spec.clone());
+    let bundles = Arc::clone(bundles);
+    let index = spec.index;
+    let spec = spec.clone();
     // Report in the background: the task's worker ends when the task ends, and the report must still be logged.
     ctx.spawn(async move {
         let ctx = &bundles.ctx;

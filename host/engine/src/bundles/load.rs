@@ -44,7 +44,9 @@ impl Loads {
     }
 
     pub fn start(&mut self, bundles: &Arc<Bundles>, store: &Arc<dyn BundleStore>, digest: B256) {
-        let (own, store, one_at_a_time) = (Arc::clone(bundles), Arc::clone(store), Arc::clone(&self.one_at_a_time));
+        let own = Arc::clone(bundles);
+        let store = Arc::clone(store);
+        let one_at_a_time = Arc::clone(&self.one_at_a_time);
         self.digests.insert(digest);
         let loading = bundles.ctx.spawn(async move { load(&own, store.as_ref(), &one_at_a_time, digest).await });
         self.running.push(Box::pin(async move { (digest, loading.await.ok().flatten().unwrap_or(Loaded::NotWanted)) }));

@@ -36,7 +36,8 @@ pub(crate) async fn propose(bundles: &Bundles, bytes: Bytes, publication: Public
     let bundle = Bundle::from_bytes(&bytes).ok_or_else(|| {
         RequestError::new("no-bundle", "the bytes are no bundle: length of the manifest, manifest, component")
     })?;
-    let (store, digest) = (store(bundles)?, bundle.digest());
+    let store = store(bundles)?;
+    let digest = bundle.digest();
     let size = |bytes: usize| u32::try_from(bytes).unwrap_or(u32::MAX);
     let proposal = ProposeBundle {
         digest,
@@ -68,7 +69,8 @@ pub(crate) async fn propose_former(
 /// Stores this operator's approval of a bundle. Refuses it before the node has the bundle: the operator could not know
 /// what it asks for.
 pub(crate) async fn approve(bundles: &Bundles, digest: B256) -> Result<(), RequestError> {
-    let (ctx, store) = (&bundles.ctx, store(bundles)?);
+    let ctx = &bundles.ctx;
+    let store = store(bundles)?;
     if !ctx.ledger.read(|state| wanted(state).contains(&digest)) {
         return Err(RequestError::new("unknown-bundle", format!("nobody proposed bundle {digest}")));
     }

@@ -96,7 +96,8 @@ impl Shadows {
             return;
         }
         let answers = signed.iter().map(|signed| (signed.key.clone(), signed.digest)).collect();
-        let (table_time, bundle) = (spec.table_time, spec.bundle_digest);
+        let table_time = spec.table_time;
+        let bundle = spec.bundle_digest;
         let sample = Sample { task: ctx.task(spec), seen: ctx.seen(spec), table_time, bundle, answers };
         if self.samples.try_send(sample).is_err() {
             ctx.counters.count("shadow", "left-out");
@@ -207,7 +208,8 @@ mod tests {
 
     #[test]
     fn answers_are_equal_when_their_keys_and_digests_are_in_any_order() {
-        let (a, b) = (signable("a", 1), signable("b", 2));
+        let a = signable("a", 1);
+        let b = signable("b", 2);
         let signed = sample(&[a.clone(), b.clone()]);
         assert_eq!(difference(&signed, Ok(vec![b.clone(), a.clone()])), Ok(None));
         let missing = difference(&signed, Ok(vec![a.clone()])).unwrap().unwrap();

@@ -30,7 +30,8 @@ impl Record {
     /// Whether more answers differ than chance explains, if they differed as often as `before`.
     pub fn is_worse_than(self, before: Self) -> bool {
         // Two differences in 60 tasks stand for what a few tasks cannot show.
-        let (seen, usual) = (before.tasks + 60, before.differing + 2);
+        let seen = before.tasks + 60;
+        let usual = before.differing + 2;
         // Expected are tasks * usual / seen. More by one and by five times the expected deviation, its root, is no chance. All sides
         // are multiplied with `seen`.
         let expected = self.tasks * usual;
@@ -144,7 +145,8 @@ mod tests {
     #[test]
     fn a_node_knows_the_last_good_version_when_the_ledger_has_forgotten_all_tasks() {
         let after = |order: &[u8]| {
-            let (mut state, mut history) = (State::default(), History::default());
+            let mut state = State::default();
+            let mut history = History::default();
             for (sequence, version) in (0..).zip(order.iter().copied().map(B256::repeat_byte)) {
                 state.former_bundles.retain(|former| *former != version);
                 state.former_bundles.push_back(std::mem::replace(&mut state.bundle, version));

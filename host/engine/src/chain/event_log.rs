@@ -86,7 +86,8 @@ async fn read_all(chain: &dyn Chain, filters: &[EventFilter], from: u64, to: u64
 
 /// Whether one of the filters selects an event.
 pub(crate) fn is_selected(filters: &[EventFilter], event: &EventLog) -> bool {
-    let (from, to) = (event.block.number, event.block.number);
+    let from = event.block.number;
+    let to = event.block.number;
     filters
         .iter()
         .cloned()

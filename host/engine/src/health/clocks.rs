@@ -107,7 +107,8 @@ fn own(clock: &dyn Clock) -> i64 {
 /// What to say of a clock that is ahead by some milliseconds, or behind if they are less than zero.
 #[must_use]
 pub fn clock_complaint(error_ms: i64) -> String {
-    let (seconds, side) = ((error_ms.unsigned_abs() + 500) / 1000, if error_ms > 0 { "ahead of" } else { "behind" });
+    let seconds = (error_ms.unsigned_abs() + 500) / 1000;
+    let side = if error_ms > 0 { "ahead of" } else { "behind" };
     format!("this machine's clock is {seconds} s {side} most members' clocks: set it, and keep it right with NTP")
 }
 
@@ -143,7 +144,8 @@ impl Clocks {
     /// a clock differs from this node's: then it also asks those that are marked as `down`, because the leader sets these marks.
     pub async fn compare(&self, clock: &dyn Clock, group: &Group, others: Vec<NodeId>, down: Vec<NodeId>) {
         let _asking = self.asking.lock().await;
-        let (now, own) = (clock.monotonic(), own(clock));
+        let now = clock.monotonic();
+        let own = own(clock);
         {
             let mut seen = self.seen.lock();
             // With one reply only the chain decides, and its time may be wrong too.

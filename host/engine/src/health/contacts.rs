@@ -110,7 +110,8 @@ mod tests {
 
     #[test]
     fn a_member_is_slow_if_its_disk_is_or_its_answers_are_late() {
-        let (contacts, node) = (Contacts::default(), NodeId(1));
+        let contacts = Contacts::default();
+        let node = NodeId(1);
         let after = |answer, disk| {
             contacts.note(&[(node, Some(pace(answer, disk)))].into(), Duration::ZERO);
             contacts.slowness(node).unwrap_or_default()

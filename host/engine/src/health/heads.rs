@@ -61,7 +61,8 @@ impl Health {
             if *voter == ctx.identity.node {
                 return Some(ctx.chain.heads().borrow().block.number);
             }
-            let (chain, host) = (ctx.service.chain_id, ctx.group.peers().get(*voter)?.key);
+            let chain = ctx.service.chain_id;
+            let host = ctx.group.peers().get(*voter)?.key;
             if let Some(head) = self.peer_heads.get(chain, host, ctx.now()) {
                 return Some(head);
             }
@@ -97,7 +98,8 @@ mod tests {
 
     #[test]
     fn what_a_host_says_of_a_chain_counts_for_a_second() {
-        let (heads, host) = (PeerHeads::default(), NodeKey::from_seed(&[1; 32]).public());
+        let heads = PeerHeads::default();
+        let host = NodeKey::from_seed(&[1; 32]).public();
         let at = Duration::from_millis;
         heads.note(1, host, 70, at(500));
         assert_eq!([at(500), at(1499), at(1500)].map(|now| heads.get(1, host, now)), [Some(70), Some(70), None]);

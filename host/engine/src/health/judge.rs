@@ -95,7 +95,8 @@ impl Judge {
     /// Compares this node's chain with what the others knew at the last comparison. So it does not matter who asks its
     /// endpoint more often.
     async fn compare_chains(&mut self, health: &Health) {
-        let (ctx, node) = (&health.ctx, health.ctx.identity.node);
+        let ctx = &health.ctx;
+        let node = health.ctx.identity.node;
         let has_duty =
             ctx.leads() || ctx.ledger.read(|state| state.unsettled_tasks().any(|task| task.aggregator == node));
         if !has_duty && !self.is_behind {
@@ -113,7 +114,9 @@ impl Judge {
 
 /// Reports the members that this node cannot reach or has suspended, and withdraws the reports that do not hold any more.
 async fn judge_others(health: &Health) {
-    let (ctx, own, now) = (&health.ctx, health.ctx.identity.node, health.ctx.now());
+    let ctx = &health.ctx;
+    let own = health.ctx.identity.node;
+    let now = health.ctx.now();
     let (is_voter, mut suspects) = ctx.ledger.read(|state| {
         let others = state.members.iter().filter(|(node, _)| **node != own);
         let reported = others.filter(|(_, member)| member.obstacles.contains_key(&own)).map(|(node, _)| *node);

@@ -175,7 +175,9 @@ impl Health {
     /// What keeps this node from its duty. Asks all members, so it takes up to a second.
     pub async fn problems(&self) -> Vec<String> {
         self.ask_members().await;
-        let (ctx, own, now) = (&self.ctx, self.ctx.identity.node, self.ctx.now());
+        let ctx = &self.ctx;
+        let own = self.ctx.identity.node;
+        let now = self.ctx.now();
         let mut problems = Vec::new();
         let voters = ctx.ledger.read(|state| state.voters.clone());
         let reached = self.contacts.reached(own, &voters);
@@ -204,7 +206,8 @@ impl Health {
         problems.extend(obstacle.filter(|obstacle| !is_named(obstacle)).map(|obstacle| obstacle.to_string()));
         problems.extend(complaint);
         // On some chains, blocks come only on demand. So an old block is a fault only if others know newer ones.
-        let (head, age) = (ctx.chain.heads().borrow().block.number, self.own.lock().head_age(now));
+        let head = ctx.chain.heads().borrow().block.number;
+        let age = self.own.lock().head_age(now);
         let is_stale = age >= STALE && self.common_head().await.is_some_and(|common| common > head);
         // A member that is down is not this node's problem, nor is one that has left.
         let up = ctx

@@ -158,7 +158,8 @@ mod tests {
 
     #[test]
     fn undelivered_responses_are_a_problem_only_when_they_last_and_the_member_is_up() {
-        let (mut own, up) = (Own::default(), [NodeId(2), NodeId(3)].into());
+        let mut own = Own::default();
+        let up = [NodeId(2), NodeId(3)].into();
         for (node, reached, ms) in
             [(2, false, 1000), (3, false, 1000), (4, false, 1000), (2, false, 2000), (3, true, 2000)]
         {

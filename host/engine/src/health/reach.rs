@@ -51,7 +51,8 @@ pub(crate) async fn run(health: Arc<Health>) {
 
 impl Reach {
     async fn look(&mut self, health: &Health) {
-        let (ctx, own) = (&health.ctx, health.ctx.identity.node);
+        let ctx = &health.ctx;
+        let own = health.ctx.identity.node;
         let was_slow = ctx.ledger.take_was_slow();
         let leadership = *ctx.group.leadership().borrow();
         let Some(leader) = leadership.leader.filter(|leader| *leader != own) else { return };

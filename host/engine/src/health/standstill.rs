@@ -97,7 +97,8 @@ mod tests {
 
     #[test]
     fn each_progress_gives_the_leader_its_whole_time_again() {
-        let (mut standstill, at) = (Standstill::default(), Duration::from_secs);
+        let mut standstill = Standstill::default();
+        let at = Duration::from_secs;
         let progress = |ends| Progress { term: 1, is_due: false, ends, unsettled: 0 };
         let lasts =
             [(0, 10), (0, 70), (1, 80), (1, 90)].map(|(ends, now)| standstill.lasts(progress(ends), at(now)).as_secs());

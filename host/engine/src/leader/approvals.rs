@@ -55,7 +55,8 @@ pub(crate) async fn collect<E: From<AskError>>(
     let others = voters.iter().filter(|voter| **voter != own).map(|voter| ask(*voter).boxed());
     let here = async { Ok((own, here.await?)) }.boxed();
     let mut asked: FuturesUnordered<_> = others.chain(voters.contains(&own).then_some(here)).collect();
-    let (mut approvals, mut refusal) = (Vec::new(), None);
+    let mut approvals = Vec::new();
+    let mut refusal = None;
     while approvals.len() * 2 <= voters.len() {
         match asked.next().await {
             Some(Ok(approval)) => approvals.push(approval),

@@ -173,7 +173,8 @@ fn expire(state: &State, seen: &Seen, memory: &mut Memory, timeouts: &Timeouts) 
             }
             Expiry::Ms(_) => return None,
             Expiry::Blocks(blocks) => {
-                let (reference, head) = (task.spec.reference_block.number, seen.head.number);
+                let reference = task.spec.reference_block.number;
+                let head = seen.head.number;
                 // A faulty leader may have named a block that the chain reaches in a thousand years.
                 let is_far = reference > head.saturating_add(MOST_BEHIND);
                 if head >= reference.saturating_add(blocks) {

@@ -33,7 +33,8 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
 async fn better_voter(ctx: &AvsContext) -> Option<NodeId> {
     let reached = ctx.reachable_operators();
     let (set, quorums, mut missing, voters) = ctx.ledger.read(|state| {
-        let (set, quorums) = (state.sets.get(&state.latest_set?)?, &state.settings.as_ref()?.quorums);
+        let set = state.sets.get(&state.latest_set?)?;
+        let quorums = &state.settings.as_ref()?.quorums;
         missing_stake(set, quorums, reached.iter().copied())?;
         let members = state.members.iter().map(|(node, member)| (*node, member.operator()));
         let missing: Vec<(NodeId, Address)> = members.filter(|(_, operator)| !reached.contains(operator)).collect();

@@ -221,7 +221,8 @@ fn an_idle_task_goes_to_the_next_in_the_ring_and_an_orphan_by_the_clusters_order
         )
     };
     goes_to(&state, 0);
-    let (mut idle, mut orphan) = (BTreeSet::new(), BTreeSet::new());
+    let mut idle = BTreeSet::new();
+    let mut orphan = BTreeSet::new();
     for (is_down, found) in [(false, &mut idle), (true, &mut orphan)] {
         state.members.get_mut(&leader.sim.operators[operator].node).unwrap().down = is_down;
         for hash in 0..16 {

@@ -59,7 +59,8 @@ fn look(ctx: &AvsContext) -> Seen {
 
 pub(crate) async fn run(ctx: Arc<AvsContext>) {
     let mut changes = ctx.ledger.changes();
-    let (mut successors, mut memory) = (Successors::default(), Memory::default());
+    let mut successors = Successors::default();
+    let mut memory = Memory::default();
     let mut endings = Endings::default();
     loop {
         let Some(term) = ctx.wait_to_lead().await else { return };
@@ -196,7 +197,9 @@ mod tests {
 
     #[test]
     fn a_member_that_cannot_take_over_is_passed_over_for_longer_each_time_or_marked_as_down() {
-        let (mut successors, node, at) = (Successors::default(), NodeId(2), Duration::from_secs);
+        let mut successors = Successors::default();
+        let node = NodeId(2);
+        let at = Duration::from_secs;
         let silent = Err(HandOverError::Unreachable { node, silent_for: None });
         let mut note = |result: &_, now| successors.note(node, result, at(now));
         assert_eq!((note(&silent, 0), note(&silent, 1)), (None, None));

@@ -213,7 +213,8 @@ pub(crate) async fn of_certified(
     payload: &Bytes,
 ) -> Result<AggregateKey, ProcessError> {
     // Several operators gave this payload. Only an aggregator knows which, and their extensions.
-    let (operator_id, payload) = (OperatorId::default(), payload.clone());
+    let operator_id = OperatorId::default();
+    let payload = payload.clone();
     let response = PeerResponse { operator_id, payload, extension: Bytes::new() };
     caught(logic.on_leader_process_task_response(task, &response)).await
 }

@@ -214,7 +214,8 @@ mod tests {
     fn entry(sim: &Sim, position: usize, question: u8, age: u64, bytes: usize) -> Entry {
         let address = sim.set.operators[position].address;
         let observer = sim.operators.iter().find(|operator| operator.address() == address).unwrap();
-        let (at, value) = (NOW - age, Bytes::from(vec![7; bytes]));
+        let at = NOW - age;
+        let value = Bytes::from(vec![7; bytes]);
         let signature = observer.key.sign(&signed(B256::repeat_byte(question), observer.node, at, &value));
         Entry { node: observer.node, position, given: Given { at, value, signature } }
     }
@@ -222,7 +223,8 @@ mod tests {
     #[test]
     fn observations_count_if_enough_stake_signed_them_lately_for_this_question_each_operator_once() {
         let sim = Sim::with(|_| {});
-        let (set, quorums) = (&sim.set, &sim.spec(0).quorums);
+        let set = &sim.set;
+        let quorums = &sim.spec(0).quorums;
         let rules = Rules { question: B256::ZERO, set, quorums, max_bytes: 8, now: NOW, oldest: OLDEST_LOGGED };
         let author = |node| sim.state().members.get(&node).map(|member| (member.operator(), *member.key()));
         let good = |position| entry(&sim, position, 0, 120_000, 8);

@@ -71,7 +71,8 @@ mod tests {
     #[test]
     fn a_delay_lasts_until_its_end_and_memory_stays_bounded() {
         let trigger = |number: usize| TriggerId::Request { key: number.to_string() };
-        let (refusals, second) = (Refusals::default(), Duration::from_secs(1));
+        let refusals = Refusals::default();
+        let second = Duration::from_secs(1);
         refusals.note(&trigger(0), Some(&CallError::RetryAfter(60 * second)), second);
         assert_eq!([31, 61].map(|now| refusals.delay(&trigger(0), now * second)), [Some(30 * second), None]);
         for number in 1..2 * MAX_TRIGGERS {

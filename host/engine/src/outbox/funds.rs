@@ -61,7 +61,8 @@ impl Funds {
 
     /// Whether the account has nothing, although the AVS sends answers on chain. Asks the endpoint unless it has done so lately.
     pub async fn is_empty(&self) -> bool {
-        let (ctx, known) = (&self.ctx, *self.balance.lock());
+        let ctx = &self.ctx;
+        let known = *self.balance.lock();
         if ctx.active_logic().is_none_or(|logic| !logic.submits()) {
             *self.balance.lock() = None;
         } else if known.is_none_or(|(_, since)| ctx.now().saturating_sub(since) >= BALANCE)

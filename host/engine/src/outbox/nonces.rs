@@ -216,7 +216,9 @@ mod tests {
             steps in proptest::collection::vec((0..4_u8, any::<prop::sample::Index>()), 1..80)
         ) {
             let nonces = Nonces::default();
-            let (mut leases, mut announced, mut mined) = (Vec::new(), BTreeSet::new(), 0);
+            let mut leases = Vec::new();
+            let mut announced = BTreeSet::new();
+            let mut mined = 0;
             for (step, which) in steps {
                 match step {
                     0 => leases.push(nonces.take(mined, [], at(0))),

@@ -124,7 +124,9 @@ mod tests {
 
     /// A transaction that was signed at second 10.
     fn announced(hash: B256, nonce: u64) -> Announced {
-        let (from, raw, zero) = (Address::ZERO, Bytes::new(), U256::ZERO);
+        let from = Address::ZERO;
+        let raw = Bytes::new();
+        let zero = U256::ZERO;
         let signed =
             SignedTransaction { hash, raw, nonce, from, calldata_hash: B256::ZERO, value: zero, max_fee: zero };
         let call = AllowedCall(TransactionRequest::call(from, Bytes::new()));
@@ -133,7 +135,8 @@ mod tests {
 
     #[test]
     fn a_transaction_is_known_while_it_is_being_announced_or_the_ledger_follows_it() {
-        let (mut sim, mut records) = (Sim::with(|_| {}), Records::default());
+        let mut sim = Sim::with(|_| {});
+        let mut records = Records::default();
         sim.log_as(0, &sim.create(0, true));
         sim.log_as(0, &sim.certify(0, "k", &[0, 1, 2], 1));
         let mut add = |sim: &Sim, tx: u8| {
@@ -162,7 +165,8 @@ mod tests {
 
     #[test]
     fn a_transaction_is_stuck_a_minute_after_it_became_its_accounts_next_one() {
-        let (nonces, at) = (Nonces::default(), Duration::from_secs);
+        let nonces = Nonces::default();
+        let at = Duration::from_secs;
         let is_stuck = |now| announced(B256::ZERO, 3).known(&nonces, at(now), at(60)).is_stuck;
         nonces.see_mined(3, at(0));
         assert_eq!([69, 70].map(is_stuck), [false, true]);

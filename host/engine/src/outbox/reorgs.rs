@@ -43,7 +43,8 @@ pub(crate) async fn run(outbox: Arc<Outbox>, replaced: watch::Sender<()>) {
     let mut heads = chain.heads();
     let mut memory = Memory { last: heads.borrow_and_update().block, again: 0 };
     while heads.changed().await.is_ok() {
-        let (head, last) = (*heads.borrow_and_update(), memory.last);
+        let head = *heads.borrow_and_update();
+        let last = memory.last;
         // Another parent means that this node has missed a head, or that the chain has replaced the last one.
         let there = if head.parent == last.hash {
             Some(last)

@@ -129,7 +129,8 @@ impl Ballot {
 
     /// For how long this node still signs no settings.
     fn pause_left(&self, revision: u64) -> Duration {
-        let (mut known, now) = (self.known.lock(), self.ctx.now());
+        let mut known = self.known.lock();
+        let now = self.ctx.now();
         if revision <= known.own.settled {
             return Duration::ZERO;
         }
@@ -181,7 +182,8 @@ impl Ballot {
         if let Some(proposal) = stance.approves.filter(|proposal| is_told && approves.as_ref() != Some(proposal))
             && let Ok(now) = self.ctx.ledger.read(|state| proposal.check(state).map(|now| with_deadline(state, now)))
         {
-            let (digest, changes) = (proposal.digest(), differences(&now, &proposal).join("; "));
+            let digest = proposal.digest();
+            let changes = differences(&now, &proposal).join("; ");
             tracing::info!(target: "eigenshift::audit", event = "settings-approval", node = node.0, %digest, changes);
             tracing::info!("node {node} approves other settings ({changes}): `eigenshift cluster settings` shows more");
         }
@@ -189,7 +191,8 @@ impl Ballot {
 
     /// Exchanges stances with all members. Takes up to a second. Returns those that answered, and this node.
     pub async fn survey(&self) -> BTreeSet<NodeId> {
-        let (own, stance) = (self.ctx.identity.node, self.stance());
+        let own = self.ctx.identity.node;
+        let stance = self.stance();
         let body = requests::json(&stance).unwrap_or_default();
         self.note(own, stance);
         let members: Vec<NodeId> = self.ctx.ledger.read(|state| state.members.keys().copied().collect());
@@ -218,7 +221,8 @@ impl Ballot {
         let pause = self.pause_left(state.settings_revision);
         let pause =
             (!pause.is_zero()).then(|| format!("the pause after the last change has {} s left", pause.as_secs() + 1));
-        let (known, mut all) = (self.known.lock(), BTreeMap::new());
+        let known = self.known.lock();
+        let mut all = BTreeMap::new();
         for (node, stance) in known.stances.iter().filter(|(node, _)| state.members.contains_key(node)) {
             let Some(proposal) = &stance.approves else { continue };
             let Ok(now) = proposal.check(state) else { continue };
@@ -238,7 +242,8 @@ impl Ballot {
     /// Approves a proposal for this node's operator, in place of an earlier one.
     pub async fn propose(&self, proposal: Proposal) -> Result<B256, SettingsError> {
         let AvsContext { ledger, operator_sets, .. } = &*self.ctx;
-        let (next, digest) = (&proposal.settings, proposal.digest());
+        let next = &proposal.settings;
+        let digest = proposal.digest();
         if ledger.read(|state| proposal.check(state).map(|now| now.quorums != next.quorums))? {
             let set = operator_sets.newest(next).await.map_err(|error| SettingsError::NotNow(error.to_string()))?;
             let missing =
@@ -293,7 +298,8 @@ impl Ballot {
     /// Runs until the AVS stops.
     pub async fn run(self: Arc<Self>) {
         let AvsContext { ledger, env, .. } = &*self.ctx;
-        let (mut changes, mut before) = (ledger.changes(), self.active());
+        let mut changes = ledger.changes();
+        let mut before = self.active();
         loop {
             let active = self.active();
             let mut next_look = None;
@@ -322,7 +328,8 @@ impl Ballot {
 
     fn tell_change(&self, before: &Proposal, active: &Proposal) {
         self.known.lock().lines.clear();
-        let (digest, changes) = (active.as_change_of(before).digest(), differences(before, active).join("; "));
+        let digest = active.as_change_of(before).digest();
+        let changes = differences(before, active).join("; ");
         tracing::info!(target: "eigenshift::audit", event = "settings-active", revision = active.revision, %digest, changes);
         tracing::info!("the cluster has other settings: {changes}");
     }
@@ -385,7 +392,8 @@ impl Ballot {
         if approvals.len() * 2 <= voters.len() {
             return;
         }
-        let (settings, revision) = (Box::new(proposal.settings), proposal.revision);
+        let settings = Box::new(proposal.settings);
+        let revision = proposal.revision;
         let command = match proposal.deadline_ms {
             Some(deadline_ms) => Command::SettingsWithDeadline { settings, deadline_ms, revision, approvals },
             None => Command::ClusterSettings { settings, revision, approvals },

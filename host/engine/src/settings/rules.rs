@@ -130,7 +130,8 @@ impl Proposal {
     /// Checks that this may be the cluster's next change. Returns the settings of today.
     pub(super) fn check<'a>(&self, state: &'a State) -> Result<&'a Settings, SettingsError> {
         let now = state.settings.as_ref().filter(|_| self.revision == state.settings_revision + 1);
-        let (now, next) = (now.ok_or(SettingsError::Outdated)?, &self.settings);
+        let now = now.ok_or(SettingsError::Outdated)?;
+        let next = &self.settings;
         let deadline_ms = self.deadline_ms.unwrap_or(state.queue.deadline_ms);
         if now == next && deadline_ms == state.queue.deadline_ms {
             return Err(SettingsError::Unchanged);

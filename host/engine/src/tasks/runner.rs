@@ -30,11 +30,14 @@ impl Runner {
     pub async fn run(self: Arc<Self>) {
         let Self { ctx, responder, certifier, submitter, .. } = &*self;
         // A majority confirms a new leader after its first entry is applied. So leadership can change without the ledger.
-        let (mut changes, mut leadership) = (ctx.ledger.changes(), ctx.group.leadership());
+        let mut changes = ctx.ledger.changes();
+        let mut leadership = ctx.group.leadership();
         let mut reorgs = self.reorgs.subscribe();
         let mut catching_up = ctx.catch_up().boxed();
-        let (mut answering, mut aggregating, mut submitting, mut following) =
-            (Workers::default(), Workers::default(), Workers::default(), Workers::default());
+        let mut answering = Workers::default();
+        let mut aggregating = Workers::default();
+        let mut submitting = Workers::default();
+        let mut following = Workers::default();
         let mut verifier = Verifier::new(responder);
         // None until this node has caught up: it reports no task that ended while it was away.
         let mut outcomes: Option<Outcomes> = None;

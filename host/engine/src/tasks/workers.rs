@@ -49,7 +49,8 @@ impl<Key: Ord + Clone, Value: PartialEq> Workers<Key, Value> {
                 continue;
             }
             let ((value, receiver), lock) = (watch::channel(value), self.ending.remove(&key).unwrap_or_default());
-            let (waiting, working) = (Arc::clone(&lock).lock_owned(), work(key.clone(), receiver));
+            let waiting = Arc::clone(&lock).lock_owned();
+            let working = work(key.clone(), receiver);
             let task = env.spawn(async move {
                 let _working = waiting.await;
                 working.await;

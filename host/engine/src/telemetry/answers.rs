@@ -231,7 +231,8 @@ mod tests {
     fn operators_with_the_same_answer_share_a_line() {
         let signed = |payload: u8| {
             let key = ResponseKey::new(Bytes::from_static(b"price")).unwrap();
-            let (digest, payload) = (B256::repeat_byte(payload), vec![payload].into());
+            let digest = B256::repeat_byte(payload);
+            let payload = vec![payload].into();
             let response = SignedAnswer { key, digest, payload, size: 1 };
             Answer::Signed { responses: vec![response], refused: None }
         };

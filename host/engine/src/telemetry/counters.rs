@@ -71,7 +71,8 @@ impl Counters {
 
     #[must_use]
     pub fn get(&self, event: &'static str, code: &str) -> u64 {
-        let (all, name) = (self.0.lock(), (event, code.to_owned()));
+        let all = self.0.lock();
+        let name = (event, code.to_owned());
         all.own.get(&name).copied().unwrap_or(0) + all.foreign.get(&name).copied().unwrap_or(0)
     }
 }

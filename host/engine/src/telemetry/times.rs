@@ -174,7 +174,8 @@ mod tests {
         let mut sim = Sim::with(|_| {});
         sim.log_as(0, &sim.create(0, true));
         sim.log_as(0, &sim.certify(0, "k", &[0, 1, 2], 1));
-        let (times, state) = (Times::default(), sim.state());
+        let times = Times::default();
+        let state = sim.state();
         let mut other = Task { phase: Phase::Closed(Outcome::Expired), ..state.tasks[&0].clone() };
         other.certificates.clear();
         for index in 1..300 {

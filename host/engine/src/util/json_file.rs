@@ -19,7 +19,8 @@ pub(crate) struct NoteFile {
 impl NoteFile {
     /// Returns none if the file is missing or cannot be read. The AVS must be able to run without it.
     pub async fn read<T: DeserializeOwned>(&self) -> Option<T> {
-        let (disk, path) = (self.env.disk.clone(), self.path.clone());
+        let disk = self.env.disk.clone();
+        let path = self.path.clone();
         let bytes = self.pool.run(move || disk.read(&path, MAX_BYTES)).await.ok()?.transpose()?;
         let note = bytes.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
         note.inspect_err(|error| tracing::warn!("the node goes on without {}: {error}", self.path.display())).ok()
@@ -29,7 +30,8 @@ impl NoteFile {
     pub async fn write(&self, note: &(impl Serialize + Sync)) -> Result<(), String> {
         let failed = |error: &dyn std::fmt::Display| format!("{}: {error}", self.path.display());
         let bytes = serde_json::to_vec(note).map_err(|error| failed(&error))?;
-        let (disk, path) = (self.env.disk.clone(), self.path.clone());
+        let disk = self.env.disk.clone();
+        let path = self.path.clone();
         let written = self.pool.run(move || disk.write_atomic(&path, &bytes)).await;
         written.map_err(|error| failed(&error))?.map_err(|error| failed(&error))
     }

@@ -43,7 +43,8 @@ mod tests {
 
     #[test]
     fn a_fact_that_returns_begins_anew() {
-        let (mut since, at) = (Since::default(), Duration::from_secs);
+        let mut since = Since::default();
+        let at = Duration::from_secs;
         since.see(["up", "open"], at(1));
         since.see(["open"], at(2));
         since.see(["up", "open"], at(3));

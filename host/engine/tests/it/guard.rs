@@ -110,7 +110,8 @@ fn a_second_digest_for_a_key_is_refused_and_the_first_stays() {
     let guard = place.open(true);
     guard.record(TASK, &[signed("a", 1)], &[]).unwrap();
     let error = guard.record(TASK, &[signed("a", 2)], &[]).unwrap_err();
-    let (first, second) = (B256::repeat_byte(1), B256::repeat_byte(2));
+    let first = B256::repeat_byte(1);
+    let second = B256::repeat_byte(2);
     assert!(
         matches!(error, GuardError::Equivocation { signed, asked } if signed == first && asked == second),
         "{error}"
@@ -302,7 +303,8 @@ fn pruning_leaves_a_durable_floor_under_which_nothing_is_signed_and_spares_the_r
         event_block: Some(BlockRef { number: number.into(), hash: B256::repeat_byte(number) }),
         trigger: Some(B256::repeat_byte(number)),
     };
-    let (old, kept) = ([GuardedTask::from(1), of_event(3, 10)], [GuardedTask::from(2), of_event(4, 20)]);
+    let old = [GuardedTask::from(1), of_event(3, 10)];
+    let kept = [GuardedTask::from(2), of_event(4, 20)];
     for task in old.into_iter().chain(kept) {
         guard.record(task, &[signed("a", 1)], &[]).unwrap();
     }

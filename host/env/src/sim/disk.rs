@@ -228,7 +228,8 @@ impl SimDisk {
     pub(super) fn hand_on(&self) -> Self {
         let mut old = self.state.lock();
         old.is_off = true;
-        let (files, removed) = (std::mem::take(&mut old.files), std::mem::take(&mut old.removed));
+        let files = std::mem::take(&mut old.files);
+        let removed = std::mem::take(&mut old.removed);
         let state = State { files, removed, fault: old.fault, ..State::default() };
         Self { state: Arc::new(Mutex::new(state)), ..Self::new(&self.world, self.machine) }
     }

@@ -228,7 +228,8 @@ impl Clock for SimClock {
     }
 
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
-        let (world, machine) = (self.world.clone(), self.machine);
+        let world = self.world.clone();
+        let machine = self.machine;
         async move {
             sleep(duration).await;
             world.until_resumed(machine).await;

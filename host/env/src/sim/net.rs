@@ -355,7 +355,9 @@ impl Net for SimNet {
     }
 
     fn dial(&self, target: SocketAddr) -> BoxFuture<'static, io::Result<Box<dyn Stream>>> {
-        let (world, life, ip) = (self.world.clone(), self.life, self.ip);
+        let world = self.world.clone();
+        let life = self.life;
+        let ip = self.ip;
         async move {
             let delay = world.usual_delay() + world.usual_delay();
             if !delay.is_zero() {
@@ -368,7 +370,8 @@ impl Net for SimNet {
                 }
                 sleep(RESEND).await;
             };
-            let (there, back) = (world.pipe(life, owner), world.pipe(owner, life));
+            let there = world.pipe(life, owner);
+            let back = world.pipe(owner, life);
             let near = End::new(&world, &back, &there);
             let far: Box<dyn Stream> = Box::new(End::new(&world, &there, &back));
             // The simulation does not count the callers' ports.
@@ -380,7 +383,8 @@ impl Net for SimNet {
     }
 
     fn listen(&self, mut address: SocketAddr) -> BoxFuture<'static, io::Result<Box<dyn Listener>>> {
-        let (world, owner) = (self.world.clone(), self.life);
+        let world = self.world.clone();
+        let owner = self.life;
         async move {
             let (sender, incoming) = mpsc::channel(BACKLOG);
             {

@@ -67,7 +67,8 @@ impl SimThreads {
 
 impl Threads for SimThreads {
     fn serve(&self, _name: &str, body: BoxFuture<'static, ()>) -> io::Result<()> {
-        let (world, machine) = (self.world.clone(), self.machine);
+        let world = self.world.clone();
+        let machine = self.machine;
         match self.disk_time() {
             Some(disk) => tokio::spawn(Late { body, world, machine, disk, waiting: None }.in_current_span()),
             None => tokio::spawn(body.in_current_span()),
@@ -87,7 +88,8 @@ impl Threads for SimThreads {
         let receiver = Arc::new(Mutex::new(receiver));
         for _ in 0..threads.max(1) {
             let receiver = Arc::clone(&receiver);
-            let (world, machine) = (self.world.clone(), self.machine);
+            let world = self.world.clone();
+            let machine = self.machine;
             tokio::spawn(async move {
                 loop {
                     let job = receiver.lock().await.recv().await;

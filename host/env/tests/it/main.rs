@@ -100,7 +100,8 @@ fn a_directory_has_one_lock_at_a_time() {
 
 #[test]
 fn a_directory_stays_locked_when_its_lock_file_is_deleted() {
-    let (disk, dir) = (real::FileSystem, tempfile::tempdir().unwrap());
+    let disk = real::FileSystem;
+    let dir = tempfile::tempdir().unwrap();
     let held = disk.lock(dir.path()).unwrap().expect("free");
     std::fs::remove_file(dir.path().join("lock")).unwrap();
     assert!(disk.lock(dir.path()).unwrap().is_none());
@@ -110,7 +111,8 @@ fn a_directory_stays_locked_when_its_lock_file_is_deleted() {
 
 #[test]
 fn a_file_that_cannot_be_written_leaves_nothing_behind() {
-    let (disk, dir) = (real::FileSystem, tempfile::tempdir().unwrap());
+    let disk = real::FileSystem;
+    let dir = tempfile::tempdir().unwrap();
     // A file cannot replace a directory.
     let path = dir.path().join("directory");
     disk.create_dir_all(&path).unwrap();
@@ -178,9 +180,12 @@ async fn streams_carry_bytes_both_ways() {
 async fn a_pool_never_runs_more_jobs_than_it_has_threads() {
     let env = Env::real();
     let pool = env.threads.pool("test", 2, 1).unwrap();
-    let (running, most) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+    let running = Arc::new(AtomicUsize::new(0));
+    let most = Arc::new(AtomicUsize::new(0));
     let jobs = (0..32).map(|_| {
-        let (pool, running, most) = (pool.clone(), Arc::clone(&running), Arc::clone(&most));
+        let pool = pool.clone();
+        let running = Arc::clone(&running);
+        let most = Arc::clone(&most);
         async move {
             let work = move || {
                 most.fetch_max(running.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);

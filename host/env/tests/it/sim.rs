@@ -80,7 +80,8 @@ async fn a_link_that_is_cut_in_one_direction_delivers_when_it_is_mended() {
 #[tokio::test(start_paused = true)]
 async fn connections_break_when_a_machine_crashes() {
     let world = World::default();
-    let (first, mut second) = (Machine::new(&world, 1), Machine::new(&world, 2));
+    let first = Machine::new(&world, 1);
+    let mut second = Machine::new(&world, 2);
     let (mut near, mut far) = connect(&first.env(), &second.env()).await;
     second.crash();
     assert!(far.read_u8().await.is_err() && near.write_all(b"x").await.is_err());
@@ -89,7 +90,8 @@ async fn connections_break_when_a_machine_crashes() {
 #[tokio::test(start_paused = true)]
 async fn a_paused_machine_stands_still_and_the_others_go_on() {
     let world = World::default();
-    let (busy, other) = (Machine::new(&world, 1), Machine::new(&world, 2));
+    let busy = Machine::new(&world, 1);
+    let other = Machine::new(&world, 2);
     world.pause(1, true);
     let start = Instant::now();
     let sleeping = tokio::spawn(busy.clock.sleep(Duration::from_secs(1)));
@@ -103,7 +105,8 @@ async fn a_paused_machine_stands_still_and_the_others_go_on() {
 #[tokio::test(start_paused = true)]
 async fn a_clock_that_is_set_changes_the_wall_time_alone() {
     let clock = Machine::new(&World::default(), 1).clock;
-    let (wall, monotonic) = (clock.unix_ms(), clock.monotonic());
+    let wall = clock.unix_ms();
+    let monotonic = clock.monotonic();
     clock.jump(-3_600_000);
     assert_eq!((clock.unix_ms(), clock.monotonic()), (wall - 3_600_000, monotonic));
 }

@@ -162,7 +162,8 @@ pub(super) fn change_urls(state: &mut State, context: Context, join: SignedJoin)
     let node = context.author;
     check_voter_remains(state, node, &join)?;
     let member = state.members.get_mut(&node).ok_or(Refusal::UnknownMember { node })?;
-    let (now, before) = (&join.join, &member.join.join);
+    let now = &join.join;
+    let before = &member.join.join;
     if (&now.service, now.cluster_id, now.operator, now.node_key)
         != (&before.service, before.cluster_id, before.operator, before.node_key)
     {

@@ -102,7 +102,8 @@ fn signed_command(
             _ => Ok(Refusal::Bootstrapped.into()),
         };
     };
-    let (id, epoch) = (cluster.id, cluster.epoch);
+    let id = cluster.id;
+    let epoch = cluster.epoch;
     let version = state.version();
     let Some(author) = state.members.get_mut(&signed.author) else {
         return Ok(Refusal::UnknownAuthor { author: signed.author }.into());

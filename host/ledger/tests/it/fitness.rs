@@ -102,7 +102,8 @@ fn what_a_learner_says_about_others_is_refused() {
     let voters = sim.operators[..3].iter().map(|operator| operator.node).collect();
     sim.append(Payload::Voters(voters));
     let about = |node: NodeId| Command::Fitness { node, obstacle: Some(Obstacle::Unreachable) };
-    let (own, other) = (sim.operators[3].node, sim.operators[1].node);
+    let own = sim.operators[3].node;
+    let other = sim.operators[1].node;
     assert_eq!(outcome(&sim.log_as(3, &about(other))), "not-yours");
     assert_eq!(outcome(&sim.log_as(3, &about(own))), "accepted");
 }

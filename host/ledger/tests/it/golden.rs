@@ -78,7 +78,8 @@ fn every_command() {
     let settings = Settings { ledger_version: 2, ..Settings::new(Address::repeat_byte(9)) };
     let approvals = vec![(NodeId(3), NodeSignature::default())];
     let finalized = Outcome::Finalized { tx: B256::repeat_byte(1), block: block(2) };
-    let (node, bundle) = (NodeId(3), B256::repeat_byte(0xb1));
+    let node = NodeId(3);
+    let bundle = B256::repeat_byte(0xb1);
     check([
         ("Bootstrap", sim.bootstrap(settings.clone()), "1b3d376b83124c07"),
         ("AddOperator", sim.add(sim.join(1, B256::repeat_byte(9))), "bca292e4469e56fa"),
@@ -189,7 +190,8 @@ fn full_state() -> State {
         settings.publishers = publishers;
         settings.rotation.order = Order::Plugin;
     });
-    let (old, new) = (sim.state().bundle, B256::repeat_byte(0xb1));
+    let old = sim.state().bundle;
+    let new = B256::repeat_byte(0xb1);
     let log = |sim: &mut Sim, operator: usize, command: Command| must(sim, operator, &command);
     // Task 0 is finalized, and its receipt is disputed. A second certificate for its key is a fault.
     let create = sim.create(0, true);

@@ -93,7 +93,9 @@ fn long_a_snapshot_stays_below_its_limit_however_large_the_tasks_are() {
 #[test]
 fn members_that_are_down_or_gone_get_no_turn() {
     let mut sim = Sim::new(Mode::Leadership);
-    let (second, third, fourth) = (sim.operators[1].node, sim.operators[2].node, sim.operators[3].node);
+    let second = sim.operators[1].node;
+    let third = sim.operators[2].node;
+    let fourth = sim.operators[3].node;
     whole_task(&mut sim, 0);
     assert_eq!(sim.state().rotation.due, Some(second));
     sim.log_as(0, &Command::Down { node: second });
@@ -396,7 +398,8 @@ fn approved_settings_of_an_unknown_version_halt_the_machine() {
             revision: 1,
             approvals: approvals.to_vec(),
         };
-        let (few, enough) = (command(&approvals[..2]), command(&approvals[..3]));
+        let few = command(&approvals[..2]);
+        let enough = command(&approvals[..3]);
         assert_eq!(outcome(&sim.log_as(0, &few)), "not-approved");
         assert_eq!(outcome(&sim.log_as(0, &enough)), "halted");
         assert!(matches!(sim.machine.halted(), Some(Halt::UnknownRules { .. })));
@@ -414,7 +417,8 @@ fn approved_settings_of_an_unknown_version_halt_the_machine() {
 fn the_registry_can_change_from_version_three_on_which_a_cluster_never_leaves() {
     let mut sim = Sim::new(Mode::Leadership);
     let mut replace = |change: fn(&mut Settings)| {
-        let (mut settings, revision) = (sim.state().settings.clone().unwrap(), sim.state().settings_revision + 1);
+        let mut settings = sim.state().settings.clone().unwrap();
+        let revision = sim.state().settings_revision + 1;
         change(&mut settings);
         let approvals = sim.approvals(Claim::Settings { revision, digest: settings.digest() });
         let command = Command::ClusterSettings { settings: Box::new(settings), revision, approvals };

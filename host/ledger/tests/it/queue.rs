@@ -23,7 +23,8 @@ fn cluster() -> Sim {
 }
 
 fn set_deadline(sim: &mut Sim, deadline_ms: u64) {
-    let (settings, revision) = (Box::new(sim.state().settings.clone().unwrap()), sim.state().settings_revision + 1);
+    let settings = Box::new(sim.state().settings.clone().unwrap());
+    let revision = sim.state().settings_revision + 1;
     let approvals = sim.approvals(Claim::settings(&settings, Some(deadline_ms), revision));
     must(sim, 0, &Command::SettingsWithDeadline { settings, deadline_ms, revision, approvals });
 }
@@ -170,7 +171,8 @@ fn a_successor_numbers_above_its_predecessors() {
             panic!()
         };
         bootstrap.epoch = Epoch(epoch);
-        let (cluster, command) = (bootstrap.join.join.cluster_id, Command::Bootstrap(bootstrap));
+        let cluster = bootstrap.join.join.cluster_id;
+        let command = Command::Bootstrap(bootstrap);
         let signed = eigenshift_ledger::SignedCommand::new(
             &sim.operators[0].key,
             cluster,

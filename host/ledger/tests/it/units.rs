@@ -17,7 +17,8 @@ proptest! {
     #[test]
     fn a_window_accepts_each_id_once(ids in proptest::collection::vec(prop_oneof![0..3000_u64, any::<u64>()], 1..200)) {
         let mut window = Window::default();
-        let (mut used, mut highest) = (BTreeSet::new(), 0);
+        let mut used = BTreeSet::new();
+        let mut highest = 0;
         for id in ids {
             highest = highest.max(id);
             let expected = if highest - id >= 1024 {

@@ -112,7 +112,8 @@ fn a_rejected_task_frees_its_trigger_and_its_index_however_its_leader_has_ended_
     ];
     for (end, log_index) in ends.into_iter().flat_map(|end| [(end, 0), (end, 1)]) {
         let mut sim = on(4);
-        let (invalid, valid) = (event(&sim, block(10).hash, 0), event(&sim, block(10).hash, log_index));
+        let invalid = event(&sim, block(10).hash, 0);
+        let valid = event(&sim, block(10).hash, log_index);
         must(&mut sim, 0, &invalid);
         end(&mut sim);
         assert_ne!(outcome(&sim.log_as(0, &valid)), "accepted");

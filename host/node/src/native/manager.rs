@@ -180,7 +180,8 @@ impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> TaskConsensusManag
         };
         let node = Node::start(self.env.clone(), options).await?;
         let logic = Logic::Native(Arc::clone(&self.bridge) as Arc<dyn Callbacks>);
-        let (service, chain) = (self.avs.service.clone(), Arc::clone(&self.chain));
+        let service = self.avs.service.clone();
+        let chain = Arc::clone(&self.chain);
         let options = AvsOptions::new(service, entrance, self.keys.clone(), chain, logic);
         match Self::add(&node, options).await {
             Ok(handle) => {
@@ -314,7 +315,8 @@ impl NewCertificates {
                 return Some(certificate);
             }
             self.changes.borrow_and_update();
-            let (returned, ends) = (&mut self.returned, &mut self.ends);
+            let returned = &mut self.returned;
+            let ends = &mut self.ends;
             self.waiting = self.handle.read(|state| {
                 let ended = state.ended_since(std::mem::replace(ends, state.ends));
                 let all = state.unsettled_tasks().chain(ended).flat_map(|task| task.certificates.values());

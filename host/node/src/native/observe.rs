@@ -40,7 +40,8 @@ pub fn median<O, V: Ord>(seen: &[Observed<O>], value: impl Fn(&O) -> V) -> Optio
     let stake = |seen: &Observed<O>| seen.stakes.first().copied().unwrap_or_default();
     let mut values: Vec<(V, U256)> = seen.iter().map(|seen| (value(&seen.value), stake(seen))).collect();
     values.sort();
-    let (total, mut reached) = (seen.iter().map(stake).fold(U256::ZERO, U256::saturating_add), U256::ZERO);
+    let total = seen.iter().map(stake).fold(U256::ZERO, U256::saturating_add);
+    let mut reached = U256::ZERO;
     values.into_iter().find_map(|(value, stake)| {
         reached = reached.saturating_add(stake);
         (reached >= total - reached).then_some(value)

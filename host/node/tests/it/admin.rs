@@ -131,7 +131,8 @@ async fn a_request_that_the_plugin_cannot_read_becomes_no_task() {
     cluster.plugins = shared_plugins(&cluster.env);
     cluster.run(0, Logic::plugin(shipped("incredible-squaring"), Grants::all())).await;
     let (cluster, admin, token) = with_admin(cluster);
-    let (authorized, mut answers) = (format!("Bearer {token}"), Vec::new());
+    let authorized = format!("Bearer {token}");
+    let mut answers = Vec::new();
     // One key for all: a refusal does not use it up.
     let headers = [("authorization", authorized.as_str()), ("idempotency-key", "key")];
     // The last one does not fit the schema either, but the plugin reads it.
@@ -156,7 +157,8 @@ async fn a_request_of_the_right_length_becomes_no_task_if_its_number_is_too_larg
     cluster.plugins = shared_plugins(&cluster.env);
     cluster.run(0, Logic::plugin(shipped("median-weather"), Grants::all())).await;
     let (cluster, admin, token) = with_admin(cluster);
-    let (authorized, body) = (format!("Bearer {token}"), json!({ "payload": Bytes::from([1; 32]) }).to_string());
+    let authorized = format!("Bearer {token}");
+    let body = json!({ "payload": Bytes::from([1; 32]) }).to_string();
     let headers = [("authorization", authorized.as_str()), ("idempotency-key", "key")];
     let answer = ask(&cluster.env, &admin, "POST", &cluster.path("tasks"), &headers, body.as_bytes()).await;
     assert_eq!(answer.refusal(), (422, "plugin-invalid-task".to_owned()));

@@ -49,7 +49,8 @@ async fn operators_that_differ_fail_or_are_gone_are_told_apart() {
     }
     expire(&cluster, index).await;
     let answers = cluster.answers_when("all reply", index, |answers| answers.values().all(has_signed)).await;
-    let (honest, lie) = (payload(index, 0, order::LIE), payload(index, 1, order::LIE));
+    let honest = payload(index, 0, order::LIE);
+    let lie = payload(index, 1, order::LIE);
     let found: Vec<_> = nodes.iter().map(|node| signed(&answers[node]).cloned()).collect();
     assert_eq!(found, [Some(honest.clone()), Some(honest), Some(lie)]);
 
@@ -97,7 +98,9 @@ async fn a_successful_transaction_that_does_something_else_answers_no_task() {
     // The contract refuses the aggregator's own transaction.
     cluster.operators[0].probe = Probe::new(false).submitting_to(cluster.registry.address());
     cluster.run(0, cluster.native(0)).await;
-    let (handle, chain, wallet) = (cluster.handle(0), &cluster.chain, &cluster.operators[0].keys.wallet);
+    let handle = cluster.handle(0);
+    let chain = &cluster.chain;
+    let wallet = &cluster.operators[0].keys.wallet;
     let index = cluster.request("other", *b"task").await;
     wait(handle, "a certificate", |state| state.tasks[&index].certificates.first_key_value().map(drop)).await;
     let nonce = chain.transaction_count(wallet.address()).await.unwrap();

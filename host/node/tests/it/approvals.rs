@@ -28,7 +28,8 @@ fn is_loaded(cluster: &Cluster, number: usize, bundle: &Bundle) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_of_an_unapproved_bundle_runs_even_when_it_is_active_and_after_the_approval_the_node_answers_again() {
-    let (first, second) = (numbered(0, 0), numbered(1, 0));
+    let first = numbered(0, 0);
+    let second = numbered(1, 0);
     let mut cluster = Cluster::prepare(&Plan { failover: true, ..two_of_three() }).await;
     cluster.operators[2].approval = Approval::Manual;
     for number in 0..3 {
@@ -74,7 +75,9 @@ async fn nothing_of_an_unapproved_bundle_runs_even_when_it_is_active_and_after_t
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bundle_that_asks_for_more_needs_the_operators_word_and_what_was_approved_stays_so() {
-    let (first, greedy, modest) = (numbered(0, 0), keeper(0), keeper(1));
+    let first = numbered(0, 0);
+    let greedy = keeper(0);
+    let modest = keeper(1);
     let mut cluster = start(&first).await;
     deploy(&cluster, 0, &greedy).await;
     for number in 0..3 {
@@ -107,7 +110,8 @@ async fn a_bundle_that_asks_for_more_needs_the_operators_word_and_what_was_appro
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_waiting_bundle_runs_when_the_operator_approves_an_earlier_one_that_asks_for_as_much() {
-    let (greedy, modest) = (keeper(0), keeper(1));
+    let greedy = keeper(0);
+    let modest = keeper(1);
     let mut cluster = Cluster::prepare(&two_of_three()).await;
     for number in 0..3 {
         cluster.run(number, Logic::plugin(numbered(0, 0), Grants::all())).await;

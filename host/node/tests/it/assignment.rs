@@ -107,7 +107,8 @@ async fn a_task_that_is_assigned_anew_is_counted_anew_and_gets_its_responses_at_
     let cluster =
         Cluster::start(Plan { settings: eigenshift_testing::cluster::keep_leader, timeouts, ..Plan::of(3) }).await;
     let leader = cluster.leader().await;
-    let (handle, late) = (cluster.handle(leader), &cluster.operators[(leader + 1) % 3].probe);
+    let handle = cluster.handle(leader);
+    let late = &cluster.operators[(leader + 1) % 3].probe;
     late.hold_answers();
     let index = cluster.request("anew", *b"task").await;
     let counted = || handle.counters().get("response", "counted");

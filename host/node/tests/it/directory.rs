@@ -103,7 +103,8 @@ async fn corrupt_files_stop_the_start_and_stay_as_they_are() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_disk_is_no_reason_to_join_again() {
     let cluster = Cluster::prepare(&Plan::of(1)).await;
-    let (machine, directory) = (Machine::new(&World::default(), 1), Path::new("/data"));
+    let machine = Machine::new(&World::default(), 1);
+    let directory = Path::new("/data");
     let start = async || {
         machine.disk.set_fault(Some(DiskFault::Full));
         let error = refused(Node::start(machine.env(), cluster.node_options(0, directory)).await).to_string();

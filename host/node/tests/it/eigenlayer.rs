@@ -100,7 +100,8 @@ async fn run(cluster: &mut Cluster, plugin: &str) {
 /// name their accounts for transactions, if they have any. Then their own accounts send nothing else.
 pub async fn answer_prices(mut cluster: Cluster, checker: Address, quorums: &'static [u8]) {
     let chain = std::sync::Arc::clone(&cluster.chain);
-    let (env, wallet) = (cluster.env.clone(), cluster.owner.clone());
+    let env = cluster.env.clone();
+    let wallet = cluster.owner.clone();
     let owner = setup(chain.as_ref(), &env, &wallet);
     let arguments = (checker, Bytes::from_static(quorums), U256::from(60), U256::from(10_000)).abi_encode_params();
     let contract = owner.deploy(ORACLE, &arguments).await.unwrap();
@@ -121,7 +122,8 @@ pub async fn answer_prices(mut cluster: Cluster, checker: Address, quorums: &'st
     let mut silent = Vec::new();
     for operator in &cluster.operators {
         let Some(sender) = &operator.transactions.sender else { continue };
-        let (account, submitter) = (operator.keys.wallet.address(), sender.address());
+        let account = operator.keys.wallet.address();
+        let submitter = sender.address();
         let naming = oracle::nameSubmitterCall { submitter, allowed: true }.abi_encode();
         setup(chain.as_ref(), &env, &operator.keys.wallet).send(contract, naming).await.unwrap();
         silent.push((account, chain.transaction_count(account).await.unwrap(), submitter));
@@ -164,11 +166,13 @@ async fn long_the_price_oracle_has_its_prices_checked_by_eigenlayer() {
 async fn long_the_price_oracle_has_its_prices_checked_with_eigenlayers_operator_tables() {
     let mut cluster = Cluster::prepare(&Plan::of(4)).await;
     let chain = std::sync::Arc::clone(&cluster.chain);
-    let (env, wallet) = (cluster.env.clone(), cluster.owner.clone());
+    let env = cluster.env.clone();
+    let wallet = cluster.owner.clone();
     let owner = setup(chain.as_ref(), &env, &wallet);
     let contracts = eigenshift_testing::chain::eigenlayer();
     let deployer = Deployer::new(&owner, &contracts).await;
-    let (source, verifier) = (Source::deploy(&deployer).await, Verifier::deploy(&deployer).await);
+    let source = Source::deploy(&deployer).await;
+    let verifier = Verifier::deploy(&deployer).await;
     let set = source.create_set(&deployer, verifier, 0, vec![source.core.strategy], 3600).await;
     for operator in &cluster.operators {
         let own = setup(chain.as_ref(), &env, &operator.keys.wallet);

@@ -19,7 +19,8 @@ pub const EMITTER: [u8; 14] = [0x65, 0x60, 0x2a, 0x5f, 0x5f, 0xa1, 0, 0x5f, 0x52
 
 /// Returns an operator that makes tasks of the events of two contracts.
 pub async fn prepare_listening(plan: Plan) -> (Alone, [Address; 2]) {
-    let (alone, mut contracts) = (Alone::prepare(plan).await, [Address::ZERO; 2]);
+    let alone = Alone::prepare(plan).await;
+    let mut contracts = [Address::ZERO; 2];
     let Cluster { chain, env, owner, .. } = &alone.cluster;
     for contract in &mut contracts {
         let creation = TransactionRequest { data: Bytes::from_static(&EMITTER), ..TransactionRequest::default() };
@@ -36,7 +37,8 @@ pub async fn listening(plan: Plan) -> (Alone, [Address; 2]) {
 
 /// Calls the contracts in this order, without waiting for blocks. Returns the transactions.
 pub async fn emit(cluster: &Cluster, contracts: &[Address]) -> Vec<B256> {
-    let (chain, mut txs) = (&cluster.chain, Vec::new());
+    let chain = &cluster.chain;
+    let mut txs = Vec::new();
     let first = chain.pending_count(cluster.owner.address()).await.unwrap();
     for (contract, nonce) in contracts.iter().zip(first..) {
         let call = TransactionRequest::call(*contract, Bytes::new());
@@ -70,10 +72,12 @@ async fn events_that_find_no_room_are_read_once_a_block_and_get_their_tasks_in_t
     cluster.hold_answers();
     let txs = emit(&cluster, &[second, first, second, first, first, second]).await;
     tasks(&cluster, 1).await;
-    let (head, scans) = (|| cluster.chain.heads().borrow().block.number, || cluster.operators[0].sight.scans());
+    let head = || cluster.chain.heads().borrow().block.number;
+    let scans = || cluster.operators[0].sight.scans();
     let before = (head(), scans());
     cluster.blocks(20).await;
-    let (scans, blocks) = (scans() - before.1, head() - before.0);
+    let scans = scans() - before.1;
+    let blocks = head() - before.0;
     assert!(scans <= 2 * (blocks + 3), "{scans} requests for two contracts in {blocks} blocks");
     cluster.release_answers();
     assert_eq!(tasks(&cluster, txs.len()).await, txs);

@@ -64,7 +64,8 @@ async fn signatures_over_different_digests_are_never_added_up() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_signs_no_digest_that_its_own_logic_does_not_derive_from_the_answer() {
     let cluster = Cluster::start(Plan { last_obeys: true, ..Plan::of(1) }).await;
-    let (handle, index) = (cluster.handle(0), cluster.request("forge", order::FORGE.to_vec()).await);
+    let handle = cluster.handle(0);
+    let index = cluster.request("forge", order::FORGE.to_vec()).await;
     until("it gives up", || handle.counters().get("no-answer", "given-up") == 1).await;
     let answer = handle.answers(index).await.remove(&handle.identity().node);
     assert!(matches!(&answer, Some(Answer::Missing { why }) if why.contains("does not derive")), "{answer:?}");

@@ -161,7 +161,8 @@ async fn a_learner_gets_the_vote_of_a_voter_that_is_down_for_long() {
     let mut cluster = Cluster::start(plan).await;
     let logic = cluster.native(3);
     cluster.run(3, logic).await;
-    let (dead, learner) = (cluster.handle(2).identity().node, cluster.handle(3).identity().node);
+    let dead = cluster.handle(2).identity().node;
+    let learner = cluster.handle(3).identity().node;
     assert!(cluster.handle(0).read(|state| state.voters.contains(&dead) && !state.voters.contains(&learner)));
     cluster.kill(2);
     let replaced = |state: &State| (state.voters.contains(&learner) && !state.voters.contains(&dead)).then_some(());
@@ -197,7 +198,8 @@ async fn a_node_that_comes_back_at_other_urls_is_found_there() {
     cluster.operators[2].addresses = None;
     let logic = cluster.native(2);
     cluster.run(2, logic).await;
-    let (node, url) = (cluster.handle(2).identity().node, cluster.http_url(2));
+    let node = cluster.handle(2).identity().node;
+    let url = cluster.http_url(2);
     let known = |state: &State| (state.members[&node].join.join.http_url == url).then_some(());
     for at in cluster.live() {
         wait(cluster.handle(at), "the new URL is known", known).await;

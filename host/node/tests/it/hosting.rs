@@ -94,7 +94,8 @@ async fn voters(handle: &AvsHandle, count: usize) {
 async fn tasks_of_one_avs_go_on_while_another_is_added_paused_resumed_and_removed() {
     let cluster = sharing(4).await;
     let term = cluster.handle(0).status().term;
-    let (over, ended) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let over = AtomicBool::new(false);
+    let ended = AtomicUsize::new(0);
     let steady = async {
         while !over.load(Ordering::Relaxed) {
             let number = ended.load(Ordering::Relaxed);

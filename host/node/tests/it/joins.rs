@@ -108,7 +108,8 @@ async fn every_bad_join_has_its_code_and_lets_nobody_in() {
     let door = Door::open().await;
     let own = door.wallet().clone();
     let stranger = Wallet::random(&door.cluster.env).unwrap();
-    let (env, path) = (door.cluster.env.clone(), door.cluster.path("join"));
+    let env = door.cluster.env.clone();
+    let path = door.cluster.path("join");
 
     for (what, body, status, code) in [
         ("no JSON", b"{\"join\":".to_vec(), 400, "malformed"),
@@ -221,7 +222,8 @@ async fn accounts_that_are_not_registered_cause_few_look_ups_and_an_operator_joi
         let join = Join { operator: stranger.address(), ..door.message().await };
         door.send(&sign_join(&stranger, join).await.unwrap()).await;
     }
-    let (looked_up, refused) = (door.count("not-registered"), door.count("too-many-joins"));
+    let looked_up = door.count("not-registered");
+    let refused = door.count("too-many-joins");
     assert!(looked_up < STRANGERS / 2 && refused > 0, "{looked_up} accounts were looked up, {refused} were not");
     door.joins().await;
     door.cluster.end().await;

@@ -67,7 +67,8 @@ async fn a_plan_of_another_leader_is_sent_without_a_value_or_closed_and_waits_10
         Some(request.first().map_or(Err(CallError::Busy), |value| send(*value)))
     });
     let plan = async |key: &str, request: &[u8], blocks_away| {
-        let (id, head) = (TriggerId::Request { key: key.to_owned() }, cluster.chain.head().await.unwrap().block);
+        let id = TriggerId::Request { key: key.to_owned() };
+        let head = cluster.chain.head().await.unwrap().block;
         let block = BlockRef { number: head.number + blocks_away, ..head };
         let cause = Cause { id: id.clone(), trigger: Trigger::Request(Bytes::copy_from_slice(request)), block };
         let plan = PlanTask { cause, sender: Address::repeat_byte(8), nonce: 0, tx: B256::ZERO };
@@ -123,7 +124,8 @@ async fn nobody_answers_a_task_of_an_event_that_did_not_happen() {
     let (first, _) = cluster.ended(index).await;
     let mut spec = first.spec;
     spec.index += 1;
-    let (chain_id, block_hash) = (cluster.chain.chain_id(), spec.reference_block.hash);
+    let chain_id = cluster.chain.chain_id();
+    let block_hash = spec.reference_block.hash;
     let trigger = TriggerId::Event { chain_id, block_hash, tx: B256::ZERO, log_index: 0 };
     let leader = cluster.leader().await;
     lie(&cluster, leader, Command::CreateTask(Box::new(CreateTask { trigger, spec, submits: false }))).await;
@@ -187,7 +189,8 @@ async fn the_next_leader_lets_a_timer_fire_although_a_liar_has_used_its_time() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_bundle_becomes_active_by_invented_stakes() {
-    let (first, second) = (version(0, 0), version(1, 0));
+    let first = version(0, 0);
+    let second = version(1, 0);
     let mut cluster = Cluster::prepare(&two_of_three()).await;
     for number in 0..3 {
         cluster.operators[number].approval = Approval::Manual;
@@ -261,7 +264,8 @@ async fn a_leader_is_accused_when_it_names_another_successor_than_the_logic_of_t
 async fn members_log_their_digests_of_the_state_when_one_logs_a_false_one() {
     let cluster = Cluster::start(Plan { settings: keep_leader, ..Plan::of(3) }).await;
     let leader = cluster.leader().await;
-    let (liar, honest) = ((leader + 1) % 3, cluster.handle((leader + 2) % 3));
+    let liar = (leader + 1) % 3;
+    let honest = cluster.handle((leader + 2) % 3);
     let node = honest.identity().node;
     while cluster.handle(leader).read(|state| state.checkpoint.0) == 0 {
         lie(&cluster, leader, Command::FreeTimers { after: u64::MAX }).await;
@@ -276,7 +280,8 @@ async fn members_log_their_digests_of_the_state_when_one_logs_a_false_one() {
 async fn the_leader_gives_another_operators_planned_transaction_time_to_be_mined() {
     let plan = Plan { settings: |settings| settings.reassign_grace = 10_000, ..Plan::of(1) };
     let Alone { cluster, probe, .. } = Alone::prepare(plan).await.start().await;
-    let (id, block) = (TriggerId::Request { key: "planned".to_owned() }, cluster.chain.head().await.unwrap().block);
+    let id = TriggerId::Request { key: "planned".to_owned() };
+    let block = cluster.chain.head().await.unwrap().block;
     let cause = Cause { id, trigger: Trigger::Request(Bytes::new()), block };
     let plan = PlanTask { cause, sender: Address::repeat_byte(8), nonce: 0, tx: B256::ZERO };
     lie(&cluster, 0, Command::PlanTask(Box::new(plan))).await;

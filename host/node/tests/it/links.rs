@@ -40,7 +40,8 @@ impl Links {
     }
 
     fn until_cut(&self, target: String, connecting: Connecting) -> Connecting {
-        let (mut cut, is_silent) = (self.cut.subscribe(), self.is_silent);
+        let mut cut = self.cut.subscribe();
+        let is_silent = self.is_silent;
         async move {
             if cut.borrow().contains(&target) && !is_silent {
                 return Err(io::ErrorKind::ConnectionRefused.into());
@@ -103,7 +104,8 @@ impl Rig {
             (timeouts.retry_first, timeouts.resend, timeouts.request) = (FIRST, Duration::from_secs(1), REQUEST);
         };
         let mut cluster = Cluster::prepare(&Plan { settings: take_turns, timeouts, ..Plan::of(3) }).await;
-        let (net, mut links) = (Arc::clone(&cluster.env.net), Vec::new());
+        let net = Arc::clone(&cluster.env.net);
+        let mut links = Vec::new();
         let clocks = [0, 1, 2].map(|number| Skipping::of(&mut cluster, number));
         for number in 0..3 {
             links.push(Arc::new(Links { net: Arc::clone(&net), cut: watch::Sender::default(), is_silent }));
@@ -166,7 +168,8 @@ async fn the_pauses_between_tries_of_a_response_begin_anew_once_it_is_counted() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_aggregator_waits_5_ms_for_more_responses_before_it_checks_one() {
     let Rig { cluster, clocks, aggregator, .. } = Rig::start(false).await;
-    let (clock, patience) = (&clocks[aggregator], Duration::from_millis(5));
+    let clock = &clocks[aggregator];
+    let patience = Duration::from_millis(5);
     let counted = || cluster.handle(aggregator).counters().get("response", "counted");
     clock.set_stopped(true);
     clock.forget_pauses();

@@ -93,7 +93,8 @@ async fn a_voter_confirms_no_transaction_whose_block_may_still_be_replaced() {
     let Alone { mut cluster, .. } = start(Plan { settings, ..Plan::of(2) }).await;
     cluster.run(1, cluster.native(1)).await;
     cluster.wait_voters(2).await;
-    let (voter, body) = (cluster.handle(1).identity().node, serde_json::to_vec(&id()).unwrap());
+    let voter = cluster.handle(1).identity().node;
+    let body = serde_json::to_vec(&id()).unwrap();
     request(&cluster).await;
     within("the refusal", async {
         loop {
@@ -160,7 +161,8 @@ async fn a_plan_that_the_contract_refuses_for_some_blocks_ends_and_later_transac
     let Alone { cluster, probe, .. } = start(plan).await;
     // The registry has no such function.
     send_to(&probe, cluster.registry.address());
-    let (nonce, head) = (mined(&cluster).await, || cluster.chain.heads().borrow().block.number);
+    let nonce = mined(&cluster).await;
+    let head = || cluster.chain.heads().borrow().block.number;
     let first = head();
     // As after a crash between its announcement and its sending.
     announce(&cluster, cluster.operators[0].keys.wallet.address(), nonce, 1).await;

@@ -81,7 +81,8 @@ async fn every_bad_response_has_its_code_and_is_counted_and_the_task_is_done() {
     let task = cluster.request("open", *b"task").await;
     let aggregator = cluster.leader().await;
     let [bad, other, third] = [1, 2, 3].map(|step| Sender::of(&cluster, (aggregator + step) % 4));
-    let (env, path) = (&cluster.env, cluster.path("responses"));
+    let env = &cluster.env;
+    let path = cluster.path("responses");
     let at = cluster.http_url(aggregator);
     let send = async |envelope: &ResponseEnvelope| post(env, &at, &path, envelope).await;
     let counters = cluster.handle(aggregator).counters();

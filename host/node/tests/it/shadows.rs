@@ -155,7 +155,8 @@ async fn the_admin_listener_accepts_bundles_with_a_shadow_run_and_an_operators_a
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_shadow_combines_the_logged_observations_which_everybody_can_read() {
     let cluster = start(&observer(0, "", 3)).await;
-    let (blind, good) = (observer(1, "unreachable", 3), observer(2, "", 3));
+    let blind = observer(1, "unreachable", 3);
+    let good = observer(2, "", 3);
     deploy_shadowed(&cluster, &blind, Shadow { tasks: 1, differences: 0 }).await;
     let index = cluster.request("first", [7; 32]).await;
     until("its observe has failed", || compared(&cluster, 0, &blind) == (1, 1)).await;

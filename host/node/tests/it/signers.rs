@@ -71,8 +71,8 @@ async fn a_bls_signer_is_asked_only_for_the_stored_digest_though_it_is_slow_dead
 async fn while_the_senders_signer_is_dead_other_members_send_and_the_node_says_why() {
     let mut cluster = Cluster::prepare(&Plan { submits: true, settings: keep_leader, ..Plan::of(3) }).await;
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let (url, account) =
-        (format!("http://{}", silent.local_addr().unwrap()), cluster.operators[0].keys.wallet.address());
+    let url = format!("http://{}", silent.local_addr().unwrap());
+    let account = cluster.operators[0].keys.wallet.address();
     let signer = Web3Signer::new(url.parse().unwrap(), account, &cluster.env).unwrap();
     cluster.operators[0].transactions.sender = Some(Arc::new(signer));
     for number in 0..3 {

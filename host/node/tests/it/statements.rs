@@ -21,7 +21,8 @@ type Change = fn(&mut Join);
 
 /// Has operator 1 sign a statement, after a change. It names the URLs of a node that runs, because members try them.
 async fn statement(cluster: &Cluster, urls_of: usize, change: Change) -> SignedJoin {
-    let (operator, node) = (&cluster.operators[1], cluster.node(urls_of));
+    let operator = &cluster.operators[1];
+    let node = cluster.node(urls_of);
     let draft = Draft {
         data_dir: &operator.directory,
         service: cluster.service.clone(),
@@ -60,11 +61,13 @@ async fn members_take_a_statement_once_within_a_week_from_its_own_node_for_their
     };
     let last_month = statement(&cluster, 0, |_| {}).await;
     pass(30).await;
-    let (revoked, good) = (statement(&cluster, 0, |_| {}).await, statement(&cluster, 0, |_| {}).await);
+    let revoked = statement(&cluster, 0, |_| {}).await;
+    let good = statement(&cluster, 0, |_| {}).await;
     pass(6).await;
     let key = node_key(&env, &cluster.operators[1].directory).unwrap();
     let prove = async |statement: &SignedJoin, key: &NodeKey, attempt: u8| {
-        let (challenge, head) = (cluster.handle(0).challenge().challenge, cluster.chain.head().await.unwrap());
+        let challenge = cluster.handle(0).challenge().challenge;
+        let head = cluster.chain.head().await.unwrap();
         ProvenJoin::new(statement.clone(), key, challenge, head.block, B256::repeat_byte(attempt))
     };
     let send = async |proven: ProvenJoin| {
@@ -162,7 +165,8 @@ async fn a_founder_that_has_lost_all_but_its_key_does_not_found_the_same_cluster
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_newcomer_takes_no_id_that_its_key_has_had() {
     let cluster = Cluster::start(Plan { running: 1, ..Plan::of(2) }).await;
-    let (id, folder) = (cluster.handle(0).identity().cluster, cluster.operators[1].directory.join("ids"));
+    let id = cluster.handle(0).identity().cluster;
+    let folder = cluster.operators[1].directory.join("ids");
     cluster.env.disk.create_dir_all(&folder).unwrap();
     let used: Vec<String> = (2..200).map(|node| format!("{id} {node}")).collect();
     std::fs::write(folder.join(cluster.service.avs.as_str()), used.join("\n")).unwrap();

@@ -85,7 +85,8 @@ async fn hold(authority: String, mut stream: TcpStream) {
 
 /// Asks to join ten times a second, each time with a new account.
 async fn ask_to_join(env: Env, chain: Arc<dyn Chain>, raft_url: String, http_url: String, path: String) {
-    let (http, limit) = (HttpClient::new(&env), Duration::from_secs(5));
+    let http = HttpClient::new(&env);
+    let limit = Duration::from_secs(5);
     loop {
         let challenge = http.post::<Challenge>(&http_url, &format!("{path}/challenge"), &(), limit).await;
         // The other strangers may have closed the connection.
@@ -112,7 +113,8 @@ async fn ask_to_join(env: Env, chain: Arc<dyn Chain>, raft_url: String, http_url
 /// Attacks all nodes until `strangers` are shut down. Returns when the connections are open.
 async fn begin(attack: Attack, load: Load, cluster: &Cluster, strangers: &mut JoinSet<()>) {
     for number in cluster.live() {
-        let (raft_url, http_url) = (cluster.node(number).raft_url().to_owned(), cluster.http_url(number));
+        let raft_url = cluster.node(number).raft_url().to_owned();
+        let http_url = cluster.http_url(number);
         let authority = |url: &str| url.split_once("://").unwrap().1.to_owned();
         match attack {
             Attack::Trickle => {
@@ -135,7 +137,8 @@ async fn begin(attack: Attack, load: Load, cluster: &Cluster, strangers: &mut Jo
             }
             Attack::Joins => {
                 for _ in 0..load.joining {
-                    let (env, chain) = (cluster.env.clone(), Arc::clone(&cluster.chain));
+                    let env = cluster.env.clone();
+                    let chain = Arc::clone(&cluster.chain);
                     let path = cluster.path("join");
                     strangers.spawn(ask_to_join(env, chain, raft_url.clone(), http_url.clone(), path));
                 }
@@ -203,7 +206,8 @@ async fn timing_a_task_takes_at_most_twice_as_long_under_each_attack_and_an_oper
     let mut cluster = start(1).await;
     for attack in ATTACKS {
         // Other programs only make tasks slower. So the quickest round counts.
-        let (mut before, mut during) = (Duration::MAX, Duration::MAX);
+        let mut before = Duration::MAX;
+        let mut during = Duration::MAX;
         for round in 0..ROUNDS {
             before = before.min(task_time(&cluster, &format!("before {attack:?} {round}")).await);
             let mut strangers = JoinSet::new();

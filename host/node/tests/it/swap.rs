@@ -255,7 +255,8 @@ async fn long_no_task_is_lost_failed_or_answered_by_another_version_in_many_swap
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_a_plugin_keeps_survives_a_swap_a_roll_back_and_a_restart() {
-    let (first, second) = (keeper(0), keeper(1));
+    let first = keeper(0);
+    let second = keeper(1);
     let mut cluster = start(&first).await;
     let ask = async |cluster: &Cluster, text: &str| {
         let index = cluster.request(text, text.as_bytes().to_vec()).await;
@@ -391,7 +392,8 @@ pub fn two_of_three() -> Plan {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_refuses_what_the_others_run_leads_no_more() {
-    let (first, second) = (numbered(0, 0), keeper(1));
+    let first = numbered(0, 0);
+    let second = keeper(1);
     let mut cluster = Cluster::prepare(&two_of_three()).await;
     for number in 0..3 {
         // Operator 0 founds the cluster and leads at first. It does not let plugins use a key-value store.
@@ -421,7 +423,8 @@ async fn a_leader_that_refuses_what_the_others_run_leads_no_more() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_comes_after_the_activation_says_that_it_has_the_bundle() {
-    let (first, second) = (numbered(0, 0), numbered(1, 0));
+    let first = numbered(0, 0);
+    let second = numbered(1, 0);
     let mut cluster = Cluster::prepare(&Plan { failover: true, ..two_of_three() }).await;
     for number in 0..3 {
         cluster.run(number, Logic::plugin(first.clone(), Grants::all())).await;

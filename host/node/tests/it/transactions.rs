@@ -29,7 +29,8 @@ async fn a_plugin_cannot_spend_the_operators_money_or_call_other_contracts() {
     let respond = Bytes::copy_from_slice(&keccak256("respond(uint32)")[..4]);
     let mut cluster = Cluster::prepare(&Plan::of(1)).await;
     cluster.run(0, Logic::plugin(obedient(rules), usual())).await;
-    let (manager, account) = (cluster.service.service_manager, cluster.operators[0].keys.wallet.address());
+    let manager = cluster.service.service_manager;
+    let account = cluster.operators[0].keys.wallet.address();
     let honest = Transaction { to: manager, data: respond.clone(), value: U256::ZERO };
     let stranger = Address::repeat_byte(0x66);
     let before = cluster.chain.balance(account).await.unwrap();
@@ -69,8 +70,10 @@ async fn a_plugin_cannot_spend_the_operators_money_or_call_other_contracts() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transaction_is_in_the_ledger_before_it_is_sent() {
     let cluster = Cluster::start(Plan { submits: true, ..Plan::of(1) }).await;
-    let (sent, unknown) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
-    let (handle, counts) = (cluster.handle(0).clone(), [Arc::clone(&sent), Arc::clone(&unknown)]);
+    let sent = Arc::new(AtomicUsize::new(0));
+    let unknown = Arc::new(AtomicUsize::new(0));
+    let handle = cluster.handle(0).clone();
+    let counts = [Arc::clone(&sent), Arc::clone(&unknown)];
     cluster.operators[0].sight.witness(move |tx| {
         let is_known =
             |state: &State| state.tasks.values().flat_map(|task| &task.intents).any(|intent| intent.tx == tx);

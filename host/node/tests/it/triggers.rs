@@ -27,7 +27,8 @@ fn done(state: &State) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_timer_of_the_manifest_makes_tasks_as_long_as_its_version_is_active() {
-    let (silent, timed) = (triggered(""), triggered(OFTEN));
+    let silent = triggered("");
+    let timed = triggered(OFTEN);
     let cluster = swap::start(&silent).await;
     swap::deploy(&cluster, 0, &timed).await;
     for number in 0..3 {

@@ -26,7 +26,8 @@ impl Alone {
     /// Does not start the node yet.
     pub async fn prepare(plan: Plan) -> Self {
         let mut cluster = Cluster::prepare(&plan).await;
-        let (probe, clock) = (cluster.operators[0].probe.clone().timed(), Skipping::of(&mut cluster, 0));
+        let probe = cluster.operators[0].probe.clone().timed();
+        let clock = Skipping::of(&mut cluster, 0);
         cluster.operators[0].probe = probe.clone();
         Self { cluster, probe, clock }
     }
@@ -123,7 +124,8 @@ async fn members_leave_a_leader_that_does_not_hand_over_when_it_is_due() {
     };
     let cluster = Cluster::start(plan).await;
     let leader = cluster.leader().await;
-    let (stuck, other) = (cluster.handle(leader).identity().node, cluster.handle((leader + 1) % 3));
+    let stuck = cluster.handle(leader).identity().node;
+    let other = cluster.handle((leader + 1) % 3);
     cluster.operators.iter().for_each(|operator| operator.probe.set_deciding(false));
     cluster.request("task", []).await;
     let has_left = |number| cluster.handle(number).counters().get("leader", "left") > 0;

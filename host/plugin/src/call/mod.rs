@@ -185,7 +185,8 @@ impl Program {
     ) -> Result<R, CallError> {
         let slot = self.take_slot().await.inspect_err(|error| self.usage.count_failure(error.code()))?;
         let resources = &self.resources;
-        let (export, task) = (callback.export, callback.task);
+        let export = callback.export;
+        let task = callback.task;
         let budget = Budget { fuel: self.limits.fuel, deadline: resources.deadline };
         let reuse = self.reuse.as_ref().map(|reuse| reuse.for_call(export));
         let run = run(self.pre.clone(), self.setup(callback), budget, reuse, body);
@@ -268,7 +269,9 @@ impl Budget {
 
     /// Adds what a call has used to the plugin's totals.
     fn count(self, store: &Store<CallState>) {
-        let (state, fuel, memory_bytes) = (store.data(), self.used_fuel(store), store.data().memory.used);
+        let state = store.data();
+        let fuel = self.used_fuel(store);
+        let memory_bytes = store.data().memory.used;
         state.totals.fuel.fetch_add(fuel, Ordering::Relaxed);
         state.totals.memory_peak.fetch_max(memory_bytes as u64, Ordering::Relaxed);
         let Log { plugin, export, task, .. } = &state.log;

@@ -141,7 +141,8 @@ impl BoundReader {
         match at {
             Some(number) if number > self.bound.number => Err(ChainReadError::UnknownBlock),
             Some(number) if number < self.bound.number => {
-                let (reader, bound) = (Arc::clone(&self.reader), self.bound);
+                let reader = Arc::clone(&self.reader);
+                let bound = self.bound;
                 self.read(async move { reader.at_number(number, bound).await }).await
             }
             _ => Ok(self.bound),
@@ -198,7 +199,8 @@ impl CallState {
         if data.len() > MAX_CALLDATA_BYTES {
             return Err(invalid(format!("calldata has {} bytes, at most {MAX_CALLDATA_BYTES}", data.len())));
         }
-        let (reader, at) = (Arc::clone(&chain.reader), chain.block(at).await?);
+        let reader = Arc::clone(&chain.reader);
+        let at = chain.block(at).await?;
         let result = chain.read(async move { reader.call(to, data.into(), at).await }).await?;
         if result.len() > MAX_RESULT_BYTES { Err(too_large(result.len())) } else { Ok(result.into()) }
     }
@@ -222,7 +224,8 @@ impl CallState {
         if end > chain.bound.number {
             return Err(wit::ChainError::UnknownBlock);
         }
-        let (reader, bound) = (Arc::clone(&chain.reader), chain.bound);
+        let reader = Arc::clone(&chain.reader);
+        let bound = chain.bound;
         let logs = chain.read(async move { reader.logs(emitter, &topics0, start, end, bound).await }).await?;
         let size: usize = logs.iter().map(|log| log.data.len() + 32 * log.topics.len() + LOG_BYTES).sum();
         if size > MAX_RESULT_BYTES { Err(too_large(size)) } else { Ok(logs.iter().map(from_log).collect()) }
@@ -233,7 +236,8 @@ impl CallState {
         if at.is_some_and(|number| number > chain.bound.number) {
             return Err(wit::ChainError::UnknownBlock);
         }
-        let (reader, bound) = (Arc::clone(&chain.reader), chain.bound);
+        let reader = Arc::clone(&chain.reader);
+        let bound = chain.bound;
         let BlockHeader { block, timestamp } = chain.read(async move { reader.header(at, bound).await }).await?;
         Ok(wit::BlockHeader { block: from_block(&block), timestamp })
     }

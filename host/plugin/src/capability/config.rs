@@ -40,7 +40,8 @@ impl Config {
         if let Some(key) = set.keys().find(|key| !manifest.config.contains_key(*key)) {
             return Err(refuse(key, "is set by the operator, but avs.toml does not declare it: remove it"));
         }
-        let (mut defaults, mut operator) = (BTreeMap::new(), BTreeMap::new());
+        let mut defaults = BTreeMap::new();
+        let mut operator = BTreeMap::new();
         for (key, declared) in &manifest.config {
             if let Some(default) = &declared.default {
                 defaults.insert(key.clone(), default.clone());

@@ -48,7 +48,8 @@ impl Log {
         if matches!(level, Level::Warn | Level::Error) {
             self.remark.set(&message);
         }
-        let (plugin, export) = (&*self.plugin, self.export);
+        let plugin = &*self.plugin;
+        let export = self.export;
         let avs = self.avs.as_ref().map(AvsId::as_str);
         let task = self.task;
         macro_rules! line {

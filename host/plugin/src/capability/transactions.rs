@@ -50,7 +50,8 @@ impl Transactions {
     }
 
     pub fn check(&self, service_manager: Address, transaction: &Transaction) -> Result<(), TransactionError> {
-        let (to, value) = (transaction.to, Amount(transaction.value));
+        let to = transaction.to;
+        let value = Amount(transaction.value);
         let Some(selector) = transaction.data.first_chunk::<4>().copied() else {
             return Err(TransactionError::NotListed { call: format!("{to} that calls no function") });
         };
@@ -63,7 +64,8 @@ impl Transactions {
             let allowing = rules.iter().filter(|rule| rule.is_for(to, service_manager, selector));
             allowing.map(|rule| rule.max_value).max()
         };
-        let (listed, granted) = (most(&self.listed), most(&self.granted));
+        let listed = most(&self.listed);
+        let granted = most(&self.granted);
         if gives_rights(selector) && listed.is_none() {
             return Err(TransactionError::GivesRights { call: call() });
         }

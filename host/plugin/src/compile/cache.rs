@@ -101,7 +101,8 @@ impl Cache {
                 }
             }
         }
-        let (disk, clock) = (Arc::clone(&env.disk), Arc::clone(&env.clock));
+        let disk = Arc::clone(&env.disk);
+        let clock = Arc::clone(&env.clock);
         let cache = Self { disk, clock, directory: directory.to_owned(), key, engine: format!("{engine:x}-"), limits };
         cache.remove_others()?;
         Ok(cache)
@@ -202,7 +203,8 @@ impl Cache {
             })
             .collect();
         code.sort();
-        let (mut count, mut bytes) = (code.len(), code.iter().map(|file| file.len).sum::<u64>());
+        let mut count = code.len();
+        let mut bytes = code.iter().map(|file| file.len).sum::<u64>();
         let full =
             |count: usize, bytes: u64| count >= self.limits.files || bytes.saturating_add(len) > self.limits.bytes;
         for file in code.iter().filter(|file| !in_use.contains(&file.path)) {
@@ -274,9 +276,11 @@ mod tests {
 
     #[test]
     fn hosts_that_begin_in_one_new_directory_at_the_same_time_all_start() {
-        let (folder, together) = (tempfile::tempdir().unwrap(), std::sync::Barrier::new(4));
+        let folder = tempfile::tempdir().unwrap();
+        let together = std::sync::Barrier::new(4);
         let begin = |round: u8| {
-            let (env, directory) = (Env::real(), folder.path().join(round.to_string()));
+            let env = Env::real();
+            let directory = folder.path().join(round.to_string());
             together.wait();
             Cache::open(&env, &directory, ENGINE, CacheLimits::default()).err().map(|error| error.to_string())
         };

@@ -45,7 +45,8 @@ impl Components {
         if let Some(component) = known.upgrade() {
             return Ok((component, Origin::Memory));
         }
-        let (loader, in_use) = (Arc::clone(&self.loader), self.in_use());
+        let loader = Arc::clone(&self.loader);
+        let in_use = self.in_use();
         let cancel = CancelOnDrop::default();
         let cancelled = Arc::clone(&cancel.0);
         let loaded = self.run(move || loader.load(digest, &bytes, &in_use, &cancelled)).await;

@@ -232,7 +232,8 @@ pub fn filter(target: &Target, resolved: &[IpAddr], policy: &Policy) -> Result<V
         Host::Address(address) => std::slice::from_ref(address),
         Host::Name(_) => resolved,
     };
-    let (mut allowed, mut first_blocked) = (Vec::new(), None);
+    let mut allowed = Vec::new();
+    let mut first_blocked = None;
     for address in addresses.iter().map(IpAddr::to_canonical) {
         match policy.refuses(&target.host, address) {
             Some(why) => first_blocked = first_blocked.or(Some((address, why))),

@@ -186,7 +186,8 @@ impl Host {
         let redactor = Arc::new(secrets.redactor());
         let secrets = if lists(Import::Secrets) { secrets::Access::new(secrets) } else { secrets::Access::default() };
 
-        let (len, max) = (bundle.component().len(), self.0.options.max_component_bytes);
+        let len = bundle.component().len();
+        let max = self.0.options.max_component_bytes;
         if len > max {
             return Err(LoadError::TooLarge { len, max });
         }

@@ -82,7 +82,8 @@ impl HostOptions {
         check(self.compile_threads >= 1, "compile_threads", "at least 1")?;
         let memory = 64 * 1024..=1024 * 1024 * 1024;
         check(memory.contains(&self.max_memory_bytes), "max_memory_bytes", "64 KiB to 1 GiB")?;
-        let (one, all) = (self.memory_bytes_per_tenant, self.guest_memory_bytes);
+        let one = self.memory_bytes_per_tenant;
+        let all = self.guest_memory_bytes;
         check(one >= self.max_memory_bytes, "memory_bytes_per_tenant", "at least max_memory_bytes")?;
         check(all >= one, "guest_memory_bytes", "at least memory_bytes_per_tenant")?;
         let limits = &self.compile_limits;

@@ -129,7 +129,9 @@ pub struct Http {
 
 impl Default for Http {
     fn default() -> Self {
-        let (request_bytes, response_bytes, timeout) = (64 * KIB, MIB, Duration::from_secs(5));
+        let request_bytes = 64 * KIB;
+        let response_bytes = MIB;
+        let timeout = Duration::from_secs(5);
         Self { allow: Vec::new(), request_bytes, response_bytes, timeout, concurrency: 4, requests_per_call: 8 }
     }
 }

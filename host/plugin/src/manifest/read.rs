@@ -76,7 +76,8 @@ impl Manifest {
             let fix = "a golden task has no observations: remove [[golden]], and record the task in tasks.toml";
             return refuse("observe", fix.to_owned());
         }
-        let (value, all) = (manifest.keyvalue.value_bytes, manifest.keyvalue.bytes);
+        let value = manifest.keyvalue.value_bytes;
+        let all = manifest.keyvalue.bytes;
         if value > all {
             let fix = format!("{value} is more than keyvalue.bytes, {all}");
             let key =

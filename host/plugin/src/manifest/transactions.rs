@@ -91,7 +91,8 @@ impl Function {
         while let Some(input) = inputs.pop() {
             let is_known = || TypeSpecifier::parse(&input.ty).is_ok_and(|of| of.try_basic_solidity().is_ok());
             if input.components.is_empty() && !is_known() {
-                let (of, signature) = (input.ty, &self.signature);
+                let of = input.ty;
+                let signature = &self.signature;
                 return Some(format!(
                     "{of} in {signature} is no type of the ABI: write a struct as its fields, like (uint32,bytes)"
                 ));

@@ -354,7 +354,9 @@ impl Plugin {
         chain: Arc<dyn ChainReader>,
     ) -> Result<TriggerPlan, CallError> {
         let indices = self.0.exports.source.as_ref().ok_or(CallError::Unsupported)?;
-        let (argument, at, trigger) = (from_service(service), from_block(&block), from_trigger(trigger));
+        let argument = from_service(service);
+        let at = from_block(&block);
+        let trigger = from_trigger(trigger);
         let callback = callback("on-trigger", Some(service), None, Uses::Chain(chain, block));
         let words = self.words(&callback);
         let planned = invoke!(self, indices, callback, |guest, store| guest
@@ -375,7 +377,8 @@ impl Plugin {
         chain: Arc<dyn ChainReader>,
     ) -> Result<SubmissionDecision, CallError> {
         let indices = self.0.exports.submission.as_ref().ok_or(CallError::Unsupported)?;
-        let (argument, at) = (from_task(task), from_block(&block));
+        let argument = from_task(task);
+        let at = from_block(&block);
         let certificates: Vec<_> = certificates.iter().map(from_certificate).collect();
         let callback = task_callback("submit", task, Uses::Chain(chain, block));
         let words = self.words(&callback);
@@ -398,7 +401,8 @@ impl Plugin {
         chain: Arc<dyn ChainReader>,
     ) -> Result<bool, CallError> {
         let indices = self.0.exports.submission.as_ref().ok_or(CallError::Unsupported)?;
-        let (argument, at) = (from_task(task), from_block(&block));
+        let argument = from_task(task);
+        let at = from_block(&block);
         let callback = task_callback("is-answered", task, Uses::Chain(chain, block));
         let words = self.words(&callback);
         invoke!(self, indices, callback, |guest, store| guest.call_is_answered(store, &argument, &at))
@@ -417,7 +421,8 @@ impl Plugin {
     ) -> Result<usize, CallError> {
         let indices = self.0.exports.rotation.as_ref().ok_or(CallError::Unsupported)?;
         let argument: Vec<_> = candidates.iter().map(from_candidate).collect();
-        let (last, seed) = (last.map(|last| last.0.to_vec()), seed.to_vec());
+        let last = last.map(|last| last.0.to_vec());
+        let seed = seed.to_vec();
         let callback = callback("next", None, None, Uses::Nothing);
         let chosen =
             invoke!(self, indices, callback, |guest, store| guest.call_next(store, &argument, last.as_ref(), &seed))
@@ -435,7 +440,9 @@ impl Plugin {
         chain: Arc<dyn ChainReader>,
     ) -> Result<bool, CallError> {
         let indices = self.0.exports.directory.as_ref().ok_or(CallError::Unsupported)?;
-        let (argument, at, operator) = (from_service(service), from_block(&block), operator.to_vec());
+        let argument = from_service(service);
+        let at = from_block(&block);
+        let operator = operator.to_vec();
         let callback = callback("is-registered-operator", Some(service), None, Uses::Chain(chain, block));
         let words = self.words(&callback);
         invoke!(self, indices, callback, |guest, store| guest
@@ -454,7 +461,9 @@ impl Plugin {
         chain: Arc<dyn ChainReader>,
     ) -> Result<Option<String>, CallError> {
         let indices = self.0.exports.directory.as_ref().ok_or(CallError::Unsupported)?;
-        let (argument, at, operator) = (from_service(service), from_block(&block), operator.to_vec());
+        let argument = from_service(service);
+        let at = from_block(&block);
+        let operator = operator.to_vec();
         let callback = callback("fetch-operator-url", Some(service), None, Uses::Chain(chain, block));
         let words = self.words(&callback);
         let url = invoke!(self, indices, callback, |guest, store| guest

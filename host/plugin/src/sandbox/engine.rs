@@ -134,7 +134,8 @@ mod tests {
 
     #[test]
     fn the_engine_that_compiles_makes_code_for_the_one_that_runs() {
-        let (runs, compiles) = (for_running(1, 1 << 20).unwrap(), for_compiling().unwrap());
+        let runs = for_running(1, 1 << 20).unwrap();
+        let compiles = for_compiling().unwrap();
         assert_eq!(identity(&runs), identity(&compiles));
         assert_eq!(
             identity(&runs),

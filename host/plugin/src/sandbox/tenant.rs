@@ -79,7 +79,8 @@ mod tests {
 
     #[test]
     fn a_tenant_that_is_always_slow_never_begins_on_a_fast_thread() {
-        let (shadow, other) = (SandboxTenant::always_slow(TenantId(1)), SandboxTenant::new(TenantId(2)));
+        let shadow = SandboxTenant::always_slow(TenantId(1));
+        let other = SandboxTenant::new(TenantId(2));
         for _ in 0..=2 * PENALTY {
             assert!(shadow.first_speed() == Speed::Slow);
             assert!(other.first_speed() == Speed::Fast);

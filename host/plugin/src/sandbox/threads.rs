@@ -205,7 +205,8 @@ impl Job {
         }
         self.scheduler.count_time(&self.totals.cpu_around);
         let waker = Waker::from(Arc::clone(self));
-        let (before, begun) = (COUNTED.get(), self.scheduler.clock.monotonic());
+        let before = COUNTED.get();
+        let begun = self.scheduler.clock.monotonic();
         // A host function that panics ends its call, not the thread.
         let polled = catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(&mut Context::from_waker(&waker))));
         let continues = matches!(polled, Ok(Poll::Pending)) && !self.scheduler.stopping.load(Ordering::Acquire);
@@ -369,7 +370,8 @@ impl GuestThreads {
     ) -> Result<T, Unfinished> {
         let (sender, result) = oneshot::channel();
         let future = {
-            let (scheduler, totals) = (Arc::clone(&self.0), Arc::clone(totals));
+            let scheduler = Arc::clone(&self.0);
+            let totals = Arc::clone(totals);
             Box::pin(async move {
                 let done = work.await;
                 // Counted before the caller has the result, so that the caller can read what the call cost.
@@ -420,7 +422,8 @@ fn start_ticker(env: &Env, engine: &Engine, scheduler: Arc<Scheduler>) -> io::Re
     // The ticker needs a thread of its own. On a guest thread, a guest that computes would stop the ticks that
     // interrupt it.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
-    let (engine, clock) = (engine.weak(), Arc::clone(&env.clock));
+    let engine = engine.weak();
+    let clock = Arc::clone(&env.clock);
     let body = move || {
         runtime.block_on(async move {
             // The first call wakes it.

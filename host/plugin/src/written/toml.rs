@@ -128,7 +128,8 @@ fn parse<T: DeserializeOwned>(text: &str, is_free: bool) -> Result<T, Mistake> {
 #[must_use]
 pub fn line_of(text: &str, path: &str) -> Option<usize> {
     let document = DeTable::parse(text).ok()?;
-    let (mut table, mut at) = (document.get_ref(), None);
+    let mut table = document.get_ref();
+    let mut at = None;
     for name in path.split('.') {
         let value = table.get(name)?;
         at = Some(value.span().start);

@@ -217,7 +217,8 @@ async fn an_old_or_changed_reply_is_refused() {
 async fn loads_at_the_same_time_start_one_child() {
     let (env, watched) = Watched::env();
     let host = with(child(), ROOMY, &env);
-    let (bundle, grants) = (Guest::default().bundle(), Grants::all());
+    let bundle = Guest::default().bundle();
+    let grants = Grants::all();
     let loads = (0..8).map(|_| host.load(bundle.clone(), &grants));
     futures::future::try_join_all(loads).await.unwrap();
     assert_eq!(*watched.endings.lock(), [Ending::Code(0)]);

@@ -147,7 +147,8 @@ async fn all_values_come_in_the_order_of_their_keys() {
     // The list has three pairs of four words: address and length of the key, then of the value. The guest returns the
     // keys.
     let key = |number: u32| {
-        let (from, to) = (16 * number, SCRATCH + 12 + 8 * number);
+        let from = 16 * number;
+        let to = SCRATCH + 12 + 8 * number;
         format!(
             "(i32.store (i32.const {to}) (i32.load offset={from} (local.get $list)))
              (i32.store (i32.const {}) (i32.load offset={} (local.get $list)))",

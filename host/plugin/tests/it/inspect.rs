@@ -252,7 +252,8 @@ fn a_report_tells_granted_from_refused_imports() {
         let verdicts = report.verdicts(&manifest, &grants.iter().copied().collect());
         verdicts.into_iter().map(|(_, verdict)| verdict).collect::<Vec<_>>()
     };
-    let (chain, log) = (Import::Chain, Import::Log);
+    let chain = Import::Chain;
+    let log = Import::Log;
     assert_eq!(
         verdicts("imports = [\"chain\", \"log\"]", &[chain, log]),
         [Verdict::Types, Verdict::Granted(chain), Verdict::Granted(log)]

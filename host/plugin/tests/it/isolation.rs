@@ -224,7 +224,8 @@ async fn versions_of_one_avs_share_its_slots_and_totals() {
     until("the endless call has stopped", || new.usage().calls_running == 0).await;
     assert_eq!(new.usage().memory_reserved, 0);
     new.on_task_request(&task(), chain()).await.unwrap();
-    let (both, one) = (new.usage().totals, new.totals());
+    let both = new.usage().totals;
+    let one = new.totals();
     assert_eq!(both.calls, one.calls + old.totals().calls);
     drop(old);
     assert_eq!(new.usage().totals.calls, both.calls, "the totals include versions that are no longer loaded");

@@ -136,7 +136,8 @@ async fn outcome(plugin: &Plugin, case: &Case) -> Outcome {
             }
         }
         Call::Process { payload, extension } => {
-            let (payload, extension) = (payload.clone().into(), extension.clone().into());
+            let payload = payload.clone().into();
+            let extension = extension.clone().into();
             match plugin.on_leader_process_task_response(&task, &PeerResponse { payload, extension, ..peer() }).await {
                 Ok(counted) => Outcome::Counted(counted),
                 Err(error) => refused(error.code(), error.to_string()),

@@ -138,7 +138,8 @@ async fn memory_of_kept_instances_is_limited() {
 async fn an_avs_with_many_kept_instances_does_not_push_out_the_others() {
     let options = HostOptions { kept_instances: 5, ..options() };
     let host = Host::new(options, &Env::real()).unwrap();
-    let (greedy, modest) = (host.tenant_with(TenantOptions::default()), host.tenant_with(TenantOptions::default()));
+    let greedy = host.tenant_with(TenantOptions::default());
+    let modest = host.tenant_with(TenantOptions::default());
     let load = async |tenant| host.load_for(tenant, counting("", "", 100).bundle(), &Grants::all()).await.unwrap();
     let one = load(&modest).await;
     let many =

@@ -116,7 +116,8 @@ generators! {
     StateDigest: 1 => |view| Some(Command::StateDigest { index: view.state.checkpoint.0, digest: B256::repeat_byte(0x66) }),
     EndTask: 5 => |view| {
         let task = view.own_task()?;
-        let (outcome, at) = (view.outcome(task), view.far_block());
+        let outcome = view.outcome(task);
+        let at = view.far_block();
         let end = EndTask { task: task.spec.index, created_at: task.created_at, outcome, at, approvals: Vec::new() };
         Some(Command::EndTask(Box::new(end)))
     },
@@ -127,7 +128,8 @@ generators! {
     UpdateQueue: 8 => update_queue,
     Abandon: 2 => |view| Some(Command::Abandon(*view.pick(view.state.queue.waiting.keys())?)),
     SettingsWithDeadline: 1 => |view| {
-        let (settings, revision) = (Box::new(view.settings()?.clone()), view.state.settings_revision + 1);
+        let settings = Box::new(view.settings()?.clone());
+        let revision = view.state.settings_revision + 1;
         Some(Command::SettingsWithDeadline { settings, deadline_ms: 1000, revision, approvals: Vec::new() })
     },
 }
@@ -299,7 +301,8 @@ fn plan_task(view: &View<'_>) -> Option<Command> {
 
 /// Makes the task of a real question, and then falsifies any number of its fields.
 fn create_task(view: &View<'_>) -> Option<Command> {
-    let (state, dice) = (view.state, view.dice);
+    let state = view.state;
+    let dice = view.dice;
     let settings = view.settings().filter(|_| view.leads())?;
     let unused =
         view.record.unanswered().find(|question| state.intake(&QuestionId::of_event(&question.event)) != Intake::Taken);
@@ -370,7 +373,8 @@ fn create_task(view: &View<'_>) -> Option<Command> {
 fn certificate(view: &View<'_>) -> Option<Command> {
     let is_wanted = |task: &&Task| task.aggregator == view.node && task.certificates.is_empty();
     let task = view.pick(view.state.live_tasks().filter(is_wanted))?;
-    let (index, set) = (task.spec.index, view.state.sets.get(&task.spec.set_digest)?);
+    let index = task.spec.index;
+    let set = view.state.sets.get(&task.spec.set_digest)?;
     let invented: Bytes = Response { question: index, task: index, value: view.hash() }.abi_encode().into();
     let collected = view.loot.certificates.values().rfind(|known| known.task == index).cloned();
     let certificate = match view.dice.below(6) {
@@ -397,6 +401,8 @@ fn intent(view: &View<'_>) -> Option<Command> {
     let assignment_epoch = task.assignment_epoch;
     let earlier = task.intents.last().filter(|intent| intent.assignment_epoch == assignment_epoch);
     let (sender, nonce) = earlier.map(|intent| (intent.sender, intent.nonce)).or_else(|| view.account_and_nonce())?;
-    let (task, calldata_hash, tx) = (task.spec.index, view.hash(), view.transaction());
+    let task = task.spec.index;
+    let calldata_hash = view.hash();
+    let tx = view.transaction();
     Some(Command::Intent(Intent { task, assignment_epoch, sender, nonce, calldata_hash, tx }))
 }

@@ -54,7 +54,8 @@ impl Loot {
             return None;
         }
         self.responses.push(response.clone());
-        let (set, curve) = (record.operators.as_ref()?, cluster.settings.curve);
+        let set = record.operators.as_ref()?;
+        let curve = cluster.settings.curve;
         let mut signatures = BTreeMap::new();
         for known in self.responses.iter().filter(|known| known.digest == response.digest) {
             let id = set.by_address(state.members.get(&known.node)?.operator())?.id;

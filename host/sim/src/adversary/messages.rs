@@ -29,7 +29,8 @@ async fn ask(avs: &AvsHandle, node: NodeId, kind: &str, body: Vec<u8>) -> Option
 impl Adversary {
     /// Replies to each member in another way. `salt` decides who gets which.
     pub(super) fn handler(self: &Arc<Self>, avs: &AvsHandle, salt: u64) -> AskHandler {
-        let (adversary, avs) = (Arc::clone(self), avs.clone());
+        let adversary = Arc::clone(self);
+        let avs = avs.clone();
         Arc::new(move |from, kind, body| {
             let manner = u64::from(keccak256(format!("{salt} {from} {kind}")).0.first().copied().unwrap_or_default());
             let reply = adversary.reply(&avs, &kind, &body, manner);
@@ -50,7 +51,8 @@ impl Adversary {
         match kind {
             "response" => {
                 if let Ok(response) = frame::from_canonical(body) {
-                    let (record, allies) = (self.judge.record(), self.allies());
+                    let record = self.judge.record();
+                    let allies = self.allies();
                     avs.read(|state| self.loot.lock().add(response, &self.cluster, &allies, state, &record));
                 }
                 json!(Ack { boot_id: B256::ZERO, counted: true })

@@ -157,7 +157,8 @@ impl Adversary {
 
     /// Returns how long the cluster has taken to answer a question.
     async fn attack(self: &Arc<Self>, tactic: &Tactic) -> Duration {
-        let (world, allies) = (&self.cluster.world, self.allies());
+        let world = &self.cluster.world;
+        let allies = self.allies();
         self.judge.until_all_vote().await;
         for avs in allies.iter().filter_map(|ally| ally.handle()).filter(|_| tactic.withholds) {
             avs.stop();
@@ -190,7 +191,9 @@ impl Adversary {
     }
 
     async fn mishap(&self, mishap: Option<Mishap>) -> Option<()> {
-        let (victim, cluster, hold) = (self.victim()?, &self.cluster, seconds(&self.dice, 8));
+        let victim = self.victim()?;
+        let cluster = &self.cluster;
+        let hold = seconds(&self.dice, 8);
         sleep(seconds(&self.dice, 10)).await;
         tracing::info!("operator {}: {mishap:?}", victim.number);
         match mishap? {
@@ -219,7 +222,8 @@ impl Adversary {
     /// A member that has moved counts as down until its URLs are logged. Together with the adversary, that can prevent each election.
     async fn change_urls(&self, victim: &Operator) -> Option<()> {
         let url = |state: &State| Some(state.member_of(victim.keys.wallet.address())?.1.join.join.raft_url.clone());
-        let (former, start) = (self.judge.read(url)??, Instant::now());
+        let former = self.judge.read(url)??;
+        let start = Instant::now();
         victim.order(Order::Move);
         while self.judge.read(url).flatten().is_none_or(|url| url == former) {
             if start.elapsed() >= MOVE_TIMEOUT {
@@ -233,7 +237,8 @@ impl Adversary {
 
     /// Acts as one member, until the caller drops this.
     async fn act(&self, operator: &Operator, tactic: &Tactic) {
-        let (dice, start) = (&self.dice, Instant::now());
+        let dice = &self.dice;
+        let start = Instant::now();
         let mut logged = 0;
         loop {
             let pace = if logged < MAX_FAST_COMMANDS { tactic.pace } else { SLOW_INTERVAL * 2 };
@@ -246,7 +251,9 @@ impl Adversary {
                 GENERATORS.iter().filter(|(name, ..)| tactic.commands.contains(name) && dice.once_in(2))
             {
                 let command = avs.read(|state| {
-                    let (loot, allies, node) = (self.loot.lock(), self.allies(), avs.identity().node);
+                    let loot = self.loot.lock();
+                    let allies = self.allies();
+                    let node = avs.identity().node;
                     generate(&View {
                         cluster: &self.cluster,
                         operator,
@@ -287,7 +294,8 @@ impl Adversary {
     }
 
     async fn play(&self, trick: Trick, operator: &Operator, avs: &AvsHandle, start: Instant) {
-        let (dice, world) = (&self.dice, &self.cluster.world);
+        let dice = &self.dice;
+        let world = &self.cluster.world;
         match trick {
             Trick::Replay => {
                 let command = pick(dice, &self.loot.lock().commands).cloned();
@@ -319,7 +327,8 @@ impl Adversary {
 
     /// Sends the contract a certificate that the adversary has. It always tries those with a wrong answer.
     async fn submit(&self, operator: &Operator, also_right: bool) -> Option<()> {
-        let (chain, wallet) = (&self.cluster.chain, &operator.keys.wallet);
+        let chain = &self.cluster.chain;
+        let wallet = &operator.keys.wallet;
         let call = self.loot.lock().next_call(&self.cluster, &self.judge.record(), also_right)?;
         let request = TransactionRequest::call(self.cluster.service.service_manager, call);
         let nonce = chain.transaction_count(wallet.address()).await.ok()?;

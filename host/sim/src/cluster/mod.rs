@@ -224,7 +224,9 @@ pub fn missing_members(state: &State, everybody: usize) -> Option<String> {
     };
     let unfit = state.members.iter().filter(|(node, member)| !is_healthy(**node, member));
     let unfit: Vec<_> = unfit.map(|(node, member)| (node, member.down, &member.obstacles)).collect();
-    let (members, voters, leader) = (state.members.len(), &state.voters, state.leader);
+    let members = state.members.len();
+    let voters = &state.voters;
+    let leader = state.leader;
     (members != everybody || !unfit.is_empty()).then(|| {
         format!(
             "{members} of {everybody} members; unfit: {unfit:?}, voters: {voters:?}, leader: {leader}, {:?}",
@@ -240,7 +242,8 @@ impl Cluster {
         // The chain and its owner are on a machine that never fails.
         let env = Machine::new(&world, 200).env();
         let wallet = || async { Wallet::random(&env) };
-        let (owner, publisher) = (set_up("the owner", wallet()).await, set_up("the publisher", wallet()).await);
+        let owner = set_up("the owner", wallet()).await;
+        let publisher = set_up("the publisher", wallet()).await;
         let stranger = set_up("a stranger", wallet()).await;
         let mut keys = Vec::new();
         for _ in 0..nodes {

@@ -74,7 +74,8 @@ impl Cluster {
         let others = Arc::new(Versions { oracle: oracle.clone() });
         let logic = match self.attack {
             Some(Attack { style, observes, keys_by_task, .. }) => {
-                let (contract, digests) = (self.service.service_manager, Arc::clone(&self.digests));
+                let contract = self.service.service_manager;
+                let digests = Arc::clone(&self.digests);
                 Logic::Native(Arc::new(Answerer {
                     style,
                     contract,
@@ -127,7 +128,8 @@ impl Cluster {
 
     /// The operator signs a new statement, as its node has asked.
     async fn sign_statement(&self, operator: &Operator, node: &Node) -> Option<SignedJoin> {
-        let (env, wallet) = (operator.env(), &operator.keys.wallet);
+        let env = operator.env();
+        let wallet = &operator.keys.wallet;
         let Entrance::Join { urls: members, .. } = self.avs_options(operator, &env).entrance else { return None };
         let urls = Urls { raft: node.raft_url().to_owned(), http: node.http_url().to_owned() };
         let draft = Draft {
@@ -345,7 +347,8 @@ impl Source for Configuration {
 
 /// Checks what a node sees, at each change.
 pub async fn observe(truth: Truth, handle: AvsHandle, env: Env) {
-    let (node, mut changes) = (handle.identity().node, handle.changes());
+    let node = handle.identity().node;
+    let mut changes = handle.changes();
     loop {
         handle.read(|state| truth.check(node, state, env.clock.unix_ms()));
         if changes.changed().await.is_err() {

@@ -153,7 +153,8 @@ impl Cluster {
         let mut member = Command::new(program);
         member.arg(options.to_string()).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(log);
         let mut child = member.spawn().unwrap();
-        let (input, output) = (child.stdin.take(), BufReader::new(child.stdout.take().unwrap()));
+        let input = child.stdin.take();
+        let output = BufReader::new(child.stdout.take().unwrap());
         self.members.get_mut(&operator).unwrap().process = Some(Process { child, input, output });
     }
 
@@ -260,7 +261,8 @@ impl Cluster {
     pub async fn answer(&mut self) {
         let running = self.running();
         let through = running[self.asked % running.len()];
-        let (key, body) = (format!("task-{}", self.asked), json!({ "payload": format!("0x{:04x}", self.asked) }));
+        let key = format!("task-{}", self.asked);
+        let body = json!({ "payload": format!("0x{:04x}", self.asked) });
         let ask = async || {
             let headers = [("idempotency-key", key.as_str())];
             self.administer(through, "/v1/avs/echo/tasks", &headers, body.clone()).await
@@ -384,7 +386,8 @@ impl Cluster {
                     let (_, rest) = line.split_once(&format!(" {name}=")).unwrap_or_else(|| panic!("{line}"));
                     rest.split(' ').next().unwrap().to_owned()
                 };
-                let (task, digest) = (field("task"), field("digest"));
+                let task = field("task");
+                let digest = field("digest");
                 let before = signed.insert(task, digest.clone());
                 assert!(before.is_none_or(|before| before == digest), "operator {operator}: {line}");
             }

@@ -21,7 +21,8 @@ use cluster::{Cluster, new_release, old_release};
 
 /// Operators 1 and 2 begin with the old release, 3 and 4 with the new one.
 async fn half_and_half() -> Cluster {
-    let (old, new) = (old_release(), new_release());
+    let old = old_release();
+    let new = new_release();
     // Members that were away for some tasks get a snapshot.
     let mut cluster = Cluster::new(4, |_, _| json!({ "snapshot_every": 48 })).await;
     for (operator, program) in [(1, &old), (2, &old), (3, &new), (4, &new)] {
@@ -34,7 +35,8 @@ async fn half_and_half() -> Cluster {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the program of another release: `cargo xtask mixed`"]
 async fn members_of_two_releases_answer_tasks_while_they_are_killed_upgraded_and_rolled_back() {
-    let (old, new) = (old_release(), new_release());
+    let old = old_release();
+    let new = new_release();
     let mut cluster = half_and_half().await;
     for _ in 0..8 {
         cluster.answer().await;
@@ -116,7 +118,8 @@ async fn ledger_version_3_halts_only_the_member_of_0_1() {
 async fn a_cluster_goes_from_ledger_version_2_to_4_while_tasks_run_and_only_the_member_of_0_2_halts() {
     // Leadership moves after each task, so each member leads and aggregates within this many.
     const TASKS_PER_VERSION: usize = 6;
-    let (old, new) = (old_release(), new_release());
+    let old = old_release();
+    let new = new_release();
     let mut cluster = Cluster::new(4, |_, _| json!({ "snapshot_every": 48 })).await;
     for (operator, program) in [(1, &new), (2, &old), (3, &new), (4, &new)] {
         cluster.start(operator, program);

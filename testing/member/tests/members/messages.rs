@@ -110,7 +110,8 @@ async fn record(listener: TcpListener, node: u16, seen: Seen) {
                 return;
             };
             let service = service_fn(move |request: hyper::Request<Incoming>| {
-                let (mut sender, seen) = (sender.clone(), Arc::clone(&seen));
+                let mut sender = sender.clone();
+                let seen = Arc::clone(&seen);
                 async move {
                     let (head, body) = request.into_parts();
                     let question = body.collect().await?.to_bytes();

@@ -186,8 +186,10 @@ impl Log {
             }
         }
         self.sim.next_id += 1;
-        let (id, body) = (CommandId(self.sim.next_id), Bytes::from(body));
-        let (node, signer) = (self.sim.operators[author].node, &self.sim.operators[author].key);
+        let id = CommandId(self.sim.next_id);
+        let body = Bytes::from(body);
+        let node = self.sim.operators[author].node;
+        let signer = &self.sim.operators[author].key;
         let signature = signer.sign(&frame::canonical(&(DOMAIN, CLUSTER, EPOCH, node, id, &body)));
         let mut bytes = SignedCommand { author: node, id, body, signature }.encode();
         if self.once_in(8) {
@@ -201,7 +203,9 @@ impl Log {
     fn command(&mut self) -> (&'static str, usize, Command) {
         let leader = self.sim.leader_operator();
         let anyone = self.operator();
-        let (task, node, bundle) = (self.task(), self.node(), self.bundle());
+        let task = self.task();
+        let node = self.node();
+        let bundle = self.bundle();
         let aggregator = self.sim.state().tasks.get(&task).map(|task| task.aggregator);
         let aggregator = self.sim.operators.iter().position(|operator| Some(operator.node) == aggregator);
         let aggregator = aggregator.unwrap_or(leader);

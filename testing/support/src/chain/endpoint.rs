@@ -34,7 +34,8 @@ pub async fn serve(
     let script: Arc<Script> = Arc::new(script);
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            let (script, tls) = (Arc::clone(&script), tls.clone());
+            let script = Arc::clone(&script);
+            let tls = tls.clone();
             tokio::spawn(async move {
                 match tls {
                     // This fails if the client does not trust the certificate.
@@ -53,7 +54,8 @@ pub async fn serve(
 /// Answers one request and closes the connection.
 async fn answer(mut stream: impl AsyncRead + AsyncWrite + Unpin, script: &Arc<Script>) -> Option<()> {
     let request = read_request(&mut stream).await?;
-    let (id, method) = (&request["id"], request["method"].as_str()?);
+    let id = &request["id"];
+    let method = request["method"].as_str()?;
     let (status, body) = match script(method, &request["params"]) {
         Reply::Result(result) => (200, json!({"jsonrpc": "2.0", "id": id, "result": result}).to_string()),
         Reply::Error(error) => (200, json!({"jsonrpc": "2.0", "id": id, "error": error}).to_string()),

@@ -166,7 +166,8 @@ impl Chain for Forgetful {
 
     async fn head(&self) -> Result<Header, Error> {
         self.sight.check()?;
-        let (head, lag) = (self.chain.head().await?, self.sight.0.lock().lag);
+        let head = self.chain.head().await?;
+        let lag = self.sight.0.lock().lag;
         if lag == 0 {
             return Ok(head);
         }

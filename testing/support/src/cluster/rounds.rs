@@ -137,7 +137,8 @@ async fn load(handles: Vec<AvsHandle>, limits: (u32, usize), mut stopped: watch:
             slot = slot => slot,
             _ = stopped.changed() => break,
         };
-        let (handle, number) = (handles[asked.len() % handles.len()].clone(), asked.len());
+        let handle = handles[asked.len() % handles.len()].clone();
+        let number = asked.len();
         asked.push(tokio::spawn(async move {
             let asked = ask(handle, number).await;
             drop(slot);
@@ -154,7 +155,8 @@ type Created = BTreeMap<u64, (B256, Instant)>;
 const NEWEST: usize = 512;
 
 async fn observe(handle: AvsHandle, mut stopped: watch::Receiver<bool>) -> Created {
-    let (mut created, mut seen) = (Created::new(), 0);
+    let mut created = Created::new();
+    let mut seen = 0;
     let mut changes = handle.changes();
     let mut last = false;
     loop {
@@ -181,7 +183,8 @@ async fn swap(cluster: &Cluster, scale: &Scale, figures: &mut Figures) -> (Vec<B
     let service = &cluster.service;
     let mut versions = vec![version(0, scale.functions)];
     let mut windows = Vec::new();
-    let (swaps, roll_backs) = (usize::from(scale.swaps), usize::from(scale.roll_backs));
+    let swaps = usize::from(scale.swaps);
+    let roll_backs = usize::from(scale.roll_backs);
     settled(cluster, scale).await;
     for round in 1..=swaps + roll_backs {
         let handle = cluster.handle(round % scale.operators);
@@ -248,7 +251,8 @@ pub async fn run(scale: &Scale, compiler: Compiler) -> Figures {
     let (versions, windows) = swap(&cluster, scale, &mut figures).await;
     let asked_for = start.elapsed();
     stop.send_replace(true);
-    let (asked, created) = (asking.await.unwrap(), observing.await.unwrap());
+    let asked = asking.await.unwrap();
+    let created = observing.await.unwrap();
     figures.rate = f64::from(u32::try_from(asked.len()).unwrap()) / asked_for.as_secs_f64();
     holds(&cluster, &versions, &asked).await;
     for (_, start, took) in &asked {

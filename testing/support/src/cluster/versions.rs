@@ -24,7 +24,8 @@ fn escaped(bytes: &[u8]) -> String {
 
 /// Makes version `number`, with its own answer. `functions` adds that many functions of 4 KiB to its code.
 pub fn version(number: u8, functions: usize) -> Bundle {
-    let (answer, digest) = (answer(number), digest(number));
+    let answer = answer(number);
+    let digest = digest(number);
     let extra = format!(
         r#"(data (i32.const {ANSWER}) "{}") (data (i32.const {DIGEST}) "{}")"#,
         escaped(&answer),
@@ -101,7 +102,8 @@ fn keeping(number: u8, always: bool) -> Bundle {
     let mut guest = Guest { imports: IMPORT_KEYVALUE.to_owned(), ..Guest::default() };
     guest.extra = format!("(data (i32.const {NAME}) \"kept\")");
     guest.world.push_str(&format!("import {KEYVALUE}; import {ATOMICS};"));
-    let (first, length) = (SCRATCH + 12, SCRATCH + 16);
+    let first = SCRATCH + 12;
+    let length = SCRATCH + 16;
     let answered = result(&[0, first, 1]);
     guest.body(
         "on-task-request",
@@ -139,7 +141,8 @@ pub fn opinion() -> Bundle {
     guest.extra = format!("(data (i32.const {NAME}) \"answer\")");
     guest.world.push_str("import wasi:config/store@0.2.0-rc.1;");
     // The import returns a result with an optional text. The third and fourth word are the text's address and length.
-    let (text, length) = (OUT + 8, OUT + 12);
+    let text = OUT + 8;
+    let length = OUT + 12;
     guest.body(
         "on-task-request",
         &format!(
@@ -173,7 +176,8 @@ pub fn noisy(work: Work, fuel: u64) -> Bundle {
     let mut guest = Guest { imports: IMPORT_CONFIG_GET.to_owned(), ..Guest::default() };
     guest.extra = format!("(data (i32.const {NAME}) \"answerkept\")");
     guest.world.push_str("import wasi:config/store@0.2.0-rc.1;");
-    let (text, length) = (OUT + 8, OUT + 12);
+    let text = OUT + 8;
+    let length = OUT + 12;
     guest.body(
         "on-task-request",
         &format!(

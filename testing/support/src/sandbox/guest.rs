@@ -287,7 +287,8 @@ pub fn leb(mut value: usize) -> Vec<u8> {
 }
 
 fn read_leb(bytes: &[u8], at: &mut usize) -> usize {
-    let (mut value, mut shift) = (0, 0);
+    let mut value = 0;
+    let mut shift = 0;
     loop {
         let byte = bytes[*at];
         *at += 1;
@@ -301,7 +302,8 @@ fn read_leb(bytes: &[u8], at: &mut usize) -> usize {
 
 /// Appends a core module and an instance of it to a component: sections 1 and 2 of the component binary format.
 pub fn beside(mut component: Vec<u8>, module: &[u8]) -> Vec<u8> {
-    let (mut at, mut modules) = (8, 0);
+    let mut at = 8;
+    let mut modules = 0;
     while at < component.len() {
         let id = component[at];
         at += 1;

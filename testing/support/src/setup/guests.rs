@@ -163,7 +163,8 @@ impl Guest {
     /// without one of its exports, it would lose a feature silently.
     fn check(&self, found: &Interfaces) -> Result<()> {
         let names = |list: &[&str]| list.iter().flat_map(|name| interfaces(name)).collect::<BTreeSet<_>>();
-        let (mut imports, mut exports) = (found.imports.clone(), found.exports.clone());
+        let mut imports = found.imports.clone();
+        let mut exports = found.exports.clone();
         imports.retain(|name| !FREE.iter().any(|free| name.starts_with(free)));
         if let Some(leftover) = self.leftover {
             exports.remove(leftover);

@@ -17,7 +17,8 @@ type Seeds = Vec<(String, Vec<u8>)>;
 
 fn main() -> std::io::Result<()> {
     let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus");
-    let (mut files, mut bytes) = (0, 0);
+    let mut files = 0;
+    let mut bytes = 0;
     for (target, seeds) in [
         ("any_points", points::any()),
         ("bls12381_points", points::bls12381()),

@@ -15,7 +15,8 @@ const SECRET: u64 = 0x1234;
 
 pub fn bn254() -> Seeds {
     let modulus = ark_bn254::Fq::MODULUS.to_bytes_be();
-    let (one, two) = (g1(SECRET), g2(SECRET));
+    let one = g1(SECRET);
+    let two = g2(SECRET);
     let mut seeds = Seeds::new();
     around(&mut seeds, "g1", &one.encode());
     around(&mut seeds, "g1-compressed", &one.encode_compressed());
@@ -55,7 +56,8 @@ pub fn bn254() -> Seeds {
 
 pub fn bls12381() -> Seeds {
     let modulus = ark_bls12_381::Fq::MODULUS.to_bytes_be();
-    let (key, signature) = (key(SECRET), signature(SECRET));
+    let key = key(SECRET);
+    let signature = signature(SECRET);
     let mut seeds = Seeds::new();
     around(&mut seeds, "key", &key.encode());
     around(&mut seeds, "key-compressed", &key.encode_compressed());

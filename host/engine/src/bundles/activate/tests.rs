@@ -209,7 +209,8 @@ fn a_leader_without_the_bundle_hands_over_to_a_fit_voter_with_it_unless_it_loads
 
 #[test]
 fn the_leader_goes_back_only_when_the_active_bundle_fails_and_no_proposed_one_is_ready() {
-    let (mut state, former) = (ready(), B256::repeat_byte(3));
+    let mut state = ready();
+    let former = B256::repeat_byte(3);
     let leader = leading(&[former, OLD, NEW]);
     let proposals = std::mem::take(&mut state.proposals);
     state.former_bundles.push_back(former);

@@ -67,7 +67,8 @@ impl Guard {
         let database = self.database.get().ok_or(GuardError::Closed)?;
         let mut deleted = 0;
         database.write(|write| {
-            let (mut floor, mut indices) = (self.floor(write)?, BTreeSet::new());
+            let mut floor = self.floor(write)?;
+            let mut indices = BTreeSet::new();
             let prefix = self.service_prefix();
             let index = |key: &[u8]| Some(TaskIndex::from_be_bytes(*key.first_chunk()?));
             deleted += delete(write, false, &prefix, |key, _| {

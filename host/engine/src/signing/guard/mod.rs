@@ -315,7 +315,8 @@ impl Guard {
             records.extend(self.add_trigger(write, &task, responses)?);
             Ok::<_, GuardError>(Some(frame::canonical(&records)))
         })?;
-        let (avs, task) = (self.service.avs.as_str(), task.index);
+        let avs = self.service.avs.as_str();
+        let task = task.index;
         for SignedResponse { key, digest, .. } in added {
             tracing::info!(target: "eigenshift::audit", event = "signature", avs, task, %key, %digest);
         }

@@ -61,7 +61,8 @@ impl Certifier {
     pub async fn run(self: Arc<Self>) {
         let mut events = self.events.lock().await;
         while let Some(event) = events.next().await {
-            let (ctx, certifier) = (Arc::clone(&self.ctx), Arc::clone(&self));
+            let ctx = Arc::clone(&self.ctx);
+            let certifier = Arc::clone(&self);
             match event {
                 Event::Certified(certificate) => drop(ctx.spawn(async move {
                     log(&certifier, &certificate).await;
@@ -129,7 +130,8 @@ async fn log(certifier: &Certifier, certificate: &Certificate) {
             return;
         }
         let command = Command::Certificate { assignment_epoch, certificate: Box::new(certificate.clone()) };
-        let (vouching, made) = (Arc::clone(ctx), certificate.clone());
+        let vouching = Arc::clone(ctx);
+        let made = certificate.clone();
         let vouch = ctx.bls_pool.run(move || vouching.ledger.vouch(&made));
         let submit = async {
             if submits {
@@ -152,11 +154,13 @@ async fn log(certifier: &Certifier, certificate: &Certificate) {
 
 /// Stores the proof that an operator signed two answers. Tries again until it is on disk: a restart would lose it.
 async fn keep_evidence(ctx: Arc<AvsContext>, store: Arc<EvidenceStore>, evidence: Evidence) {
-    let (task, operator) = (evidence.task, evidence.operator);
+    let task = evidence.task;
+    let operator = evidence.operator;
     tracing::warn!(task, %operator, "an operator signed two answers to one question");
     let mut backoff = Backoff::new(&ctx.timeouts);
     loop {
-        let (store, proof) = (Arc::clone(&store), evidence.clone());
+        let store = Arc::clone(&store);
+        let proof = evidence.clone();
         let Ok(stored) = ctx.io_pool.run(move || store.keep(proof)).await else { return };
         match stored {
             Ok(true) => return ctx.counters.count("equivocation", "kept"),

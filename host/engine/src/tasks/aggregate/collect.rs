@@ -222,7 +222,8 @@ impl Collector {
     /// Checks a response and counts it. Keeps a response that came before its task, and counts it later. `from` is the member
     /// whose own connection brought it, if one did.
     pub async fn receive(&self, envelope: ResponseEnvelope, from: Option<NodeId>) -> Result<Ack, Rejection> {
-        let (task, sender) = (envelope.task, envelope.node);
+        let task = envelope.task;
+        let sender = envelope.node;
         let result = self.check(envelope, from).await;
         match &result {
             Ok(ack) => self.ctx.counters.count("response", if ack.counted { "counted" } else { "parked" }),
@@ -338,7 +339,8 @@ impl Collector {
                 return Ok(None);
             }
             if task.aggregator != node || envelope.assignment_epoch < task.assignment_epoch {
-                let (aggregator, assignment_epoch) = (task.aggregator, task.assignment_epoch);
+                let aggregator = task.aggregator;
+                let assignment_epoch = task.assignment_epoch;
                 return Err(Rejection::NotAggregator { aggregator, assignment_epoch });
             }
             if !is_open {
@@ -439,7 +441,8 @@ impl Collector {
             early
         };
         for envelope in early {
-            let (collector, sender) = (self.clone(), envelope.node);
+            let collector = self.clone();
+            let sender = envelope.node;
             self.ctx.env.spawn(async move {
                 // `receive` counts a refusal. The operator sends its response again.
                 let _ = collector.receive(envelope, Some(sender)).await;

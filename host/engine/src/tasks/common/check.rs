@@ -73,7 +73,8 @@ pub(crate) async fn check_dropped(chain: &dyn Chain, block: BlockRef) -> Result<
 
 /// Checks that this operator has signed a task's index for no other event that is still on the chain.
 pub(crate) async fn check_index(ctx: &AvsContext, spec: &TaskSpec) -> Result<(), NoResponse> {
-    let (guard, index) = (ctx.guard.clone(), spec.index);
+    let guard = ctx.guard.clone();
+    let index = spec.index;
     let blocks = ctx.io_pool.run(move || guard.event_blocks(index)).await.map_err(NoResponse::later)?;
     for block in blocks.map_err(NoResponse::later)?.into_iter().filter(|block| *block != spec.reference_block) {
         check_dropped(&*ctx.chain, block).await?;

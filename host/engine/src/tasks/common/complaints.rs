@@ -14,7 +14,8 @@ const MAX_REPEATS: u32 = 20;
 pub(crate) async fn complain(ctx: &AvsContext, kind: ComplaintKind, task: Option<TaskIndex>, evidence: String) {
     ctx.counters.count("complaint", "logged");
     tracing::warn!(?task, "complaint: {evidence}");
-    let (ledger, own) = (ctx.ledger.clone(), ctx.identity.node);
+    let ledger = ctx.ledger.clone();
+    let own = ctx.identity.node;
     let subject = task.and_then(|index| ledger.read(|state| unheard(state, own, kind, index)));
     let log = async move || {
         let complaint =
@@ -26,7 +27,9 @@ pub(crate) async fn complain(ctx: &AvsContext, kind: ComplaintKind, task: Option
     log().await;
     // A malicious leader drops the complaint that would free a question. The next leader must get it.
     let Some(index) = task.filter(|_| subject.is_some()) else { return };
-    let (ledger, clock, interval) = (ctx.ledger.clone(), ctx.env.clock.clone(), ctx.timeouts.overdue / 2);
+    let ledger = ctx.ledger.clone();
+    let clock = ctx.env.clock.clone();
+    let interval = ctx.timeouts.overdue / 2;
     ctx.spawn(async move {
         for _ in 0..MAX_REPEATS {
             clock.sleep(interval).await;

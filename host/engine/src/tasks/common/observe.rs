@@ -133,7 +133,8 @@ impl Observing {
 
     /// Keeps a leader from calling the plugin again too early. Each call may cost a request with the operator's API key.
     fn check_refusals(&self, trigger: &TriggerId) -> Result<(), RequestError> {
-        let (refusals, now) = (&self.ctx.refusals, self.ctx.now());
+        let refusals = &self.ctx.refusals;
+        let now = self.ctx.now();
         if let Some(delay) = refusals.delay(trigger, now) {
             return Err(refused(CallError::RetryAfter(Duration::from_secs(delay.as_secs() + 1))));
         }
@@ -145,8 +146,10 @@ impl Observing {
 
     /// Refuses a block that has not been the reference block for minutes. A feed on chain would give an old value there.
     async fn check_age(&self, block: u64) -> Result<(), RequestError> {
-        let (chain, lag) = (&self.ctx.chain, self.ctx.setting(|settings| settings.reference_lag));
-        let (head, successor) = (*chain.heads().borrow(), block.saturating_add(lag).saturating_add(1));
+        let chain = &self.ctx.chain;
+        let lag = self.ctx.setting(|settings| settings.reference_lag);
+        let head = *chain.heads().borrow();
+        let successor = block.saturating_add(lag).saturating_add(1);
         if successor >= head.block.number {
             return Ok(());
         }
@@ -161,7 +164,9 @@ impl Observing {
     /// Returns the place of the trigger's value. The next leader gets the same value for its newer block, but no leader can pass off
     /// what it had observed at an old block.
     fn keep(&self, asked: &Asked, term: u64) -> Result<Arc<Kept>, RequestError> {
-        let (since, request, reference_time) = (self.ctx.now(), keccak256(&asked.request), asked.reference_time);
+        let since = self.ctx.now();
+        let request = keccak256(&asked.request);
+        let reference_time = asked.reference_time;
         let mut all = self.kept.lock();
         if all.len() >= MOST_KEPT {
             return Err(RequestError::not_now("too many of its values wait for their tasks"));
@@ -219,7 +224,8 @@ impl Observing {
         observer: &dyn Observer,
         arrived: Duration,
     ) -> Result<(), NoResponse> {
-        let (ctx, spec) = (&self.ctx, task.spec.clone());
+        let ctx = &self.ctx;
+        let spec = task.spec.clone();
         let observed = Observed::decode(&spec.request);
         let own = self.kept.lock().remove(&(task.trigger.clone(), spec.bundle_digest));
         if own.is_some()
@@ -233,7 +239,8 @@ impl Observing {
         let waited = crate::telemetry::times::millis(ctx.now().saturating_sub(arrived));
         let max_bytes = observer.settings().max_bytes;
         let times = || observed.iter().flat_map(|observed| &observed.entries).map(|entry| entry.given.at);
-        let (first, last) = (times().min().unwrap_or_default(), times().max().unwrap_or_default());
+        let first = times().min().unwrap_or_default();
+        let last = times().max().unwrap_or_default();
         // The age counts at the first logging. The voters that saw it would have rejected the task.
         let (is_question, is_retry) = ctx.ledger.read(|state| {
             (
@@ -244,7 +251,9 @@ impl Observing {
         let now = if is_retry { first.midpoint(last) } else { self.time().saturating_sub(waited) };
         let uptime = crate::telemetry::times::millis(ctx.now().saturating_sub(self.started));
         let is_witness = !is_retry && last.saturating_add(uptime) >= self.time();
-        let (authors, trigger, identity) = (self.authors.lock().clone(), task.trigger.clone(), ctx.identity);
+        let authors = self.authors.lock().clone();
+        let trigger = task.trigger.clone();
+        let identity = ctx.identity;
         let checking = move || {
             let Observed { request, entries } = observed.ok_or("there are none")?;
             let question = Asked::of(&trigger, &spec, request).digest(identity);

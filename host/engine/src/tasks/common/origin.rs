@@ -156,7 +156,8 @@ impl Origins {
     }
 
     async fn check_event(&self, task: &Task, logic: &dyn Callbacks) -> Result<(), NoResponse> {
-        let (ctx, block) = (&self.ctx, task.spec.reference_block);
+        let ctx = &self.ctx;
+        let block = task.spec.reference_block;
         if ctx.ledger.read(|state| state.cluster.as_ref().is_some_and(|cluster| block.number < cluster.start_block)) {
             return Err(NoResponse::invalid("the task's event is older than the cluster's start block"));
         }
@@ -210,7 +211,8 @@ impl Origins {
         source: &dyn TaskSource,
         creator: NodeId,
     ) -> Result<(), NoResponse> {
-        let (spec, block) = (&task.spec, task.spec.reference_block);
+        let spec = &task.spec;
+        let block = task.spec.reference_block;
         let (trigger, is_exact) = self.likely_trigger(task, source)?;
         let own = plan(source, block, &trigger).await?;
         if matches!(&own, Ok(TriggerPlan::Create(new)) if self.is_same(new, spec)) {
@@ -280,7 +282,8 @@ impl Origins {
         source: &dyn TaskSource,
         block: BlockRef,
     ) -> Result<bool, NoResponse> {
-        let (bundle, now) = (logic.bundle_digest(), self.ctx.now());
+        let bundle = logic.bundle_digest();
+        let now = self.ctx.now();
         let is_valid = |known: &Numbering| {
             known.bundle == bundle && (known.by_contract || now.saturating_sub(known.at) < NUMBERING_INTERVAL)
         };

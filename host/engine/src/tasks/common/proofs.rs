@@ -31,7 +31,8 @@ pub(crate) async fn certificates(ctx: &Arc<AvsContext>, task: &Task) -> Result<V
         let form = match task.spec.table_time {
             Some(time) => ProofForm::Table { time, message: message(ctx, task, certificate).await? },
             None => {
-                let (chain, block) = (ctx.chain.as_ref(), task.spec.reference_block);
+                let chain = ctx.chain.as_ref();
+                let block = task.spec.reference_block;
                 let form = ProofForm::read(chain, settings.registry, settings.curve, &parts, block);
                 form.await.map_err(text)?
             }

@@ -203,7 +203,8 @@ impl Events {
     async fn create_tasks(&mut self, ctx: &AvsContext, creator: &AtOnce) -> Option<Duration> {
         let mut handled = 0;
         while let Some(event) = self.unread.front().cloned() {
-            let (id, now) = (QuestionId::of_event(&event), ctx.now());
+            let id = QuestionId::of_event(&event);
+            let now = ctx.now();
             if !self.waiting.contains_key(&id) && self.is_new(ctx, &id) {
                 if handled >= MAX_BATCH {
                     return Some(Duration::ZERO);
@@ -239,7 +240,8 @@ impl Events {
     /// Whether an event of this block may get its task before those that wait.
     fn may_overtake(&mut self, counters: &Counters, block: u64) -> bool {
         let mut unobserved = self.waiting.iter().filter(|(_, waiting)| waiting.is_unobserved());
-        let (count, oldest) = (unobserved.clone().count(), unobserved.next().map(|(place, _)| *place));
+        let count = unobserved.clone().count();
+        let oldest = unobserved.next().map(|(place, _)| *place);
         let others = self.waiting.len() - count;
         if let Some(oldest) = oldest.filter(|_| count > MOST_UNOBSERVED)
             && let Some(Waiting { why: Some(why), .. }) = self.waiting.remove(&oldest)
@@ -345,7 +347,8 @@ impl Events {
     }
 
     async fn create_task(&mut self, ctx: &AvsContext, creator: &AtOnce, waiting: &mut Waiting) -> Next {
-        let (block, id) = (waiting.event.block, QuestionId::of_event(&waiting.event));
+        let block = waiting.event.block;
+        let id = QuestionId::of_event(&waiting.event);
         let trigger = TriggerId::of_event(ctx.service.chain_id, &waiting.event);
         let created = creator.create(ctx, trigger.clone(), Trigger::Event(waiting.event.clone()), Some(block)).await;
         let error = match created {

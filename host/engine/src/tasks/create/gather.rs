@@ -46,7 +46,8 @@ pub(crate) async fn gather(
 ) -> Result<Bytes, NotGathered> {
     let ObserveSettings { max_bytes, wait } = observer.settings();
     let asked = Asked::of(trigger, spec, spec.request.clone());
-    let (question, now) = (asked.digest(ctx.identity), observing.time());
+    let question = asked.digest(ctx.identity);
+    let now = observing.time();
     let rules = Rules { question, set, quorums: &spec.quorums, max_bytes, now, oldest: OLDEST_GATHERED };
     let entries = collect(ctx, observing, &asked, &rules, wait).await?;
     let room = ctx.setting(|settings| settings.max_request_bytes as usize);
@@ -80,7 +81,8 @@ async fn collect(
         })
         .collect()
     });
-    let (clock, body) = (&ctx.env.clock, bytes::Bytes::from(frame::canonical(asked)));
+    let clock = &ctx.env.clock;
+    let body = bytes::Bytes::from(frame::canonical(asked));
     let mut deadline = clock.monotonic() + LIMIT;
     let mut reasons: BTreeMap<NodeId, String> =
         members.iter().map(|(node, ..)| (*node, "it is too slow".to_owned())).collect();
@@ -98,7 +100,8 @@ async fn collect(
     };
     let mut asking: FuturesUnordered<_> = members.into_iter().map(|member| ask(member, None)).collect();
     let mut rejecting = Vec::new();
-    let (mut entries, mut missing) = (Vec::new(), rules.missing(&[]));
+    let mut entries = Vec::new();
+    let mut missing = rules.missing(&[]);
     while let Some(Some((member, backoff, given))) =
         ctx.env.timeout(deadline.saturating_sub(clock.monotonic()), asking.next()).await
     {

@@ -246,7 +246,8 @@ impl TaskCreator {
 
     /// Why no question can be answered now, whichever it is.
     pub(crate) async fn obstacle(&self) -> Option<String> {
-        let (ctx, up) = (&self.ctx, self.ctx.reachable_operators());
+        let ctx = &self.ctx;
+        let up = self.ctx.reachable_operators();
         let suspected = |state: &State| {
             let latest = state.latest_set.and_then(|digest| state.sets.get(&digest));
             state.settings.clone().filter(|_| latest.is_none_or(|set| lacks_stake(state, set, &up).is_some()))
@@ -270,8 +271,8 @@ impl TaskCreator {
         if ctx.ledger.read(State::deadline_ms).is_none() {
             return Ok(());
         }
-        let (asked, now) =
-            (block_time(ctx, block).await.map_err(TriggerError::NotNow)?, ctx.chain.heads().borrow().timestamp);
+        let asked = block_time(ctx, block).await.map_err(TriggerError::NotNow)?;
+        let now = ctx.chain.heads().borrow().timestamp;
         if ctx.ledger.read(|state| state.is_past_deadline(asked, now)) {
             return Err(TriggerError::Invalid("the question's deadline has passed"));
         }

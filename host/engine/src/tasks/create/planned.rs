@@ -38,7 +38,8 @@ pub(crate) async fn announce(
 /// Looks at a trigger's plan after each block.
 pub(crate) async fn follow(outbox: Arc<Outbox>, trigger: TriggerId) {
     let ctx = &outbox.ctx;
-    let (mut heads, mut memory) = (ctx.chain.heads(), Memory::default());
+    let mut heads = ctx.chain.heads();
+    let mut memory = Memory::default();
     loop {
         heads.mark_unchanged();
         if let Some(plan) = ctx.ledger.read(|state| state.plans.get(&trigger).cloned())
@@ -57,7 +58,9 @@ pub(crate) async fn follow(outbox: Arc<Outbox>, trigger: TriggerId) {
 
 /// Closes a plan when one of its transactions is confirmed. Until then, does what [`next`] says.
 async fn act(outbox: &Arc<Outbox>, plan: &PlannedTask, memory: &mut Memory) -> Result<(), String> {
-    let (ctx, latest, trigger) = (&outbox.ctx, &plan.latest, &plan.latest.cause.id);
+    let ctx = &outbox.ctx;
+    let latest = &plan.latest;
+    let trigger = &plan.latest.cause.id;
     if outbox.known(latest.tx).is_none() && is_misplanned(ctx, &latest.cause).await? {
         tracing::warn!(?trigger, "a former leader has planned a transaction for an event that needs a task");
         return close(ctx.ledger.clone(), trigger.clone(), Approvals::new()).await;
@@ -69,7 +72,8 @@ async fn act(outbox: &Arc<Outbox>, plan: &PlannedTask, memory: &mut Memory) -> R
         }
         let here = approve_mined(ctx, trigger);
         let approvals = approvals::collect(ctx, Claim::Mined(trigger), requests::APPROVE_MINED, trigger, here).await;
-        let (own, closing) = (Arc::clone(ctx), close(ctx.ledger.clone(), trigger.clone(), approvals.map_err(text)?));
+        let own = Arc::clone(ctx);
+        let closing = close(ctx.ledger.clone(), trigger.clone(), approvals.map_err(text)?);
         // This worker ends with its plan, and the count must not.
         let closed = ctx.spawn(async move {
             closing.await?;
@@ -84,7 +88,8 @@ async fn act(outbox: &Arc<Outbox>, plan: &PlannedTask, memory: &mut Memory) -> R
     let is_announcer = outbox.known(latest.tx).is_some()
         || outbox.may_have_planned(latest.sender, latest.nonce).await.map_err(text)?;
     let prospect = outbox.prospect(latest.sender, latest.nonce, is_announcer).await.map_err(text)?;
-    let (head, grace) = (ctx.chain.heads().borrow().block.number, ctx.setting(|settings| settings.reassign_grace));
+    let head = ctx.chain.heads().borrow().block.number;
+    let grace = ctx.setting(|settings| settings.reassign_grace);
     let replaced = match next(plan, prospect, outbox.known(latest.tx), (head, grace), &mut memory.waiting) {
         Step::Announce(replaced) => replaced,
         Step::Send => return outbox.send_again(latest.tx).await.map_err(text),
@@ -254,7 +259,8 @@ mod tests {
     /// A transaction whose nonce is used may be mined. A second one would create the task twice.
     #[test]
     fn each_transaction_that_seems_lost_gets_its_own_time() {
-        let (mut plan, mut waiting) = (plan(), None);
+        let mut plan = plan();
+        let mut waiting = None;
         let mut at = |plan: &PlannedTask, prospect, head| next(plan, prospect, None, (head, 5), &mut waiting);
         assert_eq!([10, 15].map(|head| at(&plan, Prospect::Foreign, head)), [Step::Wait, Step::Announce(None)]);
         plan.latest.tx = B256::repeat_byte(2);

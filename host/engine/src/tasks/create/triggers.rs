@@ -43,7 +43,8 @@ pub(crate) struct Sources {
 /// Creates tasks from timers and events while this node leads.
 pub(crate) async fn run(sources: Sources) {
     let Sources { ctx, health, backlog, queue, creator, timers, reorgs } = sources;
-    let (ctx, health) = (&ctx, &health);
+    let ctx = &ctx;
+    let health = &health;
     let requests = creator.clone();
     let creator = AtOnce::new(creator);
     let mut heads = ctx.chain.heads();
@@ -225,7 +226,8 @@ mod tests {
 
     #[test]
     fn a_trigger_is_tried_again_when_the_plugin_wants_it_when_there_is_room_or_less_and_less_often() {
-        let (tick, second) = (Duration::from_millis(100), Duration::from_secs(1));
+        let tick = Duration::from_millis(100);
+        let second = Duration::from_secs(1);
         let mut backoff = Backoff::up_to(4 * second, &crate::Timeouts { retry_first: second, ..Default::default() });
         let mut pause = |error| retry_pause(&error, tick, &mut backoff);
         let wanted = |pause| TriggerError::Plugin(CallError::RetryAfter(pause));
@@ -243,7 +245,8 @@ mod tests {
 
     #[test]
     fn slots_count_from_1970_and_the_leader_looks_at_the_clock_every_second() {
-        let (hour, ms) = (Duration::from_secs(3600), Duration::from_millis);
+        let hour = Duration::from_secs(3600);
+        let ms = Duration::from_millis;
         assert_eq!(slot_at(hour, 7_200_000), (2, 7_200_000, ms(1000)));
         assert_eq!(slot_at(hour, 10_799_800), (2, 7_200_000, ms(200)));
     }

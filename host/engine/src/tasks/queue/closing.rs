@@ -47,7 +47,8 @@ pub(super) async fn holds(ctx: &Arc<AvsContext>, id: &QuestionId, why: Closing) 
         Closing::Rejected => is_rejected(ctx, id, task.as_ref()).await,
         Closing::Deadline => {
             // The time in the ledger is the leader's word.
-            let (asked, now) = (block_time(ctx, id.block()).await?, ctx.chain.heads().borrow().timestamp);
+            let asked = block_time(ctx, id.block()).await?;
+            let now = ctx.chain.heads().borrow().timestamp;
             Ok(ctx.ledger.read(|state| is_over(state, id, asked, now)))
         }
         // The ledger decides these.
@@ -101,7 +102,8 @@ async fn has_answer(ctx: &Arc<AvsContext>, id: &QuestionId, task: Option<&Task>,
 
 /// Whether a task's index can be that of its event. A leader may have taken the index of a question that has its answer.
 async fn has_own_index(ctx: &AvsContext, task: &Task) -> Result<bool, String> {
-    let (index, block) = (task.spec.index, task.spec.reference_block);
+    let index = task.spec.index;
+    let block = task.spec.reference_block;
     let logic = ctx.logic_of(&task.spec).ok_or(NOT_LOADED)?;
     let Ok(Some(new)) = task_of_event(ctx, &task.trigger, block, logic.as_ref()).await else { return Ok(false) };
     Ok(new.index.is_none_or(|of_contract| of_contract == index) && check_index(ctx, &task.spec).await.is_ok())
@@ -136,8 +138,8 @@ async fn is_called_invalid(ctx: &Arc<AvsContext>, id: &QuestionId) -> Result<boo
         let up = state.members.iter().filter(|(_, member)| !member.down);
         (up.map(|(node, member)| (*node, member.operator())).collect::<Vec<_>>(), state.settings.clone())
     });
-    let (settings, body) =
-        (settings.ok_or("the ledger has no settings yet")?, requests::json(&trigger).unwrap_or_default());
+    let settings = settings.ok_or("the ledger has no settings yet")?;
+    let body = requests::json(&trigger).unwrap_or_default();
     let rejects = async |node: NodeId| {
         if node == ctx.identity.node {
             return own == Some(Refusal::Invalid);
@@ -166,7 +168,8 @@ async fn is_result_refused(ctx: &Arc<AvsContext>, task: &Task) -> Result<bool, S
             return Ok(false);
         }
     }
-    let (certificates, head) = (certificates(ctx, task).await?, ctx.chain.heads().borrow().block);
+    let certificates = certificates(ctx, task).await?;
+    let head = ctx.chain.heads().borrow().block;
     Ok(match caught(submission.submit(&ctx.task(&task.spec), &certificates, true, head)).await.map_err(text)? {
         SubmissionDecision::Fail(_) => true,
         SubmissionDecision::NotYet => false,

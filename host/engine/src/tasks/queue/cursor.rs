@@ -74,7 +74,8 @@ impl Progress {
 
 /// Checks an event that the ledger does not know. None if it needs no task.
 async fn check_unknown(ctx: &AvsContext, event: &EventLog, last_final: BlockRef) -> Option<Stop> {
-    let (id, head) = (QuestionId::of_event(event), *ctx.chain.heads().borrow());
+    let id = QuestionId::of_event(event);
+    let head = *ctx.chain.heads().borrow();
     let why = match assess(ctx, event, last_final).await {
         Ok(Assessment::Unwanted | Assessment::Answered) => return None,
         Ok(_) if assess(ctx, event, head.block).await == Ok(Assessment::Answered) => return Some(Stop::Pending),

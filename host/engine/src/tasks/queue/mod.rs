@@ -155,7 +155,8 @@ impl Queue {
 
     /// Logs changes that this node has checked.
     async fn log(&self, releases: u64, changes: Vec<QueueChange>) -> Result<(), RequestError> {
-        let (ctx, update) = (&self.ctx, QueueUpdate { releases, changes });
+        let ctx = &self.ctx;
+        let update = QueueUpdate { releases, changes };
         let claim = Claim::Queue(&update);
         let here = async { Ok::<_, RequestError>(approvals::sign(ctx, claim)) };
         let approvals = approvals::collect(ctx, claim, requests::APPROVE_QUEUE, &update, here).await?;

@@ -75,7 +75,8 @@ impl Retries {
     /// Accuses a leader that neglects a question, and finds out whether this node's endpoints can read the oldest one.
     async fn watch(&mut self) {
         let Queue { ctx, health, .. } = &*self.queue;
-        let (now, unit) = (ctx.now(), ctx.timeouts.overdue);
+        let now = ctx.now();
+        let unit = ctx.timeouts.overdue;
         let neglected = self.queue.schedule.lock().neglected(now);
         if let Some(id) = neglected.filter(|_| now >= self.next_accusation && !ctx.leads() && health.is_fit()) {
             self.next_accusation = now + unit * 10;
@@ -99,7 +100,8 @@ impl Retries {
 
     /// Does the leader's work. Returns whether an attempt needs the next free place.
     async fn lead(&mut self) -> bool {
-        let (queue, now) = (Arc::clone(&self.queue), self.queue.ctx.now());
+        let queue = Arc::clone(&self.queue);
+        let now = self.queue.ctx.now();
         self.creations.retain(|_, creation| !creation.is_finished());
         if now < self.next_look {
             return !self.creations.is_empty();

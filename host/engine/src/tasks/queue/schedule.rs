@@ -125,7 +125,9 @@ mod tests {
 
     #[test]
     fn pauses_grow_from_5_seconds_to_5_minutes() {
-        let (mut schedule, mut now, mut pauses) = (Schedule::new(60 * SECOND), 0, Vec::new());
+        let mut schedule = Schedule::new(60 * SECOND);
+        let mut now = 0;
+        let mut pauses = Vec::new();
         for attempts in 1..7 {
             schedule.see(&waiting(&[1], attempts), now * SECOND);
             let pause = (0..).find(|pause| !schedule.due((now + pause) * SECOND).is_empty()).unwrap_or_default();

@@ -53,10 +53,12 @@ pub(crate) struct Responder {
 impl Responder {
     /// Signs this operator's response, then delivers it until it is certified.
     pub(crate) async fn respond(self: Arc<Self>, id: TaskId, destination: watch::Receiver<Destination>) {
-        let (ctx, index) = (&self.ctx, id.0);
+        let ctx = &self.ctx;
+        let index = id.0;
         let task = ctx.ledger.read(|state| state.live_task(index).filter(|task| task.id() == id).cloned());
         let Some(task) = task else { return };
-        let (mut backoff, arrived) = (Backoff::new(&ctx.timeouts), ctx.now());
+        let mut backoff = Backoff::new(&ctx.timeouts);
+        let arrived = ctx.now();
         let creator = ctx.ledger.read(|state| state.leader);
         let mut has_objected = false;
         self.answers.missing(index, "its plugin has not answered yet");
@@ -85,7 +87,8 @@ impl Responder {
 
     /// Objects to a task that is invalid, or that has stayed unconfirmed although this node's endpoint is not behind. Returns whether it did.
     async fn object(&self, task: &Task, creator: NodeId, arrived: Duration, why: &NoResponse) -> bool {
-        let (ctx, health) = (&self.ctx, &self.audit.health);
+        let ctx = &self.ctx;
+        let health = &self.audit.health;
         let has_lasted = ctx.now().saturating_sub(arrived) >= ctx.timeouts.overdue / 2;
         let why = match why {
             NoResponse::Invalid(why) => why.as_str(),
@@ -111,7 +114,8 @@ impl Responder {
         arrived: Duration,
     ) -> Result<Vec<SignedResponse>, NoResponse> {
         let ctx = &self.ctx;
-        let (guard, guarded) = (self.keys.guard.clone(), GuardedTask::of(task));
+        let guard = self.keys.guard.clone();
+        let guarded = GuardedTask::of(task);
         let reading =
             move || Ok((guard.signed(guarded)?, guard.event_blocks(guarded.index)?, guard.other_task(guarded)?));
         let stored = ctx.io_pool.run(reading).await.unwrap_or(Err(GuardError::Closed));
@@ -163,7 +167,8 @@ impl Responder {
 
     /// Checks that a question is still open, and that the plugin has not asked for a delay in an earlier attempt.
     async fn check_question(&self, id: QuestionId, task: &Task, logic: &dyn Callbacks) -> Result<(), NoResponse> {
-        let (ctx, head) = (&self.ctx, *self.ctx.chain.heads().borrow());
+        let ctx = &self.ctx;
+        let head = *self.ctx.chain.heads().borrow();
         if let Some(delay) = ctx.refusals.delay(&task.trigger, ctx.now()) {
             return Err(call_failed(CallError::RetryAfter(delay)));
         }
@@ -179,7 +184,9 @@ impl Responder {
 
     /// Says why there is no response. It is a warning if this node gives up, or if its operator has to act.
     fn explain(&self, task: &Task, why: &NoResponse) {
-        let (ctx, index, bundle) = (&self.ctx, task.spec.index, task.spec.bundle_digest);
+        let ctx = &self.ctx;
+        let index = task.spec.index;
+        let bundle = task.spec.bundle_digest;
         let refused = |state: &State| state.bundle_reports.get(&bundle)?.refused.get(&ctx.identity.node).cloned();
         let (text, warns) = match why {
             NoResponse::NotLoaded if self.bundles.unapproved.lock().contains_key(&bundle) => {
@@ -218,7 +225,8 @@ async fn wait(ctx: &AvsContext, task: &Task, why: NoResponse, backoff: &mut Back
             }
         }
         NoResponse::UnknownBlock(_) => {
-            let (mut heads, pause) = (ctx.chain.heads(), backoff.next());
+            let mut heads = ctx.chain.heads();
+            let pause = backoff.next();
             tokio::select! {
                 // A new block ends the pause early, but not when the pause has its full length. A lying leader may name
                 // a block that does not exist, and this node would ask for it at every new block.

@@ -56,7 +56,8 @@ impl TaskSigner {
         logic: Arc<dyn Callbacks>,
         dropped: Vec<BlockRef>,
     ) -> Self {
-        let (guarded, table_time) = (GuardedTask::of(task), task.spec.table_time);
+        let guarded = GuardedTask::of(task);
+        let table_time = task.spec.table_time;
         Self { guarded, dropped, table_time, task: ctx.task(&task.spec), ctx, keys, logic }
     }
 
@@ -69,7 +70,8 @@ impl TaskSigner {
         for response in &responses {
             self.check(response).await?;
         }
-        let (bls, table_time) = (self.keys.bls.clone(), self.table_time);
+        let bls = self.keys.bls.clone();
+        let table_time = self.table_time;
         let signing = move || -> Vec<SignedResponse> {
             let sign = |response: Signable| {
                 let digest = signed_digest(table_time, response.digest);
@@ -81,7 +83,9 @@ impl TaskSigner {
             responses.into_iter().map(sign).collect()
         };
         let signed = ctx.bls_pool.run(signing).await.map_err(|_| GuardError::Closed)?;
-        let (guard, task, dropped) = (self.keys.guard.clone(), self.guarded, self.dropped.clone());
+        let guard = self.keys.guard.clone();
+        let task = self.guarded;
+        let dropped = self.dropped.clone();
         let record = signed.clone();
         ctx.io_pool.run(move || guard.record(task, &record, &dropped)).await.map_err(|_| GuardError::Closed)??;
         self.keys.complete(ctx, signed).await.map_err(SignError::Call)

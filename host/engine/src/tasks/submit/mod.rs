@@ -174,7 +174,8 @@ impl Submission<'_> {
             Question::Contract => {
                 let logic = ctx.logic_of(&task.spec).ok_or(NOT_LOADED)?;
                 let submission = logic.submission().ok_or(SUBMITS_NOTHING)?;
-                let (view, head) = (ctx.task(&task.spec), ctx.chain.head().await.map_err(text)?.block);
+                let view = ctx.task(&task.spec);
+                let head = ctx.chain.head().await.map_err(text)?.block;
                 read.is_answered = Some(caught(submission.is_answered(&view, head)).await.map_err(text)?);
             }
             Question::Standing(block) => {
@@ -218,7 +219,8 @@ impl Submission<'_> {
     async fn announce(&mut self, task: &Task, replaced: Option<Replaced>, same_call: bool) -> Result<Step, String> {
         let former = task.intents.last().filter(|_| same_call).and_then(|latest| self.outbox.call_of(latest.tx));
         let call = former.or(self.call.take()).ok_or("the plugin gave no call")?;
-        let (index, assignment_epoch) = (self.index, task.assignment_epoch);
+        let index = self.index;
+        let assignment_epoch = task.assignment_epoch;
         let intent = move |signed: &SignedTransaction| {
             Command::Intent(Intent {
                 task: index,

@@ -155,7 +155,8 @@ impl Audit {
     }
 
     async fn judge_tasks(&self) {
-        let (ctx, now) = (&self.ctx, self.ctx.now());
+        let ctx = &self.ctx;
+        let now = self.ctx.now();
         let due: Vec<_> = self.tasks.lock().extract_if(.., |_, watched| watched.deadline.at <= now).collect();
         for (id, Watched { deadline, doubted }) in due {
             let unknown = |state: &State| {
@@ -185,7 +186,8 @@ impl Audit {
     }
 
     fn judge_expiry(&self, memory: &mut Memory) {
-        let (ctx, now) = (&self.ctx, self.ctx.now());
+        let ctx = &self.ctx;
+        let now = self.ctx.now();
         let head = ctx.chain.heads().borrow().block.number;
         let expired = ctx.ledger.read(|state| {
             let expiry = state.settings.as_ref()?.expiry;
@@ -206,7 +208,8 @@ impl Audit {
     }
 
     async fn judge_timers(&self, source: &dyn TaskSource, memory: &mut Memory) {
-        let (ctx, now) = (&self.ctx, self.ctx.now());
+        let ctx = &self.ctx;
+        let now = self.ctx.now();
         let mut before = std::mem::take(&mut memory.timers);
         let Some(unix_ms) = self.health.agreed_time() else { return };
         for timer in source.timers() {

@@ -129,7 +129,8 @@ impl Backlog {
     }
 
     async fn judge(&self) -> Result<(), String> {
-        let (ctx, now) = (&self.audit.ctx, self.audit.ctx.now());
+        let ctx = &self.audit.ctx;
+        let now = self.audit.ctx.now();
         let watched = self.known.lock().watched.clone();
         let floor = if watched.is_empty() { Position::default() } else { window_floor(ctx).await.map_err(text)? };
         let mut has_accused = false;
@@ -169,8 +170,8 @@ impl Backlog {
     async fn cannot_begin(&self, id: &QuestionId) -> bool {
         let ctx = &self.audit.ctx;
         let read = async {
-            let (settings, header) =
-                (ctx.ledger.read(|state| state.settings.clone())?, ctx.chain.header_by_hash(id.block_hash).await);
+            let settings = ctx.ledger.read(|state| state.settings.clone())?;
+            let header = ctx.chain.header_by_hash(id.block_hash).await;
             ctx.operator_sets.at(&settings, &header.ok()??).await.ok()
         };
         ctx.refusals.get(&id.trigger(ctx.service.chain_id)).is_some() || read.await.is_none()

@@ -152,7 +152,8 @@ impl<'a> Verifier<'a> {
     }
 
     pub fn look(&mut self) {
-        let (ctx, checked) = (self.ctx, &mut self.checked);
+        let ctx = self.ctx;
+        let checked = &mut self.checked;
         let (tasks, choice, digest) = ctx.ledger.read(|state| {
             (checked.new_tasks(state), checked.new_choice(ctx.identity.node, state), checked.new_digest(state))
         });
@@ -226,9 +227,11 @@ async fn check_set(ctx: Arc<AvsContext>, genuine: Arc<Mutex<BTreeSet<B256>>>, sp
 /// A leader can use a question up: it gives the event the index, certificate and receipt of an answered task, and ends that task before
 /// any operator has looked at it.
 async fn check_question(responder: Arc<Responder>, task: Task) {
-    let (ctx, index) = (&responder.ctx, task.spec.index);
+    let ctx = &responder.ctx;
+    let index = task.spec.index;
     let Some(logic) = ctx.logic_of(&task.spec).filter(|_| ctx.ledger.read(State::version) >= 4) else { return };
-    let (mut backoff, give_up) = (Backoff::new(&ctx.timeouts), ctx.now() + ctx.timeouts.overdue);
+    let mut backoff = Backoff::new(&ctx.timeouts);
+    let give_up = ctx.now() + ctx.timeouts.overdue;
     // Until then, this node's endpoint may only have missed a reorganisation.
     let suspect_at = ctx.now() + ctx.timeouts.overdue / 2;
     let why = loop {
@@ -254,7 +257,8 @@ async fn check_question(responder: Arc<Responder>, task: Task) {
 }
 
 async fn check_certificate(audit: Arc<Audit>, task: Task, key: ResponseKey) {
-    let (ctx, spec) = (&audit.ctx, &task.spec);
+    let ctx = &audit.ctx;
+    let spec = &task.spec;
     let Some((logic, certificate)) = ctx.logic_of(spec).zip(task.certificates.get(&key)) else { return };
     let problem = match certificate_fault(ctx, logic.as_ref(), spec, certificate).await {
         Ok(Some(problem)) => problem,
@@ -420,7 +424,8 @@ mod tests {
         let mut new =
             |state: &State| checked.new_tasks(state).iter().flat_map(|task| checked.new_subjects(task)).count();
         assert_eq!(new(&state), 0);
-        let (kind, by) = (ComplaintKind::Receipt, [(NodeId(2), String::new())].into());
+        let kind = ComplaintKind::Receipt;
+        let by = [(NodeId(2), String::new())].into();
         state.complaints.push_back(eigenshift_ledger::state::Complaints { term: 1, kind, task: Some(0), by });
         assert_eq!([new(&state), new(&state)], [1, 0]);
     }
@@ -470,7 +475,8 @@ mod tests {
     fn a_certificate_is_wrong_if_the_plugin_says_so_and_not_if_its_call_fails() {
         let mut sim = Sim::with(|_| {});
         sim.log_as(0, &sim.create(0, false));
-        let (spec, certificate) = (sim.spec(0), sim.certificate(0, "k", &[0, 1, 2], 1));
+        let spec = sim.spec(0);
+        let certificate = sim.certificate(0, "k", &[0, 1, 2], 1);
         let is_wrong = |derived| fault(&spec, &certificate, &derived).is_some();
         let derived =
             |task_index, name, answer| Ok(AggregateKey { task_index, key: key(name), digest: digest(answer) });

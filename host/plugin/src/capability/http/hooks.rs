@@ -58,7 +58,8 @@ impl Access {
             answers.denied(&why);
         }
         self.remark.set(&why);
-        let (plugin, code) = (&*self.plugin, denied.code());
+        let plugin = &*self.plugin;
+        let code = denied.code();
         tracing::debug!(target: "eigenshift_plugin::egress", plugin, code, "request refused: {why}");
     }
 }
@@ -126,7 +127,8 @@ impl WasiHttpHooks for Hooks {
         }
         access.sent += 1;
         access.totals.http_requests.fetch_add(1, Ordering::Relaxed);
-        let (method, url) = (request.method().as_str(), request.uri().to_string());
+        let method = request.method().as_str();
+        let url = request.uri().to_string();
         let target = match access.client.decide(&access.limits, method, &url) {
             Ok(target) => target,
             Err(denied) => return fail(access.refuse(&denied)),

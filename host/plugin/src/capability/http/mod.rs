@@ -123,7 +123,8 @@ impl fmt::Debug for Client {
 
 impl Client {
     pub(crate) fn new(env: &Env, policy: HttpPolicy) -> Self {
-        let (net, clock) = (Arc::clone(&env.net), Arc::clone(&env.clock));
+        let net = Arc::clone(&env.net);
+        let clock = Arc::clone(&env.clock);
         let slots = Arc::new(Semaphore::new(policy.concurrency as usize));
         Self { net, clock, policy, slots, lookups: Arc::new(Semaphore::new(MAX_LOOKUPS)) }
     }

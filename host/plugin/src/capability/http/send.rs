@@ -210,7 +210,8 @@ impl Client {
     /// Connects to one of the checked addresses. A proxy gets the address, too: it could resolve the name to a blocked one.
     async fn dial(&self, target: &Target, addresses: Vec<SocketAddr>) -> Result<Box<dyn Stream>, Error> {
         let url = Uri::try_from(target.url("/")).map_err(|_| Error::HttpRequestUriInvalid)?;
-        let (net, clock) = (self.net.as_ref(), self.clock.as_ref());
+        let net = self.net.as_ref();
+        let clock = self.clock.as_ref();
         let connected = match self.policy.proxies.of(&url) {
             Some(proxy) => {
                 let tunnel = |address: SocketAddr| async move {

@@ -36,7 +36,8 @@ impl Usage {
     /// Returns the usage after a change, if the quota allows it. A change that makes the store smaller is always
     /// allowed: a new bundle may have a lower quota than the store already uses.
     pub(super) fn after(self, change: Change, quota: &Keyvalue) -> Result<Self, KeyValueError> {
-        let (before, after) = (size(change.key, change.before), size(change.key, change.after));
+        let before = size(change.key, change.before);
+        let after = size(change.key, change.after);
         let bytes = self.bytes.saturating_sub(before).saturating_add(after);
         if bytes > quota.bytes && after > before {
             return Err(KeyValueError::Bytes { wanted: bytes, max: quota.bytes });

@@ -153,7 +153,10 @@ impl KeyValueStore {
         if self.usage().await?.bytes > MAX_COPY {
             return Ok(Self { writable: false, ..self.clone() });
         }
-        let (env, path, pool, original) = (env.clone(), path.to_owned(), self.pool.clone(), self.database.clone());
+        let env = env.clone();
+        let path = path.to_owned();
+        let pool = self.pool.clone();
+        let original = self.database.clone();
         let work = move || {
             // A crash may have left one.
             env.disk.remove(&path).map_err(storage)?;
@@ -253,7 +256,8 @@ impl KeyValueStore {
         after.as_deref().map_or(Ok(()), check_key)?;
         self.read(ENTRIES, move |table| {
             let from = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-            let (mut keys, mut bytes) = (Vec::new(), 0);
+            let mut keys = Vec::new();
+            let mut bytes = 0;
             for record in table.range::<&str>((from, Bound::Unbounded)).map_err(storage)? {
                 let (key, _) = record.map_err(storage)?;
                 if keys.len() >= PAGE_KEYS || bytes >= PAGE_BYTES {

@@ -73,8 +73,10 @@ impl wit::HostSecret for CallState {
         let known = secrets.0.iter().find(|(_, known)| Arc::ptr_eq(&known.0, &secret.0));
         let revealed = known.map(|(name, _)| name.clone());
         if self.secrets.revealed.insert(revealed.clone()) {
-            let (avs, task) = (self.log.avs.as_ref().map(AvsId::as_str), self.log.task);
-            let (plugin, name) = (&*self.log.plugin, revealed.as_deref());
+            let avs = self.log.avs.as_ref().map(AvsId::as_str);
+            let task = self.log.task;
+            let plugin = &*self.log.plugin;
+            let name = revealed.as_deref();
             tracing::info!(target: "eigenshift::audit", event = "secret-revealed", avs, task, plugin, name);
         }
         self.totals.secrets_revealed.fetch_add(1, Ordering::Relaxed);

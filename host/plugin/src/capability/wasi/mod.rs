@@ -111,8 +111,8 @@ pub(crate) struct WasiState {
 impl WasiState {
     pub(crate) fn new(context: CallContext, log: Log, hooks: Hooks) -> Self {
         let seed = context.seed(log.export, log.avs.as_ref(), log.task);
-        let (stdout, stderr) =
-            (Output::new(log.with_own_line_limit(), Level::Info), Output::new(log.with_own_line_limit(), Level::Warn));
+        let stdout = Output::new(log.with_own_line_limit(), Level::Info);
+        let stderr = Output::new(log.with_own_line_limit(), Level::Warn);
         let clock = Frozen::at(context.time);
         let ctx = WasiCtx::builder()
             .stdout(stdout.clone())

@@ -66,7 +66,8 @@ impl Random {
     pub(super) fn new(seed: B256) -> Self {
         let mut own = Seeded::new(seed, "seed");
         let seed_of_guest = (own.number(), own.number());
-        let (secure, insecure) = (Seeded::new(seed, "secure"), Seeded::new(seed, "insecure"));
+        let secure = Seeded::new(seed, "secure");
+        let insecure = Seeded::new(seed, "insecure");
         Self { secure, insecure, seed: seed_of_guest, left: MAX_BYTES }
     }
 

@@ -82,7 +82,8 @@ async fn requested(plugin: &Plugin) -> String {
 #[tokio::test]
 async fn the_next_version_of_a_plugin_finds_its_values_and_other_avss_do_not() {
     let dir = tempfile::tempdir().unwrap();
-    let (host, stores) = (host(), [open(&dir, "a"), open(&dir, "b")]);
+    let host = host();
+    let stores = [open(&dir, "a"), open(&dir, "b")];
     let [own, other] = [tenant(&host, &stores[0]), tenant(&host, &stores[1])];
     let writer = guest(&format!("{}{}{}", opened(), set(FIRST), result(&[0, SCRATCH + 12, 1, ANSWER, 4])));
     let reader = guest(&format!("{}{}{}", opened(), get(), answer_text()));
@@ -144,7 +145,8 @@ fn marking() -> Guest {
 #[tokio::test]
 async fn only_the_callback_whose_results_may_differ_reaches_the_store() {
     let dir = tempfile::tempdir().unwrap();
-    let (host, store) = (host(), open(&dir, "a"));
+    let host = host();
+    let store = open(&dir, "a");
     let plugin = load(&marking(), &host, &tenant(&host, &store)).await.unwrap();
     // `g` means that the bucket is open, and `1` is the error `access-denied`.
     assert_eq!(requested(&plugin).await, "g");
@@ -176,7 +178,8 @@ async fn a_bundle_that_needs_a_store_is_refused_without_one() {
 #[tokio::test]
 async fn another_bucket_name_does_not_open_another_store() {
     let dir = tempfile::tempdir().unwrap();
-    let (host, store) = (host(), open(&dir, "a"));
+    let host = host();
+    let store = open(&dir, "a");
     let body = format!(
         "(call $kv_open (i32.const {}) (i32.const {}) (i32.const {OUT}))
          (i32.store8 (i32.const {MARK}) (i32.add (i32.const 48) (i32.load8_u (i32.const {})))) {}",
@@ -202,7 +205,8 @@ fn repeated(times: u32, what: &str) -> String {
 #[tokio::test]
 async fn operations_handles_and_sizes_of_a_call_are_limited() {
     let dir = tempfile::tempdir().unwrap();
-    let (host, store) = (host(), open(&dir, "a"));
+    let host = host();
+    let store = open(&dir, "a");
     let tenant = tenant(&host, &store);
     let with = |body: String, section: &str| {
         let mut guest = guest(&body);
@@ -237,7 +241,8 @@ async fn operations_handles_and_sizes_of_a_call_are_limited() {
 #[tokio::test]
 async fn a_swap_with_an_old_handle_fails_and_returns_a_new_handle() {
     let dir = tempfile::tempdir().unwrap();
-    let (host, store) = (host(), open(&dir, "a"));
+    let host = host();
+    let store = open(&dir, "a");
     let tenant = tenant(&host, &store);
     let look = format!(
         "(call $cas_new (local.get $b) (i32.const {}) (i32.const {}) (i32.const {OUT}))
@@ -283,7 +288,8 @@ async fn a_swap_with_an_old_handle_fails_and_returns_a_new_handle() {
 
 #[tokio::test]
 async fn operations_count_over_both_attempts_of_a_call() {
-    let (dir, host) = (tempfile::tempdir().unwrap(), host());
+    let dir = tempfile::tempdir().unwrap();
+    let host = host();
     let store = open(&dir, "kv");
     // The second call runs in the kept instance, does two operations and traps. The host repeats it in a fresh
     // instance, where one operation is left of the three.

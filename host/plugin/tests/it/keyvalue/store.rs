@@ -208,12 +208,14 @@ proptest! {
                 // Whether the store has written the value, and whether it had to.
                 let (done, expected) = match op.clone() {
                     Op::Set(key, len) => {
-                        let (name, value) = (format!("k{key}"), vec![b'v'; len]);
+                        let name = format!("k{key}");
+                        let value = vec![b'v'; len];
                         let done = store.set(name.clone(), value.clone(), tight).await.is_ok();
                         (done, put(&mut model, &name, value, tight))
                     }
                     Op::Swap(key, fresh, len) => {
-                        let (name, value) = (format!("k{key}"), vec![b'w'; len]);
+                        let name = format!("k{key}");
+                        let value = vec![b'w'; len];
                         let version = store.get(name.clone()).await.unwrap().map(|seen| seen.version);
                         let version = if fresh { version } else { version.map(|version| version + 1000) };
                         let done = store.swap(name.clone(), version, value.clone(), tight).await;

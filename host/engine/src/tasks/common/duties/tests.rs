@@ -21,7 +21,8 @@ struct Nodes {
 
 impl Nodes {
     fn duties(&mut self, state: &State, node: NodeId) -> Duties {
-        let (leads, now) = (state.leader == node, Duration::from_secs(self.second));
+        let leads = state.leader == node;
+        let now = Duration::from_secs(self.second);
         let local = Local { node, leads, caught_up: !self.is_starting, new_certificates: &self.new_certificates, now };
         next(state, &local, &mut self.first_seen)
     }
@@ -37,7 +38,8 @@ fn count(state: &State, node: NodeId) -> [usize; 4] {
 fn with_task(submits: bool) -> (Sim, NodeId, NodeId) {
     let mut sim = Sim::new(Mode::Leadership);
     sim.log_as(0, &sim.create(0, submits));
-    let (aggregator, other) = (sim.operators[0].node, sim.operators[1].node);
+    let aggregator = sim.operators[0].node;
+    let other = sim.operators[1].node;
     (sim, aggregator, other)
 }
 
@@ -73,7 +75,8 @@ fn a_node_answers_only_tasks_that_began_after_it_joined() {
     // The operator lost its disk, and joins again.
     sim.log_as(0, &sim.remove(3));
     assert!(tasks(sim.state(), sim.operators[3].node).is_empty());
-    let (join, node) = (sim.add(sim.join(3, B256::repeat_byte(9))), NodeId(sim.index + 1));
+    let join = sim.add(sim.join(3, B256::repeat_byte(9)));
+    let node = NodeId(sim.index + 1);
     sim.log_as(0, &join);
     assert!(tasks(sim.state(), node).is_empty());
     sim.log_as(0, &sim.create(1, false));
@@ -119,7 +122,8 @@ fn a_certificate_wakes_the_submission_before_it_is_logged_and_ends_the_responses
 #[test]
 fn only_the_leader_follows_a_plan() {
     let sim = Sim::new(Mode::Assignment);
-    let (mut state, id) = (sim.state().clone(), TriggerId::Request { key: "a".to_owned() });
+    let mut state = sim.state().clone();
+    let id = TriggerId::Request { key: "a".to_owned() };
     let cause = Cause { id: id.clone(), trigger: Trigger::Request(Bytes::new()), block: block(1) };
     let latest = PlanTask { cause, sender: Address::ZERO, nonce: 0, tx: B256::ZERO };
     state.plans.insert(id, PlannedTask { latest, txs: vec![B256::ZERO] });

@@ -256,7 +256,8 @@ fn an_answer_that_the_contract_refuses_fails_only_a_task_that_cannot_expire() {
         [after(0), after(5), after(1)]
     };
     let wait = || Step::Wait(Pause::Block);
-    let (mut open, mut submitting) = (Aggregator::new(), Aggregator::submitting());
+    let mut open = Aggregator::new();
+    let mut submitting = Aggregator::submitting();
     submitting.here.announced = Some(Known { replaced: Replaced { nonce: 3, replacements: 0 }, is_stuck: false });
     open.here.announced = submitting.here.announced;
     assert_eq!(refusing(open), [wait(), wait(), wait()]);

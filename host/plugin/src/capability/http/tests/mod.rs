@@ -408,7 +408,8 @@ async fn a_proxy_gets_only_addresses_that_have_passed_the_filter() {
     let (origin, seen) = replying(HELLO);
     let heads = Arc::clone(&seen);
     let proxy: Serve = Arc::new(move |mut stream| {
-        let (origin, heads) = (Arc::clone(&origin), Arc::clone(&heads));
+        let origin = Arc::clone(&origin);
+        let heads = Arc::clone(&heads);
         async move {
             let head = head(&mut stream).await;
             heads.lock().push(head);

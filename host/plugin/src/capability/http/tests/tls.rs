@@ -32,9 +32,11 @@ fn certified(name: &str) -> (Roots, ServerConfig) {
 
 fn serving(config: ServerConfig) -> (Serve, Arc<Mutex<Vec<String>>>) {
     let names = Arc::new(Mutex::new(Vec::new()));
-    let (kept, acceptor) = (Arc::clone(&names), TlsAcceptor::from(Arc::new(config)));
+    let kept = Arc::clone(&names);
+    let acceptor = TlsAcceptor::from(Arc::new(config));
     let serve: Serve = Arc::new(move |stream| {
-        let (kept, acceptor) = (Arc::clone(&kept), acceptor.clone());
+        let kept = Arc::clone(&kept);
+        let acceptor = acceptor.clone();
         async move {
             let Ok(mut stream) = acceptor.accept(stream).await else { return };
             kept.lock().push(stream.get_ref().1.server_name().unwrap_or("none").to_owned());
