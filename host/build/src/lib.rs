@@ -4,14 +4,13 @@
 //! `eigenshift plugin build` and `cargo xtask guests` both use this crate, so they make the same bytes.
 //!
 //! # Layout
-//! - [`Library`]: the standard library for WebAssembly. `wasm-std.sh` finds it or makes it.
+//! - [`cache_folder`]: the cache for downloaded or compiled libraries.
 //! - [`cache_folder`]: the folder for libraries that were downloaded or made.
 //! - [`rust_version`]: the version of Rust that a plugin must compile with on this machine.
 //! - [`encode`]: converts a compiled module to a component.
 //!
 //! # Guarantees
-//! - Equal sources give equal bytes. Paths of this machine are replaced, and a build never uses objects that were
-//!   compiled with another standard library.
+//! - Builds are reproducible. Local paths are remapped, and objects compiled with another standard library are never reused.
 //! - Only `rustup target add` installs anything outside the cache folder. `RUSTUP_AUTO_INSTALL=0` and
 //!   `EIGENSHIFT_NO_RUSTUP=1` each forbid it.
 //!
@@ -29,8 +28,8 @@ use wit_component::ComponentEncoder;
 /// The compilation target of plugins.
 pub const TARGET: &str = "wasm32-unknown-unknown";
 
-/// The custom sections that describe the plugin's interfaces. Their names begin like this.
-const INTERFACE: &str = "component-type";
+/// Name prefix of the custom sections that describe the plugin's interfaces.
+const INTERFACE_SECTION_PREFIX: &str = "component-type";
 
 const SCRIPT: &str = include_str!("../wasm-std.sh");
 
@@ -40,17 +39,15 @@ pub enum BuildError {
     /// A program that the build needs is not installed, or the system refuses to start it.
     #[error("{program} cannot be started ({source}): {advice}")]
     Missing { program: &'static str, source: io::Error, advice: &'static str },
-    /// Rust plugins need a standard library for WebAssembly. The machine has none, and every way to get one failed. The
-    /// lines before this message tell why each of them failed. Without rustup, only Debian machines with x86-64 can get
-    /// the library.
+    /// Rust plugins need a standard library for WebAssembly. None is installed, and every method of getting one failed; the
+    /// preceding output says why. Without rustup, only Debian on x86-64 is supported.
     #[error("found no standard library for {TARGET}: install rustup, run `rustup target add {TARGET}`, and try again")]
     NoLibrary,
-    /// The script that searches for the standard library for WebAssembly ended without naming one. This is a defect of
-    /// EigenShift.
+    /// The script that locates the standard library for WebAssembly succeeded, but printed no result. This is a bug in EigenShift.
     #[error(
         "the search for {TARGET}'s standard library gave no result: run `rustup target add {TARGET}`, and try again"
     )]
-    NoAnswer,
+    NoOutput,
     /// The build cannot read or write a file or folder. Common reasons are missing permissions and a full disk.
     #[error("{path}: {source}", path = path.display())]
     File { path: PathBuf, source: io::Error },
@@ -61,12 +58,12 @@ pub enum BuildError {
 }
 
 impl BuildError {
-    /// Returns the stable name of the error. Texts may change, names do not.
+    /// Returns the stable error code. Messages may change, codes do not.
     #[must_use]
     pub const fn code(&self) -> &'static str {
         match self {
             Self::Missing { .. } => "tool-missing",
-            Self::NoLibrary | Self::NoAnswer => "no-standard-library",
+            Self::NoLibrary | Self::NoOutput => "no-standard-library",
             Self::File { .. } => "file",
             Self::Encode(_) => "no-component",
         }
@@ -78,8 +75,7 @@ fn file(path: &Path) -> impl FnOnce(io::Error) -> BuildError {
     |source| BuildError::File { path, source }
 }
 
-/// Returns the user's cache folder for things that are downloaded or made once. `None` if neither `XDG_CACHE_HOME` nor
-/// `HOME` is set.
+/// Returns the user's cache folder for downloads and build artifacts. `None` if neither `XDG_CACHE_HOME` nor `HOME` is set.
 #[must_use]
 pub fn cache_folder() -> Option<PathBuf> {
     let set = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
@@ -129,7 +125,7 @@ fn oldest_release(text: &str) -> Option<RustVersion> {
 /// The standard library for the plugins' target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Library {
-    /// Where the library comes from, as a text for people.
+    /// Human-readable description of where the library comes from.
     origin: String,
     /// The sysroot to use. `None` if the toolchain's own sysroot has the library.
     sysroot: Option<PathBuf>,
@@ -138,23 +134,23 @@ pub struct Library {
 }
 
 impl Library {
-    /// Finds or makes the library for the toolchain of `folder`. Keeps a new library in `cache` for the next time.
+    /// Finds or builds the library for the toolchain of `folder`. A new library is stored in `cache`.
     ///
-    /// Blocks, the first time for minutes. Reports on standard error what it does.
+    /// Blocks, for minutes on the first call. Reports progress on standard error.
     ///
     /// # Errors
-    /// [`BuildError`] if a program is missing, or if every way to get a library failed.
+    /// [`BuildError`] if a program is missing, or if every method of getting a library failed.
     pub fn find(cache: &Path, folder: &Path) -> Result<Self, BuildError> {
         Self::find_for(TARGET, cache, folder)
     }
 
-    /// Like [`Library::find`], for another target than that of plugins.
+    /// Like [`Library::find`], but for any target.
     ///
     /// # Errors
-    /// [`BuildError`] if a program is missing, or if every way to get a library failed.
+    /// [`BuildError`] if a program is missing, or if every method of getting a library failed.
     pub fn find_for(target: &str, cache: &Path, folder: &Path) -> Result<Self, BuildError> {
-        let folder_of_script = tempfile::tempdir().map_err(file(&std::env::temp_dir()))?;
-        let script = folder_of_script.path().join("wasm-std.sh");
+        let script_folder = tempfile::tempdir().map_err(file(&std::env::temp_dir()))?;
+        let script = script_folder.path().join("wasm-std.sh");
         std::fs::write(&script, SCRIPT).map_err(file(&script))?;
         let mut bash = Command::new("bash");
         bash.env("EIGENSHIFT_STD_TARGET", target);
@@ -164,7 +160,7 @@ impl Library {
         if !output.status.success() {
             return Err(BuildError::NoLibrary);
         }
-        Self::read(&output.stdout).ok_or(BuildError::NoAnswer)
+        Self::read(&output.stdout).ok_or(BuildError::NoOutput)
     }
 
     /// The sysroot to use. `None` if the toolchain's own sysroot has the library.
@@ -174,8 +170,8 @@ impl Library {
     }
 
     /// Parses the script's output, which has one `KEY=VALUE` per line.
-    fn read(answer: &[u8]) -> Option<Self> {
-        let text = std::str::from_utf8(answer).ok()?;
+    fn read(output: &[u8]) -> Option<Self> {
+        let text = std::str::from_utf8(output).ok()?;
         let value = |key: &str| {
             let mut lines = text.lines().filter_map(|line| line.split_once('='));
             lines.find_map(|(found, value)| (found == key).then(|| value.to_owned()))
@@ -187,7 +183,7 @@ impl Library {
         })
     }
 
-    /// Returns where the library comes from, as a text for people.
+    /// Returns a human-readable description of where the library comes from.
     #[must_use]
     pub fn origin(&self) -> &str {
         &self.origin
@@ -240,8 +236,8 @@ impl Library {
         std::fs::write(&stamp, identity).map_err(file(&stamp))
     }
 
-    /// Returns the compiler flags for plugins, as `CARGO_ENCODED_RUSTFLAGS` needs them. They replace paths of this
-    /// machine, so that equal sources give equal bytes.
+    /// Returns the compiler flags for plugins in the format of `CARGO_ENCODED_RUSTFLAGS`. They remap local paths, so that builds
+    /// are reproducible.
     fn flags(&self, root: &Path, shown: &str) -> OsString {
         let mut flags: Vec<OsString> = Vec::new();
         let mut flag = |parts: &[&OsStr]| flags.push(parts.iter().copied().collect());
@@ -271,16 +267,16 @@ pub fn module(target: &Path, krate: &str) -> PathBuf {
     target.join(TARGET).join("release").join(format!("{}.wasm", krate.replace('-', "_")))
 }
 
-/// Removes names and line numbers from a module: operators load and store the component.
+/// Strips names and debug information from a module, because every operator downloads and stores the component.
 fn stripped(module: &[u8]) -> Result<Vec<u8>, wasmparser::BinaryReaderError> {
     let mut kept = Vec::new();
-    // A section begins where the one before it ends. The first part is the module's head.
+    // Each section starts where the previous one ends. The first range is the module header.
     let mut end = 0;
     for payload in Parser::new(0).parse_all(module) {
         let payload = payload?;
         let (is_kept, until) = match (&payload, payload.as_section()) {
             (Payload::Version { range, .. }, _) => (true, range.end),
-            (Payload::CustomSection(section), Some((_, range))) => (section.name().starts_with(INTERFACE), range.end),
+            (Payload::CustomSection(section), Some((_, range))) => (section.name().starts_with(INTERFACE_SECTION_PREFIX), range.end),
             (_, Some((_, range))) => (true, range.end),
             (_, None) => continue,
         };
@@ -310,7 +306,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_that_are_no_module_are_refused() {
+    fn an_invalid_module_is_refused() {
         assert_eq!(encode(b"not wasm").unwrap_err().code(), "no-component");
     }
 

@@ -1,5 +1,5 @@
-//! The audit trail: one JSON line in `data-dir/audit/` for each use of a key or secret, and for each decision of the
-//! operator or the cluster about a plugin.
+//! The audit trail: one JSON line in `data-dir/audit/` for each use of a key or secret, and for each decision that the operator or
+//! the cluster makes about a plugin.
 //!
 //! Any part of the host writes to the trail with `tracing::info!(target: "eigenshift::audit", event = "...", ...)`. The
 //! log of the node does not show these lines.
@@ -22,9 +22,9 @@ use tracing_subscriber::registry::LookupSpan;
 
 use crate::logs::avs_of;
 
-/// A file that has reached this size is closed, and a new one begins.
-const MAX_FILE: u64 = 16 * 1024 * 1024;
-/// Files that are kept. The oldest one is deleted first.
+/// Size at which a file is rotated.
+const MAX_FILE_BYTES: u64 = 16 * 1024 * 1024;
+/// Number of files to keep. The oldest is deleted first.
 const MAX_FILES: usize = 32;
 
 pub(crate) fn is_audit(metadata: &Metadata<'_>) -> bool {
@@ -34,22 +34,22 @@ pub(crate) fn is_audit(metadata: &Metadata<'_>) -> bool {
 /// Appends to the newest file of the trail.
 pub(crate) struct Trail {
     folder: PathBuf,
-    max_file: u64,
+    max_file_bytes: u64,
     /// `None` until the first line, and after a failure.
-    newest: Mutex<Option<Newest>>,
+    newest: Mutex<Option<CurrentFile>>,
 }
 
-struct Newest {
+struct CurrentFile {
     file: File,
     len: u64,
 }
 
 impl Trail {
     pub(crate) fn new(folder: PathBuf) -> Self {
-        Self { folder, max_file: MAX_FILE, newest: Mutex::new(None) }
+        Self { folder, max_file_bytes: MAX_FILE_BYTES, newest: Mutex::new(None) }
     }
 
-    /// Returns the files, oldest first. Their names are numbers of equal length.
+    /// Returns the files, oldest first. Their names are zero-padded numbers.
     fn files(&self) -> io::Result<Vec<PathBuf>> {
         let mut files: Vec<PathBuf> =
             fs::read_dir(&self.folder)?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>()?;
@@ -59,13 +59,13 @@ impl Trail {
     }
 
     /// Opens the newest file, or a new one if that is full.
-    fn open(&self) -> io::Result<Newest> {
+    fn open(&self) -> io::Result<CurrentFile> {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.folder)?;
         let mut files = self.files()?;
         let number = |path: &PathBuf| path.file_stem()?.to_str()?.parse::<u64>().ok();
         let last = files.last().and_then(number);
         let full = match files.last() {
-            Some(path) => fs::metadata(path)?.len() >= self.max_file,
+            Some(path) => fs::metadata(path)?.len() >= self.max_file_bytes,
             None => false,
         };
         let number = last.unwrap_or(1) + u64::from(full);
@@ -83,16 +83,16 @@ impl Trail {
             file.read_exact_at(&mut last, at)?;
         }
         if last != *b"\n" {
-            // A crash or a full disk has cut off the last line. The next one would continue it.
+            // A crash or a full disk truncated the last line. Terminate it, so that the next record starts on its own line.
             file.write_all(b"\n")?;
             len += 1;
         }
-        Ok(Newest { file, len })
+        Ok(CurrentFile { file, len })
     }
 
     fn append(&self, line: &str) -> io::Result<()> {
         let mut newest = self.newest.lock();
-        let mut open = match newest.take().filter(|open| open.len < self.max_file) {
+        let mut open = match newest.take().filter(|open| open.len < self.max_file_bytes) {
             Some(open) => open,
             None => self.open()?,
         };
@@ -132,7 +132,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Trail {
         let _ = SystemTime.format_time(&mut Writer::new(&mut time));
         fields.0.insert("time".to_owned(), time.into());
         if let Err(error) = self.append(&format!("{}\n", Value::Object(fields.0))) {
-            tracing::error!("the audit trail misses a line: {}: {error}", self.folder.display());
+            tracing::error!("cannot write to the audit trail: {}: {error}", self.folder.display());
         }
     }
 }
@@ -142,9 +142,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_file_is_followed_by_another_also_after_a_restart() {
+    fn files_are_rotated_across_restarts() {
         let folder = tempfile::tempdir().unwrap();
-        let trail = || Trail { max_file: 10, ..Trail::new(folder.path().join("audit")) };
+        let trail = || Trail { max_file_bytes: 10, ..Trail::new(folder.path().join("audit")) };
         let mut written = String::new();
         for run in 0..3 {
             let trail = trail();
@@ -174,7 +174,7 @@ mod tests {
     #[test]
     fn only_the_newest_files_are_kept() {
         let folder = tempfile::tempdir().unwrap();
-        let trail = Trail { max_file: 1, ..Trail::new(folder.path().to_owned()) };
+        let trail = Trail { max_file_bytes: 1, ..Trail::new(folder.path().to_owned()) };
         for line in 0..MAX_FILES + 5 {
             trail.append(&format!("{line}\n")).unwrap();
         }

@@ -13,16 +13,15 @@ use crate::client::{AdminClient, NodeArgs};
 
 #[derive(Subcommand, Debug)]
 pub enum AvsCommand {
-    /// List the node's AVSs: starting, running, stopping, paused, or failed and why.
+    /// List the node's AVSs and their phases: starting, running, stopping, paused, or failed (with the reason).
     List(ListArgs),
     /// Start an AVS that you added to the configuration while the node runs, or that you removed before.
     Add(AddArgs),
     /// Stop an AVS on this node. It stays stopped after a restart, until you resume it.
     Pause(NameArgs),
-    /// Start a paused or failed AVS again, with the configuration as it is now.
+    /// Restart a paused or failed AVS with the current configuration.
     Resume(NameArgs),
-    /// Leave the cluster of a paused or failed AVS, and erase the AVS's data on this node. The record of what this node
-    /// signed stays.
+    /// Leave the cluster of a paused or failed AVS, and erase the AVS's data on this node. The signing guard's records are kept.
     Remove(RemoveArgs),
     /// Show the newest log lines of an AVS.
     Logs(LogsArgs),
@@ -32,7 +31,7 @@ pub enum AvsCommand {
 pub struct ListArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// Print JSON, for programs.
+    /// Print JSON.
     #[arg(long)]
     json: bool,
 }
@@ -49,7 +48,7 @@ pub struct NameArgs {
 pub struct AddArgs {
     #[command(flatten)]
     avs: NameArgs,
-    /// Found the AVS's cluster, as `eigenshift run --found` does. Do this once, on one node.
+    /// Bootstrap the AVS's cluster, as `eigenshift run --found` does. Do this once, on one node.
     #[arg(long)]
     found: bool,
 }
@@ -73,11 +72,11 @@ pub struct LogsArgs {
     follow: bool,
 }
 
-/// Time between two requests for an AVS's phase or for new log lines.
-const POLL: Duration = Duration::from_millis(200);
+/// Interval between requests for an AVS's phase or for new log lines.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// How long `add` and `resume` wait for the AVS to run. An AVS that waits for its cluster may need longer.
-const START_WAIT: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub async fn run(command: AvsCommand) -> Result<(), CliError> {
     match command {
@@ -123,20 +122,20 @@ async fn start(args: &NameArgs, operation: &str) -> Result<(), CliError> {
     until_started(&admin, avs).await.map(drop)
 }
 
-/// Waits until an AVS that is starting runs or fails, and says so. Returns whether it runs.
+/// Waits until a starting AVS runs or fails, and prints the outcome. Returns whether it is running.
 pub async fn until_started(admin: &AdminClient, avs: &AvsId) -> Result<bool, CliError> {
     let clock = Env::real().clock;
-    let deadline = clock.monotonic() + START_WAIT;
+    let deadline = clock.monotonic() + START_TIMEOUT;
     loop {
         let entries: Vec<AvsEntry> = admin.get("/v1/avs").await?;
         let Some(entry) = entries.into_iter().find(|entry| entry.avs == *avs) else {
-            return Err(CliError::Message(format!("{avs} was removed while it started")));
+            return Err(CliError::Message(format!("{avs} was removed during startup")));
         };
         match (entry.phase, entry.failure) {
             (Phase::Failed, Some(failure)) => {
                 return Err(CliError::Message(format!("{avs} failed ({}): {}", failure.code, failure.message)));
             }
-            (Phase::Starting, _) if clock.monotonic() < deadline => clock.sleep(POLL).await,
+            (Phase::Starting, _) if clock.monotonic() < deadline => clock.sleep(POLL_INTERVAL).await,
             (Phase::Starting, _) => {
                 println!("{avs} is still starting: `eigenshift avs logs {avs}` shows what it waits for");
                 return Ok(false);
@@ -166,6 +165,6 @@ async fn logs(args: &LogsArgs) -> Result<(), CliError> {
         if !args.follow {
             return Ok(());
         }
-        clock.sleep(POLL).await;
+        clock.sleep(POLL_INTERVAL).await;
     }
 }

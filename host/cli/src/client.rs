@@ -1,5 +1,5 @@
-//! Requests from the commands to a running node. The node's configuration file names its addresses and the data
-//! directory, which has the admin token.
+//! HTTP clients for commands that talk to a running node. The configuration file gives the node's addresses, and the data directory
+//! that holds the admin token.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -16,11 +16,10 @@ use zeroize::Zeroizing;
 use crate::CliError;
 use crate::config::{self, AvsConfig, Config, NodeConfig};
 
-/// Longest wait for an answer. Some operations end only when the cluster has agreed, or a transaction is sent.
-const TIMEOUT: Duration = Duration::from_secs(75);
+/// Some operations reply only after the cluster has agreed, or after a transaction is sent.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(75);
 
-/// Longest token file, in bytes.
-const MAX_TOKEN: u64 = 1024;
+const MAX_TOKEN_BYTES: u64 = 1024;
 
 #[derive(Args, Debug)]
 pub struct NodeArgs {
@@ -39,7 +38,7 @@ pub struct AvsArgs {
 }
 
 impl AvsArgs {
-    /// Reads the configuration, and chooses the AVS in it.
+    /// Reads the configuration, and selects the AVS.
     pub fn connect(&self) -> Result<(NodeClient, AvsId), CliError> {
         let node = NodeClient::new(&self.node.config)?;
         let avss = &node.config.avss;
@@ -80,7 +79,7 @@ impl NodeClient {
 
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, CliError> {
         let base = format!("http://{}", self.config.node.http);
-        self.http.get(&base, path, TIMEOUT).await.map_err(|error| failed(error, "http"))
+        self.http.get(&base, path, REQUEST_TIMEOUT).await.map_err(|error| failed(error, "http"))
     }
 
     /// Reads the admin token from the node's data directory.
@@ -88,14 +87,14 @@ impl NodeClient {
         let NodeConfig { admin, data_dir, .. } = self.config.node;
         let admin = admin.ok_or_else(|| {
             CliError::Message(
-                "the node has no admin listener: set admin in [node], and start the node again".to_owned(),
+                "the node has no admin listener: set admin in [node], and restart the node".to_owned(),
             )
         })?;
         let path = data_dir.join("admin.token");
         if !path.exists() {
-            return Err(file(&path, "there is no such file: the node makes it at its first start").into());
+            return Err(file(&path, "there is no such file: the node creates it on its first start").into());
         }
-        let token = read_private(&path, MAX_TOKEN)?;
+        let token = read_private(&path, MAX_TOKEN_BYTES)?;
         let token = std::str::from_utf8(&token).map_err(|error| file(&path, error))?;
         let authorization = Zeroizing::new(format!("Bearer {}", token.trim()));
         Ok(AdminClient { http: self.http, base: format!("http://{admin}"), authorization })
@@ -115,15 +114,15 @@ impl AdminClient {
     }
 
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, CliError> {
-        let answer = self.http.get_with(&self.base, path, &[self.header()], TIMEOUT).await;
-        answer.map_err(|error| failed(error, "admin"))
+        let reply = self.http.get_with(&self.base, path, &[self.header()], REQUEST_TIMEOUT).await;
+        reply.map_err(|error| failed(error, "admin"))
     }
 
     pub async fn post<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> Result<T, CliError> {
         self.post_with(path, &[self.header()], body).await
     }
 
-    /// Posts a request that may be repeated: the node acts only once for each key.
+    /// Posts an idempotent request: the node acts only once for each key.
     pub async fn post_once<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -131,18 +130,18 @@ impl AdminClient {
         body: &impl Serialize,
     ) -> Result<T, CliError> {
         let headers = [self.header(), ("idempotency-key", key)];
-        match self.http.post_with(&self.base, path, &headers, body, TIMEOUT).await {
-            // The first request may still be carried out.
+        match self.http.post_with(&self.base, path, &headers, body, REQUEST_TIMEOUT).await {
+            // The node may still execute the request.
             Err(error @ (PostError::Timeout { .. } | PostError::Refused { status: 503, .. })) => {
-                Err(CliError::Message(format!("{error}; with `--key {key}`, a second try makes no second task")))
+                Err(CliError::Message(format!("{error}; retry with `--key {key}` to avoid a duplicate task")))
             }
-            answer => answer.map_err(|error| failed(error, "admin")),
+            reply => reply.map_err(|error| failed(error, "admin")),
         }
     }
 
     pub async fn post_bytes<T: DeserializeOwned>(&self, path: &str, body: Bytes) -> Result<T, CliError> {
-        let answer = self.http.post_bytes(&self.base, path, &[self.header()], body.0, TIMEOUT).await;
-        answer.map_err(|error| failed(error, "admin"))
+        let reply = self.http.post_bytes(&self.base, path, &[self.header()], body.0, REQUEST_TIMEOUT).await;
+        reply.map_err(|error| failed(error, "admin"))
     }
 
     async fn post_with<T: DeserializeOwned>(
@@ -151,8 +150,8 @@ impl AdminClient {
         headers: &[(&str, &str)],
         body: &impl Serialize,
     ) -> Result<T, CliError> {
-        let answer = self.http.post_with(&self.base, path, headers, body, TIMEOUT).await;
-        answer.map_err(|error| failed(error, "admin"))
+        let reply = self.http.post_with(&self.base, path, headers, body, REQUEST_TIMEOUT).await;
+        reply.map_err(|error| failed(error, "admin"))
     }
 
     fn header(&self) -> (&str, &str) {
@@ -160,11 +159,11 @@ impl AdminClient {
     }
 }
 
-/// If the node refused the request, returns the node's message. If the node did not answer, adds what to check.
+/// Passes on the node's message if it refused the request. Adds a troubleshooting hint if it did not reply.
 fn failed(error: PostError, listener: &str) -> CliError {
     match error {
         PostError::Unreachable { .. } | PostError::Timeout { .. } => CliError::Message(format!(
-            "{error}; is the node running (`eigenshift run`), and is {listener} in its [node] the same?"
+            "{error}; is the node running (`eigenshift run`), and does it use the same `{listener}` address in [node]?"
         )),
         _ => CliError::Refused(error),
     }

@@ -1,11 +1,11 @@
 //! The configuration file `eigenshift.toml`: one node and its AVSs.
 //!
-//! The reference page of the keys is generated from the doc comments of the fields here. Unknown keys are refused.
+//! The configuration reference is generated from the doc comments of these fields. Unknown keys are rejected.
 //!
 //! - here: the keys of the node and of its AVSs.
-//! - `cluster`: the keys under `[avs.cluster]`, and the settings that they make.
+//! - `cluster`: the keys under `[avs.cluster]`, and their conversion to settings.
 //! - `connections`: endpoints, their headers, and proxies.
-//! - `file`: finds the file, reads it and checks it.
+//! - `file`: locates, reads and validates the file.
 
 mod cluster;
 mod connections;
@@ -38,7 +38,7 @@ pub use file::{FILE, has_run, read, read_unchecked, tolerated};
 /// The default chain ids of anvil and Hardhat, and of `geth --dev`.
 const DEVELOPMENT_CHAINS: [u64; 2] = [31_337, 1337];
 
-/// A duration as the file writes it: `2s`, `500ms`, `1m`, `1h`, `1d`.
+/// A duration in the configuration: `2s`, `500ms`, `1m`, `1h`, `1d`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 pub struct Span(#[serde(with = "written")] pub Duration);
 
@@ -51,7 +51,7 @@ pub struct Config {
     pub avss: Vec<AvsConfig>,
 }
 
-/// Stands for a missing `raft`. Nobody can listen there.
+/// Placeholder for a missing `raft` key: an address that cannot be bound.
 const fn no_listener() -> SocketAddr {
     SocketAddr::new(IpAddr::V4(Ipv4Addr::BROADCAST), 0)
 }
@@ -81,8 +81,8 @@ fn node_section<'de, D: Deserializer<'de>>(deserializer: D) -> Result<NodeConfig
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct NodeConfig {
-    /// Folder for the node's keys, log and state. A relative path starts at the folder of this file. Only one process
-    /// may use it at a time, and it must never be copied or restored from a backup.
+    /// Folder for the node's keys, log and state. A relative path is resolved against the folder of this file. Only one process may
+    /// use it at a time, and it must never be copied or restored from a backup.
     /// Required.
     /// Example: `data-dir = "data"`
     pub data_dir: PathBuf,
@@ -97,8 +97,8 @@ pub struct NodeConfig {
     /// Example: `http = "0.0.0.0:8101"`
     #[serde(with = "written")]
     pub http: SocketAddr,
-    /// Address and port of the admin HTTP listener. It must be a loopback address. The commands that change something
-    /// need it, and send the token in `data-dir/admin.token`.
+    /// Address and port of the admin HTTP listener. It must be a loopback address. Commands that change state need it, and
+    /// authenticate with the token in `data-dir/admin.token`.
     /// Default: no admin listener.
     /// Example: `admin = "127.0.0.1:9101"`
     #[serde(default, with = "written")]
@@ -111,8 +111,8 @@ pub struct NodeConfig {
     /// Default: `http://` and the address in `http`.
     /// Example: `http-url = "http://node.example.org:8100"`
     pub http_url: Option<String>,
-    /// Makes the node a member that needs no open port, in place of `raft-url` and `http-url`. It signs and observes, and never
-    /// votes, leads or aggregates. Only you use `http` then, so give it a loopback address. Its clusters need ledger version 4.
+    /// Runs the node without an open inbound port, and replaces `raft-url` and `http-url`. The node signs and observes, but never
+    /// votes, leads or aggregates. No other member uses `http` then, so bind it to loopback. Its clusters need ledger version 4.
     /// Default: `false`.
     /// Example: `outbound-only = true`
     #[serde(default)]
@@ -126,7 +126,8 @@ pub struct NodeConfig {
     /// Default: `500ms`.
     /// Example: `heartbeat = "100ms"`
     pub heartbeat: Option<Span>,
-    /// A member tries to become leader when it has heard none for 3 to 4 times this value. Must be the same on all nodes.
+    /// Election timeout: a member starts an election after 3 to 4 times this value without contact from a leader. Must be the same
+    /// on all nodes.
     /// Default: `1500ms`, which suits operators on different continents.
     /// Example: `election = "500ms"`
     pub election: Option<Span>,
@@ -135,23 +136,22 @@ pub struct NodeConfig {
     /// Default: `3s`.
     /// Example: `down-after = "10s"`
     pub down_after: Option<Span>,
-    /// How long a voter may be down before a member without a vote gets its vote.
+    /// How long a voter may be down before a learner replaces it.
     /// Default: `10m`.
     /// Example: `replace-after = "1h"`
     pub replace_after: Option<Span>,
-    /// What the node logs: `error`, `warn`, `info`, `debug`, or a filter of the Rust library `tracing`. The Raft library
-    /// `openraft` is silent unless the filter names it. The environment variable `RUST_LOG` wins over this key.
+    /// Log level: `error`, `warn`, `info`, `debug`, or a filter of the Rust library `tracing`. The Raft library `openraft` is
+    /// silent unless the filter names it. The environment variable `RUST_LOG` overrides this key.
     /// Default: `info`.
     /// Example: `log = "info,eigenshift_engine=debug"`
     pub log: Option<String>,
-    /// How the node writes its log lines: `text` for people, `json` for programs.
+    /// Format of log lines: `text` or `json`.
     /// Default: `text`.
     /// Example: `log-format = "json"`
     #[serde(default)]
     pub log_format: LogFormat,
 }
 
-/// The form of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum LogFormat {
@@ -168,8 +168,9 @@ pub struct AvsConfig {
     /// Required.
     /// Example: `id = "price-oracle"`
     pub id: AvsId,
-    /// JSON-RPC endpoint of the chain, `http://` or `https://`. Or a list of endpoints: when one does not answer, the node
-    /// uses the next one. An endpoint that needs headers is a table: `{ url = "...", header-files = { Authorization = "rpc.token" } }`.
+    /// JSON-RPC endpoint of the chain, `http://` or `https://`, or a list of endpoints: the node fails over to the next one when an
+    /// endpoint is unhealthy. An endpoint that needs headers is a table:
+    /// `{ url = "...", header-files = { Authorization = "rpc.token" } }`.
     /// Required.
     /// Example: `rpc = ["https://rpc.example.org", "http://10.0.0.9:8545"]`
     pub rpc: Endpoints,
@@ -177,16 +178,16 @@ pub struct AvsConfig {
     /// Required.
     /// Example: `chain-id = 1`
     pub chain_id: u64,
-    /// How often the node asks the endpoint for a new block.
+    /// How often the node polls the endpoint for a new block.
     /// Default: `1s`.
     /// Example: `poll = "200ms"`
     pub poll: Option<Span>,
     /// HTTP proxy for `rpc`, `source-rpc` and `sender-signer`: its URL, or `environment` to follow `HTTPS_PROXY`, `HTTP_PROXY`,
     /// `ALL_PROXY` and `NO_PROXY`.
-    /// Default: none, whatever these variables say.
+    /// Default: none, even if these variables are set.
     /// Example: `proxy = "http://proxy.example.org:3128"`
     pub proxy: Option<ProxySetting>,
-    /// Domains, addresses and address ranges that are reached without `proxy` and `http-proxy`. Loopback always is.
+    /// Domains, addresses and address ranges that bypass `proxy` and `http-proxy`. Loopback always bypasses them.
     /// Default: empty.
     /// Example: `no-proxy = ["internal.example.org", "10.0.0.0/8"]`
     #[serde(default)]
@@ -219,14 +220,13 @@ pub struct AvsConfig {
     #[serde(default)]
     pub operator_set: u32,
     /// Address that EigenLayer knows as the AVS of the operator set.
-    /// Default: that of `service-manager`.
+    /// Default: the value of `service-manager`.
     /// Example: `eigenlayer-avs = "0xe7f1725E7734CE288F8367e1Bb143E90bb3F0512"`
     #[serde(default, with = "written")]
     pub eigenlayer_avs: Option<Address>,
-    /// JSON-RPC endpoint, or a list of endpoints, of the chain where operators register with EigenLayer, if it is another one
-    /// than the AVS's. It must keep old states (an archive node): EigenLayer brings operator tables to other chains once a
-    /// week.
-    /// Default: that of `rpc`.
+    /// JSON-RPC endpoint, or list of endpoints, of the chain where operators register with EigenLayer, if that is not the AVS's
+    /// chain. It must be an archive node, because EigenLayer transports operator tables to other chains only once a week.
+    /// Default: the value of `rpc`.
     /// Example: `source-rpc = "https://rpc.example.org"`
     pub source_rpc: Option<Endpoints>,
     /// Share of the operator's stake that the AVS may slash, in percent. Registering allocates it to the operator set.
@@ -239,11 +239,11 @@ pub struct AvsConfig {
     /// Example: `register = [0, 1]`
     #[serde(default)]
     pub register: Vec<u8>,
-    /// File of the plugin, a WebAssembly component. A relative path starts at the folder of this file.
+    /// Path of the plugin, a WebAssembly component. A relative path is resolved against the folder of this file.
     /// Required.
     /// Example: `component = "price-oracle.wasm"`
     pub component: PathBuf,
-    /// File of the plugin's manifest, `avs.toml`. A relative path starts at the folder of this file.
+    /// Path of the plugin's manifest, `avs.toml`. A relative path is resolved against the folder of this file.
     /// Required.
     /// Example: `manifest = "price-oracle.avs.toml"`
     pub manifest: PathBuf,
@@ -252,15 +252,14 @@ pub struct AvsConfig {
     /// Required.
     /// Example: `grants = ["chain", "log"]`
     pub grants: Vec<Import>,
-    /// Which new versions of the plugin wait for you: this node runs nothing of them until you run
-    /// `eigenshift plugin approve`. `automatic`: those that ask for more than the last approved one, such as another
-    /// host, another secret or more memory. `manual`: all.
+    /// Which new plugin versions need your approval (`eigenshift plugin approve`) before this node runs them. `automatic`: those
+    /// that request more than the last approved version, such as another host, another secret or more memory. `manual`: all.
     /// Default: `automatic`.
     /// Example: `bundle-approval = "manual"`
     #[serde(default)]
     pub bundle_approval: Approval,
     /// The node signs only tasks that contract events created. As leader it refuses requests (`eigenshift task send`), and
-    /// a timer may only send a transaction that creates a task on chain. All operators of the AVS should set it alike.
+    /// a timer may only send a transaction that creates a task on chain. All operators of the AVS should use the same value.
     /// Default: `false`.
     /// Example: `events-only = true`
     #[serde(default)]
@@ -270,7 +269,7 @@ pub struct AvsConfig {
     /// Example: `config = { feed = "EUR/USD", depth = 3 }`
     #[serde(default)]
     pub config: BTreeMap<String, ConfigValue>,
-    /// A file for each secret that the plugin's manifest lists. A relative path starts at the folder of this file.
+    /// A file for each secret that the plugin's manifest lists. A relative path is resolved against the folder of this file.
     /// Default: empty.
     /// Example: `secrets = { api-key = "api.key" }`
     #[serde(default)]
@@ -291,19 +290,19 @@ pub struct AvsConfig {
     /// Default: none.
     /// Example: `http-proxy = "environment"`
     pub http_proxy: Option<ProxySetting>,
-    /// Most HTTP requests of the plugin at the same time, 1 to 16. A lower value in the manifest wins.
+    /// Maximum number of concurrent HTTP requests by the plugin, 1 to 16. A lower value in the manifest takes precedence.
     /// Default: `16`.
     /// Example: `http-concurrency = 4`
     pub http_concurrency: Option<u32>,
-    /// Longest time for one HTTP request of the plugin, `100ms` to `60s`. A lower value in the manifest wins.
+    /// Timeout for one HTTP request by the plugin, `100ms` to `60s`. A lower value in the manifest takes precedence.
     /// Default: `60s`.
     /// Example: `http-timeout = "5s"`
     pub http_timeout: Option<Span>,
-    /// Largest request body that the plugin may send, in bytes, at most 16777216. A lower value in the manifest wins.
+    /// Largest request body that the plugin may send, in bytes, at most 16777216. A lower value in the manifest takes precedence.
     /// Default: `16777216`.
     /// Example: `http-request-bytes = 65536`
     pub http_request_bytes: Option<u64>,
-    /// Largest response body that the plugin may receive, in bytes, 1 to 16777216. A lower value in the manifest wins.
+    /// Largest response body that the plugin may receive, in bytes, 1 to 16777216. A lower value in the manifest takes precedence.
     /// Default: `16777216`.
     /// Example: `http-response-bytes = 1048576`
     pub http_response_bytes: Option<u64>,
@@ -313,7 +312,8 @@ pub struct AvsConfig {
     /// Example: `operator = "0x70997970C51812dc3A010C7d01b50e0d17dc79C8"`
     #[serde(default, with = "written")]
     pub operator: Option<Address>,
-    /// File with the signed statement of `eigenshift operator statement`. The node needs it to join, and for new URLs.
+    /// File with the signed join authorization from `eigenshift operator statement`. The node needs it to join, and to change its
+    /// URLs.
     /// Default: none.
     /// Example: `operator-join = "join.json"`
     pub operator_join: Option<PathBuf>,
@@ -326,9 +326,9 @@ pub struct AvsConfig {
     /// Default: none; `operator-key` is not encrypted.
     /// Example: `operator-password = "operator.password"`
     pub operator_password: Option<PathBuf>,
-    /// File with the secret key of another account, which sends and pays for the AVS's transactions. Then the operator's
-    /// account signs only joins and registrations. Give the account a little ether, and no rights. Contracts that take
-    /// transactions from operators only must know it: `eigenshift operator name-sender`.
+    /// File with the secret key of a separate account, which sends and pays for the AVS's transactions. The operator's account then
+    /// signs only join authorizations and registrations. Give the sender a little ether, and no permissions. If a contract accepts
+    /// transactions from operators only, authorize the sender with `eigenshift operator name-sender`.
     /// Default: the operator's account sends them.
     /// Example: `sender-key = "sender.key"`
     pub sender_key: Option<PathBuf>,
@@ -351,9 +351,9 @@ pub struct AvsConfig {
     /// Example: `max-fee-per-gas = "100 gwei"`
     #[serde(default, with = "written")]
     max_fee_per_gas: Option<Amount>,
-    /// The most that the AVS's transactions may cost in a day (UTC), with their value. When it is reached, other members send
-    /// them. A transaction without a receipt counts with the most that its gas may cost. What a rollup charges for data on
-    /// Ethereum counts when the node reads the receipt.
+    /// Daily (UTC) limit on the cost of the AVS's transactions, including their value. Once it is reached, other members send them.
+    /// A transaction without a receipt counts at its maximum gas cost. A rollup's L1 data fee counts when the node reads the
+    /// receipt.
     /// Default: `1 ether`.
     /// Example: `max-spending-per-day = "0.2 ether"`
     #[serde(default, with = "written")]
@@ -374,35 +374,36 @@ pub struct AvsConfig {
     #[serde(default)]
     pub share_bls_key: bool,
     /// Curve of the operators' BLS keys: `bn254`, which EigenLayer's contracts check, or `bls12-381`. It cannot change
-    /// after the cluster is founded.
+    /// after the cluster is bootstrapped.
     /// Default: `bn254`.
     /// Example: `curve = "bls12-381"`
     #[serde(default)]
     pub curve: Curve,
-    /// Accounts whose new versions of the plugin this node runs, at most 64. It never runs a version that somebody else
-    /// signed, even if the cluster's settings allow it.
+    /// Accounts whose plugin versions this node runs, at most 64. It never runs a version signed by another account, even if the
+    /// cluster's settings allow it.
     /// Default: those of `[avs.cluster]`; without them, the node runs only the plugin in `component`.
     /// Example: `publishers = ["0x1111111111111111111111111111111111111111"]`
     #[serde(default, with = "written")]
     publishers: Option<Vec<Address>>,
-    /// Public URLs of members. A node with an empty data directory joins the cluster through one of them. The node that
-    /// founds the cluster needs them, too, to come back if it loses its disk.
+    /// Public URLs of members. A node with an empty data directory joins the cluster through one of them. The bootstrap node needs
+    /// them too, to rejoin after losing its disk.
     /// Default: empty.
     /// Example: `join = ["http://10.0.0.1:8101", "http://10.0.0.2:8101"]`
     #[serde(default)]
     pub join: Vec<String>,
-    /// Id of the cluster, as `eigenshift status` shows it on its members. The node joins no cluster with another id, also after it
-    /// has lost its disk.
+    /// Id of the cluster, as `eigenshift status` shows it on its members. The node never joins a cluster with another id, even
+    /// after losing its disk.
     /// Default: none; the node joins the cluster of the first member in `join` that admits it.
     /// Example: `cluster-id = "0x7c5e3f0b9a1d4c6e8f2a0b3d5c7e9f1a2b4c6d8e0f1a3b5c7d9e1f2a4b6c8d0e"`
     #[serde(default, with = "written")]
     pub cluster_id: Option<ClusterId>,
-    /// Where this node reaches the Raft listeners of members, by node id. For the time after most members got new addresses at once.
-    /// Default: the URLs that the members have told the cluster.
+    /// Overrides the URLs of members' Raft listeners, by node id. Use it after a majority of members changed their addresses at
+    /// once.
+    /// Default: the URLs that the members have advertised to the cluster.
     /// Example: `raft-urls = { 1 = "https://a.example.org:7101", 5 = "https://b.example.org:7101" }`
     #[serde(default)]
     raft_urls: BTreeMap<String, String>,
-    /// After a change of the cluster's settings, this node signs no other change for this long.
+    /// Cooldown after a change of the cluster's settings, during which this node signs no further change.
     /// Default: `10m`.
     /// Example: `settings-pause = "1d"`
     pub settings_pause: Option<Span>,
@@ -422,7 +423,7 @@ pub struct TimerConfig {
     /// Required.
     /// Example: `name = "hourly"`
     pub name: String,
-    /// Time from one event of the timer to the next.
+    /// Interval at which the timer fires.
     /// Required.
     /// Example: `every = "1h"`
     pub every: Span,
@@ -440,11 +441,11 @@ pub struct TransactionConfig {
     #[serde(with = "written")]
     pub contract: Receiver,
     /// The functions to call, with the types of their arguments.
-    /// Default: all that `avs.toml` lists, except those that give the account's rights to another account.
+    /// Default: all that `avs.toml` lists, except those that delegate the account's permissions to another account.
     /// Example: `functions = ["respond(uint32,bytes)"]`
     #[serde(default, with = "written")]
     pub functions: Option<Vec<Function>>,
-    /// The most that one transaction may transfer.
+    /// Maximum value of one transaction.
     /// Default: `0 ether`.
     /// Example: `max-value = "0.1 ether"`
     #[serde(default, with = "written")]
@@ -467,7 +468,7 @@ impl AvsConfig {
         self.publishers.clone().or_else(of_cluster).unwrap_or_default()
     }
 
-    /// Returns a publisher of the node or of its new cluster whose key is public, unless the chain is for development.
+    /// Returns a publisher of the node or of its new cluster whose secret key is public. Always `None` on a development chain.
     pub fn development_publisher(&self) -> Option<Address> {
         if DEVELOPMENT_CHAINS.contains(&self.chain_id) {
             return None;
@@ -477,16 +478,16 @@ impl AvsConfig {
         publishers.find(|publisher| DEVELOPMENT_ACCOUNTS.contains(publisher))
     }
 
-    /// Returns the URLs in `raft-urls`. The error says what to write.
+    /// Parses `raft-urls`. The error includes the fix.
     pub fn raft_urls(&self) -> Result<BTreeMap<NodeId, String>, String> {
         let read = |(node, url): (&String, &String)| {
-            let wrong = |_| format!("{node:?} is no node id: write a number, as `eigenshift status` shows it");
+            let wrong = |_| format!("{node:?} is not a node id: write a number, as `eigenshift status` shows it");
             Ok((NodeId(node.parse().map_err(wrong)?), written::listener_url(url, &["https", "http"])?))
         };
         self.raft_urls.iter().map(read).collect()
     }
 
-    /// Returns the files whose readers know a secret. An encrypted key is none, but the file of its password is one.
+    /// Returns the files that hold secrets. For an encrypted key, this is its password file.
     pub fn secret_files(&self) -> Vec<&Path> {
         let keys = [
             (self.operator_key.as_ref(), &self.operator_password),
@@ -525,11 +526,11 @@ impl AvsConfig {
 mod tests {
     use super::*;
 
-    const GOOD: &str = include_str!("../../../examples/price-oracle/operator-2.toml");
+    const EXAMPLE: &str = include_str!("../../../examples/price-oracle/operator-2.toml");
 
     fn in_place_of_raft(lines: &str) -> Result<Config, String> {
-        let raft = GOOD.lines().find(|line| line.starts_with("raft =")).unwrap();
-        parse(&GOOD.replacen(raft, lines, 1))
+        let raft = EXAMPLE.lines().find(|line| line.starts_with("raft =")).unwrap();
+        parse(&EXAMPLE.replacen(raft, lines, 1))
     }
 
     #[test]

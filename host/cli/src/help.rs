@@ -1,4 +1,4 @@
-//! Write completions for shells, and manual pages. For packages.
+//! Generates shell completions and manual pages for the packages.
 
 use std::path::{Path, PathBuf};
 

@@ -32,10 +32,10 @@ use crate::config::LogFormat;
 /// The field of spans and log lines that names their AVS.
 const AVS: &str = "avs";
 
-/// What may wait for the reader of standard error: about 20,000 lines.
+/// Capacity of the queue for standard error: about 20,000 lines.
 const MAX_QUEUED_BYTES: usize = 4 * 1024 * 1024;
 
-/// How long a process that may be about to end waits for that reader.
+/// How long an exiting process waits for the queue to drain.
 pub(crate) const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Set only in a node's process.
@@ -96,19 +96,19 @@ fn names_avs(metadata: &Metadata<'_>) -> bool {
     metadata.is_span() && metadata.fields().field(AVS).is_some()
 }
 
-/// Returns the part of a filter that is neither a level nor a part of this program. With it, nothing is logged.
+/// Returns the first directive that is neither a level nor one of this program's targets. Such a filter would log nothing.
 pub(crate) fn unknown_word(text: &str) -> Option<&str> {
     let is_known = |part: &&str| {
         part.is_empty()
             || part.contains(['=', '['])
-            || usual(part).parse::<LevelFilter>().is_ok()
+            || canonical_level(part).parse::<LevelFilter>().is_ok()
             || ["eigenshift", "openraft"].iter().any(|name| part.starts_with(name))
     };
     text.split(',').map(str::trim).find(|part| !is_known(part))
 }
 
-/// The name of a level that people write in another way.
-fn usual(level: &str) -> &str {
+/// Maps alternative level names to those of `tracing`.
+fn canonical_level(level: &str) -> &str {
     match level.to_ascii_lowercase().as_str() {
         "warning" => "warn",
         "err" => "error",
@@ -120,8 +120,8 @@ fn usual(level: &str) -> &str {
 /// Reads the user's filter. The Raft library is silent unless the filter names it.
 fn levels(text: &str) -> EnvFilter {
     let part = |part: &str| match part.trim().rsplit_once('=') {
-        Some((of, level)) => format!("{of}={}", usual(level)),
-        None => usual(part.trim()).to_owned(),
+        Some((of, level)) => format!("{of}={}", canonical_level(level)),
+        None => canonical_level(part.trim()).to_owned(),
     };
     let levels = EnvFilter::new(text.split(',').map(part).collect::<Vec<_>>().join(","));
     match "openraft=off".parse() {
@@ -136,8 +136,7 @@ fn filter<S: Subscriber + for<'a> LookupSpan<'a>>(text: &str) -> impl Filter<S> 
     levels(text).and(is_log).or(filter_fn(names_avs).with_max_level_hint(LevelFilter::ERROR))
 }
 
-/// Starts logging with a filter of the library `tracing`. The environment variable `RUST_LOG` wins over `text`, but
-/// neither concerns the audit trail.
+/// Starts logging with a `tracing` filter. `RUST_LOG` overrides `text`; neither affects the audit trail.
 pub(crate) fn install(text: &str, format: LogFormat, logs: Logs, trail: Option<Trail>) -> io::Result<()> {
     let text = std::env::var("RUST_LOG").unwrap_or_else(|_| text.to_owned());
     let queue = stderr(format)?;
@@ -150,7 +149,7 @@ pub(crate) fn install(text: &str, format: LogFormat, logs: Logs, trail: Option<T
     let registry = tracing_subscriber::registry();
     let audit = filter_fn(|metadata| is_audit(metadata) || names_avs(metadata)).with_max_level_hint(LevelFilter::INFO);
     let layers = registry.with(lines.with_filter(filter(&text))).with(PerAvs(logs).with_filter(filter(&text)));
-    // Fails only if logging has started before: then the first call counts.
+    // Fails only if a subscriber is already installed, which then stays.
     let _ = layers.with(trail.map(|trail| trail.with_filter(audit))).try_init();
     Ok(())
 }
@@ -288,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn a_level_may_have_its_name_of_other_programs() {
+    fn alternative_level_names_are_accepted() {
         for (written, meant) in
             [("warning", "warn"), ("err", "error"), ("none, eigenshift=warning", "off,eigenshift=warn")]
         {

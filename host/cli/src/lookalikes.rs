@@ -1,4 +1,4 @@
-//! Characters that come with text from web pages, chats and word processors. They look like ASCII, or are invisible.
+//! Characters that look like ASCII or are invisible. They get pasted in from web pages, chats and word processors.
 
 use std::fmt;
 
@@ -26,7 +26,7 @@ impl Lookalike {
         Some(Self { character, name, plain })
     }
 
-    /// Returns the first one in a line, with its column from 1.
+    /// Returns the first lookalike in a line, with its 1-based column.
     pub(crate) fn find(line: &str) -> Option<(usize, Self)> {
         line.chars().enumerate().find_map(|(index, character)| Some((index + 1, Self::of(character)?)))
     }
@@ -44,7 +44,7 @@ impl fmt::Display for Lookalike {
     }
 }
 
-/// Returns a text as its writer meant it.
+/// Replaces each lookalike with its ASCII equivalent.
 pub(crate) fn replaced(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
     for character in text.chars() {

@@ -19,7 +19,6 @@ mod keys;
 mod logs;
 mod lookalikes;
 mod members;
-mod mistakes;
 mod operator;
 mod plugin;
 mod provided;
@@ -33,6 +32,7 @@ mod statement;
 mod status;
 mod systemd;
 mod task;
+mod validate;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -43,7 +43,7 @@ use eigenshift_env::confine::forbid_core_dumps;
 use eigenshift_env::memory::keep_large_blocks_apart;
 use eigenshift_plugin::compile;
 
-/// How long a node that has stopped waits for its runtime's threads. One may be in a DNS lookup that nobody answers.
+/// How long a stopped node waits for its runtime's threads. One may be stuck in a DNS lookup.
 const RUNTIME_EXIT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Run the operators of an EigenLayer AVS as one cluster, without a central aggregator.
@@ -64,15 +64,15 @@ enum Command {
     Dev(dev::DevArgs),
     /// Run a node.
     Run(run::RunArgs),
-    /// Find mistakes in a configuration.
+    /// Validate a configuration.
     Config {
         #[command(subcommand)]
         command: check::ConfigCommand,
     },
-    /// Look at everything that a node needs, and say what to mend: disk, ports, keys, plugin, chain, clock, registration, and
-    /// whether the others reach the node.
+    /// Check everything that a node needs, and suggest fixes: disk, ports, keys, plugin, chain, clock, registration, and
+    /// reachability from other members.
     Doctor(doctor::DoctorArgs),
-    /// Ask the running node whether it can do its duty for each of its AVSs. Fails with the reasons if not: for health checks.
+    /// Check that the running node is ready to serve each of its AVSs. Fails with the reasons if not. Use it for health checks.
     Ready(client::NodeArgs),
     /// Write completions for bash, zsh and fish, and manual pages.
     #[command(hide = true)]
@@ -89,7 +89,7 @@ enum Command {
     },
     /// Show an AVS on a running node: members, leader, newest tasks.
     Status(status::StatusArgs),
-    /// Make, build and test plugins, and deploy them to a cluster.
+    /// Create, build and test plugins, and deploy them to a cluster.
     Plugin {
         #[command(subcommand)]
         command: plugin::PluginCommand,
@@ -99,7 +99,7 @@ enum Command {
         #[command(subcommand)]
         command: operator::OperatorCommand,
     },
-    /// Make and show key files, and encrypt plain keys.
+    /// Generate and inspect key files, and encrypt plain keys.
     Keys {
         #[command(subcommand)]
         command: keys::KeysCommand,
@@ -124,7 +124,7 @@ pub(crate) enum CliError {
     Key(#[from] keys::KeyError),
     #[error(transparent)]
     Devkit(#[from] eigenshift_devkit::Error),
-    /// A node has refused a request, or has answered with something else.
+    /// The node refused a request, or sent an unexpected reply.
     #[error(transparent)]
     Refused(eigenshift_engine::http::PostError),
     #[error("{0}")]
@@ -136,14 +136,14 @@ pub(crate) enum CliError {
 
 fn main() -> ExitCode {
     let mut args = std::env::args_os().skip(1);
-    // A node runs this program again to compile a plugin.
+    // A node re-executes this program to compile a plugin.
     if args.next().is_some_and(|first| first == compile::CHILD) {
         // The compiler's limits must be set before there are other threads.
         return compile::child(args);
     }
     keep_large_blocks_apart();
     if let Err(error) = forbid_core_dumps() {
-        eprintln!("eigenshift: cannot switch core dumps off, which would hold the node's keys: {error}");
+        eprintln!("eigenshift: cannot disable core dumps, which would contain the node's keys: {error}");
         return ExitCode::FAILURE;
     }
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
@@ -166,7 +166,7 @@ async fn command() -> ExitCode {
     let is_node = matches!(cli.command, Command::Run(_));
     let done = match cli.command {
         Command::Demo(args) => match demo::run(args).await {
-            Ok(summary) if summary.is_good() => Ok(()),
+            Ok(summary) if summary.passed() => Ok(()),
             Ok(_) => return ExitCode::FAILURE,
             Err(error) => Err(error.into()),
         },
@@ -199,7 +199,7 @@ async fn command() -> ExitCode {
     }
 }
 
-/// Prints a line. A node logs it instead, as when it registers its operator: standard output could block.
+/// Prints a line. A running node logs it instead, for example while registering its operator, because standard output could block.
 fn say(text: &str) {
     if logs::is_installed() {
         tracing::info!("{text}");

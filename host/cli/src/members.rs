@@ -15,16 +15,15 @@ use crate::{CliError, say};
 
 #[derive(Subcommand, Debug)]
 pub enum ClusterCommand {
-    /// Show who leads, who is a member, and who cannot lead or aggregate, and why. The same as `eigenshift status`.
+    /// Show the leader, the members and their health issues. The same as `eigenshift status`.
     Status(StatusArgs),
-    /// Hand leadership to the next operator. If the operators take turns as aggregators, the next task goes to the next
-    /// one.
+    /// Transfer leadership to the next operator. If the operators take turns as aggregators, assign the next task to the next one
+    /// instead.
     Rotate(AvsArgs),
-    /// Remove a member whose operator has left the AVS. More than half of the voters must find that it is not registered any
-    /// more.
+    /// Remove a member whose operator has left the AVS. A majority of the voters must confirm that it is no longer registered.
     Remove(RemoveArgs),
-    /// Move to a successor of a cluster that has lost more than half of its voters' disks for good. One survivor runs this with --found,
-    /// then each other one with --join. Operators that have lost their data join last, like new ones.
+    /// Move to a successor after a cluster has permanently lost the disks of more than half of its voters. One survivor runs this
+    /// with --found, then the others with --join. Operators that lost their data join last, as new members.
     Recover(RecoverArgs),
     #[command(flatten)]
     Settings(SettingsCommand),
@@ -39,7 +38,7 @@ pub struct RemoveArgs {
     avs: AvsArgs,
 }
 
-/// Whether a rotation changes anything. The leader itself need not be fit.
+/// Whether a rotation would change anything. The leader itself need not be healthy.
 pub(crate) fn has_successor(fit: &[NodeId], leader: Option<NodeId>, is_assignment: bool) -> bool {
     if is_assignment { fit.len() > 1 } else { fit.iter().any(|node| Some(*node) != leader) }
 }
@@ -56,7 +55,7 @@ pub async fn run(command: ClusterCommand) -> Result<(), CliError> {
             let fit: Vec<NodeId> =
                 status.members.iter().filter(|member| member.fit).map(|member| member.node).collect();
             if !has_successor(&fit, status.leader, is_assignment) {
-                let why = "no other member can take over: `eigenshift cluster status` says what is wrong with them";
+                let why = "no other member can take over: `eigenshift cluster status` shows their health issues";
                 return Err(CliError::Message(why.to_owned()));
             }
             let () = node.admin()?.post(&format!("/v1/avs/{avs}/rotate"), &()).await?;

@@ -1,4 +1,4 @@
-//! `eigenshift plugin`: make, build, test, inspect and deploy plugins.
+//! `eigenshift plugin`: create, build, test, inspect and deploy plugins.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -22,11 +22,11 @@ use crate::{CliError, avs};
 pub enum PluginCommand {
     #[command(flatten)]
     Author(AuthorCommand),
-    /// Show the plugin versions of an AVS on a running node: active, proposed and former ones.
+    /// Show the plugin versions of an AVS on a running node: active, proposed and previous ones.
     List(AvsArgs),
     /// Propose a new plugin version to the cluster. It becomes active when enough operators have loaded it.
     Deploy(DeployArgs),
-    /// Propose a former plugin version again.
+    /// Roll back: propose a previous plugin version again.
     Rollback(RollbackArgs),
     /// Stop the AVS on this node. The same as `eigenshift avs pause`.
     Pause(AvsArgs),
@@ -45,12 +45,11 @@ pub struct DeployArgs {
     manifest: Option<PathBuf>,
     #[command(flatten)]
     publisher: Publisher,
-    /// First run the new version beside the active one on this many tasks, and compare the answers. Its own answers do
-    /// not count.
+    /// First run the new version alongside the active one for this many tasks, and compare the responses. The new version's
+    /// responses do not count.
     #[arg(long, value_name = "TASKS", value_parser = written::number::<u32>(0, None))]
     shadow: Option<u32>,
-    /// The number of tasks of --shadow in which the answers may differ. An operator that sees more differences refuses
-    /// the new version.
+    /// Number of --shadow tasks in which the responses may differ. An operator that sees more differences rejects the new version.
     #[arg(long, value_name = "TASKS", requires = "shadow", default_value_t = 0, value_parser = written::number::<u32>(0, None))]
     differences: u32,
 }
@@ -68,8 +67,7 @@ struct Publisher {
 pub struct RollbackArgs {
     #[command(flatten)]
     avs: AvsArgs,
-    /// The digest of the former version, as `eigenshift plugin list` shows it. [default: the version before the active
-    /// one]
+    /// The digest of the previous version, as `eigenshift plugin list` shows it. [default: the version before the active one]
     #[arg(value_parser = <B256 as written::Written>::read)]
     digest: Option<B256>,
     #[command(flatten)]
@@ -129,15 +127,15 @@ async fn list(args: &AvsArgs) -> Result<(), CliError> {
     let trial = settings.map_or(0, |settings| settings.trial.tasks);
     if !former.is_empty() && active_tasks <= trial {
         println!(
-            "          on trial: {active_tasks} of {trial} tasks; it is taken back if it does worse than the version before it"
+            "          on trial: {active_tasks} of {trial} tasks; it is rolled back if it does worse than the version before it"
         );
     }
     print_asks(&active, &asks);
     for (node, why) in no_answers {
-        println!("          gives no answer on node {node}: {why}");
+        println!("          gives no response on node {node}: {why}");
     }
     for (node, tasks) in disagreements {
-        println!("          gave other answers on node {node} than on the others in {tasks} tasks");
+        println!("          responded differently on node {node} than on the others in {tasks} tasks");
     }
     for bundle in proposed {
         println!("proposed  {}  {}, by node {}", bundle.digest, here(&bundle.digest), bundle.by);
@@ -155,7 +153,7 @@ async fn list(args: &AvsArgs) -> Result<(), CliError> {
 fn print_progress(bundle: &ProposedStatus, shadow: Option<&ShadowStatus>) {
     if let Some(shadow) = shadow {
         println!(
-            "          shadow run on this node: {} of {} tasks compared, {} answers differ, {} may differ",
+            "          shadow run on this node: {} of {} tasks compared, {} responses differ, {} may differ",
             shadow.compared, shadow.tasks, shadow.different, shadow.differences
         );
         if let Some(example) = &shadow.example {
@@ -169,7 +167,7 @@ fn print_progress(bundle: &ProposedStatus, shadow: Option<&ShadowStatus>) {
     }
 }
 
-/// Prints what a version asks for, if it waits for this node's operator.
+/// Prints the permissions that a version requests, if it is waiting for this operator's approval.
 fn print_asks(digest: &B256, asks: &BTreeMap<B256, Asks>) {
     let Some(waiting) = asks.get(digest) else { return };
     println!("          does not run here until you approve it: `eigenshift plugin approve {digest}`");
@@ -224,11 +222,11 @@ async fn rollback(args: RollbackArgs) -> Result<(), CliError> {
     let (node, avs) = args.avs.connect()?;
     let status = avs_status(&node, &avs).await?;
     let digest = args.digest.or_else(|| status.bundles.former.last().copied());
-    let digest = digest.ok_or_else(|| CliError::Message("there is no former version to go back to".to_owned()))?;
+    let digest = digest.ok_or_else(|| CliError::Message("there is no previous version to roll back to".to_owned()))?;
     let signature = sign(&args.publisher, &status, digest, None)?;
     let request = RollbackRequest { digest, sequence: status.bundles.activations, signature };
     let () = node.admin()?.post(&format!("/v1/avs/{avs}/bundles/rollback"), &request).await?;
-    println!("proposed the former version {digest}");
+    println!("proposed the previous version {digest}");
     Ok(())
 }
 

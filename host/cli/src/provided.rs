@@ -14,7 +14,7 @@ use eigenshift_plugin::{Grants, HttpPolicy, Import, Roots, SecretValue, Secrets,
 use crate::config::{AvsConfig, Span, TransactionConfig};
 
 /// Lowest value of `http-timeout`.
-const MIN_TIMEOUT: Duration = Duration::from_millis(100);
+const MIN_HTTP_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// An entry of `http-addresses`: a host name, and a range of private addresses to which it may resolve.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,7 +56,7 @@ pub(crate) fn grants(avs: &AvsConfig) -> Grants {
         max_value: given.max_value,
     };
     let mut transactions: Vec<TransactionRule> = avs.transactions.iter().map(rule).collect();
-    // With a call of the registry, a plugin could take the operator out of the AVS.
+    // By calling the registry, a plugin could deregister the operator.
     if avs.service_manager == avs.registry && transactions.iter().all(|rule| rule.receiver != Receiver::ServiceManager)
     {
         transactions.push(TransactionRule { functions: Some(Vec::new()), ..TransactionRule::default() });
@@ -69,38 +69,38 @@ pub(crate) fn check(avs: &AvsConfig) -> Result<(), String> {
     if avs.transactions.iter().any(|rule| rule.contract == Receiver::Any) {
         return Err("[[avs.transactions]]: give the contract's address".to_owned());
     }
-    let most = HttpPolicy::default();
-    if avs.http_concurrency.is_some_and(|given| given == 0 || given > most.concurrency) {
-        return Err(format!("http-concurrency: give 1 to {}", most.concurrency));
+    let max = HttpPolicy::default();
+    if avs.http_concurrency.is_some_and(|given| given == 0 || given > max.concurrency) {
+        return Err(format!("http-concurrency: give 1 to {}", max.concurrency));
     }
-    if avs.http_timeout.is_some_and(|Span(given)| given < MIN_TIMEOUT || given > most.timeout) {
-        return Err(format!("http-timeout: give {}ms to {}s", MIN_TIMEOUT.as_millis(), most.timeout.as_secs()));
+    if avs.http_timeout.is_some_and(|Span(given)| given < MIN_HTTP_TIMEOUT || given > max.timeout) {
+        return Err(format!("http-timeout: give {}ms to {}s", MIN_HTTP_TIMEOUT.as_millis(), max.timeout.as_secs()));
     }
-    if avs.http_request_bytes.is_some_and(|given| given > most.request_bytes) {
-        return Err(format!("http-request-bytes: give {} at most", most.request_bytes));
+    if avs.http_request_bytes.is_some_and(|given| given > max.request_bytes) {
+        return Err(format!("http-request-bytes: give {} at most", max.request_bytes));
     }
-    if avs.http_response_bytes.is_some_and(|given| given == 0 || given > most.response_bytes) {
-        return Err(format!("http-response-bytes: give 1 to {}", most.response_bytes));
+    if avs.http_response_bytes.is_some_and(|given| given == 0 || given > max.response_bytes) {
+        return Err(format!("http-response-bytes: give 1 to {}", max.response_bytes));
     }
     Ok(())
 }
 
 /// Returns the options that give the plugin its secrets and its HTTP limits. Blocks the thread.
 pub(crate) fn options(avs: &AvsConfig, secrets: Secrets) -> Result<TenantOptions, eigenshift_chain::Error> {
-    let most = HttpPolicy::default();
+    let max = HttpPolicy::default();
     let http = HttpPolicy {
         allow: avs.http_allow.clone(),
         addresses: Policy {
             allow: avs.http_addresses.iter().map(|AddressException(host, range)| (host.clone(), *range)).collect(),
             ..Policy::default()
         },
-        concurrency: avs.http_concurrency.unwrap_or(most.concurrency),
-        timeout: avs.http_timeout.map_or(most.timeout, |Span(given)| given),
-        request_bytes: avs.http_request_bytes.unwrap_or(most.request_bytes),
-        response_bytes: avs.http_response_bytes.unwrap_or(most.response_bytes),
+        concurrency: avs.http_concurrency.unwrap_or(max.concurrency),
+        timeout: avs.http_timeout.map_or(max.timeout, |Span(given)| given),
+        request_bytes: avs.http_request_bytes.unwrap_or(max.request_bytes),
+        response_bytes: avs.http_response_bytes.unwrap_or(max.response_bytes),
         roots: avs.grants.contains(&Import::Http).then(|| Roots::for_plugin(avs.id.as_str())).flatten(),
         proxies: avs.proxies(avs.http_proxy.as_ref())?,
-        ..most
+        ..max
     };
     Ok(TenantOptions { secrets, http, ..TenantOptions::default() })
 }
@@ -113,10 +113,10 @@ mod tests {
 
     #[test]
     fn exceptions_name_a_host_and_a_range() {
-        for good in ["api.internal.example=10.1.0.0/16", "*.internal.example=fd12::/16", "10.1.2.3=10.1.2.3"] {
-            assert!(AddressException::read(good).is_ok(), "{good}");
+        for valid in ["api.internal.example=10.1.0.0/16", "*.internal.example=fd12::/16", "10.1.2.3=10.1.2.3"] {
+            assert!(AddressException::read(valid).is_ok(), "{valid}");
         }
-        for bad in [
+        for invalid in [
             "",
             "=",
             "api.example",
@@ -129,7 +129,7 @@ mod tests {
             "*=10.0.0.0/8",
             "*.com=10.0.0.0/8",
         ] {
-            assert!(AddressException::read(bad).is_err(), "{bad}");
+            assert!(AddressException::read(invalid).is_err(), "{invalid}");
         }
     }
 

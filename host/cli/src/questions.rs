@@ -10,11 +10,11 @@ use crate::client::AvsArgs;
 
 #[derive(Subcommand, Debug)]
 pub enum QuestionCommand {
-    /// List the open questions that have a task or wait aside, and the last ones that were closed without a result.
+    /// List the open questions that have a task or are waiting for one, and the most recent ones that were closed without a result.
     Questions(AvsArgs),
-    /// Begin the next attempt of a waiting question now. The deadline and the plugin's requested delays still hold.
+    /// Retry a waiting question now. The deadline and any delay that the plugin requested still apply.
     Retry(RetryArgs),
-    /// Give up a waiting question. This takes effect when the operators of more than half of the voters have done so.
+    /// Abandon a waiting question. This takes effect once the operators of a majority of the voters have done so.
     Abandon(AbandonArgs),
 }
 

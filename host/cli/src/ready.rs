@@ -1,4 +1,4 @@
-//! `eigenshift ready`: ask a running node whether it can do its duty. For health checks.
+//! `eigenshift ready`: query a running node's readiness, for health checks.
 
 use eigenshift_api::health::Ready;
 

@@ -14,7 +14,7 @@ use crate::client::AvsArgs;
 #[derive(Args, Debug)]
 #[command(group = ArgGroup::new("role").required(true))]
 pub struct RecoverArgs {
-    /// Bootstrap the successor. Do this on one survivor: the one that has applied most of the log.
+    /// Bootstrap the successor. Do this on one survivor: the one that has the highest applied log index.
     #[arg(long, group = "role")]
     found: bool,
     /// Join the successor through this URL of a member's public listener.

@@ -36,8 +36,8 @@ pub struct RunArgs {
     /// The node's configuration file.
     #[arg(long, value_name = "FILE", default_value = config::FILE)]
     pub config: PathBuf,
-    /// Found the cluster of this AVS, with the settings in `[avs.cluster]`. Do this once, on one node. All other starts,
-    /// also those of that node, are without it.
+    /// Bootstrap this AVS's cluster with the settings in `[avs.cluster]`. Do this once, on one node. Omit the flag on all other
+    /// starts, including that node's restarts.
     #[arg(long, value_name = "ID")]
     pub found: Vec<AvsId>,
 }
@@ -71,7 +71,7 @@ fn node_options(config: &NodeConfig, compiler: Compiler, logs: Logs) -> NodeOpti
 }
 
 /// The contents of the files that an AVS's configuration names.
-pub(crate) struct Files {
+pub(crate) struct AvsFiles {
     wallet: Arc<dyn Signer>,
     statement: Option<SignedJoin>,
     /// The account in `sender-key` or `sender`.
@@ -81,8 +81,8 @@ pub(crate) struct Files {
     provided: TenantOptions,
 }
 
-impl Files {
-    /// What the plugin gets from the operator.
+impl AvsFiles {
+    /// The secrets and HTTP policy that the operator provides to the plugin.
     pub fn provided(&self) -> TenantOptions {
         self.provided.clone()
     }
@@ -96,7 +96,7 @@ impl Files {
     pub fn read(avs: &AvsConfig) -> Result<Self, CliError> {
         let (wallet, bls) = keys::of_operator(avs)?;
         let sender = keys::of_sender(avs)?;
-        // A member needs no statement, so a bad one must not stop it.
+        // An existing member needs no join authorization, so an invalid one must not stop it.
         let statement =
             crate::statement::of(avs).inspect_err(|why| tracing::warn!(avs = %avs.id, "{why}")).unwrap_or_default();
         let bundle = files::bundle(&avs.component, &avs.manifest)?;
@@ -116,7 +116,7 @@ struct Shared {
     /// Hosts of the node's URLs. Plugins must not reach them.
     own_hosts: Vec<Host>,
     data_dir: PathBuf,
-    /// The AVSs whose clusters this process founds.
+    /// The AVSs whose clusters this process bootstraps.
     found: Arc<Mutex<BTreeSet<AvsId>>>,
     /// Held while an operator registers.
     registering: Arc<tokio::sync::Mutex<()>>,
@@ -134,7 +134,7 @@ fn own_hosts(raft_url: &str, http_url: &str) -> Vec<Host> {
 }
 
 impl Shared {
-    /// Connects to the endpoint `rpc`, which the AVS's configuration has under `key`. Waits until it answers.
+    /// Connects to `rpc`, which is configured under `key`. Retries transient errors indefinitely.
     async fn connect(
         &self,
         avs: &AvsConfig,
@@ -148,7 +148,7 @@ impl Shared {
             match self.endpoints.connect(&rpc, options.clone(), &self.env).await {
                 Ok(chain) => return Ok(chain),
                 Err(error) if error.is_transient() => {
-                    tracing::warn!(avs = %avs.id, "the endpoint in `{key}` does not answer yet: {error}");
+                    tracing::warn!(avs = %avs.id, "the endpoint in `{key}` is not responding yet: {error}");
                     self.env.clock.sleep(Duration::from_secs(1)).await;
                 }
                 Err(error) => return Err(failed(error)),
@@ -157,18 +157,18 @@ impl Shared {
     }
 }
 
-/// Returns the options with which the node starts the AVS. Waits until the AVS's chain answers, and registers the
-/// operator if the configuration says so.
-async fn avs_options(avs: &AvsConfig, files: Files, shared: &Shared) -> Result<AvsOptions, NodeError> {
+/// Returns the options with which the node starts the AVS. Waits until the chain is reachable, and registers the operator if the
+/// configuration says so.
+async fn avs_options(avs: &AvsConfig, files: AvsFiles, shared: &Shared) -> Result<AvsOptions, NodeError> {
     let Shared { env, http_url, own_hosts, data_dir, registering, .. } = shared;
     if let (Ok(_), Err(why)) = (Manifest::parse(files.bundle.manifest()), Manifest::parse_new(files.bundle.manifest()))
     {
         let why = format!("{}: {}", avs.manifest.display(), why.without_file());
-        // An existing cluster may have activated this bundle. Its members, also new ones, cannot change it.
+        // An existing cluster may have activated this bundle. Its members, including new ones, cannot change it.
         if shared.found.lock().contains(&avs.id) && !has_run(data_dir, &avs.id) {
             return Err(invalid(why));
         }
-        tracing::warn!(avs = %avs.id, "the manifest has a mistake, and this node goes on: {why}");
+        tracing::warn!(avs = %avs.id, "continuing despite an error in the manifest: {why}");
     }
     let chain = shared.connect(avs, "rpc", &avs.rpc, Some(avs.chain_id)).await?;
     let source = match &avs.source_rpc {
@@ -194,8 +194,8 @@ async fn avs_options(avs: &AvsConfig, files: Files, shared: &Shared) -> Result<A
             tracing::warn!(avs = %avs.id, "the operator is not registered: {error}");
         }
     }
-    let is_founder = shared.found.lock().contains(&avs.id);
-    let entrance = if is_founder {
+    let is_bootstrap = shared.found.lock().contains(&avs.id);
+    let entrance = if is_bootstrap {
         if !has_run {
             check_no_cluster(avs, env).await?;
             check_registry(source.as_ref().unwrap_or(&chain), avs).await?;
@@ -203,7 +203,7 @@ async fn avs_options(avs: &AvsConfig, files: Files, shared: &Shared) -> Result<A
         let cluster = avs.cluster.clone().unwrap_or_default();
         let start_block = match cluster.start_block {
             Some(block) if !has_run && block > chain.heads().borrow().block.number => {
-                tracing::warn!(avs = %avs.id, "events make no tasks until the chain has block {block}: see `start-block`");
+                tracing::warn!(avs = %avs.id, "events create no tasks until the chain reaches block {block}: see `start-block`");
                 block
             }
             Some(block) => block,
@@ -240,8 +240,8 @@ async fn avs_options(avs: &AvsConfig, files: Files, shared: &Shared) -> Result<A
     })
 }
 
-/// Returns the same as [`avs_options`], with the options that few nodes need.
-async fn avs_setup(avs: &AvsConfig, files: Files, shared: &Shared) -> Result<AvsSetup, NodeError> {
+/// Extends [`avs_options`] with the less common options.
+async fn avs_setup(avs: &AvsConfig, files: AvsFiles, shared: &Shared) -> Result<AvsSetup, NodeError> {
     let statement = files.statement.clone();
     let mut setup = AvsSetup::from(avs_options(avs, files, shared).await?);
     setup.statement = statement;
@@ -253,12 +253,12 @@ async fn avs_setup(avs: &AvsConfig, files: Files, shared: &Shared) -> Result<Avs
     Ok(setup)
 }
 
-/// Fails if the AVS has a cluster that one of the nodes in `join` knows. A second cluster would create the same tasks again.
+/// Fails if a node in `join` already belongs to a cluster of the AVS. A second cluster would create duplicate tasks.
 async fn check_no_cluster(avs: &AvsConfig, env: &Env) -> Result<(), NodeError> {
     let http = HttpClient::new(env);
     for url in &avs.join {
         let path = format!("/v1/avs/{}/status", avs.id);
-        if http.get::<serde_json::Value>(url, &path, LOOK_AROUND).await.is_ok() {
+        if http.get::<serde_json::Value>(url, &path, CLUSTER_PROBE_TIMEOUT).await.is_ok() {
             return Err(NodeError::ClusterExists(avs.id.clone(), url.clone()));
         }
     }
@@ -280,13 +280,13 @@ async fn check_registry(chain: &EthereumChain, avs: &AvsConfig) -> Result<(), No
     }
 }
 
-/// Fails if contracts see other block numbers than the chain's, as on Arbitrum. The registries of operators compare them with a task's
-/// reference block; the tables of an operator set do not.
+/// Fails if contracts see block numbers that differ from the chain's, as on Arbitrum. Operator registries compare them with a
+/// task's reference block; operator tables do not.
 async fn check_block_numbers(chain: &EthereumChain, avs: &AvsConfig) -> Result<(), NodeError> {
     if avs.registry_kind == RegistryKind::OperatorSet {
         return Ok(());
     }
-    // Some endpoints run no code that is not on chain. Then nobody can say.
+    // Some endpoints execute only deployed code. The check is then impossible.
     let Ok((block, seen)) = chain.number_in_contracts().await else { return Ok(()) };
     if seen == U256::from(block) {
         return Ok(());
@@ -299,11 +299,11 @@ async fn check_block_numbers(chain: &EthereumChain, avs: &AvsConfig) -> Result<(
     )))
 }
 
-/// How long a node may take to say that it is in the AVS's cluster.
-const LOOK_AROUND: Duration = Duration::from_secs(3);
+/// Timeout for asking a node in `join` whether it belongs to the AVS's cluster.
+const CLUSTER_PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Gives the node the options of an AVS from the configuration file. Reads the file anew each time, so that the
-/// operator can change it while the node runs.
+/// Supplies an AVS's options from the configuration file. Rereads the file each time, so that the operator can change it while the
+/// node runs.
 struct ConfigSource {
     path: PathBuf,
     files: Pool,
@@ -342,12 +342,12 @@ impl Source for ConfigSource {
     }
 
     async fn options(&self, avs: &AvsId) -> Result<AvsOptions, NodeError> {
-        let (section, files) = self.section(avs, Files::read).await?;
+        let (section, files) = self.section(avs, AvsFiles::read).await?;
         avs_options(&section, files, &self.shared).await
     }
 
     async fn setup(&self, avs: &AvsId) -> Result<AvsSetup, NodeError> {
-        let (section, files) = self.section(avs, Files::read).await?;
+        let (section, files) = self.section(avs, AvsFiles::read).await?;
         avs_setup(&section, files, &self.shared).await
     }
 
@@ -357,11 +357,11 @@ impl Source for ConfigSource {
 }
 
 /// Threads that read configurations, and how many reads may wait for them.
-const READERS: usize = 1;
-const READERS_QUEUE: usize = 16;
+const READER_THREADS: usize = 1;
+const READER_QUEUE_CAPACITY: usize = 16;
 
-/// Whether an AVS failed to start. One that the operator paused or removed did not fail. One that lost its place in the
-/// cluster needs a running node: only there can the operator remove it and add it again.
+/// Whether an AVS failed to start. Paused and removed AVSs do not count. Nor does one that lost its membership: the node must keep
+/// running so that the operator can remove it and add it again.
 fn has_failed(started: &Result<AvsHandle, NodeError>) -> bool {
     !matches!(
         started,
@@ -375,7 +375,7 @@ fn has_failed(started: &Result<AvsHandle, NodeError>) -> bool {
 }
 
 /// Starts all AVSs at the same time. Returns the first AVS's error if all of them failed. Otherwise never returns.
-async fn start_all(node: &Node, avss: Vec<(AvsConfig, Result<Files, CliError>)>, shared: &Shared) -> NodeError {
+async fn start_all(node: &Node, avss: Vec<(AvsConfig, Result<AvsFiles, CliError>)>, shared: &Shared) -> NodeError {
     let starting = avss.into_iter().map(|(avs, files)| {
         let id = avs.id.clone();
         let shared = shared.clone();
@@ -393,14 +393,14 @@ async fn start_all(node: &Node, avss: Vec<(AvsConfig, Result<Files, CliError>)>,
     std::future::pending().await
 }
 
-/// Runs the node until the process receives a signal, or the node cannot go on.
+/// Runs the node until the process receives a signal or a fatal error occurs.
 pub async fn run(args: RunArgs) -> Result<(), CliError> {
     ignore_hangups().map_err(|error| CliError::Message(format!("cannot handle signals: {error}")))?;
-    // Before the keys are decrypted: with many AVSs, that takes longer than the watchdog waits.
+    // Start before decrypting the keys: with many AVSs, that takes longer than the watchdog timeout.
     systemd::start_watchdog();
     let config = config::read(&args.config)?;
     if let Some(unknown) = args.found.iter().find(|id| config.avss.iter().all(|avs| avs.id != **id)) {
-        return Err(CliError::Message(format!("--found {unknown}: the configuration has no AVS of that id")));
+        return Err(CliError::Message(format!("--found {unknown}: the configuration has no AVS with that id")));
     }
     if let Some(known) = args.found.iter().find(|id| has_run(&config.node.data_dir, id)) {
         return Err(NodeError::ClusterExists(known.clone(), "this node's data directory".to_owned()).into());
@@ -410,7 +410,7 @@ pub async fn run(args: RunArgs) -> Result<(), CliError> {
     let filter = config.node.log.as_deref().unwrap_or("info");
     crate::logs::install(filter, config.node.log_format, logs.clone(), Some(trail)).map_err(NodeError::Threads)?;
     for why in config::tolerated(&args.config) {
-        tracing::warn!("the configuration has a mistake, and this node runs with it: {why}");
+        tracing::warn!("continuing despite a configuration error: {why}");
     }
     for avs in &config.avss {
         if let Some(why) = crate::check::public_publisher(avs) {
@@ -418,7 +418,7 @@ pub async fn run(args: RunArgs) -> Result<(), CliError> {
         }
     }
     // Read the files first: if no AVS has usable files, stop before the node creates its data directory.
-    let read = || config.avss.iter().map(|avs| (avs.clone(), Files::read(avs))).collect();
+    let read = || config.avss.iter().map(|avs| (avs.clone(), AvsFiles::read(avs))).collect();
     let mut avss: Vec<_> = tokio::task::block_in_place(read);
     if avss.iter().all(|(_, files)| files.is_err())
         && let Some((_, Err(why))) = avss.pop()
@@ -430,7 +430,7 @@ pub async fn run(args: RunArgs) -> Result<(), CliError> {
     let compiler = Compiler::this_executable([compile::CHILD.into()])
         .map_err(|error| CliError::Message(format!("cannot find the path of this program: {error}")))?;
     let node = Node::start(env.clone(), node_options(&config.node, compiler, logs)).await?;
-    let files = env.threads.pool("files", READERS, READERS_QUEUE).map_err(NodeError::Threads)?;
+    let files = env.threads.pool("files", READER_THREADS, READER_QUEUE_CAPACITY).map_err(NodeError::Threads)?;
     let shared = Shared {
         endpoints: Endpoints::default(),
         env,

@@ -26,7 +26,7 @@ pub enum SettingsCommand {
         #[command(flatten)]
         avs: AvsArgs,
     },
-    /// Propose other settings. The cluster takes them when the operators of more than half of the voters approve.
+    /// Propose new settings. They take effect when the operators of a majority of the voters approve.
     Set {
         /// Keys of [avs.cluster] with their new values: 'thresholds=[75]' expiry=5m
         #[arg(value_name = "KEY=VALUE", required = true)]
@@ -42,9 +42,9 @@ pub enum SettingsCommand {
         #[command(flatten)]
         avs: AvsArgs,
     },
-    /// Take back your proposal or approval.
+    /// Withdraw your proposal or approval.
     Withdraw(AvsArgs),
-    /// Propose the next ledger version. Members whose release does not know it stop until they are upgraded.
+    /// Propose the next ledger version. Members whose release does not support it halt until they are upgraded.
     Upgrade(AvsArgs),
 }
 
@@ -108,7 +108,7 @@ fn section(now: &Proposal) -> String {
     lines.join("\n")
 }
 
-/// Returns the status, and the present settings with their revision and deadline.
+/// Returns the status, and the current settings with their revision and deadline.
 async fn current(args: &AvsArgs) -> Result<(AvsStatus, Proposal), CliError> {
     let (node, avs) = args.connect()?;
     let status: AvsStatus = node.get(&format!("/v1/avs/{avs}/status")).await?;
@@ -131,11 +131,11 @@ async fn propose(
     Ok(proposal.settings)
 }
 
-/// Says how far a proposal has come.
+/// Prints the progress of a proposal.
 async fn report(args: &AvsArgs, digest: B256) -> Result<(), CliError> {
     let (status, now) = current(args).await?;
     let is_active = now.was(digest);
-    println!("{} {digest}", if is_active { "the cluster has taken" } else { "this node approves" });
+    println!("{} {digest}", if is_active { "the cluster has adopted" } else { "this node approves" });
     print_proposals(&status);
     Ok(())
 }
@@ -191,12 +191,12 @@ fn list<'a>(members: impl Iterator<Item = &'a MemberStatus>) -> Option<String> {
 fn upgraded(now: &Settings) -> Result<Settings, String> {
     let version = now.ledger_version;
     if version >= *LEDGER_VERSIONS.end() {
-        return Err(format!("the cluster has ledger version {version}, and this release knows no newer one"));
+        return Err(format!("the cluster has ledger version {version}, and this release supports no newer one"));
     }
     Ok(Settings { ledger_version: version + 1, ..now.clone() })
 }
 
-/// Keys that take the place of others.
+/// Pairs of keys: setting the first one removes the second.
 const REPLACES: [(&str, &str); 5] = [
     ("expiry-blocks", "deadline"),
     ("expiry", "expiry-blocks"),
@@ -210,7 +210,7 @@ fn changed(now: &Proposal, changes: &[String]) -> Result<Proposal, String> {
     let mut given: Vec<(&str, String)> = Vec::new();
     for change in changes {
         let parts = change.split_once('=').filter(|_| !change.contains('\n'));
-        let (key, value) = parts.ok_or_else(|| format!("{change:?} is no change: write KEY=VALUE, like expiry=5m"))?;
+        let (key, value) = parts.ok_or_else(|| format!("{change:?} is not a valid change: write KEY=VALUE, like expiry=5m"))?;
         let key = key.trim();
         let value = value.trim();
         if let Some(fixed) =
@@ -247,7 +247,7 @@ fn changed(now: &Proposal, changes: &[String]) -> Result<Proposal, String> {
     Ok(Proposal { revision: now.revision + 1, settings, deadline_ms }.as_change_of(now))
 }
 
-/// Gives a value the quotes back that a shell has taken.
+/// Restores the quotes that the shell stripped from a value.
 fn quoted(value: &str) -> String {
     if value.parse::<toml::Value>().is_ok() {
         return value.to_owned();
@@ -319,9 +319,9 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_change_is_refused_with_its_cure() {
+    fn a_wrong_change_is_refused_with_its_fix() {
         let mistyped = format!("publishers=[{}]", ACCOUNT.replace("f39", "f93"));
-        for (changes, cure) in [
+        for (changes, fix) in [
             ("expiry", "write KEY=VALUE"),
             ("expiry=60", "like 2s"),
             ("expiry=1m expiry=2m", "give it once"),
@@ -332,7 +332,7 @@ mod tests {
             (&mistyped, "copy it again"),
         ] {
             let said = set(&Settings::new(Address::repeat_byte(1)), changes).unwrap_err();
-            assert!(said.contains(cure), "{changes}: {said}");
+            assert!(said.contains(fix), "{changes}: {said}");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! One deadline for the whole shutdown of `eigenshift run`: the process is gone ten seconds after the signal.
 //!
-//! A thread of its own receives the signal and enforces the deadline, so both work while the node's runtime is blocked.
+//! A dedicated thread receives the signal and enforces the deadline, so both work while the node's runtime is blocked.
 
 use std::io;
 use std::time::Duration;
@@ -11,20 +11,20 @@ use eigenshift_node::Node;
 use tokio::sync::{oneshot, watch};
 
 /// The time for leadership transfers and open tasks. The rest is for closing the databases.
-const RETIRE_TIMEOUT: Duration = Duration::from_secs(7);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(7);
 /// The time after which the process exits, whatever it is doing. Like a crash, this loses nothing that was acknowledged.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(9_500);
-/// The time for the log line that says so.
+/// The time for flushing the log line about a missed deadline.
 const LAST_LINE_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// The two steps in which a node stops. Either may hang: the first on peers, the second on the disk.
+/// The two phases of a graceful shutdown. Either may hang: the first on peers, the second on the disk.
 pub(crate) trait Stoppable {
-    async fn hand_over(&self);
+    async fn drain(&self);
     async fn close(self);
 }
 
 impl Stoppable for Node {
-    async fn hand_over(&self) {
+    async fn drain(&self) {
         self.retire().await;
     }
 
@@ -76,32 +76,33 @@ impl Shutdown {
             std::thread::sleep(timeout);
             expire();
         })?;
-        // No report means that the signal was there at once.
+        // No report means that the signal had already arrived.
         started.await.unwrap_or(Ok(()))?;
         Ok(Self { has_begun })
     }
 
-    /// Starts the countdown without a signal. Does nothing if it runs already.
+    /// Starts the countdown without a signal. Does nothing if it is already running.
     pub(crate) fn begin(&self) {
         self.has_begun.send_replace(true);
     }
 
-    /// Stops `node` under the deadline. With `hands_over`, it first passes its duties on, unless `second_signal` comes.
+    /// Stops `node` within the deadline. If `is_graceful`, it first transfers leadership and drains its tasks, until
+    /// `second_signal` arrives.
     pub(crate) async fn stop(
         &self,
         env: &Env,
         node: impl Stoppable,
-        hands_over: bool,
+        is_graceful: bool,
         second_signal: impl Future<Output = ()>,
     ) {
         self.begin();
-        if hands_over {
+        if is_graceful {
             tracing::info!(
-                "handing leadership over and ending this node's tasks; a second signal stops the node at once"
+                "transferring leadership and draining tasks; a second signal stops the node immediately"
             );
             tokio::select! {
-                retired = env.timeout(RETIRE_TIMEOUT, node.hand_over()) => if retired.is_none() {
-                    tracing::info!("no time is left for that: the other members take over when they miss this node");
+                retired = env.timeout(DRAIN_TIMEOUT, node.drain()) => if retired.is_none() {
+                    tracing::info!("draining timed out: the other members will take over once they detect that this node is down");
                 },
                 () = second_signal => {}
             }
@@ -110,7 +111,7 @@ impl Shutdown {
         node.close().await;
     }
 
-    /// Returns when the countdown runs.
+    /// Resolves once the countdown has started.
     pub(crate) async fn begun(&self) {
         let mut has_begun = self.has_begun.subscribe();
         // This cannot fail while `self` holds a sender.
@@ -159,7 +160,7 @@ mod tests {
     struct StuckNode(mpsc::Sender<()>);
 
     impl Stoppable for StuckNode {
-        async fn hand_over(&self) {
+        async fn drain(&self) {
             pending::<()>().await;
         }
 

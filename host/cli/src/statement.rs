@@ -1,4 +1,4 @@
-//! `eigenshift operator statement`: the file that an operator signs in a wallet, so that its node can join.
+//! `eigenshift operator statement`: the join authorization, a file that an operator signs in a wallet so that its node can join.
 
 use std::path::{Path, PathBuf};
 
@@ -15,23 +15,23 @@ use crate::CliError;
 use crate::client::AvsArgs;
 use crate::config::{AvsConfig, NodeConfig};
 
-const MAX_FILE: u64 = 64 * 1024;
+const MAX_FILE_BYTES: u64 = 64 * 1024;
 
 #[derive(Args, Debug)]
 pub struct StatementArgs {
-    /// The statement's file: typed data (EIP-712) as JSON. Name it in `operator-join`.
+    /// The join authorization file: EIP-712 typed data as JSON. Set `operator-join` to this path.
     file: PathBuf,
-    /// Check the wallet's signature of the file, and add it there. Without this, the command writes a new statement.
+    /// Verify the wallet's signature, and add it to the file. Without this flag, the command writes a new join authorization.
     #[arg(long, value_name = "HEX")]
     signature: Option<String>,
-    /// Write the statement of the node that founds the cluster.
+    /// Write the join authorization of the bootstrap node.
     #[arg(long, conflicts_with = "signature")]
     found: bool,
     #[command(flatten)]
     avs: AvsArgs,
 }
 
-/// Name and type of each field that a wallet signs, and its place in a [`Join`].
+/// Name and type of each field that a wallet signs, and its JSON pointer in a [`Join`].
 const DOMAIN: [(&str, &str, &str); 4] = [
     ("name", "string", "/name"),
     ("version", "string", "/version"),
@@ -60,7 +60,7 @@ fn typed_data(join: &Join, signature: Option<&Bytes>) -> Value {
     let values = |fields: &[(&str, &str, &str)]| {
         fields
             .iter()
-            .map(|(name, _, place)| (*name, known.iter().find_map(|known| known.pointer(place)).cloned()))
+            .map(|(name, _, pointer)| (*name, known.iter().find_map(|known| known.pointer(pointer)).cloned()))
             .collect::<Value>()
     };
     let parts = [
@@ -73,7 +73,7 @@ fn typed_data(join: &Join, signature: Option<&Bytes>) -> Value {
 }
 
 fn read(path: &Path) -> Result<(Join, Option<Bytes>), CliError> {
-    let typed: Value = serde_json::from_str(&read_text(path, MAX_FILE)?).unwrap_or_default();
+    let typed: Value = serde_json::from_str(&read_text(path, MAX_FILE_BYTES)?).unwrap_or_default();
     let domain = |name: &str| typed.get("domain")?.get(name);
     let message = |name: &str| typed.get("message")?.get(name);
     let join = json!({
@@ -111,7 +111,7 @@ fn checked(avs: &AvsConfig, path: &Path, statement: SignedJoin) -> Result<Signed
     Ok(statement)
 }
 
-/// Reads the statement in `operator-join`. None if the file is missing, or not signed yet.
+/// Reads the join authorization in `operator-join`. `None` if the file is missing or not yet signed.
 pub fn of(avs: &AvsConfig) -> Result<Option<SignedJoin>, CliError> {
     let Some(path) = avs.operator_join.as_deref().filter(|path| path.exists()) else { return Ok(None) };
     let (join, signature) = read(path)?;
@@ -125,7 +125,7 @@ pub async fn run(args: StatementArgs) -> Result<(), CliError> {
     let name = args.file.display();
     let Some(signature) = args.signature else {
         if path.exists() {
-            // A mistyped name must not cost a key file.
+            // A mistyped path must not overwrite a key file.
             read(path)?;
         }
         let join = draft(&node.config.node, avs, args.found).await?;
@@ -134,7 +134,7 @@ pub async fn run(args: StatementArgs) -> Result<(), CliError> {
         println!("cluster       {}\nnode          {} and {}", join.cluster_id, join.raft_url, join.http_url);
         println!("domain hash   0x{}\nmessage hash  0x{}", hex::encode(&bytes[2..34]), hex::encode(&bytes[34..]));
         println!(
-            "signing hash  {}\n\nSign {name} with {}, and bring the signature here:",
+            "signing hash  {}\n\nSign {name} with {}, and add the signature:",
             join.signing_hash(),
             join.operator
         );
@@ -145,7 +145,7 @@ pub async fn run(args: StatementArgs) -> Result<(), CliError> {
         println!("With a Trezor, connect it to a browser wallet, and replace --ledger with --browser.");
         return Ok(());
     };
-    // Some devices give 0 or 1 for v, or the higher s. The ledger takes one form only.
+    // Some devices return 0 or 1 for `v`, or a high `s`. The ledger accepts only the normalized form.
     let wrong =
         |_| CliError::Message("--signature: give 0x and 130 hexadecimal digits, as the wallet shows them".to_owned());
     let signature =
@@ -157,22 +157,22 @@ pub async fn run(args: StatementArgs) -> Result<(), CliError> {
     Ok(())
 }
 
-async fn draft(node: &NodeConfig, avs: &AvsConfig, founds: bool) -> Result<Join, CliError> {
+async fn draft(node: &NodeConfig, avs: &AvsConfig, is_bootstrap: bool) -> Result<Join, CliError> {
     let refuse = |why: &str| CliError::Message(why.to_owned());
     let operator = avs
         .operator
-        .ok_or_else(|| refuse("with operator-key, the node needs no statement; write `operator` instead"))?;
+        .ok_or_else(|| refuse("with operator-key, the node needs no join authorization; write `operator` instead"))?;
     let scheme = if node.insecure_dev { "http" } else { "https" };
     let urls = Urls {
         raft: node.raft_url.clone().unwrap_or_else(|| format!("{scheme}://{}", node.raft)),
         http: node.http_url.clone().unwrap_or_else(|| format!("http://{}", node.http)),
     };
     if urls.raft.ends_with(":0") || urls.http.ends_with(":0") {
-        return Err(refuse("a statement names the node's URLs: give raft and http in [node] other ports than 0"));
+        return Err(refuse("a join authorization contains the node's URLs: give raft and http in [node] ports other than 0"));
     }
     let env = Env::real();
     let chain = avs.connect(&avs.rpc, Some(avs.chain_id), &env).await?;
-    let members = (!founds).then_some(avs.join.as_slice());
+    let members = (!is_bootstrap).then_some(avs.join.as_slice());
     let join = Draft { data_dir: &node.data_dir, service: avs.service(), operator, urls, members }
         .message(&env, &chain)
         .await?;

@@ -16,7 +16,7 @@ use crate::client::AvsArgs;
 pub struct StatusArgs {
     #[command(flatten)]
     avs: AvsArgs,
-    /// Print JSON, for programs.
+    /// Print JSON.
     #[arg(long)]
     json: bool,
 }
@@ -28,7 +28,7 @@ pub async fn status(args: StatusArgs) -> Result<(), CliError> {
     let mut answers = BTreeMap::new();
     for task in tasks.iter().filter(|task| !is_answered(task)) {
         let path = format!("/v1/avs/{avs}/tasks/{}/answers", task.index);
-        // Nodes of earlier versions cannot tell.
+        // Nodes of earlier releases lack this route.
         if let Ok(given) = node.get::<BTreeMap<NodeId, Answer>>(&path).await {
             answers.insert(task.index, given);
         }
@@ -42,7 +42,7 @@ pub async fn status(args: StatusArgs) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Whether a task has its answer, or a transaction with the answer is on its way.
+/// Whether a task is complete, or its result is being submitted.
 fn is_answered(task: &TaskStatus) -> bool {
     matches!(task.phase.as_str(), "submitting" | "finalized" | "done")
 }
@@ -58,7 +58,7 @@ fn print(status: &AvsStatus, tasks: &[TaskStatus], answers: &BTreeMap<TaskIndex,
     let age = status.head_age_ms / 1000;
     println!("the chain is at block {}, {age} s old", status.head.number);
     for endpoint in &status.endpoints {
-        println!("  {}: {}", endpoint.url, endpoint.trouble().unwrap_or_else(|| "it answers".to_owned()));
+        println!("  {}: {}", endpoint.url, endpoint.trouble().unwrap_or_else(|| "healthy".to_owned()));
     }
     if let Some(error) = status.clock_error_ms {
         println!("WRONG CLOCK: {}", clock_complaint(error));
@@ -67,7 +67,7 @@ fn print(status: &AvsStatus, tasks: &[TaskStatus], answers: &BTreeMap<TaskIndex,
         println!("HALTED: {halted}");
     }
     let SpendingStatus { account, today, most_per_day, most_per_gas, balance, unpaid } = &status.spending;
-    let price = most_per_gas.map_or(String::new(), |most| format!(", and at most {most} per gas"));
+    let price = most_per_gas.map_or(String::new(), |max| format!(", and at most {max} per gas"));
     let balance = balance.map_or(String::new(), |balance| format!(", which has {balance}"));
     println!("transactions come from {account}{balance}; they cost {today} today, of {most_per_day}{price}");
     if let Some(why) = unpaid {
@@ -78,7 +78,7 @@ fn print(status: &AvsStatus, tasks: &[TaskStatus], answers: &BTreeMap<TaskIndex,
         println!("plugin version {active} is active because {why}");
     }
     if let Some(asks) = status.bundles.asks.get(&active) {
-        println!("NO ANSWERS: you have not approved the active plugin version; {asks}");
+        println!("NO RESPONSES: you have not approved the active plugin version; {asks}");
         println!(
             "  `eigenshift plugin list` shows all that it asks for, `eigenshift plugin approve {active}` approves it"
         );
@@ -109,7 +109,7 @@ fn print(status: &AvsStatus, tasks: &[TaskStatus], answers: &BTreeMap<TaskIndex,
         }
     }
     if status.members.iter().all(|member| !member.fit) {
-        println!("nobody is fit to lead, so leadership stays where it is; repair one of the members");
+        println!("no member is healthy enough to lead, so leadership stays where it is; fix one of the members");
     }
     crate::settings::print_proposals(status);
     crate::questions::print(&status.questions);

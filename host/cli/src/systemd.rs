@@ -9,7 +9,7 @@ use std::time::Duration;
 /// Several keep-alive messages in a row may be lost or late before systemd ends the node.
 const PINGS_PER_TIMEOUT: u32 = 4;
 
-/// Shows a text in `systemctl status`, which leaves out the log of a service that waits for its next start.
+/// Shows a status text in `systemctl status`, which omits the log of a service that is waiting to restart.
 pub(crate) fn set_status(status: &str) {
     notify(&format!("STATUS={}", status.replace('\n', "; ")));
 }

@@ -1,4 +1,4 @@
-//! `eigenshift task`: create tasks on a running node, and check their answers.
+//! `eigenshift task`: create tasks on a running node, and verify their results.
 
 use std::cell::RefCell;
 use std::convert::Infallible;
@@ -28,7 +28,7 @@ use crate::{CliError, say};
 pub enum TaskCommand {
     /// Create a task, and print its index.
     Send(SendArgs),
-    /// Check with the stakes on your own chain endpoint that enough operators have signed a task's digests.
+    /// Verify against the stakes on your own RPC endpoint that enough operators signed a task's digests.
     Verify(VerifyArgs),
     #[command(flatten)]
     Question(QuestionCommand),
@@ -44,14 +44,13 @@ pub struct SendArgs {
     /// Send the payload as it is, without encoding it for the plugin: the bytes after 0x, or else the text.
     #[arg(long)]
     raw: bool,
-    /// Any text that names this task. If you repeat the command with the same key, no second task is created [default:
-    /// random]
+    /// Idempotency key: repeating the command with the same key creates no second task [default: random]
     #[arg(long, value_parser = key)]
     key: Option<String>,
-    /// Wait until the task ends, and print its answer.
+    /// Wait until the task ends, and print its result.
     #[arg(long)]
     wait: bool,
-    /// Longest wait for the task's start, and then for its end.
+    /// Timeout for the task to start, and again for it to end.
     #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = <Duration as Written>::read)]
     timeout: Duration,
 }
@@ -84,8 +83,7 @@ fn key(text: &str) -> Result<String, &'static str> {
     fits.then(|| text.to_owned()).ok_or("write 1 to 128 ASCII characters")
 }
 
-/// Time between two looks at a task.
-const POLL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub async fn run(command: TaskCommand) -> Result<(), CliError> {
     match command {
@@ -109,7 +107,7 @@ async fn send(args: SendArgs) -> Result<(), CliError> {
             if !args.wait {
                 return Ok(());
             }
-            // The node may reach an endpoint that this command does not. Then only the timeout ends the wait.
+            // The node may reach an endpoint that this command cannot. In that case only the timeout ends the wait.
             let section = node.section(&avs)?;
             let chain = section.connect(&section.rpc, None, &Env::real()).await;
             let has_reverted = async |tx| {
@@ -119,15 +117,15 @@ async fn send(args: SendArgs) -> Result<(), CliError> {
             let txs = RefCell::new(vec![tx]);
             let created = created(&node, &avs, &txs, applied, has_reverted);
             tokio::select! {
-                task = within(args.timeout, "no task has begun", created) => task?,
+                task = within(args.timeout, "no task has started", created) => task?,
                 never = follow(&admin, &avs, tx, &txs) => match never {},
             }
         }
         Triggered::Ignored { reason } => {
-            return Err(CliError::Message(format!("the plugin makes no task of it: {reason}")));
+            return Err(CliError::Message(format!("the plugin ignored the request: {reason}")));
         }
         Triggered::Used => {
-            say("this key has made its task before");
+            say("a task was already created with this key");
             return Ok(());
         }
     };
@@ -139,8 +137,8 @@ async fn send(args: SendArgs) -> Result<(), CliError> {
     }
 }
 
-/// What a typed text can mean: its encoding by the schema, and then the bytes after `0x`. A plugin may read other bytes than its
-/// schema names.
+/// Returns the interpretations of the user's input: its encoding by the schema, then the raw bytes after `0x`. A plugin may expect
+/// different bytes than its schema declares.
 pub(crate) fn payloads(schema: &Schema, text: &str, has_source: bool) -> Result<(Bytes, Option<Bytes>), String> {
     let raw = text.parse().ok().filter(|_| text.starts_with("0x") && written::checksums("address", text).is_ok());
     let encoded = schema.input(text, has_source).or_else(|why| raw.clone().ok_or(why))?;
@@ -158,7 +156,7 @@ pub(crate) async fn request(
     let unreadable = CallError::InvalidTask(String::new()).code();
     match (post(first).await, second) {
         (Err(CliError::Refused(PostError::Refused { code, .. })), Some(raw)) if code == unreadable => post(raw).await,
-        (answer, _) => answer,
+        (result, _) => result,
     }
 }
 
@@ -214,11 +212,11 @@ pub(crate) async fn created(
             }
         }
         before = TaskIndex::MAX;
-        Env::real().clock.sleep(POLL).await;
+        Env::real().clock.sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Waits until a task ends, and prints its answer.
+/// Waits until a task ends, and prints its result.
 pub(crate) async fn wait(node: &NodeClient, avs: &AvsId, task: TaskIndex, schema: &Schema) -> Result<(), CliError> {
     // Ask for a list: a follower may not have the task yet, and that is no error.
     let path = format!("/v1/avs/{avs}/tasks?before={}&limit=1", task.saturating_add(1));
@@ -226,7 +224,7 @@ pub(crate) async fn wait(node: &NodeClient, avs: &AvsId, task: TaskIndex, schema
         let status = node.get::<Vec<TaskStatus>>(&path).await?.pop().filter(|status| status.index == task);
         let (outcome, certificates) = status.map(|status| (status.outcome, status.certificates)).unwrap_or_default();
         match outcome {
-            None => Env::real().clock.sleep(POLL).await,
+            None => Env::real().clock.sleep(POLL_INTERVAL).await,
             Some(Outcome::Finalized { .. } | Outcome::Done) => {
                 for Certificate { key, payload, .. } in &certificates {
                     say(&format!("{key}  {}", schema.response(payload)));
@@ -235,7 +233,7 @@ pub(crate) async fn wait(node: &NodeClient, avs: &AvsId, task: TaskIndex, schema
             }
             Some(Outcome::Expired) => {
                 return Err(CliError::Message(
-                    "the task expired without an answer: `eigenshift status` says why, and whether it gets another attempt".to_owned(),
+                    "the task expired without a result: `eigenshift status` says why, and whether it will be retried".to_owned(),
                 ));
             }
             Some(Outcome::Failed { reason }) => return Err(CliError::Message(format!("the task failed: {reason}"))),
@@ -243,37 +241,37 @@ pub(crate) async fn wait(node: &NodeClient, avs: &AvsId, task: TaskIndex, schema
     }
 }
 
-/// Checks the certificates of a task. The node only says what they are: keys and stakes come from the chain.
+/// Verifies a task's certificates. Only the certificates come from the node: keys and stakes are read from the chain.
 async fn verify(args: &VerifyArgs) -> Result<(), CliError> {
     let (node, id) = args.avs.connect()?;
     let status: AvsStatus = node.get(&format!("/v1/avs/{id}/status")).await?;
     let task: TaskStatus = node.get(&format!("/v1/avs/{id}/tasks/{}", args.task)).await?;
-    let settings = status.settings.ok_or_else(|| CliError::Message("the cluster has not begun yet".to_owned()))?;
+    let settings = status.settings.ok_or_else(|| CliError::Message("the cluster is not initialized yet".to_owned()))?;
     if task.certificates.is_empty() {
-        return Err(CliError::Message(format!("task {} has no answer: it is {}", args.task, task.phase)));
+        return Err(CliError::Message(format!("task {} has no result: it is {}", args.task, task.phase)));
     }
     let avs = node.section(&id)?;
-    // Nodes that do not name the quorums of a task cannot change them either.
+    // Releases that do not report a task's quorums cannot change quorums either.
     let quorums = task.quorums.as_ref().unwrap_or(&settings.quorums);
     let set = operators(avs, &quorums.numbers, &task).await?;
-    let failed = |why: String| CliError::Message(format!("the answer to task {} is not valid: {why}", args.task));
+    let failed = |why: String| CliError::Message(format!("the result of task {} is not valid: {why}", args.task));
     let operators = Operators::from_set(&set).map_err(|error| failed(error.to_string()))?;
     let schema = Schema::of(status.bundles.schema.as_deref().unwrap_or_default());
     for certificate in &task.certificates {
         let checked = check_certificate(&operators, quorums, certificate);
         let checked = checked.map_err(|error| failed(error.to_string()))?;
         if !checked.verifies() {
-            return Err(failed("the signature does not fit the operators' keys".to_owned()));
+            return Err(failed("the signature does not match the operators' keys".to_owned()));
         }
         let stakes = checked.stakes.iter().zip(&quorums.numbers);
         let stakes: Vec<String> =
             stakes.map(|(stake, quorum)| format!("{} of {} in quorum {quorum}", stake.signed, stake.total)).collect();
         let key = &certificate.key;
-        let answer = schema.response(&certificate.payload);
-        say(&format!("{key}  {answer}"));
+        let result = schema.response(&certificate.payload);
+        say(&format!("{key}  {result}"));
         say(&format!("  verified: the digest {} is signed by a stake of {}", certificate.digest, stakes.join(", ")));
     }
-    say("Not verified: that each digest belongs to this task and to the answer above it. The plugin defines that.");
+    say("Not verified: that each digest belongs to this task and to the result above it. The plugin defines that.");
     say(&format!("The node named block {} and the thresholds {:?}.", task.reference_block.number, quorums.thresholds));
     Ok(())
 }

@@ -1,8 +1,8 @@
 //! Prints the figures of `cargo xtask bench swap`, one on each line: `name value unit`.
 //!
 //! Runs twenty swaps and five roll-backs at fifty tasks per second. A test does the same with less load. The program
-//! fails if a task is lost, fails, or is answered by another version than its own.
-#![allow(clippy::expect_used, reason = "a bench stops at the first surprise")]
+//! fails if a task is lost, fails, or is answered by a version other than its own.
+#![allow(clippy::expect_used, reason = "a bench stops at the first error")]
 
 use std::process::ExitCode;
 use std::time::Duration;

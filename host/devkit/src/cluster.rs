@@ -19,10 +19,10 @@ use tracing::Instrument;
 
 use crate::{Error, note};
 
-/// Longest wait for one step of the cluster. If a step takes longer, something is broken.
+/// Timeout for one step of the cluster. Exceeding it means that something is broken.
 pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Time between two blocks of the embedded chain.
+/// Block interval of the embedded chain.
 const BLOCK_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) fn random_operators(env: &Env, count: usize) -> Result<Vec<OperatorKeys>, ChainError> {
@@ -36,7 +36,7 @@ pub(crate) fn local_settings(registry: impl Into<Registry>) -> Settings {
     settings
 }
 
-/// Starts an EVM in this process, and gives these accounts money for transactions.
+/// Starts an EVM in this process, and funds these accounts.
 pub(crate) fn embedded_chain(env: &Env, accounts: Vec<Address>) -> Result<EmbeddedChain, ChainError> {
     let options = EmbeddedOptions {
         block_interval: BLOCK_INTERVAL,
@@ -49,21 +49,19 @@ pub(crate) fn embedded_chain(env: &Env, accounts: Vec<Address>) -> Result<Embedd
 
 /// What all operators of a cluster have in common.
 pub struct ClusterSpec {
-    /// The AVS's name.
     pub avs: &'static str,
-    /// The contract that gets the answers.
+    /// The contract that receives the results.
     pub service_manager: Address,
-    /// The cluster's settings.
     pub settings: Settings,
-    /// Makes an operator's logic.
+    /// Creates an operator's logic. Called once for each operator.
     pub logic: Box<dyn Fn() -> Logic + Send + Sync>,
-    /// Changes the options of a node, which are those of [`loopback`].
+    /// Adjusts a node's options, starting from [`loopback`].
     pub node: ChangeNode,
 }
 
 type ChangeNode = Box<dyn Fn(&mut NodeOptions) + Send + Sync>;
 
-/// All nodes run plugins in the same host: a plugin is compiled once.
+/// Makes all nodes share one plugin host, so that each plugin is compiled once.
 pub(crate) fn shared_plugins(host: &Host) -> ChangeNode {
     let host = host.clone();
     Box::new(move |options| options.plugins = PluginHost::Shared(host.clone()))
@@ -99,7 +97,7 @@ impl LocalCluster {
         Ok(Self { env, chain, operators: Vec::new(), directory })
     }
 
-    /// Starts a node for each operator, and waits until all of them vote. The first operator founds the cluster.
+    /// Starts a node for each operator, and waits until all of them vote. The first operator bootstraps the cluster.
     pub async fn start(&mut self, operators: Vec<OperatorKeys>, spec: &ClusterSpec) -> Result<(), Error> {
         for keys in operators {
             // The operator's log lines have its number.
@@ -112,20 +110,20 @@ impl LocalCluster {
         self.wait("every operator votes", |state| (state.voters.len() >= wanted).then_some(())).await
     }
 
-    /// Starts a node for the next operator, which founds the cluster or joins it. Returns the node's public URL.
+    /// Starts a node for the next operator, which bootstraps the cluster or joins it. Returns the node's public URL.
     pub async fn add(&mut self, keys: OperatorKeys, spec: &ClusterSpec) -> Result<String, Error> {
         let mut options = loopback(&self.directory.path().join(format!("operator-{}", self.operators.len() + 1)));
         (spec.node)(&mut options);
         let account = keys.wallet.address();
         let node = Node::start(self.env.clone(), options).await?;
-        let founder = self.operators.first().and_then(|founder| founder.running.as_ref());
-        let entrance = match founder {
+        let bootstrap_node = self.operators.first().and_then(|bootstrap_node| bootstrap_node.running.as_ref());
+        let entrance = match bootstrap_node {
             None => Entrance::Found {
                 settings: Box::new(spec.settings.clone()),
                 start_block: self.chain.head().await?.block.number,
             },
-            Some((founder, _)) => {
-                Entrance::Join { urls: vec![founder.http_url().to_owned()], registry: spec.settings.registry }
+            Some((bootstrap_node, _)) => {
+                Entrance::Join { urls: vec![bootstrap_node.http_url().to_owned()], registry: spec.settings.registry }
             }
         };
         let avs = spec.avs.parse().map_err(|error: InvalidId| Error::Message(error.to_string()))?;
@@ -193,8 +191,8 @@ impl LocalCluster {
         }
     }
 
-    /// Returns who signed a task's answer. A task has one certificate for each response key: the one with the least
-    /// stake counts.
+    /// Returns who signed a task's result. A task has one certificate for each response key: this uses the one with the least
+    /// stake.
     pub fn signers(&self, state: &State, task: &Task) -> Signers {
         let Some(set) = state.sets.get(&task.spec.set_digest) else { return Signers::default() };
         let total = set.quorums.first().map(|quorum| quorum.total_stake).unwrap_or_default();

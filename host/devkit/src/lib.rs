@@ -1,4 +1,4 @@
-//! Develop an AVS on one machine: see the demo, and make, run and test plugins.
+//! Develop an AVS on one machine: see the demo, and create, run and test plugins.
 //!
 //! The `eigenshift` program has these commands. What an operator's node runs is in other crates.
 //!

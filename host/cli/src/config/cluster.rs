@@ -1,4 +1,5 @@
-//! The keys under `[avs.cluster]`, and the settings that they make. The reference page is generated from the doc comments here.
+//! The keys under `[avs.cluster]`, and their conversion to settings. The configuration reference is generated from these doc
+//! comments.
 
 use std::time::Duration;
 
@@ -13,8 +14,8 @@ use serde::Deserialize;
 
 use super::Span;
 
-/// `[avs.cluster]`: the settings of a new cluster. Only the node that founds it, with `eigenshift run --found`, reads this
-/// section; the other members receive the settings from it. `eigenshift cluster set` changes them later.
+/// `[avs.cluster]`: the settings of a new cluster. Only the bootstrap node reads this section, during `eigenshift run --found`; the
+/// other members receive the settings from it. `eigenshift cluster set` changes them later.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct ClusterConfig {
@@ -22,12 +23,11 @@ pub struct ClusterConfig {
     /// Default: `[0]`.
     /// Example: `quorums = [0, 1]`
     quorums: Option<Vec<u8>>,
-    /// Share of the stake that must sign an answer, in percent, one value for each quorum.
+    /// Share of the stake that must sign a result, in percent, one value for each quorum.
     /// Default: `[67]`.
     /// Example: `thresholds = [67, 75]`
     thresholds: Option<Vec<u8>>,
-    /// Allows thresholds of 50 or less. Then two different answers can both have enough stake, and the first one
-    /// counts.
+    /// Allows thresholds of 50 or less. Two conflicting results can then both reach the threshold, and the first one counts.
     /// Default: `false`.
     /// Example: `allow-minority-thresholds = true`
     allow_minority_thresholds: Option<bool>,
@@ -40,7 +40,7 @@ pub struct ClusterConfig {
     /// Default: `0`.
     /// Example: `window-non-signers = 1`
     window_non_signers: Option<u32>,
-    /// How long an attempt of a task may last. The task of a contract event then gets further attempts until its `deadline`.
+    /// Timeout for one attempt of a task. A task created by a contract event is then retried until its `deadline`.
     /// Default: `60s`.
     /// Example: `expiry = "5m"`
     expiry: Option<Span>,
@@ -48,14 +48,14 @@ pub struct ClusterConfig {
     /// Default: none.
     /// Example: `expiry-blocks = 50`
     expiry_blocks: Option<u64>,
-    /// For how long after its block a contract event gets attempts, at most `365d`. Set a short one if a late answer does harm.
-    /// `"expiry"` gives each event one attempt. A time needs ledger version 4, and does not go with `expiry-blocks`.
+    /// How long after its block a contract event is retried, at most `365d`. Keep it short if a late answer is harmful. `"expiry"`
+    /// gives each event one attempt. A duration needs ledger version 4, and cannot be combined with `expiry-blocks`.
     /// Default: `1d`; `"expiry"` if `expiry` or `expiry-blocks` is set.
     /// Example: `deadline = "10m"`
     deadline: Option<DeadlineKey>,
-    /// How many blocks must follow the block of an event or a transaction before it counts, at most 10000. Or
-    /// `"finalized"`: it counts when the chain reports its block as finalized, on Ethereum after 13 minutes. Events and
-    /// answers that the chain drops later are taken up again.
+    /// How many blocks must follow the block of an event or a transaction before it counts as confirmed, at most 10000. With
+    /// `"finalized"`, the node waits for the chain's finality, about 13 minutes on Ethereum. Events and answers that a reorg drops
+    /// later are processed again.
     /// Default: `0`.
     /// Example: `confirmations = 3`
     confirmations: Option<Confirmations>,
@@ -64,8 +64,7 @@ pub struct ClusterConfig {
     /// Default: `1`.
     /// Example: `reference-lag = 2`
     reference_lag: Option<u64>,
-    /// How many blocks a new aggregator waits for the transaction of the former one before it sends its own, at most
-    /// 10000.
+    /// How many blocks a new aggregator waits for its predecessor's transaction before it sends its own, at most 10000.
     /// Default: `5`.
     /// Example: `reassign-grace = 10`
     reassign_grace: Option<u64>,
@@ -96,15 +95,15 @@ pub struct ClusterConfig {
     /// Default: `1024`.
     /// Example: `retention = 10000`
     retention: Option<u32>,
-    /// Most members that vote in Raft, 1 to 15. Further members also answer tasks, but do not vote.
+    /// Maximum number of Raft voters, 1 to 15. Further members are learners: they respond to tasks, but do not vote.
     /// Default: `7`.
     /// Example: `max-voters = 5`
     max_voters: Option<u32>,
-    /// Most tasks that are open at the same time, 1 to 65536. It must be 1 with `rotation-mode = "leadership"`.
+    /// Maximum number of open tasks, 1 to 65536. It must be 1 with `rotation-mode = "leadership"`.
     /// Default: `256`, or `1` with `rotation-mode = "leadership"`.
     /// Example: `max-open-tasks = 64`
     max_open_tasks: Option<u32>,
-    /// Most response keys of one task, 1 to 256. A plugin gives one answer for each key, for example for each price
+    /// Maximum number of response keys per task, 1 to 256. A plugin returns one response for each key, for example for each price
     /// source.
     /// Default: `16`.
     /// Example: `keys-per-task = 1`
@@ -114,22 +113,21 @@ pub struct ClusterConfig {
     /// Example: `publishers = ["0x1111111111111111111111111111111111111111"]`
     #[serde(default, with = "written")]
     pub(super) publishers: Option<Vec<Address>>,
-    /// Length of a new version's trial, in tasks, at most 1024. If a third of the stake gives different answers during
-    /// the trial, the former version becomes active again. `0` turns this off.
+    /// Length of a new version's trial, in tasks, at most 1024. If a third of the stake responds differently during the trial, the
+    /// cluster rolls back to the previous version. `0` disables the trial.
     /// Default: `128`.
     /// Example: `trial-tasks = 500`
     trial_tasks: Option<u32>,
-    /// In how many tasks of the trial an operator's answer must differ before its stake counts against the new version,
-    /// 1 to 64.
+    /// Number of trial tasks in which an operator's response must differ before its stake counts against the new version, 1 to 64.
     /// Default: `3`.
     /// Example: `trial-disagreements = 10`
     trial_disagreements: Option<u32>,
-    /// The first block whose events make tasks.
-    /// Default: the newest block when the cluster is founded.
+    /// The first block whose events create tasks.
+    /// Default: the newest block when the cluster is bootstrapped.
     /// Example: `start-block = 21000000`
     pub start_block: Option<u64>,
-    /// Version of the rules by which members apply the log, 2 to 4. Name an older one only if nodes of an earlier release
-    /// must join: release 0.2 supports 2 and 3, and release 0.1 only 2. `eigenshift cluster upgrade` raises it later.
+    /// Version of the replicated state machine's rules, 2 to 4. Choose an older one only if nodes of an earlier release must join:
+    /// release 0.2 supports 2 and 3, and release 0.1 only 2. `eigenshift cluster upgrade` raises it later.
     /// Default: `4`, the newest.
     /// Example: `ledger-version = 3`
     ledger_version: Option<LedgerVersion>,
@@ -183,7 +181,7 @@ impl TryFrom<toml::Value> for Confirmations {
     }
 }
 
-/// A time, or `"expiry"`.
+/// A duration, or `"expiry"`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
 struct DeadlineKey(Deadline);
@@ -212,7 +210,7 @@ fn set<T>(setting: &mut T, value: Option<T>) {
     }
 }
 
-/// Says why tasks would expire although nothing is wrong with them. The ledger takes such settings.
+/// Detects settings under which valid tasks would expire. The ledger itself accepts such settings.
 pub fn contradiction(settings: &Settings) -> Option<&'static str> {
     match settings.expiry {
         Expiry::Blocks(blocks) if blocks <= settings.reference_lag => {
@@ -261,8 +259,8 @@ impl ClusterConfig {
                 return Err(fix.to_owned());
             }
         };
-        let usual = if self.rotation_order == Some(Order::Plugin) { Mode::Leadership } else { Mode::Assignment };
-        settings.rotation.mode = self.rotation_mode.unwrap_or(usual);
+        let default_mode = if self.rotation_order == Some(Order::Plugin) { Mode::Leadership } else { Mode::Assignment };
+        settings.rotation.mode = self.rotation_mode.unwrap_or(default_mode);
         set(&mut settings.rotation.order, self.rotation_order);
         set(&mut settings.retention, self.retention);
         set(&mut settings.max_voters, self.max_voters);
@@ -286,7 +284,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_cluster_assigns_its_tasks_unless_it_names_another_mode_or_needs_one() {
+    fn a_new_cluster_assigns_its_tasks_unless_another_mode_is_set_or_required() {
         for (text, mode, open) in [
             ("", Mode::Assignment, 256),
             ("max-open-tasks = 5", Mode::Assignment, 5),

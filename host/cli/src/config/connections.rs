@@ -22,7 +22,7 @@ pub struct Endpoint {
     pub header_files: BTreeMap<String, PathBuf>,
 }
 
-/// Leaves the paths out, because `doctor --report` prints this: somebody may have written a token in place of its file.
+/// Omits the paths, because `doctor --report` prints this and a user may have pasted a token in place of a path.
 impl fmt::Debug for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?}", self.url)?;
@@ -33,7 +33,7 @@ impl fmt::Debug for Endpoint {
 impl TryFrom<Value> for Endpoint {
     type Error = String;
 
-    /// No error repeats a value: it may be an access key.
+    /// Errors never include the value, which may contain an access key.
     fn try_from(value: Value) -> Result<Self, String> {
         #[derive(Deserialize)]
         #[serde(deny_unknown_fields, rename_all = "kebab-case")]
@@ -56,7 +56,7 @@ impl Endpoint {
     /// Reads the headers' files. Blocks.
     fn with_headers(&self) -> Result<RpcUrl, Error> {
         self.header_files.iter().try_fold(self.url.clone(), |url, (name, path)| {
-            // The error leaves the path out: somebody may have written the token in its place.
+            // Omit the path from the error: a user may have pasted the token in its place.
             let unreadable = |_| {
                 Error::InvalidInput(format!(
                     "header {name:?}: name a readable file of at most 8 KiB that holds its value"
@@ -155,7 +155,7 @@ impl AvsConfig {
         std::iter::once(("rpc", &self.rpc)).chain(self.source_rpc.iter().map(|endpoints| ("source-rpc", endpoints)))
     }
 
-    /// Says which proxy variables are set, if the AVS does not follow them.
+    /// Returns a note if proxy environment variables are set but the AVS ignores them.
     pub fn unused_proxy_variables(&self, is_set: impl Fn(&str) -> bool) -> Option<String> {
         let set: Vec<&str> = proxy::VARIABLES.into_iter().filter(|name| is_set(name)).collect();
         (!set.is_empty() && self.proxy != Some(ProxySetting::Environment)).then(|| {

@@ -1,4 +1,4 @@
-//! Find the configuration file, read it and check it.
+//! Locates, reads and validates the configuration file.
 
 use std::path::{Path, PathBuf};
 
@@ -9,38 +9,39 @@ use eigenshift_types::AvsId;
 
 use super::Config;
 use crate::lookalikes::{self, Lookalike};
-use crate::mistakes;
+use crate::validate;
 
-const MAX_CONFIG: u64 = 1024 * 1024;
+const MAX_CONFIG_BYTES: u64 = 1024 * 1024;
 
-/// Reads a configuration file. Fails if the configuration has a mistake. An AVS that runs here goes on with what earlier releases
-/// took.
+/// Reads and validates a configuration file. For an AVS that has already run on this node, it tolerates the errors that earlier
+/// releases accepted.
 pub fn read(path: &Path) -> Result<Config, FileError> {
     let (text, config) = read_unchecked(path)?;
     checked(&text, config).map_err(|why| file(path, why))
 }
 
-/// Returns the mistakes with which [`read`] may take the file.
+/// Returns the configuration errors that [`read`] may tolerate.
 pub fn tolerated(path: &Path) -> Vec<String> {
     let Ok((text, config)) = read_unchecked(path) else { return Vec::new() };
-    [mistakes::find_new(&text, &config, |_| false), mistakes::find_slight(&text, &config)].concat()
+    [validate::find_legacy(&text, &config, |_| false), validate::find_minor(&text, &config)].concat()
 }
 
-/// The file that commands read when `--config` names none.
+/// The default for `--config`.
 pub const FILE: &str = "eigenshift.toml";
-/// The file that they read when there is none in the current folder: the packages' services use it.
-const SYSTEM: &str = "/etc/eigenshift/eigenshift.toml";
+/// The fallback if the current folder has no configuration. The packaged services use this path.
+const SYSTEM_FILE: &str = "/etc/eigenshift/eigenshift.toml";
 
-/// Reads a configuration file that may have mistakes. Returns its text, too. Relative paths in it start at the file's folder.
+/// Reads a configuration file without validating it, and also returns its text. Relative paths are resolved against the file's
+/// folder.
 pub fn read_unchecked(path: &Path) -> Result<(String, Config), FileError> {
-    // A folder that this user may not open counts as one with the file: reading it gives the right error.
+    // A path that this user cannot access does not count as missing, so that reading it reports the permission error.
     let is_missing = |path: &Path| matches!(path.try_exists(), Ok(false));
-    let is_system = path == Path::new(FILE) && is_missing(path) && !is_missing(Path::new(SYSTEM));
-    let path = if is_system { Path::new(SYSTEM) } else { path };
+    let is_system = path == Path::new(FILE) && is_missing(path) && !is_missing(Path::new(SYSTEM_FILE));
+    let path = if is_system { Path::new(SYSTEM_FILE) } else { path };
     if is_missing(path) {
         return Err(file(path, "there is no such file: name the configuration with --config, or write one"));
     }
-    let text = read_text(path, MAX_CONFIG)?;
+    let text = read_text(path, MAX_CONFIG_BYTES)?;
     let mut config = deserialize(&text).map_err(|why| file(path, why))?;
     let base = path.parent().unwrap_or(Path::new("."));
     let resolve = |path: &mut PathBuf| *path = resolved(base, path);
@@ -59,7 +60,7 @@ pub fn read_unchecked(path: &Path) -> Result<(String, Config), FileError> {
     Ok((text, config))
 }
 
-/// Returns the place of a path in the file. `~` stands for the user's home folder, unless release 0.1 has made a folder of that name.
+/// Resolves a configured path. `~` expands to the home folder, unless release 0.1 created a folder literally named `~`.
 fn resolved(base: &Path, path: &Path) -> PathBuf {
     let plain = base.join(path);
     match (path.strip_prefix("~"), std::env::home_dir()) {
@@ -68,14 +69,14 @@ fn resolved(base: &Path, path: &Path) -> PathBuf {
     }
 }
 
-/// Names the encoding or the character that causes a mistake, if an editor would not show it.
+/// Identifies the encoding or the character behind a parse error, if an editor would not show it.
 fn hidden_cause(text: &str, mistake: &Mistake) -> Option<String> {
     if is_utf16(text.as_bytes()) {
         return Some(not_utf8(text.as_bytes()));
     }
     let line = mistake.line;
     let (column, lookalike) = Lookalike::find(text.lines().nth(line.checked_sub(1)?)?)?;
-    // Comments and strings may have any character. So it is the cause only if the parser gets further without it.
+    // Comments and strings may contain any character, so blame this one only if the parser gets further without it.
     let is_syntax = |mistake: &Mistake| matches!(mistake.what, What::Syntax(_));
     let repair = |(index, content): (usize, &str)| {
         if index + 1 == line { lookalikes::replaced(content) } else { content.to_owned() }
@@ -89,9 +90,9 @@ fn hidden_cause(text: &str, mistake: &Mistake) -> Option<String> {
 }
 
 fn deserialize(text: &str) -> Result<Config, String> {
-    let explain = |mistake: Mistake| hidden_cause(text, &mistake).unwrap_or_else(|| mistakes::explain(&mistake));
+    let explain = |mistake: Mistake| hidden_cause(text, &mistake).unwrap_or_else(|| validate::explain(&mistake));
     let mut config: Config = written::toml::read(text).map_err(explain)?;
-    // URLs without a port have that of their scheme. `mistakes` finds those that are none.
+    // Add the scheme's default port to URLs that have none. The `validate` module reports invalid URLs.
     let complete = |url: &mut String, schemes: &[&str]| {
         if let Ok(whole) = written::listener_url(url, schemes) {
             *url = whole;
@@ -103,14 +104,14 @@ fn deserialize(text: &str) -> Result<Config, String> {
     Ok(config)
 }
 
-/// Returns the configuration if it has no mistake. Otherwise the error has a line for each mistake.
+/// Returns the configuration if it is valid. Otherwise the message has one line for each error.
 fn checked(text: &str, config: Config) -> Result<Config, String> {
-    let mut mistakes = mistakes::find(text, &config);
-    mistakes.extend(mistakes::find_new(text, &config, |avs| has_run(&config.node.data_dir, &avs.id)));
-    if mistakes.is_empty() { Ok(config) } else { Err(mistakes.join("\n")) }
+    let mut errors = validate::find(text, &config);
+    errors.extend(validate::find_legacy(text, &config, |avs| has_run(&config.node.data_dir, &avs.id)));
+    if errors.is_empty() { Ok(config) } else { Err(errors.join("\n")) }
 }
 
-/// Whether a data directory has a cluster of the AVS, or had one.
+/// Whether the data directory holds, or once held, a cluster of the AVS.
 pub fn has_run(data_dir: &Path, avs: &AvsId) -> bool {
     data_dir.join("avs").join(avs.as_str()).join("identity").exists()
 }
@@ -125,11 +126,11 @@ pub(crate) fn parse(text: &str) -> Result<Config, String> {
 mod tests {
     use super::*;
 
-    const GOOD: &str = include_str!("../../../../examples/price-oracle/operator-1.toml");
+    const EXAMPLE: &str = include_str!("../../../../examples/price-oracle/operator-1.toml");
 
     #[test]
-    fn the_examples_are_good() {
-        parse(GOOD).unwrap();
+    fn the_examples_are_valid() {
+        parse(EXAMPLE).unwrap();
         for text in [
             include_str!("../../../../examples/price-oracle/operator-2.toml"),
             include_str!("../../../../examples/price-oracle/operator-3.toml"),
@@ -140,9 +141,9 @@ mod tests {
     }
 
     #[test]
-    fn a_character_that_looks_like_ascii_is_named_only_where_it_is_the_mistake() {
+    fn a_character_that_looks_like_ascii_is_named_only_where_it_causes_the_error() {
         let id = "id = \"price-oracle\"";
-        let line = GOOD.lines().position(|content| content == id).unwrap() + 1;
+        let line = EXAMPLE.lines().position(|content| content == id).unwrap() + 1;
         for (written, expected) in [
             (
                 "id = \"price-oracle\"\u{a0}",
@@ -152,10 +153,10 @@ mod tests {
             ("id\u{200b} = \"price-oracle\"", ", column 3 has an invisible character (U+200B): delete it"),
             ("id = price-oracle # \u{201c}ours\u{201d}", ": write text in quotes"),
         ] {
-            assert_eq!(parse(&GOOD.replacen(id, written, 1)).unwrap_err(), format!("line {line}{expected}"));
+            assert_eq!(parse(&EXAMPLE.replacen(id, written, 1)).unwrap_err(), format!("line {line}{expected}"));
         }
-        parse(&GOOD.replacen(id, &format!("{id} #\u{a0}\u{201c}ours\u{201d}"), 1)).unwrap();
-        let wide: String = GOOD.chars().flat_map(|character| [character, '\0']).collect();
+        parse(&EXAMPLE.replacen(id, &format!("{id} #\u{a0}\u{201c}ours\u{201d}"), 1)).unwrap();
+        let wide: String = EXAMPLE.chars().flat_map(|character| [character, '\0']).collect();
         assert!(parse(&wide).unwrap_err().contains("UTF-16"));
     }
 
@@ -173,11 +174,11 @@ mod tests {
             format!("rpc = {{ url = \"https://rpc.example.org/{KEY}\" }}"),
             format!("rpc = \"https://rpc.example.org/{KEY}\"\nrpc = \"https://rpc.example.org/{KEY}\""),
         ] {
-            let error = parse(&GOOD.replacen(rpc, &wrong, 1)).unwrap_err();
+            let error = parse(&EXAMPLE.replacen(rpc, &wrong, 1)).unwrap_err();
             assert!(error.contains("line ") && !error.contains(KEY), "{wrong}: {error}");
         }
-        let good = parse(&GOOD.replacen(rpc, &format!("rpc = \"https://rpc.example.org/{KEY}\""), 1)).unwrap();
-        let shown = format!("{good:?}");
+        let valid = parse(&EXAMPLE.replacen(rpc, &format!("rpc = \"https://rpc.example.org/{KEY}\""), 1)).unwrap();
+        let shown = format!("{valid:?}");
         assert!(shown.contains("https://rpc.example.org") && !shown.contains(KEY), "{shown}");
     }
 }

@@ -1,5 +1,4 @@
-//! `eigenshift doctor`: look at everything that a node needs, and say what to mend. `report` collects what somebody who
-//! helps needs.
+//! `eigenshift doctor`: check everything that a node needs, and suggest fixes. `report` collects diagnostics for a support request.
 
 mod report;
 
@@ -24,34 +23,32 @@ use eigenshift_types::Address;
 use crate::client::NodeArgs;
 use crate::config::{self, AvsConfig, Config, NodeConfig};
 use crate::operator::{Operator, sorted};
-use crate::run::Files;
+use crate::run::AvsFiles;
 use crate::{CliError, check, keys, provided, say, settings};
 
 #[derive(Args, Debug)]
 pub struct DoctorArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// Also write what somebody who helps you needs into this new file: findings, configuration, and what the running node
-    /// says and logs. It has no keys, passwords or access keys.
+    /// Also write diagnostics to this new file: the findings, the configuration, and the running node's status and logs. It
+    /// contains no keys, passwords or access keys.
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
 }
 
-/// A task waits for several syncs, one after the other.
-const SLOW_SYNC: Duration = Duration::from_millis(20);
-/// Number of syncs that are timed. Their median counts.
-const SYNCS: usize = 9;
-/// Largest difference between this machine's clock and the newest block, in seconds.
-const CLOCK: u64 = 60;
-/// How long another node may take to answer.
-const ANSWER: Duration = Duration::from_secs(5);
+/// Median sync time above which the disk counts as too slow. Each task waits for several sequential syncs.
+const MAX_SYNC_TIME: Duration = Duration::from_millis(20);
+const SYNC_SAMPLES: usize = 9;
+/// Tolerated difference between this machine's clock and the newest block's timestamp.
+const MAX_CLOCK_SKEW_SECS: u64 = 60;
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a check found: a fact, or what is wrong with its cure.
+/// The outcome of a check: a fact, or a problem with its fix.
 type Finding = Result<String, String>;
 
 #[derive(Default)]
 struct Report {
-    bad: usize,
+    failures: usize,
     text: String,
 }
 
@@ -61,7 +58,7 @@ impl Report {
             Ok(text) => ("good", text),
             Err(text) => ("BAD ", text),
         };
-        self.bad += usize::from(finding.is_err());
+        self.failures += usize::from(finding.is_err());
         self.line(verdict, about, text);
     }
 
@@ -74,29 +71,29 @@ impl Report {
 
 /// Measures the disk of the data directory, which may not exist yet.
 fn disk(env: &Env, data_dir: &Path) -> Finding {
-    let there = data_dir.ancestors().find(|path| path.is_dir()).unwrap_or(Path::new("."));
-    let shown = there.display();
+    let existing = data_dir.ancestors().find(|path| path.is_dir()).unwrap_or(Path::new("."));
+    let shown = existing.display();
     let unusable = |error: std::io::Error| format!("{shown} cannot be used: {error}; set data-dir to another folder");
-    // A node runs with rights for the group, which Kubernetes gives to its volumes.
-    if there == data_dir && there.metadata().map_err(unusable)?.mode() & 0o007 != 0 {
+    // Group permissions are allowed, because Kubernetes sets them on its volumes.
+    if existing == data_dir && existing.metadata().map_err(unusable)?.mode() & 0o007 != 0 {
         return Err(format!("others can read {shown}: run `chmod 700 {shown}` as the node's user"));
     }
-    let free = env.disk.free(there).map_err(unusable)?;
+    let free = env.disk.free(existing).map_err(unusable)?;
     if let Some(free) = free.filter(|free| *free < LEAST_FREE) {
-        return Err(format!("{shown} has only {} MiB left: make room", free >> 20));
+        return Err(format!("{shown} has only {} MiB left: free up disk space", free >> 20));
     }
-    let file = tempfile::NamedTempFile::new_in(there).map_err(unusable)?;
+    let file = tempfile::NamedTempFile::new_in(existing).map_err(unusable)?;
     let sync = |number: usize| {
         std::fs::write(file.path(), [number as u8; 512])?;
         let began = Instant::now();
         file.as_file().sync_data()?;
         Ok(began.elapsed())
     };
-    let mut times = (0..SYNCS).map(sync).collect::<Result<Vec<Duration>, _>>().map_err(unusable)?;
+    let mut times = (0..SYNC_SAMPLES).map(sync).collect::<Result<Vec<Duration>, _>>().map_err(unusable)?;
     times.sort_unstable();
-    let median = times.get(SYNCS / 2).copied().unwrap_or_default();
+    let median = times.get(SYNC_SAMPLES / 2).copied().unwrap_or_default();
     let text = format!("a sync takes {:.1} ms", median.as_secs_f64() * 1e3);
-    if median > SLOW_SYNC {
+    if median > MAX_SYNC_TIME {
         return Err(format!("{text}, and each task waits for several: use a local SSD for data-dir"));
     }
     let free = free.map_or(String::new(), |free| format!("; {} GiB are free", free >> 30));
@@ -111,24 +108,24 @@ fn port(key: &str, address: SocketAddr) -> Finding {
     }
 }
 
-/// Whether this machine's clock fits the newest block.
+/// Compares this machine's clock with the newest block's timestamp.
 fn clock(now: u64, block: u64) -> Finding {
-    if block > now.saturating_add(CLOCK) {
+    if block > now.saturating_add(MAX_CLOCK_SKEW_SECS) {
         let behind = block - now;
         return Err(format!("it is {behind} s behind the newest block: synchronise it, for example with chrony"));
     }
     let age = now.saturating_sub(block);
-    if age > CLOCK {
+    if age > MAX_CLOCK_SKEW_SECS {
         return Ok(format!(
             "the newest block is {age} s old. Unless this chain makes blocks only on demand, the clock is ahead, or the endpoint or the \
              chain has stopped"
         ));
     }
-    Ok(format!("it fits the newest block, which is {age} s old"))
+    Ok(format!("it matches the newest block, which is {age} s old"))
 }
 
 /// Loads the plugin as the node will.
-async fn plugin(env: &Env, avs: &AvsConfig, files: &Files) -> Finding {
+async fn plugin(env: &Env, avs: &AvsConfig, files: &AvsFiles) -> Finding {
     let loading = async {
         let host = author::host(env)?;
         let manifest = Manifest::parse(files.bundle.manifest()).map_err(|error| AuthorError::Load(error.into()))?;
@@ -141,10 +138,10 @@ async fn plugin(env: &Env, avs: &AvsConfig, files: &Files) -> Finding {
     loading.await.map_err(|error| error.to_string())
 }
 
-/// What to do about the trouble that another member has with this node. The other troubles name their own cause.
-pub(crate) fn cure(member: &MemberStatus, is_running: bool) -> &'static str {
-    let is_unreached = member.down || member.obstacles.values().any(|why| *why == Obstacle::Unreachable);
-    match (is_running, is_unreached) {
+/// Suggests a fix for a health issue that another member reports about this node. Empty if the issue already names its cause.
+pub(crate) fn remedy(member: &MemberStatus, is_running: bool) -> &'static str {
+    let is_unreachable = member.down || member.obstacles.values().any(|why| *why == Obstacle::Unreachable);
+    match (is_running, is_unreachable) {
         (false, _) => "; start it with `eigenshift run`",
         (true, true) if member.is_outbound_only() => "; let it connect to the raft-url of each voter",
         (true, true) => "; make raft-url and http-url reachable for all members",
@@ -153,21 +150,21 @@ pub(crate) fn cure(member: &MemberStatus, is_running: bool) -> &'static str {
 }
 
 /// Asks the members in `join` whether they reach this node.
-async fn others(env: &Env, avs: &AvsConfig, account: Address, is_running: bool) -> Vec<Finding> {
+async fn check_peers(env: &Env, avs: &AvsConfig, account: Address, is_running: bool) -> Vec<Finding> {
     let http = HttpClient::new(env);
     let mut findings = Vec::new();
     for url in &avs.join {
         let path = format!("/v1/avs/{}/status", avs.id);
-        findings.push(match http.get::<AvsStatus>(url, &path, ANSWER).await {
-            Err(error @ PostError::Refused { .. }) => Err(format!("{url} in `join` refuses: {error}; check the URL")),
-            Err(error) => Err(format!("a member in `join` does not answer: {error}; check the URL and the firewalls")),
+        findings.push(match http.get::<AvsStatus>(url, &path, REPLY_TIMEOUT).await {
+            Err(error @ PostError::Refused { .. }) => Err(format!("{url} in `join` refused the request: {error}; check the URL")),
+            Err(error) => Err(format!("a member in `join` does not respond: {error}; check the URL and the firewalls")),
             Ok(status) => match status.members.iter().find(|member| member.operator == account) {
                 Some(member) => match &member.trouble {
-                    Some(trouble) => Err(format!("{url} says about this node: {trouble}{}", cure(member, is_running))),
+                    Some(trouble) => Err(format!("{url} reports an issue with this node: {trouble}{}", remedy(member, is_running))),
                     None => Ok(format!("{url} reaches this node")),
                 },
                 None if is_running => Err(format!("{url} does not know this node: its log says why it has not joined")),
-                None => Ok(format!("{url} answers, and will know this node when it has joined")),
+                None => Ok(format!("{url} responds; this node has not joined yet")),
             },
         });
     }
@@ -202,18 +199,18 @@ fn few_reachable(members: &[MemberStatus]) -> Option<String> {
     })
 }
 
-/// Asks the running node at `url` about its cluster. An AVS that does not run has no status.
+/// Fetches the cluster status from the node at `url`. `None` if the request fails, as it does when the AVS is not running.
 async fn cluster_status(env: &Env, url: &str, avs: &AvsConfig) -> Option<AvsStatus> {
     let path = format!("/v1/avs/{}/status", avs.id);
-    HttpClient::new(env).get::<AvsStatus>(url, &path, ANSWER).await.ok()
+    HttpClient::new(env).get::<AvsStatus>(url, &path, REPLY_TIMEOUT).await.ok()
 }
 
-/// Says which of the AVS's secrets every user of the machine can read.
+/// Reports the AVS's secret files that are world-readable.
 fn exposed_secrets(avs: &AvsConfig) -> impl Iterator<Item = String> {
     avs.secret_files().into_iter().filter_map(exposed)
 }
 
-/// Says how to take the operator's key away, if it is on this machine.
+/// Explains how to move the operator's key off this machine, if it is stored here.
 fn key_on_machine(avs: &AvsConfig, account: Address) -> Option<String> {
     let path = avs.operator_key.as_ref()?.display();
     let sender = if avs.sender_key.is_some() || avs.sender.is_some() {
@@ -223,7 +220,7 @@ fn key_on_machine(avs: &AvsConfig, account: Address) -> Option<String> {
          contract takes transactions only from operators, "
     };
     Some(format!(
-        "{path} is on this machine, and it controls the operator's stake. To take it away: {sender}write \
+        "{path} is on this machine, and it controls the operator's stake. To remove it: {sender}write \
          `operator = \"{account}\"` instead of `operator-key`, `operator-password` and `register`, restart the node, and move \
          the file to a safe place"
     ))
@@ -237,10 +234,10 @@ async fn signer(avs: &AvsConfig) -> Option<Finding> {
     Some(health.map(|()| format!("{url} has the key of {}", sender.address())))
 }
 
-async fn look_at(
+async fn check_avs(
     env: &Env,
     avs: &AvsConfig,
-    files: Result<Files, Vec<String>>,
+    files: Result<AvsFiles, Vec<String>>,
     node: &NodeConfig,
     is_running: bool,
     report: &mut Report,
@@ -257,14 +254,14 @@ async fn look_at(
     }
     let files = match files {
         Ok(files) => files,
-        Err(mistakes) => {
-            for mistake in mistakes {
-                report.add(&about("files"), Err(mistake));
+        Err(errors) => {
+            for error in errors {
+                report.add(&about("files"), Err(error));
             }
             return;
         }
     };
-    report.add(&about("files"), Ok("keys, plugin and secrets can be read".to_owned()));
+    report.add(&about("files"), Ok("keys, plugin and secrets are readable".to_owned()));
     if let Some(advice) = key_on_machine(avs, files.keys().0.address()) {
         report.line("note", &about("operator key"), &advice);
     }
@@ -274,8 +271,8 @@ async fn look_at(
     if let Some(why) = check::no_events(avs, &files) {
         report.line("warn", &about("events-only"), why);
     }
-    if let Some(why) = check::missing_statement(avs, node) {
-        report.add(&about("statement"), Err(why));
+    if let Some(why) = check::missing_join_authorization(avs, node) {
+        report.add(&about("join authorization"), Err(why));
     }
     if let Some(finding) = signer(avs).await {
         report.add(&about("signer"), finding);
@@ -300,8 +297,8 @@ async fn look_at(
     operator.chain.compare_endpoints().await;
     let endpoints = operator.chain.endpoints();
     for endpoint in endpoints.iter().filter(|_| endpoints.len() > 1) {
-        let answers = || Ok("it answers".to_owned());
-        report.add(&about(&format!("endpoint {}", endpoint.url)), endpoint.trouble().map_or_else(answers, Err));
+        let healthy = || Ok("healthy".to_owned());
+        report.add(&about(&format!("endpoint {}", endpoint.url)), endpoint.trouble().map_or_else(healthy, Err));
     }
     if let Ok(head) = head {
         report.add(&about("clock"), clock(env.clock.unix_ms() / 1000, head.timestamp));
@@ -311,7 +308,7 @@ async fn look_at(
             report.line(
                 "note",
                 &about("start-block"),
-                &format!("events make no tasks until the chain has block {start}"),
+                &format!("events create no tasks until the chain reaches block {start}"),
             );
         }
     }
@@ -323,7 +320,7 @@ async fn look_at(
             Err(error) => Err(error.to_string()),
         },
     );
-    for finding in others(env, avs, operator.wallet.address(), is_running).await {
+    for finding in check_peers(env, avs, operator.wallet.address(), is_running).await {
         report.add(&about("others"), finding);
     }
 }
@@ -335,14 +332,14 @@ pub async fn run(args: &DoctorArgs) -> Result<(), CliError> {
     let env = Env::real();
     let mut report = Report::default();
     report.add("configuration", Ok(format!("{} can be read", path.display())));
-    for mistake in config::tolerated(path).into_iter().chain(check::node(&config::read_unchecked(path)?.0, &node)) {
-        report.add("configuration", Err(mistake));
+    for error in config::tolerated(path).into_iter().chain(check::node(&config::read_unchecked(path)?.0, &node)) {
+        report.add("configuration", Err(error));
     }
     report.add("disk", tokio::task::block_in_place(|| disk(&env, &node.data_dir)));
     let own = format!("http://{}", node.http);
-    let is_running = HttpClient::new(&env).get::<serde_json::Value>(&own, "/eigen/node", ANSWER).await.is_ok();
+    let is_running = HttpClient::new(&env).get::<serde_json::Value>(&own, "/eigen/node", REPLY_TIMEOUT).await.is_ok();
     if is_running {
-        report.add("ports", Ok(format!("the node runs, and answers at {}", node.http)));
+        report.add("ports", Ok(format!("the node is running at {}", node.http)));
     } else {
         let raft = (!node.outbound_only).then_some(node.raft);
         for (key, address) in [("raft", raft), ("http", Some(node.http)), ("admin", node.admin)] {
@@ -352,7 +349,7 @@ pub async fn run(args: &DoctorArgs) -> Result<(), CliError> {
         }
     }
     for (avs, files) in avss.iter().zip(tokio::task::block_in_place(|| check::files(&config))) {
-        look_at(&env, avs, files, &node, is_running, &mut report).await;
+        check_avs(&env, avs, files, &node, is_running, &mut report).await;
         if is_running && let Some(AvsStatus { settings, members, .. }) = cluster_status(&env, &own, avs).await {
             if let Some(warning) = settings.and_then(|settings| old_ledger(settings.ledger_version, &members)) {
                 report.line("warn", &format!("{} ledger", avs.id), &warning);
@@ -365,12 +362,12 @@ pub async fn run(args: &DoctorArgs) -> Result<(), CliError> {
     if let Some(to) = &args.report {
         let text = report::collect(path, config, &report.text).await;
         create_private(to, &text).map_err(|error| unusable(to, &error))?;
-        say(&format!("{} has the report: read it before you send it to somebody", to.display()));
+        say(&format!("{} contains the report: review it before you share it", to.display()));
     }
-    match report.bad {
+    match report.failures {
         0 => Ok(()),
-        1 => Err(CliError::Message("1 finding is bad".to_owned())),
-        bad => Err(CliError::Message(format!("{bad} findings are bad"))),
+        1 => Err(CliError::Message("1 check failed".to_owned())),
+        failures => Err(CliError::Message(format!("{failures} checks failed"))),
     }
 }
 
@@ -383,7 +380,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_that_every_user_can_read_is_a_finding_with_its_cure() {
+    fn a_secret_that_every_user_can_read_is_a_finding_with_its_fix() {
         let folder = tempfile::tempdir().unwrap();
         let file = |name: &str, mode: u32| {
             let path = folder.path().join(name);
@@ -444,7 +441,7 @@ mod tests {
 
     #[test]
     fn a_clock_may_differ_from_the_newest_block_by_a_minute() {
-        for (now, block, part) in [(1000, 1000, "fits"), (1000, 940, "60 s old"), (1000, 1060, "fits")] {
+        for (now, block, part) in [(1000, 1000, "matches"), (1000, 940, "60 s old"), (1000, 1060, "matches")] {
             assert!(clock(now, block).is_ok_and(|text| text.contains(part)), "{now} {block}");
         }
         assert!(clock(1000, 1061).is_err_and(|why| why.contains("61 s behind")));

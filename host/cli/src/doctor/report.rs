@@ -1,4 +1,4 @@
-//! `eigenshift doctor --report`: collect what somebody who helps needs, without secrets.
+//! `eigenshift doctor --report`: collect diagnostics for a support request, without secrets.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -11,38 +11,37 @@ use serde_json::Value;
 use crate::client::NodeClient;
 use crate::config::Config;
 
-/// What the public listener says about the node, and about each AVS.
-const OF_NODE: [&str; 2] = ["/readyz", "/eigen/node"];
-const OF_AVS: [&str; 2] = ["status", "tasks?limit=20"];
+/// Routes of the public listener to include, for the node and for each AVS.
+const NODE_ROUTES: [&str; 2] = ["/readyz", "/eigen/node"];
+const AVS_ROUTES: [&str; 2] = ["status", "tasks?limit=20"];
 
-/// Files that describe the machine. Longer ones than this are left out.
-const OF_MACHINE: [&str; 3] = ["/etc/os-release", "/proc/version", "/proc/meminfo"];
-const MAX_FILE: u64 = 64 * 1024;
+/// Files that describe the machine. Those larger than `MAX_FILE_BYTES` are omitted.
+const MACHINE_FILES: [&str; 3] = ["/etc/os-release", "/proc/version", "/proc/meminfo"];
+const MAX_FILE_BYTES: u64 = 64 * 1024;
 
 fn section(report: &mut String, title: &str, text: impl std::fmt::Display) {
     let _ = writeln!(report, "== {title}\n{text}\n");
 }
 
-/// The configuration as it was understood. Endpoints are shown without their paths, which may hold access keys, and the
-/// plugin's values not at all.
-fn shown(mut config: Config) -> String {
+/// Formats the parsed configuration. Omits the paths of endpoint URLs, which may hold access keys, and the plugin's values.
+fn redacted(mut config: Config) -> String {
     for value in config.avss.iter_mut().flat_map(|avs| avs.config.values_mut()) {
         *value = ConfigValue::Text("not shown".to_owned());
     }
     format!("{config:#?}")
 }
 
-/// Returns the report. What a node that does not run would say is missing, with the reason.
+/// Returns the report. If the node is not running, its sections contain the request's error instead.
 pub async fn collect(path: &Path, config: Config, findings: &str) -> String {
     let mut report = String::new();
     section(&mut report, "eigenshift", env!("CARGO_PKG_VERSION"));
     section(&mut report, "findings", findings);
-    for file in OF_MACHINE {
-        let text = read_bounded(Path::new(file), MAX_FILE).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+    for file in MACHINE_FILES {
+        let text = read_bounded(Path::new(file), MAX_FILE_BYTES).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
         section(&mut report, file, text.unwrap_or_else(|error| error.to_string()));
     }
     let avss: Vec<_> = config.avss.iter().map(|avs| avs.id.clone()).collect();
-    section(&mut report, "configuration", shown(config));
+    section(&mut report, "configuration", redacted(config));
     let node = match NodeClient::new(path) {
         Ok(node) => node,
         Err(error) => {
@@ -50,10 +49,10 @@ pub async fn collect(path: &Path, config: Config, findings: &str) -> String {
             return report;
         }
     };
-    let of_avss = avss.iter().flat_map(|avs| OF_AVS.map(|what| format!("/v1/avs/{avs}/{what}")));
-    for path in OF_NODE.map(str::to_owned).into_iter().chain(of_avss) {
+    let of_avss = avss.iter().flat_map(|avs| AVS_ROUTES.map(|what| format!("/v1/avs/{avs}/{what}")));
+    for path in NODE_ROUTES.map(str::to_owned).into_iter().chain(of_avss) {
         match node.get::<Value>(&path).await {
-            Ok(answer) => section(&mut report, &path, format_args!("{answer:#}")),
+            Ok(reply) => section(&mut report, &path, format_args!("{reply:#}")),
             Err(error) => section(&mut report, &path, error),
         }
     }

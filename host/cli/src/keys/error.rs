@@ -13,7 +13,7 @@ pub enum KeyError {
     /// A key file or a password file is missing, cannot be read or written, or is too long.
     #[error(transparent)]
     File(#[from] FileError),
-    /// The key file cannot be opened or written. The code is that of the mistake.
+    /// The key file cannot be decrypted or written. The code is that of the underlying error.
     #[error("{path}: {error}", path = path.display())]
     Keystore { path: PathBuf, error: KeystoreError },
     /// The number in the file is zero, or too large for a secret key of its type.
@@ -31,14 +31,14 @@ pub enum KeyError {
     /// The key file is encrypted, and the configuration names no file with its password.
     #[error("{path}: the key is encrypted; write the password into a file, and name the file in `{key}`", path = path.display())]
     NoPassword { path: PathBuf, key: &'static str },
-    /// The configuration or the command names a password, but the key is plain text. So the key is less protected than
-    /// its operator believes.
+    /// The configuration or the command gives a password, but the key is not encrypted, so it is less protected than its operator
+    /// believes.
     #[error("{}: the key is not encrypted, but a password is given; encrypt the key with `eigenshift keys import`, or give no password", .0.display())]
     NotEncrypted(PathBuf),
     /// `eigenshift keys import` takes a plain key, and the file has an encrypted one.
-    #[error("{}: this key is encrypted already: use the file as it is", .0.display())]
+    #[error("{}: this key is already encrypted: use the file as it is", .0.display())]
     Encrypted(PathBuf),
-    /// The command needs a password or a key, and nobody is there to type it.
+    /// The command must prompt for a password or a key, but standard input is not a terminal.
     #[error("there is no terminal to ask for {what}; give {instead}")]
     NoTerminal { what: &'static str, instead: &'static str },
     /// The password does not open the key file, and it begins or ends with a space.

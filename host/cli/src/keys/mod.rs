@@ -1,4 +1,4 @@
-//! `eigenshift keys`: make, import and show key files. The other commands open their key files through this module.
+//! `eigenshift keys`: generate, import and inspect key files. The other commands open their key files through this module.
 //!
 //! - `open` opens key files, `password` finds their passwords, `error` has the errors with their codes.
 
@@ -25,15 +25,15 @@ use crate::say;
 
 #[derive(Subcommand, Debug)]
 pub enum KeysCommand {
-    /// Make a new key, and write it into a new, encrypted file.
+    /// Generate a key, and write it to a new encrypted file.
     New {
         #[command(flatten)]
         to: NewFile,
-        /// Write the key as plain text. Everybody who can read the file has the key.
+        /// Write the key unencrypted. Anyone who can read the file has the key.
         #[arg(long, conflicts_with = "password_file")]
         plain: bool,
     },
-    /// Write a key that you have as 64 hexadecimal digits into a new, encrypted file.
+    /// Encrypt an existing key (64 hexadecimal digits) into a new file.
     Import {
         #[command(flatten)]
         to: NewFile,
@@ -89,7 +89,7 @@ enum Key {
 }
 
 impl Key {
-    /// Returns `None` if the number is no key of this type.
+    /// Returns `None` if the bytes are not a valid secret key of this type.
     fn from_bytes(key_type: KeyType, secret: &[u8; 32]) -> Option<Self> {
         let bls = |curve| SecretKey::from_bytes(curve, secret).ok().map(Self::Bls);
         match key_type {
@@ -124,7 +124,7 @@ impl Key {
         }
     }
 
-    /// What everybody may know of the key.
+    /// Formats the address or the public key.
     fn public(&self) -> String {
         match self {
             Self::Account(wallet) => address(wallet),
@@ -141,7 +141,7 @@ fn public_key(text: &str) -> String {
     format!("public key  {text}")
 }
 
-/// Runs a command. Blocks: it asks questions, and encrypting takes a second.
+/// Runs a command. Blocks: it may prompt, and encryption takes about a second.
 pub fn run(command: KeysCommand) -> Result<(), crate::CliError> {
     let env = Env::real();
     match command {
@@ -163,7 +163,7 @@ pub fn run(command: KeysCommand) -> Result<(), crate::CliError> {
     }
 }
 
-/// Fails if the file exists. Writing fails then, too, but this comes before the questions.
+/// Fails if the file exists. Writing would fail too, but only after the prompts.
 fn check_new(path: &Path) -> Result<(), KeyError> {
     if path.symlink_metadata().is_ok() { Err(KeyError::Exists(path.to_owned())) } else { Ok(()) }
 }
@@ -175,7 +175,7 @@ fn given(from: Option<&Path>) -> Result<Zeroizing<[u8; 32]>, KeyError> {
         let typed = password::ask("Secret key, 64 hexadecimal digits or a decimal number", without)?;
         return open::plain_secret(Path::new("the key"), &typed);
     };
-    // An error about the file would show the key.
+    // The user passed the key itself in place of a path. A "no such file" error would print it.
     if !path.exists()
         && path.to_str().is_some_and(|text| {
             text.len() >= 64 && text.trim_start_matches("0x").bytes().all(|byte| byte.is_ascii_hexdigit())

@@ -37,20 +37,20 @@ pub(super) fn read(path: &Path) -> Result<Content, KeyError> {
     plain_secret(path, std::str::from_utf8(text).unwrap_or_default()).map(Content::Plain)
 }
 
-/// Reads a plain key. A key without its leading zeros looks the same as one that was cut, so both get a warning.
+/// Parses an unencrypted key. Warns about a short one, because dropped leading zeros are indistinguishable from truncation.
 pub(super) fn plain_secret(path: &Path, text: &str) -> Result<Zeroizing<[u8; 32]>, KeyError> {
     let secret =
-        keystore::secret_from_text(text).map_err(|error| flaw(path, text).unwrap_or_else(|| refused(path, error)))?;
+        keystore::secret_from_text(text).map_err(|error| diagnose(path, text).unwrap_or_else(|| refused(path, error)))?;
     let digits = text.trim().trim_start_matches("0x").len();
     if digits < 64 {
-        let cure = "if it was cut, it is another key now: copy it again. Otherwise put the zeros in front";
-        logs::warn(&format!("{} has {digits} of 64 digits; {cure}", path.display()));
+        let fix = "if it was truncated, it is a different key: copy it again. Otherwise add the leading zeros";
+        logs::warn(&format!("{} has {digits} of 64 digits; {fix}", path.display()));
     }
     Ok(secret)
 }
 
-/// Finds the character or the line that spoils a plain key. The error shows nothing of the key.
-fn flaw(path: &Path, text: &str) -> Option<KeyError> {
+/// Finds the character or line that makes an unencrypted key invalid. The error reveals nothing of the key.
+fn diagnose(path: &Path, text: &str) -> Option<KeyError> {
     let mut lines = text.lines().enumerate().filter(|(_, content)| !content.trim().is_empty());
     let (first, content) = lines.next()?;
     let path = path.to_owned();
@@ -65,11 +65,11 @@ pub(super) fn refused(path: &Path, error: KeystoreError) -> KeyError {
     KeyError::Keystore { path: path.to_owned(), error }
 }
 
-/// The byte order mark, which some editors put before a text.
-const MARK: char = '\u{feff}';
+/// Some editors put this at the start of a file.
+const BYTE_ORDER_MARK: char = '\u{feff}';
 
-/// Opens a key file. `plain` makes the key from its number. `parse` must refuse files of another type, so that nobody
-/// is asked for the password of the wrong file.
+/// Opens a key file. `plain` builds the key from an unencrypted secret. `parse` must reject files of another type, so that the user
+/// is not prompted for the password of the wrong file.
 fn open<File, Key>(
     path: &Path,
     password: Password<'_>,
@@ -83,10 +83,10 @@ fn open<File, Key>(
         Content::Encrypted(json) => {
             let file = parse(&json).map_err(|error| refused(path, error))?;
             let given = password.get(path)?;
-            let opened = decrypt(&file, given.trim_start_matches(MARK));
+            let opened = decrypt(&file, given.trim_start_matches(BYTE_ORDER_MARK));
             match opened {
-                // Release 0.1 took the mark that some editors put before a text for a part of the password.
-                Err(KeystoreError::WrongPassword { .. }) if given.starts_with(MARK) => decrypt(&file, &given),
+                // Release 0.1 treated a leading byte order mark as part of the password.
+                Err(KeystoreError::WrongPassword { .. }) if given.starts_with(BYTE_ORDER_MARK) => decrypt(&file, &given),
                 opened => opened,
             }
             .map_err(|error| match error {
@@ -183,10 +183,10 @@ mod tests {
 
     #[test]
     fn a_plain_key_has_64_hexadecimal_digits() {
-        let place = tempfile::NamedTempFile::new().unwrap();
+        let key_file = tempfile::NamedTempFile::new().unwrap();
         let read = |text: &[u8]| {
-            std::fs::write(place.path(), text).unwrap();
-            account(place.path(), Password::Configured { key: "operator-password", file: None })
+            std::fs::write(key_file.path(), text).unwrap();
+            account(key_file.path(), Password::Configured { key: "operator-password", file: None })
         };
         let digits = "0f".repeat(32);
         let address = Wallet::from_hex(&digits).unwrap().address();

@@ -15,14 +15,13 @@ use crate::logs;
 /// The environment variable with the password for a command.
 pub(super) const VARIABLE: &str = "EIGENSHIFT_PASSWORD";
 
-/// Longest password, in bytes. A terminal passes on no longer line.
-const MAX_PASSWORD: usize = 4095;
+/// A terminal delivers no line longer than this.
+const MAX_PASSWORD_BYTES: usize = 4095;
 
-/// What a command is told about the password of its key file.
+/// Password options of a command that opens a key file.
 #[derive(Args, Clone, Debug, Default)]
 pub struct PasswordArgs {
-    /// File with the password of the key file, on one line. [default: the variable EIGENSHIFT_PASSWORD; without it, the
-    /// command asks]
+    /// File with the password of the key file, on one line. [default: the variable EIGENSHIFT_PASSWORD, or else a prompt]
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
 }
@@ -72,7 +71,7 @@ impl PasswordArgs {
         }
     }
 
-    /// Returns the password for a new key file. Asks twice, because nobody sees what is typed.
+    /// Returns the password for a new key file. Prompts twice, because the input is hidden.
     pub(super) fn choose(&self) -> Result<Zeroizing<String>, KeyError> {
         if let Some(given) = self.given() {
             return given.map(|given| Zeroizing::new(given.trim_start_matches('\u{feff}').to_owned()));
@@ -84,9 +83,9 @@ impl PasswordArgs {
 
 /// Reads a password's file, without the line break that editors add at the end.
 ///
-/// Further lines get only a warning: earlier releases have encrypted keys with all lines.
+/// Extra lines only cause a warning: earlier releases encrypted keys with all lines as the password.
 fn read(path: &Path) -> Result<Zeroizing<String>, KeyError> {
-    let bytes = read_private(path, MAX_PASSWORD as u64)?;
+    let bytes = read_private(path, MAX_PASSWORD_BYTES as u64)?;
     let text = std::str::from_utf8(&bytes).map_err(|_| file(path, not_utf8(&bytes)))?;
     let password = text.trim_end_matches(['\r', '\n']);
     if password.contains('\n') {
@@ -106,20 +105,20 @@ fn ask_password(question: &str) -> Result<Zeroizing<String>, KeyError> {
     ask(question, without)
 }
 
-/// Asks on the terminal for a line that nobody else should see. Fails with `without` if there is no terminal.
+/// Prompts on the terminal with echo disabled. Fails with `without` if there is no terminal.
 pub(super) fn ask(question: &str, without: KeyError) -> Result<Zeroizing<String>, KeyError> {
     let terminal = std::io::stdin();
-    let Ok(usual) = tcgetattr(&terminal) else { return Err(without) };
+    let Ok(original) = tcgetattr(&terminal) else { return Err(without) };
     let failed = |error: std::io::Error| KeyError::File(file(Path::new("the terminal"), error));
-    let mut silent = usual.clone();
+    let mut silent = original.clone();
     silent.local_modes.remove(LocalModes::ECHO);
     tcsetattr(&terminal, OptionalActions::Flush, &silent).map_err(|error| failed(error.into()))?;
     eprint!("{question}: ");
     let _ = std::io::stderr().flush();
-    // Reads without a buffer, which would keep a copy. A terminal gives one line at a time.
-    let mut line = Zeroizing::new([0; MAX_PASSWORD + 1]);
+    // Read unbuffered, because a buffer would keep a copy. A terminal delivers one line at a time.
+    let mut line = Zeroizing::new([0; MAX_PASSWORD_BYTES + 1]);
     let read = rustix::io::read(&terminal, line.as_mut_slice());
-    let restored = tcsetattr(&terminal, OptionalActions::Now, &usual);
+    let restored = tcsetattr(&terminal, OptionalActions::Now, &original);
     eprintln!();
     let length = read.and_then(|length| restored.map(|()| length)).map_err(|error| failed(error.into()))?;
     let typed = line.get(..length).and_then(|bytes| std::str::from_utf8(bytes).ok());

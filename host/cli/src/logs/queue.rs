@@ -12,7 +12,7 @@ use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 
 use crate::config::LogFormat;
 
-/// Takes lines without blocking, and drops those that do not fit. A warning in their place says how many they were.
+/// Accepts lines without blocking, and drops those that do not fit. A warning in their place gives the number dropped.
 pub(super) struct Queue(Arc<Shared>);
 
 struct Shared {
@@ -120,7 +120,7 @@ impl Shared {
 /// The line that reports a gap. It bypasses `tracing`, so that neither a filter nor a full queue can hide it.
 fn warning(dropped: u64, format: LogFormat) -> String {
     const TARGET: &str = "eigenshift::logs";
-    const MESSAGE: &str = "log lines were dropped: standard error did not take them; check the program that reads it";
+    const MESSAGE: &str = "log lines were dropped: standard error did not accept them; check the program that reads it";
     let mut time = String::new();
     // A line without a time is better than no line.
     let _ = SystemTime.format_time(&mut Writer::new(&mut time));

@@ -23,10 +23,10 @@ use crate::{CliError, keys, say, statement};
 
 #[derive(Subcommand, Debug)]
 pub enum OperatorCommand {
-    /// Show how far the operator is registered, and what is missing.
+    /// Show the operator's registration status and the next missing step.
     Status(OperatorArgs),
-    /// Register with EigenLayer and with the AVS. You can repeat this at any time: it sends only what is missing.
-    /// Without the operator's key, it prints each transaction, and waits until you have sent it.
+    /// Register with EigenLayer and with the AVS. Safe to repeat: it sends only the missing transactions. Without the operator's
+    /// key, it prints each transaction and waits until you have sent it.
     Register {
         #[command(flatten)]
         operator: OperatorArgs,
@@ -36,26 +36,25 @@ pub enum OperatorCommand {
         #[command(flatten)]
         delivery: Delivery,
     },
-    /// Write the statement with which this node joins its cluster, for your wallet to sign. Then add the signature.
+    /// Write this node's join authorization for your wallet to sign, or add the signature to it.
     Statement(statement::StatementArgs),
     /// Leave the AVS. With EigenLayer's middleware, --quorums leaves only some of its quorums.
     Deregister(StepArgs),
-    /// Publish the node's URL in the registry of EigenLayer's middleware, even if the published socket is another
-    /// program's.
+    /// Publish the node's URL in the registry of EigenLayer's middleware, even if another program published the current socket.
     UpdateSocket(StepArgs),
-    /// Bring the newest operator table to the AVS's chain, if EigenLayer has not done it yet.
+    /// Transport the newest operator table to the AVS's chain, if EigenLayer has not done so yet.
     UpdateTable {
         #[command(flatten)]
         step: StepArgs,
-        /// Send it from the account in `sender-key` or `sender`. Any account may bring a table.
+        /// Send it from the account in `sender-key` or `sender`. Any account may transport a table.
         #[arg(long, conflicts_with = "safe")]
         from_sender: bool,
     },
-    /// Let the account in `sender-key` or `sender` send the AVS's transactions, where a contract takes them from operators only.
+    /// Authorize the account in `sender-key` or `sender` with a contract that accepts transactions from operators only.
     NameSender {
         #[command(flatten)]
         step: StepArgs,
-        /// The contract that takes the transactions: a price oracle or a forwarder of this project, or another one with the
+        /// The contract that receives the transactions: a price oracle or a forwarder of this project, or another one with the
         /// function `nameSubmitter`. [default: the service manager]
         #[arg(long, value_name = "ADDRESS", value_parser = written::address)]
         contract: Option<Address>,
@@ -97,7 +96,7 @@ fn quorum(text: &str) -> Result<u8, String> {
     text.trim().parse().map_err(|_| "write numbers from 0 to 255 with commas between them, like 0,1".to_owned())
 }
 
-/// Returns the quorums in the order that the contracts want.
+/// Sorts and deduplicates quorum numbers, as the contracts require.
 pub(crate) fn sorted(mut quorums: Vec<u8>) -> Vec<u8> {
     quorums.sort_unstable();
     quorums.dedup();
@@ -137,7 +136,7 @@ impl Operator {
         Self::open_for(args, false).await
     }
 
-    /// If the operator `leaves`, quorums without an effect are refused: it would leave more than it has named.
+    /// With `leaves`, rejects `--quorums` if the registry ignores it: the operator would leave more than it asked to.
     async fn open_for(args: OperatorArgs, leaves: bool) -> Result<Self, CliError> {
         let config = config::read(&args.config)?;
         let names: Vec<String> = config.avss.iter().map(|avs| avs.id.to_string()).collect();
@@ -148,10 +147,10 @@ impl Operator {
         if avs.registry_kind != RegistryKind::Middleware && args.quorums.iter().any(|quorum| *quorum != 0) {
             if leaves {
                 return Err(message(
-                    "with this registry, an operator leaves the whole AVS or nothing: leave out --quorums",
+                    "with this registry, an operator leaves the whole AVS or nothing: omit --quorums",
                 ));
             }
-            eprintln!("warning: only with EigenLayer's middleware does an operator choose its quorums");
+            eprintln!("warning: --quorums has an effect only with EigenLayer's middleware");
         }
         let (wallet, bls) = tokio::task::block_in_place(|| keys::of_operator(&avs))?;
         Self::connect(&Env::real(), avs, (wallet, Arc::new(bls)), &config.node, sorted(args.quorums)).await
@@ -202,13 +201,13 @@ pub async fn run(command: OperatorCommand) -> Result<(), CliError> {
         OperatorCommand::Statement(args) => statement::run(args).await,
         OperatorCommand::Deregister(args) => {
             let operator = Operator::open_for(args.operator, true).await?;
-            let step = operator.leaving().await?;
+            let step = operator.deregister_request().await?;
             let done = "The operator is in none of these quorums.";
             operator.take(("leave the AVS", done), &operator.source, step, &args.delivery).await
         }
         OperatorCommand::UpdateSocket(args) => {
             let operator = Operator::open(args.operator).await?;
-            let step = operator.publishing().await?;
+            let step = operator.publish_request().await?;
             operator.take((PUBLISH, "The URL is published."), &operator.source, step, &args.delivery).await
         }
         OperatorCommand::UpdateTable { step: args, from_sender } => {
@@ -216,13 +215,13 @@ pub async fn run(command: OperatorCommand) -> Result<(), CliError> {
             if from_sender {
                 operator.wallet = operator.sender()?;
             }
-            let step = operator.bringing().await?;
+            let step = operator.table_update_request().await?;
             let done = "The AVS's chain has the newest operator table.";
-            operator.take(("bring the operator table", done), &operator.chain, step, &args.delivery).await
+            operator.take(("transport the operator table", done), &operator.chain, step, &args.delivery).await
         }
         OperatorCommand::NameSender { step: args, contract } => {
             let operator = Operator::open(args.operator).await?;
-            let step = operator.naming(contract.unwrap_or(operator.avs.service_manager)).await?;
+            let step = operator.name_sender_request(contract.unwrap_or(operator.avs.service_manager)).await?;
             let done = "The contract knows the account.";
             let what = if operator.avs.sender.is_some() { "name the sender" } else { "name the account in sender-key" };
             operator.take((what, done), &operator.chain, step, &args.delivery).await

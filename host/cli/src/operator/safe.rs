@@ -7,8 +7,8 @@ use eigenshift_env::files::{FileError, file, read_bounded, unusable};
 use eigenshift_types::{Address, keccak256};
 use serde_json::{Value, json};
 
-/// A longer file is not taken for an earlier batch.
-const MAX_FILE: u64 = 1 << 20;
+/// Size limit when checking whether an existing file is an earlier batch.
+const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// Returns a batch of one transaction.
 pub(super) fn batch(what: &str, chain_id: u64, safe: Address, request: &TransactionRequest, unix_ms: u64) -> Value {
@@ -50,9 +50,9 @@ fn hashed_text(value: &Value) -> String {
 /// Replaces an earlier batch, but no other file: key files end in `.json`, too.
 pub(super) fn write(path: &Path, batch: &Value) -> Result<(), FileError> {
     if path.exists() {
-        let old: Value = serde_json::from_slice(&read_bounded(path, MAX_FILE)?).unwrap_or_default();
+        let old: Value = serde_json::from_slice(&read_bounded(path, MAX_FILE_BYTES)?).unwrap_or_default();
         if old.get("transactions").is_none() {
-            return Err(file(path, "the file exists, and is no batch for a Safe; choose another name"));
+            return Err(file(path, "the file exists, and is not a Safe batch; choose another name"));
         }
     }
     std::fs::write(path, format!("{batch:#}\n")).map_err(|error| unusable(path, &error))

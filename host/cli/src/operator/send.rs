@@ -1,4 +1,4 @@
-//! Send the operator's transactions. If its key is elsewhere, print them for its wallet.
+//! Sends the operator's transactions, or prints them if the key is in an external wallet.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -12,15 +12,15 @@ use super::steps::REGISTER;
 use super::{Delivery, Operator, message, safe};
 use crate::{CliError, say};
 
-/// Longest wait for one transaction. Ethereum makes a block every 12 seconds.
-const TIMEOUT: Duration = Duration::from_secs(300);
+/// Timeout for one transaction to be mined. Ethereum produces a block every 12 seconds.
+const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The steps that one run of a registration has taken.
 #[derive(Default)]
 struct TakenSteps(BTreeSet<&'static str>);
 
 impl TakenSteps {
-    /// Refuses a step that comes a second time. It would be paid again, and could come again without end.
+    /// Rejects a repeated step: it would cost gas again, and could loop forever.
     fn add(&mut self, what: &'static str) -> Result<(), CliError> {
         if self.0.insert(what) {
             return Ok(());
@@ -42,7 +42,7 @@ impl Operator {
     pub(super) async fn register_with(&self, metadata_url: &str, batch: Option<&Path>) -> Result<(), CliError> {
         let mut taken = TakenSteps::default();
         loop {
-            self.wait_for_earlier().await?;
+            self.wait_for_pending().await?;
             let Some((what, request)) = self.next_step(metadata_url).await? else { return Ok(()) };
             taken.add(what)?;
             let sent = if self.uses_own_wallet(batch) {
@@ -64,16 +64,16 @@ impl Operator {
         }
     }
 
-    /// Waits for transactions that an interrupted call of this command may have sent. A second one would do the same again.
-    async fn wait_for_earlier(&self) -> Result<(), CliError> {
+    /// Waits for pending transactions from an interrupted run of this command, to avoid sending duplicates.
+    async fn wait_for_pending(&self) -> Result<(), CliError> {
         let account = self.wallet.address();
-        let deadline = self.env.clock.monotonic() + TIMEOUT;
-        // Some endpoints do not know what waits.
+        let deadline = self.env.clock.monotonic() + TRANSACTION_TIMEOUT;
+        // Some endpoints do not report pending transactions.
         while self.source.waiting(account).await.is_ok_and(|waiting| waiting > 0) {
             if self.env.clock.monotonic() >= deadline {
                 return Err(message(format!(
-                    "a transaction of {account} waits for a block for over {} s: speed it up or cancel it in the account's wallet",
-                    TIMEOUT.as_secs()
+                    "a transaction of {account} has been pending for over {} s: speed it up or cancel it in the account's wallet",
+                    TRANSACTION_TIMEOUT.as_secs()
                 )));
             }
             say("waiting for an earlier transaction of the account");
@@ -86,7 +86,7 @@ impl Operator {
         let nonce = chain.transaction_count(self.wallet.address()).await?;
         let transaction = chain.prepare(self.wallet.as_ref(), request, nonce, 0).await?;
         say(&format!("{what}: transaction {}", transaction.hash));
-        let receipt = send_and_wait(chain, &self.env, &transaction, TIMEOUT).await?;
+        let receipt = send_and_wait(chain, &self.env, &transaction, TRANSACTION_TIMEOUT).await?;
         if !receipt.success {
             return Err(Error::TransactionFailed(receipt.tx).into());
         }
@@ -140,11 +140,11 @@ impl Operator {
         }
     }
 
-    /// Prints a step of the registration, and waits until the chain has it. There is no time limit: people must sign.
+    /// Prints a registration step, and waits until it is mined. There is no timeout, because a person must sign it.
     async fn ask_for(&self, what: &str, request: &TransactionRequest, batch: Option<&Path>) -> Result<(), CliError> {
         self.simulate(&self.source, request).await?;
         self.print(what, &self.source, request, batch)?;
-        say("Waiting until the chain has it. You can stop this command, and repeat it later.");
+        say("Waiting until it is mined. You can stop this command, and run it again later.");
         let mut heads = self.source.heads();
         loop {
             heads.mark_unchanged();
@@ -160,8 +160,7 @@ impl Operator {
         Ok(())
     }
 
-    /// Sends a command's only transaction, or shows it. `what` names the transaction. `done` is for the user if there is
-    /// nothing to send.
+    /// Sends or prints a command's only transaction. `what` describes it, and `done` is printed if there is nothing to send.
     pub(super) async fn take(
         &self,
         (what, done): (&str, &str),

@@ -1,4 +1,4 @@
-//! `eigenshift operator status`: show how far the operator is registered.
+//! `eigenshift operator status`: show the operator's registration status.
 
 use eigenshift_chain::Chain;
 use eigenshift_types::{Registry, RegistryKind, TableRegistry};
@@ -12,14 +12,14 @@ fn yes(value: bool) -> &'static str {
 }
 
 impl Operator {
-    /// Shows how far the operator is registered with an operator set, and what the newest operator table says.
+    /// Shows the operator's registration with an operator set, and its entry in the newest operator table.
     async fn show_set(&self, set: TableRegistry) -> Result<(), CliError> {
         let contracts = self.set_contracts(set).await?;
         let enrolment = contracts.enrolment(&self.chain, self.wallet.address()).await?;
         say(&format!("operator of EigenLayer  {}", yes(enrolment.is_operator)));
         say(&format!("BLS key registered  {}", yes(enrolment.key.is_some())));
         for part in &enrolment.allocations {
-            // A whole is 1e18.
+            // A magnitude of 1e18 is 100%.
             let percent = |magnitude: i128| magnitude / 10_i128.pow(16);
             let pending = match part.pending {
                 0 => String::new(),
@@ -31,7 +31,7 @@ impl Operator {
         let weights: Vec<String> = enrolment.weights.iter().map(ToString::to_string).collect();
         say(&format!("weight in the next operator table  {}", weights.join(", ")));
         let Some(table) = &enrolment.table else {
-            say("note: the AVS's chain has no operator table yet; EigenLayer brings one each week");
+            say("note: the AVS's chain has no operator table yet; EigenLayer transports one each week");
             say("If yours is late, try `eigenshift operator update-table`.");
             return Ok(());
         };
@@ -47,7 +47,7 @@ impl Operator {
         say(&format!("newest operator table  {hours} hours old, {state}"));
         say(&format!(
             "operator in that table  {}",
-            enrolment.is_in_table.map_or("unknown: the endpoint forgot it", yes)
+            enrolment.is_in_table.map_or("unknown: the endpoint has pruned that state", yes)
         ));
         Ok(())
     }
@@ -83,7 +83,7 @@ pub(super) async fn run(operator: &Operator) -> Result<(), CliError> {
     match operator.next_step("").await {
         Ok(Some((what, _))) => say(&format!("to do: {what}, with `eigenshift operator register`")),
         Ok(None) => say("nothing is missing"),
-        Err(CliError::NotYet(why)) => say(&format!("to wait for: {why}")),
+        Err(CliError::NotYet(why)) => say(&format!("waiting: {why}")),
         Err(error) => return Err(error),
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! Read on the chain what the operator has yet to send.
+//! Reads the chain to determine which transactions the operator still has to send.
 
 use alloy_sol_types::{SolCall, SolValue, sol};
 use eigenshift_chain::registry::enrol::{Coordinator, Enrolment};
@@ -22,7 +22,7 @@ pub(super) const PUBLISH: &str = "publish the node's URL";
 const MAY_ALLOCATE: &str = "EigenLayer lets the operator allocate stake";
 const MAY_JOIN: &str = "the operator can join the operator set that it has left";
 
-/// Says that something is not possible now, and that the endpoint cannot tell when it will be.
+/// The error for a step that is not possible yet, when the endpoint cannot tell how long the wait is.
 fn unknown_wait(what: &str) -> CliError {
     CliError::NotYet(format!(
         "the endpoint cannot tell when {what}: it ignores block overrides in `eth_call`, as Besu does; run `eigenshift \
@@ -38,9 +38,9 @@ pub(super) fn is_foreign(socket: &str) -> bool {
 impl Operator {
     /// Returns the URL to publish.
     fn public_url(&self) -> Result<&str, CliError> {
-        if ["http://0.0.0.0:", "http://[::]:"].iter().any(|nowhere| self.url.starts_with(nowhere)) {
+        if ["http://0.0.0.0:", "http://[::]:"].iter().any(|wildcard| self.url.starts_with(wildcard)) {
             return Err(message(
-                "set http-url in the configuration: nobody can reach the node at an address of all zeros",
+                "set http-url in the configuration: other members cannot reach a wildcard address",
             ));
         }
         Ok(&self.url)
@@ -78,7 +78,7 @@ impl Operator {
         let missing: Vec<u8> =
             enrolment.quorums.iter().filter(|quorum| !quorum.is_member).map(|quorum| quorum.number).collect();
         if !missing.is_empty() {
-            // The registration publishes this socket, also for the quorums that the operator is in already.
+            // Registering also overwrites the socket of the quorums that the operator is already in.
             let is_in_use = enrolment.is_registered && is_foreign(&enrolment.socket);
             let socket = if is_in_use { &enrolment.socket } else { url };
             let request = coordinator.register(account, &self.bls, socket, &missing).await?;
@@ -89,10 +89,10 @@ impl Operator {
     }
 
     /// Returns the transaction that publishes the node's URL. Returns `None` if it is published.
-    pub(super) async fn publishing(&self) -> Result<Option<TransactionRequest>, CliError> {
+    pub(super) async fn publish_request(&self) -> Result<Option<TransactionRequest>, CliError> {
         let Registry::Middleware { .. } = self.avs.registry() else {
             return Err(message(
-                "only EigenLayer's middleware publishes sockets; the nodes of this AVS tell each other",
+                "only EigenLayer's middleware publishes sockets; the nodes of this AVS exchange their URLs directly",
             ));
         };
         let url = self.public_url()?;
@@ -106,8 +106,8 @@ impl Operator {
         Ok((enrolment.socket != url).then(|| coordinator.update_socket(url)))
     }
 
-    /// Returns the transaction that brings the newest operator table. Returns `None` if the AVS's chain has it.
-    pub(super) async fn bringing(&self) -> Result<Option<TransactionRequest>, CliError> {
+    /// Returns the transaction that transports the newest operator table. Returns `None` if the AVS's chain has it.
+    pub(super) async fn table_update_request(&self) -> Result<Option<TransactionRequest>, CliError> {
         let Registry::OperatorSet(set) = self.avs.registry() else {
             return Err(message("this AVS has no operator tables: its registry-kind is not operator-set"));
         };
@@ -174,12 +174,12 @@ impl Operator {
             Wait::Until(block) => return Err(self.not_before(block, MAY_JOIN).await?),
             Wait::Unknown => return Err(unknown_wait(MAY_JOIN)),
         }
-        // Registrars of EigenLayer that keep sockets read one. The others ignore it.
+        // EigenLayer registrars that store sockets decode one from this data. The others ignore it.
         let socket = Bytes::from((self.url.clone(),).abi_encode_params());
         Ok(Some((REGISTER, contracts.join(account, socket))))
     }
 
-    /// Says from which block on something is possible.
+    /// Returns the error for a step that is not possible before `block`.
     async fn not_before(&self, block: u64, what: &str) -> Result<CliError, CliError> {
         let left = block.saturating_sub(self.source.head().await?.block.number);
         // Operators register on Ethereum, which has a block every 12 seconds.
@@ -190,7 +190,7 @@ impl Operator {
     }
 
     /// Returns the transaction with which the operator leaves its quorums. Returns `None` if it is in none of them.
-    pub(super) async fn leaving(&self) -> Result<Option<TransactionRequest>, CliError> {
+    pub(super) async fn deregister_request(&self) -> Result<Option<TransactionRequest>, CliError> {
         match self.avs.registry() {
             Registry::OperatorRegistry(address) => {
                 return Ok(Some(TransactionRequest::call(address, registry::deregister_calldata())));
@@ -215,7 +215,7 @@ impl Operator {
     }
 
     /// Returns the transaction that names the sender. Returns `None` if the contract knows it.
-    pub(super) async fn naming(&self, contract: Address) -> Result<Option<TransactionRequest>, CliError> {
+    pub(super) async fn name_sender_request(&self, contract: Address) -> Result<Option<TransactionRequest>, CliError> {
         let submitter = self.sender()?.address();
         let head = self.chain.head().await?.block.hash;
         let known = match self.chain.call(contract, operatorOfCall { submitter }.abi_encode().into(), head).await {
@@ -226,11 +226,11 @@ impl Operator {
         let known = known.ok_or_else(|| {
             message(format!("{contract} has no function operatorOf(address): choose another --contract"))
         })?;
-        let naming = nameSubmitterCall { submitter, allowed: true }.abi_encode();
-        Ok((known != self.wallet.address()).then(|| TransactionRequest::call(contract, naming)))
+        let name_sender_request = nameSubmitterCall { submitter, allowed: true }.abi_encode();
+        Ok((known != self.wallet.address()).then(|| TransactionRequest::call(contract, name_sender_request)))
     }
 
-    /// Fails if the registry has another BLS key for the operator: the AVS would refuse all answers of this node.
+    /// Fails if the registry has another BLS key for the operator: the AVS would reject all of this node's responses.
     fn check_key(&self, registered: Option<OperatorId>) -> Result<(), CliError> {
         match registered.filter(|key| *key != self.bls.contract_key().operator_id()) {
             None => Ok(()),
@@ -242,11 +242,11 @@ impl Operator {
 
     /// Returns a message if the operator has too little stake for one of the quorums.
     pub(super) fn missing_stake(&self, enrolment: &Enrolment) -> Option<String> {
-        let poor = enrolment.quorums.iter().find(|quorum| !quorum.is_member && quorum.stake < quorum.minimum_stake)?;
+        let short = enrolment.quorums.iter().find(|quorum| !quorum.is_member && quorum.stake < quorum.minimum_stake)?;
         Some(format!(
             "quorum {} needs a stake of {}, and the operator has {}: deposit tokens with EigenLayer, have them delegated to \
              the operator, or allocate them to the AVS",
-            poor.number, poor.minimum_stake, poor.stake
+            short.number, short.minimum_stake, short.stake
         ))
     }
 }

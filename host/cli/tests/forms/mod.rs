@@ -165,7 +165,7 @@ const REFUSED: &[(&str, &str)] = &[
     ("[ node ]", "line N: an earlier line has this key or heading already: delete one of the two"),
     (
         "rpc = \"https://rpc.example.org/${KEY}\"",
-        "line N (rpc): variables like ${KEY} are not filled in here: write the whole URL",
+        "line N (rpc): variables like ${KEY} are not expanded here: write the whole URL",
     ),
     (
         "rpc = \"http://127.0.0.1:85450\"",
@@ -196,11 +196,11 @@ const REFUSED: &[(&str, &str)] = &[
     // URLs and paths.
     (
         "sender-key = \"$HOME/key\"",
-        "line N (sender-key): variables like $HOME are not filled in here: write the whole path, or begin with ~",
+        "line N (sender-key): variables like $HOME are not expanded here: write the whole path, or begin with ~",
     ),
     (
         "secrets = { a = \"$HOME/a\" }",
-        "line N (secrets): variables like $HOME are not filled in here: write the whole path, or begin with ~",
+        "line N (secrets): variables like $HOME are not expanded here: write the whole path, or begin with ~",
     ),
     (
         "http-allow = [\"127.0.0.1\"]",
@@ -216,7 +216,7 @@ const REFUSED: &[(&str, &str)] = &[
     ),
     (
         "raft-urls = { bob = \"https://node.example.org\" }",
-        "line N (raft-urls): \"bob\" is no node id: write a number, as `eigenshift status` shows it",
+        "line N (raft-urls): \"bob\" is not a node id: write a number, as `eigenshift status` shows it",
     ),
     (
         "sender-signer = \"localhost:9000\"",
@@ -226,14 +226,14 @@ const REFUSED: &[(&str, &str)] = &[
         "http-url = \"http://node.example.org/eigen\"",
         "line N (http-url): \"http://node.example.org/eigen\" has a path: other nodes take a URL with a host and a port only",
     ),
-    ("raft-url = \"node:7101\"", "line N (raft-url): \"node:7101\" is no URL; begin with https:// and a host"),
+    ("raft-url = \"node:7101\"", "line N (raft-url): \"node:7101\" is not a URL; begin with https:// and a host"),
     (
         "data-dir = \"$HOME/eigenshift\"",
-        "line N (data-dir): variables like $HOME are not filled in here: write the whole path, or begin with ~",
+        "line N (data-dir): variables like $HOME are not expanded here: write the whole path, or begin with ~",
     ),
     (
         "log = \"loud\"",
-        "line N (log): write error, warn, info or debug, or parts like eigenshift_engine=debug with commas",
+        "line N (log): write error, warn, info or debug, or comma-separated directives like eigenshift_engine=debug",
     ),
 ];
 
@@ -250,7 +250,7 @@ fn values_are_understood_as_their_writers_mean_them() {
 }
 
 #[test]
-fn what_cannot_be_understood_is_refused_with_its_place_and_the_cure() {
+fn what_cannot_be_understood_is_refused_with_its_place_and_the_fix() {
     let mut wrong = Vec::new();
     for (line, message) in REFUSED {
         let text = with(line);
@@ -313,15 +313,15 @@ fn line_ends_and_marks_of_editors_change_nothing() {
 }
 
 #[test]
-fn an_avs_that_runs_goes_on_with_a_mistake_that_release_0_1_took() {
-    for (line, cure) in [
+fn an_existing_avs_tolerates_an_error_that_release_0_1_accepted() {
+    for (line, fix) in [
         ("registry = \"0x5FbDB2315678afecb367f032d93F642f64180aa4\"", "copy it again"),
         ("rpc = [\"http://a.example\", \"http://b.example/?key=${KEY}\"]", "write the whole URL"),
     ] {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("eigenshift.toml");
         std::fs::write(&path, with(line)).unwrap();
-        assert!(crate::config::read(&path).unwrap_err().to_string().contains(cure));
+        assert!(crate::config::read(&path).unwrap_err().to_string().contains(fix));
         let identity = folder.path().join("data/operator-1/avs/price-oracle/identity");
         std::fs::create_dir_all(identity.parent().unwrap()).unwrap();
         std::fs::write(identity, "").unwrap();
@@ -342,7 +342,7 @@ fn a_path_may_begin_in_the_home_folder_unless_release_0_1_has_made_a_folder_with
 }
 
 /// Replaces one line of the example, and returns the error with the line that it must name.
-fn mistake(from: &str, to: &str) -> (String, String) {
+fn config_error(from: &str, to: &str) -> (String, String) {
     let at = GOOD.find(from).unwrap();
     let line = GOOD.get(..at).unwrap().matches('\n').count() + 1;
     (parse(&GOOD.replacen(from, to, 1)).unwrap_err(), format!("line {line}"))
@@ -386,7 +386,7 @@ fn an_error_names_the_line_and_what_to_write() {
         ("expiry = \"60s\"", "confirmations = -1", "a number of blocks, or \"finalized\""),
     ];
     for (from, to, expected) in cases {
-        let (error, _) = mistake(from, to);
+        let (error, _) = config_error(from, to);
         assert!(error.contains(expected) && error.contains("line "), "{error}");
     }
     for (from, to, expected) in [
@@ -394,7 +394,7 @@ fn an_error_names_the_line_and_what_to_write() {
         ("grants = [", "allocate = 0\ngrants = [", "(allocate): give 1 to 100 percent"),
         ("grants = [", "allocate = 10\ngrants = [", "(allocate): it needs registry-kind"),
         ("grants = [", "operator-set = 1\ngrants = [", "(operator-set): it needs registry-kind"),
-        ("grants = [", "curve = \"bls12-381\"\nregistry-kind = \"middleware\"\ngrants = [", "over bn254 only"),
+        ("grants = [", "curve = \"bls12-381\"\nregistry-kind = \"middleware\"\ngrants = [", "accept only bn254 keys"),
         ("[avs.cluster]", "[[avs.transactions]]\ncontract = \"any\"\n[avs.cluster]", "give the contract's address"),
         ("grants = [", "http-concurrency = 0\ngrants = [", "(http-concurrency): give 1 to 16"),
         ("grants = [", "http-concurrency = 17\ngrants = [", "(http-concurrency): give 1 to 16"),
@@ -402,33 +402,33 @@ fn an_error_names_the_line_and_what_to_write() {
         ("grants = [", "http-request-bytes = 16777217\ngrants = [", "(http-request-bytes): give 16777216 at most"),
         ("grants = [", "http-response-bytes = 0\ngrants = [", "(http-response-bytes): give 1 to 16777216"),
     ] {
-        let (error, _) = mistake(from, to);
+        let (error, _) = config_error(from, to);
         assert!(error.contains(expected), "{error}");
     }
 }
 
 #[test]
-fn values_that_cannot_work_together_are_named_with_their_line_and_the_cure() {
+fn values_that_cannot_work_together_are_named_with_their_line_and_the_fix() {
     let raft = "raft = \"127.0.0.1:7101\"";
     let http = "http = \"127.0.0.1:8101\"";
     let admin = "admin = \"127.0.0.1:9101\"";
     let cases = [
         ("heartbeat = \"100ms\"", "heartbeat = \"0ms\"", "(heartbeat): give more than 0"),
         ("election = \"500ms\"", "election = \"150ms\"", "(election): members would elect"),
-        (raft, "raft = \"0.0.0.0:7101\"", "(raft): the others cannot reach the address 0.0.0.0; add raft-url"),
-        (http, "http = \"[::]:8101\"", "(http): the others cannot reach the address ::; add http-url"),
+        (raft, "raft = \"0.0.0.0:7101\"", "(raft): other members cannot reach the address 0.0.0.0; add raft-url"),
+        (http, "http = \"[::]:8101\"", "(http): other members cannot reach the address ::; add http-url"),
         (http, "http = \"127.0.0.1:7101\"", "(http): raft has the same address"),
         (http, "http = \"0.0.0.0:7101\"", "(http): raft has the same address"),
         (admin, "admin = \"127.0.0.1:8101\"", "(admin): another listener has the same address"),
         (admin, "admin = \"10.0.0.1:9101\"", "(admin): this listener is for this machine only"),
-        (admin, "raft-url = \"node:7101\"", "(raft-url): \"node:7101\" is no URL; begin with https://"),
-        (admin, "http-url = \"https://node:8101\"", "(http-url): \"https://node:8101\" is no URL; begin with http://"),
+        (admin, "raft-url = \"node:7101\"", "(raft-url): \"node:7101\" is not a URL; begin with https://"),
+        (admin, "http-url = \"https://node:8101\"", "(http-url): \"https://node:8101\" is not a URL; begin with http://"),
         (admin, "log = \"engine=loud\"", "(log): write error, warn, info or debug"),
         (admin, "log-format = \"xml\"", "\"xml\" is none of \"text\", \"json\""),
         (admin, "down-after = \"100ms\"", "(down-after): 100ms is too short"),
         ("chain-id = 31337", "chain-id = 0", "(chain-id): give the chain's number"),
         ("poll = \"200ms\"", "poll = \"0s\"", "(poll): give more than 0"),
-        ("join = [\"http://127.0.0.1:8102\"", "join = [\"10.0.0.1:8101\"", "(join): \"10.0.0.1:8101\" is no URL"),
+        ("join = [\"http://127.0.0.1:8102\"", "join = [\"10.0.0.1:8101\"", "(join): \"10.0.0.1:8101\" is not the URL"),
         (
             "join = [\"http://127.0.0.1:8102\"",
             "join = [\"https://10.0.0.1:8101\"",
@@ -436,32 +436,32 @@ fn values_that_cannot_work_together_are_named_with_their_line_and_the_cure() {
         ),
     ];
     for (from, to, expected) in cases {
-        let (error, line) = mistake(from, to);
+        let (error, line) = config_error(from, to);
         assert!(error.contains(expected) && error.contains(&line), "{expected}: {error}");
     }
     for key in ["service-manager", "registry"] {
         let line = GOOD.lines().find(|line| line.starts_with(&format!("{key} ="))).unwrap();
-        let (error, number) = mistake(line, &format!("{key} = \"0x{}\"", "0".repeat(40)));
+        let (error, number) = config_error(line, &format!("{key} = \"0x{}\"", "0".repeat(40)));
         assert!(error.contains(&format!("({key}): give the contract's address")) && error.contains(&number), "{error}");
     }
     for (to, expected) in [
         ("[avs.cluster] # new\nthresholds = [40]", "(cluster): two answers can reach a threshold of 50 or less"),
         ("[avs.cluster]\nthresholds = [67, 67]", "(cluster): each quorum needs one threshold"),
     ] {
-        let (error, line) = mistake("[avs.cluster]\nquorums = [0]\nthresholds = [67]", to);
+        let (error, line) = config_error("[avs.cluster]\nquorums = [0]\nthresholds = [67]", to);
         assert!(error.contains(expected) && error.contains(&line), "{expected}: {error}");
     }
     let timer = "[[avs.timer]]\nname = \"a\"\nevery = \"1s\"\n";
-    let (error, _) = mistake("[avs.cluster]", &format!("{timer}{timer}[avs.cluster]"));
+    let (error, _) = config_error("[avs.cluster]", &format!("{timer}{timer}[avs.cluster]"));
     let second =
         format!("line {} (name): two timers", GOOD.lines().position(|line| line == "[avs.cluster]").unwrap() + 5);
     assert!(error.contains(&second), "{error}");
-    let (error, _) = mistake("expiry = \"60s\"", "expiry-blocks = 5\nreference-lag = 5");
+    let (error, _) = config_error("expiry = \"60s\"", "expiry-blocks = 5\nreference-lag = 5");
     assert!(error.contains("make expiry-blocks larger than reference-lag"), "{error}");
 }
 
 #[test]
-fn a_mistake_that_release_0_1_ran_with_is_named_and_does_not_stop_a_new_node() {
+fn an_error_that_release_0_1_ran_with_is_named_and_does_not_stop_a_new_node() {
     for (from, to, expected) in [
         ("[[avs]]", "[[avs]]\nsender-password = \"x\"", "(sender-password): it needs sender-key; name the key's file"),
         ("expiry = \"60s\"", "window = \"2m\"", "(cluster): tasks would expire while the aggregator waits"),
@@ -472,7 +472,7 @@ fn a_mistake_that_release_0_1_ran_with_is_named_and_does_not_stop_a_new_node() {
         ),
     ] {
         let text = GOOD.replacen(from, to, 1);
-        let found = crate::mistakes::find_slight(&text, &parse(&text).unwrap());
+        let found = crate::validate::find_minor(&text, &parse(&text).unwrap());
         assert!(matches!(found.as_slice(), [why] if why.starts_with("line ") && why.contains(expected)), "{found:?}");
     }
 }
@@ -500,7 +500,7 @@ fn a_development_account_is_flagged_as_publisher_except_on_a_development_chain()
 #[test]
 fn the_reference_has_exactly_the_keys_that_a_configuration_may_have() {
     let page = include_str!("../../../../docs/reference/configuration.md");
-    for (section, keys) in crate::mistakes::sections() {
+    for (section, keys) in crate::validate::sections() {
         let (_, below) = page.split_once(&format!("\n## `{section}`\n")).unwrap();
         let rows = below.split("\n## ").next().unwrap().lines().filter_map(|line| line.strip_prefix("| `"));
         let mut documented: Vec<&str> = rows.filter_map(|row| Some(row.split_once('`')?.0)).collect();
@@ -514,7 +514,7 @@ fn the_reference_has_exactly_the_keys_that_a_configuration_may_have() {
 }
 
 #[test]
-fn keys_for_accounts_that_do_not_go_together_are_named_with_the_cure() {
+fn keys_for_accounts_that_do_not_go_together_are_named_with_the_fix() {
     let key = "operator-key = \"keys/operator-1.key\"";
     let operator = "operator = \"0x5FbDB2315678afecb367f032d93F642f64180aa3\"";
     let sender = "sender = 0xe7f1725E7734CE288F8367e1Bb143E90bb3F0512";
@@ -546,7 +546,7 @@ fn keys_for_accounts_that_do_not_go_together_are_named_with_the_cure() {
 }
 
 #[test]
-fn an_unfit_leader_can_hand_over_to_the_only_fit_member() {
+fn an_unhealthy_leader_can_transfer_leadership_to_the_only_healthy_member() {
     let leader = NodeId(1);
     let other = NodeId(2);
     assert!(has_successor(&[other], Some(leader), false));
@@ -571,6 +571,6 @@ fn the_doctor_advises_other_urls_only_to_a_running_node_that_others_do_not_reach
             "obstacles": obstacles,
         });
         let member = serde_json::from_str(&member.to_string()).unwrap();
-        assert_eq!(crate::doctor::cure(&member, is_running), advice, "{member:?}");
+        assert_eq!(crate::doctor::remedy(&member, is_running), advice, "{member:?}");
     }
 }

@@ -15,7 +15,7 @@ use crate::client::{AdminClient, NodeClient};
 use crate::task::{TaskCommand, created, payloads, request, wait, within};
 use crate::{Cli, Command};
 
-const LIMIT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn task(index: u8, outcome: &Outcome) -> Value {
     json!({
@@ -96,14 +96,14 @@ async fn a_task_is_found_behind_a_full_page_of_newer_ones() {
     });
     let txs = RefCell::new(vec![B256::repeat_byte(200), B256::repeat_byte(7)]);
     let found = created(&node, &avs, &txs, 3, async |_| false);
-    assert_eq!(within(LIMIT, "late", found).await.unwrap(), 7);
+    assert_eq!(within(TIMEOUT, "late", found).await.unwrap(), 7);
 }
 
 #[tokio::test]
 async fn the_wait_ends_when_the_transaction_reverts_or_is_never_mined() {
     let (node, avs) = node(|_| Vec::new());
     let txs = RefCell::new(vec![B256::repeat_byte(1), B256::ZERO]);
-    for (has_reverted, limit, said) in [(true, LIMIT, "reverted"), (false, Duration::from_millis(50), "0.05 s, late")] {
+    for (has_reverted, limit, said) in [(true, TIMEOUT, "reverted"), (false, Duration::from_millis(50), "0.05 s, late")] {
         let found = created(&node, &avs, &txs, 0, async |tx| has_reverted && tx == B256::ZERO);
         let why = within(limit, "late", found).await.unwrap_err().to_string();
         assert!(why.contains(said), "{why}");
@@ -114,7 +114,7 @@ async fn the_wait_ends_when_the_transaction_reverts_or_is_never_mined() {
 async fn a_follower_is_asked_again_until_it_has_the_task() {
     let mut lists = [Vec::new(), vec![task(6, &Outcome::Expired)], vec![task(7, &Outcome::Done)]].into_iter();
     let (node, avs) = node(move |_| lists.next().unwrap_or_default());
-    within(LIMIT, "late", wait(&node, &avs, 7, &Schema::default())).await.unwrap();
+    within(TIMEOUT, "late", wait(&node, &avs, 7, &Schema::default())).await.unwrap();
 }
 
 fn admin(address: SocketAddr) -> AdminClient {
@@ -131,7 +131,7 @@ fn admin(address: SocketAddr) -> AdminClient {
 async fn the_advice_to_try_again_names_the_key() {
     let admin = admin(serve(503, |_| json!({ "code": "no-room", "message": "try again" })));
     let why = admin.post_once::<Value>("/", "1f", &()).await.unwrap_err().to_string();
-    assert!(why.ends_with("try again; with `--key 1f`, a second try makes no second task"), "{why}");
+    assert!(why.ends_with("try again; retry with `--key 1f` to avoid a duplicate task"), "{why}");
 }
 
 #[tokio::test]

@@ -18,10 +18,10 @@ use eigenshift_testing::{anvil_program, components};
 
 use crate::program::eigenshift;
 
-const LIMIT: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 
 fn plugin(folder: &Path, words: &[&str]) -> Finished {
-    finish(eigenshift(folder, ["plugin"]).args(words), LIMIT)
+    finish(eigenshift(folder, ["plugin"]).args(words), TIMEOUT)
 }
 
 /// Checks the error's code, and returns standard error. The command may have printed a table before.
@@ -87,7 +87,7 @@ fn a_build_names_the_missing_tool_and_how_to_get_it() {
         plugin(place.path(), &["new", language, "--lang", language]).good();
         let mut command = eigenshift(place.path(), ["plugin", "build", language]);
         command.env("PATH", place.path()).env_remove("CARGO");
-        let said = failed(&finish(&mut command, LIMIT), "tool-missing");
+        let said = failed(&finish(&mut command, TIMEOUT), "tool-missing");
         assert!(said.contains(advice), "{said}");
         let manifest = place.path().join(language).join("avs.toml");
         let text = std::fs::read_to_string(&manifest).unwrap();
@@ -148,7 +148,7 @@ fn versions_that_answer_differently_are_shown_side_by_side() {
     std::fs::write(place.path().join("tasks.toml"), tasks).unwrap();
     let finished = plugin(place.path(), &["test", "one", "two", "--tasks", "tasks.toml"]);
     failed(&finished, "tasks-failed");
-    let (_, table) = finished.out.split_once("answer differently").unwrap();
+    let (_, table) = finished.out.split_once("differ between versions").unwrap();
     assert!(table.contains("twelve") && table.contains("plugin-out-of-fuel"), "{table}");
     assert!(table.contains("taskIndex 0, numberSquared 144"), "{table}");
     failed(&plugin(place.path(), &["test", "one", "two", "--record"]), "usage");
@@ -179,7 +179,7 @@ fn an_answer_that_depends_on_other_tasks_is_found() {
     for words in [&["test"][..], &["test", "--record"]] {
         let finished = plugin(place.path(), words);
         failed(&finished, "nondeterministic");
-        assert!(finished.out.contains("TWO ANSWERS") && finished.out.contains("plugin-trap"), "{finished:#?}");
+        assert!(finished.out.contains("TWO RESULTS") && finished.out.contains("plugin-trap"), "{finished:#?}");
     }
     assert!(!std::fs::read_to_string(place.path().join("tasks.toml")).unwrap().contains("response"));
 
@@ -350,7 +350,7 @@ fn recorded_observations_are_combined_and_must_fit_the_manifest() {
 }
 
 #[test]
-fn a_combine_that_one_liar_can_stop_is_never_recorded() {
+fn a_combine_that_one_byzantine_operator_can_stop_is_never_recorded() {
     let place = tempfile::tempdir().unwrap();
     // A trap, and the error `other`.
     for stop in ["unreachable".to_owned(), result(&[1, 3, KEY, 1])] {
@@ -368,7 +368,7 @@ fn a_combine_that_one_liar_can_stop_is_never_recorded() {
 fn builds_and_answers_as_recorded(language: &str) {
     let place = tempfile::tempdir().unwrap();
     plugin(place.path(), &["new", "my-avs", "--lang", language, "--template", "observe"]).good();
-    let run = |step: &str| finish(&mut eigenshift(place.path(), ["plugin", step, "my-avs"]), 4 * LIMIT).good();
+    let run = |step: &str| finish(&mut eigenshift(place.path(), ["plugin", step, "my-avs"]), 4 * TIMEOUT).good();
     run("build");
     let out = run("test");
     assert_eq!(out.matches("as recorded").count(), 3, "{out}");

@@ -142,7 +142,7 @@ impl Readers {
         self.start_all(&BTreeMap::new());
         let place = &self.cluster.place;
         place
-            .until("a node names the cure", async || {
+            .until("a node names the fix", async || {
                 place.page(1, "/readyz").await.filter(|page| page.contains("raft-urls"))
             })
             .await;

@@ -19,8 +19,8 @@ const KILLS: usize = 1;
 /// How many tasks may end unobserved before a test gives up killing a leader in the middle of one.
 const MAX_MISSED_TASKS: usize = 10;
 
-/// How soon a task is answered after a hand-over. `cargo xtask endurance`, which runs nothing else meanwhile, asks for 10 s.
-const SOON: Duration = Duration::from_secs(20);
+/// How soon a task is answered after a leadership transfer. `cargo xtask endurance`, which runs nothing else meanwhile, asks for 10 s.
+const MAX_TASK_LATENCY: Duration = Duration::from_secs(20);
 
 /// A running cluster, and the number of tasks that it must answer.
 pub struct Cluster {
@@ -37,16 +37,16 @@ impl Cluster {
     }
 
     pub async fn start_at(place: Place) -> Self {
-        // The founder starts last: until then the others try to join again and again.
+        // The bootstrap node starts last: until then the others keep retrying their joins.
         let operators = (1..=OPERATORS).rev().map(|number| (number, place.start(number))).collect();
         let mut numbers = BTreeMap::new();
         for number in 1..=OPERATORS {
-            let look = async || {
+            let probe = async || {
                 let status = place.status(number).await?;
                 let voters = status.members.iter().filter(|member| member.voter).count();
                 (voters == OPERATORS).then_some(status.node)
             };
-            numbers.insert(place.until(&format!("operator {number} sees four voters"), look).await, number);
+            numbers.insert(place.until(&format!("operator {number} sees four voters"), probe).await, number);
         }
         assert_eq!(numbers.len(), OPERATORS, "two operators with the same node id");
         Self { place, operators, numbers, asked: 0 }
@@ -70,22 +70,22 @@ impl Cluster {
     /// Waits until an operator knows the last requested task, and all tasks are answered on chain. The contract numbers tasks
     /// from 0.
     pub async fn all_answered(&self, number: usize) -> Vec<TaskStatus> {
-        let look = async || {
+        let probe = async || {
             let tasks = self.place.tasks(number).await?;
             let created = tasks.iter().map(|task| task.index as usize + 1).max().unwrap_or_default();
             (created >= self.asked && tasks.iter().all(|task| matches!(task.outcome, Some(Outcome::Finalized { .. }))))
                 .then_some(tasks)
         };
-        self.place.until(&format!("operator {number} sees the answers to {} tasks", self.asked), look).await
+        self.place.until(&format!("operator {number} sees the answers to {} tasks", self.asked), probe).await
     }
 
     /// Creates a task, waits until it is in one of these phases, and kills its aggregator's process. No block brings the
-    /// task's answer once the task was seen open. If it ends between two looks, another task takes its place.
+    /// task's answer once the task was seen open. If it ends between two polls, another task takes its place.
     async fn kill_leader_of_task(&mut self, phases: &[&str]) -> usize {
         let observer = self.any_running();
         for _ in 0..MAX_MISSED_TASKS {
             self.ask().await;
-            let look = async || {
+            let probe = async || {
                 let tasks = self.place.tasks(observer).await?;
                 self.place.set_mining(tasks.iter().all(|task| task.phase != "open"));
                 let is_missed =
@@ -93,7 +93,7 @@ impl Cluster {
                 let found = tasks.into_iter().find(|task| phases.contains(&task.phase.as_str()));
                 (found.is_some() || is_missed).then_some(found)
             };
-            let found = self.place.until(&format!("a task is {phases:?}"), look).await;
+            let found = self.place.until(&format!("a task is {phases:?}"), probe).await;
             let Some(task) = found else { continue };
             let leader = self.numbers[&task.aggregator];
             self.operators.remove(&leader).unwrap().kill();
@@ -114,7 +114,7 @@ impl Cluster {
     /// Waits until the others see that an operator can do its duty.
     pub async fn until_fit(&self, number: usize) {
         let observer = self.operators.keys().copied().find(|other| *other != number).unwrap();
-        let look = async || {
+        let probe = async || {
             let status = self.place.status(observer).await?;
             status
                 .members
@@ -122,7 +122,7 @@ impl Cluster {
                 .any(|member| self.numbers.get(&member.node) == Some(&number) && member.fit)
                 .then_some(())
         };
-        self.place.until(&format!("operator {number} is fit"), look).await;
+        self.place.until(&format!("operator {number} is healthy"), probe).await;
     }
 
     /// Waits until an operator that lost its place has joined again under a new node id, and completes a task.
@@ -150,8 +150,8 @@ impl Cluster {
     pub async fn restart(&mut self, number: usize) {
         let before = self.place.status(self.any_running()).await.unwrap();
         self.operators.insert(number, self.place.start(number));
-        let look = async || self.place.status(number).await.filter(|status| status.applied >= before.applied);
-        let status = self.place.until(&format!("operator {number} is back"), look).await;
+        let probe = async || self.place.status(number).await.filter(|status| status.applied >= before.applied);
+        let status = self.place.until(&format!("operator {number} is back"), probe).await;
         assert_eq!(self.numbers[&status.node], number, "it came back as another node: {status:?}");
         assert_eq!(status.halted, None);
         let members = |members: &[eigenshift_engine::status::MemberStatus]| -> Vec<(NodeId, bool)> {
@@ -160,7 +160,7 @@ impl Cluster {
         assert_eq!(members(&status.members), members(&before.members), "its return changed the membership");
     }
 
-    /// Checks that each request made one task, finalized once, in the ledger of every running operator and on chain.
+    /// Checks that each request made one task, confirmed once, in the ledger of every running operator and on chain.
     async fn check(&self) {
         let tasks = self.all_answered(self.any_running()).await;
         for task in &tasks {
@@ -283,7 +283,7 @@ async fn long_every_task_is_finalized_once_although_leaders_are_killed() {
 }
 
 /// Runs one task in each turn while nobody reaches one operator. With `limit`, each task must be answered within it.
-async fn hand_over_with_broken_links(turns: usize, limit: Option<Duration>) {
+async fn transfer_leadership_with_broken_links(turns: usize, limit: Option<Duration>) {
     let _alone = alone();
     let mut cluster = Cluster::start().await;
     cluster.ask().await;
@@ -307,21 +307,21 @@ async fn hand_over_with_broken_links(turns: usize, limit: Option<Duration>) {
 /// Each operator is unreachable once. Only `cargo xtask endurance`, which asks for 100 hand-overs, checks how soon.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long-running: `cargo xtask test long`"]
-async fn long_a_task_is_answered_soon_after_each_hand_over_though_links_break_one_way() {
+async fn long_a_task_is_answered_soon_after_each_leadership_transfer_though_links_break_one_way() {
     match std::env::var("EIGENSHIFT_HAND_OVERS") {
-        Ok(turns) => hand_over_with_broken_links(turns.parse().unwrap(), Some(SOON / 2)).await,
-        Err(_) => hand_over_with_broken_links(OPERATORS, None).await,
+        Ok(turns) => transfer_leadership_with_broken_links(turns.parse().unwrap(), Some(MAX_TASK_LATENCY / 2)).await,
+        Err(_) => transfer_leadership_with_broken_links(OPERATORS, None).await,
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "compares times: `cargo xtask bench timing`"]
 async fn timing_links_that_break_one_way_delay_no_task_for_long() {
-    hand_over_with_broken_links(10, Some(SOON)).await;
+    transfer_leadership_with_broken_links(10, Some(MAX_TASK_LATENCY)).await;
 }
 
 /// Runs a task for each operator while nobody reaches operator 1. With `limit`, each task must be answered within it.
-async fn answer_with_an_unreachable_founder(limit: Option<Duration>) {
+async fn answer_with_an_unreachable_bootstrap_node(limit: Option<Duration>) {
     let _alone = alone();
     let place = Place::new().await;
     place.hide(1);
@@ -341,14 +341,14 @@ async fn answer_with_an_unreachable_founder(limit: Option<Duration>) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long-running: `cargo xtask test long`"]
-async fn long_a_founder_with_a_wrong_url_is_told_and_its_cluster_goes_on() {
-    answer_with_an_unreachable_founder(None).await;
+async fn long_a_bootstrap_node_with_a_wrong_url_is_told_and_its_cluster_keeps_working() {
+    answer_with_an_unreachable_bootstrap_node(None).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "compares times: `cargo xtask bench timing`"]
-async fn timing_a_founder_with_a_wrong_url_delays_no_task_for_long() {
-    answer_with_an_unreachable_founder(Some(SOON)).await;
+async fn timing_a_bootstrap_node_with_a_wrong_url_delays_no_task_for_long() {
+    answer_with_an_unreachable_bootstrap_node(Some(MAX_TASK_LATENCY)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -414,7 +414,7 @@ async fn long_a_command_that_waits_follows_the_transaction_that_replaces_a_lost_
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long-running: `cargo xtask test long`"]
-async fn long_no_task_is_lost_while_an_endpoint_dies_a_node_stops_and_the_founder_loses_its_disk() {
+async fn long_no_task_is_lost_while_an_endpoint_dies_a_node_stops_and_the_bootstrap_node_loses_its_disk() {
     let _alone = alone();
     let mut cluster = Cluster::start().await;
     cluster.ask().await;
@@ -458,7 +458,7 @@ async fn long_no_task_is_lost_while_stakes_change_all_the_time_and_a_node_loses_
         cluster.all_answered(1).await;
     }
     while cluster.all_answered(1).await.len() == cluster.asked {
-        assert!(cluster.asked < 200, "the oldest tasks make room for new operator sets");
+        assert!(cluster.asked < 200, "the oldest tasks are evicted for new operator sets");
         cluster.ask().await;
     }
 
@@ -479,9 +479,9 @@ async fn long_no_task_is_lost_while_stakes_change_all_the_time_and_a_node_loses_
 async fn a_data_directory_has_one_process_at_a_time() {
     let _alone = alone();
     let place = Place::new().await;
-    let mut founder = place.start(1);
+    let mut bootstrap_node = place.start(1);
     let votes = async || place.status(1).await?.members.iter().any(|member| member.voter).then_some(());
-    place.until("the founder votes", votes).await;
+    place.until("the bootstrap node votes", votes).await;
     let said = place.command(1, &["run"]).refused();
     assert!(said.contains("is in use by another process"), "{said}");
 
@@ -490,7 +490,7 @@ async fn a_data_directory_has_one_process_at_a_time() {
     assert!(shown.contains("price-oracle on chain 31337") && shown.contains("voter"), "{shown}");
     let json: Value = serde_json::from_str(&place.command(1, &["status", "--json"]).good()).unwrap();
     assert_eq!(json["status"]["members"].as_array().map(Vec::len), Some(1));
-    assert_eq!(founder.stop(), Some(0));
+    assert_eq!(bootstrap_node.stop(), Some(0));
 
     // The node has stopped, but its admin token still exists. The error asks whether the node is running.
     for words in [&["status"][..], &["task", "send", "EUR/USD"]] {
@@ -517,7 +517,7 @@ async fn a_data_directory_has_one_process_at_a_time() {
     // Nothing in the directory was overwritten: the node comes back with the same id in the same cluster.
     let _again = place.start(1);
     let back =
-        place.until("the founder leads again", async || place.status(1).await.filter(|status| status.leads)).await;
+        place.until("the bootstrap node leads again", async || place.status(1).await.filter(|status| status.leads)).await;
     assert_eq!(
         serde_json::to_value((back.node, back.cluster_id)).unwrap(),
         serde_json::json!([json["status"]["node"], json["status"]["cluster_id"]])

@@ -10,7 +10,7 @@ use eigenshift_testing::{components, root};
 
 use crate::program::eigenshift;
 
-const LIMIT: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The example's first configuration with an endpoint that does not exist.
 pub fn config() -> String {
@@ -28,7 +28,7 @@ pub fn config() -> String {
 /// Runs a command on a configuration in a folder of its own.
 fn with(folder: &Path, text: &str, words: &[&str]) -> Finished {
     std::fs::write(folder.join("eigenshift.toml"), text).unwrap();
-    finish(&mut eigenshift(folder, words), LIMIT)
+    finish(&mut eigenshift(folder, words), TIMEOUT)
 }
 
 fn files(folder: &Path) -> Vec<String> {
@@ -42,7 +42,7 @@ fn files(folder: &Path) -> Vec<String> {
 fn a_missing_configuration_is_named_and_nothing_is_created() {
     let folder = tempfile::tempdir().unwrap();
     for words in [&["run"][..], &["status"], &["task", "send", "x"]] {
-        let said = finish(&mut eigenshift(folder.path(), words), LIMIT).refused();
+        let said = finish(&mut eigenshift(folder.path(), words), TIMEOUT).refused();
         assert!(said.contains("eigenshift.toml"), "{said}");
         assert!(files(folder.path()).is_empty());
     }
@@ -90,10 +90,10 @@ fn a_wrong_configuration_is_refused_with_its_line_and_the_fix_and_nothing_is_cre
 }
 
 #[test]
-fn all_mistakes_of_a_configuration_and_its_files_are_shown_with_their_lines_and_nothing_is_created() {
+fn all_errors_of_a_configuration_and_its_files_are_shown_with_their_lines_and_nothing_is_created() {
     let folder = tempfile::tempdir().unwrap();
     let good = config();
-    assert_eq!(with(folder.path(), &good, &["config", "check"]).good(), "The configuration is good.\n");
+    assert_eq!(with(folder.path(), &good, &["config", "check"]).good(), "The configuration is valid.\n");
     let mut wrong = good.clone();
     for (from, to) in [
         ("poll = \"200ms\"", "poll = \"0s\""),
@@ -181,7 +181,7 @@ fn a_command_without_a_running_node_says_what_to_do() {
     let said = with(folder.path(), &good, &["status"]).refused();
     assert!(said.contains("is the node running") && said.contains("eigenshift run"), "{said}");
     let said = with(folder.path(), &good, &["task", "send", "EUR/USD"]).refused();
-    assert!(said.contains("admin.token") && said.contains("the node makes it at its first start"), "{said}");
+    assert!(said.contains("admin.token") && said.contains("the node creates it on its first start"), "{said}");
     let said = with(folder.path(), &good, &["status", "--avs", "other"]).refused();
     assert!(said.contains("\"other\"") && said.contains("price-oracle"), "{said}");
     let admin = good.lines().find(|line| line.starts_with("admin")).unwrap();
@@ -217,16 +217,16 @@ fn output_that_nobody_reads_any_more_ends_a_command_in_silence() {
 fn a_node_stops_although_its_chain_does_not_answer() {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("eigenshift.toml"), config()).unwrap();
-    let (mut node, _) = start_until(folder.path(), "does not answer yet");
+    let (mut node, _) = start_until(folder.path(), "is not responding yet");
     node.terminate();
-    assert_eq!(node.wait(LIMIT).and_then(|status| status.code()), Some(0));
+    assert_eq!(node.wait(TIMEOUT).and_then(|status| status.code()), Some(0));
 }
 
 /// Starts a node and waits until its log has a text.
 fn start_until(folder: &Path, text: &str) -> (Running, PathBuf) {
     let log = folder.join("log");
     let mut node = Running::start(eigenshift(folder, ["run"]).env("RUST_LOG", "trace"), &log);
-    let deadline = Instant::now() + LIMIT;
+    let deadline = Instant::now() + TIMEOUT;
     let said = || std::fs::read_to_string(&log).unwrap();
     while !said().contains(text) {
         assert!(node.wait(Duration::from_millis(50)).is_none() && Instant::now() < deadline, "{}", said());
@@ -255,9 +255,9 @@ fn a_node_shows_the_access_key_of_its_endpoint_nowhere() {
     // An endpoint that does not answer.
     let text = with(&format!("http://user:{KEY}@127.0.0.1:{}/v3/{KEY}?key={KEY}", free_port()));
     std::fs::write(folder.path().join("eigenshift.toml"), text).unwrap();
-    let (node, log) = start_until(folder.path(), "does not answer yet");
+    let (node, log) = start_until(folder.path(), "is not responding yet");
     for words in [&["avs", "list"][..], &["avs", "logs", "price-oracle"], &["status"]] {
-        let said = finish(&mut eigenshift(folder.path(), words), LIMIT);
+        let said = finish(&mut eigenshift(folder.path(), words), TIMEOUT);
         assert!(!format!("{said:?}").contains(KEY), "{said:?}");
     }
     drop(node);
@@ -277,7 +277,7 @@ fn a_node_shows_the_access_key_of_its_endpoint_nowhere() {
         }
     });
     std::fs::write(folder.path().join("eigenshift.toml"), with(&url)).unwrap();
-    let said = finish(eigenshift(folder.path(), ["run"]).env("RUST_LOG", "trace"), LIMIT);
+    let said = finish(eigenshift(folder.path(), ["run"]).env("RUST_LOG", "trace"), TIMEOUT);
     assert!(said.code == Some(1) && said.err.contains("no project at http://127.0.0.1"), "{said:?}");
     assert!(!said.err.contains(KEY), "{said:?}");
 }
@@ -286,18 +286,18 @@ fn a_node_shows_the_access_key_of_its_endpoint_nowhere() {
 fn develop_without_a_chain_says_that_the_chain_is_missing() {
     let port = free_port();
     let url = format!("http://127.0.0.1:{port}");
-    let said = finish(&mut eigenshift(&root(), ["develop", "--rpc", &url]), LIMIT).refused();
+    let said = finish(&mut eigenshift(&root(), ["develop", "--rpc", &url]), TIMEOUT).refused();
     assert!(said.contains("the chain"), "{said}");
 }
 
 #[test]
 fn the_hidden_compiler_command_explains_itself_when_a_user_calls_it() {
     let folder = tempfile::tempdir().unwrap();
-    assert!(!finish(&mut eigenshift(folder.path(), ["--help"]), LIMIT).good().contains("compile-child"));
+    assert!(!finish(&mut eigenshift(folder.path(), ["--help"]), TIMEOUT).good().contains("compile-child"));
     for words in
         [&["compile-child"][..], &["compile-child", "1", "x", "3"], &["compile-child", "1", "2", "3", "4", "5"]]
     {
-        let finished = finish(&mut eigenshift(folder.path(), words), LIMIT);
+        let finished = finish(&mut eigenshift(folder.path(), words), TIMEOUT);
         assert_eq!((finished.code, finished.out.as_str()), (Some(64), ""));
         assert!(finished.err.contains("a plugin host starts this program"), "{}", finished.err);
     }
@@ -309,7 +309,7 @@ fn inspecting_a_plugin_shows_what_it_may_call_and_spend() {
         let component = components().join(format!("{plugin}.wasm"));
         let manifest = components().join(format!("{plugin}.avs.toml"));
         let words = ["plugin", "inspect", component.to_str().unwrap(), "--manifest", manifest.to_str().unwrap()];
-        finish(&mut eigenshift(&root(), words), LIMIT).good()
+        finish(&mut eigenshift(&root(), words), TIMEOUT).good()
     };
     let usual = inspect("price-oracle");
     assert!(
@@ -334,7 +334,7 @@ fn inspecting_a_plugin_shows_which_hosts_and_secrets_it_may_use() {
     std::fs::write(&manifest, text).unwrap();
     let component = components().join("price-oracle.wasm");
     let words = ["plugin", "inspect", component.to_str().unwrap(), "--manifest", manifest.to_str().unwrap()];
-    let said = finish(&mut eigenshift(&root(), words), LIMIT).good();
+    let said = finish(&mut eigenshift(&root(), words), TIMEOUT).good();
     for asked in ["    the secret api-key\n", "    requests to https://api.example.org:443\n"] {
         assert!(said.contains(asked), "{said}");
     }

@@ -10,7 +10,7 @@ use eigenshift_testing::root;
 use serde_json::Value;
 
 /// Cargo may have to wait for another cargo's lock, or download packages that no build has needed.
-const LIMIT: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A crate may depend only on those before it; `docs/architecture.md` has the same list.
 const ORDER: [&str; 15] = [
@@ -35,7 +35,7 @@ const ORDER: [&str; 15] = [
 fn no_host_crate_depends_on_one_that_comes_after_it() {
     let mut cargo = Command::new(env!("CARGO"));
     cargo.args(["metadata", "--format-version", "1", "--no-deps", "--offline"]).current_dir(root());
-    let metadata: Value = serde_json::from_str(&finish(&mut cargo, LIMIT).good()).unwrap();
+    let metadata: Value = serde_json::from_str(&finish(&mut cargo, TIMEOUT).good()).unwrap();
     let host = root().join("host");
     // The crate's position in the order, or `None` for a path outside `host/`.
     let place = |path: &Path| {
@@ -80,7 +80,7 @@ fn the_library_without_its_features_needs_neither_wasmtime_nor_revm() {
     let packages = |features: &[&str]| {
         let mut cargo = Command::new(env!("CARGO"));
         cargo.args(["tree", "--package", "eigenshift-node", "--edges", "normal,build", "--prefix", "none", "--locked"]);
-        finish(cargo.args(features).current_dir(root()), LIMIT).good()
+        finish(cargo.args(features).current_dir(root()), TIMEOUT).good()
     };
     let all = packages(&[]);
     let few = packages(&["--no-default-features"]);

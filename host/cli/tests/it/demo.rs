@@ -9,11 +9,11 @@ use eigenshift_testing::{anvil_program, eigenlayer_contracts};
 
 use crate::program::{PROGRAM, eigenshift};
 
-const LIMIT: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 
 fn demo(folder: &Path, arguments: &[&str]) -> Finished {
     let mut command = eigenshift(folder, ["demo", "--every", "100ms"]);
-    finish(command.args(arguments), LIMIT)
+    finish(command.args(arguments), TIMEOUT)
 }
 
 /// Returns names and values of the lines after `summary`.
@@ -31,9 +31,9 @@ fn value<'a>(summary: &'a [(String, String)], name: &str) -> &'a str {
 fn assert_good(out: &str, tasks: usize) {
     let summary = summary(out);
     let all = format!("{tasks} of {tasks} tasks");
-    assert_eq!(value(&summary, "finalized once"), all, "{out}");
+    assert_eq!(value(&summary, "confirmed once"), all, "{out}");
     assert_eq!(value(&summary, "price = recorded median"), all, "{out}");
-    assert_eq!(value(&summary, "result"), "good", "{out}");
+    assert_eq!(value(&summary, "result"), "passed", "{out}");
     assert!(!summary.iter().any(|(name, _)| name == "problem"), "{out}");
 }
 
@@ -56,7 +56,7 @@ fn one_operator_is_enough_for_a_demo() {
     let folder = tempfile::tempdir().unwrap();
     let out = demo(folder.path(), &["--operators", "1", "--tasks", "2"]).good();
     assert_good(&out, 2);
-    assert!(out.contains("the leader is not stopped on the way"), "{out}");
+    assert!(out.contains("the leader is not killed"), "{out}");
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0, "it left files in the current folder");
 }
 
@@ -68,12 +68,12 @@ fn long_the_default_demo_stops_the_leader_after_the_tenth_task_and_finalizes_all
     let out = demo(folder.path(), &[]).good();
     assert_good(&out, 16);
     let summary = summary(&out);
-    let stopped = value(&summary, "stopped dead").trim_start_matches("operator ").trim_end_matches(", while it led");
+    let stopped = value(&summary, "killed").trim_start_matches("operator ").trim_end_matches(", while it led");
     let led = value(&summary, "operators that led").strip_suffix(" (at least 3 wanted)").unwrap();
     let led: Vec<&str> = led.split(", ").collect();
     assert!(led.len() >= 3, "{out}");
 
-    let (before, after) = out.split_once(&format!("operator {stopped}, the leader, is stopped dead")).unwrap();
+    let (before, after) = out.split_once(&format!("operator {stopped}, the leader, is killed")).unwrap();
     assert_eq!((tasks(before).len(), tasks(after).len()), (10, 6), "{out}");
     assert!(!after.lines().any(|line| line.contains(&format!(" operator {stopped} ")) && line.contains('%')), "{out}");
     let numbers: Vec<usize> = tasks(&out).into_iter().map(|(number, ..)| number).collect();
@@ -138,10 +138,10 @@ fn the_binary_alone_runs_the_demo() {
     let folder = tempfile::tempdir().unwrap();
     let binary = folder.path().join("eigenshift");
     // If this process wrote the copy, a child of another test could inherit the open file, and the copy would not start (ETXTBSY).
-    finish(Command::new("cp").arg(PROGRAM).arg(&binary), LIMIT).good();
+    finish(Command::new("cp").arg(PROGRAM).arg(&binary), TIMEOUT).good();
     let mut command = Command::new(&binary);
     command.args(["demo", "--every", "100ms", "--tasks", "2", "--operators", "2"]);
-    let out = finish(command.current_dir(folder.path()).env_clear(), LIMIT).good();
+    let out = finish(command.current_dir(folder.path()).env_clear(), TIMEOUT).good();
     assert_good(&out, 2);
 }
 
@@ -154,7 +154,7 @@ fn long_the_picture_names_every_operator_and_marks_the_stopped_one() {
     assert_good(&out, 6);
     let picture = std::fs::read_to_string(folder.path().join("run.svg")).unwrap();
     assert!(picture.starts_with("<svg") && picture.ends_with("</svg>\n"), "{picture}");
-    // Returns the vertical position of a text in the picture. The text `stopped dead` must be in the row of the stopped
+    // Returns the vertical position of a text in the picture. The text `killed` must be in the row of the stopped
     // operator.
     let row = |text: &str| {
         let line = picture.lines().find(|line| line.contains(&format!(">{text}")));
@@ -163,8 +163,8 @@ fn long_the_picture_names_every_operator_and_marks_the_stopped_one() {
     };
     let rows: Vec<String> = (1..=4).map(|operator| row(&format!("Operator {operator}"))).collect();
     let summary = summary(&out);
-    let stopped = value(&summary, "stopped dead").trim_start_matches("operator ").trim_end_matches(", while it led");
-    assert_eq!(rows[stopped.parse::<usize>().unwrap() - 1], row("stopped dead after task 3"));
+    let stopped = value(&summary, "killed").trim_start_matches("operator ").trim_end_matches(", while it led");
+    assert_eq!(rows[stopped.parse::<usize>().unwrap() - 1], row("killed after task 3"));
 }
 
 #[test]
@@ -173,7 +173,7 @@ fn the_demo_runs_on_anvil() {
     let folder = tempfile::tempdir().unwrap();
     let mut command = eigenshift(folder.path(), ["demo", "--every", "100ms", "--chain", "anvil"]);
     command.args(["--tasks", "2", "--operators", "2"]).env("ANVIL", anvil_program());
-    let out = finish(&mut command, LIMIT).good();
+    let out = finish(&mut command, TIMEOUT).good();
     assert_good(&out, 2);
     assert!(out.contains("on a local anvil"), "{out}");
 }
@@ -185,11 +185,11 @@ fn long_the_demo_runs_on_eigenlayers_contracts() {
     let folder = tempfile::tempdir().unwrap();
     let mut command = eigenshift(folder.path(), ["demo", "--every", "100ms", "--eigenlayer"]);
     command.args(["--tasks", "3", "--operators", "3"]).env("EIGENSHIFT_EIGENLAYER", eigenlayer_contracts());
-    let out = finish(&mut command, LIMIT).good();
+    let out = finish(&mut command, TIMEOUT).good();
     assert_good(&out, 3);
     assert!(out.contains("with EigenLayer's contracts"), "{out}");
 
-    let refused = finish(command.env_remove("EIGENSHIFT_EIGENLAYER"), LIMIT);
+    let refused = finish(command.env_remove("EIGENSHIFT_EIGENLAYER"), TIMEOUT);
     assert!(refused.code == Some(1) && refused.err.contains("cargo xtask demo -- --eigenlayer"), "{refused:?}");
 }
 
@@ -200,9 +200,9 @@ fn long_differing_prices_give_an_honest_median_on_chain_also_after_a_crash() {
     let folder = tempfile::tempdir().unwrap();
     // Without the variable, the demo takes the plugin that is in the program.
     let mut command = eigenshift(folder.path(), ["demo", "--differing", "--every", "100ms", "--tasks", "6"]);
-    let out = finish(command.env_remove("EIGENSHIFT_COMPONENTS"), LIMIT).good();
+    let out = finish(command.env_remove("EIGENSHIFT_COMPONENTS"), TIMEOUT).good();
     assert_eq!(value(&summary(&out), "price = observed median"), "6 of 6 tasks", "{out}");
-    assert!(out.ends_with(" good\n") && out.contains("operator 4 saw "), "{out}");
+    assert!(out.ends_with(" passed\n") && out.contains("operator 4 saw "), "{out}");
     // The recorded price is 1.1561. Operator 2 has the median, or operator 3 if another one is late.
     assert!(["1.15633122", "1.15644683"].contains(&tasks(&out)[0].2.as_str()), "{out}");
 

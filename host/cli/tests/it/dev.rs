@@ -17,10 +17,10 @@ use eigenshift_types::{Address, U256, keccak256};
 use crate::author::{built, observing};
 use crate::program::eigenshift;
 
-const LIMIT: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
-/// Time between two looks at the other process's output.
-const TICK: Duration = Duration::from_millis(20);
+/// Interval for polling the other process's output.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 struct Dev {
     process: Running,
@@ -41,28 +41,28 @@ impl Dev {
 
     /// Waits until the output has this text after the byte `from`. Returns the position after the text.
     fn wait(&mut self, from: usize, what: &str) -> usize {
-        let deadline = Instant::now() + LIMIT;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let said = self.said();
             if let Some(at) = said[from..].find(what) {
                 return from + at + what.len();
             }
-            assert!(Instant::now() < deadline, "no {what:?} within {LIMIT:?}\n{said}");
-            assert!(self.process.wait(TICK).is_none(), "it ended\n{}", self.said());
+            assert!(Instant::now() < deadline, "no {what:?} within {TIMEOUT:?}\n{said}");
+            assert!(self.process.wait(POLL_INTERVAL).is_none(), "it ended\n{}", self.said());
         }
     }
 
     /// Waits for a task that this version answered and that all operators signed. A task that was open while the version
     /// changed is still answered by the old version. On a busy machine, an operator may be late for some tasks.
     fn answered(&mut self, mut from: usize, version: &str) -> usize {
-        let deadline = Instant::now() + LIMIT;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             from = self.wait(from, &format!(", my-avs {version} ("));
             let said = self.said();
             if said[..from].lines().last().unwrap().contains("by 3/3 (100 % of stake)") {
                 return from;
             }
-            assert!(Instant::now() < deadline, "no task of {version} has all signatures within {LIMIT:?}\n{said}");
+            assert!(Instant::now() < deadline, "no task of {version} has all signatures within {TIMEOUT:?}\n{said}");
         }
     }
 }
@@ -84,7 +84,7 @@ fn a_new_build_replaces_the_former_while_tasks_run_and_a_broken_one_does_not() {
     let config = std::fs::read_to_string(root().join("examples/price-oracle/operator-1.toml")).unwrap();
     let config = config.replace("127.0.0.1:8101", after(&dev.said(), "operator 1 is node 1 at http://"));
     std::fs::write(place.path().join("eigenshift.toml"), config.replace("\"price-oracle\"", "\"dev\"")).unwrap();
-    let list = finish(&mut eigenshift(place.path(), ["plugin", "list"]), LIMIT).good();
+    let list = finish(&mut eigenshift(place.path(), ["plugin", "list"]), TIMEOUT).good();
     assert!(list.contains("active because ") && list.contains("on trial: "), "{list}");
 
     std::fs::write(project.join("plugin.wasm"), "not a component").unwrap();
@@ -93,7 +93,7 @@ fn a_new_build_replaces_the_former_while_tasks_run_and_a_broken_one_does_not() {
 
     // Copying the same component again does not make a new version.
     std::fs::copy(components().join("incredible-squaring.wasm"), project.join("plugin.wasm")).unwrap();
-    let same = dev.wait(answered, "built again, and the same as before");
+    let same = dev.wait(answered, "rebuilt; the plugin is unchanged");
     let answered = dev.answered(same, "0.2.0");
 
     // Back to the first version.
@@ -101,7 +101,7 @@ fn a_new_build_replaces_the_former_while_tasks_run_and_a_broken_one_does_not() {
     let back = dev.wait(answered, "answers from now on");
     dev.answered(back, "0.1.0");
     dev.process.terminate();
-    let code = dev.process.wait(LIMIT).and_then(|status| status.code());
+    let code = dev.process.wait(TIMEOUT).and_then(|status| status.code());
     assert_eq!(code, Some(0), "{}", dev.said());
     let said = dev.said();
     assert!(!said.contains("EXPIRED") && !said.contains("FAILED"), "{said}");
@@ -115,7 +115,7 @@ fn it_stops_after_the_given_number_of_tasks_or_at_the_end_of_standard_input() {
     let word = |number: u64| format!("0x{number:064x}");
     let dev = |words: &[&str]| {
         let mut command = eigenshift(place.path(), ["dev", "my-avs", "--every", "50ms"]);
-        finish(command.args(words), LIMIT)
+        finish(command.args(words), TIMEOUT)
     };
     let out = dev(&["--tasks", "3", "--payload", &word(5), "--payload", &word(6)]).good();
     // Two signatures are enough, and the third may be late.
@@ -148,9 +148,9 @@ fn long_a_task_that_every_operator_refuses_fails_the_run_with_their_reasons() {
     // No operator can square this number.
     let payload = format!("0x{}", "ff".repeat(32));
     let mut command = eigenshift(place.path(), ["dev", "my-avs", "--every", "50ms", "--tasks", "1", "--payload"]);
-    let failed = finish(command.arg(payload), LIMIT);
+    let failed = finish(command.arg(payload), TIMEOUT);
     assert_eq!(failed.code, Some(1));
-    assert!(failed.err.contains("1 of 1 tasks have no answer"), "{failed:#?}");
+    assert!(failed.err.contains("1 of 1 tasks have no result"), "{failed:#?}");
     let why = "operator 1, operator 2, operator 3: has no answer: the plugin refuses the task: the square of";
     assert!(failed.out.contains(why), "{failed:#?}");
     for operator in 1..=3 {
@@ -164,7 +164,7 @@ fn unusable_arguments_are_refused_before_anything_starts() {
     built(place.path(), "my-avs");
     std::fs::write(place.path().join("contract.json"), "{\"abi\": []}").unwrap();
     let refused = |words: &[&str]| {
-        let finished = finish(eigenshift(place.path(), ["dev"]).args(words), LIMIT);
+        let finished = finish(eigenshift(place.path(), ["dev"]).args(words), TIMEOUT);
         assert_eq!(finished.code, Some(1), "{finished:#?}");
         finished.err
     };
@@ -183,7 +183,7 @@ fn unusable_arguments_are_refused_before_anything_starts() {
 /// Makes the project `my-avs` from the template with a contract. Its plugin is built already.
 fn onchain(folder: &Path) {
     let mut command = eigenshift(folder, ["plugin", "new", "my-avs", "--lang", "rust", "--template", "onchain"]);
-    finish(&mut command, LIMIT).good();
+    finish(&mut command, TIMEOUT).good();
     std::fs::copy(components().join("onchain-squares.wasm"), folder.join("my-avs/plugin.wasm")).unwrap();
 }
 
@@ -216,10 +216,10 @@ async fn long_tools_can_use_its_chain_and_contracts_keep_their_addresses() {
         let ask = [&keccak256("ask(uint256)")[..4], &U256::from(77).to_be_bytes::<32>()].concat();
         let request = TransactionRequest::call(contract, ask);
         let transaction = chain.prepare(&wallet, &request, 0, 0).await.unwrap();
-        assert!(send_and_wait(&chain, &env, &transaction, LIMIT).await.unwrap().success);
+        assert!(send_and_wait(&chain, &env, &transaction, TIMEOUT).await.unwrap().success);
         dev.wait(0, "numberSquared 5929  by ");
         dev.process.terminate();
-        assert_eq!(dev.process.wait(LIMIT).and_then(|status| status.code()), Some(0), "{}", dev.said());
+        assert_eq!(dev.process.wait(TIMEOUT).and_then(|status| status.code()), Some(0), "{}", dev.said());
     }
     assert_eq!(addresses[0], addresses[1]);
 }
@@ -251,7 +251,7 @@ fn bridge(service: &str, tasks: &str, words: &[&str]) -> String {
     std::fs::write(place.path().join("tasks.toml"), tasks).unwrap();
     std::fs::copy(components().join("http-bridge.wasm"), place.path().join("plugin.wasm")).unwrap();
     let mut command = eigenshift(place.path(), ["dev", "--every", "50ms"]);
-    finish(command.args(words), LIMIT).good()
+    finish(command.args(words), TIMEOUT).good()
 }
 
 #[test]
@@ -311,7 +311,7 @@ fn observations_come_before_the_answer_and_a_run_without_any_fails() {
     observing(place.path());
     let dev = |station: &str| {
         let words = ["dev", "my-avs", "--recorded", "--tasks", "1", "--payload", station];
-        finish(&mut eigenshift(place.path(), words), LIMIT)
+        finish(&mut eigenshift(place.path(), words), TIMEOUT)
     };
     let out = dev("42").good();
     let (before, answer) = out.split_once("asked station 42").unwrap_or_else(|| panic!("{out}"));

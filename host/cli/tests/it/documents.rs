@@ -14,7 +14,7 @@ use eigenshift_testing::root;
 
 use crate::program::eigenshift;
 
-const LIMIT: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 const CONFIGURATION: &str = "docs/reference/configuration.md";
 
 /// Commands of other programs. The tests do not check a command that begins with one of these texts.
@@ -121,7 +121,7 @@ fn check_binary(words: &[String]) {
         [command, ..] if !command.starts_with('-') => vec![command],
         _ => Vec::new(),
     };
-    let help = finish(eigenshift(&root(), &path).arg("--help"), LIMIT).good();
+    let help = finish(eigenshift(&root(), &path).arg("--help"), TIMEOUT).good();
     for used in words.iter().filter(|word| word.starts_with('-')) {
         let listed = help.split_whitespace().any(|word| word.trim_end_matches(',') == used);
         assert!(listed, "eigenshift {} has no {used}:\n{help}", path.join(" "));
@@ -194,7 +194,7 @@ fn the_first_steps_of_the_guide_are_steps_that_are_run() {
 
 #[test]
 fn the_reference_of_the_command_line_is_the_help_of_the_binary() {
-    let mut help = |words: &[&str]| finish(eigenshift(&root(), words).arg("--help"), LIMIT).good();
+    let mut help = |words: &[&str]| finish(eigenshift(&root(), words).arg("--help"), TIMEOUT).good();
     let page = command_line::page(&mut help);
     let committed = std::fs::read_to_string(root().join(command_line::PAGE)).unwrap();
     assert!(page == committed, "{} is out of date: write it with `cargo xtask docs`", command_line::PAGE);
@@ -252,7 +252,7 @@ fn whole_configurations_and_manifests_in_the_documents_are_accepted() {
             let place = format!("{}:{}", path.display(), block.line);
             if block.lines.contains(&"[node]") {
                 std::fs::write(folder.path().join("eigenshift.toml"), text).unwrap();
-                let said = finish(&mut eigenshift(folder.path(), ["status"]), LIMIT).refused();
+                let said = finish(&mut eigenshift(folder.path(), ["status"]), TIMEOUT).refused();
                 assert!(said.contains("is the node running"), "{place}: {said}");
                 seen.0 += 1;
             } else if block.lines.iter().any(|line| line.starts_with("world = ")) {

@@ -64,7 +64,7 @@ const FORMS: &[(&str, &str, &str, i32, &str)] = &[
     ("plugin.wasm", "\0asm\r\0\x01\0\x01\x7f", "doctor", 1, "component: the file is cut off"),
     ("avs.toml", "+secrets = [\"api-key\"]", "config check", 1, "api-key"),
     ("eigenshift.toml", "+[avs.config]\nfede = \"EUR\"", "config check", 1, "fede"),
-    ("eigenshift.toml", "+[[avs.timer]]\nname = \"a\"\nevery = \"1h\"", "config check", 0, "timers make no tasks"),
+    ("eigenshift.toml", "+[[avs.timer]]\nname = \"a\"\nevery = \"1h\"", "config check", 0, "timers create no tasks"),
     ("avs.toml", "+[observe]\nwait = 300", "config check", 1, "from \"0ms\" to \"10s\""),
     (
         "avs.toml",
@@ -188,7 +188,7 @@ fn run(folder: &Path, command: &str) -> (Option<i32>, String) {
 }
 
 #[test]
-fn files_and_options_are_understood_or_refused_with_the_cure() {
+fn files_and_options_are_understood_or_refused_with_the_fix() {
     let folder = tempfile::tempdir().unwrap();
     let mut wrong = Vec::new();
     for &(file, text, command, code, part) in FORMS {
@@ -218,7 +218,7 @@ fn a_byte_order_mark_is_no_part_of_a_secret() {
 }
 
 #[test]
-fn check_and_doctor_name_a_tolerated_mistake_and_take_a_data_directory_of_a_group() {
+fn check_and_doctor_name_a_tolerated_error_and_accept_a_group_readable_data_directory() {
     let folder = tempfile::tempdir().unwrap();
     prepare(folder.path());
     let data = folder.path().join("data/operator-1");
@@ -254,7 +254,7 @@ fn a_password_from_notepad_is_the_typed_one_and_a_space_at_its_end_is_named() {
     write(&folder.path().join("eigenshift.toml"), &config().replace("[[avs]]", sender));
     for (password, command, part) in [
         ("\u{feff}correct horse\r\n", "keys new ecdsa new.key --password-file password", "0x"),
-        ("correct horse", "config check", "is good"),
+        ("correct horse", "config check", "is valid"),
         ("correct horse \n", "config check", "space"),
     ] {
         write(&folder.path().join("password"), password);
@@ -278,9 +278,9 @@ fn check_and_doctor_both_find_what_would_fail_after_the_start() {
             "(insecure-dev): it needs",
         ),
         ("data/operator-1", "avs.toml", "line 4 (data-dir): this is a file"),
-        ("data/operator-1", "avs.toml/data", "line 4 (data-dir): this is a file, or below one"),
+        ("data/operator-1", "avs.toml/data", "line 4 (data-dir): this path, or one of its parents, is a file"),
         ("data/operator-1", "", "line 4 (data-dir): name a folder"),
-        ("[node]", "[node]\nhttp-url = \"http://0.0.0.0\"", "line 4 (http-url): the others cannot reach"),
+        ("[node]", "[node]\nhttp-url = \"http://0.0.0.0\"", "line 4 (http-url): other members cannot reach"),
     ] {
         write(&path, &good.replace(from, to));
         for command in ["config check", "doctor"] {

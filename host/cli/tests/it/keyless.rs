@@ -26,9 +26,9 @@ use crate::nodes::STEP_TIMEOUT;
 use crate::operators::{FORWARDER, printed, start_chain, write};
 use crate::program::eigenshift;
 
-/// Time between two looks at another process.
-const TICK: Duration = Duration::from_millis(50);
-const BLOCK: Duration = Duration::from_millis(500);
+/// Interval for polling another process.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const BLOCK_INTERVAL: Duration = Duration::from_millis(500);
 
 sol! {
     function setAggregator(address aggregator);
@@ -183,7 +183,7 @@ impl Place {
         let mut mining = JoinSet::new();
         mining.spawn(async move {
             while chain.raw_request("evm_mine", json!([])).await.is_ok() {
-                env.clock.sleep(BLOCK).await;
+                env.clock.sleep(BLOCK_INTERVAL).await;
             }
         });
         mining
@@ -240,14 +240,14 @@ impl Place {
         Machine { operator, folder, port, node: None }
     }
 
-    /// Waits until `look` finds something. A failure shows the nodes' logs.
-    async fn until<T>(&self, what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
+    /// Waits until `probe` returns a value. A failure shows the nodes' logs.
+    async fn until<T>(&self, what: &str, mut probe: impl AsyncFnMut() -> Option<T>) -> T {
         let began = Instant::now();
         while began.elapsed() < STEP_TIMEOUT {
-            if let Some(found) = look().await {
+            if let Some(found) = probe().await {
                 return found;
             }
-            self.env.clock.sleep(TICK).await;
+            self.env.clock.sleep(POLL_INTERVAL).await;
         }
         for log in files(self.folder.path()).iter().filter(|path| path.ends_with("log")) {
             eprintln!("== {}\n{}", log.display(), std::fs::read_to_string(log).unwrap_or_default());
@@ -262,13 +262,13 @@ impl Place {
         let mut command =
             Running::start(eigenshift(&machine.folder, ["operator"]).args(words), &machine.folder.join(output));
         for step in 0..count {
-            let look = async || {
+            let probe = async || {
                 let has_ended = command.wait(Duration::ZERO).is_some();
                 let request = printed(&machine.read(output)).get(step).cloned();
                 assert!(request.is_some() || !has_ended, "{}", machine.read(output));
                 request
             };
-            let request = self.until(output, look).await;
+            let request = self.until(output, probe).await;
             setup(&self.chain, &self.env, &account).run(&request).await.unwrap();
         }
         assert!(command.wait(STEP_TIMEOUT).is_some_and(|status| status.success()), "{}", machine.read(output));
@@ -283,12 +283,12 @@ impl Place {
         let urls: BTreeSet<String> = machines.iter().map(Machine::url).collect();
         let mut ids = Vec::new();
         for machine in machines {
-            let look = async || {
+            let probe = async || {
                 let status: AvsStatus = self.get(machine, "status").await?;
                 let seen: BTreeSet<String> = status.members.iter().map(|member| member.http_url.clone()).collect();
                 (seen == urls && status.members.iter().all(|member| member.voter)).then_some(status.node)
             };
-            ids.push(self.until(&format!("operator {} sees the voters {urls:?}", machine.operator), look).await);
+            ids.push(self.until(&format!("operator {} sees the voters {urls:?}", machine.operator), probe).await);
         }
         ids
     }
@@ -297,11 +297,11 @@ impl Place {
     async fn answer(&self, machines: &[Machine], index: u32) {
         let creation = create_squaring_task(u64::from(index) + 5, 60, &[0]);
         setup(&self.chain, &self.env, &self.owner).send(self.avs.task_manager, creation).await.unwrap();
-        let look = async || {
+        let probe = async || {
             let tasks: Vec<TaskStatus> = self.get(&machines[0], "tasks").await?;
             tasks.into_iter().find(|task| task.index == index && task.outcome.is_some())
         };
-        let task = self.until(&format!("task {index} ends"), look).await;
+        let task = self.until(&format!("task {index} ends"), probe).await;
         assert!(matches!(task.outcome, Some(Outcome::Finalized { .. })), "{task:?}");
         assert_eq!((task.signed, task.operators), (machines.len(), machines.len()), "{task:?}");
     }
@@ -332,7 +332,7 @@ async fn long_operators_register_join_answer_restart_move_and_leave_with_their_k
     let ids = place.voters(&machines).await;
     place.answer(&machines, 0).await;
 
-    // A member needs no statement, and its used one does no harm.
+    // A member needs no join authorization, and an already used one is harmless.
     std::fs::remove_file(machines[0].folder.join("join.json")).unwrap();
     for machine in &mut machines {
         machine.node.take().unwrap().kill();
@@ -345,7 +345,7 @@ async fn long_operators_register_join_answer_restart_move_and_leave_with_their_k
     machines[2].stop();
     machines[2] = place.machine(3, free_port(), ports[0]);
     let said = machines[2].command(&["doctor"]).out;
-    assert!(said.contains("BAD   squares statement") && !said.contains("operator key"), "{said}");
+    assert!(said.contains("BAD   squares join authorization") && !said.contains("operator key"), "{said}");
     place.send_printed(&machines[2], &["update-socket"], 1).await;
     machines[2].sign_statement(&[]);
     machines[2].start(&[]);

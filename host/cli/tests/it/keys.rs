@@ -19,7 +19,7 @@ use rustix::termios::{LocalModes, tcgetattr};
 
 use crate::program::eigenshift;
 
-const LIMIT: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 const CHEAP: Kdf = Kdf::Scrypt { n: 2, r: 8, p: 1 };
 
 /// The first account of Foundry's anvil.
@@ -28,7 +28,7 @@ const ADDRESS: &str = "0xf39Fd6e51aad88F6F4ce6aB8827279cffFb92266";
 
 fn keys(folder: &Path, words: &str) -> Finished {
     let words = words.split(' ').filter(|word| !word.is_empty());
-    finish(&mut eigenshift(folder, ["keys"].into_iter().chain(words)), LIMIT)
+    finish(&mut eigenshift(folder, ["keys"].into_iter().chain(words)), TIMEOUT)
 }
 
 fn read(folder: &Path, name: &str) -> String {
@@ -69,7 +69,7 @@ fn an_imported_key_is_the_same_key_and_its_password_may_come_from_the_environmen
     let refused = keys(folder, "import ecdsa operator.json --from operator.key").refused();
     assert!(refused.contains("no-terminal") && refused.contains("--password-file"), "{refused}");
     let import = ["keys", "import", "ecdsa", "operator.json", "--from", "operator.key"];
-    let said = finish(eigenshift(folder, import).env("EIGENSHIFT_PASSWORD", "correct horse"), LIMIT).good();
+    let said = finish(eigenshift(folder, import).env("EIGENSHIFT_PASSWORD", "correct horse"), TIMEOUT).good();
     assert!(said.contains(ADDRESS), "{said}");
     let file = read(folder, "operator.json");
     assert!(!file.contains(SECRET), "{file}");
@@ -81,11 +81,11 @@ fn an_imported_key_is_the_same_key_and_its_password_may_come_from_the_environmen
     std::fs::write(folder.join("foundry.json"), foundry.to_string()).unwrap();
     for (password, expected) in [("correct horse", ADDRESS), ("another", "wrong-password")] {
         let show = ["keys", "show", "foundry.json"];
-        let said = finish(eigenshift(folder, show).env("EIGENSHIFT_PASSWORD", password), LIMIT);
+        let said = finish(eigenshift(folder, show).env("EIGENSHIFT_PASSWORD", password), TIMEOUT);
         assert!(format!("{said:?}").contains(expected), "{said:?}");
     }
     let refused = keys(folder, "import ecdsa again.json --from operator.json").refused();
-    assert!(refused.contains("not-hex: operator.json: this key is encrypted already"), "{refused}");
+    assert!(refused.contains("not-hex: operator.json: this key is already encrypted"), "{refused}");
 }
 
 /// Runs a command on a terminal and answers its questions. Returns the result, and what the terminal showed of the answers.
@@ -186,7 +186,7 @@ fn a_key_file_that_does_not_open_has_a_code_and_an_advice() {
     ] {
         write("eigenshift.toml", &config(&keys));
         for command in [&["run"][..], &["operator", "status"]] {
-            let said = finish(&mut eigenshift(folder, command), LIMIT).refused();
+            let said = finish(&mut eigenshift(folder, command), TIMEOUT).refused();
             let is_good = code == "none.toml" && command != ["run"];
             assert!(is_good || said.contains(code) && said.contains(advice), "{keys}: {said}");
         }

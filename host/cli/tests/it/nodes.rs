@@ -39,10 +39,10 @@ pub const STEP_TIMEOUT: Duration = Duration::from_secs(180);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Time between two blocks of the chain.
-const BLOCK: Duration = Duration::from_millis(250);
+const BLOCK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Time between two looks at another process.
-const TICK: Duration = Duration::from_millis(50);
+/// Interval for polling another process.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The event that the contract emits for each answer.
 const TASK_ANSWERED: &str = "TaskAnswered(uint32,bytes32,int256,uint32)";
@@ -67,8 +67,8 @@ pub struct Place {
     gates: Vec<Gate>,
     /// The others' way to each operator's node.
     links: Vec<Gate>,
-    /// Whether operator 1 has founded the cluster.
-    is_founded: AtomicBool,
+    /// Whether operator 1 has bootstrapped the cluster.
+    is_bootstrapped: AtomicBool,
 }
 
 /// A way to the chain, or to a node, that the test can close.
@@ -125,7 +125,7 @@ impl Place {
     /// Starts a chain with the example's contracts, and writes a configuration file for each operator. After that, the
     /// chain makes blocks on a timer.
     pub async fn new() -> Self {
-        Self::with_block_interval(BLOCK).await
+        Self::with_block_interval(BLOCK_INTERVAL).await
     }
 
     pub async fn with_block_interval(interval: Duration) -> Self {
@@ -160,7 +160,7 @@ impl Place {
             _mining: mining,
             gates: Vec::new(),
             links: Vec::new(),
-            is_founded: AtomicBool::new(false),
+            is_bootstrapped: AtomicBool::new(false),
         };
         for _ in 0..OPERATORS {
             place.gates.push(Gate::to(place.anvil.url()).await);
@@ -364,7 +364,7 @@ impl Place {
                 let data = set_stakes_calldata(operator, &[(0, Stake::from(stake))]);
                 let call = serde_json::json!([{ "from": accounts[0], "to": registry, "data": data }]);
                 chain.raw_request("eth_sendTransaction", call).await.unwrap();
-                env.clock.sleep(BLOCK).await;
+                env.clock.sleep(BLOCK_INTERVAL).await;
             }
         });
         changing
@@ -377,11 +377,11 @@ impl Place {
         finish(command.arg("--config").arg(config), STEP_TIMEOUT)
     }
 
-    /// `eigenshift run`, in the background. The first start of operator 1 founds the cluster.
+    /// `eigenshift run`, in the background. The first start of operator 1 bootstraps the cluster.
     pub fn start(&self, number: usize) -> Operator {
         let mut run = of_release(&self.program, self.folder.path(), ["run", "--config"]);
         run.arg(self.config(number));
-        if number == 1 && !self.is_founded.swap(true, Ordering::SeqCst) {
+        if number == 1 && !self.is_bootstrapped.swap(true, Ordering::SeqCst) {
             run.args(["--found", "price-oracle"]);
         }
         let process = Running::start(&mut run, &self.log(number));
@@ -394,7 +394,7 @@ impl Place {
         self.until(&format!("{key} is accepted"), async || {
             let sent = self.command(number, &["task", "send", feed, "--key", key]);
             match (sent.code, sent.out.as_str()) {
-                (Some(0), "this key has made its task before\n") => Some(()),
+                (Some(0), "a task was already created with this key\n") => Some(()),
                 (Some(0), said) if said.starts_with("planned: transaction 0x") => Some(()),
                 (Some(1), "") => None,
                 _ => panic!("{sent:#?}"),
@@ -446,17 +446,17 @@ impl Place {
         self.get(number, "tasks?limit=100").await.ok()
     }
 
-    /// Waits until `look` finds something. A failure shows the operators' logs and states.
-    pub async fn until<T>(&self, what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
+    /// Waits until `probe` returns a value. A failure shows the operators' logs and states.
+    pub async fn until<T>(&self, what: &str, mut probe: impl AsyncFnMut() -> Option<T>) -> T {
         let deadline = self.env.clock.monotonic() + STEP_TIMEOUT;
         loop {
-            if let Some(found) = look().await {
+            if let Some(found) = probe().await {
                 return found;
             }
             if self.env.clock.monotonic() >= deadline {
                 panic!("{what}: not within {STEP_TIMEOUT:?}\n{}", self.report().await);
             }
-            self.env.clock.sleep(TICK).await;
+            self.env.clock.sleep(POLL_INTERVAL).await;
         }
     }
 

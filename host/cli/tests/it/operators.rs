@@ -24,7 +24,7 @@ use crate::program::eigenshift;
 pub const FORWARDER: &str = include_str!("../../../../contracts/out/AggregatorForwarder.json");
 
 /// Longest wait for one command.
-const LIMIT: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 fn middleware_config(rpc: &str, avs: &Middleware, http: u16) -> String {
     let registry = format!("registry = \"{}\"\nregistry-kind = \"middleware\"", avs.coordinator);
@@ -114,7 +114,7 @@ pub fn printed(said: &str) -> Vec<TransactionRequest> {
 }
 
 fn operator_command(folder: &Path, words: &[&str]) -> Finished {
-    finish(&mut eigenshift(folder, [&["operator"], words].concat()), LIMIT)
+    finish(&mut eigenshift(folder, [&["operator"], words].concat()), TIMEOUT)
 }
 
 /// Returns the words after `eigenshift operator` of each command in a part of the page about registering.
@@ -279,7 +279,7 @@ async fn a_node_registers_its_operator_when_it_starts() {
     let node = Running::start(&mut eigenshift(place.folder.path(), ["run", "--found", "squares"]), &log);
     let start = std::time::Instant::now();
     while !place.run(&["status", "--quorums", "1"]).good().ends_with("nothing is missing\n") {
-        assert!(start.elapsed() < LIMIT, "{}", std::fs::read_to_string(&log).unwrap());
+        assert!(start.elapsed() < TIMEOUT, "{}", std::fs::read_to_string(&log).unwrap());
     }
     drop(node);
 }
@@ -374,13 +374,13 @@ async fn an_operator_joins_an_operator_set_and_sees_when_it_is_in_the_operator_t
     assert!(run(&["status"]).good().contains("has no operator table yet"));
     for command in page_commands("## With an operator set", "\n## ") {
         let said = run(&command.split(' ').collect::<Vec<_>>()).good();
-        assert!(said.contains("bring the operator table: done"), "{said}");
+        assert!(said.contains("transport the operator table: done"), "{said}");
     }
     assert_eq!(run(&["update-table"]).good(), "The AVS's chain has the newest operator table.\n");
     let said = run(&["status"]).good();
     assert!(said.contains("newest operator table  0 hours old, valid\noperator in that table  yes"), "{said}");
     let refused = run(&["deregister", "--quorums", "5"]).refused();
-    assert!(refused.contains("leave out --quorums") && !refused.contains("warning"), "{refused}");
+    assert!(refused.contains("omit --quorums") && !refused.contains("warning"), "{refused}");
     assert!(run(&["deregister"]).good().contains("leave the AVS: done"));
     assert!(run(&["status"]).good().contains("member of operator set 5  no"));
 }
@@ -475,6 +475,6 @@ async fn without_the_key_the_sender_can_bring_the_operator_table() {
     assert!(said.contains("web3signer at http://127.0.0.1:") && said.contains("cannot be reached"), "{said}");
     configure("sender-key = \"sender.key\"");
     write(folder.path(), "sender.key", &"05".repeat(32));
-    assert!(run(&["update-table", "--from-sender"]).good().contains("bring the operator table: done"));
+    assert!(run(&["update-table", "--from-sender"]).good().contains("transport the operator table: done"));
     assert!(run(&["status"]).good().contains("operator in that table  yes"));
 }

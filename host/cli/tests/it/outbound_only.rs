@@ -25,13 +25,13 @@ async fn long_operators_with_outbound_only_join_sign_and_restart_without_a_raft_
     let operators = (1..=OPERATORS).map(|number| (number, place.start(number))).collect();
     let mut numbers = BTreeMap::new();
     for number in 1..=OPERATORS {
-        let look = async || {
+        let probe = async || {
             let status = place.status(number).await?;
             let voters = status.members.iter().filter(|member| member.voter).count();
             let hidden = status.members.iter().filter(|member| member.is_outbound_only() && !member.voter).count();
             (voters == 2 && hidden == 2).then_some(status.node)
         };
-        numbers.insert(place.until(&format!("operator {number} sees all members"), look).await, number);
+        numbers.insert(place.until(&format!("operator {number} sees all members"), probe).await, number);
     }
     let mut cluster = Cluster { place, operators, numbers, asked: 0 };
     for number in HIDDEN {

@@ -222,7 +222,7 @@ async fn long_a_survivor_recovers_as_the_page_says_and_each_question_is_answered
     }
     applied.sort_unstable();
     let other = applied[0].1;
-    let founder = applied[1].1;
+    let bootstrap_node = applied[1].1;
 
     let mut done = BTreeSet::new();
     let mut run = |number: usize, command: &'static str, url: &str, id: &str| {
@@ -230,14 +230,14 @@ async fn long_a_survivor_recovers_as_the_page_says_and_each_question_is_answered
         let line = command.replace("URL", url).replace("ID", id);
         place.command(number, &line.split(' ').skip(1).collect::<Vec<_>>())
     };
-    assert!(run(founder, "eigenshift status", "", "").good().contains("there is no leader"));
+    assert!(run(bootstrap_node, "eigenshift status", "", "").good().contains("there is no leader"));
     let dry_run = async || {
-        Some(run(founder, "eigenshift cluster recover --found --dry-run", "", ""))
+        Some(run(bootstrap_node, "eigenshift cluster recover --found --dry-run", "", ""))
             .filter(|said| said.out.contains("open questions: 2."))
     };
     place.until("the open questions are listed", dry_run).await;
-    let said = run(founder, "eigenshift cluster recover --found", "", "").good();
-    let url = place.url(founder);
+    let said = run(bootstrap_node, "eigenshift cluster recover --found", "", "").good();
+    let url = place.url(bootstrap_node);
     let id = said.split_once("--cluster-id ").unwrap().1[..66].to_owned();
     assert!(said.contains(&url) && said.contains("epoch 1"), "{said}");
     let said = run(other, "eigenshift cluster recover --join URL --cluster-id ID", &url, &id).good();
@@ -254,7 +254,7 @@ async fn long_a_survivor_recovers_as_the_page_says_and_each_question_is_answered
     squares.ask(1).await;
     squares.until_all_answered().await;
     squares.check_audit_trails();
-    let tasks = squares.cluster.place.tasks(founder).await.unwrap();
+    let tasks = squares.cluster.place.tasks(bootstrap_node).await.unwrap();
     assert!(tasks.iter().all(|task| task.index >= 2), "an answered question has a task again: {tasks:?}");
 }
 

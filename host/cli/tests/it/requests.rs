@@ -11,12 +11,12 @@ use crate::program::eigenshift;
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long-running: `cargo xtask test long`"]
-async fn long_a_founder_on_the_usual_port_leads_and_commands_say_what_one_member_cannot_do() {
+async fn long_a_bootstrap_node_on_the_usual_port_leads_and_commands_say_what_one_member_cannot_do() {
     let _alone = alone();
     let place = Place::new().await;
     place.edit(1, |config| config["node"]["raft-url"] = "https://127.4.4.3".into());
-    let _founder = place.start(1);
-    place.until("the founder leads", async || place.status(1).await.filter(|it| it.leader == Some(it.node))).await;
+    let _bootstrap_node = place.start(1);
+    place.until("the bootstrap node leads", async || place.status(1).await.filter(|it| it.leader == Some(it.node))).await;
     let refused = place.command(1, &["cluster", "rotate"]).refused();
     assert!(refused.contains("no other member can take over"), "{refused}");
 

@@ -61,7 +61,7 @@ async fn bootstrap(program: &Path, release: Release, folder: &Path, chain: &Chai
         node.command(&["cluster", "upgrade"]).good();
         node.until("the ledger version rises", |node| (node.status()["settings"]["ledger_version"] == 3).then_some(()))
             .await;
-        // The pause after the upgrade keeps this proposal open.
+        // The cooldown after the upgrade keeps this proposal open.
         node.command(&["cluster", "set", "expiry=5m"]).good();
         node.until("the proposal is shown", proposal).await;
     }
@@ -257,14 +257,14 @@ fn a_configuration_with_every_key_of_0_1_is_good() {
     let text = std::fs::read_to_string(&path).unwrap();
     let text = text.replace("7F9C33", "7f9C33").replace("max-value = \"0.1 ether\"", "max-value = \"0.5 ether\"");
     std::fs::write(&path, text).unwrap();
-    assert_eq!(check_configuration(&path).good(), "The configuration is good.\n");
+    assert_eq!(check_configuration(&path).good(), "The configuration is valid.\n");
 }
 
 #[test]
-fn a_configuration_with_every_key_of_0_2_is_good() {
+fn a_configuration_with_every_key_of_0_2_is_valid() {
     let folder = tempfile::tempdir().unwrap();
     let path = copy_configuration(V0_2, folder.path());
-    assert_eq!(check_configuration(&path).good(), "The configuration is good.\n");
+    assert_eq!(check_configuration(&path).good(), "The configuration is valid.\n");
 }
 
 /// The folders of a release's plugins.

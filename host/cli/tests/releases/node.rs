@@ -17,8 +17,8 @@ use eigenshift_testing::{anvil_program, components, root};
 use eigenshift_types::{Address, B256, Bundle, Stake};
 use serde_json::{Value, json};
 
-const LIMIT: Duration = crate::COMMAND_TIMEOUT;
-const TICK: Duration = Duration::from_millis(100);
+const TIMEOUT: Duration = crate::COMMAND_TIMEOUT;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The registry's address in the example's configurations.
 const REGISTRY: &str = "0x5FbDB2315678afecb367f032d93F642f64180aa3";
@@ -47,7 +47,7 @@ impl Chain {
     pub async fn new(program: &Path) -> Self {
         let chain = Self::start().await;
         let develop = ["develop", "--rpc", chain.anvil.url(), "--keys", "examples/price-oracle/keys"];
-        finish(&mut of_release(program, &root(), develop), LIMIT).good();
+        finish(&mut of_release(program, &root(), develop), TIMEOUT).good();
         chain.leave_stake_only_to_the_first().await;
         chain
     }
@@ -171,7 +171,7 @@ impl Node {
     }
 
     pub fn command(&self, words: &[&str]) -> Finished {
-        finish(&mut of_release(&self.program, &self.folder, words), LIMIT)
+        finish(&mut of_release(&self.program, &self.folder, words), TIMEOUT)
     }
 
     /// Writes `join.json`, the statement with which the node bootstraps its cluster.
@@ -192,7 +192,7 @@ impl Node {
     pub fn stop(&mut self) {
         let mut process = self.process.take().unwrap();
         process.terminate();
-        assert_eq!(process.wait(LIMIT).and_then(|status| status.code()), Some(0));
+        assert_eq!(process.wait(TIMEOUT).and_then(|status| status.code()), Some(0));
     }
 
     pub fn kill(&mut self) {
@@ -202,7 +202,7 @@ impl Node {
     /// Sends a request to the public or the admin listener. Returns the status, and the body.
     pub fn ask(&self, is_admin: bool, method: &str, path: &str, body: &str) -> Option<(u16, String)> {
         let mut stream = TcpStream::connect(("127.0.0.1", if is_admin { self.admin } else { self.http })).ok()?;
-        stream.set_read_timeout(Some(LIMIT)).ok()?;
+        stream.set_read_timeout(Some(TIMEOUT)).ok()?;
         let token = std::fs::read_to_string(self.folder.join("data/admin.token")).unwrap_or_default();
         let request = format!(
             "{method} {path} HTTP/1.1\r\nhost: node\r\nconnection: close\r\nauthorization: Bearer {token}\r\n\
@@ -246,18 +246,18 @@ impl Node {
         self.until("the answer is on chain", all).await;
     }
 
-    /// Mines blocks until `look` finds something. A failure shows the log.
-    pub async fn until<T>(&self, what: &str, mut look: impl FnMut(&Self) -> Option<T>) -> T {
-        let deadline = Instant::now() + LIMIT;
+    /// Mines blocks until `probe` returns a value. A failure shows the log.
+    pub async fn until<T>(&self, what: &str, mut probe: impl FnMut(&Self) -> Option<T>) -> T {
+        let deadline = Instant::now() + TIMEOUT;
         loop {
-            if let Some(found) = look(self) {
+            if let Some(found) = probe(self) {
                 return found;
             }
             if Instant::now() > deadline {
-                panic!("{what}: not within {LIMIT:?}\n{}", std::fs::read_to_string(self.folder.join("log")).unwrap());
+                panic!("{what}: not within {TIMEOUT:?}\n{}", std::fs::read_to_string(self.folder.join("log")).unwrap());
             }
             self.chain.raw_request("evm_mine", json!([])).await.unwrap();
-            tokio::time::sleep(TICK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

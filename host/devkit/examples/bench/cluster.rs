@@ -19,7 +19,7 @@ use eigenshift_types::{Address, B256, Bytes, ResponseKey, TaskIndex, U256, kecca
 
 pub type Outcome<T> = Result<T, Box<dyn Error>>;
 
-/// Answers with the request itself. It runs without a sandbox, so that the figures measure only the cluster.
+/// Echoes the request. It runs without a sandbox, so that the figures measure only the cluster.
 struct Native;
 
 #[async_trait]
@@ -76,20 +76,20 @@ pub struct Cluster {
     registry: Address,
     spec: ClusterSpec,
     /// Operators that are not registered yet.
-    strangers: std::vec::IntoIter<OperatorKeys>,
+    unregistered: std::vec::IntoIter<OperatorKeys>,
 }
 
 impl Cluster {
-    /// Deploys the registry. Of `most` operators, none is registered yet.
+    /// Deploys the registry and generates keys for `max` operators, but registers none.
     pub async fn prepare(
         env: &Env,
-        most: usize,
+        max: usize,
         change: impl FnOnce(&mut Settings),
         options_of: fn(&mut NodeOptions),
     ) -> Outcome<Self> {
         let owner = Wallet::random(env)?;
-        let strangers = (0..most).map(|_| OperatorKeys::random(env, Curve::Bn254)).collect::<Result<Vec<_>, _>>()?;
-        let accounts = strangers.iter().map(|operator| operator.wallet.address());
+        let unregistered = (0..max).map(|_| OperatorKeys::random(env, Curve::Bn254)).collect::<Result<Vec<_>, _>>()?;
+        let accounts = unregistered.iter().map(|operator| operator.wallet.address());
         let funded = accounts.chain([owner.address()]).collect();
         let block_interval = Duration::from_millis(200);
         let options = EmbeddedOptions { funded, block_interval, ..EmbeddedOptions::default() };
@@ -101,12 +101,12 @@ impl Cluster {
         let logic = Box::new(|| Logic::Native(Arc::new(Native)));
         let spec = ClusterSpec { avs: "bench", service_manager: registry, settings, logic, node: Box::new(options_of) };
         let local = LocalCluster::new(env.clone(), Arc::clone(&chain))?;
-        Ok(Self { local, env: env.clone(), chain, owner, registry, spec, strangers: strangers.into_iter() })
+        Ok(Self { local, env: env.clone(), chain, owner, registry, spec, unregistered: unregistered.into_iter() })
     }
 
     /// Registers the next operators. Returns their keys.
     pub async fn register(&mut self, count: usize) -> Outcome<Vec<OperatorKeys>> {
-        let operators: Vec<OperatorKeys> = self.strangers.by_ref().take(count).collect();
+        let operators: Vec<OperatorKeys> = self.unregistered.by_ref().take(count).collect();
         let by_owner = setup(self.chain.as_ref(), &self.env, &self.owner);
         register_operators(&by_owner, self.registry, &operators).await?;
         Ok(operators)

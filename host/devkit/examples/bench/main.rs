@@ -33,7 +33,7 @@ fn millis(duration: Duration) -> f64 {
 
 const OPERATORS: usize = 4;
 
-/// The timers that nodes have by default. Those for loopback are faster.
+/// Restores the production timers. Those of loopback nodes are shorter.
 fn default_timers(options: &mut NodeOptions) {
     (options.timing, options.timeouts) = (Timing::default(), Timeouts::default());
 }
@@ -83,7 +83,7 @@ async fn latency(env: &Env) -> Outcome<()> {
     Ok(())
 }
 
-/// Measures how many tasks per second get done. 64 requests are under way at a time.
+/// Measures completed tasks per second, with 64 requests in flight.
 async fn throughput(env: &Env) -> Outcome<()> {
     const TASKS: u32 = 1_000;
     let cluster = start(env, |settings| {
@@ -111,8 +111,8 @@ async fn throughput(env: &Env) -> Outcome<()> {
     Ok(())
 }
 
-/// Measures the time from the start of a hand-over until the next leader is confirmed.
-async fn handover(env: &Env) -> Outcome<()> {
+/// Measures the time from the start of a leadership transfer until the next leader is confirmed.
+async fn leadership_transfer(env: &Env) -> Outcome<()> {
     let cluster = start(env, |settings| settings.rotation.policy = Policy::Sticky).await?;
     cluster.first()?.request_task("warm-up".into(), request(0)).await?;
     wait(cluster.first()?, |state| (!state.ended.is_empty()).then_some(())).await?;
@@ -133,8 +133,7 @@ async fn handover(env: &Env) -> Outcome<()> {
     Ok(())
 }
 
-/// Measures the time from the sudden end of the leader's node to the next certificate, with the timers that nodes have by
-/// default.
+/// Measures the time from a leader crash to the next certificate, with production timers.
 async fn failover(env: &Env) -> Outcome<()> {
     let mut times = Vec::new();
     for round in 0..7 {
@@ -166,7 +165,7 @@ async fn main() -> Outcome<()> {
     if chosen("cluster") {
         latency(&env).await?;
         throughput(&env).await?;
-        handover(&env).await?;
+        leadership_transfer(&env).await?;
         failover(&env).await?;
     }
     if chosen("scale") {

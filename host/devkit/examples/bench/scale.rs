@@ -1,4 +1,4 @@
-//! `cargo xtask bench scale`: how the costs of an operator grow with their number.
+//! `cargo xtask bench scale`: how the cost per operator grows with the cluster size.
 
 use std::time::{Duration, Instant};
 
@@ -16,14 +16,14 @@ const SIZES: [usize; 4] = [4, 16, 64, 200];
 const TASKS: u32 = 20;
 /// Operators that join at each size, to measure how long that takes.
 const JOINS: usize = 3;
-/// How often the reference is measured.
+/// Iterations of the reference measurement.
 const RUNS: u32 = 50;
 
 /// Measures one cluster while it grows.
 pub async fn bench(env: &Env) -> Outcome<()> {
-    let most = SIZES.last().map_or(0, |last| last + JOINS);
+    let max = SIZES.last().map_or(0, |last| last + JOINS);
     let mut cluster =
-        Cluster::prepare(env, most, |settings| settings.rotation.policy = Policy::Sticky, default_timers).await?;
+        Cluster::prepare(env, max, |settings| settings.rotation.policy = Policy::Sticky, default_timers).await?;
     let mut next = 0;
     for size in SIZES {
         let missing = size.saturating_sub(cluster.local.size());
@@ -65,7 +65,7 @@ async fn tasks(cluster: &Cluster, size: usize, from: u32) -> Outcome<u32> {
     let cpu = operators_cpu()?.saturating_sub(before);
     print(&format!("task_ms_{size}"), millis(start.elapsed() / TASKS), "ms");
     print(&format!("cpu_ms_per_operator_{size}"), millis(cpu / TASKS) / operators, "ms");
-    print(&format!("ref_cpu_ms_per_operator_{size}"), millis(least(leader, from + TASKS)?), "ms");
+    print(&format!("ref_cpu_ms_per_operator_{size}"), millis(min_cpu_time(leader, from + TASKS)?), "ms");
     Ok(from + TASKS + 1)
 }
 
@@ -82,8 +82,8 @@ fn operators_cpu() -> Outcome<Duration> {
     Ok(usage::cpu().saturating_sub(chain))
 }
 
-/// The least that an operator must compute for a task: it signs its answer, and checks the certificate.
-fn least(leader: &eigenshift_engine::AvsHandle, task: u32) -> Outcome<Duration> {
+/// The lower bound on an operator's CPU time per task: signing its response and verifying the certificate.
+fn min_cpu_time(leader: &eigenshift_engine::AvsHandle, task: u32) -> Outcome<Duration> {
     let found = leader.read(|state| {
         let task = state.tasks.get(&task)?;
         let certificate = task.certificates.values().next()?.clone();

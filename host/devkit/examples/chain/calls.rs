@@ -11,13 +11,13 @@ use eigenshift_testing::cluster::{Cluster, Plan};
 use eigenshift_types::{Outcome, Stake};
 use serde_json::json;
 
-use crate::{MANY, new_operators, print_snapshot, quick};
+use crate::{LARGE_SET_SIZE, new_operators, print_snapshot, quick};
 
 /// Number of operators that run a node.
 const NODES: usize = 4;
 
 /// Numbers of registered operators.
-const SIZES: [usize; 3] = [NODES, 64, MANY];
+const SIZES: [usize; 3] = [NODES, 64, LARGE_SET_SIZE];
 
 /// Number of tasks over which the requests are counted.
 const TASKS: u32 = 8;
@@ -70,7 +70,7 @@ async fn calls_per_task(cluster: &Cluster, chain: &EthereumChain) -> f64 {
     (chain.requests() - before) as f64 / f64::from(TASKS)
 }
 
-/// Has tasks answered on chain, and waits until the nodes have checked the receipts.
+/// Runs tasks through to on-chain submission, and waits until the nodes have checked the receipts.
 async fn answer_tasks(cluster: &Cluster, chain: &EthereumChain, count: u32) {
     let first = cluster.handle(0).read(|state| state.next_index);
     for number in first..first + count {

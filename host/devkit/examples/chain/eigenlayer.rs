@@ -61,7 +61,7 @@ impl Avs {
         }
     }
 
-    /// Deploys the contract through which the price oracle has certificates checked.
+    /// Deploys the contract that verifies certificates for the price oracle.
     pub async fn deploy_checker(&self, owner: &Setup<'_>) -> Address {
         let (code, arguments) = match self {
             Self::Middleware { contracts, .. } => {
@@ -80,7 +80,7 @@ impl Avs {
         }
     }
 
-    /// Makes the registered operators count. With the middleware, they do so at once.
+    /// Activates the registered operators. With the middleware, they are active immediately.
     pub async fn publish(&self, owner: &Setup<'_>) {
         if let Self::Table { verifier, set, .. } = self {
             transport(owner.chain, &[*set], &[(owner, *verifier)]).await;

@@ -1,4 +1,4 @@
-//! `cargo xtask bench chain`: measures what an AVS asks of its chain. Prints one figure on each line: `name value unit`.
+//! `cargo xtask bench chain`: measures an AVS's RPC load and gas costs. Prints one figure on each line: `name value unit`.
 //!
 //! Each kind of operator registry has an anvil of its own: this project's registry, EigenLayer's middleware, and an
 //! operator table of EigenLayer.
@@ -7,7 +7,7 @@
     clippy::expect_used,
     clippy::panic,
     clippy::indexing_slicing,
-    reason = "a bench stops at the first surprise"
+    reason = "a bench stops at the first error"
 )]
 
 mod calls;
@@ -24,19 +24,19 @@ use eigenshift_types::{OperatorSet, U256};
 
 use eigenlayer::Kind;
 
-/// Number of operators in a large operator set. EigenLayer's middleware takes no more.
-const MANY: usize = 200;
+/// Number of operators in a large operator set. EigenLayer's middleware allows no more.
+const LARGE_SET_SIZE: usize = 200;
 
-/// How often an operator set is read.
+/// Number of timed reads of an operator set.
 const READS: usize = 21;
 
-/// Opens a connection that sees each block at once.
+/// Opens a connection with a short poll interval.
 async fn quick(node: &AnvilNode, env: &Env) -> EthereumChain {
     let options = EthereumOptions { poll_interval: Duration::from_millis(20), ..EthereumOptions::default() };
     node.connect(options, env).await.unwrap()
 }
 
-/// Makes keys of operators, and gives their accounts funds.
+/// Generates operator keys, and funds their accounts.
 async fn new_operators(chain: &EthereumChain, env: &Env, count: usize) -> Vec<OperatorKeys> {
     let keys: Vec<_> = (0..count).map(|_| OperatorKeys::random(env, Curve::Bn254).unwrap()).collect();
     let accounts: Vec<_> = keys.iter().map(|keys| keys.wallet.address()).collect();
@@ -44,14 +44,14 @@ async fn new_operators(chain: &EthereumChain, env: &Env, count: usize) -> Vec<Op
     keys
 }
 
-/// Prints the median time of reading a set of [`MANY`] operators.
+/// Prints the median time of reading a set of [`LARGE_SET_SIZE`] operators.
 async fn print_snapshot(registry: &str, read: impl AsyncFn() -> OperatorSet) {
     let mut times = Vec::new();
     for _ in 0..READS {
         let start = Instant::now();
         let set = read().await;
         times.push(start.elapsed());
-        assert_eq!(set.operators.len(), MANY);
+        assert_eq!(set.operators.len(), LARGE_SET_SIZE);
     }
     times.sort_unstable();
     println!("registry_snapshot_{registry}_ms {:.1} ms", times[READS / 2].as_secs_f64() * 1e3);

@@ -14,7 +14,7 @@ use futures::{StreamExt, stream};
 use serde_json::{Value, json};
 
 use crate::eigenlayer::{Avs, Kind};
-use crate::{MANY, new_operators, print_snapshot, quick};
+use crate::{LARGE_SET_SIZE, new_operators, print_snapshot, quick};
 use eigenshift_devkit::demo::contracts::{self, Deployment};
 use eigenshift_devkit::demo::prices::Prices;
 
@@ -22,13 +22,12 @@ use eigenshift_devkit::demo::prices::Prices;
 const OPERATORS: usize = 6;
 
 /// Number of operators that do not sign the first answers. Their nodes start later.
-const LATE: usize = 2;
+const LATE_OPERATORS: usize = 2;
 
 /// Tokens of an operator. A late one has a tenth, so that the others have enough stake without it.
 const TOKENS: u128 = 1_000_000;
 
-/// How many operators register at the same time.
-const AT_ONCE: usize = 8;
+const MAX_CONCURRENT_REGISTRATIONS: usize = 8;
 
 /// One feed with one source, so an answer has one certificate.
 const PRICES: &str = "unix_seconds,EUR/USD@ecb\n1767225600,1.17\n";
@@ -51,7 +50,7 @@ pub async fn run(env: &Env, kind: Kind) {
     let owner = setup(&chain, env, &wallet);
     let avs = Avs::deploy(&owner, kind).await;
     for (number, operator) in cluster.operators.iter().enumerate() {
-        let tokens = if number < OPERATORS - LATE { TOKENS } else { TOKENS / 10 };
+        let tokens = if number < OPERATORS - LATE_OPERATORS { TOKENS } else { TOKENS / 10 };
         avs.enrol(&setup(&chain, env, &operator.keys.wallet), &operator.keys, tokens).await;
     }
     avs.publish(&owner).await;
@@ -61,9 +60,9 @@ pub async fn run(env: &Env, kind: Kind) {
     measure_gas(&mut cluster, &chain, &avs, checker).await;
     cluster.end().await;
 
-    let others = new_operators(&chain, env, MANY - OPERATORS).await;
+    let others = new_operators(&chain, env, LARGE_SET_SIZE - OPERATORS).await;
     stream::iter(&others)
-        .for_each_concurrent(AT_ONCE, async |keys| avs.enrol(&setup(&chain, env, &keys.wallet), keys, TOKENS).await)
+        .for_each_concurrent(MAX_CONCURRENT_REGISTRATIONS, async |keys| avs.enrol(&setup(&chain, env, &keys.wallet), keys, TOKENS).await)
         .await;
     avs.publish(&owner).await;
     let head = chain.head().await.unwrap().block;
@@ -82,7 +81,7 @@ async fn deploy_oracle(owner: &Setup<'_>, avs: &Avs) -> Address {
 
 /// Starts the nodes, the late ones last, and prints the gas of answers without and with the late ones.
 async fn measure_gas(cluster: &mut Cluster, chain: &EthereumChain, avs: &Avs, checker: &str) {
-    for absent in [LATE, 0] {
+    for absent in [LATE_OPERATORS, 0] {
         let nodes = OPERATORS - absent;
         for number in cluster.live().count()..nodes {
             cluster.run(number, Logic::plugin(shipped("price-oracle"), Grants::all())).await;
@@ -98,7 +97,7 @@ async fn measure_gas(cluster: &mut Cluster, chain: &EthereumChain, avs: &Avs, ch
     }
 }
 
-/// Has a price answered on chain, and returns the transaction.
+/// Runs a price task through to on-chain submission, and returns the transaction.
 async fn answer(cluster: &Cluster, non_signers: usize) -> B256 {
     let leader = cluster.handle(cluster.leader().await);
     let index = leader.read(|state| state.next_index);

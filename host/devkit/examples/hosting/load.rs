@@ -12,12 +12,12 @@ use tokio::task::JoinSet;
 
 use crate::stage::{FEED, Hosted, Kind, Stage, order};
 
-/// Number of requests that the attacker has under way.
+/// Number of requests that the attacker keeps in flight.
 const LANES: usize = 16;
 /// How long the attack runs before the measurement starts.
-const SWING: Duration = Duration::from_secs(10);
-/// Longest wait for the last tasks of a load. Tasks expire earlier, after 30 seconds.
-const LAST: Duration = Duration::from_secs(45);
+const ATTACK_WARM_UP: Duration = Duration::from_secs(10);
+/// Timeout for the last tasks of a load. Tasks expire earlier, after 30 seconds.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// How long tasks took.
 #[derive(Default)]
@@ -80,19 +80,19 @@ impl Recorder {
 pub struct Load<'a> {
     stage: &'a Stage,
     rate: f64,
-    lasts: Duration,
+    duration: Duration,
     recorder: Arc<Recorder>,
     _watching: JoinSet<()>,
 }
 
 impl<'a> Load<'a> {
-    pub fn new(stage: &'a Stage, rate: f64, lasts: Duration) -> Self {
+    pub fn new(stage: &'a Stage, rate: f64, duration: Duration) -> Self {
         let recorder = Arc::new(Recorder::default());
         let mut watching = JoinSet::new();
         for (number, hosted) in honest(stage) {
             watching.spawn(Arc::clone(&recorder).watch(hosted.kind, hosted.leader(number).clone()));
         }
-        Self { stage, rate, lasts, recorder, _watching: watching }
+        Self { stage, rate, duration, recorder, _watching: watching }
     }
 
     /// Requests tasks from the AVSs in turn, and waits until the tasks have ended.
@@ -102,7 +102,7 @@ impl<'a> Load<'a> {
         let honest: Vec<(usize, &Hosted)> = honest(self.stage).collect();
         let start = Instant::now();
         let mut number = 0;
-        while start.elapsed() < self.lasts {
+        while start.elapsed() < self.duration {
             ticks.tick().await;
             let (at, hosted) = honest[number % honest.len()];
             let payload: Bytes = match hosted.kind {
@@ -126,7 +126,7 @@ impl<'a> Load<'a> {
             let times = self.recorder.times.lock();
             times.ended.len() + times.failed
         };
-        let deadline = Instant::now() + LAST;
+        let deadline = Instant::now() + DRAIN_TIMEOUT;
         while ended() + refused < number && Instant::now() < deadline {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
@@ -166,7 +166,7 @@ impl Attack {
         }
         let handles = hosted.handles.clone();
         let before = failed(&handles);
-        tokio::time::sleep(SWING).await;
+        tokio::time::sleep(ATTACK_WARM_UP).await;
         Self { handles, before, _asking: asking }
     }
 

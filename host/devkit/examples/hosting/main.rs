@@ -16,7 +16,7 @@
     clippy::expect_used,
     clippy::panic,
     clippy::indexing_slicing,
-    reason = "a bench stops at the first surprise"
+    reason = "a bench stops at the first error"
 )]
 
 mod load;
@@ -32,9 +32,9 @@ use load::{Load, Times};
 use stage::{Kind, NODES, Stage};
 
 /// How long the idle nodes' processor time is measured.
-const IDLE: Duration = Duration::from_secs(20);
-/// Pause before that measurement.
-const SETTLE: Duration = Duration::from_secs(5);
+const IDLE_DURATION: Duration = Duration::from_secs(20);
+/// Delay before that measurement.
+const SETTLE_DELAY: Duration = Duration::from_secs(5);
 
 fn print(name: &str, value: f64, unit: &str) {
     println!("hosting_{name} {value:.2} {unit}");
@@ -46,10 +46,10 @@ fn mib(bytes: u64) -> f64 {
 
 /// Returns the processor time of an idle node, in percent of one core.
 async fn idle_percent() -> f64 {
-    tokio::time::sleep(SETTLE).await;
+    tokio::time::sleep(SETTLE_DELAY).await;
     let start = Instant::now();
     let before = usage::cpu();
-    tokio::time::sleep(IDLE).await;
+    tokio::time::sleep(IDLE_DURATION).await;
     (usage::cpu() - before).as_secs_f64() / start.elapsed().as_secs_f64() * 100.0 / NODES as f64
 }
 
@@ -101,7 +101,7 @@ fn main() -> ExitCode {
     }
     eigenshift_env::memory::keep_large_blocks_apart();
     let numbers: Vec<f64> = arguments.iter().filter_map(|argument| argument.parse().ok()).collect();
-    let number = |at: usize, usual| numbers.get(at).copied().unwrap_or(usual);
+    let number = |at: usize, default| numbers.get(at).copied().unwrap_or(default);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
     runtime.block_on(bench(number(0, 100.0) as usize, number(1, 5.0), number(2, 60.0) as u64));
     ExitCode::SUCCESS

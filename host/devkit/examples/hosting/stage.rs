@@ -26,10 +26,10 @@ pub const NODES: usize = 3;
 /// The argument with which this program is started to compile a plugin.
 pub const COMPILE: &str = "compile-plugin";
 
-/// Largest number of open tasks of one AVS.
-const OPEN: u32 = 64;
+/// Per AVS.
+const MAX_OPEN_TASKS: u32 = 64;
 
-const BLOCK: Duration = Duration::from_millis(200);
+const BLOCK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The feed that the price oracles are asked for, and its sources.
 pub const FEED: &str = "EUR/USD";
@@ -70,7 +70,7 @@ pub mod order {
     pub const BOMB: u8 = 2;
 }
 
-/// Makes a plugin that always gives the same answer, unless the request tells it to attack.
+/// Builds a plugin that always returns the same response, unless the request tells it to attack.
 fn hand_written() -> Bundle {
     let fill = "(drop (memory.grow (i32.const 900)))
         (memory.fill (i32.const 131072) (i32.const 7) (i32.const 58000000))";
@@ -126,8 +126,8 @@ impl Tenant {
     fn settings(&self) -> Settings {
         let mut settings = Settings::new(self.registry);
         settings.rotation.mode = Mode::Assignment;
-        settings.max_open_tasks = OPEN;
-        settings.retention = OPEN;
+        settings.max_open_tasks = MAX_OPEN_TASKS;
+        settings.retention = MAX_OPEN_TASKS;
         settings.confirmations = Some(0);
         settings.expiry = Expiry::Ms(30_000);
         settings
@@ -167,7 +167,7 @@ impl Stage {
             operators.into_iter().chain([tenant.owner.address()])
         };
         let funded = tenants.iter().flat_map(accounts).collect();
-        let options = EmbeddedOptions { funded, block_interval: BLOCK, ..EmbeddedOptions::default() };
+        let options = EmbeddedOptions { funded, block_interval: BLOCK_INTERVAL, ..EmbeddedOptions::default() };
         let chain: Arc<dyn Chain> = Arc::new(EmbeddedChain::start(options, env).unwrap());
         let prices = Prices::parse(PRICES).unwrap();
         join_all(tenants.iter_mut().map(|tenant| tenant.deploy(env, chain.as_ref(), &prices))).await;
@@ -184,16 +184,16 @@ impl Stage {
         Self { chain, tenants, nodes, hosted: Vec::new(), _folder: folder }
     }
 
-    /// Adds all AVSs to all nodes. Node 0 founds each cluster, then the other nodes join it.
+    /// Adds all AVSs to all nodes. Node 0 bootstraps each cluster, then the other nodes join it.
     pub async fn start(&mut self) {
         let bundles: Vec<Bundle> = Kind::ALL.into_iter().map(Kind::bundle).collect();
-        let founded = watch::Sender::new(0);
+        let bootstrapped = watch::Sender::new(0);
         let url = self.nodes[0].http_url().to_owned();
         let chain = &self.chain;
         let tenants = &self.tenants;
         let adding = self.nodes.iter().enumerate().map(|(number, node)| {
             let bundles = &bundles;
-            let founded = &founded;
+            let bootstrapped = &bootstrapped;
             let url = &url;
             async move {
                 let mut handles = Vec::new();
@@ -202,7 +202,7 @@ impl Stage {
                         let settings = Box::new(tenant.settings());
                         Entrance::Found { settings, start_block: tenant.start_block }
                     } else {
-                        founded.subscribe().wait_for(|founded| *founded > at).await.unwrap();
+                        bootstrapped.subscribe().wait_for(|bootstrapped| *bootstrapped > at).await.unwrap();
                         Entrance::Join { urls: vec![url.clone()], registry: tenant.registry.into() }
                     };
                     let keys = &tenant.operators[number];
@@ -215,7 +215,7 @@ impl Stage {
                     let options = AvsOptions::new(service, entrance, keys.clone(), Arc::clone(chain), logic);
                     handles.push(node.add(options).await?);
                     if number == 0 {
-                        founded.send_replace(at + 1);
+                        bootstrapped.send_replace(at + 1);
                     }
                 }
                 Ok::<_, eigenshift_node::NodeError>(handles)
@@ -235,7 +235,7 @@ impl Stage {
     }
 }
 
-/// Waits until all nodes vote, then hands leadership to the node that [`Hosted::leader`] returns.
+/// Waits until all nodes vote, then transfers leadership to the node that [`Hosted::leader`] returns.
 async fn lead(number: usize, hosted: &Hosted) {
     let wanted = hosted.leader(number);
     let mut changes = wanted.changes();
@@ -245,7 +245,7 @@ async fn lead(number: usize, hosted: &Hosted) {
     let mut leadership = wanted.group().leadership();
     while !leadership.borrow_and_update().ready {
         if let Some(leader) = hosted.handles.iter().find(|handle| handle.leads()) {
-            // This fails while another leadership change is under way. The loop tries again.
+            // This fails while another leadership change is in progress. The loop retries.
             let _ = leader.group().hand_over(wanted.identity().node).await;
         }
         let _ = tokio::time::timeout(Duration::from_millis(200), leadership.changed()).await;

@@ -32,10 +32,10 @@ pub struct BuildArgs {
     world: String,
 }
 
-/// Longest `Cargo.toml` or lock file, in bytes.
-pub(super) const MAX_LOCK: u64 = 4 * 1024 * 1024;
+/// Size limit for a `Cargo.toml` or lock file.
+pub(super) const MAX_LOCK_BYTES: u64 = 4 * 1024 * 1024;
 
-/// The interface that makes tasks of triggers.
+/// The interface that turns triggers into tasks.
 const TASK_SOURCE: &str = "eigenshift:avs/task-source@";
 
 const RUST_ADVICE: &str = "install Rust, for example from https://rustup.rs";
@@ -46,7 +46,7 @@ const NODE_ADVICE: &str = "install Node.js 20 or later with npm (https://nodejs.
 pub fn build(args: &BuildArgs) -> Result<(), AuthorError> {
     let folder = std::fs::canonicalize(&args.folder).map_err(|error| file(&args.folder, error))?;
     let language = project::language(&folder)?;
-    // Report a wrong manifest now, not after a long build.
+    // Report an invalid manifest now, not after a long build.
     Project::at(&folder).manifest()?;
     eprintln!("building {}", folder.display());
     match language {
@@ -81,10 +81,10 @@ fn target(folder: &Path) -> PathBuf {
     folder.join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
 }
 
-/// The module that cargo builds of a project in Rust.
+/// Returns the path of the module that cargo builds for a Rust project.
 pub fn module(folder: &Path) -> Result<PathBuf, AuthorError> {
     let manifest = folder.join("Cargo.toml");
-    let name = crate_name(&read_text(&manifest, MAX_LOCK)?);
+    let name = crate_name(&read_text(&manifest, MAX_LOCK_BYTES)?);
     let name = name.ok_or_else(|| file(&manifest, "there is no name in [package]"))?;
     Ok(eigenshift_build::module(&target(folder), &name))
 }
@@ -104,7 +104,7 @@ fn rust(folder: &Path) -> Result<(), AuthorError> {
     // The component gets no line numbers. `plugin test` and `dev` read them in the module.
     cargo.env("CARGO_PROFILE_RELEASE_DEBUG", "line-tables-only").env("CARGO_PROFILE_RELEASE_STRIP", "none");
     run(&mut cargo, "cargo build", RUST_ADVICE).map_err(|error| {
-        let manifest = read_text(&folder.join("Cargo.toml"), MAX_LOCK).unwrap_or_default();
+        let manifest = read_text(&folder.join("Cargo.toml"), MAX_LOCK_BYTES).unwrap_or_default();
         ruint::compiler_too_old(&manifest, ruint::compiler(folder)).unwrap_or(error)
     })?;
     let bytes = std::fs::read(&module).map_err(|error| {
@@ -130,7 +130,7 @@ pub(super) fn install_once(
     stamp: &str,
     install: impl FnOnce() -> Result<(), AuthorError>,
 ) -> Result<(), AuthorError> {
-    let lock = read_bounded(&folder.join(lock), MAX_LOCK)?;
+    let lock = read_bounded(&folder.join(lock), MAX_LOCK_BYTES)?;
     let stamp = folder.join(stamp);
     if std::fs::read(&stamp).is_ok_and(|old| old == lock) {
         return Ok(());

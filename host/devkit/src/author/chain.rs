@@ -1,4 +1,4 @@
-//! Answers a plugin's chain reads from the records of a task, or from a real chain.
+//! Serves a plugin's chain reads from a task's recorded data, or from a real chain.
 
 use std::sync::Arc;
 
@@ -7,12 +7,12 @@ use eigenshift_chain::{Chain, Header, LogFilter};
 use eigenshift_plugin::{BlockHeader, ChainReadError, ChainReader};
 use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, keccak256};
 
-use super::learned::{Learned, LogQuery};
+use super::learned::{CapturedRead, LogQuery};
 use super::notes::Notes;
 use super::tasks::{Block, Call, Log, RecordedReads, TextOrHex};
 
-/// Makes a hash for a block that has only a number in the record.
-pub(super) fn made_up(block: u64) -> B256 {
+/// Derives a synthetic hash for a block that is recorded only by number.
+pub(super) fn synthetic_hash(block: u64) -> B256 {
     keccak256(block.to_be_bytes())
 }
 
@@ -23,7 +23,7 @@ pub struct RecordedChain {
     /// Time of that block, in seconds since 1970.
     time: u64,
     reads: Arc<RecordedReads>,
-    /// Answers what has no record. `None`: nobody does.
+    /// Fallback for reads that are not recorded.
     real: Option<Arc<dyn Chain>>,
     /// Reads that have no record. Each note is the entry that `tasks.toml` lacks.
     pub(super) missed: Notes,
@@ -40,7 +40,7 @@ impl RecordedChain {
         chain.header_by_number(number).await.map_err(unavailable)?.ok_or_else(unknown)
     }
 
-    /// Calls a contract on the real chain, and notes the answer.
+    /// Calls a contract on the real chain, and records the reply.
     async fn real_call(&self, chain: &dyn Chain, mut call: Call, at: u64) -> Result<Bytes, ChainReadError> {
         let block = self.real_header(chain, at).await?.block.hash;
         match chain.call(call.to, call.data.0.clone(), block).await {
@@ -49,14 +49,14 @@ impl RecordedChain {
             Err(error) => return Err(unavailable(error)),
         }
         let answer = answer(&call);
-        self.reads.learned.add(Learned::Call(call));
+        self.reads.learned.add(CapturedRead::Call(call));
         answer
     }
 
-    /// Returns a contract's events on the real chain, and notes them.
+    /// Returns a contract's events on the real chain, and records them.
     async fn real_logs(&self, chain: &dyn Chain, query: LogQuery) -> Result<Vec<EventLog>, ChainReadError> {
-        let learned = |learned: &Learned| match learned {
-            Learned::Logs(asked, logs) if *asked == query => Some(logs.clone()),
+        let learned = |learned: &CapturedRead| match learned {
+            CapturedRead::Logs(asked, logs) if *asked == query => Some(logs.clone()),
             _ => None,
         };
         if let Some(logs) = self.reads.learned.find(learned) {
@@ -64,17 +64,17 @@ impl RecordedChain {
         }
         let LogQuery { address, topics0, from, to } = query.clone();
         let logs = chain.logs(&LogFilter { address, topics0, from, to }).await.map_err(unavailable)?;
-        self.reads.learned.add(Learned::Logs(query, logs.clone()));
+        self.reads.learned.add(CapturedRead::Logs(query, logs.clone()));
         Ok(logs)
     }
 
     fn miss(&self, entry: String) -> ChainReadError {
         self.missed.add(entry);
-        ChainReadError::Unavailable("tasks.toml has no answer to this read".to_owned())
+        ChainReadError::Unavailable("tasks.toml has no entry for this read".to_owned())
     }
 
     fn block(&self, number: u64) -> BlockRef {
-        if number == self.bound.number { self.bound } else { BlockRef { number, hash: made_up(number) } }
+        if number == self.bound.number { self.bound } else { BlockRef { number, hash: synthetic_hash(number) } }
     }
 }
 
@@ -82,7 +82,7 @@ fn unavailable(error: eigenshift_chain::Error) -> ChainReadError {
     ChainReadError::Unavailable(error.to_string())
 }
 
-/// The recorded answer to a call.
+/// Returns the recorded outcome of a call.
 fn answer(call: &Call) -> Result<Bytes, ChainReadError> {
     if let Some(returns) = &call.returns {
         return Ok(returns.0.clone());
@@ -100,8 +100,8 @@ impl ChainReader for RecordedChain {
         if let Some(call) = self.reads.calls.iter().find(|call| same(call)) {
             return answer(call);
         }
-        let learned = |learned: &Learned| match learned {
-            Learned::Call(call) if same(call) => Some(answer(call)),
+        let learned = |learned: &CapturedRead| match learned {
+            CapturedRead::Call(call) if same(call) => Some(answer(call)),
             _ => None,
         };
         if let Some(answer) = self.reads.learned.find(learned) {
@@ -132,7 +132,7 @@ impl ChainReader for RecordedChain {
             let query = LogQuery { address, topics0: topics0.to_vec(), from, to };
             return self.real_logs(chain.as_ref(), query).await;
         }
-        // If no log is recorded, the contract emitted none. So an empty list is a good answer, not a missing record.
+        // If no log is recorded, the contract emitted none, so an empty list is a valid reply.
         let wanted = |log: &&Log| {
             let topic = log.topics.first();
             log.address == address
@@ -145,7 +145,7 @@ impl ChainReader for RecordedChain {
             topics: log.topics.clone(),
             data: log.data.0.clone(),
             block: self.block(log.block),
-            tx: made_up(log.block),
+            tx: synthetic_hash(log.block),
             index,
         };
         Ok(logs.map(event).collect())
@@ -159,15 +159,15 @@ impl ChainReader for RecordedChain {
         match self.reads.headers.iter().find(|header| header.block == number) {
             Some(header) => Ok(BlockHeader { block: self.block(number), timestamp: header.time }),
             None => {
-                let learned = |learned: &Learned| match learned {
-                    Learned::Header(header) if header.block == number => Some(header.time),
+                let learned = |learned: &CapturedRead| match learned {
+                    CapturedRead::Header(header) if header.block == number => Some(header.time),
                     _ => None,
                 };
                 let timestamp = match (self.reads.learned.find(learned), &self.real) {
                     (Some(time), _) => time,
                     (None, Some(chain)) => {
                         let time = self.real_header(chain.as_ref(), number).await?.timestamp;
-                        self.reads.learned.add(Learned::Header(Block { block: number, time }));
+                        self.reads.learned.add(CapturedRead::Header(Block { block: number, time }));
                         time
                     }
                     (None, None) => {

@@ -34,7 +34,7 @@ pub enum AuthorError {
     /// The Rust sources could not be built into a component. The code is that of the step that failed.
     #[error(transparent)]
     Build(#[from] BuildError),
-    /// The plugin's `avs.toml` is not valid. The code is that of the mistake.
+    /// The plugin's `avs.toml` is not valid. The code is that of the underlying error.
     #[error("{path}: {why}", path = path.display(), why = error.without_file())]
     Manifest { path: PathBuf, error: ManifestError },
     /// A node would not load the plugin. The code is the one that the node would report.
@@ -57,38 +57,38 @@ pub enum AuthorError {
     /// The plugin host did not start on this machine.
     #[error(transparent)]
     Host(#[from] HostError),
-    /// The file of recorded tasks has a mistake.
+    /// The file of recorded tasks is invalid.
     #[error("the recorded tasks are not valid: {0}")]
     Tasks(FileError),
     /// `eigenshift plugin test` has no tasks to run: there is no file of recorded tasks, and `avs.toml` has no golden
     /// task.
     #[error("there is no {}, and avs.toml has no [[golden]] task: write a task into the file, for example\n\n[[task]]\nname = \"first\"\nrequest = \"0x\"\n\nand run the command again with --record", .0.display())]
     NoTasks(PathBuf),
-    /// In `eigenshift plugin test`, the plugin crashed, refused its own answer, had no answer when one observer sent
-    /// garbage, or asked for data that `tasks.toml` does not have. Nothing is recorded.
+    /// In `eigenshift plugin test`, the plugin crashed, rejected its own response, gave no response when one observer sent garbage,
+    /// or requested data that `tasks.toml` lacks. Nothing is recorded.
     #[error("{0} tasks failed: the lines above say why. Such results are never recorded")]
     TasksFailed(usize),
-    /// There are tasks whose expected answers are not in `tasks.toml`, so that nothing was compared.
-    #[error("{0} tasks have no recorded result: if the answers above are right, record them with --record")]
+    /// Some tasks have no expected result in `tasks.toml`, so nothing was compared.
+    #[error("{0} tasks have no recorded result: if the results above are right, record them with --record")]
     NotRecorded(usize),
-    /// The endpoint given with `--rpc` does not answer.
+    /// The endpoint given with `--rpc` does not respond.
     #[error("the endpoint of --rpc: {0}")]
     Endpoint(eigenshift_chain::Error),
-    /// The plugin gave two different answers to the same task, or used different amounts of fuel. Operators that run it
-    /// would sign different answers.
+    /// The plugin gave two different responses to the same task, or used different amounts of fuel. Operators that run it would
+    /// sign conflicting responses.
     #[error(
-        "{0} tasks gave different results in two runs: an answer must not depend on time, on random numbers, or on data from other tasks"
+        "{0} tasks gave different results in two runs: a response must not depend on time, on random numbers, or on data from other tasks"
     )]
     Nondeterministic(usize),
-    /// The plugin's answers are not the recorded ones.
+    /// The plugin's results differ from the recorded ones.
     #[error(
-        "{0} tasks gave other results than the recorded ones: if the new results are right, record them with --record"
+        "{0} tasks gave results that differ from the recorded ones: if the new results are right, record them with --record"
     )]
     Unexpected(usize),
-    /// Several versions of the plugin were tested, and their answers to the same task differ.
-    #[error("{0} tasks have different answers in different versions: see the table above")]
+    /// Several versions of the plugin were tested, and their results for the same task differ.
+    #[error("{0} tasks have different results in different versions: see the table above")]
     Versions(usize),
-    /// The command's arguments do not go together, or the environment lacks something.
+    /// The command's arguments conflict, or something is missing from the environment.
     #[error("{0}")]
     Usage(String),
 }

@@ -1,4 +1,4 @@
-//! A recorded HTTP request in `tasks.toml`, with its answer.
+//! A recorded HTTP request in `tasks.toml`, with its response.
 
 use std::collections::HashMap;
 
@@ -12,18 +12,18 @@ use toml_edit::{InlineTable, Table, value};
 use super::learned::number;
 use super::tasks::TextOrHex;
 
-/// `[[task.http]]`: a request to another host, and the host's answer.
+/// `[[task.http]]`: an HTTP request and its response.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ExchangeTable {
     method: Option<String>,
     url: String,
-    /// Body of the request. Without it, the entry fits any body.
+    /// Body of the request. Without it, the entry matches any body.
     body: Option<TextOrHex>,
     status: Option<u16>,
     #[serde(default)]
     headers: HashMap<String, String>,
-    /// Body of the host's answer.
+    /// Body of the response.
     returns: Option<TextOrHex>,
     /// Whether the host could not be reached.
     #[serde(default)]
@@ -39,11 +39,11 @@ pub(super) struct Exchange {
     url: String,
     body: Option<Bytes>,
     /// `None` if the host could not be reached.
-    answer: Option<HostAnswer>,
+    answer: Option<RecordedResponse>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct HostAnswer {
+struct RecordedResponse {
     status: StatusCode,
     headers: HeaderMap,
     body: Bytes,
@@ -55,7 +55,7 @@ impl TryFrom<ExchangeTable> for Exchange {
     fn try_from(written: ExchangeTable) -> Result<Self, String> {
         let ExchangeTable { method, url, body, status, headers, returns, fails } = written;
         let method = method.map_or(Ok(Method::GET), |method| {
-            method.to_uppercase().parse().map_err(|_| format!("{method:?} is no method: write one like GET or POST"))
+            method.to_uppercase().parse().map_err(|_| format!("{method:?} is not an HTTP method: write one like GET or POST"))
         })?;
         let (target, after) = Target::of(&url).map_err(|why| format!("the url {url:?}: {why}"))?;
         let answer = match (returns, fails) {
@@ -64,11 +64,11 @@ impl TryFrom<ExchangeTable> for Exchange {
                 let status = status.map_err(|_| "the status: write 100 to 999")?;
                 let headers = HeaderMap::try_from(&headers)
                     .map_err(|_| "the headers: write names without spaces, and values on one line")?;
-                Some(HostAnswer { status, headers, body })
+                Some(RecordedResponse { status, headers, body })
             }
             (None, true) if status.is_none() && headers.is_empty() => None,
             (None, true) => return Err("with `fails = true` there is no status and no header".to_owned()),
-            _ => return Err("write either `returns`, the answer's body, or `fails = true`".to_owned()),
+            _ => return Err("write either `returns`, the response body, or `fails = true`".to_owned()),
         };
         Ok(Self { method, url: target.url(after), body: body.map(|TextOrHex(body)| body), answer })
     }
@@ -78,7 +78,7 @@ impl Exchange {
     /// A request that went to the network, and what came back.
     pub fn of(request: &http::Request<Bytes>, response: &http::Response<Bytes>) -> Self {
         let kind = response.headers().get(CONTENT_TYPE);
-        let answer = HostAnswer {
+        let answer = RecordedResponse {
             status: response.status(),
             headers: kind.map(|kind| (CONTENT_TYPE, kind.clone())).into_iter().collect(),
             body: response.body().clone(),
@@ -97,7 +97,7 @@ impl Exchange {
         if let Some(body) = &self.body {
             table.insert("body", value(TextOrHex(body.clone()).written()));
         }
-        let Some(HostAnswer { status, headers, body }) = &self.answer else {
+        let Some(RecordedResponse { status, headers, body }) = &self.answer else {
             table.insert("fails", value(true));
             return table;
         };
@@ -120,9 +120,9 @@ impl Exchange {
             && self.body.as_ref().is_none_or(|body| body == request.body())
     }
 
-    /// Returns the recorded answer, or `None` if the host could not be reached.
+    /// Returns the recorded response, or `None` if the host could not be reached.
     pub fn response(&self) -> Option<http::Response<Bytes>> {
-        let HostAnswer { status, headers, body } = self.answer.as_ref()?;
+        let RecordedResponse { status, headers, body } = self.answer.as_ref()?;
         let mut response = http::Response::new(body.clone());
         *response.status_mut() = *status;
         response.headers_mut().clone_from(headers);

@@ -1,4 +1,4 @@
-//! Answers a plugin's HTTP requests from the recorded exchanges of a task.
+//! Serves a plugin's HTTP requests from a task's recorded exchanges.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -8,17 +8,17 @@ use http::{Request, Response};
 use toml_edit::{Table, value};
 
 use super::exchange::Exchange;
-use super::learned::Learned;
+use super::learned::CapturedRead;
 use super::notes::Notes;
 use super::tasks::{RecordedReads, Tasks, TextOrHex};
 
-/// Longest body that a note about a missing exchange shows, in bytes.
-const MAX_SHOWN: usize = 1024;
+/// Longest request body that a note about a missing exchange includes.
+const MAX_SHOWN_BODY_BYTES: usize = 1024;
 
-/// Gives the answers that other hosts gave when tasks were recorded.
+/// Replays the HTTP responses that were recorded with the tasks.
 #[derive(Debug, Default)]
 pub struct RecordedHosts {
-    /// The records that count now.
+    /// The recordings currently in use.
     reads: Mutex<Vec<Arc<RecordedReads>>>,
     /// Whether requests without a record go to the network.
     pub is_online: bool,
@@ -53,7 +53,7 @@ fn missing_entry(request: &Request<Bytes>) -> String {
         entry.insert("method", value(request.method().as_str()));
     }
     entry.insert("url", value(request.uri().to_string()));
-    if (1..=MAX_SHOWN).contains(&request.body().len()) {
+    if (1..=MAX_SHOWN_BODY_BYTES).contains(&request.body().len()) {
         entry.insert("body", value(TextOrHex(request.body().clone()).written()));
     }
     entry.insert("returns", value(""));
@@ -67,8 +67,8 @@ impl Answers for RecordedHosts {
         if let Some(exchange) = recorded {
             return exchange.response();
         }
-        let learned = |learned: &Learned| match learned {
-            Learned::Http(exchange) if exchange.is_for(request) => Some(exchange.response()),
+        let learned = |learned: &CapturedRead| match learned {
+            CapturedRead::Http(exchange) if exchange.is_for(request) => Some(exchange.response()),
             _ => None,
         };
         if let Some(response) = reads.iter().find_map(|reads| reads.learned.find(learned)) {
@@ -77,7 +77,7 @@ impl Answers for RecordedHosts {
         if !self.is_online {
             // The rest of the URL may hold a key.
             let host = request.uri().host().unwrap_or_default();
-            tracing::warn!("tasks.toml has no answer to a {} request to {host}", request.method());
+            tracing::warn!("tasks.toml has no entry for a {} request to {host}", request.method());
             self.missed.add(missing_entry(request));
         }
         None
@@ -89,7 +89,7 @@ impl Answers for RecordedHosts {
 
     fn learn(&self, request: &Request<Bytes>, response: &Response<Bytes>) {
         if let Some(reads) = self.reads().first() {
-            reads.learned.add(Learned::Http(Exchange::of(request, response)));
+            reads.learned.add(CapturedRead::Http(Exchange::of(request, response)));
         }
     }
 

@@ -36,7 +36,7 @@ pub fn show(args: &InspectArgs) -> Result<(), FileError> {
     let Some(path) = &args.manifest else { return Ok(()) };
     let text = files::manifest(path)?;
     let manifest = Manifest::parse(&text).map_err(|error| file(path, error.without_file()))?;
-    // A cluster may run it all the same.
+    // A cluster may still run it.
     if let Err(why) = Manifest::parse_new(&text) {
         eprintln!("warning: {}", file(path, why.without_file()));
     }

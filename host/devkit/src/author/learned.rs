@@ -1,5 +1,5 @@
-//! What `eigenshift plugin test --record` learns from a real chain and from real hosts. It becomes entries of
-//! `tasks.toml`, and the second run of a task gets the same answers.
+//! What `eigenshift plugin test --record` captures from a real chain and real hosts. It becomes entries in `tasks.toml`, and is
+//! replayed in a task's second run.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -9,7 +9,7 @@ use toml_edit::{Array, Table, value};
 use super::exchange::Exchange;
 use super::tasks::{Block, Call};
 
-/// A plugin's question for events.
+/// A plugin's query for event logs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogQuery {
     pub address: Address,
@@ -19,14 +19,14 @@ pub struct LogQuery {
 }
 
 #[derive(Clone, Debug)]
-pub enum Learned {
+pub enum CapturedRead {
     Call(Call),
     Header(Block),
     Logs(LogQuery, Vec<EventLog>),
     Http(Exchange),
 }
 
-impl Learned {
+impl CapturedRead {
     /// The entries for `[[task]]`, each with the name of its table.
     pub fn entries(&self) -> Vec<(&'static str, Table)> {
         match self {
@@ -48,26 +48,26 @@ fn log_table(log: &EventLog) -> Table {
     table
 }
 
-/// A number as TOML has it.
+/// Converts to a TOML integer, saturating at `i64::MAX`.
 pub fn number(number: u64) -> toml_edit::Item {
     value(i64::try_from(number).unwrap_or(i64::MAX))
 }
 
-/// What was learned for one task.
+/// Everything that was captured for one task.
 #[derive(Debug, Default)]
-pub struct Notebook(Mutex<Vec<Learned>>);
+pub struct CapturedReads(Mutex<Vec<CapturedRead>>);
 
-impl Notebook {
-    pub fn add(&self, learned: Learned) {
+impl CapturedReads {
+    pub fn add(&self, learned: CapturedRead) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).push(learned);
     }
 
     /// Returns the first result of `search`.
-    pub fn find<T>(&self, search: impl Fn(&Learned) -> Option<T>) -> Option<T> {
+    pub fn find<T>(&self, search: impl Fn(&CapturedRead) -> Option<T>) -> Option<T> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().find_map(search)
     }
 
     pub fn entries(&self) -> Vec<(&'static str, Table)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().flat_map(Learned::entries).collect()
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().flat_map(CapturedRead::entries).collect()
     }
 }

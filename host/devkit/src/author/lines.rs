@@ -1,12 +1,12 @@
-//! The log of `dev` and `plugin test`. Several operators, or several runs, write the same lines: each is shown once.
+//! Logging for `dev` and `plugin test`. Several operators or runs write identical lines, so duplicates are suppressed.
 
 use std::collections::VecDeque;
 use std::io::{self, Write, stderr};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-/// A line is left out if the same line was written less than this time ago.
-const REPEAT_AFTER: Duration = Duration::from_secs(2);
+/// A line is suppressed if the same line was written within this time.
+const DEDUP_WINDOW: Duration = Duration::from_secs(2);
 
 /// How many lines are compared with a new one.
 const MAX_RECENT: usize = 64;
@@ -26,7 +26,7 @@ impl<W: Write> Lines<W> {
 impl<W: Write> Write for Lines<W> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let now = Instant::now();
-        self.recent.retain(|(when, _)| now.duration_since(*when) < REPEAT_AFTER);
+        self.recent.retain(|(when, _)| now.duration_since(*when) < DEDUP_WINDOW);
         if !self.recent.iter().any(|(_, recent)| recent == line) {
             if self.recent.len() == MAX_RECENT {
                 self.recent.pop_front();
@@ -42,10 +42,10 @@ impl<W: Write> Write for Lines<W> {
     }
 }
 
-/// Starts logging to standard error. The environment variable `RUST_LOG` wins over `filter`.
+/// Starts logging to standard error. The environment variable `RUST_LOG` overrides `filter`.
 pub fn log(filter: &str) {
     let filter = std::env::var("RUST_LOG").unwrap_or_else(|_| filter.to_owned());
-    // Fails only if logging has started before: then the first call counts.
+    // Fails only if a subscriber is already installed, which then stays.
     let _ = tracing_subscriber::fmt()
         .with_env_filter(tracing_subscriber::EnvFilter::new(filter))
         .with_writer(Mutex::new(Lines::new(stderr())))

@@ -3,9 +3,9 @@
 //! - `new` creates a project from the files in `template`. `project` finds a project's files, and `build` builds them.
 //!   `ruint` chooses the version of that crate for a project in Rust.
 //! - `test` compares the results of recorded tasks; `runner` runs the tasks. `tasks` and `exchange` read `tasks.toml`, and `record`
-//!   writes results into that file. `chain` and `hosts` answer the plugin from the recorded data; `notes` collects the
-//!   data that is missing, and `learned` what a real chain and real hosts answered. `schema` shows answers to people, and
-//!   `sources` finds the line of a crash. `observers` makes up the operators for a plugin that observes.
+//!   writes results to it. `chain` and `hosts` replay the recorded data; `notes` collects missing entries, and `learned` the
+//!   replies of a real chain and real hosts. `schema` formats payloads for display, and `sources` maps a crash to a source line.
+//!   `observers` simulates the operators for a plugin that observes.
 //! - `inspect` shows what a component may do. `lines` sets up the log. `error` has the errors with their codes.
 
 mod build;
@@ -41,11 +41,11 @@ pub use sources::Built;
 
 #[derive(Subcommand, Debug)]
 pub enum AuthorCommand {
-    /// Create a project for a new plugin. It builds at once, and squares numbers until you change it.
+    /// Create a project for a new plugin. It builds as is, and squares numbers until you change it.
     New(new::NewArgs),
     /// Build a project into plugin.wasm, and list the host interfaces that the plugin uses.
     Build(build::BuildArgs),
-    /// Run recorded tasks, each twice, and compare the answers with the recorded ones. Compares several versions too.
+    /// Run each recorded task twice, and compare the results with the recorded ones, or between several versions.
     Test(test::TestArgs),
     /// Show what a component imports and exports, which imports a node would grant, and what the plugin may send, read and
     /// use.

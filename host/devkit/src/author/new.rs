@@ -26,28 +26,28 @@ pub struct NewArgs {
     path: Option<PathBuf>,
 }
 
-const MAX_NAME: usize = 48;
+const MAX_NAME_BYTES: usize = 48;
 
 /// Names that a plugin in Rust cannot have: keywords, crates of the standard library, the SDK's crate, and folders that
 /// Cargo uses.
-const TAKEN: &str = "\
+const RESERVED_NAMES: &str = "\
     abstract alloc as async await become box break build const continue core crate deps do dyn \
     eigenshift-guest else enum extern false final fn for gen if impl in let loop macro match mod move \
     mut override proc-macro pub ref return self static std struct super test trait true try type typeof \
     unsafe unsized use virtual where while yield";
 
 fn check(name: &str, language: Language) -> Result<(), AuthorError> {
-    let wrong = |fix| Err(AuthorError::Name { name: name.chars().take(2 * MAX_NAME).collect(), fix });
+    let wrong = |fix| Err(AuthorError::Name { name: name.chars().take(2 * MAX_NAME_BYTES).collect(), fix });
     let kebab = name
         .split('-')
         .all(|part| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit()));
     if !kebab || !name.starts_with(|first: char| first.is_ascii_lowercase()) {
         return wrong("use a-z, 0-9 and single dashes, and begin with a letter, for example my-avs");
     }
-    if name.len() > MAX_NAME {
+    if name.len() > MAX_NAME_BYTES {
         return wrong("use at most 48 characters");
     }
-    if language == Language::Rust && TAKEN.split(' ').any(|word| word == name) {
+    if language == Language::Rust && RESERVED_NAMES.split(' ').any(|word| word == name) {
         return wrong("a Rust crate cannot have this name; add a word, for example my-NAME");
     }
     Ok(())
@@ -117,30 +117,30 @@ mod tests {
 
     #[test]
     fn a_name_is_short_kebab_case_and_no_reserved_word() {
-        for good in ["a", "my-avs", "x1", &"a".repeat(48)] {
-            assert!(check(good, Language::Rust).is_ok(), "{good}");
+        for valid in ["a", "my-avs", "x1", &"a".repeat(48)] {
+            assert!(check(valid, Language::Rust).is_ok(), "{valid}");
         }
-        let bad = ["", "-", "a-", "-a", "a--b", "A", "a_b", "1a", "a/b", "..", "a b", "é", "fn", "std", "use", "where"];
-        for bad in bad.into_iter().chain([&*"a".repeat(49)]) {
-            assert_eq!(check(bad, Language::Rust).unwrap_err().code(), "name-invalid", "{bad}");
+        let invalid = ["", "-", "a-", "-a", "a--b", "A", "a_b", "1a", "a/b", "..", "a b", "é", "fn", "std", "use", "where"];
+        for invalid in invalid.into_iter().chain([&*"a".repeat(49)]) {
+            assert_eq!(check(invalid, Language::Rust).unwrap_err().code(), "name-invalid", "{invalid}");
         }
         assert!(check("fn", Language::Js).is_ok());
     }
 
     #[test]
     fn only_an_empty_folder_is_replaced_and_no_temporary_files_stay() {
-        let place = tempfile::tempdir().unwrap();
+        let temp = tempfile::tempdir().unwrap();
         let files = [("a/b.txt".to_owned(), "text".to_owned())];
-        let folder = place.path().join("empty");
+        let folder = temp.path().join("empty");
         std::fs::create_dir(&folder).unwrap();
         write(&folder, &files).unwrap();
         assert_eq!(std::fs::read_to_string(folder.join("a/b.txt")).unwrap(), "text");
-        let plain = place.path().join("plain");
+        let plain = temp.path().join("plain");
         std::fs::write(&plain, "mine").unwrap();
         for taken in [&folder, &plain] {
             assert_eq!(write(taken, &files).unwrap_err().code(), "folder-not-empty");
         }
         assert_eq!(std::fs::read_to_string(plain).unwrap(), "mine");
-        assert_eq!(std::fs::read_dir(place.path()).unwrap().count(), 2);
+        assert_eq!(std::fs::read_dir(temp.path()).unwrap().count(), 2);
     }
 }

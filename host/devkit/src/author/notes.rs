@@ -2,7 +2,7 @@
 
 use std::sync::{Mutex, PoisonError};
 
-/// Most notes that are kept. Further ones are dropped: a plugin can repeat a mistake a million times.
+/// Further notes are dropped: a plugin can repeat an error a million times.
 const MAX_NOTES: usize = 8;
 
 #[derive(Debug, Default)]
@@ -16,7 +16,7 @@ impl Notes {
         }
     }
 
-    /// Returns the notes, and forgets them.
+    /// Removes and returns the notes.
     pub fn take(&self) -> Vec<String> {
         std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }

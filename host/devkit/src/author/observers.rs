@@ -1,10 +1,10 @@
-//! Make up the operators whose observations `plugin test` gives to `combine`.
+//! Simulates the operators whose observations `plugin test` passes to `combine`.
 
 use eigenshift_types::logic::Observation;
 use eigenshift_types::{B256, Bytes, OperatorId, U256};
 
-/// How many operators give the plugin's own value, if the task lists no observations.
-pub const EQUAL: usize = 4;
+/// Number of operators that report the plugin's own observation, if the task lists none.
+pub const DEFAULT_OBSERVERS: usize = 4;
 
 /// Stake of an honest operator.
 const STAKE: usize = 3;
@@ -19,7 +19,7 @@ pub fn honest(values: Vec<Bytes>) -> Vec<Observation> {
     values.into_iter().zip(1..).map(|(value, number)| operator(number, STAKE, value)).collect()
 }
 
-/// Returns a liar's values: wrong lengths, and the extremes of numbers in binary and in text.
+/// Returns the values of a Byzantine operator: wrong lengths, and the extremes of numbers in binary and in text.
 pub fn garbage(honest: &[Observation], max_bytes: usize) -> Vec<Bytes> {
     let usual = honest.first().map_or(0, |observation| observation.value.len());
     let filled = |first: u8, rest: u8, length: usize| {
@@ -37,8 +37,8 @@ pub fn garbage(honest: &[Observation], max_bytes: usize) -> Vec<Bytes> {
     ]
 }
 
-/// Adds a liar with at most a quarter of the stake: once as the first operator, and once as the last one.
-pub fn with_liar(honest: &[Observation], value: &Bytes) -> [Vec<Observation>; 2] {
-    let liar = |number: usize| vec![operator(number, STAKE.min(honest.len()), value.clone())];
-    [[liar(0), honest.to_vec()].concat(), [honest.to_vec(), liar(honest.len() + 1)].concat()]
+/// Adds a Byzantine operator with at most a quarter of the stake: once as the first operator, and once as the last.
+pub fn with_byzantine(honest: &[Observation], value: &Bytes) -> [Vec<Observation>; 2] {
+    let byzantine = |number: usize| vec![operator(number, STAKE.min(honest.len()), value.clone())];
+    [[byzantine(0), honest.to_vec()].concat(), [honest.to_vec(), byzantine(honest.len() + 1)].concat()]
 }

@@ -64,7 +64,7 @@ impl Project {
     pub fn bundle(&self) -> Result<ProjectBundle, AuthorError> {
         let (manifest, text) = self.manifest()?;
         if !self.component.exists() {
-            return Err(file(&self.component, "there is no such file: `eigenshift plugin build` makes it").into());
+            return Err(file(&self.component, "there is no such file: `eigenshift plugin build` creates it").into());
         }
         Ok(ProjectBundle { bundle: Bundle::new(files::component(&self.component)?, text), manifest })
     }

@@ -1,7 +1,7 @@
 //! Build a plugin in Python into a component.
 //!
-//! `componentize-py --stub-wasi` cuts all interfaces of WASI off, because Python itself imports files and sockets that no node has. So the
-//! interfaces that the author's code uses have another name during the build.
+//! `componentize-py --stub-wasi` stubs out all WASI interfaces, because Python itself imports files and sockets that no node
+//! provides. The interfaces that the author's code needs are therefore renamed during the build.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -10,23 +10,23 @@ use std::process::{Command, Stdio};
 use eigenshift_env::files::{file, read_text};
 use tempfile::TempDir;
 
-use super::build::{MAX_LOCK, finish, install_once, run, unfinished};
+use super::build::{MAX_LOCK_BYTES, finish, install_once, run, unfinished};
 use super::error::AuthorError;
 
 const ADVICE: &str = "install Python 3.10 or later with venv (Debian: `apt-get install python3-venv`)";
 
-/// The namespace of the interfaces, and the one that they have during the build. Both have the same length.
+/// The real namespace, and its replacement during the build. They must have the same length: the binary is patched in place.
 const WASI: &str = "wasi:";
-const DISGUISE: &str = "wazi:";
+const WASI_ALIAS: &str = "wazi:";
 
-/// A copy of the project's WIT files in which WASI has the other name.
-struct Disguised {
+/// A copy of the project's WIT files with the WASI namespace renamed.
+struct AliasedWit {
     folder: TempDir,
-    /// The interfaces that are called differently now: package, version, interface.
+    /// The renamed interfaces: package, version, interface.
     interfaces: Vec<(String, String, String)>,
 }
 
-impl Disguised {
+impl AliasedWit {
     fn new(project: &Path) -> Result<Self, AuthorError> {
         let folder = tempfile::tempdir().map_err(|error| file(&std::env::temp_dir(), error))?;
         let mut copy = Self { folder, interfaces: Vec::new() };
@@ -43,13 +43,13 @@ impl Disguised {
             if entry.path().is_dir() {
                 self.add(&entry.path(), &below.join(entry.file_name()))?;
             } else if entry.path().extension().is_some_and(|extension| extension == "wit") {
-                let text = read_text(&entry.path(), MAX_LOCK)?.replace(WASI, DISGUISE);
+                let text = read_text(&entry.path(), MAX_LOCK_BYTES)?.replace(WASI, WASI_ALIAS);
                 let path = into.join(entry.file_name());
                 std::fs::write(&path, &text).map_err(|error| file(&path, error))?;
                 all += &text;
             }
         }
-        let package = all.lines().find_map(|line| line.strip_prefix("package ")?.trim().strip_prefix(DISGUISE));
+        let package = all.lines().find_map(|line| line.strip_prefix("package ")?.trim().strip_prefix(WASI_ALIAS));
         if let Some((name, version)) = package.and_then(|package| package.trim_end_matches(';').split_once('@')) {
             let interfaces = all.lines().filter_map(|line| line.strip_prefix("interface ")?.split([' ', '{']).next());
             let named = |interface: &str| (name.to_owned(), version.to_owned(), interface.to_owned());
@@ -58,7 +58,8 @@ impl Disguised {
         Ok(())
     }
 
-    /// Options that give the Python modules of the interfaces their own names again. `bindings` writes the modules into a folder.
+    /// Returns the options that restore the original names of the interfaces' Python modules. `bindings` writes the modules to a
+    /// folder.
     fn names(&self, bindings: impl FnOnce(&Path) -> Result<(), AuthorError>) -> Result<Vec<String>, AuthorError> {
         if self.interfaces.is_empty() {
             return Ok(Vec::new());
@@ -70,7 +71,7 @@ impl Disguised {
             let module = |namespace: &str| format!("{namespace}_{package}_{interface}").replace('-', "_");
             let is_there = written.join("wit_world/imports").join(module("wazi") + ".py").exists();
             is_there.then(|| {
-                let name = format!("{DISGUISE}{package}/{interface}@{version}={}", module("wasi"));
+                let name = format!("{WASI_ALIAS}{package}/{interface}@{version}={}", module("wasi"));
                 ["--import-interface-name".to_owned(), name]
             })
         };
@@ -78,10 +79,10 @@ impl Disguised {
     }
 }
 
-/// Gives the interfaces in a component their own names again.
-fn unmask(component: &Path) -> Result<(), AuthorError> {
+/// Restores the WASI namespace in a built component.
+fn restore_wasi_names(component: &Path) -> Result<(), AuthorError> {
     let mut bytes = std::fs::read(component).map_err(|error| file(component, error))?;
-    let all = bytes.windows(DISGUISE.len()).enumerate().filter(|(_, name)| *name == DISGUISE.as_bytes());
+    let all = bytes.windows(WASI_ALIAS.len()).enumerate().filter(|(_, name)| *name == WASI_ALIAS.as_bytes());
     for at in all.map(|(at, _)| at).collect::<Vec<_>>() {
         if let Some(name) = bytes.get_mut(at..at + WASI.len()) {
             name.copy_from_slice(WASI.as_bytes());
@@ -107,8 +108,8 @@ pub fn build(folder: &Path, world: &str) -> Result<(), AuthorError> {
     install_once(folder, "requirements.txt", ".venv/installed", || {
         let mut venv = Command::new("python3");
         run(venv.current_dir(folder).args(["-m", "venv", ".venv"]), "python3 -m venv", ADVICE)?;
-        // pip takes no packages without a hash beside those with one.
-        let text = read_text(&folder.join("requirements.txt"), MAX_LOCK)?.replace("\\\n", " ");
+        // pip rejects a file that mixes requirements with and without hashes.
+        let text = read_text(&folder.join("requirements.txt"), MAX_LOCK_BYTES)?.replace("\\\n", " ");
         let (hashed, plain): (Vec<&str>, Vec<&str>) = text.lines().partition(|line| line.contains("--hash"));
         for (name, lines) in [("hashed.txt", hashed), ("plain.txt", plain)] {
             let path = folder.join(".venv").join(name);
@@ -123,13 +124,13 @@ pub fn build(folder: &Path, world: &str) -> Result<(), AuthorError> {
         run(own().args(["-m", "unittest", "discover", "-s", "test"]), "the project's tests", ADVICE)?;
     }
     let packages = packages(folder);
-    let disguised = Disguised::new(folder)?;
+    let aliased = AliasedWit::new(folder)?;
     let tool = |names: &[String]| {
         let mut tool = own();
-        tool.arg(".venv/bin/componentize-py").arg("-d").arg(disguised.folder.path()).args(["-w", world]).args(names);
+        tool.arg(".venv/bin/componentize-py").arg("-d").arg(aliased.folder.path()).args(["-w", world]).args(names);
         tool
     };
-    let names = disguised.names(|types| run(tool(&[]).arg("bindings").arg(types), "componentize-py", ADVICE))?;
+    let names = aliased.names(|types| run(tool(&[]).arg("bindings").arg(types), "componentize-py", ADVICE))?;
     let mut componentize = tool(&names);
     componentize.args(["componentize", "plugin", "-p", "src"]);
     if let Some(packages) = &packages {
@@ -143,7 +144,7 @@ pub fn build(folder: &Path, world: &str) -> Result<(), AuthorError> {
             eprintln!("look for these packages in the error above. They have native code, which cannot be part of a component: {names}");
         }
     })?;
-    unmask(&unfinished(folder))?;
+    restore_wasi_names(&unfinished(folder))?;
     finish(folder)
 }
 
@@ -153,16 +154,16 @@ fn packages(folder: &Path) -> Option<PathBuf> {
     versions.flatten().map(|version| version.path().join("site-packages")).find(|packages| packages.is_dir())
 }
 
-/// The packages that have libraries for this machine.
+/// Returns the packages that contain native libraries.
 fn native(packages: &Path) -> BTreeSet<String> {
     let all = std::fs::read_dir(packages).into_iter().flatten().flatten().map(|package| package.path());
     let name = |package: PathBuf| Some(package.file_name()?.to_str()?.split('.').next()?.to_owned());
-    // The tool that makes the component is no part of it.
+    // The build tool is not part of the component.
     let is_tool = |name: &String| name == "componentize_py";
     all.filter(|package| has_library(package)).filter_map(name).filter(|name| !is_tool(name)).collect()
 }
 
-/// Whether a file is such a library, or a folder has one at any depth. Does not follow links.
+/// Whether a file is a native library, or a folder contains one at any depth. Does not follow symbolic links.
 fn has_library(path: &Path) -> bool {
     let is_folder = path.symlink_metadata().is_ok_and(|metadata| metadata.is_dir());
     if !is_folder {

@@ -1,4 +1,4 @@
-//! Write the results of a test run into a `tasks.toml`. Comments and everything else in the file stay.
+//! Writes the results of a test run to `tasks.toml`, preserving comments and all other content.
 
 use eigenshift_chain::Header;
 use toml_edit::{ArrayOfTables, DocumentMut, Item, Table, TomlError, value};
@@ -6,30 +6,30 @@ use toml_edit::{ArrayOfTables, DocumentMut, Item, Table, TomlError, value};
 use super::learned::number;
 use super::tasks::{RecordedTask, Response, TaskResult, TextOrHex};
 
-/// What is new about a task.
-pub struct News {
+/// The data to record for one task.
+pub struct TaskUpdate {
     /// The encoding of the task's request.
     request: String,
     pub result: TaskResult,
     /// The newest block, if the file names none.
     block: Option<Header>,
-    /// Answers of a real chain and of real hosts, each with the name of its table.
+    /// Replies of a real chain and of real hosts, each with the name of its table.
     learned: Vec<(&'static str, Table)>,
 }
 
-impl News {
+impl TaskUpdate {
     pub fn of(task: &RecordedTask, result: TaskResult) -> Self {
         let request = TextOrHex(task.task.request.clone()).written();
         Self { request, result, block: task.newest, learned: task.reads.learned.entries() }
     }
 }
 
-/// Returns the text of a `tasks.toml` with the news, one for each task in the file's order.
-pub fn record(text: &str, news: &[News]) -> Result<String, String> {
+/// Applies `updates`, one for each task in file order, to the text of a `tasks.toml`.
+pub fn record(text: &str, updates: &[TaskUpdate]) -> Result<String, String> {
     let mut file: DocumentMut = text.parse().map_err(|error: TomlError| error.to_string())?;
     let tasks = file.get_mut("task").and_then(Item::as_array_of_tables_mut);
-    let tasks = tasks.ok_or("write each task as a table of its own, with the head [[task]]")?;
-    for (task, News { request, result, block, learned }) in tasks.iter_mut().zip(news) {
+    let tasks = tasks.ok_or("write each task as a table of its own, with the header [[task]]")?;
+    for (task, TaskUpdate { request, result, block, learned }) in tasks.iter_mut().zip(updates) {
         let known = task.get("request").and_then(Item::as_str).and_then(|text| text.parse().ok());
         if known != request.parse::<TextOrHex>().ok() {
             task.insert("request", value(request));
@@ -42,7 +42,7 @@ pub fn record(text: &str, news: &[News]) -> Result<String, String> {
         for (name, entry) in learned {
             let entries = task.entry(name).or_insert_with(|| Item::ArrayOfTables(ArrayOfTables::new()));
             let entries = entries.as_array_of_tables_mut();
-            entries.ok_or_else(|| format!("write each {name} with the head [[task.{name}]]"))?.push(entry.clone());
+            entries.ok_or_else(|| format!("write each {name} with the header [[task.{name}]]"))?.push(entry.clone());
         }
         task.remove("response");
         match result {
@@ -72,14 +72,14 @@ mod tests {
 
     use super::*;
 
-    fn news(request: &str, result: TaskResult) -> News {
-        News { request: request.to_owned(), result, block: None, learned: Vec::new() }
+    fn update(request: &str, result: TaskResult) -> TaskUpdate {
+        TaskUpdate { request: request.to_owned(), result, block: None, learned: Vec::new() }
     }
 
-    fn responses(request: &str, payload: &'static [u8]) -> News {
+    fn responses(request: &str, payload: &'static [u8]) -> TaskUpdate {
         let data = |bytes: &'static [u8]| TextOrHex(bytes.into());
         let response = Response { key: data(b"0"), payload: data(payload), digest: B256::repeat_byte(7) };
-        news(request, TaskResult::Responses(vec![response]))
+        update(request, TaskResult::Responses(vec![response]))
     }
 
     const TEXT: &str = "# About the file.
@@ -117,7 +117,7 @@ request = \"z\"
 
     #[test]
     fn results_are_replaced_and_everything_else_stays() {
-        let refused = || news("y", TaskResult::Refused("plugin-invalid-task".to_owned()));
+        let refused = || update("y", TaskResult::Refused("plugin-invalid-task".to_owned()));
         let new = record(TEXT, &[responses("x", b"one"), refused(), responses("0x0c", &[0xff])]).unwrap();
         for kept in
             ["# About the file.", "# About the first.\n[[task]]", "name = \"first\" # of all", "[[task.header]]"]

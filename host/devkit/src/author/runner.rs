@@ -1,7 +1,7 @@
 //! Run recorded tasks and measure them.
 //!
 //! All tasks run once, and then a second time in the opposite order. Both times the plugin has the same key-value
-//! store, and the same instances if it keeps them. So an answer that depends on other tasks, on time or on chance
+//! store, and the same instances if it keeps them. So a response that depends on other tasks, time or randomness
 //! usually differs between the two runs.
 
 use std::path::Path;
@@ -28,18 +28,17 @@ use super::schema::Schema;
 use super::sources::Built;
 use super::tasks::{RECORDED, RecordedTask, Response, TaskResult, Tasks};
 
-/// Memory for the cache of a plugin's key-value store, in bytes.
-const STORE_CACHE: usize = 1024 * 1024;
-/// Most operations that wait for the store.
-const STORE_QUEUE: usize = 64;
+const STORE_CACHE_BYTES: usize = 1024 * 1024;
+/// Maximum number of queued store operations.
+const STORE_QUEUE_CAPACITY: usize = 64;
 
-/// Longest time to compile a plugin. Longer than on a node: an author's machine often runs builds at the same time.
-const COMPILE_TIME: Duration = Duration::from_secs(1200);
+/// Longer than on a node, because an author's machine is often busy with builds.
+const COMPILE_TIMEOUT: Duration = Duration::from_secs(1200);
 
-/// Error code for an answer that the plugin signs, but does not count when another operator sends it.
+/// Error code for a response that the plugin signs, but does not count when another operator sends it.
 const NOT_COUNTED: &str = "own-answer-not-counted";
 
-/// Error code for a plugin that has no answer when one operator sends garbage.
+/// Error code for a plugin that gives no response when one operator sends garbage.
 const STOPPED: &str = "stopped-by-one-liar";
 
 /// Error code for an observation in `tasks.toml` that no node would accept.
@@ -51,7 +50,7 @@ pub fn host(env: &Env) -> Result<Host, AuthorError> {
     let compiler = Compiler::this_executable([compile::CHILD.into()])
         .map_err(|error| AuthorError::Usage(format!("cannot find the path of this program: {error}")))?;
     let cache_dir = cache_folder().map(|folder| folder.join("compiled"));
-    let limits = CompileLimits { time: COMPILE_TIME, ..CompileLimits::default() };
+    let limits = CompileLimits { time: COMPILE_TIMEOUT, ..CompileLimits::default() };
     Ok(Host::new(HostOptions { cache_dir, compiler, compile_limits: limits, ..HostOptions::default() }, env)?)
 }
 
@@ -61,7 +60,7 @@ pub struct Run {
     pub result: TaskResult,
     /// The message of the plugin's error; empty without an error.
     pub why: String,
-    /// Whether the plugin crashed, refused its own answer, or could not run to its end.
+    /// Whether the plugin crashed, rejected its own response, or could not finish.
     pub crashed: bool,
     pub fuel: u64,
     /// In bytes.
@@ -85,7 +84,7 @@ pub struct RunPair {
 }
 
 impl Run {
-    /// Whether the result says nothing about the logic. It is never an expected one.
+    /// Whether the run says nothing about the plugin's logic. Such a result is never recorded as expected.
     pub fn is_broken(&self) -> bool {
         self.crashed || !self.missed.is_empty()
     }
@@ -138,7 +137,7 @@ impl Runner<'_> {
         let honest = observers::honest(self.values(chain, max_bytes).await?);
         let responses = self.combined(&honest).await?;
         for value in observers::garbage(&honest, max_bytes) {
-            for seen in observers::with_liar(&honest, &value) {
+            for seen in observers::with_byzantine(&honest, &value) {
                 let why = match self.combined(&seen).await {
                     Ok(left) if left.len() >= responses.len() => continue,
                     Ok(left) => format!("only {} of {} responses are left", left.len(), responses.len()),
@@ -167,7 +166,7 @@ impl Runner<'_> {
         let Task { request, service, reference_block, reference_time, .. } = recorded.task.clone();
         let question = Question { request, service, reference_block, reference_time };
         let value = self.call(plugin.observe(&question, chain)).await?;
-        Ok(vec![value; observers::EQUAL])
+        Ok(vec![value; observers::DEFAULT_OBSERVERS])
     }
 
     async fn combined(&mut self, seen: &[Observation]) -> Result<Vec<Response>, ProcessError> {
@@ -187,8 +186,8 @@ impl Runner<'_> {
         Ok(items.iter().map(Response::from).collect())
     }
 
-    /// Gives the answer to the plugin as if another operator had sent it to this aggregator. The plugin must count the
-    /// answer for the key and the digest that it signed.
+    /// Passes the response to the plugin as if another operator had sent it to this aggregator. The plugin must count it under the
+    /// key and digest that it signed.
     async fn check_counted(&mut self, item: &Signable) -> Result<(), ProcessError> {
         let plugin = self.plugin;
         let task = &self.recorded.task;
@@ -211,13 +210,13 @@ impl Runner<'_> {
     }
 }
 
-/// Whether the plugin itself gave this error. Otherwise it crashed, or the machine did not finish the call.
-const fn is_answer(error: &CallError) -> bool {
+/// Whether the plugin itself returned this error. Otherwise it crashed, or the host did not finish the call.
+const fn is_guest_error(error: &CallError) -> bool {
     use CallError::{Guest, InvalidTask, NotApplicable, RetryAfter, Unavailable};
     matches!(error, RetryAfter(_) | NotApplicable(_) | InvalidTask(_) | Unavailable(_) | Guest(_))
 }
 
-async fn run(env: &Env, plugin: &Plugin, outside: &Outside, recorded: &RecordedTask) -> Run {
+async fn run(env: &Env, plugin: &Plugin, outside: &DataSources, recorded: &RecordedTask) -> Run {
     let hosts = &outside.hosts;
     let mut runner = Runner { env, plugin, recorded, fuel: 0, wall: Duration::ZERO };
     let chain = Arc::new(recorded.chain(outside.chain.clone()));
@@ -229,13 +228,12 @@ async fn run(env: &Env, plugin: &Plugin, outside: &Outside, recorded: &RecordedT
         Err(ProcessError::Rejected { code, message }) if [NOT_COUNTED, STOPPED, TOO_LONG].contains(&code.as_str()) => {
             (TaskResult::Refused(code), message, true)
         }
-        // The plugin rejects its own answer. Its code is meant for answers of other operators, so report it in the
-        // message.
+        // The plugin rejected its own response. Its code is meant for other operators' responses, so report it in the message.
         Err(ProcessError::Rejected { code, message }) => {
             (TaskResult::Refused(NOT_COUNTED.to_owned()), format!("{code}: {message}"), true)
         }
         Err(ProcessError::Call(error)) => {
-            (TaskResult::Refused(error.code().to_owned()), error.to_string(), !is_answer(&error))
+            (TaskResult::Refused(error.code().to_owned()), error.to_string(), !is_guest_error(&error))
         }
     };
     let Runner { fuel, wall, .. } = runner;
@@ -249,18 +247,18 @@ pub async fn store(env: &Env, manifest: &Manifest, folder: &Path) -> Result<Opti
         return Ok(None);
     }
     let path = folder.join(format!("{}.redb", hex::encode(env.random_32())));
-    let pool = env.threads.pool("keyvalue", 1, STORE_QUEUE).map_err(|error| file(&path, error))?;
+    let pool = env.threads.pool("keyvalue", 1, STORE_QUEUE_CAPACITY).map_err(|error| file(&path, error))?;
     let env = env.clone();
     let own = pool.clone();
     let place = path.clone();
-    let opened = pool.run(move || KeyValueStore::open(&env, &place, own, STORE_CACHE)).await;
+    let opened = pool.run(move || KeyValueStore::open(&env, &place, own, STORE_CACHE_BYTES)).await;
     opened.map_err(|error| file(&path, error))?.map(Some).map_err(|error| file(&path, error))
 }
 
-/// What answers a plugin besides the records of its tasks.
+/// The chain and HTTP sources that serve a plugin's reads.
 #[derive(Default)]
-pub struct Outside {
-    /// Answers chain reads that have no record.
+pub struct DataSources {
+    /// Serves chain reads that are not recorded.
     pub chain: Option<Arc<dyn Chain>>,
     pub hosts: Arc<RecordedHosts>,
 }
@@ -272,7 +270,7 @@ pub async fn test_version(
     project: &Project,
     ProjectBundle { bundle, manifest }: ProjectBundle,
     tasks: &mut Tasks,
-    outside: &Outside,
+    outside: &DataSources,
 ) -> Result<TestedVersion, AuthorError> {
     let digest = bundle.digest();
     if tasks.tasks.is_empty() && manifest.golden.is_empty() {

@@ -1,4 +1,4 @@
-//! Show requests and answers as people read them. The plugin's own description names their types, as in
+//! Formats requests and responses for display. The plugin's own description names their types, as in
 //! `(uint32 station) -> (uint32 taskIndex, int64 celsius)`.
 
 use alloy_dyn_abi::{DynSolType, DynSolValue};
@@ -14,7 +14,7 @@ const MAX_SHOWN: usize = 64;
 /// The names and types of a payload's fields.
 type Fields = Vec<(String, DynSolType)>;
 
-/// How a plugin encodes requests and answers.
+/// How a plugin encodes requests and responses.
 #[derive(Clone, Debug, Default)]
 pub struct Schema {
     /// `None` if the description names no types.
@@ -30,13 +30,13 @@ fn fields(text: &str) -> Option<Fields> {
 }
 
 impl Schema {
-    /// Reads a plugin's description. It may come from a stranger, and need not name any types.
+    /// Parses a plugin's description. It is untrusted input, and need not name any types.
     pub fn of(description: &str) -> Self {
         let (request, response) = description.split_once("->").unwrap_or_default();
         Self { request: fields(request), response: fields(response) }
     }
 
-    /// Encodes a request that somebody has typed: its values, the encoding itself after `0x`, or any text if the plugin names no types.
+    /// Encodes a request entered by the user: its values, the raw encoding after `0x`, or any text if the plugin names no types.
     pub fn encode(&self, text: &str) -> Result<Bytes, String> {
         let raw = text.parse::<TextOrHex>().map(|TextOrHex(bytes)| bytes);
         let Some(fields) = self.request.as_ref().filter(|fields| !fields.is_empty()) else { return raw };
@@ -53,11 +53,11 @@ impl Schema {
         value.map(|value| value.abi_encode().into()).map_err(|_| {
             let named: Vec<String> =
                 fields.iter().map(|(name, kind)| format!("{kind} {name}").trim_end().to_owned()).collect();
-            format!("{text:?} is no request of this plugin: write ({}), or its encoding after 0x", named.join(", "))
+            format!("{text:?} is not a valid request for this plugin: write ({}), or its encoding after 0x", named.join(", "))
         })
     }
 
-    /// Encodes what somebody has typed to get a task. A plugin with a `task-source` reads any bytes, others get a request.
+    /// Encodes user input for creating a task. A plugin with a `task-source` accepts any bytes; others need a request.
     pub fn input(&self, text: &str, has_source: bool) -> Result<Bytes, String> {
         if has_source { text.parse().map(|TextOrHex(bytes)| bytes) } else { self.encode(text) }
     }
@@ -66,7 +66,7 @@ impl Schema {
         shown(self.request.as_ref(), bytes)
     }
 
-    /// Shows an observation. The description has no type for it, so one ABI word is taken for a signed number.
+    /// Shows an observation. The description has no type for it, so one ABI word is shown as a signed number.
     pub fn observation(bytes: &Bytes) -> String {
         let number = vec![(String::new(), DynSolType::Int(256))];
         let is_number = bytes.len() == 32 && matches!(bytes.first().copied(), Some(0 | 0xff));
@@ -92,7 +92,7 @@ fn decoded(fields: &Fields, bytes: &Bytes) -> Option<String> {
     Some(named(fields.iter().map(|(name, _)| name.as_str()), &values))
 }
 
-/// Values after their names, as far as they have names.
+/// Formats values, each prefixed with its name if it has one.
 pub fn named<'a>(names: impl Iterator<Item = &'a str>, values: &[DynSolValue]) -> String {
     let field = |(name, value): (&str, &DynSolValue)| {
         if name.is_empty() { plain(value) } else { format!("{name} {}", plain(value)) }
@@ -106,7 +106,7 @@ fn cut(text: &str) -> String {
     if start.next().is_some() { format!("{shown}..") } else { shown }
 }
 
-/// Bytes in hexadecimal. Long ones are cut.
+/// Formats bytes in hexadecimal, truncating long ones.
 fn hexadecimal(bytes: &[u8]) -> String {
     match bytes.get(..MAX_SHOWN) {
         Some(start) if bytes.len() > MAX_SHOWN => format!("0x{}.. ({} bytes)", hex::encode(start), bytes.len()),
@@ -145,7 +145,7 @@ mod tests {
             assert_eq!(square.encode(text).as_ref(), Ok(&twelve), "{text}");
         }
         let why = square.encode("EUR").unwrap_err();
-        assert_eq!(why, "\"EUR\" is no request of this plugin: write (uint256 number), or its encoding after 0x");
+        assert_eq!(why, "\"EUR\" is not a valid request for this plugin: write (uint256 number), or its encoding after 0x");
         let pair = Schema::of("(string name, address who) -> ()");
         let whole = ("EUR".to_owned(), Address::repeat_byte(7)).abi_encode();
         for text in [format!("EUR, {}", Address::repeat_byte(7)), format!("(\"EUR\", {})", Address::repeat_byte(7))] {

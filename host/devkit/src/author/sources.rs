@@ -1,5 +1,5 @@
-//! Finds the line of the sources at which a plugin in Rust crashed. `eigenshift plugin build` leaves a module with line
-//! numbers beside the component's module.
+//! Maps a crash of a Rust plugin to its source line, using the module with line tables that `eigenshift plugin build` leaves
+//! behind.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -15,8 +15,7 @@ use super::project::Project;
 /// The path that a build writes in place of the project's folder.
 pub const ROOT: &str = "/plugin";
 
-/// Longest module with line numbers, in bytes.
-const MAX_MODULE: u64 = 512 * 1024 * 1024;
+const MAX_MODULE_BYTES: u64 = 512 * 1024 * 1024;
 
 /// The last build of a project.
 #[derive(Debug)]
@@ -26,7 +25,7 @@ pub struct Built {
 }
 
 impl Built {
-    /// Returns the sources of a project, if it is one in Rust.
+    /// Returns the project's source locator, or `None` unless it is a Rust project.
     pub fn of(project: &Project) -> Option<Arc<dyn Sources>> {
         let folder =
             project.component.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
@@ -69,9 +68,9 @@ fn lines(component: &[u8], module: &[u8], offsets: &[usize]) -> Option<Vec<Strin
 impl Sources for Built {
     fn place(&self, offsets: &[usize]) -> Option<String> {
         let component = files::component(&self.component).ok()?;
-        let module = read_bounded(&self.module, MAX_MODULE).ok()?;
+        let module = read_bounded(&self.module, MAX_MODULE_BYTES).ok()?;
         let lines = lines(&component, &module, offsets)?;
-        // The innermost function is often one of a library.
+        // The innermost frame often belongs to a library.
         let own = lines
             .iter()
             .find_map(|line| line.strip_prefix(ROOT)?.strip_prefix('/').filter(|line| line.starts_with("src/")));

@@ -1,7 +1,6 @@
-//! `tasks.toml`: recorded tasks. Each has a request, the answers of the chain and of other hosts, and the plugin's
-//! result.
+//! `tasks.toml`: recorded tasks. Each has a request, the replies of the chain and of HTTP hosts, and the plugin's result.
 //!
-//! The head of `plugins/incredible-squaring/tasks.toml` explains every key. Each new project gets this file.
+//! The header comment of `plugins/incredible-squaring/tasks.toml` explains every key. Each new project gets this file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -18,21 +17,19 @@ use serde::{Deserialize, Deserializer, de};
 use toml_edit::{Table, value};
 use zeroize::Zeroizing;
 
-use super::chain::{RecordedChain, made_up};
+use super::chain::{RecordedChain, synthetic_hash};
 use super::error::AuthorError;
 use super::exchange::Exchange;
-use super::learned::{Notebook, number};
+use super::learned::{CapturedReads, number};
 use super::schema::Schema;
 
-/// Longest file, in bytes.
-const MAX_FILE: u64 = 1024 * 1024;
+const MAX_FILE_BYTES: u64 = 1024 * 1024;
 const MAX_TASKS: usize = 256;
-/// Most contract calls of a task; the same limit holds for its headers, logs and HTTP requests.
+/// Maximum number of contract calls per task. The same limit applies to its headers, logs and HTTP requests.
 const MAX_READS: usize = 256;
-/// Longest name of a task, in bytes.
-const MAX_NAME: usize = 64;
+const MAX_NAME_BYTES: usize = 64;
 
-/// Bytes that people write as text, or in hexadecimal after `0x`.
+/// Bytes written as text, or in hexadecimal after `0x`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TextOrHex(pub Bytes);
 
@@ -124,11 +121,11 @@ pub(super) struct Log {
     pub block: u64,
 }
 
-/// `[[task.response]]`: one answer that the operator would sign.
+/// `[[task.response]]`: one response that the operator would sign.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Response {
-    /// Names the subject of the answer, for example a price source.
+    /// Names the subject of the response, for example a price source.
     pub key: TextOrHex,
     pub payload: TextOrHex,
     /// The 32 bytes that the operator signs.
@@ -143,7 +140,7 @@ impl From<&Signable> for Response {
     }
 }
 
-/// A request as the file has it, and its bytes.
+/// A request as written in the file, and its bytes.
 #[derive(Debug, Deserialize)]
 #[serde(try_from = "String")]
 struct Request {
@@ -206,7 +203,7 @@ struct TasksFile {
 /// The result of a plugin's work on one task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TaskResult {
-    /// The answers to sign, in the plugin's order.
+    /// The responses to sign, in the plugin's order.
     Responses(Vec<Response>),
     /// The code of the error that the plugin returned.
     Refused(String),
@@ -257,19 +254,20 @@ impl RecordedTask {
         let Some(text) = self.typed.as_ref().filter(|_| self.expected.is_none()) else { return };
         match schema.encode(text) {
             Ok(request) => self.task.request = request,
-            // Not an error: authors record how the plugin refuses a wrong request.
+            // Not an error: authors record how the plugin refuses an invalid request.
             Err(why) => eprintln!("warning: task {:?}: {why}; the plugin gets the text as it is", self.name),
         }
     }
 
-    /// The encoding of a request in text whose task has recorded answers. Either somebody has typed it since, or the plugin reads text.
+    /// Encodes the text request of a task that already has recorded responses. Either the user edited the request after recording,
+    /// or the plugin reads plain text.
     pub fn retyped(&self, schema: &Schema) -> Option<Bytes> {
         let text = self.typed.as_ref().filter(|_| matches!(self.expected, Some(TaskResult::Responses(_))))?;
         schema.encode(text).ok().filter(|request| *request != self.task.request)
     }
 
-    /// Lets the task see the chain as it is after this block, unless the file names a block.
-    pub fn look_at(&mut self, newest: Header) {
+    /// Sets the task's reference block to `newest`, unless the file names a block.
+    pub fn set_default_block(&mut self, newest: Header) {
         if self.task.reference_block.number == 0 {
             self.task.reference_block = newest.block;
             self.task.reference_time = newest.timestamp;
@@ -277,7 +275,7 @@ impl RecordedTask {
         }
     }
 
-    /// Returns a chain that gives the recorded answers. `real` has the others.
+    /// Returns a chain that replays the recorded reads, and falls back to `real`.
     pub fn chain(&self, real: Option<Arc<dyn Chain>>) -> RecordedChain {
         let Task { reference_block, reference_time, .. } = self.task;
         RecordedChain::new(reference_block, reference_time, Arc::clone(&self.reads), real)
@@ -300,22 +298,22 @@ fn service(chain_id: u64, service_manager: Address) -> Result<Service, String> {
     Ok(Service { avs, chain_id, service_manager })
 }
 
-/// The recorded answers of the chain and of other hosts to one task.
+/// The recorded replies of the chain and of HTTP hosts for one task.
 #[derive(Debug, Default)]
 pub(super) struct RecordedReads {
     pub calls: Vec<Call>,
     pub headers: Vec<Block>,
     pub logs: Vec<Log>,
     pub exchanges: Vec<Exchange>,
-    /// The answers of a real chain and of real hosts.
-    pub learned: Notebook,
+    /// Replies captured from a real chain and real hosts.
+    pub learned: CapturedReads,
 }
 
 impl TaskTable {
     fn check(&self) -> Result<(), String> {
         let name = &self.name;
-        if !(1..=MAX_NAME).contains(&name.len()) || name.chars().any(char::is_control) {
-            return Err(format!("a task's name has 1 to {MAX_NAME} bytes and no control characters"));
+        if !(1..=MAX_NAME_BYTES).contains(&name.len()) || name.chars().any(char::is_control) {
+            return Err(format!("a task's name has 1 to {MAX_NAME_BYTES} bytes and no control characters"));
         }
         let reads = [self.calls.len(), self.headers.len(), self.logs.len(), self.exchanges.len()];
         if reads.iter().any(|reads| *reads > MAX_READS) {
@@ -341,7 +339,7 @@ impl TryFrom<TaskTable> for RecordedTask {
             None if written.responses.is_empty() => None,
             None => Some(TaskResult::Responses(written.responses)),
         };
-        let hash = written.block_hash.unwrap_or_else(|| made_up(written.block));
+        let hash = written.block_hash.unwrap_or_else(|| synthetic_hash(written.block));
         let task = Task {
             index: written.index,
             request: written.request.bytes,
@@ -354,7 +352,7 @@ impl TryFrom<TaskTable> for RecordedTask {
             headers: written.headers,
             logs: written.logs,
             exchanges: written.exchanges,
-            learned: Notebook::default(),
+            learned: CapturedReads::default(),
         };
         let typed = Some(written.request.text).filter(|text| !text.starts_with("0x"));
         let observations = written.observations.into_iter().map(|TextOrHex(value)| value).collect();
@@ -387,10 +385,10 @@ pub fn parse(text: &str) -> Result<Tasks, String> {
 }
 
 impl Tasks {
-    /// Gives the plugin the secrets in these files, too. Blocks the thread.
+    /// Adds the secrets in these files. Blocks the thread.
     pub fn add_secrets(&mut self, files: &[(String, PathBuf)]) -> Result<(), AuthorError> {
         let read = |(name, path): &(String, PathBuf)| {
-            let value = read_bounded(path, MAX_FILE)?;
+            let value = read_bounded(path, MAX_FILE_BYTES)?;
             let value = SecretValue::new(Zeroizing::new(without_mark(&value).trim_ascii_end().to_vec()));
             Ok((name.clone(), value.map_err(|why| file(path, why))?))
         };
@@ -405,7 +403,7 @@ pub fn read(path: &Path) -> Result<Option<(Tasks, String)>, AuthorError> {
     if !path.exists() {
         return Ok(None);
     }
-    let text = read_text(path, MAX_FILE)?;
+    let text = read_text(path, MAX_FILE_BYTES)?;
     let tasks = parse(&text).map_err(|why| AuthorError::Tasks(file(path, why)))?;
     Ok(Some((tasks, text)))
 }

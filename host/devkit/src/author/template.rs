@@ -39,7 +39,7 @@ const RUST: Files = files!("plugins/incredible-squaring": "avs.toml", "src/lib.r
 const ONCHAIN: Files =
     files!("plugins/onchain-squares": "avs.toml", "contracts/Squares.sol", "src/lib.rs", "tests/it/main.rs");
 
-/// Files of the template `onchain` that have another place in this repository.
+/// Files of the template `onchain` that live at a different path in this repository.
 const CONTRACTS: [(&str, &str); 2] = [
     ("contracts/ICertificateChecker.sol", include_str!("../../../../contracts/ICertificateChecker.sol")),
     ("contract.json", include_str!("../../../../plugins/onchain-squares/contracts/out/Squares.json")),
@@ -73,10 +73,10 @@ const WIT: Files = files!("wit/v0.1": "imports.wit", "lifecycle.wit", "optional.
 
 const WIT_OBSERVATION: Files = files!("wit/observation-v0.1": "observer.wit");
 
-/// A world with the interfaces of others, for languages without an SDK.
+/// A world with the third-party interfaces, for languages without an SDK.
 const SERVICES: &str = include_str!("../../../../wit/services.wit");
 
-/// The interfaces of others that the SDK uses.
+/// The third-party interfaces that the SDK uses.
 const WIT_DEPS: Files = files!("wit/deps":
     "README.md", "config/store.wit", "config/world.wit", "http/http.wit", "io/io.wit", "keyvalue/atomics.wit",
     "keyvalue/store.wit", "keyvalue/world.wit", "secrets/secrets.wit");
@@ -89,7 +89,7 @@ const SDK: Files = files!("sdk-guest/rust":
 
 const LICENCES: Files = files!(".": "LICENSE-APACHE", "LICENSE-MIT");
 
-/// One file for all languages: the plugin gives the same answers in each.
+/// One file for all languages: the plugin gives the same responses in each.
 const TASKS: &str = include_str!("../../../../plugins/incredible-squaring/tasks.toml");
 const ONCHAIN_TASKS: &str = include_str!("../../../../plugins/onchain-squares/tasks.toml");
 

@@ -13,14 +13,14 @@ use super::error::AuthorError;
 use super::hosts::RecordedHosts;
 use super::lines::log;
 use super::project::Project;
-use super::record::{News, record};
-use super::runner::{Outside, Run, RunPair, TestedVersion, host, test_version};
+use super::record::{TaskUpdate, record};
+use super::runner::{DataSources, Run, RunPair, TestedVersion, host, test_version};
 use super::schema::Schema;
 use super::tasks::{self, RecordedTask, TaskResult, Tasks};
 
 #[derive(Args, Debug)]
 pub struct TestArgs {
-    /// The project's folder, or a component. With several, their answers are compared.
+    /// The project's folder, or a component. With several, their results are compared.
     #[arg(default_value = ".")]
     plugins: Vec<PathBuf>,
     /// The file of recorded tasks. [default: tasks.toml beside the first plugin, or else the golden tasks of its
@@ -30,11 +30,11 @@ pub struct TestArgs {
     /// Write the results into the file, as the expected ones.
     #[arg(long)]
     record: bool,
-    /// Ask this JSON-RPC endpoint for the chain reads that the file does not have, and write the answers into it. Tasks
-    /// without a block get the newest one.
+    /// Fetch unrecorded chain reads from this JSON-RPC endpoint, and write the replies to the file. Tasks without a block use the
+    /// newest one.
     #[arg(long, value_name = "URL", requires = "record")]
     rpc: Option<RpcUrl>,
-    /// Send the HTTP requests that the file has no answers to, and write the answers into it.
+    /// Send unrecorded HTTP requests, and write the responses to the file.
     #[arg(long, requires = "record")]
     online: bool,
 }
@@ -42,7 +42,7 @@ pub struct TestArgs {
 /// Shows the plugin's own log lines. One of them says why the plugin trapped, if it did.
 const LOG: &str = "error,eigenshift_plugin::guest=info";
 
-/// Most versions in one command.
+/// Maximum number of versions in one command.
 const MAX_VERSIONS: usize = 16;
 
 fn shown(schema: &Schema, result: &TaskResult) -> String {
@@ -75,7 +75,7 @@ enum Verdict {
     /// The plugin crashed, or asked for data that the file does not have.
     Failed,
     /// The two runs differ.
-    TwoAnswers,
+    Nondeterministic,
     Unexpected,
 }
 
@@ -83,7 +83,7 @@ impl Verdict {
     fn of(runs: &RunPair, task: Option<&RecordedTask>) -> Self {
         match task.and_then(|task| task.expected.as_ref()) {
             _ if runs.first.is_broken() => Self::Failed,
-            _ if !runs.agrees() => Self::TwoAnswers,
+            _ if !runs.agrees() => Self::Nondeterministic,
             None if task.is_none() => Self::Golden,
             None => Self::NotRecorded,
             Some(expected) if *expected == runs.first.result => Self::AsRecorded,
@@ -97,7 +97,7 @@ impl Verdict {
             Self::Golden => "golden",
             Self::NotRecorded => "NOT RECORDED",
             Self::Failed => "FAILED",
-            Self::TwoAnswers => "TWO ANSWERS",
+            Self::Nondeterministic => "TWO RESULTS",
             Self::Unexpected => "UNEXPECTED",
         }
     }
@@ -124,10 +124,10 @@ fn print_task(runs: &RunPair, verdict: Verdict, limits: &Limits) {
 fn print_details(schema: &Schema, runs: &RunPair, verdict: Verdict, expected: Option<&TaskResult>) {
     let RunPair { first, second, .. } = runs;
     match verdict {
-        Verdict::TwoAnswers if first.result == second.result => {
+        Verdict::Nondeterministic if first.result == second.result => {
             println!("      fuel {} in the first run, {} in the second", first.fuel, second.fuel);
         }
-        Verdict::TwoAnswers => {
+        Verdict::Nondeterministic => {
             println!("      first run   {}", shown_run(schema, first));
             println!("      second run  {}", shown_run(schema, second));
         }
@@ -150,12 +150,12 @@ fn print_details(schema: &Schema, runs: &RunPair, verdict: Verdict, expected: Op
     }
 }
 
-/// Numbers of tasks with a bad verdict.
+/// Number of tasks with each failing verdict.
 #[derive(Default)]
 struct Failures {
     failed: usize,
     not_recorded: usize,
-    two_answers: usize,
+    nondeterministic: usize,
     unexpected: usize,
 }
 
@@ -172,7 +172,7 @@ fn print_version(version: &TestedVersion, tasks: &Tasks, failures: &mut Failures
         let verdict = Verdict::of(runs, task);
         failures.failed += usize::from(verdict == Verdict::Failed);
         failures.not_recorded += usize::from(verdict == Verdict::NotRecorded);
-        failures.two_answers += usize::from(verdict == Verdict::TwoAnswers);
+        failures.nondeterministic += usize::from(verdict == Verdict::Nondeterministic);
         failures.unexpected += usize::from(verdict == Verdict::Unexpected);
         print_task(runs, verdict, limits);
         print_details(&version.schema, runs, verdict, task.and_then(|task| task.expected.as_ref()));
@@ -190,7 +190,7 @@ fn compare(versions: &[TestedVersion]) -> usize {
             continue;
         }
         if differing == 0 {
-            println!("\ntasks that versions answer differently");
+            println!("\ntasks whose results differ between versions");
         }
         differing += 1;
         println!("  {}", runs.name);
@@ -240,7 +240,7 @@ pub async fn test(args: TestArgs) -> Result<(), AuthorError> {
     let differing = compare(&versions);
     match failures {
         Failures { failed: 1.., .. } => Err(AuthorError::TasksFailed(failures.failed)),
-        Failures { two_answers: 1.., .. } => Err(AuthorError::Nondeterministic(failures.two_answers)),
+        Failures { nondeterministic: 1.., .. } => Err(AuthorError::Nondeterministic(failures.nondeterministic)),
         _ if args.record => save(&path, &text, &tasks, &versions),
         Failures { unexpected: 1.., .. } => Err(AuthorError::Unexpected(failures.unexpected)),
         // Versions are compared with each other.
@@ -252,26 +252,26 @@ pub async fn test(args: TestArgs) -> Result<(), AuthorError> {
     }
 }
 
-/// Connects to what the user allows.
-async fn outside(args: &TestArgs, tasks: &mut Tasks, env: &Env) -> Result<Outside, AuthorError> {
+/// Connects to the chain and enables HTTP, as far as `--rpc` and `--online` allow.
+async fn outside(args: &TestArgs, tasks: &mut Tasks, env: &Env) -> Result<DataSources, AuthorError> {
     let mut hosts = RecordedHosts::default();
     hosts.is_online = args.online;
     let hosts = Arc::new(hosts);
-    let Some(url) = &args.rpc else { return Ok(Outside { chain: None, hosts }) };
+    let Some(url) = &args.rpc else { return Ok(DataSources { chain: None, hosts }) };
     let chain = EthereumChain::connect(url, EthereumOptions::default(), env).await.map_err(AuthorError::Endpoint)?;
     let newest = chain.head().await.map_err(AuthorError::Endpoint)?;
-    tasks.tasks.iter_mut().for_each(|task| task.look_at(newest));
-    Ok(Outside { chain: Some(Arc::new(chain)), hosts })
+    tasks.tasks.iter_mut().for_each(|task| task.set_default_block(newest));
+    Ok(DataSources { chain: Some(Arc::new(chain)), hosts })
 }
 
-/// Writes the results into the file of tasks: all of them, or none after an error.
+/// Writes the results to the tasks file atomically.
 fn save(path: &Path, text: &str, tasks: &Tasks, versions: &[TestedVersion]) -> Result<(), AuthorError> {
     let runs = versions.iter().flat_map(|version| &version.runs);
-    let news = tasks.tasks.iter().zip(runs).map(|(task, runs)| News::of(task, runs.first.result.clone()));
-    let news: Vec<News> = news.collect();
-    let new = record(text, &news).map_err(|why| AuthorError::Tasks(file(path, why)))?;
+    let updates = tasks.tasks.iter().zip(runs).map(|(task, runs)| TaskUpdate::of(task, runs.first.result.clone()));
+    let updates: Vec<TaskUpdate> = updates.collect();
+    let new = record(text, &updates).map_err(|why| AuthorError::Tasks(file(path, why)))?;
     replace(path, &new)?;
-    println!("recorded {} results in {}", news.len(), path.display());
+    println!("recorded {} results in {}", updates.len(), path.display());
     Ok(())
 }
 

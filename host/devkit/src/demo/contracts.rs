@@ -28,10 +28,10 @@ mod abi {
 }
 
 /// Seconds after which the price oracle no longer accepts a source's price: one day.
-const MAX_AGE: u64 = 86_400;
+const MAX_PRICE_AGE_SECS: u64 = 86_400;
 
 /// Number of blocks in which the contract accepts an answer to a task.
-const RESPONSE_WINDOW: u32 = 10_000;
+const RESPONSE_WINDOW_BLOCKS: u32 = 10_000;
 
 /// Share of the stake that must sign, in percent.
 pub const THRESHOLD: u8 = 67;
@@ -42,7 +42,7 @@ pub struct Deployment {
     pub registry: Registry,
     /// The price oracle, which is the AVS's service manager.
     pub oracle: Address,
-    /// One feed contract for each column of the prices. With `--differing`, those of each operator follow.
+    /// One feed contract for each column of the prices. With `--differing`, each operator's own feeds follow.
     pub feeds: Vec<Address>,
 }
 
@@ -68,7 +68,7 @@ pub async fn deploy(
 
 /// Deploys the price oracle for quorum 0. The contract `checker` verifies the certificates.
 pub async fn deploy_oracle(owner: &Setup<'_>, checker: Address) -> Result<Address, Error> {
-    let arguments = (checker, Bytes::from(vec![0_u8]), U256::from(THRESHOLD), U256::from(RESPONSE_WINDOW));
+    let arguments = (checker, Bytes::from(vec![0_u8]), U256::from(THRESHOLD), U256::from(RESPONSE_WINDOW_BLOCKS));
     owner.deploy(ORACLE, &arguments.abi_encode_params()).await
 }
 
@@ -91,7 +91,7 @@ pub async fn deploy_feeds(owner: &Setup<'_>, oracle: Address, prices: &Prices) -
         let call = abi::addFeedCall {
             feed: name32(&name),
             minSources: u32::try_from(columns.len().div_ceil(2)).unwrap_or(1),
-            maxAge: MAX_AGE,
+            maxAge: MAX_PRICE_AGE_SECS,
             names,
             aggregators,
         };
@@ -131,14 +131,14 @@ pub async fn answer(chain: &dyn Chain, oracle: Address, index: u32) -> Result<Op
 }
 
 /// Counts the price oracle's answers to each task, from the block `from` on.
-pub async fn answers_announced(chain: &dyn Chain, oracle: Address, from: u64) -> Result<BTreeMap<u32, usize>, Error> {
+pub async fn count_answer_events(chain: &dyn Chain, oracle: Address, from: u64) -> Result<BTreeMap<u32, usize>, Error> {
     /// Blocks in one request for logs.
-    const RANGE: u64 = 500;
+    const LOG_RANGE_BLOCKS: u64 = 500;
     let head = chain.head().await?.block.number;
     let mut times = BTreeMap::new();
     let mut start = from;
     while start <= head {
-        let to = head.min(start + RANGE - 1);
+        let to = head.min(start + LOG_RANGE_BLOCKS - 1);
         let filter = LogFilter { address: oracle, topics0: vec![abi::TaskAnswered::SIGNATURE_HASH], from: start, to };
         for log in chain.logs(&filter).await? {
             let index = log.topics.get(1).map(|topic| U256::from_be_bytes(topic.0));

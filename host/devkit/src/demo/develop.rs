@@ -67,13 +67,13 @@ pub async fn develop(
         let operators = keys.collect::<Result<Vec<_>, _>>().map_err(Error::Message)?;
         let deployment = contracts::deploy(&chain, &env, &owner, &operators, &prices).await?;
         if deployment != expected {
-            let why = "the contracts have other addresses than the example configurations: start a fresh chain";
+            let why = "the contracts are not at the addresses in the example configurations: start a fresh chain";
             return Err(Error::Message(why.to_owned()));
         }
         println!("registry         {}", deployment.registry.address());
         println!("service manager  {}", deployment.oracle);
     }
-    // While anvil mines each transaction at once, the account's next ones may stay in its queue for ever.
+    // With automine on, anvil may leave an account's queued transactions pending forever, so send them one at a time.
     let mines_at_once = chain.raw_request("anvil_getAutomine", json!([])).await.is_ok_and(|is_on| is_on == true);
     let together = if mines_at_once { 1 } else { usize::MAX };
     for (feeds, prices) in expected.feeds.chunks(together).zip(row.prices.chunks(together)) {

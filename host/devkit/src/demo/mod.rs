@@ -74,7 +74,7 @@ pub struct DemoArgs {
     /// Folder with the plugin price-oracle.wasm. [default: EIGENSHIFT_COMPONENTS, or else the plugin in this program]
     #[arg(long, value_name = "DIR")]
     pub components: Option<PathBuf>,
-    /// After the last task, let the operators run until Ctrl-C, so that you can look at their pages in a browser.
+    /// After the last task, let the operators run until Ctrl-C, so that you can view their status pages in a browser.
     #[arg(long)]
     pub stay: bool,
     /// Keep the operators' data, and print where it is.
@@ -118,7 +118,7 @@ impl FinishedTask {
     }
 }
 
-/// The crash that the demo makes.
+/// The crash that the demo injects.
 #[derive(Clone, Copy, Debug)]
 pub struct Crash {
     /// Number of the operator that was stopped while it was the leader.
@@ -148,9 +148,9 @@ impl DemoRun {
         self.operators.min(3).min(self.wanted)
     }
 
-    /// Whether every task was answered once with the right price, and leadership moved on.
+    /// Whether every task was answered exactly once with the right price, and leadership rotated.
     #[must_use]
-    pub fn is_good(&self) -> bool {
+    pub fn passed(&self) -> bool {
         self.tasks.len() == self.wanted
             && self.problems.is_empty()
             && self.tasks.iter().all(FinishedTask::is_right)
@@ -163,15 +163,15 @@ fn signatures_needed(operators: usize) -> usize {
     (operators * usize::from(contracts::THRESHOLD)).div_ceil(100)
 }
 
-/// Runs the demo. An error means that the demo could not run; the record says whether the run was good.
+/// Runs the demo. An error means that the demo could not run; the record says whether the run succeeded.
 pub async fn run(args: DemoArgs) -> Result<DemoRun, Error> {
     author::log("error,openraft=off");
     if args.differing && args.operators < MIN_OPERATORS {
-        let why = "the wrong operator of --differing must have less than a third of the stake";
+        let why = "the Byzantine operator of --differing must have less than a third of the stake";
         return Err(Error::Message(format!("{why}: choose --operators {MIN_OPERATORS} or more")));
     }
     if let Some(path) = &args.picture {
-        // Find out now, and not after the run, whether the file can be written.
+        // Fail before the run if the file is not writable.
         std::fs::File::create(path).map_err(|error| file(path, error))?;
     }
     let prices = Prices::read(args.prices.as_deref())?;
@@ -196,7 +196,7 @@ pub async fn run(args: DemoArgs) -> Result<DemoRun, Error> {
     for ((number, row), feed) in (0..).zip(rows).zip(feeds.iter().cycle()) {
         let began = stage.now();
         let row = if args.differing { differing::widen(row, args.operators) } else { row.clone() };
-        match play(&mut stage, &view, number, feed, &row).await {
+        match run_task(&mut stage, &view, number, feed, &row).await {
             Ok(task) => {
                 view.task(&task);
                 run.tasks.push(task);
@@ -209,7 +209,7 @@ pub async fn run(args: DemoArgs) -> Result<DemoRun, Error> {
         if crash_after == Some(number + 1) {
             let (operator, successor) = stage.kill_leader().await?;
             run.crash = Some(Crash { operator, tasks_before: run.tasks.len() });
-            view.note(&format!("operator {operator}, the leader, is stopped dead; operator {successor} takes over"));
+            view.note(&format!("operator {operator}, the leader, is killed; operator {successor} takes over"));
         }
         if number + 1 < args.tasks {
             stage.sleep_until(began + args.every).await;
@@ -218,7 +218,7 @@ pub async fn run(args: DemoArgs) -> Result<DemoRun, Error> {
     let twice = stage.answered_twice().await?;
     run.problems.extend(twice.into_iter().map(|task| format!("task {task} was answered on chain more than once")));
     if args.stay {
-        view.note("all tasks are played; the operators and their pages go on until Ctrl-C");
+        view.note("all tasks are done; the operators and their pages stay up until Ctrl-C");
         eigenshift_env::real::termination().await;
     }
     let kept = stage.stop(args.keep).await;
@@ -230,8 +230,8 @@ pub async fn run(args: DemoArgs) -> Result<DemoRun, Error> {
     Ok(run)
 }
 
-/// Plays one task from the new prices to the answer on chain.
-async fn play(stage: &mut Stage, view: &View, number: u32, feed: &Feed, row: &Row) -> Result<FinishedTask, Error> {
+/// Runs one task, from writing the new prices to the result on chain.
+async fn run_task(stage: &mut Stage, view: &View, number: u32, feed: &Feed, row: &Row) -> Result<FinishedTask, Error> {
     let Feed { name: feed, columns } = feed;
     view.progress(number, feed, "writing the recorded prices to the feed contracts");
     stage.write_row(row).await?;

@@ -88,7 +88,7 @@ fn heading(picture: &mut Picture, run: &DemoRun) {
     let claims = [
         (run.leaders().len() > 1, "The leader changes with each task."),
         (run.crash.is_some(), "One operator dies."),
-        (run.is_good(), "Nothing is lost."),
+        (run.passed(), "Nothing is lost."),
     ];
     let claims: Vec<&str> = claims.into_iter().filter_map(|(holds, claim)| holds.then_some(claim)).collect();
     picture.text((28, 44), "title", claims.join(" "));
@@ -139,7 +139,7 @@ fn stopped(picture: &mut Picture, run: &DemoRun, crash: Crash) {
     picture.add(&format!("<path d='M{} {}l16 16m0 -16l-16 16' class='cross'/>", x - 8, y - 8));
     let last = crash.tasks_before.checked_sub(1).and_then(|last| run.tasks.get(last));
     let when = last.map_or(String::new(), |task| format!(" after task {}", task.index));
-    picture.text((x + 18, y + 5), "name bad halo", format!("stopped dead{when}"));
+    picture.text((x + 18, y + 5), "name bad halo", format!("killed{when}"));
 }
 
 fn prices(picture: &mut Picture, run: &DemoRun, y: usize) {

@@ -7,18 +7,17 @@ use eigenshift_env::files::{FileError, file, read_text};
 /// Decimals of a price in the feed contracts.
 const DECIMALS: u32 = 8;
 
-/// Longest file, in bytes.
-const MAX_FILE: u64 = 16 * 1024 * 1024;
+const MAX_FILE_BYTES: u64 = 16 * 1024 * 1024;
 const MAX_COLUMNS: usize = 64;
 
 const ECB: &str = include_str!("../../../../examples/price-oracle/data/ecb.csv");
 
-/// What is wrong with a file of prices.
+/// Why a price file is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PricesError {
     #[error("{0}")]
     File(String),
-    /// The first line has number 1.
+    /// Line numbers start at 1.
     #[error("line {line}: {why}")]
     Line { line: usize, why: String },
 }
@@ -70,7 +69,7 @@ fn column(text: &str) -> Result<Column, PricesError> {
 /// Reads a price above zero, with at most 15 digits before the point and 8 after it.
 fn price(text: &str) -> Option<i128> {
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let digits = |part: &str, most: usize| part.len() <= most && part.bytes().all(|byte| byte.is_ascii_digit());
+    let digits = |part: &str, max: usize| part.len() <= max && part.bytes().all(|byte| byte.is_ascii_digit());
     if whole.is_empty() || !digits(whole, 15) || !digits(fraction, DECIMALS as usize) {
         return None;
     }
@@ -83,7 +82,7 @@ impl Prices {
     pub fn read(path: Option<&Path>) -> Result<Self, FileError> {
         match path {
             None => Self::parse(ECB).map_err(|error| file(Path::new("the built-in prices"), error)),
-            Some(path) => Self::parse(&read_text(path, MAX_FILE)?).map_err(|error| file(path, error)),
+            Some(path) => Self::parse(&read_text(path, MAX_FILE_BYTES)?).map_err(|error| file(path, error)),
         }
     }
 
@@ -165,7 +164,7 @@ pub fn median(mut prices: Vec<i128>) -> Option<i128> {
     prices.get(prices.len().checked_sub(1)? / 2).copied()
 }
 
-/// Shows a price with at least two decimals, and no zeros at the end.
+/// Shows a price with at least two decimals, and no other trailing zeros.
 pub fn display(price: i128) -> String {
     let scale = 10_i128.pow(DECIMALS);
     let fraction = format!("{:08}", (price % scale).abs());

@@ -26,7 +26,7 @@ use crate::cluster::{
 };
 use crate::{Error, author, note};
 
-/// The price oracle's plugin. `cargo xtask demo-plugin` renews it.
+/// The price oracle's plugin. `cargo xtask demo-plugin` rebuilds it.
 const COMPONENT: &[u8] = include_bytes!("../../demo/price-oracle.wasm");
 const MANIFEST: &str = include_str!("../../demo/price-oracle.avs.toml");
 const LIVE_COMPONENT: &[u8] = include_bytes!("../../demo/price-oracle-live.wasm");
@@ -40,7 +40,7 @@ pub(super) struct Stage {
     start_block: u64,
     /// The tasks so far. An index that is not in this set belongs to the newest request.
     seen: BTreeSet<TaskIndex>,
-    /// Ends the chain when it is dropped.
+    /// Stops the chain when dropped.
     _local: LocalChain,
 }
 
@@ -51,7 +51,7 @@ pub(super) struct Answered {
     pub signers: Signers,
 }
 
-/// The price oracle's plugin, which is a part of this program.
+/// The price oracle's plugin, which is embedded in this program.
 pub fn plugin() -> Bundle {
     Bundle::new(COMPONENT.to_vec(), MANIFEST)
 }
@@ -65,13 +65,12 @@ fn read(folder: &Path, name: &str) -> Result<Bundle, Error> {
     Ok(files::bundle(&component, &folder.join(format!("{name}.avs.toml")))?)
 }
 
-/// The demo's chain. Until [`LocalChain::keep_time`], it makes a block at once for each transaction, so that the contracts
-/// are there soon.
+/// The demo's chain. Until [`LocalChain::start_interval_mining`], it mines each transaction immediately, to speed up deployment.
 enum LocalChain {
     Embedded(EmbeddedChain),
     Anvil {
         chain: EthereumChain,
-        /// Dropping it ends anvil.
+        /// Dropping it stops anvil.
         _node: AnvilNode,
     },
 }
@@ -100,7 +99,7 @@ impl LocalChain {
     }
 
     /// From now on, blocks come on a timer, as on a real chain. Anvil makes one per second.
-    async fn keep_time(&self) -> Result<(), ChainError> {
+    async fn start_interval_mining(&self) -> Result<(), ChainError> {
         match self {
             Self::Embedded(chain) => chain.set_automine(false).await,
             Self::Anvil { chain, .. } => chain.raw_request("evm_setIntervalMining", json!([1])).await.map(drop),
@@ -148,7 +147,7 @@ impl Stage {
                 deployment.feeds.extend(feeds);
             }
         }
-        local.keep_time().await?;
+        local.start_interval_mining().await?;
         let start_block = chain.head().await?.block.number;
         let mut settings = local_settings(deployment.registry);
         settings.quorums.thresholds = vec![contracts::THRESHOLD];
@@ -264,7 +263,7 @@ impl Stage {
     /// Returns the tasks that the contract answered more than once. There must be none.
     pub async fn answered_twice(&self) -> Result<Vec<TaskIndex>, Error> {
         let chain = self.cluster.chain.as_ref();
-        let counts = contracts::answers_announced(chain, self.deployment.oracle, self.start_block).await?;
+        let counts = contracts::count_answer_events(chain, self.deployment.oracle, self.start_block).await?;
         Ok(counts.into_iter().filter(|(_, times)| *times > 1).map(|(index, _)| index).collect())
     }
 

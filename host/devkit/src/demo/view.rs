@@ -39,7 +39,7 @@ impl View {
             say(&format!("The prices of operator {operators} are ten times too high."));
         }
         if !has_crash {
-            say("In this run the leader is not stopped on the way: that needs at least 4 operators and 6 tasks.");
+            say("In this run the leader is not killed: that needs at least 4 operators and 6 tasks.");
         }
         let width = |feed: &Feed| {
             feed.columns
@@ -124,12 +124,12 @@ impl View {
         let leaders: Vec<String> = run.leaders().iter().map(ToString::to_string).collect();
         let right = run.tasks.iter().filter(|task| task.is_right()).count();
         say("\nsummary");
-        say(&format!("  finalized once           {} of {} tasks", run.tasks.len(), run.wanted));
+        say(&format!("  confirmed once           {} of {} tasks", run.tasks.len(), run.wanted));
         let kind = if self.is_differing { "observed" } else { "recorded" };
         say(&format!("  price = {kind} median  {right} of {} tasks", run.wanted));
         say(&format!("  operators that led       {} (at least {} wanted)", leaders.join(", "), run.leaders_wanted()));
         if let Some(crash) = run.crash {
-            say(&format!("  stopped dead             operator {}, while it led", crash.operator));
+            say(&format!("  killed                   operator {}, while it led", crash.operator));
         }
         for problem in &run.problems {
             say(&format!("  problem                  {problem}"));
@@ -140,6 +140,6 @@ impl View {
         if let Some(kept) = kept {
             say(&format!("  data directories         {}", kept.display()));
         }
-        say(if run.is_good() { "  result                   good" } else { "  result                   NOT GOOD" });
+        say(if run.passed() { "  result                   passed" } else { "  result                   FAILED" });
     }
 }

@@ -12,8 +12,7 @@ use serde_json::Value;
 
 use crate::author::{AuthorError, named};
 
-/// Longest JSON file of a compiler, in bytes.
-const MAX_ARTIFACT: u64 = 8 * 1024 * 1024;
+const MAX_ARTIFACT_BYTES: u64 = 8 * 1024 * 1024;
 
 /// As an argument, this word stands for the address of the operator registry. Users cannot know the address, because
 /// `eigenshift dev` deploys the registry when it starts.
@@ -105,7 +104,7 @@ fn only_contract(mut artifact: Value) -> Result<Value, String> {
         (None, _) => Err("it has no contract with code: compile with `abi` and `bin`".to_owned()),
         (Some((last, ..)), false) => {
             let names: Vec<String> = all.into_iter().map(|(name, ..)| name).chain([last]).collect();
-            Err(format!("it has several contracts, {}: compile the one that takes the answers alone", names.join(", ")))
+            Err(format!("it has several contracts, {}: compile only the one that receives the answers", names.join(", ")))
         }
     }
 }
@@ -113,12 +112,12 @@ fn only_contract(mut artifact: Value) -> Result<Value, String> {
 impl Contract {
     /// Reads a compiler's JSON. `given` are the arguments for the constructor. Blocks the thread.
     pub fn read(path: &Path, given: &[String]) -> Result<Self, AuthorError> {
-        let text = read_text(path, MAX_ARTIFACT)?;
+        let text = read_text(path, MAX_ARTIFACT_BYTES)?;
         Self::parse(&text, given).map_err(|why| AuthorError::Contract(file(path, why)))
     }
 
     fn parse(text: &str, given: &[String]) -> Result<Self, String> {
-        let mut artifact = only_contract(serde_json::from_str(text).map_err(|_| "it is no JSON".to_owned())?)?;
+        let mut artifact = only_contract(serde_json::from_str(text).map_err(|_| "it is not valid JSON".to_owned())?)?;
         // Foundry writes the code into `bytecode.object`.
         let bytecode = artifact.get("bytecode").and_then(|code| code.get("object").unwrap_or(code).as_str());
         let bytecode = bytecode.ok_or("there is no `bytecode`: give the compiler's JSON for one contract")?;

@@ -19,23 +19,23 @@ use crate::{Error, note};
 /// The port of other development chains, which tools use by default.
 const PORT: u16 = 8545;
 
-/// Longest request, in bytes: a transaction has up to 128 KiB, and twice as many hexadecimal digits.
-const MAX_REQUEST: usize = 1024 * 1024;
+/// A transaction has up to 128 KiB, and twice as many hexadecimal digits.
+const MAX_REQUEST_BYTES: usize = 1024 * 1024;
 
-/// Pages of any website may ask: they find only test money here.
-const ANYBODY: [(http::HeaderName, &str); 2] =
+/// Any origin is allowed: this chain holds only test funds.
+const CORS_HEADERS: [(http::HeaderName, &str); 2] =
     [(ACCESS_CONTROL_ALLOW_ORIGIN, "*"), (ACCESS_CONTROL_ALLOW_HEADERS, "*")];
 
 async fn answer(State(chain): State<EmbeddedChain>, request: Bytes) -> impl IntoResponse {
-    (ANYBODY, Json(chain.answer(&request).await))
+    (CORS_HEADERS, Json(chain.answer(&request).await))
 }
 
-/// Listens at the usual port, or at a free one if another program has that. Serves until the process ends.
+/// Listens on the default port, or on a free one if that is taken. Serves until the process exits.
 pub async fn serve(env: &Env, chain: EmbeddedChain) -> Result<SocketAddr, Error> {
     let at = |port| env.net.listen((Ipv4Addr::LOCALHOST, port).into());
     let listener = match at(PORT).await {
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-            note(&format!("another program has port {PORT}"));
+            note(&format!("port {PORT} is in use"));
             at(0).await
         }
         listener => listener,
@@ -43,8 +43,8 @@ pub async fn serve(env: &Env, chain: EmbeddedChain) -> Result<SocketAddr, Error>
     let listener = listener.map_err(|error| Error::Message(format!("cannot serve the chain: {error}")))?;
     let address = listener.local_addr();
     let router = Router::new()
-        .route("/", post(answer).options(async || ANYBODY))
-        .layer(DefaultBodyLimit::max(MAX_REQUEST))
+        .route("/", post(answer).options(async || CORS_HEADERS))
+        .layer(DefaultBodyLimit::max(MAX_REQUEST_BYTES))
         .with_state(chain);
     env.spawn(serve::serve(env.clone(), listener, router, CancellationToken::new()));
     Ok(address)

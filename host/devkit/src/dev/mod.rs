@@ -40,7 +40,7 @@ pub struct DevArgs {
     #[arg(hide_default_value = true, default_value = ".")]
     plugin: PathBuf,
     /// Request for a task, as the plugin describes it: 12 for a number, for example; or its encoding in hexadecimal after 0x. Repeat
-    /// the option for several requests, which are used in turn. [default: the requests in tasks.toml to which the plugin has an answer]
+    /// the option for several requests, which are used in turn. [default: the requests in tasks.toml that the plugin does not refuse]
     #[arg(long = "payload", value_name = "PAYLOAD")]
     payloads: Vec<String>,
     /// Read the requests from standard input, one on each line, and stop at its end.
@@ -49,7 +49,7 @@ pub struct DevArgs {
     /// Time from the end of one task to the next request, for example 2s or 500ms.
     #[arg(long, default_value = "2s", value_parser = <Duration as Written>::read)]
     every: Duration,
-    /// Stop after this number of tasks. The command fails if one of them has no answer.
+    /// Stop after this number of tasks. The command fails if one of them has no result.
     #[arg(long, value_parser = written::number::<u64>(1, None))]
     tasks: Option<u64>,
     /// The compiler's JSON of your contract. A plugin that sends its answers to a contract needs it. [default:
@@ -66,7 +66,7 @@ pub struct DevArgs {
     /// How many operators run the plugin.
     #[arg(long, value_name = "NUMBER", default_value = "3", value_parser = written::number::<u8>(1, Some(9)))]
     operators: u8,
-    /// A file with a secret for the plugin, in the place of that in tasks.toml. Repeat the option for several secrets.
+    /// A file with a secret for the plugin, which overrides the one in tasks.toml. Repeat the option for several secrets.
     #[arg(long = "secret", value_name = "NAME=FILE", value_parser = secret)]
     secrets: Vec<(String, PathBuf)>,
 }
@@ -76,7 +76,7 @@ fn secret(text: &str) -> Result<(String, PathBuf), String> {
     Ok((name.to_owned(), file.into()))
 }
 
-/// Shows the plugin's own log lines, and why it gives no answer. Leaves out what operators report about each other
+/// Shows the plugin's own log lines, and why it gives no response. Omits what operators report about each other
 /// while they start, stop, or load a new plugin.
 const LOG: &str = concat!(
     "warn,openraft=off,eigenshift_plugin::guest=trace,",
@@ -85,8 +85,8 @@ const LOG: &str = concat!(
     "eigenshift_engine::leader::membership=error"
 );
 
-/// Time between two looks at the plugin's files.
-const POLL: Duration = Duration::from_millis(300);
+/// Interval between checks of the plugin's files.
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// The demo's plugin.
 fn example() -> Result<ProjectBundle, AuthorError> {
@@ -96,7 +96,7 @@ fn example() -> Result<ProjectBundle, AuthorError> {
     Ok(ProjectBundle { bundle, manifest })
 }
 
-/// The tasks of `tasks.toml` to which the plugin has an answer.
+/// Returns the tasks in `tasks.toml` that are not recorded as refused.
 fn answered(tasks: &mut Tasks) -> impl Iterator<Item = &mut RecordedTask> {
     tasks.tasks.iter_mut().filter(|task| !matches!(task.expected, Some(TaskResult::Refused(_))))
 }
@@ -158,7 +158,7 @@ pub async fn dev(args: DevArgs) -> Result<(), Error> {
     }
     if is_example {
         say(
-            "There is no plugin in this folder, so this runs the demo's. `eigenshift plugin new` makes a project of your own.",
+            "There is no plugin in this folder, so this runs the demo's. `eigenshift plugin new` creates a project of your own.",
         );
     }
     let name = &plugin.manifest.name;
@@ -221,7 +221,7 @@ async fn create_tasks(stage: &Stage, mut requests: Requests, must_create: bool) 
     Ok(())
 }
 
-/// Gives each new build to the operators. They keep the former one if the new one is refused.
+/// Deploys each new build to the operators. They keep the previous one if the new one is refused.
 async fn replace_builds(
     stage: &Stage,
     report: &Report,
@@ -230,8 +230,8 @@ async fn replace_builds(
     mut running: LoadedPlugin,
 ) -> Infallible {
     loop {
-        stage.cluster.env.clock.sleep(POLL).await;
-        if !watch.look(Stamp::of(project)) {
+        stage.cluster.env.clock.sleep(POLL_INTERVAL).await;
+        if !watch.poll(Stamp::of(project)) {
             continue;
         }
         let read = tokio::task::block_in_place(|| project.bundle());
@@ -241,7 +241,7 @@ async fn replace_builds(
         let replaced = async {
             let new = read?;
             if stage.is_active(new.bundle.digest()) {
-                note("built again, and the same as before");
+                note("rebuilt; the plugin is unchanged");
                 return Ok(None);
             }
             let new = stage.load(new).await?;
@@ -250,10 +250,10 @@ async fn replace_builds(
             Ok::<_, Error>(Some(new))
         };
         match replaced.await {
-            // The former plugin is dropped only now: the operators needed it until the new one was active.
+            // Drop the previous plugin only now: the operators needed it until the new one was active.
             Ok(Some(new)) => drop(std::mem::replace(&mut running, new)),
             Ok(None) => {}
-            Err(why) => note(&format!("the new build is refused: {why}; the former one goes on")),
+            Err(why) => note(&format!("the new build is refused: {why}; the previous one stays active")),
         }
     }
 }

@@ -15,24 +15,24 @@ use crate::cluster::Signers;
 use crate::{Error, note, say};
 
 /// A task that is open for longer than this is explained before it ends.
-const SLOW: Duration = Duration::from_secs(2);
+const SLOW_TASK_THRESHOLD: Duration = Duration::from_secs(2);
 
-/// Most names that are kept. When there are more, all are forgotten, and old builds are shown as `a former version`.
+/// When this limit is reached, all names are cleared, and old builds are shown as `a previous version`.
 const MAX_NAMES: usize = 64;
 
 pub struct Report {
-    /// Name and version of each build, and how it encodes requests and answers, by its digest.
+    /// Name and version of each build, and how it encodes requests and responses, by its digest.
     builds: Mutex<BTreeMap<B256, (String, Schema)>>,
     printed: tokio::sync::Mutex<Printed>,
 }
 
-/// A line about something new.
+/// A line waiting to be printed.
 #[derive(Clone)]
 struct Line {
     text: String,
     /// The task that the line is about. Its observations are printed first.
     task: Option<TaskIndex>,
-    /// The task that the line is about, if it ended without an answer.
+    /// The task that the line is about, if it ended without a result.
     unanswered: Option<TaskIndex>,
 }
 
@@ -47,7 +47,7 @@ impl From<String> for Line {
 struct Printed {
     /// Lines that are not printed yet.
     lines: VecDeque<Line>,
-    /// What was printed last about each task that has no answer.
+    /// What was printed last about each task that has no result.
     reasons: BTreeMap<TaskIndex, Vec<String>>,
     /// When this command first saw each open task.
     open: BTreeMap<TaskIndex, Duration>,
@@ -55,12 +55,12 @@ struct Printed {
     bundle: B256,
     /// Number of ended tasks.
     tasks: u64,
-    /// How many of them have no answer.
+    /// How many of them have no result.
     unanswered: u64,
 }
 
 impl Printed {
-    /// Prints why a task has no answer, unless the same was printed before.
+    /// Prints why a task has no result, unless the same was printed before.
     fn explain(&mut self, task: TaskIndex, reasons: Vec<String>) {
         if self.reasons.get(&task) != Some(&reasons) {
             reasons.iter().for_each(|reason| say(&format!("task {task:>4}  {reason}")));
@@ -97,7 +97,7 @@ impl Report {
         report
     }
 
-    /// Learns the name of a build. Call this before the operators run it.
+    /// Registers the name of a build. Call this before the operators run it.
     pub fn add_name(&self, plugin: &LoadedPlugin) {
         let mut builds = self.builds.lock().unwrap_or_else(PoisonError::into_inner);
         if builds.len() >= MAX_NAMES {
@@ -114,7 +114,7 @@ impl Report {
 
     fn build(&self, digest: B256) -> (String, Schema) {
         let builds = self.builds.lock().unwrap_or_else(PoisonError::into_inner);
-        builds.get(&digest).cloned().unwrap_or_else(|| ("a former version".to_owned(), Schema::default()))
+        builds.get(&digest).cloned().unwrap_or_else(|| ("a previous version".to_owned(), Schema::default()))
     }
 
     /// Prints until this number of tasks has ended, or for ever without a number.
@@ -131,18 +131,18 @@ impl Report {
                 changed = changes.changed() => if changed.is_err() {
                     return Err(Error::Message("an operator's node stopped".to_owned()));
                 },
-                () = stage.cluster.env.clock.sleep(SLOW) => {}
+                () = stage.cluster.env.clock.sleep(SLOW_TASK_THRESHOLD) => {}
             }
         }
     }
 
-    /// Prints what is new. Returns how many tasks have ended. If the caller drops the future, nothing is lost.
+    /// Prints new events, and returns how many tasks have ended. Cancel-safe.
     async fn print(&self, stage: &Stage) -> Result<u64, Error> {
         let node = stage.node()?;
         let mut printed = self.printed.lock().await;
         let now = stage.cluster.env.clock.monotonic();
         // Collect the lines first: nothing may wait for the terminal while the ledger is locked.
-        node.read(|state| self.news(stage, state, &mut printed, now));
+        node.read(|state| self.queue_lines(stage, state, &mut printed, now));
         while let Some(Line { text, task, unanswered }) = printed.lines.front().cloned() {
             let reasons = match unanswered {
                 Some(task) => why(stage, node, task).await,
@@ -158,7 +158,7 @@ impl Report {
             }
             printed.lines.pop_front();
         }
-        let slow = printed.open.iter().filter(|(_, since)| now.saturating_sub(**since) >= SLOW);
+        let slow = printed.open.iter().filter(|(_, since)| now.saturating_sub(**since) >= SLOW_TASK_THRESHOLD);
         for task in slow.map(|(task, _)| *task).collect::<Vec<_>>() {
             let reasons = why(stage, node, task).await;
             printed.explain(task, reasons);
@@ -166,17 +166,17 @@ impl Report {
         Ok(printed.tasks)
     }
 
-    /// Prints what is still new. Fails if a task has no answer.
+    /// Prints the remaining events. Fails if a task has no result.
     pub async fn finish(&self, stage: &Stage) -> Result<(), Error> {
         let tasks = self.print(stage).await?;
         match self.printed.lock().await.unanswered {
             0 => Ok(()),
-            unanswered => Err(Error::Message(format!("{unanswered} of {tasks} tasks have no answer"))),
+            unanswered => Err(Error::Message(format!("{unanswered} of {tasks} tasks have no result"))),
         }
     }
 
     /// Adds a line for everything that is new in the ledger.
-    fn news(&self, stage: &Stage, state: &State, printed: &mut Printed, now: Duration) {
+    fn queue_lines(&self, stage: &Stage, state: &State, printed: &mut Printed, now: Duration) {
         if state.bundle != printed.bundle {
             printed.bundle = state.bundle;
             printed.lines.push_back(format!("      -- {} answers from now on", self.name(state.bundle)).into());
@@ -225,9 +225,9 @@ fn outcome_text(
         Outcome::Done => "",
         Outcome::Finalized { .. } => ", on chain",
         Outcome::Expired if task.certificates.len() >= task.spec.keys_expected as usize => {
-            return "EXPIRED: the operators' answer was not on chain in time".to_owned();
+            return "EXPIRED: the result was not on chain in time".to_owned();
         }
-        Outcome::Expired => return "EXPIRED: not enough operators gave the same answer in time".to_owned(),
+        Outcome::Expired => return "EXPIRED: not enough operators gave the same response in time".to_owned(),
         Outcome::Failed { reason } => return format!("FAILED: {reason}"),
     };
     let answers = task.certificates.iter();

@@ -8,14 +8,14 @@ use eigenshift_types::Bytes;
 use tokio::sync::mpsc;
 
 /// Longest line of standard input, in bytes: `0x`, a request of 64 KiB in hexadecimal, and the line break.
-const MAX_LINE: u64 = 2 * 64 * 1024 + 3;
+const MAX_LINE_BYTES: u64 = 2 * 64 * 1024 + 3;
 
-/// Most lines that are read ahead, before their tasks are created.
+/// Maximum number of lines that are read ahead of task creation.
 const READ_AHEAD: usize = 16;
 
 /// The source of the requests.
 pub enum Requests {
-    /// Fixed requests, used in turn, with a pause between two. The list is not empty.
+    /// Fixed requests, used in turn, with a delay between them. The list is not empty.
     Timer { requests: Vec<Bytes>, next: usize, every: Duration },
     /// The lines of standard input. The text of an error replaces a line that is not a valid request.
     Lines(mpsc::Receiver<Result<Bytes, String>>),
@@ -32,11 +32,11 @@ fn read(
     let mut input = BufReader::new(input);
     loop {
         let mut line = String::new();
-        let request = match input.by_ref().take(MAX_LINE).read_line(&mut line) {
+        let request = match input.by_ref().take(MAX_LINE_BYTES).read_line(&mut line) {
             Ok(0) => return,
-            Ok(_) if !line.ends_with('\n') && line.len() as u64 >= MAX_LINE => {
+            Ok(_) if !line.ends_with('\n') && line.len() as u64 >= MAX_LINE_BYTES => {
                 // Stop here: the rest of the line would look like further lines.
-                take(Err(format!("a line of standard input has more than {} bytes", MAX_LINE - 1)));
+                take(Err(format!("a line of standard input has more than {} bytes", MAX_LINE_BYTES - 1)));
                 return;
             }
             Ok(_) => encode(line.trim_end_matches(['\r', '\n'])),

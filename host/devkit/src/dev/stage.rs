@@ -29,13 +29,13 @@ use crate::{Error, note};
 
 const AVS: &str = "dev";
 
-/// Share of the stake that must sign an answer, in percent. Two of three operators have it, so one may differ.
+/// Share of the stake that must sign a result, in percent. Two of three operators have it, so one may differ.
 const THRESHOLD: u8 = 66;
 
 /// How long the last operator may take to sign too, in milliseconds.
 const WINDOW_MS: u64 = 500;
 
-/// How long a task without an answer stays open, in milliseconds.
+/// How long a task without a result stays open, in milliseconds.
 const EXPIRY_MS: u64 = 15_000;
 
 /// A plugin that the operators can run.
@@ -43,16 +43,16 @@ pub struct LoadedPlugin {
     pub bundle: Bundle,
     pub manifest: Manifest,
     pub schema: Schema,
-    /// Whether the plugin makes tasks of what people send.
+    /// Whether the plugin exports `task-source`, and so creates tasks from arbitrary input.
     pub has_source: bool,
     /// Keeps the compiled code in memory, so that the operators need not compile it again.
     _plugin: Plugin,
 }
 
-/// The contract that gets the answers.
+/// The contract that receives the results.
 #[derive(Clone, Copy)]
 pub enum Target<'a> {
-    /// None: the cluster keeps the answers.
+    /// No contract: only the cluster keeps the results.
     Cluster,
     Own(&'a Contract),
     /// The price oracle of the demo, with prices.
@@ -88,14 +88,14 @@ impl Stage {
         accounts.push(owner.address());
         accounts.extend(DEVELOPMENT_ACCOUNTS);
         let chain = embedded_chain(&env, accounts)?;
-        // The contracts are there sooner when each transaction has a block at once.
+        // Automine speeds up the deployment.
         chain.set_automine(true).await?;
         let endpoint = endpoint::serve(&env, chain.clone()).await?;
         note(&format!("chain {} at http://{endpoint}", chain.chain_id()));
         note(&format!("an account with ether: key 0x{DEVELOPMENT_KEY}"));
         let wants_http = plugin.manifest.imports.contains(&Import::Http);
         let roots = wants_http.then(|| Roots::for_plugin(AVS)).flatten();
-        // The plugin may ask a service that its author runs beside this command.
+        // The plugin may call a service that its author runs on this machine.
         let answers = args.recorded.then(|| Arc::new(RecordedHosts::of(tasks)) as Arc<dyn Answers>);
         let http = HttpPolicy { roots, addresses: Policy::this_machine(), answers, ..HttpPolicy::default() };
         let mut stage = Self {
@@ -148,7 +148,7 @@ impl Stage {
         settings.quorums.thresholds = vec![THRESHOLD];
         settings.window_ms = WINDOW_MS;
         settings.publishers = vec![self.publisher.address()];
-        // As `[avs.cluster]` has it for a new cluster.
+        // The defaults of `[avs.cluster]`.
         (settings.rotation.mode, settings.max_open_tasks) = (Mode::Assignment, 256);
         let plugin = PluginOptions {
             bundle: plugin.bundle.clone(),

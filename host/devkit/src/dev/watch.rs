@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use crate::author::project::Project;
 
-/// The time of change and the length of the plugin's files. A new build changes them.
+/// The modification times and sizes of the plugin's files. A new build changes them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stamp {
     component: (SystemTime, u64),
@@ -38,16 +38,16 @@ impl Watch {
         Self { settled: stamp, candidate: None }
     }
 
-    /// Call this again and again with the current stamp. Returns true when there is a new build and its files have not
-    /// changed since the last call.
-    pub fn look(&mut self, now: Option<Stamp>) -> bool {
+    /// Call this periodically with the current stamp. Returns true when there is a new build whose files have not changed since the
+    /// last call.
+    pub fn poll(&mut self, now: Option<Stamp>) -> bool {
         let Some(now) = now.filter(|now| self.settled != Some(*now)) else {
             self.candidate = None;
             return false;
         };
-        let stood_still = self.candidate == Some(now);
+        let is_stable = self.candidate == Some(now);
         self.candidate = Some(now);
-        stood_still
+        is_stable
     }
 
     /// Call this with the current stamp after reading the new build. Returns false if the files changed during the
@@ -75,20 +75,20 @@ mod tests {
     #[test]
     fn a_new_build_is_read_once_and_only_when_its_files_stop_changing() {
         let mut watch = Watch::from(stamp(1, 10));
-        assert!(!watch.look(stamp(1, 10)) && !watch.look(stamp(1, 10)), "known");
-        assert!(!watch.look(stamp(2, 3)) && !watch.look(stamp(2, 7)) && !watch.look(stamp(3, 10)), "being written");
-        assert!(watch.look(stamp(3, 10)));
+        assert!(!watch.poll(stamp(1, 10)) && !watch.poll(stamp(1, 10)), "known");
+        assert!(!watch.poll(stamp(2, 3)) && !watch.poll(stamp(2, 7)) && !watch.poll(stamp(3, 10)), "being written");
+        assert!(watch.poll(stamp(3, 10)));
         assert!(!watch.settle(stamp(4, 10)), "written again while it was read");
-        assert!(!watch.look(stamp(4, 10)) && watch.look(stamp(4, 10)));
+        assert!(!watch.poll(stamp(4, 10)) && watch.poll(stamp(4, 10)));
         assert!(watch.settle(stamp(4, 10)));
-        assert!(!watch.look(stamp(4, 10)) && !watch.look(stamp(4, 10)), "known");
+        assert!(!watch.poll(stamp(4, 10)) && !watch.poll(stamp(4, 10)), "known");
     }
 
     #[test]
     fn missing_files_are_not_a_build_and_are_one_when_they_come_back() {
         let mut watch = Watch::from(stamp(1, 10));
-        assert!(!watch.look(None) && !watch.settle(None));
-        assert!(!watch.look(stamp(2, 10)) && !watch.look(None) && !watch.look(stamp(2, 10)), "seen once since");
-        assert!(watch.look(stamp(2, 10)));
+        assert!(!watch.poll(None) && !watch.settle(None));
+        assert!(!watch.poll(stamp(2, 10)) && !watch.poll(None) && !watch.poll(stamp(2, 10)), "seen once since");
+        assert!(watch.poll(stamp(2, 10)));
     }
 }

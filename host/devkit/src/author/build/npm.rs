@@ -10,11 +10,11 @@ use super::{AuthorError, NODE_ADVICE};
 
 const WHAT: &str = "npm run build";
 
-/// Most bytes of the script's errors that are searched for packages.
-const MAX_ERRORS: usize = 1024 * 1024;
+/// How much of the script's error output is searched for packages.
+const MAX_STDERR_BYTES: usize = 1024 * 1024;
 
-/// Words in an error of esbuild, and what they mean for a component.
-const OBSTACLES: [(&str, &str); 2] = [
+/// Fragments of esbuild errors, each with the reason why the package cannot be part of a component.
+const UNSUPPORTED: [(&str, &str); 2] = [
     ("No loader is configured for \".node\" files", "has native code"),
     ("is built into node", "needs Node's own modules, such as files or sockets"),
 ];
@@ -29,7 +29,7 @@ pub(super) fn build(npm: &mut Command) -> Result<(), AuthorError> {
         for line in BufReader::new(stderr).split(b'\n').map_while(Result::ok) {
             let line = format!("{}\n", String::from_utf8_lossy(&line));
             eprint!("{line}");
-            if errors.len() < MAX_ERRORS {
+            if errors.len() < MAX_STDERR_BYTES {
                 errors.push_str(&line);
             }
         }
@@ -44,10 +44,10 @@ pub(super) fn build(npm: &mut Command) -> Result<(), AuthorError> {
     Err(AuthorError::Failed { what: WHAT, status: status.to_string() })
 }
 
-/// Returns the packages that the bundler's errors name, each with its obstacle.
+/// Returns the packages that the bundler's errors name, each with the reason.
 fn unusable(errors: &str) -> BTreeSet<(&str, &'static str)> {
     let found = errors.split("[ERROR]").filter_map(|error| {
-        let (_, why) = OBSTACLES.into_iter().find(|(words, _)| error.contains(words))?;
+        let (_, why) = UNSUPPORTED.into_iter().find(|(words, _)| error.contains(words))?;
         Some((error.split_whitespace().find_map(package)?, why))
     });
     found.collect()
@@ -76,6 +76,6 @@ mod tests {
             of_node("build/plugin.js"),
         ];
         let errors = errors.concat();
-        assert_eq!(Vec::from_iter(unusable(&errors)), [("@web/socket", OBSTACLES[1].1), ("fast", OBSTACLES[0].1)]);
+        assert_eq!(Vec::from_iter(unusable(&errors)), [("@web/socket", UNSUPPORTED[1].1), ("fast", UNSUPPORTED[0].1)]);
     }
 }

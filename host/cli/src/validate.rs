@@ -1,8 +1,8 @@
-//! Finds mistakes in a configuration: text that cannot be read, and values that cannot work together.
+//! Validates a configuration: reports parse errors, and values that are invalid or conflict.
 //!
-//! Each error names the line and the key, and says what to write there. `eigenshift run` refuses such a file before the node
-//! starts, unless its mistakes are slight. `eigenshift config check` shows the first text that cannot be read, or else all
-//! mistakes, also those in the files that the configuration names.
+//! Each error names the line, the key and the fix. `eigenshift run` rejects an invalid file before the node starts, unless the
+//! errors are minor. `eigenshift config check` shows the first parse error, or else all errors, including those in the files that
+//! the configuration names.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -30,7 +30,7 @@ pub fn sections() -> [(&'static str, &'static [&'static str]); 5] {
     ]
 }
 
-/// Says what is wrong in a text that cannot be read. Tells a key under a wrong heading where it belongs.
+/// Formats a parse error. For a key in the wrong section, names the right one.
 pub fn explain(mistake: &written::toml::Mistake) -> String {
     let name = mistake.key.rsplit('.').next().unwrap_or_default();
     let home =
@@ -47,41 +47,41 @@ pub fn explain(mistake: &written::toml::Mistake) -> String {
     }
 }
 
-/// A mistake: `KEY: what to write`, or only a sentence.
-type Mistake = String;
+/// A configuration error: `KEY: fix`, or a plain sentence.
+type ConfigError = String;
 
-/// Finds the mistakes in a configuration that could be read.
+/// Returns the errors in a parsed configuration.
 pub fn find(text: &str, config: &Config) -> Vec<String> {
     if config.avss.is_empty() {
         return vec!["there is no [[avs]] section: add one".to_owned()];
     }
-    let mut found: Vec<String> = of_node(&config.node).iter().map(|why| place(text, "[node]", 0, why)).collect();
+    let mut found: Vec<String> = node_errors(&config.node).iter().map(|why| with_line(text, "[node]", 0, why)).collect();
     for (index, avs) in config.avss.iter().enumerate() {
-        let mut mistakes = of_avs(avs);
+        let mut errors = avs_errors(avs);
         if config.avss.iter().take(index).any(|other| other.id == avs.id) {
-            mistakes.push(format!("id: another AVS is called {}; give each its own id", avs.id));
+            errors.push(format!("id: another AVS is called {}; give each its own id", avs.id));
         }
-        found.extend(mistakes.iter().map(|why| place_in_avs(text, index, avs, why)));
+        found.extend(errors.iter().map(|why| with_avs_line(text, index, avs, why)));
         let mut names = BTreeSet::new();
         let before = config.avss.iter().take(index).flat_map(|avs| &avs.timers).count();
         for (TimerConfig { name, every }, number) in avs.timers.iter().zip(before..) {
             let zero = every.0.is_zero().then(|| format!("every: the timer {name:?} needs more than 0"));
             let twice =
                 (!names.insert(name)).then(|| format!("name: two timers are called {name:?}; give each its own name"));
-            found.extend(zero.into_iter().chain(twice).map(|why| place(text, "[[avs.timer]]", number, &why)));
+            found.extend(zero.into_iter().chain(twice).map(|why| with_line(text, "[[avs.timer]]", number, &why)));
         }
     }
     found
 }
 
-/// Adds the line of the key that a mistake in an AVS's section names. `index` counts these sections.
-pub fn place_in_avs(text: &str, index: usize, avs: &AvsConfig, why: &str) -> String {
-    let found = place(text, "[[avs]]", index, why);
+/// Prefixes an error in an AVS's section with the line of its key. `index` counts the `[[avs]]` sections.
+pub fn with_avs_line(text: &str, index: usize, avs: &AvsConfig, why: &str) -> String {
+    let found = with_line(text, "[[avs]]", index, why);
     if found == why { format!("[[avs]] {}: {why}", avs.id) } else { found }
 }
 
-/// Adds the line of the key that a mistake names, if the section has the key. `number` counts sections of the same name.
-fn place(text: &str, section: &str, number: usize, why: &str) -> String {
+/// Prefixes an error with the line of its key, if the section has that key. `number` counts sections of the same name.
+fn with_line(text: &str, section: &str, number: usize, why: &str) -> String {
     let Some((key, fix)) = why.split_once(": ") else { return why.to_owned() };
     let table = format!("avs.{key}");
     let mut seen = 0;
@@ -104,7 +104,7 @@ fn is_url(text: &str, schemes: &[&str]) -> bool {
     schemes.contains(&scheme) && !host.is_empty() && !text.contains(char::is_whitespace)
 }
 
-fn of_node(node: &NodeConfig) -> Vec<Mistake> {
+fn node_errors(node: &NodeConfig) -> Vec<ConfigError> {
     let mut found = Vec::new();
     let timing = Timing::default();
     let heartbeat = node.heartbeat.map_or(timing.heartbeat, |span| span.0);
@@ -113,16 +113,14 @@ fn of_node(node: &NodeConfig) -> Vec<Mistake> {
         found.push("heartbeat: give more than 0, for example 250ms".to_owned());
     }
     if election < heartbeat * 2 {
-        let least = heartbeat.as_millis() * 2;
+        let min = heartbeat.as_millis() * 2;
         let key = if node.election.is_some() { "election" } else { "heartbeat" };
         found.push(format!(
-            "{key}: members would elect a new leader between two heartbeats; election must be at least twice heartbeat, {least}ms"
+            "{key}: members would elect a new leader between two heartbeats; election must be at least twice heartbeat, {min}ms"
         ));
     }
-    if let Some(down_after) = node.down_after.filter(|span| span.0 <= heartbeat) {
-        let down_after = down_after.0;
-        let heartbeat = heartbeat;
-        found.push(format!("down-after: {down_after:?} is too short, members are heard every {heartbeat:?} only"));
+    if let Some(down_after) = node.down_after.map(|span| span.0).filter(|down_after| *down_after <= heartbeat) {
+        found.push(format!("down-after: {down_after:?} is too short, heartbeats are sent only every {heartbeat:?}"));
     }
     if node.admin.is_some_and(|admin| !admin.ip().is_loopback()) {
         found.push("admin: this listener is for this machine only; write 127.0.0.1 and a port".to_owned());
@@ -143,11 +141,11 @@ fn of_node(node: &NodeConfig) -> Vec<Mistake> {
         match url {
             Some(url) if !is_url(url, schemes) => {
                 let scheme = schemes.first().unwrap_or(&"http");
-                found.push(format!("{key}-url: {url:?} is no URL; begin with {scheme}:// and a host"));
+                found.push(format!("{key}-url: {url:?} is not a URL; begin with {scheme}:// and a host"));
             }
             None if listener.ip().is_unspecified() => {
                 found.push(format!(
-                    "{key}: the others cannot reach the address {}; add {key}-url with this machine's name or address",
+                    "{key}: other members cannot reach the address {}; add {key}-url with this machine's name or address",
                     listener.ip()
                 ));
             }
@@ -155,28 +153,28 @@ fn of_node(node: &NodeConfig) -> Vec<Mistake> {
         }
     }
     if node.log.as_ref().is_some_and(|log| EnvFilter::try_new(log).is_err()) {
-        found.push(LOG.to_owned());
+        found.push(INVALID_LOG_FILTER.to_owned());
     }
     found
 }
 
-const LOG: &str = "log: write error, warn, info or debug, or parts like eigenshift_engine=debug with commas";
+const INVALID_LOG_FILTER: &str = "log: write error, warn, info or debug, or comma-separated directives like eigenshift_engine=debug";
 
-/// Finds what release 0.1 takes although it is wrong. An AVS for which `goes_on` is true runs with it, and is left out.
-pub fn find_new(text: &str, config: &Config, goes_on: impl Fn(&AvsConfig) -> bool) -> Vec<String> {
+/// Returns the errors that release 0.1 accepted. Skips each AVS for which `is_exempt` is true, so that it keeps running.
+pub fn find_legacy(text: &str, config: &Config, is_exempt: impl Fn(&AvsConfig) -> bool) -> Vec<String> {
     let mut found = Vec::new();
-    if !config.avss.iter().any(&goes_on) {
+    if !config.avss.iter().any(&is_exempt) {
         let node = &config.node;
         let urls = [("raft-url", &node.raft_url, &["https", "http"][..]), ("http-url", &node.http_url, &["http"])];
         let wrong = |(key, url, schemes): (&str, &Option<String>, &[&str])| {
             let url = url.as_ref().filter(|url| is_url(url, schemes))?;
             Some(format!("{key}: {}", written::listener_url(url, schemes).err()?))
         };
-        let log = node.log.as_ref().filter(|log| crate::logs::unknown_word(log).is_some()).map(|_| LOG.to_owned());
-        let mistakes = urls.into_iter().filter_map(wrong).chain(log).chain(unfilled("data-dir", &node.data_dir));
-        found.extend(mistakes.map(|why| place(text, "[node]", 0, &why)));
+        let log = node.log.as_ref().filter(|log| crate::logs::unknown_word(log).is_some()).map(|_| INVALID_LOG_FILTER.to_owned());
+        let errors = urls.into_iter().filter_map(wrong).chain(log).chain(unexpanded_variable("data-dir", &node.data_dir));
+        found.extend(errors.map(|why| with_line(text, "[node]", 0, &why)));
     }
-    for (index, avs) in config.avss.iter().enumerate().filter(|(_, avs)| !goes_on(avs)) {
+    for (index, avs) in config.avss.iter().enumerate().filter(|(_, avs)| !is_exempt(avs)) {
         let functions = avs.transactions.iter().flat_map(|rule| rule.functions.iter().flatten());
         let of_function = functions.filter_map(|function| Some(format!("functions: {}", function.unknown_type()?)));
         let files = [("component", &avs.component), ("manifest", &avs.manifest), ("bls-key", &avs.bls_key)];
@@ -192,16 +190,16 @@ pub fn find_new(text: &str, config: &Config, goes_on: impl Fn(&AvsConfig) -> boo
             .into_iter()
             .chain(optional.into_iter().filter_map(|(key, path)| Some((key, path.as_ref()?))))
             .chain(avs.secrets.values().map(|path| ("secrets", path)))
-            .filter_map(|(key, path)| unfilled(key, path));
+            .filter_map(|(key, path)| unexpanded_variable(key, path));
         let joined = avs.join.iter().filter(|url| is_url(url, &["http"]));
         let of_join = joined.filter_map(|url| Some(format!("join: {}", written::listener_url(url, &["http"]).err()?)));
         let of_endpoints = avs
             .endpoints()
             .filter(|(_, list)| list.0.iter().any(|endpoint| endpoint.url.has_variable()))
-            .map(|(key, _)| format!("{key}: variables like ${{KEY}} are not filled in here: write the whole URL"));
-        let of_cluster = of_expiry(avs, |expiry| matches!(expiry, Expiry::Blocks(_)));
-        let mistakes = of_function.chain(of_files).chain(of_join).chain(of_endpoints).chain(of_cluster);
-        found.extend(mistakes.map(|why| place_in_avs(text, index, avs, &why)));
+            .map(|(key, _)| format!("{key}: variables like ${{KEY}} are not expanded here: write the whole URL"));
+        let of_cluster = expiry_error(avs, |expiry| matches!(expiry, Expiry::Blocks(_)));
+        let errors = of_function.chain(of_files).chain(of_join).chain(of_endpoints).chain(of_cluster);
+        found.extend(errors.map(|why| with_avs_line(text, index, avs, &why)));
         let section = format!("avs[{index}].");
         let addresses = written::mistyped_addresses(text).into_iter();
         found.extend(addresses.filter(|mistake| mistake.key.starts_with(&section)).map(|mistake| mistake.to_string()));
@@ -209,53 +207,53 @@ pub fn find_new(text: &str, config: &Config, goes_on: impl Fn(&AvsConfig) -> boo
     found
 }
 
-/// Finds what release 0.1 takes although it is wrong, and what does not keep an AVS from working. Every AVS runs with it.
-pub fn find_slight(text: &str, config: &Config) -> Vec<String> {
+/// Returns the errors that release 0.1 accepted and that do not keep an AVS from working. They never prevent startup.
+pub fn find_minor(text: &str, config: &Config) -> Vec<String> {
     let mut found = Vec::new();
     for (index, avs) in config.avss.iter().enumerate() {
         let of_sender = (avs.sender_password.is_some() && avs.sender_key.is_none())
             .then(|| "sender-password: it needs sender-key; name the key's file, or delete this line".to_owned());
-        // Tasks end in time while all operators sign.
-        let of_cluster = of_expiry(avs, |expiry| matches!(expiry, Expiry::Ms(_)));
+        // With such an expiry, tasks still finish in time as long as all operators sign.
+        let of_cluster = expiry_error(avs, |expiry| matches!(expiry, Expiry::Ms(_)));
         let of_timers = avs.timers.iter().find(|timer| !(1..=64).contains(&timer.name.len()));
         let of_timers = of_timers.map(|_| "timer: give each timer a name of 1 to 64 bytes".to_owned());
-        let mistakes = of_sender.into_iter().chain(of_cluster).chain(of_timers);
-        found.extend(mistakes.map(|why| place_in_avs(text, index, avs, &why)));
+        let errors = of_sender.into_iter().chain(of_cluster).chain(of_timers);
+        found.extend(errors.map(|why| with_avs_line(text, index, avs, &why)));
     }
     found
 }
 
-/// Says why the AVS's tasks would expire, if their expiry is of this kind.
-fn of_expiry(avs: &AvsConfig, is_of_kind: impl Fn(&Expiry) -> bool) -> Option<Mistake> {
+/// Returns an error if the AVS's tasks would expire prematurely and their expiry is of this kind.
+fn expiry_error(avs: &AvsConfig, is_of_kind: impl Fn(&Expiry) -> bool) -> Option<ConfigError> {
     let settings = avs.cluster.clone()?.settings(avs.registry(), avs.curve).ok()?;
     contradiction(&settings).filter(|_| is_of_kind(&settings.expiry)).map(|why| format!("cluster: {why}"))
 }
 
-/// Says what to do about a path with a variable of the shell, unless there is a folder or file of that name.
-fn unfilled(key: &str, path: &Path) -> Option<String> {
+/// Returns an error for a path that contains a shell variable, unless the path exists literally.
+fn unexpanded_variable(key: &str, path: &Path) -> Option<String> {
     let is_variable = |part: std::path::Component<'_>| part.as_os_str().as_encoded_bytes().starts_with(b"$");
     let is_wrong = path.components().any(is_variable) && !path.exists();
     is_wrong
-        .then(|| format!("{key}: variables like $HOME are not filled in here: write the whole path, or begin with ~"))
+        .then(|| format!("{key}: variables like $HOME are not expanded here: write the whole path, or begin with ~"))
 }
 
-fn of_accounts(avs: &AvsConfig) -> Vec<Mistake> {
+fn account_errors(avs: &AvsConfig) -> Vec<ConfigError> {
     let has_key = avs.operator_key.is_some();
-    let is_elsewhere = avs.operator.is_some();
+    let has_address = avs.operator.is_some();
     let has_signer = avs.sender_signer.is_some();
-    let mistakes = [
-        (!has_key && !is_elsewhere, "name the operator's account with `operator`, or its key file with `operator-key`"),
-        (has_key && is_elsewhere, "operator-key: `operator` names the account already; delete one of the two"),
+    let errors = [
+        (!has_key && !has_address, "name the operator's account with `operator`, or its key file with `operator-key`"),
+        (has_key && has_address, "operator-key: `operator` names the account already; delete one of the two"),
         (
-            is_elsewhere && !has_signer && avs.sender_key.is_none(),
+            has_address && !has_signer && avs.sender_key.is_none(),
             "operator: another account must send the transactions; set sender-key or sender-signer",
         ),
         (
-            is_elsewhere && !avs.register.is_empty(),
+            has_address && !avs.register.is_empty(),
             "register: it needs operator-key; delete it, and run `eigenshift operator register`",
         ),
         (
-            is_elsewhere && avs.operator_password.is_some(),
+            has_address && avs.operator_password.is_some(),
             "operator-password: it needs operator-key; delete the line and the file",
         ),
         (
@@ -269,11 +267,11 @@ fn of_accounts(avs: &AvsConfig) -> Vec<Mistake> {
         (has_signer && avs.sender.is_none(), "sender-signer: name the account that it signs for in `sender`"),
         (!has_signer && avs.sender.is_some(), "sender: it needs sender-signer; for a key file, set sender-key instead"),
     ];
-    mistakes.into_iter().filter(|(is_made, _)| *is_made).map(|(_, why)| why.to_owned()).collect()
+    errors.into_iter().filter(|(applies, _)| *applies).map(|(_, why)| why.to_owned()).collect()
 }
 
-fn of_avs(avs: &AvsConfig) -> Vec<Mistake> {
-    let mut found = of_accounts(avs);
+fn avs_errors(avs: &AvsConfig) -> Vec<ConfigError> {
+    let mut found = account_errors(avs);
     if avs.chain_id == 0 {
         found.push("chain-id: give the chain's number, for example 1 for Ethereum".to_owned());
     }
@@ -282,12 +280,12 @@ fn of_avs(avs: &AvsConfig) -> Vec<Mistake> {
     }
     for (key, address) in [("service-manager", avs.service_manager), ("registry", avs.registry)] {
         if address == Address::ZERO {
-            found.push(format!("{key}: give the contract's address; this one is empty"));
+            found.push(format!("{key}: give the contract's address; this is the zero address"));
         }
     }
     if let Some(url) = avs.join.iter().find(|url| !is_url(url, &["http"])) {
         found
-            .push(format!("join: {url:?} is no URL of a member's public listener; write it like http://10.0.0.1:8101"));
+            .push(format!("join: {url:?} is not the URL of a member's public listener; write it like http://10.0.0.1:8101"));
     }
     found.extend(avs.raft_urls().err().map(|why| format!("raft-urls: {why}")));
     if avs.manifest == avs.component {
@@ -311,7 +309,7 @@ fn of_avs(avs: &AvsConfig) -> Vec<Mistake> {
         found.push(format!("{key}: it needs registry-kind = \"operator-set\""));
     }
     if avs.registry_kind != RegistryKind::OperatorRegistry && avs.curve != Curve::Bn254 {
-        found.push("curve: EigenLayer's contracts take keys over bn254 only".to_owned());
+        found.push("curve: EigenLayer's contracts accept only bn254 keys".to_owned());
     }
     if avs.publishers().len() > 64 {
         found.push("publishers: give 64 at most".to_owned());
