@@ -1,11 +1,11 @@
 //! Verify many responses at once.
 //!
-//! A batch multiplies each signature by a random coefficient, so that wrong signatures cannot cancel each other out.
+//! A batch multiplies each signature by a random coefficient, so that invalid signatures cannot cancel each other out.
 //! These multiplications are the expensive part. So there are two steps:
 //!
-//! 1. Add up the signatures that would go into the same certificate, and verify only the sum. Each sum needs one
+//! 1. Aggregate the signatures that would go into the same certificate, and verify only the sum. Each sum needs one
 //!    coefficient. All sums share one product of pairings.
-//! 2. If a sum is wrong, verify each of its signatures with its own coefficient. This finds the wrong ones.
+//! 2. If a sum is invalid, verify each of its signatures with its own coefficient. This finds the invalid ones.
 
 use std::collections::BTreeMap;
 

@@ -52,7 +52,7 @@ sol! {
 pub enum EigenLayerError {
     #[error("the certificate is not over BN254, the only curve that EigenLayer's contract checks")]
     Curve,
-    #[error("nobody has signed the certificate")]
+    #[error("the certificate has no signers")]
     NoSigner,
     /// The number of indices does not fit the non-signers or the quorums.
     #[error("{found} {what}, not {expected}: get them for the task's block, with its quorums and non-signers")]

@@ -28,16 +28,16 @@
 //!   quorums' keys require this. Over an operator table each signature counts once.
 //! - If signatures were verified only as a sum, either all of them count or none. A signature becomes evidence only
 //!   after it was verified alone.
-//! - If an operator sends a wrong signature, its next responses are verified separately, after those of the others.
-//! - A wrong signature does not affect valid ones. A caller that stops waiting, a slow reader of events or a late
+//! - If an operator sends an invalid signature, its next responses are verified separately, after those of the others.
+//! - An invalid signature does not affect valid ones. A caller that stops waiting, a slow reader of events or a late
 //!   response delays nobody. Waiting responses are limited in number and bytes.
-//! - [`check_certificate`] and [`operators::Operators`] give equal results for equal inputs on every node.
+//! - [`check_certificate`] and [`operators::Operators`] are deterministic across nodes.
 //!
 //! # Not here
 //! - Responses to tasks that are not open yet, rate limits, senders' signatures, and the plugin's check of a payload:
 //!   `eigenshift-engine`.
 //! - The expiry of the ledger's tasks. The ledger decides it, and the engine calls [`service::Handle::close`].
-//! - Collected responses on disk. Operators send their responses again to a new or restarted aggregator.
+//! - Persistence of collected responses. Operators resend their responses to a new or restarted aggregator.
 
 pub mod batch;
 pub mod certificate;

@@ -71,9 +71,9 @@ pub enum ResponseError {
     /// from filling the aggregator's memory with invented keys.
     #[error("the operator has answered {max} keys of this task, which is the limit: answer fewer keys")]
     TooManyKeys { max: usize },
-    /// The operator sent so many wrong signatures for this task that the aggregator ignores its further responses. Each
+    /// The operator sent so many invalid signatures for this task that the aggregator ignores its further responses. Each
     /// wrong signature costs expensive checks.
-    #[error("the operator sent {limit} wrong signatures for this task: check its BLS key; it can sign the next task")]
+    #[error("the operator sent {limit} invalid signatures for this task: check its BLS key; it can sign the next task")]
     TooManyIncorrect { limit: u32 },
     /// The aggregator has too many responses to verify, or it still verifies another response of this operator for the
     /// same key.

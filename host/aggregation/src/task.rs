@@ -15,7 +15,7 @@ pub struct TaskAggregation {
     pub policy: Policy,
     pub expiry: Expiry,
     /// Response keys that one operator may answer. The limit is per operator, so that an operator that invents keys
-    /// takes no room from others.
+    /// takes no capacity from others.
     pub max_keys: usize,
     /// Keys that an earlier aggregator certified, with their digests.
     pub certified: Vec<(ResponseKey, B256)>,

@@ -1,4 +1,4 @@
-//! Sign, verify and add up BLS signatures exactly as EigenLayer's contracts check them.
+//! Sign, verify and aggregate BLS signatures exactly as EigenLayer's contracts check them.
 //!
 //! # Layout
 //! - [`any`]: keys and signatures of both curves behind one set of types. A cluster's settings choose the curve. Most
@@ -11,7 +11,7 @@
 //! # Guarantees
 //! - Bytes decode to a point only if they are the canonical encoding of a point of the right group. Decoders of one
 //!   operator's key or signature also refuse the identity.
-//! - Equal arguments give equal results on every node, batch verification included. The ledger relies on this.
+//! - All functions, including batch verification, are deterministic across nodes. The ledger relies on this.
 //! - A secret key is zeroised on drop. `Debug` does not print it; only `to_bytes` returns it.
 //! - No input causes a panic.
 //!
@@ -19,7 +19,7 @@
 //! - Stakes, thresholds and certificates: `eigenshift-aggregation`.
 //! - Reading and writing key files on disk: the callers.
 //! - Constant-time arithmetic. A multiplication takes time that depends on the secret. This crate does not protect
-//!   against an attacker who can time single signings on the operator's own machine.
+//!   against an attacker who can time individual signing operations on the operator's own machine.
 
 pub mod any;
 mod batch;

@@ -1,4 +1,4 @@
-//! Restrict the current process: no process writes its memory to disk, and a child that reads hostile input has limits.
+//! Restrict the current process: disable core dumps, and sandbox a child that reads untrusted input.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,11 +13,11 @@ use seccompiler::{BpfProgram, SeccompAction, SeccompCmpOp, SeccompCondition, Sec
 
 use crate::threads::Cores;
 
-/// Switches core dumps off for this process: they would hold its keys.
+/// Disables core dumps for this process, because they would contain its keys.
 ///
-/// The limit alone is not enough: the system ignores it when it hands core dumps to a program, as systemd does. The other
-/// switch also keeps other processes of the same user from reading this process's memory. A program that this process
-/// starts inherits only the limit.
+/// `RLIMIT_CORE` alone is not enough: the kernel ignores it when it pipes core dumps to a program, as under systemd.
+/// Clearing the dumpable flag also stops other processes of the same user from reading this process's memory. Programs
+/// that this process starts inherit only the limit.
 pub fn forbid_core_dumps() -> io::Result<()> {
     set(Resource::Core, 0, 0)?;
     Ok(set_dumpable_behavior(DumpableBehavior::NotDumpable)?)
@@ -27,14 +27,14 @@ pub fn forbid_core_dumps() -> io::Result<()> {
 pub struct Confinement {
     /// Address space in bytes: the program itself and everything it allocates.
     pub memory_bytes: u64,
-    /// Processor time of all threads together, in whole seconds. At least one second.
+    /// CPU time of all threads together, in whole seconds. At least one second.
     pub cpu: Duration,
 }
 
 /// Restricts the calling process. Only a privileged process can lift the limits again.
 ///
-/// - Its memory and processor time are limited, and it runs with a low priority.
-/// - It can use only the files that are open already, and no others by any system call. It writes no core dump.
+/// - Its memory and CPU time are limited, and it runs with a low priority.
+/// - It can use only the files that are already open. It writes no core dump.
 /// - It cannot start programs or signal other processes.
 /// - The system kills it when the thread that started it ends.
 ///
@@ -61,7 +61,7 @@ pub fn use_only_idle_cores() {
     crate::real::schedule_when_idle();
 }
 
-/// Forbids access to files and networks by Landlock, as far as the kernel has it.
+/// Denies file and network access with Landlock, as far as the kernel supports it.
 fn forbid_paths() -> io::Result<()> {
     let all = ABI::V6;
     let rules = Ruleset::default()

@@ -1,11 +1,11 @@
-//! Accept connections, within limits that nobody can turn against the others.
+//! Accept connections, with limits that one client cannot use to lock out the others.
 //!
-//! A full listener that refuses newcomers can be closed by one host: it opens connections and holds them. So a full
-//! listener closes a connection instead. The owner with the most places loses the one that has waited longest for its
-//! peer. An owner is a stranger's address, or a member that has proved its key.
+//! If a full listener refused new connections, one host could block it by holding connections open. So a full listener
+//! evicts a connection instead: the owner with the most connections loses the one that has been idle longest. An owner
+//! is the address of an unauthenticated client, or a member that has authenticated with its key.
 //!
-//! Many strangers can have one address, for example that of a reverse proxy. They may use all places that nobody else
-//! needs, so the address needs no exception.
+//! Many clients can share one address, for example behind a reverse proxy. They may use all the capacity that nobody
+//! else needs, so such an address needs no exception.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -27,17 +27,16 @@ use tracing::Instrument;
 
 use crate::{Clock, Env, Listener, Stream};
 
-/// Longest time in which a peer takes nothing of what this node sends. Then the connection ends.
-const UNREAD_LIMIT: Duration = Duration::from_secs(10);
+/// A connection is closed if its peer reads nothing for this long while a write is pending.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Most bytes of answers that peers may leave unread, on all connections of a listener together.
-const UNREAD_BYTES: usize = 64 << 20;
+/// Maximum total size of replies that peers may leave unread, across all connections of a listener.
+const MAX_UNREAD_BYTES: usize = 64 << 20;
 
-/// Pause after a failed accept, for example when the process has no file descriptor left.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// Delay after a failed accept, for example when the process is out of file descriptors.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// Where a stranger's connection comes from: an IPv4 address, or the first 64 bits of an IPv6 address. One host can use
-/// all IPv6 addresses that begin with the same 64 bits.
+/// The source of an unauthenticated connection: an IPv4 address or an IPv6 /64 prefix. One host can use every address in a /64.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Origin(IpAddr);
 
@@ -53,60 +52,60 @@ impl From<SocketAddr> for Origin {
 /// The open connections of a listener. Each has a [`Place`].
 pub struct Places<O> {
     clock: Arc<dyn Clock>,
-    most: usize,
+    max: usize,
     table: Mutex<Table<O>>,
 }
 
 struct Table<O> {
     next: u64,
-    taken: BTreeMap<u64, Taken<O>>,
+    taken: BTreeMap<u64, Entry<O>>,
 }
 
-struct Taken<O> {
+struct Entry<O> {
     owner: O,
-    /// Since when this node waits for the peer. None while the peer waits for this node: such a connection stays open.
+    /// Since when this node has been waiting for the peer. `None` while a request is being served: such a connection is never evicted.
     waits_since: Option<Duration>,
-    /// Size of the last answer. The peer may not have read it yet.
-    answer: usize,
+    /// Size of the last reply. The peer may not have read it yet.
+    reply_bytes: usize,
     close: Arc<Notify>,
 }
 
-/// One connection among the [`Places`]. It counts until this value is dropped.
+/// The permit of one connection in [`Places`]. Dropping it frees the capacity.
 pub struct Place<O: Copy + Ord> {
-    places: Arc<Places<O>>,
+    permits: Arc<Places<O>>,
     number: u64,
     close: Arc<Notify>,
 }
 
 impl<O: Copy + Ord> Places<O> {
-    /// At most `most` connections at a time.
+    /// Allows at most `max` concurrent connections.
     #[must_use]
-    pub fn new(env: &Env, most: usize) -> Arc<Self> {
+    pub fn new(env: &Env, max: usize) -> Arc<Self> {
         let table = Mutex::new(Table { next: 0, taken: BTreeMap::new() });
-        Arc::new(Self { clock: Arc::clone(&env.clock), most, table })
+        Arc::new(Self { clock: Arc::clone(&env.clock), max, table })
     }
 
-    /// Takes a place for a new connection. If all are taken, another connection is told to close. Returns `None` if
-    /// there is none to close, because this node has to answer all peers.
+    /// Admits a new connection, evicting another one if the listener is full. Returns `None` if none can be evicted,
+    /// because all of them are waiting for a reply.
     #[must_use]
     pub fn take(self: &Arc<Self>, owner: O) -> Option<Place<O>> {
         let mut table = self.table.lock();
-        if table.taken.len() >= self.most && !table.close_one(|_, _| 1) {
+        if table.taken.len() >= self.max && !table.evict_one(|_, _| 1) {
             return None;
         }
         let number = table.next;
         let close = Arc::<Notify>::default();
         table.next += 1;
         let waits_since = Some(self.clock.monotonic());
-        table.taken.insert(number, Taken { owner, waits_since, answer: 0, close: Arc::clone(&close) });
-        Some(Place { places: Arc::clone(self), number, close })
+        table.taken.insert(number, Entry { owner, waits_since, reply_bytes: 0, close: Arc::clone(&close) });
+        Some(Place { permits: Arc::clone(self), number, close })
     }
 }
 
 impl<O: Copy + Ord> Table<O> {
-    /// Closes a connection that waits for its peer: the one that has waited longest, of the owner whose connections
-    /// cost the most. A connection that costs nothing stays open.
-    fn close_one(&mut self, cost: impl Fn(u64, &Taken<O>) -> usize) -> bool {
+    /// Evicts one idle connection: the longest idle one of the owner with the highest total cost. Connections with a
+    /// cost of zero are never evicted.
+    fn evict_one(&mut self, cost: impl Fn(u64, &Entry<O>) -> usize) -> bool {
         let mut costs: BTreeMap<O, usize> = BTreeMap::new();
         let mut waiting = Vec::new();
         for (number, taken) in &self.taken {
@@ -123,28 +122,28 @@ impl<O: Copy + Ord> Table<O> {
 }
 
 impl<O: Copy + Ord> Place<O> {
-    /// Returns when another connection needs this place. The caller then closes this one.
+    /// Resolves when this connection is evicted. The caller must then close it.
     pub fn closed(&self) -> impl Future<Output = ()> + Send + use<O> {
         let close = Arc::clone(&self.close);
         async move { close.notified().await }
     }
 
-    /// The peer has sent a whole request. The connection stays open until [`Place::answered`].
+    /// Records that a complete request has arrived. The connection cannot be evicted until [`Place::answered`].
     pub fn requested(&self) {
-        if let Some(taken) = self.places.table.lock().taken.get_mut(&self.number) {
+        if let Some(taken) = self.permits.table.lock().taken.get_mut(&self.number) {
             taken.waits_since = None;
         }
     }
 
-    /// The peer gets an answer of so many bytes now. If too many bytes are unread, other connections are closed.
+    /// Records that a reply of this size is being sent. Evicts other connections if too many bytes may be unread.
     pub fn answered(&self, bytes: usize) {
-        let mut table = self.places.table.lock();
+        let mut table = self.permits.table.lock();
         if let Some(taken) = table.taken.get_mut(&self.number) {
-            taken.waits_since = Some(self.places.clock.monotonic());
-            taken.answer = bytes;
+            taken.waits_since = Some(self.permits.clock.monotonic());
+            taken.reply_bytes = bytes;
         }
-        while table.taken.values().map(|taken| taken.answer).sum::<usize>() > UNREAD_BYTES {
-            if !table.close_one(|number, taken| if number == self.number { 0 } else { taken.answer }) {
+        while table.taken.values().map(|taken| taken.reply_bytes).sum::<usize>() > MAX_UNREAD_BYTES {
+            if !table.evict_one(|number, taken| if number == self.number { 0 } else { taken.reply_bytes }) {
                 return;
             }
         }
@@ -153,20 +152,20 @@ impl<O: Copy + Ord> Place<O> {
 
 impl<O: Copy + Ord> Drop for Place<O> {
     fn drop(&mut self) {
-        self.places.table.lock().taken.remove(&self.number);
+        self.permits.table.lock().taken.remove(&self.number);
     }
 }
 
-/// Accepts connections until `stop` returns, at most `most` at a time. Runs `serve` for each in a task of its own. At
-/// the end it closes the listener and all connections.
+/// Accepts at most `max` concurrent connections until `stop` resolves, and runs `serve` for each in its own task. Then
+/// closes the listener and all connections.
 pub async fn accept<F: Future<Output = ()> + Send + 'static>(
     env: &Env,
     listener: Box<dyn Listener>,
-    most: usize,
+    max: usize,
     stop: impl Future<Output = ()>,
     serve: impl Fn(Box<dyn Stream>, SocketAddr, Place<Origin>) -> F,
 ) {
-    let places = Places::new(env, most);
+    let permits = Places::new(env, max);
     let mut connections = JoinSet::new();
     let mut stop = pin!(stop);
     loop {
@@ -180,14 +179,14 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
             Ok(accepted) => accepted,
             Err(error) => {
                 tracing::warn!("cannot accept a connection: {error}");
-                env.clock.sleep(ACCEPT_PAUSE).await;
+                env.clock.sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
         };
-        let Some(place) = places.take(peer.into()) else { continue };
-        let closed = place.closed();
+        let Some(permit) = permits.take(peer.into()) else { continue };
+        let closed = permit.closed();
         let stream = TimedWrites { stream, clock: Arc::clone(&env.clock), stalled: None };
-        let served = serve(Box::new(stream), peer, place);
+        let served = serve(Box::new(stream), peer, permit);
         let connection = async move {
             tokio::select! {
                 () = closed => {}
@@ -198,7 +197,7 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
     }
 }
 
-/// A stream whose writes fail when the peer takes nothing for [`UNREAD_LIMIT`].
+/// A stream whose writes fail when the peer reads nothing for [`WRITE_TIMEOUT`].
 struct TimedWrites {
     stream: Box<dyn Stream>,
     clock: Arc<dyn Clock>,
@@ -217,7 +216,7 @@ impl TimedWrites {
             self.stalled = None;
             return written;
         }
-        let stalled = self.stalled.get_or_insert_with(|| self.clock.sleep(UNREAD_LIMIT));
+        let stalled = self.stalled.get_or_insert_with(|| self.clock.sleep(WRITE_TIMEOUT));
         stalled.poll_unpin(cx).map(|()| Err(io::ErrorKind::TimedOut.into()))
     }
 }
@@ -258,42 +257,42 @@ impl AsyncWrite for TimedWrites {
 mod tests {
     use super::*;
 
-    fn is_closed(place: &Place<char>) -> bool {
-        place.closed().now_or_never().is_some()
+    fn is_closed(permit: &Place<char>) -> bool {
+        permit.closed().now_or_never().is_some()
     }
 
-    fn take(places: &Arc<Places<char>>, owners: &str) -> Vec<Place<char>> {
-        owners.chars().map(|owner| places.take(owner).unwrap()).collect()
+    fn take(permits: &Arc<Places<char>>, owners: &str) -> Vec<Place<char>> {
+        owners.chars().map(|owner| permits.take(owner).unwrap()).collect()
     }
 
     #[test]
     fn a_full_listener_closes_the_longest_waiting_connection_of_the_owner_with_the_most() {
-        let places = Places::new(&Env::real(), 5);
-        let held = take(&places, "abbab");
-        let _newcomer = places.take('c').unwrap();
+        let permits = Places::new(&Env::real(), 5);
+        let held = take(&permits, "abbab");
+        let _newcomer = permits.take('c').unwrap();
         let closed: Vec<bool> = held.iter().map(is_closed).collect();
         assert_eq!(closed, [false, true, false, false, false]);
     }
 
     #[test]
     fn a_connection_whose_peer_waits_for_an_answer_stays_open() {
-        let places = Places::new(&Env::real(), 2);
-        let held = take(&places, "aa");
+        let permits = Places::new(&Env::real(), 2);
+        let held = take(&permits, "aa");
         held[0].requested();
-        let newcomer = places.take('b').unwrap();
+        let newcomer = permits.take('b').unwrap();
         assert!(!is_closed(&held[0]) && is_closed(&held[1]));
         newcomer.requested();
-        assert!(places.take('c').is_none(), "both wait for an answer");
+        assert!(permits.take('c').is_none(), "both wait for an answer");
         held[0].answered(10);
-        assert!(places.take('c').is_some() && is_closed(&held[0]));
+        assert!(permits.take('c').is_some() && is_closed(&held[0]));
     }
 
     #[test]
     fn unread_answers_have_a_limit_and_the_owner_with_the_most_bytes_loses_its_own() {
-        let places = Places::new(&Env::real(), 9);
-        let held = take(&places, "abbc");
-        for (place, bytes) in held.iter().zip([UNREAD_BYTES / 4, UNREAD_BYTES / 2, UNREAD_BYTES / 4, 1]) {
-            place.answered(bytes);
+        let permits = Places::new(&Env::real(), 9);
+        let held = take(&permits, "abbc");
+        for (permit, bytes) in held.iter().zip([MAX_UNREAD_BYTES / 4, MAX_UNREAD_BYTES / 2, MAX_UNREAD_BYTES / 4, 1]) {
+            permit.answered(bytes);
         }
         let closed: Vec<bool> = held.iter().map(is_closed).collect();
         assert_eq!(closed, [false, true, false, false]);

@@ -26,7 +26,7 @@ struct Backend {
 }
 
 impl Backend {
-    fn noting<T>(&self, result: io::Result<T>) -> io::Result<T> {
+    fn record_failure<T>(&self, result: io::Result<T>) -> io::Result<T> {
         if let Err(error) = &result {
             self.failure.send_if_modified(|first| {
                 let is_first = first.is_none();
@@ -40,31 +40,31 @@ impl Backend {
 
 impl StorageBackend for Backend {
     fn len(&self) -> io::Result<u64> {
-        self.noting(self.file.len())
+        self.record_failure(self.file.len())
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.noting(self.file.read_at(offset, out))
+        self.record_failure(self.file.read_at(offset, out))
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.noting(self.file.set_len(len))
+        self.record_failure(self.file.set_len(len))
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.noting(self.file.sync())
+        self.record_failure(self.file.sync())
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.noting(self.file.write_at(offset, data))
+        self.record_failure(self.file.write_at(offset, data))
     }
 }
 
 /// A database in memory. Clones share the bytes.
 #[derive(Clone, Debug)]
-struct Memory(Arc<InMemoryBackend>);
+struct SharedMemoryBackend(Arc<InMemoryBackend>);
 
-impl StorageBackend for Memory {
+impl StorageBackend for SharedMemoryBackend {
     fn len(&self) -> io::Result<u64> {
         self.0.len()
     }
@@ -86,13 +86,13 @@ impl StorageBackend for Memory {
     }
 }
 
-/// Returns the file of an empty database. It has 1 MiB, so make it once: each AVS needs two.
+/// Returns the file image of an empty database. It is 1 MiB and each AVS needs two, so it is built only once.
 fn empty() -> Result<&'static [u8], DatabaseError> {
     static EMPTY: OnceLock<Vec<u8>> = OnceLock::new();
     if let Some(known) = EMPTY.get() {
         return Ok(known);
     }
-    let memory = Memory(Arc::new(InMemoryBackend::new()));
+    let memory = SharedMemoryBackend(Arc::new(InMemoryBackend::new()));
     drop(Builder::new().create_with_backend(memory.clone())?);
     let mut bytes = vec![0; memory.len().map_err(StorageError::Io)? as usize];
     memory.read(0, &mut bytes).map_err(StorageError::Io)?;
@@ -101,16 +101,16 @@ fn empty() -> Result<&'static [u8], DatabaseError> {
 
 /// Opens a database. Creates it if the file does not exist or is empty.
 ///
-/// redb creates a file in several steps. If the power failed between two of them, the file would be unusable for ever, and
-/// would look like one that has lost its data. So a new database is written at once, as a whole.
+/// redb creates a file in several steps. A power failure between two of them would leave a permanently unusable file
+/// that looks like data loss. So a new database is written atomically.
 ///
 /// At most `cache_bytes` of pages stay in memory. redb's default is 1 GiB for each database, which is too much for a
 /// process with many of them.
 pub fn open(disk: &dyn Disk, path: &Path, cache_bytes: usize) -> Result<Database, DatabaseError> {
-    open_noting(disk, path, cache_bytes, Failure::default())
+    open_monitored(disk, path, cache_bytes, Failure::default())
 }
 
-fn open_noting(disk: &dyn Disk, path: &Path, cache_bytes: usize, failure: Failure) -> Result<Database, DatabaseError> {
+fn open_monitored(disk: &dyn Disk, path: &Path, cache_bytes: usize, failure: Failure) -> Result<Database, DatabaseError> {
     let mut file = disk.open(path).map_err(StorageError::Io)?;
     if file.is_empty().map_err(StorageError::Io)? {
         disk.write_atomic(path, empty()?).map_err(StorageError::Io)?;
@@ -119,21 +119,21 @@ fn open_noting(disk: &dyn Disk, path: &Path, cache_bytes: usize, failure: Failur
     Builder::new().set_cache_size(cache_bytes).create_with_backend(Backend { file, failure })
 }
 
-/// The number of the journal's round, while there is a journal.
+/// The journal's current round. Present only while a journal is in use.
 const ROUND: TableDefinition<'_, (), u64> = TableDefinition::new("journal");
-/// The id of the journal's file, while there is a journal. Release 0.1 did not have this table.
+/// The id of the journal file. Present only while a journal is in use. Release 0.1 did not have this table.
 const JOURNAL: TableDefinition<'_, (), u64> = TableDefinition::new("journal id");
 /// How often the journal was opened. Release 0.1 did not have this table.
 const OPENINGS: TableDefinition<'_, (), u64> = TableDefinition::new("journal openings");
 
-/// Makes the changes again that a record names. They may be in the database already.
-pub type Repeat = fn(&WriteTransaction, &[u8]) -> Result<(), redb::Error>;
+/// Replays the changes in a journal record. Must be idempotent: they may already be in the database.
+pub type Replay = fn(&WriteTransaction, &[u8]) -> Result<(), redb::Error>;
 
-/// A database whose writes are durable after one small write to a journal, the file beside it that ends in `.journal`.
+/// A database with a write-ahead journal (the `.journal` file beside it), so that a commit is durable after one small write.
 ///
-/// redb writes about eight pages for a small change. A sync of them takes 0.7 ms on a disk that syncs one page in 0.2 ms, and now and
-/// then 4 ms. So the pages are written when the journal is full, or when the database is closed. Then they have all changes, and
-/// the journal is not needed.
+/// redb writes about eight pages for a small change. Syncing them takes 0.7 ms, and occasionally 4 ms, on a disk that
+/// syncs one page in 0.2 ms. So the pages are checkpointed only when the journal is full or the database is closed.
+/// After a checkpoint, the journal's records are no longer needed.
 pub struct Journaled {
     database: Database,
     journal: Mutex<Journal<Backend>>,
@@ -141,17 +141,17 @@ pub struct Journaled {
 }
 
 impl Journaled {
-    /// Opens a database as [`open`] does. After a crash, makes the changes in the journal again. The journal takes `journal_bytes`, a
-    /// positive multiple of 4,096.
+    /// Opens a database as [`open`] does, and replays the journal after a crash. `journal_bytes` is the journal's
+    /// capacity, a positive multiple of 4,096.
     pub fn open(
         env: &Env,
         path: &Path,
         cache_bytes: usize,
         journal_bytes: usize,
-        repeat: Repeat,
+        replay: Replay,
     ) -> Result<Self, redb::Error> {
         let failure = Failure::default();
-        let database = open_noting(env.disk.as_ref(), path, cache_bytes, Arc::clone(&failure))?;
+        let database = open_monitored(env.disk.as_ref(), path, cache_bytes, Arc::clone(&failure))?;
         let path = path.with_extension("journal");
         let open =
             || -> io::Result<Backend> { Ok(Backend { file: env.disk.open(&path)?, failure: Arc::clone(&failure) }) };
@@ -165,14 +165,14 @@ impl Journaled {
                 None => journal::read_of_0_1(&file, journal_bytes, round)?,
             };
         } else if last.used && last.number > openings && database.begin_read()?.list_tables()?.next().is_some() {
-            // It was closed in order, and is whole. But it does not have what was written later.
+            // The database was closed cleanly and is consistent, but it lacks later writes.
             return Err(redb::Error::Corrupted("it is older than its journal".to_owned()));
         }
         let opening = last.number.max(openings).saturating_add(1);
-        // Before the file changes, the database must be whole without it, and must have counted this opening. Then no crash leaves the
-        // journal ahead of its database: only a restored copy is behind.
+        // Before the journal file changes, checkpoint the database and count this opening in it. Then no crash can
+        // leave the journal ahead of its database: only a restored copy is behind.
         end_journal(&database, |write| {
-            records.iter().try_for_each(|record| repeat(write, record))?;
+            records.iter().try_for_each(|record| replay(write, record))?;
             write.open_table(OPENINGS)?.insert((), opening)?;
             Ok(())
         })?;
@@ -201,15 +201,15 @@ impl Journaled {
         self.database.begin_read()
     }
 
-    /// Makes a change, which is durable when this returns. `change` returns the record for [`Repeat`]. Without a record, all pages are
-    /// written at once.
+    /// Commits a change, which is durable when this returns. `change` returns the record for [`Replay`]. Without a
+    /// record, the database is checkpointed immediately.
     pub fn write<E: From<redb::Error>>(
         &self,
         change: impl FnOnce(&WriteTransaction) -> Result<Option<Vec<u8>>, E>,
     ) -> Result<(), E> {
         let mut journal = self.journal.lock();
         if self.failure.borrow().is_some() {
-            // Nobody knows what the journal has kept.
+            // After an I/O error, the journal's content on disk is unknown.
             return Err(redb::Error::PreviousIo.into());
         }
         let write = self.database.begin_write().map_err(redb::Error::from)?;
@@ -235,11 +235,11 @@ fn read_number(database: &Database, table: TableDefinition<'_, (), u64>) -> Resu
     }
 }
 
-/// Commits a change in two steps: first its pages, then the root that leads to them.
+/// Commits a change in two phases: first its pages, then the root that points to them.
 ///
-/// redb's own way is one step. If the disk fails then, Linux still shows all that was written. The next process would trust a root
-/// whose pages are lost, and the database would be too, at the next power cut. Also, redb need not read the whole file after a crash,
-/// which may have many gigabytes.
+/// By default redb commits in one phase. If that sync fails, Linux still serves the written data from the page cache.
+/// The next process would trust a root whose pages never reached the disk, and the next power cut would destroy the
+/// database. This mode also spares redb a scan of the whole file after a crash, which may be many gigabytes.
 pub fn commit_durably(mut write: WriteTransaction) -> Result<(), redb::Error> {
     write.set_quick_repair(true);
     Ok(write.commit()?)
@@ -265,7 +265,7 @@ fn commit(
     Ok(())
 }
 
-/// Makes the last changes, and writes all to the database's file, which then needs no journal.
+/// Applies the `last` changes and checkpoints the database, which then needs no journal.
 fn end_journal(
     database: &Database,
     last: impl FnOnce(&WriteTransaction) -> Result<(), redb::Error>,
@@ -294,7 +294,7 @@ impl Shared {
     /// Opens a database as [`open`] does.
     pub fn open(disk: &dyn Disk, path: &Path, cache_bytes: usize) -> Result<Self, DatabaseError> {
         let failure = Failure::default();
-        let database = open_noting(disk, path, cache_bytes, Arc::clone(&failure))?;
+        let database = open_monitored(disk, path, cache_bytes, Arc::clone(&failure))?;
         Ok(Self { database: Arc::new(RwLock::new(Some(database))), failure })
     }
 }
@@ -307,19 +307,19 @@ impl From<Journaled> for Shared<Journaled> {
 }
 
 impl<D> Shared<D> {
-    /// Returns the database, or none if it is closed. Keep what is returned until the work with it has ended.
+    /// Returns the database, or `None` if it is closed. Hold the guard for as long as the database is in use.
     #[must_use]
     pub fn get(&self) -> Option<MappedRwLockReadGuard<'_, D>> {
         RwLockReadGuard::try_map(self.database.read(), Option::as_ref).ok()
     }
 
-    /// Closes the file when nobody works with the database any more.
+    /// Waits until the database is no longer in use, then closes the file.
     pub fn close(&self) {
         drop(self.database.write().take());
     }
 
-    /// Holds the reason once the disk has failed. redb refuses all work from then on, because only a new start finds out
-    /// what the disk has kept.
+    /// Holds the error once the disk has failed. redb then refuses all operations, because only a restart can determine
+    /// what reached the disk.
     #[must_use]
     pub fn failure(&self) -> watch::Receiver<Option<String>> {
         self.failure.subscribe()
@@ -335,7 +335,7 @@ mod tests {
     use crate::sim::{Dice, Machine, World};
 
     #[test]
-    fn a_creation_that_a_power_cut_interrupted_begins_anew() {
+    fn creation_restarts_after_a_power_cut() {
         let path = Path::new("/data/new.redb");
         let mut interrupted = 0;
         for seed in 0..200 {
@@ -374,20 +374,20 @@ mod tests {
     const JOURNAL_FILE: &str = "/data/some.journal";
 
     /// A record is the number, and as many more bytes as the number says.
-    fn repeat(write: &WriteTransaction, record: &[u8]) -> Result<(), redb::Error> {
+    fn replay(write: &WriteTransaction, record: &[u8]) -> Result<(), redb::Error> {
         let number = u64::from_be_bytes(*record.first_chunk().unwrap());
         write.open_table(NUMBERS)?.insert(number % 10, number)?;
         Ok(())
     }
 
     fn open_journaled(machine: &Machine) -> Result<Journaled, redb::Error> {
-        Journaled::open(&machine.env(), Path::new(PATH), 1 << 20, 8 * 4096, repeat)
+        Journaled::open(&machine.env(), Path::new(PATH), 1 << 20, 8 * 4096, replay)
     }
 
     fn add(database: &Journaled, number: u64) -> Result<(), redb::Error> {
         let mut record = number.to_be_bytes().to_vec();
         record.resize(8 + usize::try_from(number * 97 % 9000).unwrap(), 7);
-        database.write(|write| repeat(write, &record).map(|()| Some(record.clone())))
+        database.write(|write| replay(write, &record).map(|()| Some(record.clone())))
     }
 
     fn newest(database: &Journaled) -> Option<u64> {
@@ -576,7 +576,7 @@ mod tests {
         add(&open_journaled(&machine).unwrap(), 1).unwrap();
         let old = machine.disk.read(Path::new(PATH), 1 << 24).unwrap().unwrap();
         let database = open_journaled(&machine).unwrap();
-        database.write(|write| repeat(write, &2_u64.to_be_bytes()).map(|()| None)).unwrap();
+        database.write(|write| replay(write, &2_u64.to_be_bytes()).map(|()| None)).unwrap();
         drop(database);
         machine.disk.write_atomic(Path::new(PATH), &old).unwrap();
         assert!(matches!(open_journaled(&machine).err(), Some(redb::Error::Corrupted(_))));
@@ -615,7 +615,7 @@ mod tests {
 
     fn open_with_id(machine: &Machine, id: u64) -> Result<Journaled, redb::Error> {
         let env = Env { random: Arc::new(FixedId(id)), ..machine.env() };
-        Journaled::open(&env, Path::new(PATH), 1 << 20, 8 * 4096, repeat)
+        Journaled::open(&env, Path::new(PATH), 1 << 20, 8 * 4096, replay)
     }
 
     #[test]

@@ -14,7 +14,7 @@ pub trait Disk: Send + Sync {
         Ok(true)
     }
 
-    /// Takes access to a directory away from its group. Returns false if the directory is not this user's, or open to everybody.
+    /// Revokes the group's access to a directory. Returns false if another user owns it, or if it is world-accessible.
     fn make_private(&self, _directory: &Path) -> io::Result<bool> {
         Ok(true)
     }
@@ -66,7 +66,7 @@ pub fn remove_temporary(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
     disk.list(directory)?.iter().filter(is_temporary).try_for_each(|path| disk.remove(path))
 }
 
-/// Whether an error says that a file is damaged. Other errors can pass: the disk is full, or this user may not use the file.
+/// Whether an error means that a file is corrupt. Other errors, such as a full disk or missing permissions, may be transient.
 #[must_use]
 pub fn is_damage(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof)

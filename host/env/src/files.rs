@@ -1,4 +1,4 @@
-//! Read files with a limit on their length, and secrets into memory that is erased.
+//! Read files with a size limit, and read secrets into memory that is zeroised on drop.
 
 use std::fmt::Display;
 use std::io::{self, ErrorKind, Read, Write};
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use zeroize::Zeroizing;
 
-/// A file that is missing, or that does not hold what it should.
+/// A file is missing, unreadable or has invalid content.
 #[derive(Debug, thiserror::Error)]
 #[error("{path}: {why}", path = path.display())]
 pub struct FileError {
@@ -15,19 +15,19 @@ pub struct FileError {
     why: String,
 }
 
-/// Says what is wrong with a file.
+/// Creates the error for a file.
 pub fn file(path: &Path, why: impl Display) -> FileError {
     FileError { path: path.to_owned(), why: why.to_string() }
 }
 
-/// Says what to do about a file that cannot be opened or read.
+/// Creates the error for a file that cannot be opened or read, with a fix for the common causes.
 #[must_use]
 pub fn unusable(path: &Path, error: &io::Error) -> FileError {
     match error.kind() {
         ErrorKind::NotFound | ErrorKind::NotADirectory => file(path, "there is no such file or folder: check the path"),
-        ErrorKind::IsADirectory => file(path, "this is a folder: name a file"),
-        ErrorKind::AlreadyExists => file(path, "this file exists already: choose another name"),
-        ErrorKind::PermissionDenied => file(path, "this user may not open it: check its owner and its rights"),
+        ErrorKind::IsADirectory => file(path, "this is a folder: specify a file"),
+        ErrorKind::AlreadyExists => file(path, "this file already exists: choose another name"),
+        ErrorKind::PermissionDenied => file(path, "permission denied: check its owner and permissions"),
         _ => file(path, error),
     }
 }
@@ -54,14 +54,14 @@ pub fn read_text(path: &Path, max: u64) -> Result<String, FileError> {
     decoded(&bytes).ok_or_else(|| file(path, not_utf8(&bytes)))
 }
 
-/// Says where a text stops being UTF-8, and what to do. Shows none of its bytes.
+/// Returns an error message with the line of the first invalid UTF-8 and the fix. Quotes none of the content.
 #[must_use]
 pub fn not_utf8(bytes: &[u8]) -> String {
     if is_utf16(bytes) {
         return "the file is in UTF-16: save it in UTF-8".to_owned();
     }
     let valid = bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
-    format!("line {}: this is no text in UTF-8: save it in that encoding", valid.matches('\n').count() + 1)
+    format!("line {}: the text is not valid UTF-8: save the file as UTF-8", valid.matches('\n').count() + 1)
 }
 
 /// Whether a text is in UTF-16, as Windows PowerShell's `>` writes it. Without a byte order mark, it must begin with ASCII.
@@ -89,35 +89,35 @@ pub fn without_mark(text: &[u8]) -> &[u8] {
     text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text)
 }
 
-/// Whether every user of the machine may read a file with this mode.
-const fn is_open(mode: u32) -> bool {
+/// Whether a file with this mode is world-readable.
+const fn is_world_readable(mode: u32) -> bool {
     mode & 0o004 != 0
 }
 
-/// Says what to do when every user of the machine can read the file of a secret.
+/// Returns a warning, with the fix, if a secret's file is world-readable.
 pub fn exposed(path: &Path) -> Option<String> {
-    let is_exposed = std::fs::metadata(path).is_ok_and(|metadata| is_open(metadata.permissions().mode()));
+    let is_exposed = std::fs::metadata(path).is_ok_and(|metadata| is_world_readable(metadata.permissions().mode()));
     let path = path.display();
     is_exposed.then(|| format!("every user of this machine can read the secret in {path}: chmod 600 {path}"))
 }
 
-/// Logs a warning when every user of the machine can read the file of a secret.
+/// Logs a warning if a secret's file is world-readable.
 pub fn warn_if_open(path: &Path) {
     if let Some(warning) = exposed(path) {
         tracing::warn!("{warning}");
     }
 }
 
-/// Reads a secret. Logs a warning when every user of the machine can read the file.
+/// Reads a secret. Logs a warning if the file is world-readable.
 pub fn read_private(path: &Path, max: u64) -> Result<Zeroizing<Vec<u8>>, FileError> {
     warn_if_open(path);
     read_erased(path, max)
 }
 
-/// Reads a file into memory that is erased.
+/// Reads a file into memory that is zeroised on drop.
 pub fn read_erased(path: &Path, max: u64) -> Result<Zeroizing<Vec<u8>>, FileError> {
-    // The vector must not grow: the old buffer would keep a copy of the secret. `read_to_end` needs some spare room to
-    // notice the end of the file.
+    // The vector must not reallocate: the old buffer would keep a copy of the secret. `read_to_end` needs some spare
+    // capacity to detect the end of the file.
     let capacity = usize::try_from(max).unwrap_or(0).saturating_add(64);
     let mut bytes = Zeroizing::new(Vec::with_capacity(capacity));
     read(std::fs::File::open(path).map_err(|error| unusable(path, &error))?, path, max, &mut bytes)?;
@@ -129,7 +129,7 @@ pub fn create_private(path: &Path, text: &str) -> io::Result<()> {
     let mut new = std::fs::File::options().write(true).create_new(true).mode(0o600).open(path)?;
     let written = new.write_all(text.as_bytes()).and_then(|()| new.write_all(b"\n")).and_then(|()| new.sync_all());
     if written.is_err() {
-        // Half a file would be in the way of the next attempt.
+        // A partial file would make the next attempt fail.
         let _ = std::fs::remove_file(path);
     }
     written
@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn a_secret_is_open_when_every_user_may_read_it() {
-        assert!(is_open(0o100_644) && is_open(0o100_004));
-        assert!(!is_open(0o100_600) && !is_open(0o100_640));
+        assert!(is_world_readable(0o100_644) && is_world_readable(0o100_004));
+        assert!(!is_world_readable(0o100_600) && !is_world_readable(0o100_640));
     }
 }

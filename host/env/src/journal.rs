@@ -1,35 +1,36 @@
-//! A file of records. Each is durable after one small write.
+//! A write-ahead journal: a file of records, each of which is durable after one small write.
 //!
-//! The file keeps its length, because a sync takes longer when the length changes. When it is full, its owner stores the records
-//! elsewhere and begins a new round at the file's beginning. Each record has the number of its round, which tells it from what is
-//! left of earlier ones.
+//! The file has a fixed length, because a sync takes longer when the length changes. When it is full, its owner
+//! checkpoints the records and starts a new *round* at the beginning of the file. Each record carries its round number,
+//! which distinguishes it from leftovers of earlier rounds.
 //!
 //! ```text
 //! block 0    "EIGENJNL", version, id, CRC-32 of these; number of the opening, CRC-32 of all before it; flags
-//! block 1-   records, each from the beginning of a block: round, length, CRC-32 of round, place and record; the record
+//! block 1-   records, each from the beginning of a block: round, length, CRC-32 of round, offset and record; the record
 //! ```
-//! All numbers are big-endian. The id is that of the file's first round. The openings of the file are counted. Its owner stores both,
-//! too, so that it notices a journal of another time.
+//! All numbers are big-endian. The id is the number of the file's first round. An *opening* is one run of the owner;
+//! openings are counted. The owner stores the id and the count too, so that it detects a journal from a different point
+//! in time.
 
 use redb::{StorageBackend, StorageError};
 
-/// A record begins at a multiple of this. So a power cut during a write cannot damage the record before it.
-const BLOCK: usize = 4096;
+/// Records are aligned to this size, so that a torn write cannot damage the previous record.
+const BLOCK_BYTES: usize = 4096;
 
-/// Length of what comes before a record: its round, its length and a checksum.
-const HEADER: usize = 16;
+/// Size of a record's header: round, length and checksum.
+const HEADER_BYTES: usize = 16;
 
 const MAGIC: &[u8; 8] = b"EIGENJNL";
 /// Version of the file: of its layout and of its records. Release 0.1 wrote version 1, which has no block 0.
 const VERSION: u32 = 2;
 
 /// Offset of the flags in block 0. Release 0.2 writes a zero there, and does not read it.
-const FLAGS: usize = 36;
+const FLAGS_OFFSET: usize = 36;
 /// Flag: the owner stored the number of the opening before it wrote block 0.
 const COUNTED_FIRST: u8 = 1;
 
-/// Most rounds of one file. More would need centuries.
-const MOST_ROUNDS: u64 = 1 << 48;
+/// Upper bound on the rounds of one file. Reaching it would take centuries.
+const MAX_ROUNDS: u64 = 1 << 48;
 
 /// The records of one round.
 #[derive(Debug)]
@@ -49,9 +50,9 @@ fn checksum(round: u64, offset: usize, record: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// Returns how much room a record takes.
-const fn room(record: usize) -> usize {
-    (HEADER + record).next_multiple_of(BLOCK)
+/// Returns the space that a record takes, including header and padding.
+const fn padded_len(record: usize) -> usize {
+    (HEADER_BYTES + record).next_multiple_of(BLOCK_BYTES)
 }
 
 /// Returns the record that begins here, and its round.
@@ -75,10 +76,10 @@ fn records(bytes: &[u8], start: usize, round: u64) -> Result<Vec<Vec<u8>>, Stora
     let mut end = start;
     while let Some(record) = of_round(end) {
         records.push(record.to_vec());
-        end += room(record.len());
+        end += padded_len(record.len());
     }
-    // Only the last record can be incomplete, because the next one is written when it is durable.
-    if (end..bytes.len()).step_by(BLOCK).any(|offset| of_round(offset).is_some()) {
+    // Only the last record can be torn, because each record is durable before the next one is written.
+    if (end..bytes.len()).step_by(BLOCK_BYTES).any(|offset| of_round(offset).is_some()) {
         return Err(corrupted("a record of its journal is damaged"));
     }
     if bytes.get(end..).is_some_and(|rest| rest.starts_with(&round.to_be_bytes())) {
@@ -99,39 +100,40 @@ fn read_all<F: StorageBackend>(file: &F, length: usize) -> Result<Vec<u8>, Stora
 }
 
 /// Reads the records of a round in a file of release 0.1.
-pub(crate) fn read_of_0_1<F: StorageBackend>(file: &F, room: usize, round: u64) -> Result<Vec<Vec<u8>>, StorageError> {
-    records(&read_all(file, room)?, 0, round)
+pub(crate) fn read_of_0_1<F: StorageBackend>(file: &F, capacity: usize, round: u64) -> Result<Vec<Vec<u8>>, StorageError> {
+    records(&read_all(file, capacity)?, 0, round)
 }
 
-/// Reads the records of a round in the file with this id, which has room for this many bytes of records.
+/// Reads the records of a round from the file with this id. `capacity` is the space for records, in bytes.
 pub(crate) fn read<F: StorageBackend>(
     file: &F,
-    room: usize,
+    capacity: usize,
     id: u64,
     round: u64,
 ) -> Result<Vec<Vec<u8>>, StorageError> {
-    let bytes = read_all(file, length(room))?;
+    let bytes = read_all(file, length(capacity))?;
     match header(&bytes) {
         Some((VERSION, found)) if found == id => {}
-        Some((VERSION, _)) => return Err(corrupted("its journal is that of another database, or of another time")),
+        Some((VERSION, _)) => return Err(corrupted("its journal belongs to another database, or to another point in time")),
         Some(_) => {
-            return Err(corrupted("another version of EigenShift wrote its journal; start that one, and stop it"));
+            return Err(corrupted("another version of EigenShift wrote its journal; start that version, and shut it down gracefully"));
         }
         None => return Err(corrupted("the first block of its journal is damaged")),
     }
-    // A new round begins only when the one before has a record. So the file begins with one of these two, or with a record that was
-    // not finished. In the first round, a file of release 0.2 may begin with what an earlier process has left.
-    if let Some((found, _)) = record_at(&bytes, BLOCK) {
+    // A new round starts only after the previous one has a record. So the first record belongs to the current or the
+    // previous round, or is torn. In the first round, a release 0.2 file may start with a leftover from an earlier
+    // process.
+    if let Some((found, _)) = record_at(&bytes, BLOCK_BYTES) {
         let found = found.wrapping_sub(id);
         let now = round.wrapping_sub(id);
-        if found < MOST_ROUNDS && found > now {
+        if found < MAX_ROUNDS && found > now {
             return Err(corrupted("it is older than its journal"));
         }
         if now > 0 && found != now && found != now - 1 {
-            return Err(corrupted("its journal is older than it"));
+            return Err(corrupted("it is newer than its journal"));
         }
     }
-    records(&bytes, BLOCK, round)
+    records(&bytes, BLOCK_BYTES, round)
 }
 
 /// Reads the version and the id in block 0.
@@ -145,7 +147,7 @@ fn header(bytes: &[u8]) -> Option<(u32, u64)> {
 
 /// Returns blocks 0 and 1 of a file with this id, at its `opening`. The owner must have stored that number already.
 ///
-/// Block 1 is empty. A record of an earlier opening has a random round, which could pass for a later round of this one.
+/// Block 1 is zeroed: a record from an earlier opening has a random round, which could be mistaken for a later round of this one.
 pub(crate) fn first_blocks(id: u64, opening: u64) -> Vec<u8> {
     let mut block = [MAGIC.as_slice(), &VERSION.to_be_bytes(), &id.to_be_bytes()].concat();
     let sum = crc32fast::hash(&block);
@@ -154,7 +156,7 @@ pub(crate) fn first_blocks(id: u64, opening: u64) -> Vec<u8> {
     let sum = crc32fast::hash(&block);
     block.extend_from_slice(&sum.to_be_bytes());
     block.push(COUNTED_FIRST);
-    block.resize(2 * BLOCK, 0);
+    block.resize(2 * BLOCK_BYTES, 0);
     block
 }
 
@@ -167,11 +169,11 @@ pub(crate) struct Opening {
 }
 
 /// Reads which opening of a file was the last. Release 0.1 did not count them.
-pub(crate) fn last_opening<F: StorageBackend>(file: &F, room: usize) -> Result<Opening, StorageError> {
-    if file.len()? != length(room) as u64 {
+pub(crate) fn last_opening<F: StorageBackend>(file: &F, capacity: usize) -> Result<Opening, StorageError> {
+    if file.len()? != length(capacity) as u64 {
         return Ok(Opening::default());
     }
-    let mut bytes = vec![0; length(room)];
+    let mut bytes = vec![0; length(capacity)];
     file.read(0, &mut bytes)?;
     let opening = || {
         let (_, id) = header(&bytes)?;
@@ -179,16 +181,16 @@ pub(crate) fn last_opening<F: StorageBackend>(file: &F, room: usize) -> Result<O
         let sum = u32::from_be_bytes(*rest.first_chunk()?);
         let number = u64::from_be_bytes(*content.last_chunk()?);
         // A file of release 0.2 may still begin with a record of an earlier opening.
-        let has_record = record_at(&bytes, BLOCK).is_some_and(|(round, _)| round.wrapping_sub(id) < MOST_ROUNDS);
-        let used = has_record || bytes.get(FLAGS).is_some_and(|flags| flags & COUNTED_FIRST != 0);
+        let has_record = record_at(&bytes, BLOCK_BYTES).is_some_and(|(round, _)| round.wrapping_sub(id) < MAX_ROUNDS);
+        let used = has_record || bytes.get(FLAGS_OFFSET).is_some_and(|flags| flags & COUNTED_FIRST != 0);
         (sum == crc32fast::hash(content)).then_some(Opening { number, used })
     };
     Ok(opening().unwrap_or_default())
 }
 
-/// Returns the length of a file that has room for this many bytes of records.
-pub(crate) const fn length(room: usize) -> usize {
-    BLOCK + room
+/// Returns the length of a file with `capacity` bytes for records.
+pub(crate) const fn length(capacity: usize) -> usize {
+    BLOCK_BYTES + capacity
 }
 
 impl<F: StorageBackend> Journal<F> {
@@ -196,18 +198,19 @@ impl<F: StorageBackend> Journal<F> {
     ///
     /// The id must be random and secret. Records contain bytes from other nodes. An attacker who knows a round's number could
     /// choose these bytes so that they look like a record of that round after a crash.
-    pub(crate) const fn new(file: F, room: usize, id: u64) -> Self {
-        Self { file, round: id, end: BLOCK, length: length(room) }
+    pub(crate) const fn new(file: F, capacity: usize, id: u64) -> Self {
+        Self { file, round: id, end: BLOCK_BYTES, length: length(capacity) }
     }
 
     /// Begins the next round, which has no records yet.
     pub(crate) const fn begin(&mut self, round: u64) {
-        (self.round, self.end) = (round, BLOCK);
+        self.round = round;
+        self.end = BLOCK_BYTES;
     }
 
     /// Whether this round has no records.
     pub(crate) const fn is_empty(&self) -> bool {
-        self.end == BLOCK
+        self.end == BLOCK_BYTES
     }
 
     /// The number of the next round.
@@ -215,10 +218,10 @@ impl<F: StorageBackend> Journal<F> {
         self.round.wrapping_add(1)
     }
 
-    /// Adds a record, which is then durable. Returns false if there is no room for it.
+    /// Appends a record and syncs it. Returns false if it does not fit.
     pub(crate) fn add(&mut self, record: &[u8]) -> Result<bool, StorageError> {
         let Ok(length) = u32::try_from(record.len()) else { return Ok(false) };
-        let end = self.end.saturating_add(room(record.len()));
+        let end = self.end.saturating_add(padded_len(record.len()));
         if end > self.length {
             return Ok(false);
         }
@@ -239,21 +242,21 @@ impl<F: StorageBackend> Journal<F> {
 #[cfg(test)]
 pub(crate) fn first_block_of_0_2(id: u64, opening: u64) -> Vec<u8> {
     let mut block = first_blocks(id, opening);
-    block.truncate(FLAGS);
-    block.resize(BLOCK, 0);
+    block.truncate(FLAGS_OFFSET);
+    block.resize(BLOCK_BYTES, 0);
     block
 }
 
 /// Returns the file that release 0.1 would have written with the same records.
 #[cfg(test)]
 pub(crate) fn without_first_block(bytes: &[u8], round: u64) -> Vec<u8> {
-    let mut old = vec![0; bytes.len() - BLOCK];
+    let mut old = vec![0; bytes.len() - BLOCK_BYTES];
     let mut end = 0;
-    for record in records(bytes, BLOCK, round).unwrap_or_default() {
+    for record in records(bytes, BLOCK_BYTES, round).unwrap_or_default() {
         let begin = [&round.to_be_bytes()[..], &(record.len() as u32).to_be_bytes()].concat();
         let parts = [begin, checksum(round, end, &record).to_be_bytes().to_vec(), record].concat();
         old.splice(end..end + parts.len(), parts.iter().copied());
-        end += room(parts.len() - HEADER);
+        end += padded_len(parts.len() - HEADER_BYTES);
     }
     old
 }

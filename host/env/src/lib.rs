@@ -1,17 +1,17 @@
-//! Reach the outside world through one replaceable interface.
+//! Abstract the operating system behind one replaceable interface.
 //!
-//! The other crates of the host read clocks, start threads and processes, open files and connections, and draw random
-//! bytes only through an [`Env`]. A test can therefore run the real code in a simulation that a seed determines.
+//! The other host crates read clocks, start threads and processes, open files and connections, and draw random bytes
+//! only through an [`Env`]. A test can therefore run the real code in a deterministic, seeded simulation.
 //!
 //! # Layout
 //! - [`Env`]: the handle that callers pass around. [`Env::real`] and [`Env::simulated`] create one.
-//! - [`clock`], [`random`], [`threads`], [`processes`], [`disk`], [`net`]: one trait each, with its promises.
+//! - [`clock`], [`random`], [`threads`], [`processes`], [`disk`], [`net`]: one trait each, with its guarantees.
 //! - [`dial`], [`proxy`], [`http`]: open connections, also through a proxy; the HTTP client.
 //! - [`connections`]: accept connections, with limits that one host cannot use up.
-//! - [`confine`]: switch core dumps off; restrict a child process before it reads hostile input.
-//! - [`memory`]: how the process uses memory.
+//! - [`confine`]: disable core dumps; sandbox a child process before it reads untrusted input.
+//! - [`memory`]: allocator tuning.
 //! - [`database`]: redb databases on the disk of an [`Env`].
-//! - [`files`]: files that people write: bounded, and secrets in memory that is erased.
+//! - [`files`]: read user-supplied files with size limits, and secrets into zeroised memory.
 //! - [`real`], [`sim`]: the two implementations.
 //!
 //! # Guarantees
@@ -19,9 +19,8 @@
 //!   holds the whole old file or the whole new one.
 //! - A [`threads::Pool`] has a fixed number of threads and a bounded queue. If the queue is full, the calling tasks
 //!   wait; the runtime's threads do not.
-//! - [`Processes::run`] kills the program when its time is up. When the program ends, all processes in its group are
-//!   killed too.
-//! - The seed alone determines a simulated environment, as long as its caller has one thread.
+//! - [`Processes::run`] kills the program on timeout. When the program ends, all processes in its group are killed too.
+//! - A simulated environment is deterministic for a given seed, as long as its caller is single-threaded.
 
 pub mod clock;
 pub mod confine;
@@ -96,7 +95,7 @@ impl Env {
         tokio::spawn(future.in_current_span())
     }
 
-    /// Waits for `work`, but not longer than `limit`. When the time is up, drops the work and returns `None`.
+    /// Waits at most `limit` for `work`. On timeout, drops the work and returns `None`.
     pub async fn timeout<T>(&self, limit: Duration, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;

@@ -18,7 +18,7 @@ pub trait Net: Send + Sync {
     /// Returns every address of a host name, or the address itself if `host` is an IP address.
     ///
     /// A caller that checks addresses resolves the name once and then passes the checked address to [`Net::dial`]: a
-    /// second look-up could return another address.
+    /// second lookup could return another address.
     fn resolve(&self, host: &str, port: u16) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>>;
 
     /// Whether the address belongs to this machine. Sends nothing.

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 
-/// The most bytes of a program's standard error that are kept.
+/// How much of a program's standard error is kept, in bytes.
 pub const MAX_ERRORS: usize = 4096;
 
 #[derive(Clone, Debug, Default)]
@@ -25,9 +25,9 @@ pub struct Command {
     pub environment: Vec<(OsString, OsString)>,
     /// Sent to the program's standard input.
     pub input: Vec<u8>,
-    /// The most bytes that the program may write to standard output.
+    /// Maximum number of bytes that the program may write to standard output.
     pub max_output: usize,
-    /// The time limit.
+    /// Wall-clock timeout.
     pub time: Duration,
     /// The caller sets this to kill the program.
     pub cancelled: Arc<AtomicBool>,
@@ -40,7 +40,7 @@ pub enum Ending {
     Code(i32),
     /// A signal ended it, and [`Processes::run`] did not send that signal.
     Signal(i32),
-    /// Killed: its time was up.
+    /// Killed: it timed out.
     Late,
     /// Killed: it wrote more than [`Command::max_output`].
     TooMuchOutput,
@@ -58,16 +58,16 @@ pub struct Finished {
 }
 
 pub trait Processes: Send + Sync {
-    /// Runs a program until it ends or its time is up. Fails if the program does not start.
+    /// Runs a program until it exits or times out. Fails if the program does not start.
     ///
     /// This blocks: call it from a thread for blocking work.
     fn run(&self, command: Command) -> io::Result<Finished>;
 }
 
 /// How often to check whether a program has ended. The standard library cannot wait with a time limit.
-const POLL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long to wait for the last output of a dead program. A process outside its group can keep the pipe open.
-const DRAIN: Duration = Duration::from_secs(2);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The system's processes. Each program gets its own process group, which is killed when the program ends.
 #[derive(Debug)]
@@ -185,9 +185,9 @@ impl Processes for OsProcesses {
         let too_much = |output: &Option<Vec<u8>>| output.as_ref().is_some_and(|bytes| bytes.len() > command.max_output);
         let killed = loop {
             match &output {
-                None => output = received(&out, POLL),
+                None => output = received(&out, POLL_INTERVAL),
                 // The program has closed its output, so it probably ends soon.
-                Some(_) => std::thread::sleep(POLL / 10),
+                Some(_) => std::thread::sleep(POLL_INTERVAL / 10),
             }
             if too_much(&output) {
                 break Some(Ending::TooMuchOutput);
@@ -201,13 +201,13 @@ impl Processes for OsProcesses {
         };
         let ended = group.end()?;
         // The group is dead, so the pipe is closed and the thread can finish reading.
-        let output = output.or_else(|| received(&out, DRAIN));
+        let output = output.or_else(|| received(&out, DRAIN_TIMEOUT));
         let ending = killed.or(too_much(&output).then_some(Ending::TooMuchOutput)).unwrap_or(ended);
         let whole = matches!(ending, Ending::Code(_) | Ending::Signal(_));
         Ok(Finished {
             ending,
             output: output.filter(|_| whole).unwrap_or_default(),
-            errors: received(&errors, DRAIN).unwrap_or_default(),
+            errors: received(&errors, DRAIN_TIMEOUT).unwrap_or_default(),
         })
     }
 }

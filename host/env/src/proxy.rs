@@ -20,7 +20,7 @@ use zeroize::Zeroizing;
 use crate::http::HttpError;
 use crate::{Clock, Net, Stream};
 
-/// The variables that name a proxy. Each also counts in lower case.
+/// The environment variables that name a proxy. Their lower-case forms are read too.
 pub const VARIABLES: [&str; 3] = ["HTTPS_PROXY", "HTTP_PROXY", "ALL_PROXY"];
 
 const TUNNEL_TIMEOUT: Duration = Duration::from_secs(4);
@@ -181,7 +181,7 @@ impl Proxies {
         self
     }
 
-    /// Returns the proxy for a URL. Loopback is always reached directly: a proxy would take it for its own.
+    /// Returns the proxy for a URL. Loopback is always reached directly, because a proxy would connect to its own loopback.
     #[must_use]
     pub fn of(&self, url: &Uri) -> Option<&Proxy> {
         let proxy = if url.scheme() == Some(&Scheme::HTTPS) { self.https.as_ref() } else { self.http.as_ref() }?;

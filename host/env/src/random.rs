@@ -1,6 +1,6 @@
 //! Random bytes.
 
-/// A source of random bytes that are good enough for keys.
+/// A cryptographically secure source of random bytes.
 pub trait Random: Send + Sync {
     fn fill(&self, buffer: &mut [u8]);
 }

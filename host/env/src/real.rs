@@ -86,14 +86,14 @@ pub struct OsThreads;
 
 /// Background threads pause once in each period of this length, at its start. The periods are the same for all
 /// processes of a machine. [`Threads::rest`] says why.
-const REST_EVERY: Duration = Duration::from_millis(20);
-/// Length of a pause. A thread that is busy when the pause begins can finish its piece of work and still pause.
-const REST: Duration = Duration::from_millis(2);
+const REST_INTERVAL: Duration = Duration::from_millis(20);
+/// Length of a pause. It is long enough for a busy thread to finish its current piece of work and still pause.
+const REST_DURATION: Duration = Duration::from_millis(2);
 
 /// Returns the rest of the current pause, or `None` between pauses.
 fn rest_left(now: Duration) -> Option<Duration> {
-    let into = now.as_nanos() % REST_EVERY.as_nanos();
-    let left = REST.as_nanos().checked_sub(into).filter(|left| *left > 0)?;
+    let into = now.as_nanos() % REST_INTERVAL.as_nanos();
+    let left = REST_DURATION.as_nanos().checked_sub(into).filter(|left| *left > 0)?;
     u64::try_from(left).ok().map(Duration::from_nanos)
 }
 
@@ -135,7 +135,7 @@ impl Threads for OsThreads {
 
     fn spawn_background(&self, name: &str, cores: Cores, body: Job) -> io::Result<()> {
         let lower = move || {
-            // If the system refuses, the work runs all the same.
+            // If the system refuses, the work runs at normal priority.
             let _ = lower_priority(cores);
             body();
         };
@@ -314,7 +314,7 @@ impl Disk for FileSystem {
     }
 }
 
-/// Many systems let a process open 1,024 files and connections, and more if it asks. A node with many members needs more.
+/// Raises the soft limit on file descriptors to the hard limit. The usual 1,024 are too few for a node with many members.
 pub(crate) fn allow_open_files() {
     let limit = getrlimit(Resource::Nofile);
     // If the system refuses, the old limit stays.
@@ -433,11 +433,11 @@ mod tests {
 
     #[test]
     fn background_threads_pause_at_the_start_of_each_period() {
-        let begin = REST_EVERY * 7;
+        let begin = REST_INTERVAL * 7;
         let moment = Duration::from_nanos(1);
-        assert_eq!(rest_left(begin), Some(REST));
-        assert_eq!(rest_left(begin + REST - moment), Some(moment));
-        assert_eq!(rest_left(begin + REST), None);
-        assert_eq!(rest_left(begin + REST_EVERY - moment), None);
+        assert_eq!(rest_left(begin), Some(REST_DURATION));
+        assert_eq!(rest_left(begin + REST_DURATION - moment), Some(moment));
+        assert_eq!(rest_left(begin + REST_DURATION), None);
+        assert_eq!(rest_left(begin + REST_INTERVAL - moment), None);
     }
 }

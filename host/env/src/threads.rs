@@ -12,7 +12,7 @@ pub type Job = Box<dyn FnOnce() + Send>;
 /// Which cores background work uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cores {
-    /// Only those that are idle otherwise. The work stands still while other programs keep all cores busy.
+    /// Only cores that are otherwise idle. The work stalls while other programs keep all cores busy.
     Idle,
     /// All, with a low priority: on a core with one busy thread, the work gets a quarter of the time.
     Shared,
@@ -44,7 +44,7 @@ pub trait Threads: Send + Sync {
     /// and up to 15 milliseconds with them.
     fn rest(&self) {}
 
-    /// Returns the processor time that the calling thread has used, or zero if nobody measures it.
+    /// Returns the CPU time that the calling thread has used, or zero if it is not measured.
     fn cpu_time(&self) -> Duration {
         Duration::ZERO
     }
@@ -52,13 +52,13 @@ pub trait Threads: Send + Sync {
     /// Number of threads that can compute at the same time.
     fn cores(&self) -> usize;
 
-    /// Creates a pool of `threads` threads with room for `queue` waiting jobs.
+    /// Creates a pool of `threads` threads whose queue holds `queue` jobs.
     fn pool(&self, name: &str, threads: usize, queue: usize) -> io::Result<Pool>;
 }
 
 /// A pool did not finish a job: the job panicked, or the pool's threads ended because the host shuts down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the work was dropped: the work panicked, or the host is shutting down")]
+#[error("the job was dropped: it panicked, or the host is shutting down")]
 pub struct PoolClosed;
 
 /// A fixed number of threads with a bounded queue. Clones share both. The threads end when the last clone is dropped.

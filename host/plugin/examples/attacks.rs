@@ -30,8 +30,8 @@ use eigenshift_testing::sandbox::stage::Stage;
 
 /// Calls of the other tenant during one attack.
 const CALLS: usize = 300;
-/// Pause between two calls.
-const PAUSE: Duration = Duration::from_millis(2);
+/// Delay between two calls.
+const CALL_INTERVAL: Duration = Duration::from_millis(2);
 /// The bench fails when an attack is felt in this many valid measurements.
 const TRIES: usize = 4;
 /// Maximum number of measurements of one attack, valid and invalid ones together.
@@ -69,7 +69,7 @@ impl Others {
             let start = Instant::now();
             self.0.other.on_task_request(&task(), chain()).await.unwrap();
             times.push(start.elapsed());
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(CALL_INTERVAL).await;
         }
         times.sort();
         times[CALLS * 99 / 100]
@@ -106,7 +106,7 @@ async fn measure(names: &[String]) -> bool {
     let compiler = Compiler::Child { program: std::env::current_exe().unwrap(), args: vec![COMPILE.into()] };
     let others = Others(Arc::new(Stage::new(directory.path(), compiler, DEADLINE).await));
     let mut worst = 0.0_f64;
-    let mut most = Duration::ZERO;
+    let mut max_added = Duration::ZERO;
     let mut fine = true;
     let wanted = |attack: &Attack| names.is_empty() || names.iter().any(|name| name == attack.name);
     let attacks: Vec<Attack> = attacks().into_iter().filter(wanted).collect();
@@ -129,7 +129,7 @@ async fn measure(names: &[String]) -> bool {
             Some(best) => {
                 println!("attack_{name}_others_p99_times {:.2} x", best.times);
                 println!("attack_{name}_others_p99_added_ms {:.2} ms", best.added.as_secs_f64() * 1e3);
-                (worst, most) = (worst.max(best.times), most.max(best.added));
+                (worst, max_added) = (worst.max(best.times), max_added.max(best.added));
                 fine &= !best.is_felt();
             }
             None => wrong.push(format!("{name}: no valid measurement, because the machine is too busy")),
@@ -140,7 +140,7 @@ async fn measure(names: &[String]) -> bool {
         }
     }
     println!("attack_worst_others_p99_times {worst:.2} x");
-    println!("attack_worst_others_p99_added_ms {:.2} ms", most.as_secs_f64() * 1e3);
+    println!("attack_worst_others_p99_added_ms {:.2} ms", max_added.as_secs_f64() * 1e3);
     fine
 }
 

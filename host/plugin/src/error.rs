@@ -1,4 +1,4 @@
-//! Why a host does not start, and why it refuses a bundle.
+//! Errors from starting a host and from loading a bundle.
 
 use std::io;
 use std::path::PathBuf;
@@ -10,14 +10,14 @@ use eigenshift_types::logic::CallError;
 use crate::limits::Limit;
 use crate::manifest::{Import, ManifestError};
 
-/// Why a host does not start.
+/// Why a host failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum HostError {
     /// A field of `HostOptions` is outside its range.
     #[error("{option} is out of range: set it to {range}")]
     Option { option: &'static str, range: &'static str },
-    /// The WebAssembly engine reserves address space for all call slots when it starts, and the system refuses it.
-    #[error("the WebAssembly engine does not start: {0}; check whether address space is limited (ulimit -v)")]
+    /// At startup the WebAssembly engine reserves address space for all call slots. The system refused that reservation.
+    #[error("the WebAssembly engine failed to start: {0}; check whether address space is limited (ulimit -v)")]
     Engine(String),
     /// The system refuses to start a thread.
     #[error("cannot start the plugin host's threads: {0}; check the limit on threads (ulimit -u)")]
@@ -53,7 +53,7 @@ pub enum LoadError {
         "the component has {len} bytes, but this host accepts at most {max}: remove debug information with `wasm-tools strip`, or make it smaller; no setting of a node raises the limit"
     )]
     TooLarge { len: usize, max: usize },
-    /// The file is not WebAssembly: its first bytes are not a WebAssembly header.
+    /// The file does not start with a WebAssembly header.
     #[error("this is not a WebAssembly component: check which file the bundle was made from")]
     NotWasm,
     /// The file is a core WebAssembly module, as compilers write it. The host runs components, which also describe
@@ -68,20 +68,19 @@ pub enum LoadError {
         "this is precompiled machine code (.cwasm), which the host cannot check: deploy the .wasm component instead"
     )]
     Precompiled,
-    /// The component has more functions, types, instances or other parts than the host compiles. The limits are fixed
-    /// and equal on every operator. They keep the compiler's time and memory within bounds.
+    /// The component has too many functions, types, instances or other parts. The limits are fixed and the same on
+    /// every operator. They bound the compiler's time and memory.
     #[error("the component is too complex: {limit} is {found}, but at most {max} is allowed; simplify the component")]
     TooComplex {
         limit: Limit,
-        /// What was counted up to the error. The whole component may have more.
+        /// The count when the limit was exceeded. The whole component may have more.
         found: u64,
         max: u64,
     },
     /// The component does not follow the WebAssembly specification, for example because the file is truncated.
     #[error("the component is malformed: {0}; build it again")]
     Malformed(String),
-    /// `avs.toml` asks for more fuel or memory per call than the host gives (`HostOptions::max_fuel`,
-    /// `max_memory_bytes`).
+    /// `avs.toml` requests more fuel or memory per call than the host allows (`HostOptions::max_fuel`, `max_memory_bytes`).
     #[error(
         "limits.{limit} is {wanted} in avs.toml, but this host gives at most {granted}: lower it; no setting of a node raises the limit"
     )]
@@ -114,7 +113,7 @@ pub enum LoadError {
         "avs.toml lists transactions that the operator does not allow ({rule}): add them to `[[avs.transactions]]` in the configuration, or do not run this bundle"
     )]
     TransactionsNotGranted { rule: String },
-    /// The operator's configuration for the plugin does not fit the keys that `avs.toml` declares in `[config]`.
+    /// The operator's configuration for the plugin does not match the keys that `avs.toml` declares in `[config]`.
     #[error("the configuration value `{key}` {fix}")]
     Config { key: String, fix: &'static str },
     /// `avs.toml` lists `keyvalue`, but the program that loads the bundle has not opened a store for it
@@ -124,11 +123,11 @@ pub enum LoadError {
     /// `avs.toml` lists a secret that the operator has not set for the AVS.
     #[error("avs.toml lists the secret `{name}`, but the operator has not set it: set it, or do not run this bundle")]
     SecretMissing { name: String },
-    /// The component has an interface of the right name, but its functions have other types than in the WIT package.
+    /// The component has an interface with the right name, but its function types differ from the WIT package.
     #[error("the component's types differ from the WIT package: {0}; build it against the original WIT files")]
     WrongTypes(String),
-    /// The compiler refuses the component: a function is invalid, or the component uses a WebAssembly feature that the
-    /// host has switched off, or its memories and tables start larger than a call slot.
+    /// The compiler rejected the component: a function is invalid, it uses a WebAssembly feature that the host has
+    /// disabled, or its initial memories and tables do not fit into a call slot.
     #[error("the component does not compile: {0}")]
     Compile(String),
     /// Compiling the component took longer than the host allows (`CompileLimits`).
@@ -141,7 +140,7 @@ pub enum LoadError {
         "compiling took more memory than the {max} bytes that this host allows: split the largest functions; no setting of a node raises the limit"
     )]
     CompileTooMuchMemory { max: u64 },
-    /// The component becomes more machine code than the host accepts. The limit is fixed.
+    /// The component compiles to more machine code than the host accepts. The limit is fixed.
     #[error("the component compiles to more than {max} bytes of machine code: make it smaller")]
     CodeTooLarge { max: usize },
     /// The compiler process crashed. The component may be nested too deeply, it may hit a bug in the compiler, or the
@@ -150,14 +149,14 @@ pub enum LoadError {
         "the compiler crashed ({0}): load the bundle again, and report the bundle as a bug if it crashes each time"
     )]
     CompilerCrashed(String),
-    /// The program that the host starts as the compiler cannot compile any component. The program is missing, it is not
-    /// a compiler, or it has another version than the host.
+    /// The program that the host starts as its compiler cannot compile any component: it is missing, is not a compiler,
+    /// or its version differs from the host's.
     #[error("the compiler cannot be used: {0}; check the program that the host starts for it")]
     CompilerUnusable(String),
     /// The host calls `describe` once when it loads a plugin, and this call failed. Other calls would fail too.
     #[error("the call of `describe` failed: {0}")]
     Describe(CallError),
-    /// `avs.toml` has a `[[golden]]` task with a known answer. The plugin returned another answer, or its call failed.
+    /// `avs.toml` has a `[[golden]]` task with a known result. The plugin returned a different result, or its call failed.
     #[error("golden task {number} of avs.toml (counted from 0) failed: {why}; correct the plugin or the task")]
     Golden { number: usize, why: GoldenError },
     /// The host is shutting down, or one of its threads died. The bundle may be fine.
@@ -170,7 +169,7 @@ pub enum LoadError {
 pub enum GoldenError {
     #[error(transparent)]
     Call(#[from] CallError),
-    /// The plugin wants `found` digests signed, but not the manifest's.
+    /// The plugin returned `found` digests to sign, and none is the one in the manifest.
     #[error("the plugin returned {found} digests, and {expected} is not among them")]
     Digest { expected: B256, found: usize },
 }

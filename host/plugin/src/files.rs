@@ -14,20 +14,20 @@ pub fn component(path: &Path) -> Result<Vec<u8>, FileError> {
     read_bounded(path, MAX_COMPONENT_BYTES)
 }
 
-/// Says why some bytes are no whole component. Does not look at its code.
+/// Returns why the bytes are not a complete component, if they are not. Does not validate its code.
 #[must_use]
 pub fn fault_of(component: &[u8]) -> Option<&'static str> {
     if !wasmparser::Parser::is_component(component) {
-        return Some("this is no WebAssembly component: name the file of `eigenshift plugin build`");
+        return Some("this is not a WebAssembly component: use the output of `eigenshift plugin build`");
     }
     let is_damaged = wasmparser::Parser::new(0).parse_all(component).any(|part| part.is_err());
-    is_damaged.then_some("the file is cut off or damaged: copy it again")
+    is_damaged.then_some("the file is truncated or corrupt: copy it again")
 }
 
-/// Returns the text of an `avs.toml` with all its bytes: the bundle's digest covers them.
+/// Returns the text of an `avs.toml` byte for byte, because the bundle's digest covers it.
 pub fn manifest(path: &Path) -> Result<String, FileError> {
     let bytes = read_bounded(path, MAX_MANIFEST_BYTES as u64)?;
-    String::from_utf8(bytes).map_err(|_| file(path, "this is no text in UTF-8: save it in that encoding"))
+    String::from_utf8(bytes).map_err(|_| file(path, "the text is not valid UTF-8: save the file as UTF-8"))
 }
 
 pub fn bundle(component: &Path, manifest: &Path) -> Result<Bundle, FileError> {

@@ -1,8 +1,8 @@
-//! Run an AVS's WebAssembly component in a sandbox, with limits that hold.
+//! Run an AVS's WebAssembly component in a sandbox, with enforced resource limits.
 //!
-//! A plugin is the AVS's own logic. A bundle is the component of a plugin together with its manifest, `avs.toml`. A
-//! guest is the code of a plugin while it runs. The engine calls plugins through this crate. A team that embeds
-//! EigenShift with native callbacks does not need it.
+//! A *plugin* is the AVS's own logic. A *bundle* is a plugin's component together with its manifest, `avs.toml`. A
+//! *guest* is a running plugin. A *tenant* is one AVS on a host. The engine calls plugins through this crate. A team
+//! that embeds EigenShift with native callbacks does not need it.
 //!
 //! # Layout
 //! From the top down: each module uses only modules below it.
@@ -16,11 +16,11 @@
 //! - `sandbox`: the engine's settings, the memory limit, call slots, and the threads that run guests.
 //! - [`inspect`]: counts what a component consists of, before it is compiled.
 //! - `usage`: counts what plugins use.
-//! - `places`: names the line of a plugin's sources at which it crashed.
+//! - `locations`: maps a trap to a line in the plugin's sources.
 //! - `error`: why a host does not start and why a bundle is refused.
 //! - [`manifest`]: reads and checks `avs.toml`.
 //! - [`files`]: reads the files of a bundle.
-//! - [`written`]: reads values as people write them in other files and in options.
+//! - [`written`]: parses hand-written values in other files and in command-line options.
 //! - [`egress`]: decides where HTTP requests may go.
 //! - `limits`: the fixed limits, such as the number of host calls and the complexity of a component.
 //! - `text`: makes text from guests safe for logs.
@@ -56,7 +56,7 @@ mod host;
 pub mod inspect;
 mod limits;
 pub mod manifest;
-mod places;
+mod locations;
 mod plugin;
 mod sandbox;
 mod text;
@@ -72,5 +72,5 @@ pub use compile::{CompileLimits, Compiler, Origin};
 pub use error::{GoldenError, HostError, LoadError};
 pub use host::{Host, HostOptions, Tenant, TenantOptions};
 pub use manifest::{Import, Limits, Manifest, ManifestError};
-pub use places::Sources;
+pub use locations::Sources;
 pub use plugin::Plugin;

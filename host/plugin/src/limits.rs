@@ -1,5 +1,4 @@
-//! The host's fixed limits. They are equal on every operator, so that operators load the same components and end the
-//! same calls.
+//! The host's fixed limits. They are the same on every operator, so that all operators load the same components and abort the same calls.
 //!
 //! - [`MAX_HOST_CALLS`]: host calls of one call. A limit of a single import, such as chain reads or log lines, is a
 //!   constant in that import's module in `capability`.
@@ -9,14 +8,14 @@
 
 use std::fmt;
 
-/// Most host calls of one call, counted over all imports. A guest that only calls the host uses little fuel but much of
-/// the host's time, so fuel does not end it.
+/// Maximum number of host calls per call, across all imports. A guest that only calls the host uses little fuel but
+/// much host time, so fuel would not stop it.
 ///
-/// The cluster's setting `fuel-schedule` stands for this limit too. When the limit changes, the schedule needs a new
-/// name (`FUEL_SCHEDULE` in the ledger), so that operators with different limits do not run together.
+/// The cluster setting `fuel-schedule` also covers this limit. If the limit changes, the schedule needs a new name
+/// (`FUEL_SCHEDULE` in the ledger), so that operators with different limits do not run together.
 pub(crate) const MAX_HOST_CALLS: u32 = 65_536;
-/// Most memory that the host allocates for the arguments and results of one host call, in bytes. A guest can name the
-/// same bytes many times, so a little guest memory could become much host memory.
+/// Maximum memory that the host allocates for the arguments and results of one host call. A guest can reference the
+/// same bytes many times, which would amplify a little guest memory into much host memory.
 pub(crate) const MAX_HOST_CALL_BYTES: usize = 8 * 1024 * 1024;
 
 /// Core instances of a component: the guest itself and what `wit-component` adds around it (shim, fixups, adapter). A
@@ -50,7 +49,7 @@ macro_rules! limits {
                 match self { $(Self::$limit => $name),+ }
             }
 
-            /// Returns the most that a component may have.
+            /// Returns the highest count that a component may have.
             #[must_use]
             pub const fn max(self) -> u64 {
                 match self { $(Self::$limit => $max),+ }
@@ -71,13 +70,13 @@ limits! {
     /// make.
     ForeignComponents = ("foreign-components", 0);
     CoreModules = ("core-modules", 64);
-    /// Instances of core modules on all levels. A call's slot in the pool has room for this many.
+    /// Instances of core modules on all levels. A call slot in the pool holds this many.
     CoreInstances = ("core-instances", MAX_CORE_INSTANCES as u64);
     CoreTypes = ("core-types", 20_000);
     CoreFunctions = ("core-functions", 100_000);
     /// Size of the largest function.
     FunctionBytes = ("function-bytes", 1024 * 1024);
-    /// Most local variables of one function.
+    /// Highest number of locals in one function.
     FunctionLocals = ("function-locals", 10_000);
     /// Highest product of bytes and locals of one function. The time of register allocation grows with it.
     FunctionWeight = ("function-weight", 100_000_000);

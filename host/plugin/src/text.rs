@@ -1,11 +1,11 @@
 //! Make text from guests safe for logs and error messages.
 
-/// Longest text from a guest that the host keeps, in bytes: errors, reasons, log lines.
-pub(crate) const MAX_TEXT: usize = 1024;
+/// Maximum length of guest text that the host keeps: errors, reasons, log lines.
+pub(crate) const MAX_TEXT_BYTES: usize = 1024;
 
 /// Returns true for bidirectional controls and line separators. Unicode does not count them as control characters, but
 /// they can forge log lines.
-const fn deceives(c: char) -> bool {
+const fn can_forge_log_lines(c: char) -> bool {
     matches!(c, '\u{200e}' | '\u{200f}' | '\u{2028}' | '\u{2029}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
@@ -23,7 +23,7 @@ pub(crate) fn clean(text: &str, max: usize) -> String {
 /// Appends one character, escaped if necessary. Returns false and appends nothing if the text would exceed `max` bytes.
 pub(crate) fn push(clean: &mut String, c: char, max: usize) -> bool {
     let before = clean.len();
-    if c.is_control() || deceives(c) {
+    if c.is_control() || can_forge_log_lines(c) {
         clean.extend(c.escape_unicode());
     } else {
         clean.push(c);
@@ -37,7 +37,7 @@ pub(crate) fn push(clean: &mut String, c: char, max: usize) -> bool {
 
 /// Returns the text of a wasmtime error. It is cleaned, because a backtrace contains function names from the guest.
 pub(crate) fn engine_error(error: &wasmtime::Error) -> String {
-    clean(&format!("{error:#}"), MAX_TEXT)
+    clean(&format!("{error:#}"), MAX_TEXT_BYTES)
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Count what plugins use: each plugin by itself, and all plugins of one AVS together.
+//! Count resource usage, per plugin and per AVS.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,8 +16,7 @@ pub(crate) struct Totals {
     pub reused: AtomicU64,
     pub failed: AtomicU64,
     pub fuel: AtomicU64,
-    /// Most memory that one call used since the last [`Plugin::take_memory_peak`](crate::Plugin::take_memory_peak), in
-    /// bytes.
+    /// Peak memory of any single call since the last [`Plugin::take_memory_peak`](crate::Plugin::take_memory_peak), in bytes.
     pub memory_peak: AtomicU64,
     pub chain_reads: AtomicU64,
     pub keyvalue_operations: AtomicU64,
@@ -26,9 +25,9 @@ pub(crate) struct Totals {
     pub http_refused: AtomicU64,
     pub log_lines: AtomicU64,
     pub log_lines_dropped: AtomicU64,
-    /// Nanoseconds of processor time in calls. They include creating and dropping instances.
+    /// Nanoseconds of CPU time in calls. They include creating and dropping instances.
     pub cpu_calls: AtomicU64,
-    /// Nanoseconds that threads spend around calls: they wake up, take a call and hand over its result.
+    /// Nanoseconds of scheduling overhead: a thread wakes up, dequeues a call and delivers its result.
     pub cpu_around: AtomicU64,
 }
 

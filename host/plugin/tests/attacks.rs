@@ -24,23 +24,23 @@ use eigenshift_testing::sandbox::fixtures::{chain, task};
 use eigenshift_testing::sandbox::stage::Stage;
 use eigenshift_types::logic::CallError;
 
-/// Most bytes that a round of all attacks may leave allocated.
-const LEFT_IN_HEAP: usize = 256 * 1024;
-/// Most MiB that a round may add to the memory of the process. The allocator does not return freed memory at once.
-const LEFT_OVER: u64 = 32;
-/// Most bytes that the heap may grow during an attack.
-const PEAK_IN_HEAP: usize = 32 * 1024 * 1024;
+/// How much a round of all attacks may leave allocated.
+const MAX_LEAKED_HEAP_BYTES: usize = 256 * 1024;
+/// How much a round may add to the memory of the process. The allocator does not return freed memory at once.
+const MAX_PROCESS_GROWTH_MIB: u64 = 32;
+/// How much the heap may grow during an attack.
+const MAX_PEAK_HEAP_BYTES: usize = 32 * 1024 * 1024;
 /// Rounds before memory is measured. Wasmtime's pool keeps some memory of each slot after its first use.
-const WARM_UP: usize = 2;
+const WARM_UP_ROUNDS: usize = 2;
 
 /// Deadline of the attacks that must end with it.
-const BRIEF: Duration = Duration::from_secs(1);
-/// Most loads of such an attack.
+const SHORT_DEADLINE: Duration = Duration::from_secs(1);
+/// Maximum number of loads of such an attack.
 const MAX_LOADS: usize = 30;
 /// Deadline of all other attacks. Even a slow machine must not reach it.
-const PATIENT: Duration = Duration::from_secs(120);
+const LONG_DEADLINE: Duration = Duration::from_secs(120);
 
-/// Counts the bytes that are allocated and not freed. `peak`: the most since the last [`Heap::forget_peak`].
+/// Counts the bytes that are allocated and not freed. `peak` is the maximum since the last [`Heap::forget_peak`].
 struct Heap {
     allocated: AtomicUsize,
     peak: AtomicUsize,
@@ -119,14 +119,14 @@ async fn load_despite_deadline(stage: &Stage, attack: &Attack) -> Plugin {
 #[ignore = "long-running: `cargo xtask test long`"]
 async fn long_every_attack_ends_with_its_code_and_its_memory_is_freed() {
     let directory = tempfile::tempdir().unwrap();
-    let stage = Stage::new(directory.path(), child(), PATIENT).await;
+    let stage = Stage::new(directory.path(), child(), LONG_DEADLINE).await;
     let brief_directory = tempfile::tempdir().unwrap();
-    let brief = Stage::new(brief_directory.path(), child(), BRIEF).await;
+    let brief = Stage::new(brief_directory.path(), child(), SHORT_DEADLINE).await;
     let attacks: Vec<Arc<Attack>> = attacks().into_iter().map(Arc::new).collect();
     let mut wrong = Vec::new();
     let stop = AtomicBool::new(true);
     let mut sizes = Vec::new();
-    for _ in 0..=WARM_UP {
+    for _ in 0..=WARM_UP_ROUNDS {
         for attack in &attacks {
             let is_brief = attack.ends == CallError::Deadline.code();
             let stage = if is_brief { &brief } else { &stage };
@@ -135,15 +135,16 @@ async fn long_every_attack_ends_with_its_code_and_its_memory_is_freed() {
             let loaded = if is_brief { Some(load_despite_deadline(stage, attack).await) } else { None };
             wrong.extend(stage.attack(attack, loaded.as_ref(), &stop).await);
             let peak = HEAP.peak.load(Ordering::Relaxed);
-            if peak > before + PEAK_IN_HEAP {
+            if peak > before + MAX_PEAK_HEAP_BYTES {
                 wrong.push(format!("{} took the heap from {before} to {peak} bytes", attack.name));
             }
         }
         sizes.push((HEAP.allocated(), resident()));
         println!("after a round: heap {} bytes, process {} MiB", HEAP.allocated(), resident());
     }
-    let ((heap, all), (heap_after, all_after)) = (sizes[WARM_UP - 1], sizes[WARM_UP]);
-    if heap_after > heap + LEFT_IN_HEAP || all_after > all + LEFT_OVER {
+    let (heap, all) = sizes[WARM_UP_ROUNDS - 1];
+    let (heap_after, all_after) = sizes[WARM_UP_ROUNDS];
+    if heap_after > heap + MAX_LEAKED_HEAP_BYTES || all_after > all + MAX_PROCESS_GROWTH_MIB {
         wrong.push(format!(
             "a round grew the heap from {heap} to {heap_after} bytes and the process from {all} to {all_after} MiB"
         ));

@@ -6,7 +6,7 @@ use crate::{AggregateKey, B256, Chain, Payload, Peer, Rejection, ResponseKey, Si
 /// other methods have defaults, for an AVS with one response per task whose contract checks
 /// `keccak256(abi.encode(response))`.
 ///
-/// All methods except `on_task_request` must be pure: every node calls them and must get the same result.
+/// All methods except `on_task_request` must be deterministic: every node calls them and must get the same result.
 pub trait Avs: Sized {
     /// The request of a task.
     type Request: Payload;
@@ -19,7 +19,7 @@ pub trait Avs: Sized {
     const NAME: &'static str;
     /// Version of the plugin. Operators see it.
     const VERSION: &'static str;
-    /// Describes the encoding of requests and responses to people: Solidity types or a JSON schema.
+    /// A human-readable description of how requests and responses are encoded: Solidity types or a JSON schema.
     const SCHEMA: &'static str;
 
     /// Does the AVS's work. Every operator calls it for every task. Chain reads return the state at the task's
@@ -51,7 +51,7 @@ pub trait Avs: Sized {
     }
 
     /// Refuses an invalid response, for example one with the index of another task or a value out of range. The
-    /// response may come from a hostile operator.
+    /// response may come from a malicious operator.
     fn check(
         task: &Task<Self::Request>,
         peer: &Peer<Self::Extension>,

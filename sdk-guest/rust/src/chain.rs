@@ -33,7 +33,7 @@ pub struct Chain<'a> {
 
 #[cfg(not(target_arch = "wasm32"))]
 impl<'a> Chain<'a> {
-    /// Makes a chain for tests outside WebAssembly.
+    /// Creates a chain for tests outside WebAssembly.
     pub fn new(reads: &'a dyn Reads) -> Self {
         Self { reads, call: PhantomData }
     }

@@ -31,7 +31,7 @@ pub trait Payload: Sized {
 pub struct Malformed(String);
 
 impl Malformed {
-    /// Makes the error with a reason, which people read.
+    /// Creates the error with a human-readable reason.
     pub fn new(reason: impl fmt::Display) -> Self {
         Self(reason.to_string())
     }
@@ -54,10 +54,10 @@ impl Malformed {
 /// Why [`Payload::decode_canonical`] fails.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// The bytes are no value of the type.
+    /// The bytes do not encode a value of the type.
     #[error("not decodable: {0}")]
     Malformed(Malformed),
-    /// The bytes can be decoded, but the value has another canonical encoding.
+    /// The bytes can be decoded, but they are not the value's canonical encoding.
     #[error("not in its canonical encoding")]
     NonCanonical,
 }

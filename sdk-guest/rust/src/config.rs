@@ -1,7 +1,7 @@
 //! Read the values of the keys that `avs.toml` declares under `[config]`. Operators can set them.
 //!
 //! In [`on_task_request`](crate::Avs::on_task_request) and `observe` they are the operator's values. All other callbacks
-//! get the values of `avs.toml`, because they must give the same result everywhere.
+//! get the defaults from `avs.toml`, because they must be deterministic.
 
 use crate::OutsideError;
 

@@ -1,4 +1,4 @@
-//! The errors that callbacks return. The host reacts to each variant differently. The texts are for people.
+//! The errors that callbacks return. The host reacts to each variant differently. The messages are only for humans.
 
 use thiserror::Error;
 
@@ -18,7 +18,7 @@ pub enum ChainError {
     /// An argument has the wrong length, or the range of blocks is too wide.
     #[error("invalid argument: {0}")]
     InvalidArgument(String),
-    /// The operator's RPC endpoint did not answer.
+    /// The operator's RPC endpoint did not reply.
     #[error("the chain is unavailable: {0}")]
     Unavailable(String),
     /// The returned bytes do not match the function's return types. There may be no contract at the address.
@@ -29,14 +29,14 @@ pub enum ChainError {
     Other(String),
 }
 
-/// Why the plugin does not get a value of the configuration, a secret, its state or a response. `?` converts it into
-/// [`TaskError::Other`]: the host calls the callback again after increasing pauses.
+/// A failure to read configuration or a secret, to use the key-value store, or to get an HTTP response. `?` converts it into
+/// [`TaskError::Other`], so the host retries the callback with backoff.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("{import}: {why}")]
 pub struct OutsideError {
     /// The import, as `avs.toml` names it.
     pub import: &'static str,
-    /// What is wrong, for people.
+    /// A human-readable reason.
     pub why: String,
 }
 
@@ -59,7 +59,7 @@ impl From<OutsideError> for TaskError {
     }
 }
 
-/// When a chain read fails with a transient error, the host calls the callback again after this time.
+/// After a transient chain error, the host retries the callback after this delay.
 const CHAIN_RETRY_MS: u32 = 1_000;
 
 impl ChainError {
@@ -73,16 +73,16 @@ impl ChainError {
 /// Why [`Avs::on_task_request`](crate::Avs::on_task_request) returns no responses.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum TaskError {
-    /// The host calls again after this many milliseconds, until the task expires.
+    /// The host retries after this many milliseconds, until the task expires.
     #[error("try again in {0} ms")]
     RetryAfterMs(u32),
-    /// This operator has no response to this task. The host does not call again.
+    /// This operator has no response to this task. The host does not retry.
     #[error("not applicable: {0}")]
     NotApplicable(String),
-    /// The task itself is invalid. The host reports it and does not call again.
+    /// The task itself is invalid. The host reports it and does not retry.
     #[error("invalid task: {0}")]
     InvalidTask(String),
-    /// Another error. The host logs it and calls again after increasing pauses, until the task expires.
+    /// Any other error. The host logs it and retries with backoff, until the task expires.
     #[error("{0}")]
     Other(String),
 }
@@ -91,14 +91,14 @@ pub enum TaskError {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("{code}: {message}")]
 pub struct Rejection {
-    /// A short code in kebab-case, for programs.
+    /// A short, machine-readable code in kebab-case.
     pub code: String,
-    /// What is wrong and what to do, for people.
+    /// A human-readable message: what is wrong, and the fix.
     pub message: String,
 }
 
 impl Rejection {
-    /// Makes a rejection. The SDK itself uses the codes `invalid-task`, `malformed`, `non-canonical` and
+    /// Creates a rejection. The SDK itself uses the codes `invalid-task`, `malformed`, `non-canonical` and
     /// `malformed-extension`.
     pub fn new(code: impl Into<String>, message: impl Into<String>) -> Self {
         Self { code: code.into(), message: message.into() }
@@ -106,16 +106,16 @@ impl Rejection {
 }
 
 /// Why [`TaskSource::on_trigger`](crate::TaskSource::on_trigger) returns no plan. For a request, the administrator gets
-/// the error, and the host does not call again.
+/// the error, and the host does not retry.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum SourceError {
-    /// The host calls again with the same trigger. It chooses the pause itself.
+    /// The host retries with the same trigger. It chooses the delay itself.
     #[error("try again in {0} ms")]
     RetryAfterMs(u32),
     /// The trigger is invalid. If it is an event, the host drops it.
     #[error("invalid trigger: {0}")]
     InvalidTrigger(String),
-    /// Another error. The host calls again with the same trigger.
+    /// Any other error. The host retries with the same trigger.
     #[error("{0}")]
     Other(String),
 }
@@ -123,10 +123,10 @@ pub enum SourceError {
 /// Why a method of [`TaskSubmission`](crate::TaskSubmission) fails.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum SubmissionError {
-    /// The host calls again, until the task expires. It chooses the pause itself.
+    /// The host retries until the task expires. It chooses the delay itself.
     #[error("try again in {0} ms")]
     RetryAfterMs(u32),
-    /// Another error. The host logs it and calls again after increasing pauses, until the task expires.
+    /// Any other error. The host logs it and retries with backoff, until the task expires.
     #[error("{0}")]
     Other(String),
 }

@@ -1,7 +1,7 @@
-//! Send HTTP requests. Only [`on_task_request`](crate::Avs::on_task_request) and `observe` may, and only to the hosts
-//! that `avs.toml` lists under `[http]`.
+//! Send HTTP requests. Available only in [`on_task_request`](crate::Avs::on_task_request) and `observe`, and only to the hosts that
+//! `avs.toml` lists under `[http]`.
 //!
-//! In `on_task_request`, operators must get the same answer. If a service gives each caller another value, implement
+//! In `on_task_request`, all operators must get the same data. If a service returns a different value to each caller, implement
 //! [`Observe`](crate::Observe).
 
 use crate::OutsideError;
@@ -36,13 +36,13 @@ pub fn get(url: &str) -> Result<Vec<u8>, OutsideError> {
 }
 
 impl Request {
-    /// Makes a `GET` request.
+    /// Creates a `GET` request.
     #[must_use]
     pub fn get(url: impl Into<String>) -> Self {
         Self { method: "GET".to_owned(), url: url.into(), headers: Vec::new(), body: Vec::new() }
     }
 
-    /// Makes a `POST` request.
+    /// Creates a `POST` request.
     #[must_use]
     pub fn post(url: impl Into<String>, body: impl Into<Vec<u8>>) -> Self {
         Self { method: "POST".to_owned(), body: body.into(), ..Self::get(url) }

@@ -1,7 +1,7 @@
-//! Keep state between tasks. Only [`on_task_request`](crate::Avs::on_task_request) may.
+//! Keep state between tasks. Available only in [`on_task_request`](crate::Avs::on_task_request) and `observe`.
 //!
 //! Each operator has its own state. It survives restarts and new versions of the plugin. Operators may have different
-//! state, so an answer must not depend on it alone.
+//! state, so a response must not depend on it alone.
 
 use crate::OutsideError;
 
@@ -24,7 +24,7 @@ pub fn set(key: &str, value: &[u8]) -> Result<(), OutsideError> {
     })
 }
 
-/// Removes a key. A missing key is no error.
+/// Removes a key. Succeeds if the key does not exist.
 pub fn delete(key: &str) -> Result<(), OutsideError> {
     #[cfg(target_arch = "wasm32")]
     return crate::glue::outside::delete_value(key);
@@ -36,7 +36,7 @@ pub fn delete(key: &str) -> Result<(), OutsideError> {
 }
 
 /// Adds to the number in a key, and returns the sum. The value is the number's decimal text; a missing key counts as 0.
-/// Unlike [`get`] and [`set`], this loses nothing when two tasks run at once.
+/// Unlike [`get`] followed by [`set`], this is atomic: concurrent tasks lose no updates.
 pub fn increment(key: &str, by: i64) -> Result<i64, OutsideError> {
     #[cfg(target_arch = "wasm32")]
     return crate::glue::outside::increment(key, by);

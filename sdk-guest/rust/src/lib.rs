@@ -44,9 +44,9 @@
 //!
 //! # Guarantees
 //! - A component exports exactly the interfaces that [`export!`] names. It imports only what its code uses.
-//! - [`Avs::check`] never gets a response in another encoding than the one that this SDK produces. So there is only one
-//!   sequence of bytes, and one digest, for each response.
-//! - Equal input gives equal output: the SDK uses no clock, no random numbers and no randomly seeded map.
+//! - [`Avs::check`] only sees responses in the canonical encoding that this SDK produces. So each response has exactly one byte sequence
+//!   and one digest, whichever operator sent it.
+//! - The SDK is deterministic: it uses no clock, no random numbers and no randomly seeded map.
 //! - When a plugin panics, the SDK writes the message and its location to the operator's log.
 //! - A call that allocates at most 64 KiB does not grow its memory. Growing would make the call about 50 % slower.
 //!   `eigenshift plugin build` reserves this heap, and the SDK's allocator uses it. To use another allocator, turn the

@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-/// The importance of a line.
+/// The severity of a log line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
     /// Every step of the plugin.
@@ -12,7 +12,7 @@ pub enum Level {
     Debug,
     /// Normal events that an operator may want to see.
     Info,
-    /// Unexpected events after which the plugin goes on.
+    /// Unexpected events that the plugin recovers from.
     Warn,
     /// Failures.
     Error,

@@ -1,8 +1,8 @@
-//! Make one answer of values that differ between operators.
+//! Combine values that differ between operators into one result.
 //!
-//! [`median`], [`most`] and [`within`] weigh each value by its operator's stake in the first quorum. Their guarantees
-//! hold while liars have less than half of the stake in `seen`. With a threshold of 67 %, that is so while they have less
-//! than a third of the quorum's stake. Never remove honest values from `seen`: the liars could be the majority of the rest.
+//! [`median`], [`most`] and [`within`] weight each value by its operator's stake in the first quorum. Their guarantees hold while Byzantine
+//! operators have less than half of the stake in `seen`. With a threshold of 67 %, that means less than a third of the quorum's stake.
+//! Never remove honest values from `seen`: Byzantine operators could be the majority of the rest.
 
 use alloy_primitives::{Signed, U512, Uint};
 
@@ -17,8 +17,8 @@ pub trait Observe: Avs {
     /// Returns this operator's value. Every granted import works. If there is no value, return an error.
     fn observe(asked: &Question<Self::Request>, chain: &Chain) -> Result<Self::Observation, TaskError>;
 
-    /// Returns the responses. It must be pure. `seen` is sorted by operator id, and has only the values in their
-    /// canonical encoding. A liar can give any value of the type, so compute with a median and not with single values.
+    /// Returns the responses. It must be deterministic. `seen` is sorted by operator id, and contains only canonically encoded values. A
+    /// malicious operator can report any value of the type, so use a median rather than individual values.
     fn combine(
         task: &Task<Self::Request>,
         seen: &[Observed<Self::Observation>],
@@ -51,7 +51,7 @@ pub struct Observed<T> {
     pub operator_id: B256,
     /// The operator's stake in each quorum of the AVS.
     pub stakes: Vec<U256>,
-    /// The operator may be hostile.
+    /// The reported value. Untrusted: the operator may be malicious.
     pub value: T,
 }
 
@@ -101,8 +101,8 @@ fn is_majority<T>(seen: &[Observed<T>], agrees: impl Fn(&T) -> bool) -> bool {
     part + part > total
 }
 
-/// Returns the lowest value that has half of the observers' stake at or below it. Liars with less than half of that stake
-/// can move it between the lowest and the highest honest value, and no further.
+/// Returns the stake-weighted median: the lowest value with half of the observers' stake at or below it. Byzantine operators with less than
+/// half of that stake cannot move it outside the range of the honest values.
 ///
 /// # Errors
 /// [`TaskError::Other`] when no observer has stake.
@@ -120,10 +120,10 @@ pub fn median<T, V: Ord>(seen: &[Observed<T>], value: impl Fn(&T) -> V) -> Resul
     Err(TaskError::Other("no operator with stake gave a valid observation".to_owned()))
 }
 
-/// Returns the value that more than half of the observers' stake gave.
+/// Returns the value reported by more than half of the observers' stake.
 ///
 /// # Errors
-/// [`TaskError::Other`] when there is none. A minority of liars can cause that only if honest operators differ.
+/// [`TaskError::Other`] when there is none. A Byzantine minority can cause that only if honest operators disagree.
 pub fn most<T, V: Ord>(seen: &[Observed<T>], value: impl Fn(&T) -> V) -> Result<V, TaskError> {
     // A value with more than half of the stake is also the median.
     let middle = median(seen, &value)?;
@@ -137,7 +137,7 @@ pub fn most<T, V: Ord>(seen: &[Observed<T>], value: impl Fn(&T) -> V) -> Result<
 /// 0.5 % of the median, so only 0 is near a median of 0.
 ///
 /// # Errors
-/// [`TaskError::Other`] when the values are further apart. A minority of liars can cause that only if honest operators
+/// [`TaskError::Other`] when the values are further apart. A Byzantine minority can cause that only if honest operators
 /// differ by more than the tolerance.
 pub fn within<T, V: Integer>(seen: &[Observed<T>], value: impl Fn(&T) -> V, basis_points: u32) -> Result<V, TaskError> {
     let middle = median(seen, &value)?;
@@ -155,9 +155,9 @@ pub fn within<T, V: Integer>(seen: &[Observed<T>], value: impl Fn(&T) -> V, basi
     Err(TaskError::Other(format!("the observations differ by more than {basis_points} basis points")))
 }
 
-/// Returns keccak256 of `abi.encodePacked(operatorId, uint64(value.length), value)` of all in `seen`, one after the other.
-/// With it in a response, anybody can compare published observations with the chain. Values that cannot be decoded are not
-/// in `seen`, and so not in the hash.
+/// Returns the keccak256 hash of `abi.encodePacked(operatorId, uint64(value.length), value)`, concatenated over `seen`. If a response
+/// includes it, anybody can check published observations against the chain. Values that cannot be decoded are not in `seen`, and so not in
+/// the hash.
 #[must_use]
 pub fn observations_hash<T: Payload>(seen: &[Observed<T>]) -> B256 {
     let mut all: Vec<u8> = Vec::new();

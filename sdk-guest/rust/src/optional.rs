@@ -43,8 +43,8 @@ pub trait TaskSubmission: Avs {
     fn is_answered(task: &Task<Self::Request>, block: &BlockId, chain: &Chain) -> Result<bool, SubmissionError>;
 }
 
-/// Chooses the next leader, if the cluster's setting `rotation-order` is `plugin`. It must be pure: every node calls it
-/// and must get the same result. It can neither read the chain nor log.
+/// Chooses the next leader, if the cluster's setting `rotation-order` is `plugin`. It must be deterministic: every node calls it and must
+/// get the same result. It can neither read the chain nor log.
 pub trait Rotation {
     /// Returns the index of the next leader in `candidates`. They are sorted by operator id, and there is at least one.
     /// `last` is the present leader. `seed` is equal on every node: usually the hash of the last task's reference

@@ -1,6 +1,6 @@
-//! Read the secrets that `avs.toml` lists. Only [`on_task_request`](crate::Avs::on_task_request) may.
+//! Read the secrets that `avs.toml` lists. Available only in [`on_task_request`](crate::Avs::on_task_request) and `observe`.
 //!
-//! The host takes a secret out of the plugin's log lines and errors. Every other use is up to the plugin.
+//! The host redacts secrets in the plugin's log lines and errors. It does not control any other use.
 
 use crate::OutsideError;
 

@@ -40,9 +40,9 @@ pub struct Task<T> {
     pub reference_time: u64,
 }
 
-/// The subject of a response, such as the name of a price source: 1 to 64 bytes. Each response to a task needs another
-/// key. The key must be equal on every operator, because the aggregator combines the signatures with the same key and
-/// digest.
+/// The subject of a response, such as the name of a price source: 1 to 64 bytes. Each response to a task needs a
+/// distinct key. The key must be the same on every operator, because the aggregator combines the signatures with the
+/// same key and digest.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ResponseKey(Vec<u8>);
 
@@ -50,7 +50,7 @@ impl ResponseKey {
     /// Length of the longest key, in bytes.
     pub const MAX: usize = 64;
 
-    /// Makes a key. Returns `None` when it is empty or too long.
+    /// Creates a key. Returns `None` if it is empty or too long.
     #[must_use]
     pub fn new(bytes: impl Into<Vec<u8>>) -> Option<Self> {
         let bytes = bytes.into();
@@ -130,7 +130,7 @@ pub struct Transaction {
 }
 
 impl Transaction {
-    /// Makes a transaction that calls a contract's function and sends no ether.
+    /// Creates a transaction that calls a contract function and sends no ether.
     pub fn call<C: alloy_sol_types::SolCall>(to: Address, call: &C) -> Self {
         Self { to, data: call.abi_encode(), value: U256::ZERO }
     }

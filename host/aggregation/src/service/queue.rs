@@ -186,7 +186,7 @@ impl Queue {
             present.waiters.push(waiter);
             return Ok(outcome);
         }
-        // Suspects may use only half of the queue, so that the others always find room.
+        // Suspects may use only half of the queue, so that the others always have capacity.
         let part = if lane == Lane::Trusted { 1 } else { 2 };
         let size = size(&ticket);
         let operator = (ticket.task, ticket.position);

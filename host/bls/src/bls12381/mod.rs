@@ -1,7 +1,7 @@
 //! Ethereum's BLS scheme over BLS12-381: keys in G1, signatures in G2, the proof-of-possession ciphersuite.
 //!
-//! Adding up keys is safe against rogue keys only if each operator has proven that it has the secret of its key. The registry
-//! contract demands that.
+//! Key aggregation is safe against rogue-key attacks only if each operator has given a proof of possession. The registry
+//! contract requires one.
 //!
 //! The arithmetic is blst's and runs on the calling thread. `encode` and `decode` use the encoding of ZCash:
 //! big-endian, with three flags in the top bits of the first byte (compressed, identity, larger y). Contracts use the

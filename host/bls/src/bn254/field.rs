@@ -3,8 +3,8 @@
 //! Products are sums of products: `dot` multiplies up to six pairs of elements, adds them up and reduces the sum once.
 //! An extension's product is made of such sums, so it needs fewer reductions and nearly no additions between them.
 //!
-//! Elements have the same form as arkworks' (Montgomery's, with the factor 2^256), so nothing is converted. An element
-//! is always less than the modulus. The time of a calculation may depend on its values: pairings see no secrets.
+//! Elements use the same Montgomery form as arkworks (R = 2^256), so nothing is converted. An element
+//! is always less than the modulus. The arithmetic is not constant-time: pairings handle no secrets.
 #![allow(
     unsafe_code,
     reason = "the assembly reads the arrays that it is given, and writes only the registers it names"

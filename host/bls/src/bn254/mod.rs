@@ -4,7 +4,7 @@
 //! coordinates of 32 bytes, big-endian, the imaginary part of a G2 coordinate first, the identity all zeros.
 //!
 //! # Libraries
-//! Pairings take most of the time of a task, so on x86-64 this crate calculates them itself (`pairing`, `field`).
+//! Pairings take most of the time of a task, so on x86-64 this crate computes them itself (`pairing`, `field`).
 //! `cargo xtask bench bls mcl` compares it with arkworks, in Rust, and with mcl, in C++. Everything else uses arkworks:
 //! its code is generic over both groups and runs on every processor. Both keep field elements in the same form, so
 //! nothing is converted.

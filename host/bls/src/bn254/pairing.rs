@@ -1,6 +1,6 @@
 //! Check whether a product of pairings is one.
 //!
-//! On x86-64 with BMI2 and ADX this crate calculates itself, with the assembly in `field`. Elsewhere arkworks does
+//! On x86-64 with BMI2 and ADX this crate computes pairings itself, with the assembly in `field`. Elsewhere arkworks does
 //! everything, which takes nearly three times as long. Both give the same verdicts.
 //!
 //! The lines of a G2 point are computed once. Each line is divided by its factor of `y`, which saves multiplications. The

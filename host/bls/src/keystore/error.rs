@@ -5,7 +5,7 @@ use super::Curve;
 /// Why a key file cannot be read or written. No variant carries a secret or a password.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KeystoreError {
-    /// The password does not fit the checksum in the key file.
+    /// The password does not match the checksum in the key file.
     ///
     /// Key files that EigenShift writes have a seal, which shows whether the file was changed. If such a file gives
     /// this error, the password is wrong. In a file of another tool, one checksum covers the password and the encrypted
@@ -34,10 +34,10 @@ pub enum KeystoreError {
     },
     /// The key file holds the key of an Ethereum account. Such a file has the same layout as a BLS key file, but no BLS
     /// public key.
-    #[error("the key file has no BLS public key and looks like an Ethereum account's: name the file of the BLS key")]
+    #[error("the key file has no BLS public key and looks like an Ethereum account's: specify the file of the BLS key")]
     NotBls,
     /// The key file holds a BLS key, but the key of an Ethereum account is needed.
-    #[error("the key file holds a BLS key: name the file of the Ethereum account's key")]
+    #[error("the key file holds a BLS key: specify the file of the Ethereum account's key")]
     NotAccount,
     /// The key derivation asks for so much memory or time that it could exhaust the machine, or for so little that it
     /// would not protect the key. EigenShift checks the parameters before it starts to compute.
@@ -90,16 +90,16 @@ pub enum Damage {
     /// The file is not JSON, or has a member twice. One tool could then read the first value, another the second.
     #[error("it is not JSON, or it has a member twice")]
     NotJson,
-    #[error("its {0} is missing or of a wrong type")]
+    #[error("its {0} is missing or has the wrong type")]
     Member(&'static str),
     #[error("its {0} is not hexadecimal")]
     NotHex(&'static str),
-    #[error("its {member} has a wrong length, {found} bytes")]
+    #[error("its {member} has the wrong length, {found} bytes")]
     Length { member: &'static str, found: usize },
     #[error("it names two curves")]
     TwoCurves,
     #[error(
-        "its seal does not fit (if another tool changed the file on purpose, remove the seal from its description)"
+        "its seal does not match (if another tool changed the file on purpose, remove the seal from its description)"
     )]
     Seal,
     /// The decrypted number is zero or not below the group order.

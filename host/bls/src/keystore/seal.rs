@@ -6,8 +6,8 @@
 //! The digest is SHA-256 of the file as compact JSON with sorted members, without the digest's own digits. So white
 //! space and the order of members may change, but nothing else.
 //!
-//! The seal finds accidental damage, not attacks: an attacker who can write the file can also seal it again. Against
-//! such a file, only the checksum and the public key protect.
+//! The seal detects accidental corruption, not attacks: an attacker who can write the file can also seal it again. Only
+//! the checksum and the public key protect against such a file.
 
 use serde_json::Value;
 use sha2::{Digest, Sha256};

@@ -126,7 +126,7 @@ impl Service<Uri> for Connector {
     }
 }
 
-/// A connection as hyper wants it.
+/// Adapts a connection to hyper's I/O traits.
 pub(super) struct Io {
     stream: TokioIo<Box<dyn Stream>>,
     /// Requests go to a proxy, with their absolute URL.

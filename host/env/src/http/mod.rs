@@ -25,13 +25,13 @@ use crate::Env;
 use crate::dial::KEEPALIVE_INTERVAL;
 use crate::proxy::Proxies;
 
-/// A request that is abandoned after so long has timed out. Before that, its caller has only lost interest.
+/// A request that is abandoned after this long counts as stalled. An earlier drop is an ordinary cancellation.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_IDLE_PER_SERVER: usize = 32;
 /// Members choose their URLs, so the number of servers needs a bound.
 const MAX_SERVERS: usize = 1024;
 
-/// No variant has the path or the credentials of a URL.
+/// No variant contains a URL's path or credentials.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum HttpError {
@@ -45,7 +45,7 @@ pub enum HttpError {
     Handshake(String),
     #[error("no usable certificate authorities: {0}; install ca-certificates, or correct SSL_CERT_FILE")]
     Roots(String),
-    #[error("the proxy at {0} demands credentials; correct user and password in its URL")]
+    #[error("the proxy at {0} requires credentials; check the user name and password in its URL")]
     ProxyCredentials(String),
     #[error("the proxy at {0} forbids the connection; allow the host there, or list it in `no-proxy`")]
     ProxyForbids(String),
@@ -76,7 +76,7 @@ pub struct Client {
     pools: Arc<Mutex<BTreeMap<String, Arc<Pool>>>>,
 }
 
-/// Retires a pool if it is dropped late, and before its request has ended.
+/// Discards the server's connection pool if the request is abandoned after [`STALL_TIMEOUT`].
 struct InFlight<'a> {
     client: &'a Client,
     pool: Arc<Pool>,

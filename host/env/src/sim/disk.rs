@@ -1,4 +1,4 @@
-//! Files that can lose what was not synced, and still show it.
+//! A simulated disk. Unsynced writes are visible to readers, but can be lost in a crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Debug, Formatter};
@@ -13,7 +13,7 @@ use super::{Dice, World, digest};
 use crate::disk::{Disk, Lock, RandomAccess, Usage, longer_than};
 
 /// Disks write a sector whole or not at all.
-const SECTOR: usize = 512;
+const SECTOR_BYTES: usize = 512;
 
 #[derive(Clone)]
 enum Change {
@@ -42,8 +42,8 @@ impl Change {
         match (self, dice.below(8)) {
             (_, 0..4) => Some(self.clone()),
             (Self::Write(at, data), 4) => {
-                let sectors = dice.below((data.len() / SECTOR) as u64 + 1);
-                let kept = usize::try_from(sectors).unwrap_or(0) * SECTOR;
+                let sectors = dice.below((data.len() / SECTOR_BYTES) as u64 + 1);
+                let kept = usize::try_from(sectors).unwrap_or(0) * SECTOR_BYTES;
                 Some(Self::Write(*at, data.iter().take(kept).copied().collect()))
             }
             _ => None,
@@ -53,9 +53,9 @@ impl Change {
 
 #[derive(Clone, Default)]
 struct File {
-    /// What the running system reads.
+    /// The content that readers see, as through the page cache.
     seen: Vec<u8>,
-    /// What is on the disk for sure.
+    /// The content that is guaranteed to survive a crash.
     durable: Vec<u8>,
     /// Changes that were not synced, oldest first.
     pending: Vec<Change>,
@@ -81,9 +81,9 @@ impl File {
 pub enum DiskFault {
     /// No file can grow.
     Full,
-    /// No sync succeeds.
+    /// Every sync fails.
     Failing,
-    /// No sync of a database succeeds. Those of its journal do.
+    /// Every sync of a database file fails. Syncs of its journal succeed.
     FailingDatabases,
 }
 
@@ -94,7 +94,7 @@ struct State {
     removed: Vec<(PathBuf, File)>,
     locks: BTreeSet<PathBuf>,
     fault: Option<DiskFault>,
-    /// Operations that changed something.
+    /// Number of mutating operations so far.
     operations: u64,
     bytes_read: u64,
     /// The power fails at this operation.
@@ -140,18 +140,18 @@ impl SimDisk {
         self.state.lock().fault = fault;
     }
 
-    /// Lets the power fail at one of the next `operations` that change something. The operation itself has no effect.
+    /// Schedules a power cut at one of the next `operations` mutating operations. That operation has no effect.
     pub fn cut_power_within(&self, operations: u64, dice: &Dice) {
         let mut state = self.state.lock();
         state.power_fails_at = Some(state.operations + 1 + dice.below(operations));
     }
 
-    /// Takes back [`SimDisk::cut_power_within`].
+    /// Cancels [`SimDisk::cut_power_within`].
     pub fn keep_power(&self) {
         self.state.lock().power_fails_at = None;
     }
 
-    /// Loses all files in a folder, for good.
+    /// Permanently loses all files in a folder.
     pub fn lose(&self, folder: &Path) {
         let mut state = self.state.lock();
         state.files.retain(|path, _| !path.starts_with(folder));
@@ -164,7 +164,7 @@ impl SimDisk {
         self.off.subscribe()
     }
 
-    /// All files, as a backup has them that is made now.
+    /// Returns all files, as a backup taken now would contain them.
     #[must_use]
     pub fn files(&self) -> Vec<(PathBuf, Vec<u8>)> {
         self.state.lock().files.iter().map(|(path, file)| (path.clone(), file.seen.clone())).collect()
@@ -202,7 +202,7 @@ impl SimDisk {
         if state.is_off { Err(is_off()) } else { read(&mut state) }
     }
 
-    /// Writes a file's changes to the disk. If that fails, some of them are lost, though the system still shows them.
+    /// Flushes a file's pending changes. If that fails, some of them are lost, although readers still see them.
     fn write_back(&self, state: &mut State, path: &Path) -> io::Result<()> {
         let is_database = path.extension().is_some_and(|extension| extension == "redb");
         let written = if state.fault == Some(DiskFault::FailingDatabases) && is_database {
@@ -225,7 +225,7 @@ impl SimDisk {
     }
 
     /// Returns the disk for the machine's next processes. The earlier ones cannot use it any more.
-    pub(super) fn hand_on(&self) -> Self {
+    pub(super) fn after_process_kill(&self) -> Self {
         let mut old = self.state.lock();
         old.is_off = true;
         let files = std::mem::take(&mut old.files);
@@ -258,20 +258,20 @@ impl State {
         if self.fault == Some(DiskFault::Failing) { Err(sync_error()) } else { Ok(()) }
     }
 
-    /// The removals in a directory are durable.
+    /// Makes the removals in a directory durable.
     fn sync_directory(&mut self, directory: Option<&Path>) {
         self.removed.retain(|(path, _)| path.parent() != directory);
     }
 }
 
-struct Held {
+struct HeldLock {
     disk: SimDisk,
     path: PathBuf,
 }
 
-impl Lock for Held {}
+impl Lock for HeldLock {}
 
-impl Drop for Held {
+impl Drop for HeldLock {
     fn drop(&mut self) {
         self.disk.state.lock().locks.remove(&self.path);
     }
@@ -389,7 +389,7 @@ impl Disk for SimDisk {
 
     fn lock(&self, directory: &Path) -> io::Result<Option<Box<dyn Lock>>> {
         let taken = self.read_state(|state| Ok(!state.locks.insert(directory.to_owned())))?;
-        let held = || -> Box<dyn Lock> { Box::new(Held { disk: self.clone(), path: directory.to_owned() }) };
+        let held = || -> Box<dyn Lock> { Box::new(HeldLock { disk: self.clone(), path: directory.to_owned() }) };
         Ok((!taken).then(held))
     }
 

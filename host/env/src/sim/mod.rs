@@ -1,14 +1,14 @@
 //! A simulation of the outside world, in memory.
 //!
-//! - [`World`]: what all simulated machines share: the network, the dice and the fingerprint.
+//! - [`World`]: what all simulated machines share: the network, the random number generator and the fingerprint.
 //! - [`Machine`]: one computer. Its files outlive the processes on it, and a crash loses what was not synced.
 //! - [`disk`]: files. [`net`]: connections. `threads`: threads as tasks.
 //!
 //! [`World::default`] has no delays and no faults, for tests of one part. [`World::rough`] draws delays from a seed:
 //! connections are slow, and threads take time for their work. With [`World::steady`], a caller counts round trips.
 //!
-//! If the caller runs everything on one thread with tokio's paused time, the seed alone determines what happens. Two
-//! runs are equal if their [`World::fingerprint`]s are.
+//! If the caller runs everything on one thread with tokio's paused time, the simulation is deterministic for a given
+//! seed. Two runs are identical if their [`World::fingerprint`]s are.
 
 pub mod disk;
 pub mod net;
@@ -56,9 +56,9 @@ impl Dice {
     }
 
     #[must_use]
-    pub fn between(&self, least: Duration, most: Duration) -> Duration {
-        let range = most.saturating_sub(least).as_micros();
-        least + Duration::from_micros(self.below(u64::try_from(range).unwrap_or(u64::MAX)))
+    pub fn between(&self, min: Duration, max: Duration) -> Duration {
+        let range = max.saturating_sub(min).as_micros();
+        min + Duration::from_micros(self.below(u64::try_from(range).unwrap_or(u64::MAX)))
     }
 }
 
@@ -68,14 +68,14 @@ impl Random for Dice {
     }
 }
 
-/// What makes a machine slow, though it works.
+/// Degrades a machine that still works.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Slowness {
-    /// Each message from and to the machine takes so much longer.
+    /// Extra latency of each message to or from the machine.
     pub link: Duration,
-    /// One of so many messages from and to the machine is lost. 0: none.
+    /// One in this many messages to or from the machine is lost. 0 disables loss.
     pub loses_one_in: u64,
-    /// How much longer the disk makes each piece of work on a thread, except curve arithmetic.
+    /// Extra disk latency of each job on a thread, except curve arithmetic.
     pub disk: Duration,
 }
 
@@ -86,7 +86,7 @@ pub struct World(Arc<WorldInner>);
 struct WorldInner {
     seed: u64,
     start: Instant,
-    /// Draws how long everything takes. None: nothing takes time, except the way of a message.
+    /// Source of random delays. With `None`, only messages take time.
     delays: Option<Dice>,
     /// How long a message takes without `delays`.
     one_way: Duration,
@@ -96,8 +96,8 @@ struct WorldInner {
     slow: Mutex<BTreeMap<u64, Slowness>>,
 }
 
-/// How often a paused machine looks whether it may go on.
-const PAUSE: Duration = Duration::from_millis(50);
+/// How often a paused machine checks whether it may resume.
+const RESUME_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Default for World {
     fn default() -> Self {
@@ -137,8 +137,8 @@ impl World {
         self.0.start.elapsed()
     }
 
-    /// Stops a machine for a while, as a busy or suspended computer: its timers, threads and connections stand still. Later
-    /// it goes on as if no time had passed.
+    /// Pauses or resumes a machine, like a busy or suspended computer: its timers, threads and connections stall. It
+    /// then continues as if no time had passed.
     pub fn pause(&self, machine: u64, paused: bool) {
         self.note(("pause", machine, paused));
         let mut all = self.0.paused.lock();
@@ -164,7 +164,7 @@ impl World {
 
     async fn until_resumed(&self, machine: u64) {
         while self.is_paused(machine) {
-            sleep(PAUSE).await;
+            sleep(RESUME_POLL_INTERVAL).await;
         }
     }
 
@@ -211,7 +211,7 @@ impl SimClock {
         Self { world: world.clone(), machine, error_ms: Arc::default() }
     }
 
-    /// Sets the wall clock forward or back. The monotonic time goes on.
+    /// Steps the wall clock forward or back. The monotonic clock is unaffected.
     pub fn jump(&self, ms: i64) {
         self.error_ms.fetch_add(ms, Ordering::Relaxed);
     }
@@ -281,17 +281,17 @@ impl Machine {
         }
     }
 
-    /// Kills the processes on this machine. Its connections break, and its files stay as the system shows them. What still runs with
-    /// an earlier [`Machine::env`] has no disk and no network any more.
+    /// Kills the processes on this machine. Its connections break, and its files keep their visible content, synced or
+    /// not. Code that still runs with an earlier [`Machine::env`] loses its disk and network.
     pub fn kill_processes(&mut self) {
         self.world.note(("kill", self.life.machine));
         self.world.end_life(self.life);
         self.life.life += 1;
-        self.disk = self.disk.hand_on();
+        self.disk = self.disk.after_process_kill();
     }
 
-    /// Cuts the power, and switches the machine on again. Its connections break. Of the writes that were not synced, any
-    /// part can be lost. What still runs with an earlier [`Machine::env`] has no disk and no network any more.
+    /// Cuts the power and reboots. The machine's connections break, and any part of the unsynced writes can be lost.
+    /// Code that still runs with an earlier [`Machine::env`] loses its disk and network.
     pub fn crash(&mut self) {
         self.world.note(("crash", self.life.machine));
         self.world.end_life(self.life);

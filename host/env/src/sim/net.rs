@@ -1,7 +1,7 @@
 //! Connections between simulated machines: slow, cut in one direction, or broken.
 //!
-//! As over TCP, bytes arrive once and in order, or the connection breaks. So a lost packet is a late one. A message is
-//! repeated or overtaken when a connection breaks after the message arrived, and the sender tries again on another one.
+//! As with TCP, bytes arrive once and in order, or the connection breaks. A lost packet therefore shows up as a delay.
+//! A message is duplicated or reordered when a connection breaks after it arrived, and the sender retries on a new one.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::Future;
@@ -23,16 +23,16 @@ use tokio::time::{Instant, Sleep, sleep};
 use super::{World, digest};
 use crate::{Listener, Net, Stream};
 
-/// A writer waits when so many bytes are on their way.
+/// A writer waits once this many bytes are in flight.
 const WINDOW_BYTES: usize = 256 << 10;
 /// Connections that wait to be accepted, for each listener.
 const BACKLOG: usize = 128;
 /// The first port that a listener on port 0 gets.
 const FIRST_PORT: u16 = 49_152;
-/// Lost bytes are sent again after this time. A connection over a cut link looks so often whether it is mended.
-const RESEND: Duration = Duration::from_millis(200);
+/// Retransmission timeout. A connection over a cut link also checks at this interval whether the link is restored.
+const RETRANSMIT_DELAY: Duration = Duration::from_millis(200);
 
-/// The time of a machine from one crash to the next.
+/// One incarnation of a machine, from one crash to the next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Life {
     pub machine: u64,
@@ -54,9 +54,9 @@ pub(super) struct State {
     cut: BTreeSet<(u64, u64)>,
     /// Machines that refuse all new connections.
     firewalled: BTreeSet<u64>,
-    /// Of 1,000 packets, so many are lost.
+    /// Packets lost per 1,000.
     loss: u64,
-    /// Messages from and to machines that lose some.
+    /// Number of messages to or from lossy machines so far.
     messages: u64,
     ended: BTreeSet<Life>,
     pipes: Vec<Weak<Mutex<Pipe>>>,
@@ -66,7 +66,7 @@ pub(super) struct State {
 struct Pipe {
     from: Life,
     to: Life,
-    /// Bytes on their way, with the time of their arrival.
+    /// Bytes in flight, with their arrival time.
     packets: VecDeque<(Instant, Bytes)>,
     bytes: usize,
     /// The writer has finished.
@@ -91,7 +91,7 @@ impl Pipe {
 }
 
 impl World {
-    /// Cuts or mends the link from one machine to another. The other direction stays as it is.
+    /// Cuts or restores the link from one machine to another. The other direction is unaffected.
     pub fn cut(&self, from: u64, to: u64, cut: bool) {
         self.note(("link", from, to, cut));
         let mut state = self.0.net.lock();
@@ -102,7 +102,7 @@ impl World {
         };
     }
 
-    /// Loses so many of 1,000 packets, on all links.
+    /// Sets the packet loss on all links, per 1,000 packets.
     pub fn set_loss(&self, loss: u64) {
         self.0.net.lock().loss = loss;
     }
@@ -168,7 +168,7 @@ impl World {
                 let mut state = self.0.net.lock();
                 state.messages += 1;
                 if state.messages.is_multiple_of(slow.loses_one_in) {
-                    delay += RESEND;
+                    delay += RETRANSMIT_DELAY;
                 }
             }
         }
@@ -177,11 +177,11 @@ impl World {
 
     fn usual_delay(&self) -> Duration {
         let Some(dice) = &self.0.delays else { return self.0.one_way };
-        let most = if dice.once_in(100) { 80_000 } else { 3_000 };
-        let mut delay = Duration::from_micros(200 + dice.below(most));
+        let max = if dice.once_in(100) { 80_000 } else { 3_000 };
+        let mut delay = Duration::from_micros(200 + dice.below(max));
         let loss = self.0.net.lock().loss;
         while dice.below(1000) < loss {
-            delay += RESEND;
+            delay += RETRANSMIT_DELAY;
         }
         delay
     }
@@ -232,10 +232,10 @@ impl AsyncRead for End {
             let Some((due, _)) = pipe.packets.front() else {
                 return if pipe.ended { Poll::Ready(Ok(())) } else { Poll::Pending };
             };
-            let look_again = if *due > now {
+            let next_poll = if *due > now {
                 *due
             } else if this.world.is_cut(pipe.from, pipe.to) || this.world.is_paused(pipe.to.machine) {
-                now + RESEND
+                now + RETRANSMIT_DELAY
             } else {
                 let mut taken = 0;
                 if let Some((_, bytes)) = pipe.packets.front_mut() {
@@ -252,7 +252,7 @@ impl AsyncRead for End {
                 return Poll::Ready(Ok(()));
             };
             drop(pipe);
-            this.sleep.as_mut().reset(look_again);
+            this.sleep.as_mut().reset(next_poll);
             if this.sleep.as_mut().poll(cx).is_pending() {
                 return Poll::Pending;
             }
@@ -303,7 +303,7 @@ impl Drop for End {
     }
 }
 
-/// The network as one life of a machine sees it.
+/// The network as one incarnation of a machine sees it.
 pub(super) struct SimNet {
     pub world: World,
     pub life: Life,
@@ -368,7 +368,7 @@ impl Net for SimNet {
                 if !world.is_cut(life, found.owner) && !world.is_cut(found.owner, life) {
                     break found;
                 }
-                sleep(RESEND).await;
+                sleep(RETRANSMIT_DELAY).await;
             };
             let there = world.pipe(life, owner);
             let back = world.pipe(owner, life);

@@ -26,8 +26,8 @@ pub(super) struct SimThreads {
 /// Waits as long as a thread takes to wake up and to wait for the disk: mostly up to two milliseconds, sometimes longer.
 fn wake_up(world: &World, machine: u64, disk: Duration) -> BoxFuture<'static, ()> {
     let lateness = world.0.delays.as_ref().map_or(Duration::ZERO, |dice| {
-        let most = if dice.once_in(50) { 40_000 } else { 2_000 };
-        Duration::from_micros(100 + dice.below(most))
+        let max = if dice.once_in(50) { 40_000 } else { 2_000 };
+        Duration::from_micros(100 + dice.below(max))
     });
     let world = world.clone();
     async move {
@@ -37,8 +37,8 @@ fn wake_up(world: &World, machine: u64, disk: Duration) -> BoxFuture<'static, ()
     .boxed()
 }
 
-/// Lets time pass before each turn of a body. Work that arrives meanwhile is handled together, as during a slow fsync.
-struct Late {
+/// Delays each poll of a future. Work that arrives meanwhile is batched, as during a slow fsync.
+struct Delayed {
     body: BoxFuture<'static, ()>,
     world: World,
     machine: u64,
@@ -46,7 +46,7 @@ struct Late {
     waiting: Option<BoxFuture<'static, ()>>,
 }
 
-impl Future for Late {
+impl Future for Delayed {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
@@ -58,7 +58,7 @@ impl Future for Late {
 }
 
 impl SimThreads {
-    /// How much longer the disk makes each work take. None: no work takes any time.
+    /// Returns the extra disk latency of each job, or `None` if jobs take no time at all.
     fn disk_time(&self) -> Option<Duration> {
         let disk = self.world.slowness(self.machine).disk;
         (self.world.0.delays.is_some() || !disk.is_zero()).then_some(disk)
@@ -70,7 +70,7 @@ impl Threads for SimThreads {
         let world = self.world.clone();
         let machine = self.machine;
         match self.disk_time() {
-            Some(disk) => tokio::spawn(Late { body, world, machine, disk, waiting: None }.in_current_span()),
+            Some(disk) => tokio::spawn(Delayed { body, world, machine, disk, waiting: None }.in_current_span()),
             None => tokio::spawn(body.in_current_span()),
         };
         Ok(())

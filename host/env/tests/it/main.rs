@@ -181,14 +181,14 @@ async fn a_pool_never_runs_more_jobs_than_it_has_threads() {
     let env = Env::real();
     let pool = env.threads.pool("test", 2, 1).unwrap();
     let running = Arc::new(AtomicUsize::new(0));
-    let most = Arc::new(AtomicUsize::new(0));
+    let peak = Arc::new(AtomicUsize::new(0));
     let jobs = (0..32).map(|_| {
         let pool = pool.clone();
         let running = Arc::clone(&running);
-        let most = Arc::clone(&most);
+        let peak = Arc::clone(&peak);
         async move {
             let work = move || {
-                most.fetch_max(running.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
+                peak.fetch_max(running.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
                 std::thread::yield_now();
                 running.fetch_sub(1, Ordering::SeqCst);
             };
@@ -198,7 +198,7 @@ async fn a_pool_never_runs_more_jobs_than_it_has_threads() {
     for result in futures::future::join_all(jobs).await {
         result.unwrap();
     }
-    assert!((1..=2).contains(&most.load(Ordering::SeqCst)));
+    assert!((1..=2).contains(&peak.load(Ordering::SeqCst)));
 }
 
 #[tokio::test]

@@ -62,7 +62,7 @@ async fn connect(first: &Env, second: &Env) -> (Box<dyn Stream>, Box<dyn Stream>
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_link_that_is_cut_in_one_direction_delivers_when_it_is_mended() {
+async fn a_link_that_is_cut_in_one_direction_delivers_when_it_is_restored() {
     let world = World::default();
     let (mut near, mut far) = connect(&Machine::new(&world, 1).env(), &Machine::new(&world, 2).env()).await;
     world.cut(2, 1, true);

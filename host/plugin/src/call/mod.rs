@@ -28,31 +28,31 @@ use crate::capability::log::Log;
 use crate::capability::secrets::Redactor;
 use crate::capability::wasi::CallContext;
 use crate::capability::{
-    CallSetup, CallState, Remark, TooManyHostCalls, Transactions, chain, config, http, keyvalue, secrets,
+    CallSetup, CallState, ErrorHint, TooManyHostCalls, Transactions, chain, config, http, keyvalue, secrets,
 };
 use crate::limits::{MAX_HOST_CALL_BYTES, MAX_HOST_CALLS};
 use crate::manifest::{Import, Limits};
-use crate::places::{Sources, offsets};
+use crate::locations::{Sources, offsets};
 use crate::sandbox::memory::{MemoryLimiter, OutOfMemory};
 use crate::sandbox::slots::{CallSlot, CallSlots};
 use crate::sandbox::tenant::SandboxTenant;
-use crate::sandbox::threads::{GuestThreads, TICK, Unfinished};
+use crate::sandbox::threads::{GuestThreads, TICK_INTERVAL, Unfinished};
 use crate::text::engine_error;
 use crate::usage::PluginUsage;
 use reuse::{CallReuse, KeptInstance, Reuse};
 
-/// What all calls on one host share, whichever plugin they call.
+/// Resources shared by all calls on a host, across plugins.
 pub(crate) struct CallResources {
     pub env: Env,
     pub threads: GuestThreads,
     pub slots: Arc<CallSlots>,
     /// How long a call waits for a slot.
     pub slot_wait: Duration,
-    /// Longest time of a call, without the wait for a slot.
+    /// Wall-clock limit of a call, excluding the wait for a slot.
     pub deadline: Duration,
 }
 
-/// A loaded bundle, ready to be called: linked code, its limits, and what it may reach.
+/// A loaded bundle, ready to be called: linked code, limits and capabilities.
 pub(crate) struct Program {
     pub resources: Arc<CallResources>,
     /// The bundle's name.
@@ -67,16 +67,16 @@ pub(crate) struct Program {
     pub http: Option<http::Access>,
     /// Whether the component imports WASI.
     pub wasi: bool,
-    /// Removes the secrets from every text that comes from the guest.
+    /// Redacts secrets from all text that comes from the guest.
     pub redactor: Arc<Redactor>,
     pub pre: InstancePre<CallState>,
     pub tenant: Arc<SandboxTenant>,
     /// `None` when each call gets a fresh instance.
     pub reuse: Option<Reuse>,
     pub usage: PluginUsage,
-    /// What the plugin may have the host send.
+    /// The transactions that the host will sign for the plugin.
     pub transactions: Transactions,
-    /// Names the place of a crash.
+    /// Maps a trap to its source location.
     pub sources: Option<Arc<dyn Sources>>,
 }
 
@@ -84,7 +84,7 @@ pub(crate) struct Program {
 pub(crate) enum Uses {
     /// No import, not even `log`.
     Nothing,
-    /// `log`, and the manifest's own configuration. Equal calls give equal results on every operator.
+    /// `log`, and the manifest's default configuration. Such calls are deterministic across operators.
     ManifestConfig,
     /// `log`, and the operator's configuration.
     OperatorConfig,
@@ -101,12 +101,12 @@ pub(crate) struct Callback {
     pub task: Option<TaskIndex>,
     pub context: CallContext,
     pub uses: Uses,
-    /// What explains the call's failure.
-    pub remark: Remark,
+    /// Collects context for the error message, in case the call fails.
+    pub hint: ErrorHint,
 }
 
-/// Code that runs in an instance once it has started. It is `Clone`, because a call that fails in a kept instance runs
-/// again in a fresh one.
+/// The body of a call, run once the instance has started. It is `Clone` because a call that fails in a reused instance
+/// is retried in a fresh one.
 pub(crate) trait GuestCall<R>:
     for<'a> FnOnce(&'a mut Store<CallState>, Instance) -> BoxFuture<'a, wasmtime::Result<R>> + Clone + Send + 'static
 {
@@ -122,10 +122,10 @@ impl<R, F> GuestCall<R> for F where
 
 impl Program {
     fn setup(&self, callback: Callback) -> CallSetup {
-        let Callback { export, avs, task, context, uses, remark } = callback;
+        let Callback { export, avs, task, context, uses, hint } = callback;
         let listed = |import| self.imports.contains(&import);
         let may_log = !matches!(uses, Uses::Nothing);
-        // Only a callback whose result may differ between operators may use the AVS's store, secrets and HTTP.
+        // Only callbacks that may be non-deterministic get the key-value store, secrets and HTTP.
         let may_differ = matches!(uses, Uses::All(..));
         let config = match uses {
             Uses::ManifestConfig if listed(Import::Config) => self.config.defaults.clone(),
@@ -136,12 +136,12 @@ impl Program {
         };
         let chain = match uses {
             Uses::Chain(reader, bound) | Uses::All(reader, bound) if listed(Import::Chain) => {
-                chain::Access::new(reader, bound, remark.clone())
+                chain::Access::new(reader, bound, hint.clone())
             }
             _ => chain::Access::default(),
         };
         let http = self.http.as_ref().filter(|_| may_differ).cloned();
-        let http = http.map(|http| http::Access { remark: remark.clone(), ..http });
+        let http = http.map(|http| http::Access { hint: hint.clone(), ..http });
         CallSetup {
             memory: MemoryLimiter::new(usize::try_from(self.limits.memory_bytes).unwrap_or(usize::MAX)),
             log: Log {
@@ -153,7 +153,7 @@ impl Program {
                 lines: 0,
                 redactor: Arc::clone(&self.redactor),
                 totals: Arc::clone(&self.usage.totals),
-                remark,
+                hint,
             },
             chain,
             config,
@@ -219,7 +219,7 @@ impl Program {
     }
 }
 
-/// Polls a future inside a tokio runtime, although the thread does not belong to the runtime.
+/// Polls a future in the context of a tokio runtime, from a thread outside that runtime.
 struct InRuntime<F> {
     runtime: Option<Handle>,
     future: Pin<Box<F>>,
@@ -235,7 +235,7 @@ impl<F: Future> Future for InRuntime<F> {
     }
 }
 
-/// The fuel and the time of a call.
+/// The fuel and time limits of a call.
 #[derive(Clone, Copy)]
 struct Budget {
     fuel: u64,
@@ -243,16 +243,16 @@ struct Budget {
 }
 
 impl Budget {
-    /// Sets the limits of a store, with `spent` fuel already used. Call this before any guest code runs. While an
-    /// instance is created, its start functions already run.
+    /// Sets the limits of a store, with `spent` fuel already used. Call this before instantiation, which already runs
+    /// the guest's start functions.
     fn apply(self, store: &mut Store<CallState>, spent: u64) -> wasmtime::Result<()> {
         store.set_fuel(self.fuel.saturating_sub(spent))?;
         store.set_hostcall_fuel(MAX_HOST_CALL_BYTES);
-        // The guest yields after two ticks, not after one: the first tick may come at once.
+        // Yield after two ticks rather than one, because the first tick may arrive immediately.
         store.set_epoch_deadline(2);
-        // When a call that has timed out yields, its thread drops it. If that fails, this counter ends the call. It
-        // counts yields, which are two ticks apart. So the call ends after about twice the deadline.
-        let mut yields_left = self.deadline.as_millis() / TICK.as_millis() + 2;
+        // Normally the guest thread drops a timed-out call at its next yield. This counter is the fallback. Yields are
+        // two ticks apart, so it interrupts the call after about twice the deadline.
+        let mut yields_left = self.deadline.as_millis() / TICK_INTERVAL.as_millis() + 2;
         store.epoch_deadline_callback(move |_| {
             yields_left = yields_left.saturating_sub(1);
             Ok(match yields_left {
@@ -291,8 +291,8 @@ fn yield_once() -> impl Future<Output = ()> + Send {
     })
 }
 
-/// Runs a call in a kept instance if there is one. If the call fails there, the memory that earlier calls left may be
-/// the cause. So the call runs again in a fresh instance. Both attempts share one deadline.
+/// Runs a call in a kept instance if there is one. A failure there may be caused by state left over from earlier calls,
+/// so the call is retried in a fresh instance. Both attempts share one deadline.
 async fn run<R: Send + 'static>(
     pre: InstancePre<CallState>,
     mut setup: CallSetup,
@@ -302,7 +302,7 @@ async fn run<R: Send + 'static>(
 ) -> Result<R, CallError> {
     let Some(reuse) = reuse else { return run_fresh(pre, setup, budget, None, body).await };
     if let Some(mut kept) = reuse.take() {
-        kept.store.data_mut().begin_again(setup.clone());
+        kept.store.data_mut().start_next_call(setup.clone());
         budget.apply(&mut kept.store, kept.start_fuel).map_err(|error| CallError::Internal(engine_error(&error)))?;
         let result = body.clone()(&mut kept.store, kept.instance).await;
         budget.count(&kept.store);
@@ -333,7 +333,7 @@ async fn run_fresh<R: Send + 'static>(
         Ok(instance) => {
             let start_fuel = budget.used_fuel(&store);
             let result = body(&mut store, instance).await;
-            // Any other error means that the returned value does not fit the interface.
+            // Any other error means that the returned value does not match the interface.
             let result = result.map_err(|error| call_error(&error, store.data(), CallError::BadOutput));
             (result, Some((instance, start_fuel)))
         }
@@ -366,14 +366,14 @@ fn call_error(error: &wasmtime::Error, state: &CallState, other: fn(String) -> C
         Some(Trap::OutOfFuel) => CallError::OutOfFuel,
         Some(Trap::Interrupt) => CallError::Deadline,
         _ if state.memory.refused => CallError::Memory,
-        // The remark is probably the message of a panic. It says more than the addresses of a backtrace.
-        Some(trap) if !state.log.remark.is_empty() => CallError::Trap(state.log.remark.explain(trap.to_string())),
+        // The hint is probably a panic message, which is more useful than the addresses in a backtrace.
+        Some(trap) if !state.log.hint.is_empty() => CallError::Trap(state.log.hint.explain(trap.to_string())),
         Some(trap) => match state.sources.as_ref().and_then(|sources| sources.place(&offsets(error))) {
             Some(place) => CallError::Trap(format!("{trap}, at {place}")),
             None => CallError::Trap(text()),
         },
         // The guest called WASI's `exit`.
-        None if error.is::<I32Exit>() => CallError::Trap(state.log.remark.explain(text())),
+        None if error.is::<I32Exit>() => CallError::Trap(state.log.hint.explain(text())),
         None => other(text()),
     }
 }

@@ -19,10 +19,9 @@ use crate::sandbox::tenant::TenantId;
 pub(crate) struct KeptInstance {
     pub store: Store<CallState>,
     pub instance: Instance,
-    /// Fuel that the start of the instance took. Every later call is charged this fuel again, so that it has as much
-    /// left as in a fresh instance.
+    /// Fuel consumed by instantiation. Every later call is charged for it again, so that it has the same budget as in a fresh instance.
     pub start_fuel: u64,
-    /// Calls that it has served.
+    /// Number of calls served so far.
     pub served: u32,
 }
 
@@ -30,7 +29,7 @@ pub(crate) struct KeptInstance {
 pub(crate) struct KeepLimits {
     pub instances: usize,
     pub instances_per_tenant: usize,
-    /// Memory of all kept instances.
+    /// Total memory of all kept instances.
     pub bytes: u64,
 }
 
@@ -52,10 +51,10 @@ impl KeptInstances {
         Arc::new(Self { limits, entries: Mutex::default() })
     }
 
-    /// Returns the position of the next instance to remove, or `None` while the limits hold. If the tenant `newest` has
-    /// too many instances, its oldest one goes. If all tenants together have too many, or use too much memory, the
-    /// oldest one of the tenant with the most instances goes.
-    fn surplus(&self, entries: &[Entry], newest: TenantId) -> Option<usize> {
+    /// Returns the index of the next instance to evict, or `None` if all limits are met. If the tenant `newest` has too
+    /// many instances, that is its oldest one. If the host-wide instance or memory limit is exceeded, it is the oldest
+    /// one of the tenant with the most instances.
+    fn next_to_evict(&self, entries: &[Entry], newest: TenantId) -> Option<usize> {
         let mut counts = BTreeMap::<TenantId, usize>::new();
         for entry in entries {
             *counts.entry(entry.bundle.tenant).or_default() += 1;
@@ -81,7 +80,7 @@ impl KeptInstances {
         }
         let tenant = entry.bundle.tenant;
         entries.push(entry);
-        while let Some(position) = self.surplus(&entries, tenant) {
+        while let Some(position) = self.next_to_evict(&entries, tenant) {
             removed.push(entries.remove(position));
         }
         drop(entries);
@@ -91,7 +90,7 @@ impl KeptInstances {
 struct ReusingBundle {
     is_loaded: AtomicBool,
     tenant: TenantId,
-    /// Calls that one instance serves.
+    /// Maximum number of calls per instance.
     calls: u32,
 }
 
@@ -132,7 +131,7 @@ pub(crate) struct CallReuse {
 }
 
 impl CallReuse {
-    /// Takes the newest instance, because its memory is most likely still in the processor's caches.
+    /// Takes the most recently used instance, whose memory is the most likely to be in the CPU cache.
     pub(crate) fn take(&self) -> Option<KeptInstance> {
         let mut entries = self.all.entries.lock();
         let own = |entry: &Entry| entry.export == self.export && Arc::ptr_eq(&entry.bundle, &self.bundle);

@@ -12,33 +12,33 @@ use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::bindings::eigenshift::avs::{chain as wit, types};
-use super::{CallState, Remark};
+use super::{CallState, ErrorHint};
 use crate::manifest::Import;
-use crate::text::{MAX_TEXT, clean};
+use crate::text::{MAX_TEXT_BYTES, clean};
 
 const MAX_READS_PER_CALL: u32 = 64;
 const MAX_CALLDATA_BYTES: usize = 128 * 1024;
 const MAX_RESULT_BYTES: usize = 1024 * 1024;
-/// Most first topics that one read of logs may ask for.
+/// Maximum number of `topics0` values in one log query.
 const MAX_TOPICS: usize = 64;
-/// Most blocks that one read of logs may cover.
+/// Maximum block range of one log query.
 const MAX_BLOCKS: u64 = 1_000;
-/// Bytes that an event log counts as, without its topics and data.
+/// Fixed size charged for each event log, in addition to its topics and data.
 const LOG_BYTES: usize = 128;
 
-/// Why a chain read has no result.
+/// Why a chain read failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChainReadError {
-    /// The contract reverted with this data. `why` says it in words.
+    /// The contract reverted with this data. `why` is the readable reason.
     #[error("{why}")]
     Reverted { data: Bytes, why: String },
     /// The endpoint does not know the block, or the block is not an ancestor of the call's block.
     #[error("the block is unknown to this node's endpoint, or not an ancestor of the block of the call")]
     UnknownBlock,
-    #[error("the endpoint refuses the arguments: {0}")]
+    #[error("the endpoint rejected the arguments: {0}")]
     InvalidArgument(String),
-    /// The endpoint did not answer. A later read may succeed.
-    #[error("the endpoint did not answer: {0}")]
+    /// The endpoint did not reply. This is transient: a retry may succeed.
+    #[error("the endpoint did not reply: {0}")]
     Unavailable(String),
     #[error("{0}")]
     Other(String),
@@ -83,7 +83,7 @@ pub trait ChainReader: Send + Sync {
 
 impl From<ChainReadError> for wit::ChainError {
     fn from(error: ChainReadError) -> Self {
-        let clean = |text: String| clean(&text, MAX_TEXT);
+        let clean = |text: String| clean(&text, MAX_TEXT_BYTES);
         match error {
             ChainReadError::Reverted { data, .. } if data.len() > MAX_RESULT_BYTES => too_large(data.len()),
             ChainReadError::Reverted { data, .. } => Self::Reverted(data.into()),
@@ -104,11 +104,11 @@ fn invalid(why: String) -> wit::ChainError {
 }
 
 fn word(bytes: &[u8]) -> Result<B256, wit::ChainError> {
-    B256::try_from(bytes).map_err(|_| invalid(format!("a topic has {} bytes, needs 32", bytes.len())))
+    B256::try_from(bytes).map_err(|_| invalid(format!("a topic has {} bytes, expected 32", bytes.len())))
 }
 
 fn address(bytes: &[u8]) -> Result<Address, wit::ChainError> {
-    Address::try_from(bytes).map_err(|_| invalid(format!("an address has {} bytes, needs 20", bytes.len())))
+    Address::try_from(bytes).map_err(|_| invalid(format!("an address has {} bytes, expected 20", bytes.len())))
 }
 
 /// The chain as one call sees it.
@@ -120,7 +120,7 @@ struct BoundReader {
     /// The caller's runtime. Reads run there, because the reader's connections belong to it. `None` when the caller has
     /// no runtime.
     runtime: Option<Handle>,
-    remark: Remark,
+    hint: ErrorHint,
 }
 
 impl BoundReader {
@@ -134,7 +134,7 @@ impl BoundReader {
                 .unwrap_or_else(|_| Err(ChainReadError::Other("the chain reader failed".to_owned()))),
             None => read.await,
         };
-        result.inspect_err(|error| self.remark.set(&clean(&error.to_string(), MAX_TEXT)))
+        result.inspect_err(|error| self.hint.set(&clean(&error.to_string(), MAX_TEXT_BYTES)))
     }
 
     async fn block(&self, at: Option<u64>) -> Result<BlockRef, ChainReadError> {
@@ -158,8 +158,8 @@ pub(crate) struct Access {
 }
 
 impl Access {
-    pub(crate) fn new(reader: Arc<dyn ChainReader>, bound: BlockRef, remark: Remark) -> Self {
-        Self { open: Some(BoundReader { reader, bound, runtime: Handle::try_current().ok(), remark }), reads: 0 }
+    pub(crate) fn new(reader: Arc<dyn ChainReader>, bound: BlockRef, hint: ErrorHint) -> Self {
+        Self { open: Some(BoundReader { reader, bound, runtime: Handle::try_current().ok(), hint }), reads: 0 }
     }
 }
 
@@ -182,7 +182,7 @@ impl CallState {
     /// Counts a chain read and returns the reader.
     fn count_chain_read(&mut self) -> Result<&BoundReader, wit::ChainError> {
         let Some(chain) = &self.chain.open else {
-            self.log.remark.set_denied(Import::Chain);
+            self.log.hint.set_denied(Import::Chain);
             return Err(wit::ChainError::AccessDenied);
         };
         if self.chain.reads >= MAX_READS_PER_CALL {
@@ -219,7 +219,7 @@ impl CallState {
         }
         let topics0 = topics0.iter().map(|topic| word(topic)).collect::<Result<Vec<_>, _>>()?;
         if start > end || end - start >= MAX_BLOCKS {
-            return Err(invalid(format!("blocks {start} to {end}: ask for 1 to {MAX_BLOCKS} blocks")));
+            return Err(invalid(format!("blocks {start} to {end}: request 1 to {MAX_BLOCKS} blocks")));
         }
         if end > chain.bound.number {
             return Err(wit::ChainError::UnknownBlock);

@@ -26,7 +26,7 @@ pub(crate) struct Config {
     pub operator: Access,
 }
 
-/// The values of one call. By default, every read is denied.
+/// The configuration visible to one call. The default denies every read.
 #[derive(Clone, Default)]
 pub(crate) struct Access {
     /// Sorted by key, so that `get-all` returns the same list on every operator.
@@ -61,7 +61,7 @@ fn refuse(key: &str, fix: &'static str) -> LoadError {
     LoadError::Config { key: key.to_owned(), fix }
 }
 
-/// Checks a value of the operator and normalises it: the integer `+07` becomes `7`.
+/// Validates and normalises an operator's value: the integer `+07` becomes `7`.
 fn check(declared: &ConfigKey, value: &str) -> Result<String, &'static str> {
     if value.len() > MAX_VALUE_BYTES || value.contains(char::is_control) {
         return Err("is too long or has control characters: set at most 4096 bytes without them");

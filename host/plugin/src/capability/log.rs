@@ -1,4 +1,4 @@
-//! Log lines of plugins. They go to the operator's log, with the AVS, the callback and the task beside them.
+//! Plugin log lines. They go to the operator's log, with the AVS, the callback and the task as fields.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -7,7 +7,7 @@ use eigenshift_types::{AvsId, TaskIndex};
 
 use super::bindings::eigenshift::avs::log as wit;
 use super::secrets::Redactor;
-use super::{CallState, Remark};
+use super::{CallState, ErrorHint};
 use crate::usage::Totals;
 pub(crate) use wit::Level;
 
@@ -27,7 +27,7 @@ pub(crate) struct Log {
     pub lines: u32,
     pub redactor: Arc<Redactor>,
     pub totals: Arc<Totals>,
-    pub remark: Remark,
+    pub hint: ErrorHint,
 }
 
 impl Log {
@@ -36,7 +36,7 @@ impl Log {
         Self { lines: 0, ..self.clone() }
     }
 
-    /// Writes a line without secrets. Drops it when the log is closed or full.
+    /// Redacts and writes a line. Drops it if the log is closed or has reached its line limit.
     pub(crate) fn write(&mut self, level: Level, message: &str) {
         if !self.open || self.lines >= MAX_LINES_PER_CALL {
             self.totals.log_lines_dropped.fetch_add(1, Ordering::Relaxed);
@@ -46,7 +46,7 @@ impl Log {
         self.totals.log_lines.fetch_add(1, Ordering::Relaxed);
         let message = self.redactor.text(message);
         if matches!(level, Level::Warn | Level::Error) {
-            self.remark.set(&message);
+            self.hint.set(&message);
         }
         let plugin = &*self.plugin;
         let export = self.export;

@@ -3,9 +3,9 @@
 //! An import works when the bundle's manifest lists it, the operator grants it, and the callback that runs may use it
 //! (`docs/protocol.md` has the table).
 //!
-//! - A component may import an interface that its manifest does not list: the tools for JavaScript and Python add all
-//!   imports of a world, even those that the code does not use. The host loads such a component and answers every call
-//!   with the interface's own access-denied error.
+//! - A component may import an interface that its manifest does not list, because the JavaScript and Python toolchains
+//!   add all imports of a world, used or not. The host loads such a component, and every call to that interface returns
+//!   its access-denied error.
 //! - The host signs a transaction only if the manifest and the operator allow it: see `transactions`.
 //! - When the manifest lists an import or a transaction that the operator does not grant, the host refuses to load the bundle. Otherwise
 //!   the plugin would fail at its first task.
@@ -16,7 +16,7 @@ pub(crate) mod config;
 pub mod http;
 pub mod keyvalue;
 pub(crate) mod log;
-pub(crate) mod remark;
+pub(crate) mod hint;
 pub mod secrets;
 mod state;
 mod transactions;
@@ -31,7 +31,7 @@ use wasmtime::component::{HasSelf, Linker};
 use crate::error::LoadError;
 use crate::inspect::{Interface, Report};
 use crate::manifest::{Import, Manifest, Receiver, TransactionRule};
-pub(crate) use remark::{Explain, Remark};
+pub(crate) use hint::{ErrorFormatter, ErrorHint};
 pub(crate) use state::{CallSetup, CallState, TooManyHostCalls};
 pub(crate) use transactions::Transactions;
 
@@ -50,15 +50,14 @@ pub struct Grants {
 }
 
 impl Grants {
-    /// Grants every import, and all transactions that the manifest lists, except those that give the account's rights to
-    /// another account.
+    /// Grants every import, and all transactions that the manifest lists, except those that delegate the account's privileges.
     #[must_use]
     pub fn all() -> Self {
         let everything = TransactionRule { receiver: Receiver::Any, functions: None, max_value: Amount(U256::MAX) };
         Self { transactions: vec![everything], ..Import::ALL.into_iter().collect() }
     }
 
-    /// Grants all that a manifest asks for. For authors who try out their own plugin.
+    /// Grants everything that a manifest requests. For authors who test their own plugin.
     #[must_use]
     pub fn for_author(manifest: &Manifest) -> Self {
         let mut grants = Self::all();
@@ -81,11 +80,11 @@ pub enum Verdict {
     /// WASI without access to the machine: every component may use it.
     Closed,
     Granted(Import),
-    /// The manifest does not list the import. The host answers its calls with access-denied.
+    /// The manifest does not list the import. Its calls return access-denied.
     NotListed(Import),
     /// The manifest lists the import, but the operator does not grant it. The host refuses the bundle.
     NotGranted(Import),
-    /// The host has the interface in another version only. The host refuses the bundle.
+    /// The host supports only another version of the interface, and refuses the bundle.
     OtherTrack {
         /// Name and version of the interface that this host has.
         expected: String,
@@ -160,7 +159,7 @@ fn verdict(name: &str, manifest: &Manifest, grants: &Grants) -> Verdict {
 }
 
 impl Report {
-    /// Refuses a bundle that has only one of the table `[observe]` and the export `observer`.
+    /// Refuses a bundle that has the `[observe]` table without the `observer` export, or the reverse.
     pub fn check_observer(&self, manifest: &Manifest) -> Result<(), LoadError> {
         let is_exported = self.exports.iter().any(|export| export.name.starts_with("eigenshift:observation/observer@"));
         match (manifest.observe.is_some(), is_exported) {

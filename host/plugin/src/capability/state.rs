@@ -8,14 +8,14 @@ use super::log::Log;
 use super::wasi::{CallContext, WasiState};
 use super::{chain, config, http, keyvalue, secrets};
 use crate::limits::MAX_HOST_CALLS;
-use crate::places::Sources;
+use crate::locations::Sources;
 use crate::sandbox::memory::MemoryLimiter;
 use crate::usage::Totals;
 
-/// Most handles that a call may hold at the same time, of all kinds together.
+/// Maximum number of resource handles that a call may hold at once, of all kinds together.
 ///
-/// The host keeps at most about 150 KiB for one handle: an HTTP request with the longest headers, texts and buffered
-/// body. So it keeps at most about 40 MiB for one call.
+/// One handle costs the host about 150 KiB at worst: an HTTP request with the largest headers, strings and buffered
+/// body. That bounds a call at about 40 MiB.
 const MAX_HANDLES: usize = 256;
 
 /// The guest made more host calls than one call may.
@@ -39,9 +39,9 @@ pub(crate) struct CallSetup {
 }
 
 impl CallSetup {
-    /// Prepares a second attempt after a failed one. Key-value operations and HTTP requests count over both attempts.
-    /// Fuel, host calls and chain reads start again at zero, because the result must be equal on operators that needed
-    /// only one attempt.
+    /// Prepares the retry of a failed attempt. Key-value operations and HTTP requests count across both attempts. Fuel,
+    /// host calls and chain reads are reset, because the result must match that of operators that needed only one
+    /// attempt.
     pub(crate) fn after(mut self, failed: &CallState) -> Self {
         self.keyvalue = failed.keyvalue.clone();
         if let (Some((_, Some(http))), Some(wasi)) = (&mut self.wasi, &failed.wasi) {
@@ -61,11 +61,11 @@ pub(crate) struct CallState {
     pub secrets: secrets::Access,
     /// `None` for a component that does not import WASI.
     pub wasi: Option<Box<WasiState>>,
-    /// What the guest's handles stand for.
+    /// The resources behind the guest's handles.
     pub table: ResourceTable,
-    /// The plugin's totals. Each use is added at once, so that the totals include calls that the deadline ends.
+    /// The plugin's totals. Usage is added immediately, so that calls that time out are included.
     pub totals: Arc<Totals>,
-    /// Names the place of a crash.
+    /// Maps a trap to its source location.
     pub sources: Option<Arc<dyn Sources>>,
     host_calls: u32,
 }
@@ -74,7 +74,7 @@ impl CallState {
     pub(crate) fn new(setup: CallSetup) -> Self {
         let CallSetup { memory, log, chain, config, keyvalue, secrets, wasi, totals, sources } = setup;
         let wasi = wasi.map(|(context, http)| {
-            let hooks = http::Hooks::new(http, log.remark.clone());
+            let hooks = http::Hooks::new(http, log.hint.clone());
             Box::new(WasiState::new(context, log.with_own_line_limit(), hooks))
         });
         let mut table = ResourceTable::new();
@@ -83,14 +83,14 @@ impl CallState {
     }
 
     /// Starts another call in the same instance. The guest keeps its memory and its handles.
-    pub(crate) fn begin_again(&mut self, setup: CallSetup) {
+    pub(crate) fn start_next_call(&mut self, setup: CallSetup) {
         let mut next = Self::new(setup);
         next.memory = self.memory.clone();
         next.memory.refused = false;
         next.table = std::mem::take(&mut self.table);
         next.wasi = match (self.wasi.take(), next.wasi.take()) {
             (Some(mut own), Some(new)) => {
-                own.begin_again(*new);
+                own.start_next_call(*new);
                 Some(own)
             }
             (_, new) => new,
@@ -98,8 +98,8 @@ impl CallState {
         *self = next;
     }
 
-    /// Ends a call whose instance may serve another one, and takes back everything that the call was granted. Returns
-    /// false when the instance must not be used again, because an HTTP response may still arrive.
+    /// Ends a call whose instance may be reused, and revokes all its capabilities. Returns false if the instance must
+    /// not be reused, because an HTTP response may still arrive.
     pub(crate) fn end(&mut self) -> bool {
         self.chain = chain::Access::default();
         self.config = config::Access::default();

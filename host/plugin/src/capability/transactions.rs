@@ -8,7 +8,7 @@ use eigenshift_types::{Address, Amount};
 
 use super::Grants;
 use crate::error::LoadError;
-use crate::manifest::{Manifest, Receiver, TransactionRule, gives_rights, signature};
+use crate::manifest::{Manifest, Receiver, TransactionRule, delegates_privileges, signature};
 
 /// The transactions that a plugin may send.
 #[derive(Clone, Debug)]
@@ -30,8 +30,8 @@ impl Grants {
     }
 }
 
-/// Refuses a bundle that may send a transaction which the operator does not allow. Every plugin may have the default rule,
-/// also if it sends nothing.
+/// Refuses a bundle that lists a transaction which the operator does not allow. The default rule is always accepted,
+/// because even plugins that send nothing have it.
 pub(super) fn check_grants(manifest: &Manifest, grants: &Grants) -> Result<(), LoadError> {
     let granted = grants.transaction_rules();
     let is_granted = |listed: &TransactionRule| match listed.receiver {
@@ -66,7 +66,7 @@ impl Transactions {
         };
         let listed = most(&self.listed);
         let granted = most(&self.granted);
-        if gives_rights(selector) && listed.is_none() {
+        if delegates_privileges(selector) && listed.is_none() {
             return Err(TransactionError::GivesRights { call: call() });
         }
         let listed = listed.ok_or_else(|| TransactionError::NotListed { call: call() })?;

@@ -20,20 +20,20 @@ use wasmtime::Engine;
 use wasmtime::component::Component;
 use zeroize::Zeroizing;
 
-use super::MAX_CODE;
+use super::MAX_CODE_BYTES;
 
 const KEY_FILE: &str = "cache.key";
 const KEY_BYTES: usize = 32;
 const TAG_BYTES: usize = 32;
 const EXTENSION: &str = "cwasm";
-/// Ending of a file while it is written. A file that still has it at the next start is incomplete.
+/// Suffix of a file that is being written. Such a file found at startup is incomplete.
 const TEMPORARY: &str = "cwasm.tmp";
-const MAX_FILE_BYTES: u64 = (MAX_CODE + TAG_BYTES) as u64;
+const MAX_FILE_BYTES: u64 = (MAX_CODE_BYTES + TAG_BYTES) as u64;
 
 /// How much the cache keeps.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CacheLimits {
-    /// Each version of each plugin has a file. The files of old versions stay until the cache needs room.
+    /// Each version of each plugin has one file. Old versions stay until they are evicted.
     pub files: usize,
     /// Bytes of all files.
     pub bytes: u64,
@@ -45,7 +45,7 @@ impl Default for CacheLimits {
     }
 }
 
-/// A file with compiled code. The least recently used one comes first in the order.
+/// A file with compiled code. Sorts least recently used first.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct CachedFile {
     /// When the file was last used, in milliseconds since 1970.
@@ -60,7 +60,7 @@ pub(crate) struct Cache {
     clock: Arc<dyn Clock>,
     directory: PathBuf,
     key: Zeroizing<[u8; KEY_BYTES]>,
-    /// The names of files for this engine begin with this.
+    /// File name prefix of this engine.
     engine: String,
     limits: CacheLimits,
 }
@@ -83,7 +83,7 @@ impl Cache {
         // A key file of another length is damaged. Replace it: the files under the old key no longer verify and are
         // removed.
         let found = match env.disk.read(&path, KEY_BYTES as u64) {
-            // Somebody else may know the key.
+            // Another user may have read the key.
             Ok(_) if !was_private => None,
             Ok(found) => found.map(Zeroizing::new),
             Err(error) if error.kind() == io::ErrorKind::InvalidData => None,
@@ -95,7 +95,7 @@ impl Cache {
             None => {
                 env.random.fill(key.as_mut_slice());
                 match env.disk.write_atomic(&path, key.as_slice()) {
-                    // Another process began in the same moment, and its key is the one that stays. This one compiles again next time.
+                    // Another process started at the same time, and its key won. This one will recompile after a restart.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                     written => written?,
                 }
@@ -141,13 +141,13 @@ impl Cache {
         let file = match self.disk.read(&path, MAX_FILE_BYTES) {
             Ok(file) => file?,
             Err(error) => {
-                tracing::warn!(path = %path.display(), "cannot read compiled code, compiling again: {error}");
+                tracing::warn!(path = %path.display(), "cannot read compiled code, recompiling: {error}");
                 return None;
             }
         };
         let component = self.open_file(engine, &name, &file);
         if component.is_none() {
-            tracing::warn!(path = %path.display(), "compiled code is damaged or from another host, compiling again");
+            tracing::warn!(path = %path.display(), "compiled code is corrupt or from another host, recompiling");
             self.remove(&path);
         } else {
             self.touch(&path);
@@ -166,8 +166,8 @@ impl Cache {
         component.ok()
     }
 
-    /// Keeps code for the next start. To make room, this removes old files, but never those of components that are
-    /// `in_use`. A failure is only logged, because it only means that the component is compiled again.
+    /// Stores code for the next start, evicting old files if necessary, but never those of components that are
+    /// `in_use`. A failure is only logged: it just costs a recompilation.
     pub(crate) fn store(&self, component: B256, code: &[u8], in_use: &BTreeSet<B256>) {
         let name = self.name(component);
         let path = self.directory.join(&name);
@@ -176,19 +176,18 @@ impl Cache {
         file.extend_from_slice(&mac.finalize().into_bytes());
         file.extend_from_slice(code);
         let in_use: BTreeSet<PathBuf> = in_use.iter().map(|used| self.directory.join(self.name(*used))).collect();
-        if !self.make_room(file.len() as u64, &in_use) {
-            tracing::warn!(path = %path.display(), "the cache has no room for this compiled code");
+        if !self.evict_for(file.len() as u64, &in_use) {
+            tracing::warn!(path = %path.display(), "the compiled code does not fit into the cache");
             return;
         }
         match self.disk.write_atomic(&path, &file) {
             Ok(()) => self.touch(&path),
-            Err(error) => tracing::warn!(path = %path.display(), "cannot keep compiled code: {error}"),
+            Err(error) => tracing::warn!(path = %path.display(), "cannot cache compiled code: {error}"),
         }
     }
 
-    /// Removes the least recently used files until there is room for one more file of `len` bytes. Returns whether
-    /// there is room.
-    fn make_room(&self, len: u64, in_use: &BTreeSet<PathBuf>) -> bool {
+    /// Evicts the least recently used files until one more file of `len` bytes fits. Returns whether it fits.
+    fn evict_for(&self, len: u64, in_use: &BTreeSet<PathBuf>) -> bool {
         if len > self.limits.bytes {
             return false;
         }
@@ -220,7 +219,7 @@ impl Cache {
 
     fn touch(&self, path: &Path) {
         if let Err(error) = self.disk.touch(path, self.clock.unix_ms()) {
-            tracing::debug!(path = %path.display(), "cannot update the time of use: {error}");
+            tracing::debug!(path = %path.display(), "cannot update the last-used time: {error}");
         }
     }
 

@@ -1,4 +1,4 @@
-//! The compiler process: limit itself, read a component, compile it, write the code.
+//! The compiler process: it confines itself, reads a component, compiles it and writes the machine code.
 
 use std::ffi::OsString;
 use std::io::{self, Read, Write};
@@ -10,7 +10,7 @@ use eigenshift_env::confine::{Confinement, confine, use_only_idle_cores};
 use rustix::time::{ClockId, clock_gettime};
 use wasmtime::OutOfMemory;
 
-use super::frame::{self, MAX_REASON};
+use super::frame::{self, MAX_REASON_BYTES};
 use crate::sandbox::engine;
 use crate::text::clean;
 
@@ -25,10 +25,10 @@ pub(super) const OUT_OF_MEMORY: i32 = 65;
 pub(super) const NO_IDLE_CORE: i32 = 66;
 
 /// How often a process that runs only on idle cores checks its progress.
-const CHECK_EVERY: Duration = Duration::from_secs(2);
-/// The least processor time between two checks.
-const PROGRESS: Duration = Duration::from_millis(200);
-/// The stack of the thread that compiles: the usual size of a main thread's.
+const PROGRESS_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// Minimum CPU time between two checks. With less, the process gives up.
+const MIN_PROGRESS: Duration = Duration::from_millis(200);
+/// Stack size of the compiling thread: the same as a typical main thread's.
 const STACK_BYTES: usize = 8 * 1024 * 1024;
 /// The highest `oom_score_adj`. Raising the score needs no privilege.
 const MAX_OOM_SCORE: &str = "1000";
@@ -54,7 +54,7 @@ fn cpu_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default()
 }
 
-/// Runs `work` on idle cores only. Returns `None` if it gets hardly any processor time there.
+/// Runs `work` on idle cores only. Returns `None` if it gets hardly any CPU time there.
 ///
 /// The calling thread keeps its priority, so that it can give up, and write the reply, while other programs use all cores.
 fn on_idle_cores<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<Option<T>> {
@@ -66,9 +66,9 @@ fn on_idle_cores<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -
     })?;
     loop {
         let before = cpu_time();
-        match receiver.recv_timeout(CHECK_EVERY) {
+        match receiver.recv_timeout(PROGRESS_CHECK_INTERVAL) {
             Ok(done) => return Ok(Some(done)),
-            Err(RecvTimeoutError::Timeout) if cpu_time().saturating_sub(before) < PROGRESS => return Ok(None),
+            Err(RecvTimeoutError::Timeout) if cpu_time().saturating_sub(before) < MIN_PROGRESS => return Ok(None),
             Err(RecvTimeoutError::Timeout) => {}
             // The work has panicked, and printed why.
             Err(RecvTimeoutError::Disconnected) => std::process::abort(),
@@ -89,17 +89,17 @@ fn compile(args: impl IntoIterator<Item = OsString>) -> Result<i32, String> {
     confine(Confinement { memory_bytes, cpu: Duration::from_secs(seconds) })
         .map_err(|error| format!("the process cannot be confined: {error}"))?;
     let mut input = Vec::new();
-    let most = frame::request_len(max_component);
-    io::stdin().lock().take(most.saturating_add(1)).read_to_end(&mut input).map_err(|error| error.to_string())?;
+    let max_len = frame::request_len(max_component);
+    io::stdin().lock().take(max_len.saturating_add(1)).read_to_end(&mut input).map_err(|error| error.to_string())?;
     let (key, component) = frame::read_request(&input, max_component).ok_or("standard input holds no request")?;
-    let engine = engine::for_compiling().map_err(|error| format!("the compiler does not start: {error:#}"))?;
+    let engine = engine::for_compiling().map_err(|error| format!("the compiler failed to start: {error:#}"))?;
     let compiled = if only_idle == 0 {
         engine.precompile_component(component)
     } else {
         let engine = engine.clone();
         let component = component.to_vec();
         let compiled = on_idle_cores(move || engine.precompile_component(&component));
-        let Some(compiled) = compiled.map_err(|error| format!("the compiler does not start: {error}"))? else {
+        let Some(compiled) = compiled.map_err(|error| format!("the compiler failed to start: {error}"))? else {
             return Ok(NO_IDLE_CORE);
         };
         compiled
@@ -107,7 +107,7 @@ fn compile(args: impl IntoIterator<Item = OsString>) -> Result<i32, String> {
     if compiled.as_ref().is_err_and(|error| error.is::<OutOfMemory>()) {
         return Ok(OUT_OF_MEMORY);
     }
-    let outcome = compiled.map_err(|error| clean(&format!("{error:#}"), MAX_REASON).into_bytes());
+    let outcome = compiled.map_err(|error| clean(&format!("{error:#}"), MAX_REASON_BYTES).into_bytes());
     let reply = frame::reply(&key, engine::identity(&engine), outcome.as_deref().map_err(Vec::as_slice))
         .ok_or("the reply cannot be signed")?;
     let mut out = io::stdout().lock();

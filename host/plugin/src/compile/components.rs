@@ -14,13 +14,13 @@ use crate::error::LoadError;
 
 /// A component that is in use or being loaded. The first load holds the lock, so that a second load waits for it. The
 /// `Weak` does not keep the component in memory: the plugins that use it do.
-type Shared = Arc<tokio::sync::Mutex<Weak<Component>>>;
+type SharedComponent = Arc<tokio::sync::Mutex<Weak<Component>>>;
 
 /// The components of a host, by their digest.
 pub(crate) struct Components {
     loader: Arc<ComponentLoader>,
     pool: Pool,
-    known: Mutex<HashMap<B256, Shared>>,
+    known: Mutex<HashMap<B256, SharedComponent>>,
 }
 
 impl Components {
@@ -58,7 +58,7 @@ impl Components {
         });
         drop(known);
         drop(shared);
-        // Forget the components that no plugin has and no load waits for.
+        // Drop the entries that no plugin uses and no load waits for.
         self.known.lock().retain(|_, shared| Arc::strong_count(shared) > 1 || is_in_use(shared));
         result
     }
@@ -70,7 +70,7 @@ impl Components {
 }
 
 /// Returns true when a plugin has the component, or while it is being compiled.
-fn is_in_use(shared: &Shared) -> bool {
+fn is_in_use(shared: &SharedComponent) -> bool {
     shared.try_lock().map_or(true, |component| component.strong_count() > 0)
 }
 

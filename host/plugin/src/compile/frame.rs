@@ -4,8 +4,8 @@
 //! - Reply: kind, identity of the engine that the code is for, length, bytes, and an HMAC-SHA256 of all these under the
 //!   key.
 //!
-//! The HMAC proves that a reply is whole and comes from the compiler. So the host refuses a truncated reply, the output
-//! of another program, and messages that a library prints.
+//! The HMAC proves that a reply is complete and comes from the compiler. The host thus rejects a truncated reply, the
+//! output of another program, and stray messages from libraries.
 
 use eigenshift_types::B256;
 use hmac::{Hmac, Mac};
@@ -13,18 +13,18 @@ use sha2::Sha256;
 use zeroize::Zeroizing;
 
 const MAGIC: &[u8; 16] = b"eigenshift wasm1";
-const KEY: usize = 32;
-const LEN: usize = 8;
-const TAG: usize = 32;
+const KEY_BYTES: usize = 32;
+const LENGTH_BYTES: usize = 8;
+const TAG_BYTES: usize = 32;
 const IDENTITY: usize = 32;
 const CODE: u8 = 1;
 const REASON: u8 = 2;
 
-/// Most bytes of the text that says why a component does not compile.
-pub(super) const MAX_REASON: usize = 1024;
+/// Maximum length of a compile error message.
+pub(super) const MAX_REASON_BYTES: usize = 1024;
 
 /// The secret key of one compilation.
-pub(super) struct Key(Zeroizing<[u8; KEY]>);
+pub(super) struct Key(Zeroizing<[u8; KEY_BYTES]>);
 
 pub(super) struct Reply<'a> {
     /// Identity of the engine that the code was compiled for.
@@ -34,7 +34,7 @@ pub(super) struct Reply<'a> {
 }
 
 impl Key {
-    pub(super) fn new(bytes: [u8; KEY]) -> Self {
+    pub(super) fn new(bytes: [u8; KEY_BYTES]) -> Self {
         Self(Zeroizing::new(bytes))
     }
 
@@ -53,18 +53,18 @@ pub(super) fn request(key: &Key, component: &[u8]) -> Vec<u8> {
 
 /// Returns the size of a request with a component of that size.
 pub(super) fn request_len(max_component: u64) -> u64 {
-    max_component.saturating_add((MAGIC.len() + KEY + LEN) as u64)
+    max_component.saturating_add((MAGIC.len() + KEY_BYTES + LENGTH_BYTES) as u64)
 }
 
 /// Returns the size of a reply with machine code of that size.
 pub(super) const fn reply_len(max_code: usize) -> usize {
-    max_code.saturating_add(1 + IDENTITY + LEN + TAG)
+    max_code.saturating_add(1 + IDENTITY + LENGTH_BYTES + TAG_BYTES)
 }
 
 pub(super) fn read_request(input: &[u8], max_component: u64) -> Option<(Key, &[u8])> {
     let rest = input.strip_prefix(MAGIC)?;
-    let (key, rest) = rest.split_first_chunk::<KEY>()?;
-    let (len, component) = rest.split_first_chunk::<LEN>()?;
+    let (key, rest) = rest.split_first_chunk::<KEY_BYTES>()?;
+    let (len, component) = rest.split_first_chunk::<LENGTH_BYTES>()?;
     let whole = u64::from_be_bytes(*len) == component.len() as u64 && component.len() as u64 <= max_component;
     whole.then(|| (Key::new(*key), component))
 }
@@ -81,19 +81,19 @@ pub(super) fn reply(key: &Key, identity: B256, outcome: Result<&[u8], &[u8]>) ->
     Some(reply)
 }
 
-/// Returns the reply if the holder of the key wrote all of the output.
+/// Returns the reply if its HMAC verifies over the entire output.
 pub(super) fn read_reply<'a>(key: &Key, output: &'a [u8]) -> Option<Reply<'a>> {
-    let (sealed, tag) = output.split_last_chunk::<TAG>()?;
+    let (sealed, tag) = output.split_last_chunk::<TAG_BYTES>()?;
     key.mac(sealed)?.verify_slice(tag).ok()?;
     let (kind, rest) = sealed.split_first()?;
     let (identity, rest) = rest.split_first_chunk::<IDENTITY>()?;
-    let (len, bytes) = rest.split_first_chunk::<LEN>()?;
+    let (len, bytes) = rest.split_first_chunk::<LENGTH_BYTES>()?;
     if u64::from_be_bytes(*len) != bytes.len() as u64 {
         return None;
     }
     let outcome = match *kind {
         CODE => Ok(bytes),
-        REASON if bytes.len() <= MAX_REASON => Err(bytes),
+        REASON if bytes.len() <= MAX_REASON_BYTES => Err(bytes),
         _ => return None,
     };
     Some(Reply { identity: B256::from(*identity), outcome })
@@ -142,7 +142,7 @@ mod tests {
     fn a_long_reason_is_refused() {
         let key = Key::new([7; 32]);
         let said = |len| reply(&key, IDENTITY, Err(&vec![b'x'; len])).unwrap();
-        assert!(read_reply(&key, &said(MAX_REASON)).is_some_and(|reply| reply.outcome.is_err()));
-        assert!(read_reply(&key, &said(MAX_REASON + 1)).is_none());
+        assert!(read_reply(&key, &said(MAX_REASON_BYTES)).is_some_and(|reply| reply.outcome.is_err()));
+        assert!(read_reply(&key, &said(MAX_REASON_BYTES + 1)).is_none());
     }
 }

@@ -1,9 +1,9 @@
 //! Compile components to machine code, within limits.
 //!
-//! A compiler's work can grow faster than its input, and wasmtime does not treat slow compilation as a security bug. So
-//! a child process compiles each component. It limits its own memory and processor time, the host kills it when it
-//! takes too long, and a crash does not harm the host. The first child runs only on idle cores. If other programs leave none idle,
-//! a second one takes its place, with a low priority.
+//! Compile time can grow faster than the input, and wasmtime does not treat slow compilation as a security bug. So each
+//! component is compiled in a child process. The child limits its own memory and CPU time, the host kills it on
+//! timeout, and a crash does not harm the host. The first attempt runs only on idle cores. If there are none, a second
+//! child shares the cores at low priority.
 //!
 //! One risk remains: the host runs the code that the child returns. A component that exploits a bug in the compiler can
 //! take over the child and return any code. Compiling in the host's own process would have the same risk. The key in
@@ -43,16 +43,16 @@ pub(crate) use cache::{Cache, CacheLimits};
 pub use child::run as child;
 pub(crate) use components::Components;
 
-/// Most bytes of machine code of one component. The largest component measured (Python, 18 MB) becomes about 60 MB.
-const MAX_CODE: usize = 256 * 1024 * 1024;
+/// Maximum size of one component's machine code. The largest component measured (Python, 18 MB) compiles to about 60 MB.
+const MAX_CODE_BYTES: usize = 256 * 1024 * 1024;
 
-/// Most bytes of a crashed compiler's error output that an error text contains.
-const MAX_LAST_WORDS: usize = 200;
+/// How much of a crashed compiler's standard error is quoted in an error message.
+const MAX_STDERR_TAIL_BYTES: usize = 200;
 
-/// Most threads of a child. Each reserves address space for its stack, which counts against the memory limit.
+/// Maximum number of threads in a child. Each reserves address space for its stack, which counts against the memory limit.
 const MAX_THREADS: usize = 4;
 
-/// Signal that the system sends when the processor time is used up.
+/// Signal that the system sends when the CPU time is used up.
 const SIGXCPU: i32 = 24;
 
 /// Returns the number of threads for a child. One core stays free, because the compiler does not pause for other work
@@ -92,9 +92,9 @@ impl Compiler {
 /// Limits for compiling one component.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompileLimits {
-    /// Wall time of one child: at least 1 ms. A second child follows if the first finds no idle core.
+    /// Wall-clock limit of one child: at least 1 ms. A second child follows if the first finds no idle core.
     pub time: Duration,
-    /// Processor time of all threads together, in whole seconds: at least 1 s.
+    /// CPU time of all threads together, in whole seconds: at least 1 s.
     pub cpu: Duration,
     /// Address space of the compiler: at least 64 MiB.
     pub memory_bytes: u64,
@@ -126,14 +126,14 @@ pub(crate) struct ComponentLoader {
     pub identity: B256,
     pub compiler: Compiler,
     pub limits: CompileLimits,
-    /// Most bytes of a component.
+    /// Maximum size of a component, in bytes.
     pub max_component: usize,
     /// `None` when compiled code is not kept.
     pub cache: Option<Cache>,
 }
 
 impl ComponentLoader {
-    /// Returns the component with this SHA-256. The cache does not remove components that are `in_use` to make room.
+    /// Returns the component with this SHA-256. Components that are `in_use` are not evicted from the cache.
     fn load(
         &self,
         digest: B256,
@@ -194,13 +194,13 @@ impl ComponentLoader {
                 ("MALLOC_ARENA_MAX".into(), "1".into()),
             ],
             input: frame::request(&key, bytes),
-            max_output: frame::reply_len(MAX_CODE),
+            max_output: frame::reply_len(MAX_CODE_BYTES),
             time: self.limits.time,
             cancelled: Arc::clone(cancelled),
         };
         let finished = self.env.processes.run(command);
         let finished =
-            finished.map_err(|error| LoadError::CompilerUnusable(format!("{name} does not start: {error}")))?;
+            finished.map_err(|error| LoadError::CompilerUnusable(format!("{name} failed to start: {error}")))?;
         if finished.ending == Ending::Code(child::NO_IDLE_CORE) {
             return Ok(None);
         }
@@ -214,16 +214,16 @@ impl ComponentLoader {
         Err(match *ending {
             Ending::Code(child::DONE) => return Ok(()),
             Ending::Late | Ending::Signal(SIGXCPU) => LoadError::CompileTooSlow { time: limits.time, cpu: limits.cpu },
-            Ending::TooMuchOutput => LoadError::CodeTooLarge { max: MAX_CODE },
+            Ending::TooMuchOutput => LoadError::CodeTooLarge { max: MAX_CODE_BYTES },
             Ending::Cancelled => LoadError::Internal("the load was cancelled".to_owned()),
-            Ending::Code(child::UNUSABLE) => LoadError::CompilerUnusable(last_words(errors)),
+            Ending::Code(child::UNUSABLE) => LoadError::CompilerUnusable(stderr_tail(errors)),
             Ending::Code(child::OUT_OF_MEMORY) => LoadError::CompileTooMuchMemory { max: limits.memory_bytes },
             // A Rust program prints this and aborts when an allocation fails.
             Ending::Signal(_) | Ending::Code(_) if contains(errors, b"memory allocation of ") => {
                 LoadError::CompileTooMuchMemory { max: limits.memory_bytes }
             }
-            Ending::Signal(signal) => LoadError::CompilerCrashed(format!("signal {signal}: {}", last_words(errors))),
-            Ending::Code(code) => LoadError::CompilerCrashed(format!("exit code {code}: {}", last_words(errors))),
+            Ending::Signal(signal) => LoadError::CompilerCrashed(format!("signal {signal}: {}", stderr_tail(errors))),
+            Ending::Code(code) => LoadError::CompilerCrashed(format!("exit code {code}: {}", stderr_tail(errors))),
         })
     }
 
@@ -236,7 +236,7 @@ impl ComponentLoader {
         }
         match reply.outcome {
             Ok(code) => Ok(code.to_vec()),
-            Err(why) => Err(LoadError::Compile(clean(&String::from_utf8_lossy(why), frame::MAX_REASON))),
+            Err(why) => Err(LoadError::Compile(clean(&String::from_utf8_lossy(why), frame::MAX_REASON_BYTES))),
         }
     }
 }
@@ -246,10 +246,10 @@ fn contains(text: &[u8], part: &[u8]) -> bool {
 }
 
 /// Returns the end of what a compiler wrote to standard error.
-fn last_words(errors: &[u8]) -> String {
-    let start = errors.len().saturating_sub(MAX_LAST_WORDS);
+fn stderr_tail(errors: &[u8]) -> String {
+    let start = errors.len().saturating_sub(MAX_STDERR_TAIL_BYTES);
     let end = errors.get(start..).unwrap_or_default().trim_ascii();
-    if end.is_empty() { "no error output".to_owned() } else { clean(&String::from_utf8_lossy(end), MAX_LAST_WORDS) }
+    if end.is_empty() { "no error output".to_owned() } else { clean(&String::from_utf8_lossy(end), MAX_STDERR_TAIL_BYTES) }
 }
 
 #[cfg(test)]
@@ -286,9 +286,9 @@ mod tests {
     }
 
     #[test]
-    fn last_words_are_short_and_clean() {
-        assert_eq!(last_words(b" \n"), "no error output");
-        assert_eq!(last_words(b"thread 'main' has overflowed its stack\n"), "thread 'main' has overflowed its stack");
-        assert!(last_words(&[b'\x1b'; 5000]).len() <= MAX_LAST_WORDS);
+    fn the_stderr_tail_is_short_and_escaped() {
+        assert_eq!(stderr_tail(b" \n"), "no error output");
+        assert_eq!(stderr_tail(b"thread 'main' has overflowed its stack\n"), "thread 'main' has overflowed its stack");
+        assert!(stderr_tail(&[b'\x1b'; 5000]).len() <= MAX_STDERR_TAIL_BYTES);
     }
 }

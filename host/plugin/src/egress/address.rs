@@ -8,7 +8,7 @@ use ipnet::IpNet;
 
 use super::{Denied, Host, Pattern, Target, shown};
 
-/// Most addresses of one look-up that [`filter`] returns.
+/// Maximum number of addresses that [`filter`] returns.
 const MAX_ADDRESSES: usize = 16;
 
 /// Why an address is blocked. [`BLOCKED`] has the ranges.
@@ -67,7 +67,7 @@ const fn v6(address: [u16; 8], bits: u8) -> IpNet {
     IpNet::new_assert(IpAddr::V6(Ipv6Addr::new(a, b, c, d, e, f, g, h)), bits)
 }
 
-/// Every blocked range. The first match counts.
+/// Every blocked range. The first match wins.
 ///
 /// Sources: the clouds' documentation for metadata services, IANA's special-purpose address registries for the rest.
 const BLOCKED: &[(IpNet, Blocked)] = &[
@@ -146,7 +146,7 @@ pub struct Network(IpNet);
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{0:?} is no range of addresses: write one address, or the first address and the prefix length, like 10.1.0.0/16"
+    "{0:?} is not an address range: write one address, or the first address and the prefix length, like 10.1.0.0/16"
 )]
 pub struct NetworkError(String);
 
@@ -159,7 +159,7 @@ impl Network {
             // `IpNet` would accept `010.0.0.0/8`, which some programs read as octal. `IpAddr` does not.
             Some((address, bits)) => IpNet::new(address.parse().ok()?, bits.parse().ok()?).ok()?,
         };
-        // 10.0.0.5/8 is a mistake: it would allow far more than the operator meant.
+        // Reject 10.0.0.5/8: it would allow far more than the operator probably meant.
         let is_first_address = range.addr() == range.network();
         // Addresses are compared in their canonical form, so a range of IPv4-mapped addresses would never match.
         let is_canonical = range.addr() == range.addr().to_canonical();
@@ -185,10 +185,10 @@ impl fmt::Display for Network {
     }
 }
 
-/// The operator's exceptions: blocked addresses that a plugin may reach all the same. By default there are none.
+/// The operator's exceptions: blocked addresses that a plugin may reach anyway. By default there are none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Policy {
-    /// Hosts, and the blocked range that their names may lead to. A range with more than one address never opens a
+    /// Hosts, each with the blocked range that it may resolve to. A range of more than one address never unblocks a
     /// metadata service: the operator has to name its exact address.
     pub allow: Vec<(Pattern, Network)>,
     /// The node's own public addresses. They are blocked like private ones.
@@ -225,8 +225,8 @@ impl Policy {
     }
 }
 
-/// Returns the addresses that may be dialled for the target, at most 16, in the order of the look-up. When the target's
-/// host is an address, only that address counts and `resolved` is ignored.
+/// Returns the addresses that may be dialled for the target: at most 16, in the resolver's order. If the target's host
+/// is an IP address, `resolved` is ignored.
 pub fn filter(target: &Target, resolved: &[IpAddr], policy: &Policy) -> Result<Vec<SocketAddr>, Denied> {
     let addresses = match &target.host {
         Host::Address(address) => std::slice::from_ref(address),

@@ -1,11 +1,10 @@
-//! Decide where a plugin's HTTP requests may go. Pure: this module looks up no name and dials no address.
+//! Decide where a plugin's HTTP requests may go. Pure: this module does no DNS lookups and opens no connections.
 //!
-//! The HTTP client asks twice: [`decide`] before it looks the name up, and [`filter`] with the addresses that it found.
-//! It then dials one of those addresses. It does not look the name up again, because the owner of the name could then
-//! answer with a blocked address.
+//! The HTTP client calls [`decide`] before it resolves the name, and [`filter`] on the resolved addresses. It then
+//! dials one of those addresses without resolving the name again, which prevents DNS rebinding.
 //!
-//! URLs are parsed strictly. A URL that two parsers could read in two ways is refused, and so is one that some parsers
-//! silently correct: most ways around an allow-list use such a difference.
+//! URLs are parsed strictly. A URL is refused if parsers could disagree about it, or if some would silently correct it:
+//! most allow-list bypasses exploit such a difference.
 //!
 //! - `rule`: the entries of an allow-list.
 //! - `address`: which addresses are blocked.
@@ -27,7 +26,7 @@ pub const MAX_URL_BYTES: usize = 8 * 1024;
 const MAX_NAME_BYTES: usize = 253;
 /// RFC 1035: the part of a name between two dots.
 const MAX_LABEL_BYTES: usize = 63;
-/// Errors show this much of a text that is refused.
+/// Errors quote at most this much of the rejected text.
 const SHOWN_BYTES: usize = 64;
 
 /// CONNECT is missing because it opens a tunnel past every check, TRACE because its response contains headers that the
@@ -142,14 +141,14 @@ pub enum Denied {
     /// get around the checks of this host.
     #[error("the method {0:?} is not allowed: use GET, HEAD, POST, PUT, PATCH, DELETE or OPTIONS")]
     Method(String),
-    /// The bundle version that runs is not the active one: the node runs it beside the active version to compare them.
-    /// Such a version may only read, because the active version already sends the requests that change something.
+    /// This bundle version is not active: the node runs it alongside the active version to compare them. It may only
+    /// read, because the active version already sends the requests that have side effects.
     #[error("the method {0:?} is not allowed while this version of the bundle is not active: use GET or HEAD")]
     ReadsOnly(String),
     /// The URL is malformed, or two programs could read it in two different ways.
     #[error("the URL is refused: {0}")]
     Url(&'static str),
-    /// The URL has another scheme than `http` and `https`.
+    /// The URL's scheme is neither `http` nor `https`.
     #[error("the scheme {0:?} is not supported: write http:// or https://")]
     Scheme(String),
     /// The URL has a user name or a password before its host, as in `https://user:password@example.org`.
@@ -168,31 +167,29 @@ pub enum Denied {
     /// The operator has an allow-list of its own, and the request's scheme, host and port match no entry of it.
     #[error("{0} is not on the operator's allow-list: the operator can add it to `http-allow`")]
     NotGranted(String),
-    /// The call has sent as many requests as it may.
+    /// The call has reached its request limit.
     #[error("a call may send {0} requests: raise `http.requests-per-call` in avs.toml")]
     TooMany(u32),
-    /// The body of a request is too long. The lower one of the limits in `avs.toml` and in the operator's configuration
-    /// counts.
+    /// The request body is too large. Both `avs.toml` and the operator's configuration set a limit; the lower one applies.
     #[error(
         "a request's body may have {0} bytes: raise `http.request-bytes` in avs.toml, or the operator's `http-request-bytes` if that is lower"
     )]
     RequestSize(u64),
-    /// The body of a response is too long. The lower one of the limits in `avs.toml` and in the operator's configuration
-    /// counts.
+    /// The response body is too large. Both `avs.toml` and the operator's configuration set a limit; the lower one applies.
     #[error(
         "a response's body may have {0} bytes: raise `http.response-bytes` in avs.toml, or the operator's `http-response-bytes` if that is lower"
     )]
     ResponseSize(u64),
-    /// The host's name leads only to addresses that plugins must not reach: the machine itself, a private network, a
-    /// cloud's metadata service, or other addresses outside the public internet.
-    #[error("{target} leads to {address}, which is {why}: the operator can allow it with `http-addresses`")]
+    /// The host name resolves only to addresses that plugins must not reach: the machine itself, a private network, a
+    /// cloud metadata service, or other addresses outside the public internet.
+    #[error("{target} resolves to {address}, which is {why}: the operator can allow it with `http-addresses`")]
     AddressBlocked {
         target: String,
-        /// The first blocked address of the look-up.
+        /// The first blocked address that the name resolved to.
         address: IpAddr,
         why: Blocked,
     },
-    /// The look-up of the host's name returned no address.
+    /// The DNS lookup of the host name returned no address.
     #[error("{0} has no address: check the name and this machine's DNS")]
     NoAddress(String),
 }
@@ -224,7 +221,7 @@ fn shown(text: &str) -> String {
     clean(text, SHOWN_BYTES)
 }
 
-/// Checks method and URL of a request against the rules, before the host's name is looked up.
+/// Checks a request's method and URL against the rules, before the DNS lookup.
 pub fn decide(method: &str, url: &str, rules: &[Rule]) -> Result<Target, Denied> {
     if !METHODS.contains(&method) {
         return Err(Denied::Method(shown(method)));

@@ -8,7 +8,7 @@ use super::{Denied, Host, Scheme, Target, shown, split_authority};
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Pattern {
     Exact(Host),
-    /// Every name below this one, at any depth, but not the name itself: `*.example.org`.
+    /// Every subdomain of this name, at any depth, but not the name itself: `*.example.org`.
     Below(String),
 }
 

@@ -1,4 +1,4 @@
-//! Run a bundle's golden tasks: tasks with known answers. The host does not load a plugin that gets one of them wrong.
+//! Run a bundle's golden tasks, which have known results. The host does not load a plugin that fails one.
 
 use eigenshift_types::logic::{CallError, Task};
 use eigenshift_types::{Address, B256, BlockRef, Service};
@@ -11,8 +11,8 @@ use crate::plugin::Plugin;
 /// Name of the AVS that golden tasks belong to. No such AVS exists.
 const AVS: &str = "golden";
 
-/// Runs every golden task of a plugin's manifest. The plugin has no chain and only the manifest's own configuration, so
-/// that the result is equal on every operator.
+/// Runs every golden task of a plugin's manifest. The plugin gets no chain access and only the manifest's default
+/// configuration, so that the result is deterministic.
 pub(super) async fn check(plugin: &Plugin) -> Result<(), LoadError> {
     for (number, golden) in plugin.manifest().golden.iter().enumerate() {
         run(golden, plugin).await.map_err(|why| LoadError::Golden { number, why })?;

@@ -1,7 +1,7 @@
 //! Check, compile and load bundles.
 //!
 //! - `options`: the operator's settings.
-//! - `golden`: tasks with known answers, which a plugin must pass when it is loaded.
+//! - `golden`: tasks with known results, which a plugin must pass when it is loaded.
 
 mod golden;
 mod options;
@@ -21,12 +21,12 @@ use crate::capability::config::Config;
 use crate::capability::http::{self, Client, HttpPolicy};
 use crate::capability::keyvalue::{self, KeyValueStore};
 use crate::capability::secrets::{self, Secrets};
-use crate::capability::{self, CallState, Grants, Remark, Transactions};
+use crate::capability::{self, CallState, Grants, ErrorHint, Transactions};
 use crate::compile::{Cache, CacheLimits, ComponentLoader, Components};
 use crate::error::{HostError, LoadError};
 use crate::inspect::inspect;
 use crate::manifest::{Import, Manifest};
-use crate::places::Sources;
+use crate::locations::Sources;
 use crate::plugin::{Exports, Plugin};
 use crate::sandbox::engine;
 use crate::sandbox::slots::{CallSlots, SlotLimits};
@@ -36,10 +36,10 @@ use crate::text::engine_error;
 use crate::usage::{PluginUsage, TenantUsage};
 pub use options::HostOptions;
 
-/// Most loads that wait for a compile thread.
-const COMPILE_QUEUE: usize = 32;
-/// Most instances of one AVS that are kept between calls.
-const KEPT_PER_TENANT: usize = 4;
+/// Maximum number of loads queued for a compile thread.
+const MAX_QUEUED_COMPILES: usize = 32;
+/// Maximum number of instances kept between calls for one AVS.
+const MAX_KEPT_PER_TENANT: usize = 4;
 
 /// What the node provides for one AVS. By default it provides nothing, and the host refuses a bundle that needs more.
 #[derive(Clone, Debug, Default)]
@@ -50,11 +50,11 @@ pub struct TenantOptions {
     pub secrets: Secrets,
     /// The operator's rules for HTTP requests to other hosts.
     pub http: HttpPolicy,
-    /// The plugin's sources. Errors then name the line of a crash.
+    /// The plugin's sources. With them, errors name the source line of a trap.
     pub sources: Option<Arc<dyn Sources>>,
 }
 
-/// One AVS on a host. Its plugins share call slots, memory, processor time and the options. Cheap to clone.
+/// One AVS on a host. Its plugins share call slots, memory, CPU time and the options. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Tenant {
     sandbox: Arc<SandboxTenant>,
@@ -98,7 +98,7 @@ impl Host {
         options.check()?;
         let failed = |error: wasmtime::Error| HostError::Engine(engine_error(&error));
         let max_memory = usize::try_from(options.max_memory_bytes).unwrap_or(usize::MAX);
-        // A kept instance occupies its place in the engine's pool between calls.
+        // A kept instance holds its slot in the engine's pool between calls.
         let slots = options.call_slots.saturating_add(options.kept_instances);
         let engine = engine::for_running(slots, max_memory).map_err(failed)?;
         let mut linker = Linker::new(&engine);
@@ -112,7 +112,7 @@ impl Host {
         };
         let cache = options.cache_dir.as_ref().map(open_cache).transpose()?;
         let threads = GuestThreads::start(env, &engine, options.guest_threads).map_err(HostError::Threads)?;
-        let compile_threads = env.threads.pool("compile", options.compile_threads, COMPILE_QUEUE);
+        let compile_threads = env.threads.pool("compile", options.compile_threads, MAX_QUEUED_COMPILES);
         let loader = ComponentLoader {
             env: env.clone(),
             engine,
@@ -137,7 +137,7 @@ impl Host {
             }),
             kept_instances: KeptInstances::new(KeepLimits {
                 instances: options.kept_instances as usize,
-                instances_per_tenant: KEPT_PER_TENANT,
+                instances_per_tenant: MAX_KEPT_PER_TENANT,
                 bytes: options.kept_memory_bytes,
             }),
             components: Components::new(loader, compile_threads.map_err(HostError::Threads)?),
@@ -154,8 +154,8 @@ impl Host {
         self.add_tenant(SandboxTenant::new, options)
     }
 
-    /// Creates a tenant for a version of a bundle that runs beside the active one. Give it a [copy](KeyValueStore::copy) of the store. Its
-    /// calls always run on the slow threads. If `reads_only`, it may send only GET and HEAD requests.
+    /// Creates a tenant for a bundle version that shadows the active one. Give it a [copy](KeyValueStore::copy) of the
+    /// store. Its calls always run on the slow threads. If `reads_only`, it may send only GET and HEAD requests.
     #[must_use]
     pub fn shadow_tenant(&self, mut options: TenantOptions, reads_only: bool) -> Tenant {
         options.http.reads_only = reads_only;
@@ -213,7 +213,7 @@ impl Host {
             redactor: Arc::clone(&redactor),
             totals: Arc::clone(&usage.totals),
             sent: 0,
-            remark: Remark::default(),
+            hint: ErrorHint::default(),
         });
         let program = Program {
             resources: Arc::clone(&self.0.resources),
@@ -234,7 +234,7 @@ impl Host {
             sources: tenant.options.sources.clone(),
         };
         let mut descriptor = exports.describe(&program).await?;
-        // A plugin whose types stand in avs.toml describes them as `config.NAME`.
+        // A plugin whose types are declared in avs.toml refers to them as `config.NAME`.
         for (name, value) in manifest.config.iter().rev() {
             let value = value.default.as_deref().unwrap_or_default();
             descriptor.schema = descriptor.schema.replace(&format!("config.{name}"), value);

@@ -12,27 +12,26 @@ pub struct HostOptions {
     /// Where the host keeps compiled code between starts. The host creates the directory if it is missing, and refuses
     /// one that other users can access. `None` keeps compiled code only in memory.
     pub cache_dir: Option<PathBuf>,
-    /// Calls that run at the same time, over all plugins: 1 to 1,024.
+    /// Maximum number of concurrent calls, across all plugins: 1 to 1,024.
     pub call_slots: u32,
     /// Call slots that the plugins of one AVS may hold: at least 1.
     pub slots_per_tenant: u32,
     /// How long a call waits for a slot before it fails with
     /// [`CallError::Busy`](eigenshift_types::logic::CallError::Busy).
     pub slot_wait: Duration,
-    /// Longest wall time of a call, chain reads included: at least 1 ms.
+    /// Wall-clock limit of a call, including chain reads: at least 1 ms.
     pub call_deadline: Duration,
     /// Largest component, in bytes.
     pub max_component_bytes: usize,
-    /// Most memory that a manifest may ask for, in bytes.
+    /// Maximum memory that a manifest may request, in bytes.
     pub max_memory_bytes: u64,
-    /// Most fuel that a manifest may ask for.
+    /// Maximum fuel that a manifest may request.
     pub max_fuel: u64,
-    /// Number of fast threads that run guests: at least 1. The host starts the same number of slow threads, for calls
-    /// that take long.
+    /// Number of fast guest threads: at least 1. The host starts the same number of slow threads, for long-running calls.
     pub guest_threads: usize,
-    /// Memory for all running calls together, in bytes: at least `memory_bytes_per_tenant`. Each call reserves what its
-    /// manifest asks for before it begins. Otherwise a growth that the manifest allows could fail on one operator and
-    /// succeed on another.
+    /// Memory for all running calls together, in bytes: at least `memory_bytes_per_tenant`. Each call reserves its
+    /// manifest's limit up front. Otherwise growing within that limit could fail on one operator and succeed on
+    /// another.
     pub guest_memory_bytes: u64,
     /// Memory for the running calls of one AVS, in bytes: at least `max_memory_bytes`.
     pub memory_bytes_per_tenant: u64,
@@ -43,7 +42,7 @@ pub struct HostOptions {
     pub compiler: Compiler,
     /// Limits for compiling one component. They apply only to [`Compiler::Child`].
     pub compile_limits: CompileLimits,
-    /// Components that are compiled at the same time: at least 1.
+    /// Maximum number of concurrent compilations: at least 1.
     pub compile_threads: usize,
 }
 

@@ -1,12 +1,12 @@
 //! Check a component before it is compiled.
 //!
-//! A hostile component could keep the compiler busy for hours or fill the memory. The limits on fuel and memory apply
-//! to running plugins, not to the compiler. So this module first counts everything that makes work for the compiler.
-//! [`LoadError::TooComplex`] names the limit that a component exceeds. The count takes one pass over the bytes. It uses
-//! memory in proportion to them. The pass also validates the structure of the component. It only measures the bodies of
-//! functions: the compiler validates those.
+//! A malicious component could keep the compiler busy for hours or exhaust memory, and the fuel and memory limits apply
+//! only to running plugins. So this module first counts everything that makes work for the compiler.
+//! [`LoadError::TooComplex`] names the limit that a component exceeds. Counting takes one pass, with memory
+//! proportional to the input. The pass also validates the component's structure. Function bodies are only measured; the
+//! compiler validates them.
 //!
-//! - `scopes`: components within components, and how many instances they make.
+//! - `scopes`: nested components, and how many instances they create.
 //! - `tally`: the counts so far, checked against the maxima in [`Limit`].
 //! - `types`: component types, without recursion, because hostile types are deeply nested.
 //! - here: the pass, and the [`Report`] of what was found.
@@ -27,7 +27,7 @@ use wasmtime::Engine;
 
 use crate::error::LoadError;
 pub use crate::limits::Limit;
-use crate::text::{MAX_TEXT, clean};
+use crate::text::{MAX_TEXT_BYTES, clean};
 use scopes::Scopes;
 use tally::Tally;
 use types::Extents;
@@ -93,7 +93,7 @@ fn features() -> WasmFeatures {
 
 fn malformed(error: BinaryReaderError) -> LoadError {
     // The message may contain names from the component.
-    LoadError::Malformed(clean(&error.to_string(), MAX_TEXT))
+    LoadError::Malformed(clean(&error.to_string(), MAX_TEXT_BYTES))
 }
 
 /// Checks that the bytes begin like a component. Otherwise the error says what the bytes are.
@@ -113,7 +113,7 @@ pub(crate) fn check_header(bytes: &[u8]) -> Result<(), LoadError> {
 
 /// Counts the parts of a component and checks them against the limits, without compiling it. This takes about as long
 /// as copying the bytes a few times. Do not call it on an async thread: components with a JavaScript or Python
-/// interpreter have more than 10 MB.
+/// interpreter exceed 10 MB.
 pub fn inspect(bytes: &[u8]) -> Result<Report, LoadError> {
     check_header(bytes)?;
     let mut pass = Pass {
@@ -134,7 +134,7 @@ pub fn inspect(bytes: &[u8]) -> Result<Report, LoadError> {
     let types = types.ok_or_else(|| LoadError::Malformed("it ends too early".to_owned()))?;
     let interfaces = |names: &[String], is_import| {
         let interface =
-            |name: &String| Interface { name: clean(name, MAX_TEXT), functions: functions(&types, name, is_import) };
+            |name: &String| Interface { name: clean(name, MAX_TEXT_BYTES), functions: functions(&types, name, is_import) };
         names.iter().map(interface).collect()
     };
     Ok(Report {
@@ -154,7 +154,7 @@ fn functions(types: &Types, name: &str, is_import: bool) -> Vec<String> {
     };
     let exports = instance.into_iter().flat_map(|instance| &instance.exports);
     let functions = exports.filter(|(_, item)| matches!(item.ty, ComponentEntityType::Func(_)));
-    functions.map(|(name, _)| clean(name, MAX_TEXT)).collect()
+    functions.map(|(name, _)| clean(name, MAX_TEXT_BYTES)).collect()
 }
 
 /// The state of one pass over a component.

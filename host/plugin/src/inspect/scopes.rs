@@ -1,5 +1,5 @@
-//! Count the instances that a component makes, including those that the components within it make. A small component
-//! can make very many, when each inner component instantiates the previous one twice.
+//! Count the instances that a component creates, including those of nested components. The number grows exponentially
+//! when each inner component instantiates the previous one twice.
 
 use wasmparser::{ComponentInstance, ComponentInstanceSectionReader, Instance, InstanceSectionReader};
 
@@ -8,7 +8,7 @@ use super::tally::Tally;
 use crate::error::LoadError;
 use crate::limits::Limit;
 
-/// How many instances a component makes each time it is instantiated. Its own instance is not counted.
+/// How many instances a component creates each time it is instantiated, excluding its own.
 #[derive(Clone, Copy, Default)]
 struct Instances {
     components: u64,

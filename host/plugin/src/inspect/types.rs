@@ -111,7 +111,7 @@ impl Extent {
     }
 }
 
-/// The extents of all types so far. A cache: computing one needs the extents of the types in it.
+/// Memoised extents of all types so far. A type's extent depends on those of the types that it contains.
 #[derive(Default)]
 pub(super) struct Extents(HashMap<ComponentAnyTypeId, Extent>);
 

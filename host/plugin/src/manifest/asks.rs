@@ -1,29 +1,29 @@
-//! Say what a bundle asks of an operator, and what of it another bundle did not ask for.
+//! List the permissions and resources that a bundle requests from an operator, and compare them between bundles.
 
 use std::fmt;
 
 use super::{Import, Manifest, TransactionRule, Trigger};
 
-/// One thing that a bundle asks for.
+/// One permission or resource limit that a bundle requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ask {
-    /// What the plugin may reach or, for a limit, the key in `avs.toml`.
+    /// The permission or, for a limit, its key in `avs.toml`.
     what: String,
-    /// The limit. None for something that the plugin may reach.
-    most: Option<u64>,
+    /// The value of a limit. `None` for a permission.
+    max: Option<u64>,
 }
 
 impl fmt::Display for Ask {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.most {
-            Some(most) => write!(f, "{} = {most}", self.what),
+        match self.max {
+            Some(max) => write!(f, "{} = {max}", self.what),
             None => f.write_str(&self.what),
         }
     }
 }
 
 fn transactions(rule: &TransactionRule) -> Ask {
-    Ask { what: format!("transactions: {rule}"), most: None }
+    Ask { what: format!("transactions: {rule}"), max: None }
 }
 
 fn trigger(trigger: &Trigger) -> Ask {
@@ -35,7 +35,7 @@ fn trigger(trigger: &Trigger) -> Ask {
             format!("tasks for the events {} of {address}", topics.join(", "))
         }
     };
-    Ask { what, most: None }
+    Ask { what, max: None }
 }
 
 /// Whether `wider` triggers at least as often as `other`, and for the same reason.
@@ -53,7 +53,7 @@ fn includes(wider: &Trigger, other: &Trigger) -> bool {
 }
 
 impl Manifest {
-    /// Returns all that the bundle asks for.
+    /// Returns everything that the bundle requests.
     #[must_use]
     pub fn asks(&self) -> Vec<Ask> {
         let mut asks = self.uses();
@@ -61,13 +61,13 @@ impl Manifest {
         asks
     }
 
-    /// Returns what the bundle asks for besides transactions: what the plugin may read and reach, which tasks it makes, and
-    /// what it may use up of the operator's machine. A new key of `avs.toml` that costs the operator something needs a line
+    /// Returns everything that the bundle requests except transactions: what the plugin may read and reach, which tasks
+    /// it creates, and its resource limits. Any new `avs.toml` key that costs the operator something must be added
     /// here.
     #[must_use]
     pub fn uses(&self) -> Vec<Ask> {
-        let reach = |what: String| Ask { what, most: None };
-        let limit = |key: &str, most: u64| Ask { what: key.to_owned(), most: Some(most) };
+        let reach = |what: String| Ask { what, max: None };
+        let limit = |key: &str, max: u64| Ask { what: key.to_owned(), max: Some(max) };
         let mut asks: Vec<Ask> = self.imports.iter().map(|import| reach(format!("the import {import}"))).collect();
         asks.extend(self.secrets.iter().map(|name| reach(format!("the secret {name}"))));
         asks.extend(self.http.allow.iter().map(|rule| reach(format!("requests to {rule}"))));
@@ -87,7 +87,7 @@ impl Manifest {
         asks
     }
 
-    /// Returns what this bundle asks for and the bundle with the manifest `before` does not, or asks less of.
+    /// Returns the requests of this bundle that are new or higher than in the manifest `before`.
     #[must_use]
     pub fn asks_beyond(&self, before: &Self) -> Vec<Ask> {
         let mut known = before.asks();
@@ -95,7 +95,7 @@ impl Manifest {
         known.extend(self.transactions.iter().filter(has_wider).map(transactions));
         let was_as_frequent = |new: &&Trigger| before.triggers.iter().any(|old| includes(old, new));
         known.extend(self.triggers.iter().filter(was_as_frequent).map(trigger));
-        let is_new = |ask: &Ask| !known.iter().any(|known| known.what == ask.what && known.most >= ask.most);
+        let is_new = |ask: &Ask| !known.iter().any(|known| known.what == ask.what && known.max >= ask.max);
         self.asks().into_iter().filter(is_new).collect()
     }
 }

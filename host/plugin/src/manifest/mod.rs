@@ -14,7 +14,7 @@
 //! - `values`: the kinds of values.
 //! - `read`: reads the file, checks the rules that concern more than one key, and makes the schema for editors.
 //! - `transactions`: the rules for a plugin's transactions.
-//! - `asks`: what a bundle asks of an operator, and what of it is new.
+//! - `asks`: what a bundle requests from an operator, and which requests are new.
 
 mod asks;
 mod read;
@@ -35,7 +35,7 @@ use crate::egress::Rule;
 pub use asks::Ask;
 pub use read::schema;
 pub use transactions::{Function, Receiver, TransactionRule};
-pub(crate) use transactions::{gives_rights, signature};
+pub(crate) use transactions::{delegates_privileges, signature};
 pub use values::{ConfigValue, parse_duration};
 use values::{Fixed, Hex, Line, List, Name, Number, One, Period, entries};
 
@@ -80,17 +80,17 @@ impl fmt::Display for Import {
     }
 }
 
-/// How much one call of the plugin may use. These limits are the same on every operator.
+/// Resource limits of one plugin call. They are the same on every operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Limits {
     /// How much one call may compute. A WebAssembly instruction costs about 1 unit of fuel. Nodes accept up to 100,000,000,000.
     #[serde(with = "Number::<1_000, 1_000_000_000_000>")]
     pub fuel: u64,
-    /// Most memory of one call, in bytes: all WebAssembly memories and tables together. Nodes accept up to 268,435,456.
+    /// Maximum memory of one call, in bytes: all WebAssembly memories and tables together. Nodes accept up to 268,435,456.
     #[serde(with = "Number::<{ 64 * KIB }, { 1024 * MIB }>")]
     pub memory_bytes: u64,
-    /// Most responses that an operator may sign for one task. Each of them has its own response key.
+    /// Maximum number of responses that an operator may sign for one task. Each has its own response key.
     #[serde(with = "Number::<1, 64>")]
     pub keys_per_task: u32,
 }
@@ -109,20 +109,20 @@ pub struct Http {
     /// example.org.
     #[serde(with = "List::<Rule, 64>")]
     pub allow: Vec<Rule>,
-    /// Longest body of a request, in bytes.
+    /// Maximum size of a request body, in bytes.
     #[serde(with = "Number::<0, { 16 * MIB }>")]
     pub request_bytes: u64,
-    /// Longest body of a response, in bytes.
+    /// Maximum size of a response body, in bytes.
     #[serde(with = "Number::<1, { 16 * MIB }>")]
     pub response_bytes: u64,
-    /// Longest time for a request, from looking up the host to the last byte of the response.
+    /// Timeout of a request, from the DNS lookup to the last byte of the response.
     #[serde(with = "Period::<100, 60_000>")]
     #[schemars(extend("default" = "5s"))]
     pub timeout: Duration,
-    /// Most requests that one call may have open at the same time.
+    /// Maximum number of concurrent requests in one call.
     #[serde(with = "Number::<1, 16>")]
     pub concurrency: u32,
-    /// Most requests that one call may send.
+    /// Maximum number of requests in one call.
     #[serde(with = "Number::<1, 64>")]
     pub requests_per_call: u32,
 }
@@ -140,16 +140,16 @@ impl Default for Http {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Keyvalue {
-    /// Most bytes of all keys and values together.
+    /// Maximum total size of all keys and values, in bytes.
     #[serde(with = "Number::<{ 4 * KIB }, { 1024 * MIB }>")]
     pub bytes: u64,
-    /// Largest number of keys.
+    /// Maximum number of keys.
     #[serde(with = "Number::<1, 1_000_000>")]
     pub keys: u64,
-    /// Longest value, in bytes.
+    /// Maximum size of a value, in bytes.
     #[serde(with = "Number::<1, MIB>")]
     pub value_bytes: u64,
-    /// Most operations on the store in one call.
+    /// Maximum number of store operations in one call.
     #[serde(with = "Number::<1, 10_000>")]
     pub operations_per_call: u32,
 }
@@ -228,8 +228,8 @@ impl TryFrom<String> for ConfigName {
     type Error = &'static str;
 
     fn try_from(name: String) -> Result<Self, Self::Error> {
-        let is_good = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_.".contains(&byte);
-        let fits = (1..=64).contains(&name.len()) && name.bytes().all(is_good);
+        let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_.".contains(&byte);
+        let fits = (1..=64).contains(&name.len()) && name.bytes().all(is_allowed);
         if fits { Ok(Self(name)) } else { Err("choose a name of 1 to 64 bytes of a-z, 0-9, `-`, `_` and `.`") }
     }
 }
@@ -350,11 +350,11 @@ pub struct Golden {
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 #[schemars(inline)]
 struct ObserveTable {
-    /// Longest value that `observe` may return, in bytes. The values of all operators are logged with the task.
+    /// Maximum size of a value that `observe` returns, in bytes. The values of all operators are logged with the task.
     #[serde(with = "Number::<1, 4096>")]
     max_bytes: u32,
-    /// How long the leader waits for more observations when their stake is enough: 0 to 10 s. Without a wait, the fastest operators
-    /// choose the result alone.
+    /// How long the leader waits for more observations once enough stake has reported: 0 to 10 s. Without a wait, the
+    /// fastest operators alone determine the result.
     #[serde(with = "Period::<0, 10_000>")]
     #[schemars(extend("default" = "300ms"))]
     wait: Duration,
@@ -445,7 +445,7 @@ pub struct Manifest {
     #[serde(default, deserialize_with = "entries::<16, _, _>")]
     #[schemars(length(max = 16))]
     pub golden: Vec<Golden>,
-    /// For operators that see different values. The table must be there exactly if the component exports `observer`. It may be empty.
+    /// For operators that observe different values. Required if and only if the component exports `observer`. The table may be empty.
     #[serde(default, deserialize_with = "observe")]
     #[schemars(with = "ObserveTable", extend("default" = null))]
     pub observe: Option<ObserveSettings>,
@@ -457,7 +457,7 @@ pub enum ManifestError {
     /// The file `avs.toml` is longer than 64 KiB.
     #[error("avs.toml has {len} bytes, but at most {MAX_MANIFEST_BYTES} are allowed: shorten it")]
     TooLarge { len: usize },
-    /// The file `avs.toml` is not valid TOML: a quote or a bracket is missing, for example, or a key is there twice.
+    /// The file `avs.toml` is not valid TOML, for example because of a missing quote or bracket, or a duplicate key.
     #[error("avs.toml line {line}: {message}")]
     Syntax { line: usize, message: String },
     /// `avs.toml` has a key that does not exist. It may be misspelt or in the wrong table.
@@ -471,7 +471,7 @@ pub enum ManifestError {
     /// `avs.toml` lacks a required key.
     #[error("avs.toml line {line}: {key} is missing; add it")]
     MissingKey {
-        /// Where the table begins that lacks the key.
+        /// The first line of the table that lacks the key.
         line: usize,
         key: String,
     },

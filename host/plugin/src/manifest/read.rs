@@ -1,4 +1,4 @@
-//! Read an `avs.toml`, check the rules that concern more than one key, and make the schema with which editors help.
+//! Parse `avs.toml`, check the rules that involve several keys, and generate the JSON schema for editors.
 
 use schemars::generate::SchemaSettings;
 use serde_json::Value;
@@ -18,7 +18,7 @@ impl From<Mistake> for ManifestError {
     }
 }
 
-/// Says what somebody may have meant by a key that its section does not have. `known` lists the keys of that section.
+/// Suggests a fix for an unknown key. `known` lists the valid keys of its section.
 pub(super) fn hint(key: &str, known: &str) -> String {
     let name = key.rsplit('.').next().unwrap_or(key);
     let sections = [
@@ -35,11 +35,11 @@ pub(super) fn hint(key: &str, known: &str) -> String {
 }
 
 impl Manifest {
-    /// Parses an `avs.toml` that somebody writes now. Refuses also what release 0.1 took although it cannot work.
+    /// Parses a newly written `avs.toml`. Unlike [`Manifest::parse`], also rejects errors that release 0.1 accepted.
     pub fn parse_new(text: &str) -> Result<Self, ManifestError> {
         let manifest = Self::parse(text)?;
-        if let Some(mistake) = mistyped_addresses(text).into_iter().next() {
-            return Err(mistake.into());
+        if let Some(error) = mistyped_addresses(text).into_iter().next() {
+            return Err(error.into());
         }
         let mut functions = manifest.transactions.iter().flat_map(|rule| rule.functions.iter().flatten());
         if let Some((function, fix)) = functions.find_map(|function| Some((function, function.unknown_type()?))) {

@@ -17,22 +17,22 @@ crate::written::parsed!(Receiver, Function);
 const SERVICE_MANAGER: &str = "service-manager";
 const ANY: &str = "any";
 
-/// With these functions of `contracts/Submitters.sol` and `Owned.sol`, an account gives its rights to another account.
-const GIVING_RIGHTS: [&str; 2] = ["nameSubmitter(address,bool)", "transferOwnership(address)"];
+/// These functions of `contracts/Submitters.sol` and `Owned.sol` delegate the caller's privileges to another account.
+const DELEGATING_FUNCTIONS: [&str; 2] = ["nameSubmitter(address,bool)", "transferOwnership(address)"];
 
-fn giving_rights(selector: [u8; 4]) -> Option<&'static str> {
-    GIVING_RIGHTS.into_iter().find(|function| keccak256(function).starts_with(&selector))
+fn delegating_function(selector: [u8; 4]) -> Option<&'static str> {
+    DELEGATING_FUNCTIONS.into_iter().find(|function| keccak256(function).starts_with(&selector))
 }
 
 /// Returns the signature of the function with this selector, if the host knows it or one of the rules names it.
 pub(crate) fn signature<'a>(selector: [u8; 4], rules: impl Iterator<Item = &'a TransactionRule>) -> Option<&'a str> {
     let mut named = rules.flat_map(|rule| rule.functions.iter().flatten());
-    giving_rights(selector).or_else(|| Some(&named.find(|function| function.selector == selector)?.signature))
+    delegating_function(selector).or_else(|| Some(&named.find(|function| function.selector == selector)?.signature))
 }
 
-/// Whether the function gives the caller's rights to another account. The other account keeps them when the plugin is gone.
-pub(crate) fn gives_rights(selector: [u8; 4]) -> bool {
-    giving_rights(selector).is_some()
+/// Whether the function delegates the caller's privileges to another account. Such a delegation outlives the plugin.
+pub(crate) fn delegates_privileges(selector: [u8; 4]) -> bool {
+    delegating_function(selector).is_some()
 }
 
 /// The contracts that a rule is for.
@@ -84,7 +84,7 @@ impl Function {
         self.signature.split('(').next().unwrap_or_default()
     }
 
-    /// Says which type of the signature is none of Solidity's, such as the name of a struct. No call has such a signature's selector.
+    /// Reports a parameter type that is not an ABI type, such as a struct name. No real call has the selector of such a signature.
     #[must_use]
     pub fn unknown_type(&self) -> Option<String> {
         let mut inputs = AbiFunction::parse(&self.signature).ok()?.inputs;
@@ -94,7 +94,7 @@ impl Function {
                 let of = input.ty;
                 let signature = &self.signature;
                 return Some(format!(
-                    "{of} in {signature} is no type of the ABI: write a struct as its fields, like (uint32,bytes)"
+                    "{of} in {signature} is not an ABI type: write a struct as its fields, like (uint32,bytes)"
                 ));
             }
             inputs.extend(input.components);
@@ -121,12 +121,13 @@ pub struct TransactionRule {
     /// addresses.
     #[serde(rename = "contract", with = "One::<Receiver>")]
     pub receiver: Receiver,
-    /// The functions to call, with the types of their arguments: `respond(uint32,bytes)`. Without this key, all of the contract, except
-    /// those that give the account's rights to another account: `nameSubmitter(address,bool)` and `transferOwnership(address)`.
+    /// The functions to call, with the types of their arguments: `respond(uint32,bytes)`. Without this key, all
+    /// functions except those that delegate the account's privileges: `nameSubmitter(address,bool)` and
+    /// `transferOwnership(address)`.
     #[serde(default, deserialize_with = "functions")]
     #[schemars(with = "List::<Function, 64>")]
     pub functions: Option<Vec<Function>>,
-    /// The most that one transaction may transfer: `0.5 ether`, `20 gwei`.
+    /// Maximum value of one transaction: `0.5 ether`, `20 gwei`.
     #[serde(default, with = "One::<Amount>")]
     #[schemars(extend("default" = "0 ether"))]
     pub max_value: Amount,
@@ -137,7 +138,7 @@ fn functions<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<Fu
 }
 
 impl TransactionRule {
-    /// The rules of a bundle that names none.
+    /// The rules of a bundle that lists none.
     pub(super) fn usual() -> Vec<Self> {
         vec![Self::default()]
     }
@@ -155,7 +156,7 @@ impl TransactionRule {
     fn has_function(&self, selector: [u8; 4]) -> bool {
         match &self.functions {
             Some(functions) => functions.iter().any(|function| function.selector == selector),
-            None => !gives_rights(selector),
+            None => !delegates_privileges(selector),
         }
     }
 
@@ -189,7 +190,7 @@ impl TransactionRule {
 impl fmt::Display for TransactionRule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.functions {
-            None => write!(f, "every function of {} that gives no rights away", self.receiver)?,
+            None => write!(f, "every function of {} that delegates no privileges", self.receiver)?,
             Some(functions) => {
                 let signatures: Vec<&str> = functions.iter().map(|function| function.signature.as_str()).collect();
                 write!(f, "{} of {}", signatures.join(", "), self.receiver)?;

@@ -1,6 +1,6 @@
 //! The kinds of values in `avs.toml`: how the host reads each, and how editors check it.
 //!
-//! Their forms stay those of release 0.1, because nodes of all releases read the same text.
+//! Their syntax is frozen at release 0.1, because nodes of all releases parse the same text.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -18,7 +18,7 @@ use super::transactions::{Function, Receiver};
 use crate::egress::Rule;
 use crate::written::Written;
 
-/// Reads a whole number and its unit, such as `5s`, in the forms that release 0.1 takes.
+/// Parses an integer with a unit, such as `5s`, in the syntax that release 0.1 accepts.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let is_new = text.contains(' ') || text.ends_with('d') || text.ends_with("min");
     if is_new { Err("write a whole number and ms, s, m or h".to_owned()) } else { Duration::read(text) }
@@ -43,21 +43,21 @@ impl fmt::Display for ConfigValue {
     }
 }
 
-/// A kind of text.
+/// A kind of string value.
 pub(super) trait Kind {
     type Value;
-    /// Reads a value, or says what to write.
+    /// Parses a value. The error says what to write instead.
     fn read(text: &str) -> Result<Self::Value, String>;
-    /// Says how editors check it.
+    /// Returns the JSON schema that editors validate the value against.
     fn schema() -> Schema;
 }
 
 /// Text without control characters.
-pub(super) struct Line<const MOST: u64>;
+pub(super) struct Line<const MAX: u64>;
 /// Letters, digits and `-`.
-pub(super) struct Name<const MOST: u64>;
+pub(super) struct Name<const MAX: u64>;
 /// Bytes after `0x`.
-pub(super) struct Hex<const MOST: u64>;
+pub(super) struct Hex<const MAX: u64>;
 pub(super) struct Fixed<const BYTES: usize>;
 
 macro_rules! kinds {
@@ -79,13 +79,13 @@ macro_rules! kinds {
 const HEX: &str = "^0x([0-9a-fA-F]{2})*$";
 
 kinds! {
-    [const MOST: u64] Line<MOST> => String,
-        |text| letters(text, MOST, "without control characters", |letter| !letter.is_control()),
-        pattern(1, MOST, r"^[^\u0000-\u001f\u007f]*$");
-    [const MOST: u64] Name<MOST> => String,
-        |text| letters(text, MOST, "of a-z, 0-9 and `-`", |letter| matches!(letter, 'a'..='z' | '0'..='9' | '-')),
-        pattern(1, MOST, "^[a-z0-9-]*$");
-    [const MOST: u64] Hex<MOST> => Vec<u8>, |text| bytes(text, 0, MOST), pattern(2, 2 + 2 * MOST, HEX);
+    [const MAX: u64] Line<MAX> => String,
+        |text| letters(text, MAX, "without control characters", |letter| !letter.is_control()),
+        pattern(1, MAX, r"^[^\u0000-\u001f\u007f]*$");
+    [const MAX: u64] Name<MAX> => String,
+        |text| letters(text, MAX, "of a-z, 0-9 and `-`", |letter| matches!(letter, 'a'..='z' | '0'..='9' | '-')),
+        pattern(1, MAX, "^[a-z0-9-]*$");
+    [const MAX: u64] Hex<MAX> => Vec<u8>, |text| bytes(text, 0, MAX), pattern(2, 2 + 2 * MAX, HEX);
     [const BYTES: usize] Fixed<BYTES> => FixedBytes<BYTES>,
         |text| bytes(text, BYTES as u64, BYTES as u64).map(|bytes| FixedBytes::from_slice(&bytes)),
         pattern(2 + 2 * BYTES as u64, 2 + 2 * BYTES as u64, HEX);
@@ -96,19 +96,19 @@ kinds! {
     [] Amount => Self, amount, pattern(5, 96, "^[0-9][0-9.]* (ether|gwei|wei)$");
 }
 
-fn pattern(least: u64, most: u64, pattern: &str) -> Schema {
-    json_schema!({ "type": "string", "minLength": least, "maxLength": most, "pattern": pattern })
+fn pattern(min: u64, max: u64, pattern: &str) -> Schema {
+    json_schema!({ "type": "string", "minLength": min, "maxLength": max, "pattern": pattern })
 }
 
-fn letters(text: &str, most: u64, of: &str, is_good: impl Fn(char) -> bool) -> Result<String, String> {
-    let fits = (1..=most).contains(&(text.len() as u64)) && text.chars().all(is_good);
-    if fits { Ok(text.to_owned()) } else { Err(format!("write 1 to {most} bytes {of}")) }
+fn letters(text: &str, max: u64, of: &str, is_allowed: impl Fn(char) -> bool) -> Result<String, String> {
+    let fits = (1..=max).contains(&(text.len() as u64)) && text.chars().all(is_allowed);
+    if fits { Ok(text.to_owned()) } else { Err(format!("write 1 to {max} bytes {of}")) }
 }
 
-fn bytes(text: &str, least: u64, most: u64) -> Result<Vec<u8>, String> {
+fn bytes(text: &str, min: u64, max: u64) -> Result<Vec<u8>, String> {
     let bytes = text.strip_prefix("0x").and_then(|digits| hex::decode(digits).ok());
-    let bytes = bytes.filter(|bytes| (least..=most).contains(&(bytes.len() as u64)));
-    let length = if least == most { most.to_string() } else { format!("{least} to {most}") };
+    let bytes = bytes.filter(|bytes| (min..=max).contains(&(bytes.len() as u64)));
+    let length = if min == max { max.to_string() } else { format!("{min} to {max}") };
     bytes.ok_or_else(|| format!("write \"0x\" and {length} bytes in hexadecimal"))
 }
 
@@ -119,9 +119,9 @@ fn import(text: &str) -> Result<Import, String> {
 }
 
 /// Reads a text with a limit on its length in bytes.
-fn parsed<T: FromStr<Err: fmt::Display>>(text: &str, most: usize) -> Result<T, String> {
-    if text.len() > most {
-        return Err(format!("{} bytes are too many: write at most {most}", text.len()));
+fn parsed<T: FromStr<Err: fmt::Display>>(text: &str, max: usize) -> Result<T, String> {
+    if text.len() > max {
+        return Err(format!("{} bytes are too many: write at most {max}", text.len()));
     }
     text.parse().map_err(|why: T::Err| why.to_string())
 }
@@ -135,7 +135,7 @@ fn amount(text: &str) -> Result<Amount, String> {
 /// One value of a kind, for `#[serde(with)]`.
 pub(super) struct One<K>(PhantomData<K>);
 
-/// A value with its text in small letters, which tells whether it stands in a list twice.
+/// A value together with its lower-case text, which is used to detect duplicates in a list.
 struct Item<K: Kind>(String, K::Value);
 
 impl<'de, K: Kind> Deserialize<'de> for Item<K> {
@@ -146,8 +146,8 @@ impl<'de, K: Kind> Deserialize<'de> for Item<K> {
     }
 }
 
-/// The schema needs no default of a text: its description has one.
-fn unneeded<S: Serializer>(_: S) -> Result<S::Ok, S::Error> {
+/// Fails, so that the schema gets no default for a string. The key's description states it.
+fn no_default<S: Serializer>(_: S) -> Result<S::Ok, S::Error> {
     Err(ser::Error::custom("not written"))
 }
 
@@ -157,47 +157,47 @@ impl<K: Kind> One<K> {
     }
 
     pub fn serialize<T, S: Serializer>(_: &T, serializer: S) -> Result<S::Ok, S::Error> {
-        unneeded(serializer)
+        no_default(serializer)
     }
 }
 
-/// A list of different values of a kind.
-pub(super) struct List<K, const MOST: usize>(PhantomData<K>);
+/// A list of distinct values of one kind.
+pub(super) struct List<K, const MAX: usize>(PhantomData<K>);
 
-impl<K: Kind, const MOST: usize> List<K, MOST> {
+impl<K: Kind, const MAX: usize> List<K, MAX> {
     pub fn deserialize<'de, T: FromIterator<K::Value>, D: Deserializer<'de>>(deserializer: D) -> Result<T, D::Error> {
-        let items = entries::<MOST, Item<K>, D>(deserializer)?;
+        let items = entries::<MAX, Item<K>, D>(deserializer)?;
         let mut seen = BTreeSet::new();
-        if let Some(Item(again, _)) = items.iter().find(|Item(text, _)| !seen.insert(text)) {
-            return Err(de::Error::custom(format_args!("{again:?} stands there twice")));
+        if let Some(Item(duplicate, _)) = items.iter().find(|Item(text, _)| !seen.insert(text)) {
+            return Err(de::Error::custom(format_args!("{duplicate:?} is listed twice")));
         }
         Ok(items.into_iter().map(|Item(_, value)| value).collect())
     }
 
     pub fn serialize<T, S: Serializer>(_: &T, serializer: S) -> Result<S::Ok, S::Error> {
-        unneeded(serializer)
+        no_default(serializer)
     }
 }
 
 /// Reads a list with a limit on its length.
-pub(super) fn entries<'de, const MOST: usize, T: Deserialize<'de>, D: Deserializer<'de>>(
+pub(super) fn entries<'de, const MAX: usize, T: Deserialize<'de>, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Vec<T>, D::Error> {
     let entries = Vec::<T>::deserialize(deserializer)?;
-    if entries.len() > MOST {
-        return Err(de::Error::custom(format_args!("{} entries are too many: write at most {MOST}", entries.len())));
+    if entries.len() > MAX {
+        return Err(de::Error::custom(format_args!("{} entries are too many: write at most {MAX}", entries.len())));
     }
     Ok(entries)
 }
 
 /// A whole number.
-pub(super) struct Number<const LEAST: u64, const MOST: u64>;
+pub(super) struct Number<const MIN: u64, const MAX: u64>;
 
-impl<const LEAST: u64, const MOST: u64> Number<LEAST, MOST> {
+impl<const MIN: u64, const MAX: u64> Number<MIN, MAX> {
     pub fn deserialize<'de, T: TryFrom<u64>, D: Deserializer<'de>>(deserializer: D) -> Result<T, D::Error> {
-        let number = u64::deserialize(deserializer).ok().filter(|number| (LEAST..=MOST).contains(number));
+        let number = u64::deserialize(deserializer).ok().filter(|number| (MIN..=MAX).contains(number));
         let number = number.and_then(|number| T::try_from(number).ok());
-        number.ok_or_else(|| de::Error::custom(format_args!("write a whole number from {LEAST} to {MOST}")))
+        number.ok_or_else(|| de::Error::custom(format_args!("write a whole number from {MIN} to {MAX}")))
     }
 
     pub fn serialize<T: Serialize, S: Serializer>(number: &T, serializer: S) -> Result<S::Ok, S::Error> {
@@ -206,19 +206,19 @@ impl<const LEAST: u64, const MOST: u64> Number<LEAST, MOST> {
 }
 
 /// A duration, with its limits in milliseconds.
-pub(super) struct Period<const LEAST: u64, const MOST: u64>;
+pub(super) struct Period<const MIN: u64, const MAX: u64>;
 
-impl<const LEAST: u64, const MOST: u64> Period<LEAST, MOST> {
+impl<const MIN: u64, const MAX: u64> Period<MIN, MAX> {
     pub fn deserialize<'de, T: From<Duration>, D: Deserializer<'de>>(deserializer: D) -> Result<T, D::Error> {
         let time = String::deserialize(deserializer).ok().and_then(|text| parse_duration(&text).ok());
-        let time = time.filter(|time| (u128::from(LEAST)..=MOST.into()).contains(&time.as_millis()));
+        let time = time.filter(|time| (u128::from(MIN)..=MAX.into()).contains(&time.as_millis()));
         let fix =
-            || format!("write a duration in quotes, from {:?} to {:?}", duration::text(LEAST), duration::text(MOST));
+            || format!("write a duration in quotes, from {:?} to {:?}", duration::text(MIN), duration::text(MAX));
         time.map(Into::into).ok_or_else(|| de::Error::custom(fix()))
     }
 
     pub fn serialize<T, S: Serializer>(_: &T, serializer: S) -> Result<S::Ok, S::Error> {
-        unneeded(serializer)
+        no_default(serializer)
     }
 }
 
@@ -242,11 +242,11 @@ macro_rules! schemas {
 
 schemas! {
     [K: Kind] One<K> => K::schema();
-    [K: Kind, const MOST: usize] List<K, MOST> =>
-        json_schema!({ "type": "array", "maxItems": MOST, "uniqueItems": true, "items": K::schema() });
-    [const LEAST: u64, const MOST: u64] Number<LEAST, MOST> =>
-        json_schema!({ "type": "integer", "minimum": LEAST, "maximum": MOST });
-    [const LEAST: u64, const MOST: u64] Period<LEAST, MOST> =>
+    [K: Kind, const MAX: usize] List<K, MAX> =>
+        json_schema!({ "type": "array", "maxItems": MAX, "uniqueItems": true, "items": K::schema() });
+    [const MIN: u64, const MAX: u64] Number<MIN, MAX> =>
+        json_schema!({ "type": "integer", "minimum": MIN, "maximum": MAX });
+    [const MIN: u64, const MAX: u64] Period<MIN, MAX> =>
         json_schema!({ "type": "string", "pattern": "^[0-9]+(ms|s|m|h)$" });
     [] ConfigValue => json_schema!({ "type": ["string", "integer", "boolean"], "maxLength": 4096 });
 }

@@ -5,18 +5,17 @@ use eigenshift_types::{Address, B256, Bytes, ResponseKey, U256};
 
 use crate::capability::secrets::Redactor;
 
-/// Longest answer (`K`), in bytes.
-pub(super) const MAX_PAYLOAD: usize = 16 * 1024;
-/// Longest extension that the AVS adds to a signed response, in bytes.
-pub(super) const MAX_EXTENSION: usize = 1024;
-/// Longest request of a task (`T`), in bytes.
-pub(super) const MAX_REQUEST: usize = 64 * 1024;
-/// Longest calldata of a transaction, in bytes.
-pub(super) const MAX_CALLDATA: usize = 1024 * 1024;
-/// Longest URL of an operator, in bytes.
-pub(super) const MAX_URL: usize = 2048;
+/// Maximum size of an encoded response (`K`).
+pub(super) const MAX_PAYLOAD_BYTES: usize = 16 * 1024;
+/// Maximum size of the extension that the AVS adds to a signed response.
+pub(super) const MAX_EXTENSION_BYTES: usize = 1024;
+/// Maximum size of a task's request (`T`).
+pub(super) const MAX_REQUEST_BYTES: usize = 64 * 1024;
+pub(super) const MAX_CALLDATA_BYTES: usize = 1024 * 1024;
+/// Maximum length of an operator's URL.
+pub(super) const MAX_URL_BYTES: usize = 2048;
 
-/// Most event filters of a plugin, and most first topics of a filter.
+/// Maximum number of event filters per plugin, and of `topics0` values per filter.
 pub(super) const MAX_FILTERS: usize = 64;
 
 pub(super) fn bad(what: impl Into<String>) -> CallError {
@@ -33,7 +32,7 @@ pub(super) fn bytes(what: &str, value: Vec<u8>, max: usize) -> Result<Bytes, Cal
 }
 
 pub(super) fn word(what: &str, value: &[u8]) -> Result<B256, CallError> {
-    B256::try_from(value).map_err(|_| bad(format!("{what} has {} bytes, needs 32", value.len())))
+    B256::try_from(value).map_err(|_| bad(format!("{what} has {} bytes, expected 32", value.len())))
 }
 
 pub(super) fn number(what: &str, value: &[u8]) -> Result<U256, CallError> {
@@ -41,7 +40,7 @@ pub(super) fn number(what: &str, value: &[u8]) -> Result<U256, CallError> {
 }
 
 pub(super) fn address(what: &str, value: &[u8]) -> Result<Address, CallError> {
-    Address::try_from(value).map_err(|_| bad(format!("{what} has {} bytes, needs 20", value.len())))
+    Address::try_from(value).map_err(|_| bad(format!("{what} has {} bytes, expected 20", value.len())))
 }
 
 pub(super) fn key(value: Vec<u8>) -> Result<ResponseKey, CallError> {

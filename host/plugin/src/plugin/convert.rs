@@ -10,10 +10,10 @@ use eigenshift_types::logic::{
 };
 
 use super::bounds::{
-    MAX_CALLDATA, MAX_EXTENSION, MAX_FILTERS, MAX_PAYLOAD, MAX_REQUEST, address, at_most, bad, bytes, key, number, word,
+    MAX_CALLDATA_BYTES, MAX_EXTENSION_BYTES, MAX_FILTERS, MAX_PAYLOAD_BYTES, MAX_REQUEST_BYTES, address, at_most, bad, bytes, key, number, word,
 };
 use super::{wit, wit_directory, wit_lifecycle, wit_observer, wit_rotation, wit_source, wit_submission};
-use crate::capability::Explain;
+use crate::capability::ErrorFormatter;
 use crate::capability::chain::{from_block, from_log};
 use crate::capability::secrets::Redactor;
 
@@ -77,34 +77,34 @@ pub(super) fn from_candidate(candidate: &Candidate) -> wit_rotation::Candidate {
     }
 }
 
-pub(super) fn task_error(error: wit::TaskError, words: &Explain<'_>) -> CallError {
+pub(super) fn task_error(error: wit::TaskError, formatter: &ErrorFormatter<'_>) -> CallError {
     match error {
         wit::TaskError::RetryAfterMs(ms) => CallError::RetryAfter(Duration::from_millis(ms.into())),
-        wit::TaskError::NotApplicable(why) => CallError::NotApplicable(words.text(&why)),
-        wit::TaskError::InvalidTask(why) => CallError::InvalidTask(words.text(&why)),
-        wit::TaskError::Other(why) => CallError::Guest(words.text(&why)),
+        wit::TaskError::NotApplicable(why) => CallError::NotApplicable(formatter.text(&why)),
+        wit::TaskError::InvalidTask(why) => CallError::InvalidTask(formatter.text(&why)),
+        wit::TaskError::Other(why) => CallError::Guest(formatter.text(&why)),
     }
 }
 
-pub(super) fn source_error(error: wit_source::SourceError, words: &Explain<'_>) -> CallError {
+pub(super) fn source_error(error: wit_source::SourceError, formatter: &ErrorFormatter<'_>) -> CallError {
     match error {
         wit_source::SourceError::RetryAfterMs(ms) => CallError::RetryAfter(Duration::from_millis(ms.into())),
-        wit_source::SourceError::InvalidTrigger(why) => CallError::InvalidTrigger(words.text(&why)),
-        wit_source::SourceError::Other(why) => CallError::Guest(words.text(&why)),
+        wit_source::SourceError::InvalidTrigger(why) => CallError::InvalidTrigger(formatter.text(&why)),
+        wit_source::SourceError::Other(why) => CallError::Guest(formatter.text(&why)),
     }
 }
 
-pub(super) fn submission_error(error: wit_submission::SubmissionError, words: &Explain<'_>) -> CallError {
+pub(super) fn submission_error(error: wit_submission::SubmissionError, formatter: &ErrorFormatter<'_>) -> CallError {
     match error {
         wit_submission::SubmissionError::RetryAfterMs(ms) => CallError::RetryAfter(Duration::from_millis(ms.into())),
-        wit_submission::SubmissionError::Other(why) => CallError::Guest(words.text(&why)),
+        wit_submission::SubmissionError::Other(why) => CallError::Guest(formatter.text(&why)),
     }
 }
 
-pub(super) fn directory_error(error: wit_directory::DirectoryError, words: &Explain<'_>) -> CallError {
+pub(super) fn directory_error(error: wit_directory::DirectoryError, formatter: &ErrorFormatter<'_>) -> CallError {
     match error {
-        wit_directory::DirectoryError::Unavailable(why) => CallError::Unavailable(words.text(&why)),
-        wit_directory::DirectoryError::Other(why) => CallError::Guest(words.text(&why)),
+        wit_directory::DirectoryError::Unavailable(why) => CallError::Unavailable(formatter.text(&why)),
+        wit_directory::DirectoryError::Other(why) => CallError::Guest(formatter.text(&why)),
     }
 }
 
@@ -123,9 +123,9 @@ pub(super) fn signables(
         }
         signables.push(Signable {
             key,
-            payload: bytes("a payload", item.payload, MAX_PAYLOAD)?,
+            payload: bytes("a payload", item.payload, MAX_PAYLOAD_BYTES)?,
             digest: word("a digest", &item.digest)?,
-            extension: bytes("an extension", item.extension, MAX_EXTENSION)?,
+            extension: bytes("an extension", item.extension, MAX_EXTENSION_BYTES)?,
         });
     }
     Ok(signables)
@@ -134,7 +134,7 @@ pub(super) fn signables(
 pub(super) fn transaction(value: wit::Transaction) -> Result<Transaction, CallError> {
     Ok(Transaction {
         to: address("a transaction's receiver", &value.to)?,
-        data: bytes("calldata", value.data, MAX_CALLDATA)?,
+        data: bytes("calldata", value.data, MAX_CALLDATA_BYTES)?,
         value: number("a transaction's value", &value.value)?,
     })
 }
@@ -154,7 +154,7 @@ pub(super) fn plan(value: wit_source::Plan, max_keys: u32, redactor: &Redactor) 
         }
         wit_source::Plan::Create(task) => TriggerPlan::Create(NewTask {
             index: task.index,
-            request: bytes("a request", task.request, MAX_REQUEST)?,
+            request: bytes("a request", task.request, MAX_REQUEST_BYTES)?,
             keys_expected: task.keys_expected,
         }),
         wit_source::Plan::Transact(value) => TriggerPlan::Transact(transaction(value)?),

@@ -5,7 +5,7 @@ use wasmtime::component::{Component, InstancePre};
 use super::{wit_directory, wit_lifecycle, wit_observer, wit_rotation, wit_source, wit_submission};
 use crate::capability::{AVS_VERSION, CallState};
 use crate::error::LoadError;
-use crate::text::{MAX_TEXT, clean, engine_error};
+use crate::text::{MAX_TEXT_BYTES, clean, engine_error};
 
 const PACKAGE: &str = "eigenshift:avs";
 
@@ -49,7 +49,7 @@ fn exported(
         let other = format!("{package}/{interface}@");
         return match component.component_type().exports(component.engine()).find(|(found, _)| found.starts_with(&other))
         {
-            Some((found, _)) => Err(LoadError::OtherTrack { found: clean(found, MAX_TEXT), expected: name }),
+            Some((found, _)) => Err(LoadError::OtherTrack { found: clean(found, MAX_TEXT_BYTES), expected: name }),
             None => Ok(false),
         };
     };

@@ -12,7 +12,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bounds::{MAX_FILTERS, MAX_PAYLOAD, MAX_URL, at_most, bad, bytes, key, rejection_code, word};
+use bounds::{MAX_FILTERS, MAX_PAYLOAD_BYTES, MAX_URL_BYTES, at_most, bad, bytes, key, rejection_code, word};
 pub(crate) use convert::from_task;
 use convert::{
     decision, directory_error, filter, from_candidate, from_certificate, from_observation, from_question, from_service,
@@ -38,7 +38,7 @@ use crate::capability::bindings::exports::eigenshift::observation::observer as w
 use crate::capability::chain::{ChainReader, from_block};
 use crate::capability::secrets::Redactor;
 use crate::capability::wasi::CallContext;
-use crate::capability::{CallState, Explain, Remark};
+use crate::capability::{CallState, ErrorFormatter, ErrorHint};
 use crate::compile::Origin;
 use crate::error::LoadError;
 use crate::manifest::Manifest;
@@ -80,7 +80,7 @@ fn callback(export: &'static str, service: Option<&Service>, task: Option<u32>, 
         time: 0,
     });
     let avs = service.map(|service| service.avs.clone());
-    Callback { export, avs, task, context, uses, remark: Remark::default() }
+    Callback { export, avs, task, context, uses, hint: ErrorHint::default() }
 }
 
 fn task_callback(export: &'static str, task: &Task, uses: Uses) -> Callback {
@@ -189,8 +189,7 @@ impl Plugin {
         Usage { totals, failures, calls_running, memory_reserved }
     }
 
-    /// Returns the most memory that one call has used since the last call of this method, in bytes. Calls that the
-    /// deadline ended are not included.
+    /// Returns the peak memory of any single call since this method was last called, in bytes. Calls that timed out are not included.
     pub fn take_memory_peak(&self) -> u64 {
         self.0.program.usage.totals.memory_peak.swap(0, Ordering::Relaxed)
     }
@@ -220,8 +219,8 @@ impl Plugin {
         self.0.exports.directory.is_some()
     }
 
-    /// Returns the table `[observe]`, exactly if the plugin exports `observer`. Then [`Plugin::observe`] and
-    /// [`Plugin::combine`] take the place of [`Plugin::on_task_request`].
+    /// Returns the `[observe]` table, which is present if and only if the plugin exports `observer`. In that case
+    /// [`Plugin::observe`] and [`Plugin::combine`] replace [`Plugin::on_task_request`].
     #[must_use]
     pub fn observe_settings(&self) -> Option<ObserveSettings> {
         self.0.manifest.observe
@@ -232,36 +231,35 @@ impl Plugin {
         self.0.program.transactions.check(service.service_manager, transaction)
     }
 
-    /// Makes the errors of a call readable.
-    fn words(&self, callback: &Callback) -> Explain<'_> {
-        Explain { redactor: self.redactor(), remark: callback.remark.clone() }
+    /// Returns the formatter for the errors of this call.
+    fn formatter(&self, callback: &Callback) -> ErrorFormatter<'_> {
+        ErrorFormatter { redactor: self.redactor(), hint: callback.hint.clone() }
     }
 
     fn redactor(&self) -> &Redactor {
         &self.0.program.redactor
     }
 
-    /// Does the AVS's work on a task. Returns the answers: at most `keys_per_task`, each at most 16 KiB. Chain reads
+    /// Does the AVS's work on a task. Returns the responses: at most `keys_per_task`, each at most 16 KiB. Chain reads
     /// see the task's reference block.
     pub async fn on_task_request(&self, task: &Task, chain: Arc<dyn ChainReader>) -> Result<Vec<Bytes>, CallError> {
         self.answers(task, Uses::All(chain, task.reference_block)).await
     }
 
-    /// Calls `on-task-request`. `uses` says which imports the plugin may use. A golden task, which is a task in the
-    /// manifest with a known answer, may use fewer than a real one.
+    /// Calls `on-task-request`. `uses` says which imports the plugin may use: a golden task gets fewer than a real one.
     pub(crate) async fn answers(&self, task: &Task, uses: Uses) -> Result<Vec<Bytes>, CallError> {
         let argument = from_task(task);
         let callback = task_callback("on-task-request", task, uses);
-        let words = self.words(&callback);
+        let formatter = self.formatter(&callback);
         let answers = invoke!(self, self.0.exports.lifecycle, callback, |guest, store| guest
             .call_on_task_request(store, &argument))
         .await?;
-        self.bounded(answers.map_err(|error| task_error(error, &words))?)
+        self.bounded(answers.map_err(|error| task_error(error, &formatter))?)
     }
 
     fn bounded(&self, answers: Vec<Vec<u8>>) -> Result<Vec<Bytes>, CallError> {
         at_most("answers", answers.len(), self.0.program.limits.keys_per_task as usize)?;
-        answers.into_iter().map(|answer| bytes("an answer", answer, MAX_PAYLOAD)).collect()
+        answers.into_iter().map(|answer| bytes("an answer", answer, MAX_PAYLOAD_BYTES)).collect()
     }
 
     /// Returns this operator's value: at most `observe.max-bytes`. Chain reads see the question's reference block.
@@ -272,42 +270,41 @@ impl Plugin {
         let mut callback =
             callback("observe", Some(&question.service), None, Uses::All(chain, question.reference_block));
         callback.context.time = question.reference_time;
-        let words = self.words(&callback);
+        let formatter = self.formatter(&callback);
         let value = invoke!(self, indices, callback, |guest, store| guest.call_observe(store, &argument)).await?;
-        let value = value.map_err(|error| task_error(error, &words))?;
+        let value = value.map_err(|error| task_error(error, &formatter))?;
         bytes("an observation (observe.max-bytes in avs.toml)", value, settings.max_bytes as usize)
     }
 
-    /// Makes the answers of observations, which must be sorted by operator id. The limits are those of
-    /// [`Plugin::on_task_request`]. Equal arguments give equal results on every node.
+    /// Combines observations, which must be sorted by operator id, into responses. The limits are those of
+    /// [`Plugin::on_task_request`]. Deterministic across nodes.
     pub async fn combine(&self, task: &Task, observations: &[Observation]) -> Result<Vec<Bytes>, CallError> {
         let indices = self.0.exports.observer.as_ref().ok_or(CallError::Unsupported)?;
         let argument = from_task(task);
         let seen: Vec<_> = observations.iter().map(from_observation).collect();
         let callback = task_callback("combine", task, Uses::ManifestConfig);
-        let words = self.words(&callback);
+        let formatter = self.formatter(&callback);
         let answers =
             invoke!(self, indices, callback, |guest, store| guest.call_combine(store, &argument, &seen)).await?;
-        self.bounded(answers.map_err(|error| task_error(error, &words))?)
+        self.bounded(answers.map_err(|error| task_error(error, &formatter))?)
     }
 
-    /// Turns the answers into what the operator signs. Response keys are unique, at most `keys_per_task`. Equal
-    /// arguments give equal results on every node.
+    /// Turns the responses into what the operator signs. Response keys are unique, at most `keys_per_task`. Deterministic across nodes.
     pub async fn on_submit_task_to_leader(&self, task: &Task, responses: &[Bytes]) -> Result<Vec<Signable>, CallError> {
         let argument = from_task(task);
         let responses: Vec<Vec<u8>> = responses.iter().map(|response| response.to_vec()).collect();
         let callback = task_callback("on-submit-task-to-leader", task, Uses::ManifestConfig);
-        let words = self.words(&callback);
+        let formatter = self.formatter(&callback);
         let items = invoke!(self, self.0.exports.lifecycle, callback, |guest, store| guest
             .call_on_submit_task_to_leader(store, &argument, &responses))
         .await?;
-        let items = items.map_err(|error| task_error(error, &words))?;
+        let items = items.map_err(|error| task_error(error, &formatter))?;
         signables(items, self.0.program.limits.keys_per_task, self.redactor())
     }
 
-    /// Checks another operator's response, and returns the response key and digest for which it counts. Equal arguments
-    /// give equal results on every node. The caller has to check that the returned task index is the task's. An error
-    /// of the call itself ([`ProcessError::Call`]) says nothing about the response.
+    /// Checks another operator's response, and returns the response key and digest that it counts towards.
+    /// Deterministic across nodes. The caller must check that the returned task index matches the task. A failure of
+    /// the call itself ([`ProcessError::Call`]) says nothing about the response.
     pub async fn on_leader_process_task_response(
         &self,
         task: &Task,
@@ -358,11 +355,11 @@ impl Plugin {
         let at = from_block(&block);
         let trigger = from_trigger(trigger);
         let callback = callback("on-trigger", Some(service), None, Uses::Chain(chain, block));
-        let words = self.words(&callback);
+        let formatter = self.formatter(&callback);
         let planned = invoke!(self, indices, callback, |guest, store| guest
             .call_on_trigger(store, &argument, &at, &trigger))
         .await?;
-        let planned = planned.map_err(|error| source_error(error, &words))?;
+        let planned = planned.map_err(|error| source_error(error, &formatter))?;
         plan(planned, self.0.program.limits.keys_per_task, self.redactor())
     }
 
@@ -381,7 +378,7 @@ impl Plugin {
         let at = from_block(&block);
         let certificates: Vec<_> = certificates.iter().map(from_certificate).collect();
         let callback = task_callback("submit", task, Uses::Chain(chain, block));
-        let words = self.words(&callback);
+        let formatter = self.formatter(&callback);
         let decided = invoke!(self, indices, callback, |guest, store| guest.call_submit(
             store,
             &argument,
@@ -390,7 +387,7 @@ impl Plugin {
             &at
         ))
         .await?;
-        decision(decided.map_err(|error| submission_error(error, &words))?, self.redactor())
+        decision(decided.map_err(|error| submission_error(error, &formatter))?, self.redactor())
     }
 
     /// Returns whether the contract already has an answer to the task at `block`.
@@ -404,10 +401,10 @@ impl Plugin {
         let argument = from_task(task);
         let at = from_block(&block);
         let callback = task_callback("is-answered", task, Uses::Chain(chain, block));
-        let words = self.words(&callback);
+        let formatter = self.formatter(&callback);
         invoke!(self, indices, callback, |guest, store| guest.call_is_answered(store, &argument, &at))
             .await?
-            .map_err(|error| submission_error(error, &words))
+            .map_err(|error| submission_error(error, &formatter))
     }
 
     /// Chooses the next leader or aggregator and returns its index in `candidates`. These must be sorted by operator
@@ -444,11 +441,11 @@ impl Plugin {
         let at = from_block(&block);
         let operator = operator.to_vec();
         let callback = callback("is-registered-operator", Some(service), None, Uses::Chain(chain, block));
-        let words = self.words(&callback);
+        let formatter = self.formatter(&callback);
         invoke!(self, indices, callback, |guest, store| guest
             .call_is_registered_operator(store, &argument, &at, &operator))
         .await?
-        .map_err(|error| directory_error(error, &words))
+        .map_err(|error| directory_error(error, &formatter))
     }
 
     /// Returns the URL that `operator` has published: at most 2 KiB without spaces. The host checks nothing else about
@@ -465,13 +462,13 @@ impl Plugin {
         let at = from_block(&block);
         let operator = operator.to_vec();
         let callback = callback("fetch-operator-url", Some(service), None, Uses::Chain(chain, block));
-        let words = self.words(&callback);
+        let formatter = self.formatter(&callback);
         let url = invoke!(self, indices, callback, |guest, store| guest
             .call_fetch_operator_url(store, &argument, &at, &operator))
         .await?
-        .map_err(|error| directory_error(error, &words))?;
+        .map_err(|error| directory_error(error, &formatter))?;
         if let Some(url) = &url {
-            at_most("bytes of a URL", url.len(), MAX_URL)?;
+            at_most("bytes of a URL", url.len(), MAX_URL_BYTES)?;
             if url.contains(|c: char| c.is_control() || c.is_whitespace()) {
                 return Err(bad("a URL with spaces or control characters"));
             }

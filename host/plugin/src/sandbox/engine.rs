@@ -10,8 +10,8 @@ use wasmtime::{Config, Enabled, Engine, InstanceAllocationStrategy, OptLevel, Po
 use super::fuel;
 use crate::limits::{MAX_CORE_INSTANCES, MAX_MEMORIES, MAX_TABLES};
 
-/// Most elements of one table. The largest guests measured (Python) have 7,711.
-const TABLE_ELEMENTS: usize = 20_000;
+/// Maximum number of elements in one table. The largest guests measured (Python) have 7,711.
+const MAX_TABLE_ELEMENTS: usize = 20_000;
 
 fn pool(slots: u32, max_memory_bytes: usize) -> PoolingAllocationConfig {
     let mut pool = PoolingAllocationConfig::new();
@@ -26,7 +26,7 @@ fn pool(slots: u32, max_memory_bytes: usize) -> PoolingAllocationConfig {
     pool.max_tables_per_component(MAX_TABLES);
     pool.max_tables_per_module(MAX_TABLES);
     pool.total_tables(slots.saturating_mul(MAX_TABLES));
-    pool.table_elements(TABLE_ELEMENTS);
+    pool.table_elements(MAX_TABLE_ELEMENTS);
     // Memory for wasmtime's own data about one component instance. Components with an interpreter need much of it.
     pool.max_component_instance_size(16 * 1024 * 1024);
     // Reserve only what a manifest may ask for, instead of 4 GiB for each memory.
@@ -54,7 +54,7 @@ fn code_settings() -> Config {
     // Initialise memories from copy-on-write images.
     config.memory_init_cow(true);
 
-    // Fuel is the rule: the same budget ends a call at the same instruction on every operator.
+    // Fuel is deterministic: the same budget ends a call at the same instruction on every operator.
     config.consume_fuel(true);
     config.operator_cost(fuel::costs());
     // Epochs are the safety net for wall time, and they let several guests share a thread.
@@ -63,7 +63,7 @@ fn code_settings() -> Config {
     config.cranelift_nan_canonicalization(true);
     // Results of relaxed SIMD differ between processors.
     config.wasm_relaxed_simd(false);
-    // Plugins need none of these features, and a feature that is off has no bugs.
+    // Plugins need none of these features, and disabling them reduces the attack surface.
     config.wasm_memory64(false);
     config.wasm_multi_memory(false);
     config.wasm_tail_call(false);
@@ -77,8 +77,8 @@ fn code_settings() -> Config {
     config.concurrency_support(false);
     // Fill each stack with zeros, because another plugin uses it later.
     config.async_stack_zeroing(true);
-    // A guest and the host functions that it calls share a stack. Host functions have the difference between the two
-    // sizes. If they needed more, the process would abort.
+    // A guest and the host functions that it calls share a stack. Host functions get the difference between the two
+    // sizes. If they overflowed it, the process would abort.
     config.max_wasm_stack(512 * 1024);
     config.async_stack_size(2 * 1024 * 1024);
 

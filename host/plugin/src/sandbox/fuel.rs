@@ -1,6 +1,7 @@
-//! What instructions cost: the cluster's setting `fuel-schedule` has the value `wasmtime-48`.
+//! Fuel costs of instructions, for the cluster setting `fuel-schedule` = `wasmtime-48`.
 //!
-//! Nodes with other costs would answer other tasks. So the costs are here, and a new wasmtime does not change them.
+//! Nodes with different costs would run out of fuel on different tasks. So the costs are pinned here, and a wasmtime
+//! upgrade does not change them.
 
 use wasmtime::{OperatorCost, VariableOperatorCost};
 
@@ -13,8 +14,7 @@ const fn cost(name: &[u8]) -> u8 {
     }
 }
 
-/// Instructions that work on many bytes or elements cost this much more for each. New memory pages cost nothing: the limit of memory is
-/// there for them.
+/// Additional cost per byte or element of bulk instructions. Growing memory is free, because the memory limit already bounds it.
 const VARIABLE: VariableOperatorCost = VariableOperatorCost {
     memory_copy_per_byte: 1,
     memory_fill_per_byte: 1,

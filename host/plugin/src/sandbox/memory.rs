@@ -7,8 +7,8 @@ use crate::limits::{MAX_CORE_INSTANCES, MAX_MEMORIES, MAX_TABLES};
 /// wasmtime keeps a pointer per table element.
 const ELEMENT_BYTES: usize = size_of::<usize>();
 
-/// The machine has no memory for a growth that the limit allows. The host ends the call, because the guest would
-/// continue with another result than on operators that have the memory.
+/// The machine is out of memory, although the guest is within its limit. The host aborts the call, because the guest
+/// would otherwise diverge from operators that have the memory.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("this machine has no memory left for the plugin")]
 pub(crate) struct OutOfMemory;
@@ -20,8 +20,8 @@ pub(crate) struct OutOfMemory;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MemoryLimiter {
     limit: usize,
-    /// Bytes in use. They never decrease during a call, so at its end this is the peak. A growth that is allowed and
-    /// then fails stays counted, because the call ends with it.
+    /// Bytes in use. This never decreases during a call, so at the end it is the peak. A permitted growth that then
+    /// fails stays counted, because it ends the call.
     pub used: usize,
     /// Whether a growth was refused. A trap after that is reported as a lack of memory.
     pub refused: bool,
@@ -42,9 +42,8 @@ impl MemoryLimiter {
         true
     }
 
-    /// Handles a growth that failed. Either the machine has no memory, or the growth exceeds the maximum of the
-    /// memory's type. The second case happens on every operator, so the guest may continue. wasmtime's error is then
-    /// only a text.
+    /// Handles a failed growth. Either the machine is out of memory, or the growth exceeds the maximum in the memory's
+    /// type. The second case is deterministic, so the guest may continue. wasmtime reports it as a plain string error.
     fn failed(&mut self, error: &wasmtime::Error) -> wasmtime::Result<()> {
         if error.is::<&'static str>() || error.is::<String>() {
             self.refused = true;

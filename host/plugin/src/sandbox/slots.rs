@@ -10,7 +10,7 @@ use super::tenant::TenantId;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SlotLimits {
-    /// Most calls that run at the same time. The engine's pool must have room for all of them.
+    /// Maximum number of concurrent calls. The engine's pool must be at least this large.
     pub slots: usize,
     pub slots_per_tenant: usize,
     /// In bytes, as all memory in this module.
@@ -21,9 +21,9 @@ pub(crate) struct SlotLimits {
 /// Call slots and their memory. A call takes a slot together with all the memory that its manifest allows, so that a
 /// growth within the manifest's limit never fails for lack of memory.
 ///
-/// Tenants that wait are served in turn, and no tenant holds more than its share. The last quarter of slots and memory
-/// is kept for tenants that have no running call, so that long calls of one tenant cannot keep the others out. A call
-/// that needs much memory may be overtaken by calls of other tenants that need little.
+/// Waiting tenants are served round-robin, and no tenant holds more than its share. The last quarter of slots and
+/// memory is reserved for tenants without a running call, so that one tenant's long calls cannot starve the others. A
+/// call that needs much memory may be overtaken by smaller calls of other tenants.
 ///
 /// Invariants: `free` and the sum of `running` add up to the limits. The first call in a tenant's queue waits only
 /// while it cannot be served.

@@ -3,14 +3,14 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// After two long calls, this many of the tenant's next calls begin on the slow threads.
-const PENALTY: u32 = 64;
-/// A second long call counts only when fewer than this many calls began since the first one. A single call may have
-/// been slow because of other programs on the machine.
-const APART: u32 = 8;
+const PENALTY_CALLS: u32 = 64;
+/// A second long call counts only if it starts within this many calls of the first. A single call may have been slow
+/// because of other programs on the machine.
+const LONG_CALL_WINDOW: u32 = 8;
 /// Value of [`SandboxTenant::slow_calls`] for a tenant whose calls all run on the slow threads.
-const FOR_GOOD: u32 = u32::MAX;
+const ALWAYS_SLOW: u32 = u32::MAX;
 
-/// Identifies the plugins of one AVS, which share call slots and processor time.
+/// Identifies the plugins of one AVS, which share call slots and CPU time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct TenantId(pub u64);
 
@@ -29,24 +29,24 @@ pub(crate) struct SandboxTenant {
     pub id: TenantId,
     /// How many of the next calls begin on the slow threads.
     slow_calls: AtomicU32,
-    /// Calls that began since the last long one, counted up to [`APART`].
+    /// Calls that began since the last long one, counted up to [`LONG_CALL_WINDOW`].
     since_long: AtomicU32,
 }
 
 impl SandboxTenant {
     pub(crate) const fn new(id: TenantId) -> Self {
-        Self { id, slow_calls: AtomicU32::new(0), since_long: AtomicU32::new(APART) }
+        Self { id, slow_calls: AtomicU32::new(0), since_long: AtomicU32::new(LONG_CALL_WINDOW) }
     }
 
     /// Creates a tenant whose calls all run on the slow threads.
     pub(crate) const fn always_slow(id: TenantId) -> Self {
-        Self { slow_calls: AtomicU32::new(FOR_GOOD), ..Self::new(id) }
+        Self { slow_calls: AtomicU32::new(ALWAYS_SLOW), ..Self::new(id) }
     }
 
-    /// Notes that a call used up its time on the fast threads.
+    /// Records that a call has used up its budget on the fast threads.
     pub(crate) fn took_long(&self) {
-        if self.since_long.swap(0, Ordering::Relaxed) < APART {
-            self.slow_calls.fetch_max(PENALTY, Ordering::Relaxed);
+        if self.since_long.swap(0, Ordering::Relaxed) < LONG_CALL_WINDOW {
+            self.slow_calls.fetch_max(PENALTY_CALLS, Ordering::Relaxed);
         }
     }
 
@@ -59,11 +59,11 @@ impl SandboxTenant {
 
     /// Counts a call that begins now, and returns which threads it begins on.
     pub(crate) fn first_speed(&self) -> Speed {
-        let more = |since: u32| (since < APART).then_some(since + 1);
+        let more = |since: u32| (since < LONG_CALL_WINDOW).then_some(since + 1);
         // Fails when the count has reached its maximum.
         let _ = self.since_long.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more);
         let less = |left| match left {
-            0 | FOR_GOOD => None,
+            0 | ALWAYS_SLOW => None,
             left => Some(left - 1),
         };
         match self.slow_calls.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less) {
@@ -81,13 +81,13 @@ mod tests {
     fn a_tenant_that_is_always_slow_never_begins_on_a_fast_thread() {
         let shadow = SandboxTenant::always_slow(TenantId(1));
         let other = SandboxTenant::new(TenantId(2));
-        for _ in 0..=2 * PENALTY {
+        for _ in 0..=2 * PENALTY_CALLS {
             assert!(shadow.first_speed() == Speed::Slow);
             assert!(other.first_speed() == Speed::Fast);
         }
         shadow.took_long();
         shadow.took_long();
-        for _ in 0..=2 * PENALTY {
+        for _ in 0..=2 * PENALTY_CALLS {
             assert!(shadow.first_speed() == Speed::Slow, "it stays slow");
         }
     }
@@ -102,17 +102,17 @@ mod tests {
         let tenant = SandboxTenant::new(TenantId(1));
         for _ in 0..3 {
             tenant.took_long();
-            assert_eq!(speeds(&tenant, APART), [true; APART as usize], "one long call alone");
+            assert_eq!(speeds(&tenant, LONG_CALL_WINDOW), [true; LONG_CALL_WINDOW as usize], "one long call alone");
         }
         tenant.took_long();
-        assert_eq!(speeds(&tenant, APART - 1), [true; APART as usize - 1]);
+        assert_eq!(speeds(&tenant, LONG_CALL_WINDOW - 1), [true; LONG_CALL_WINDOW as usize - 1]);
         tenant.took_long();
-        assert_eq!(speeds(&tenant, PENALTY), [false; PENALTY as usize]);
+        assert_eq!(speeds(&tenant, PENALTY_CALLS), [false; PENALTY_CALLS as usize]);
         assert_eq!(speeds(&tenant, 1), [true]);
         // A tenant whose calls are all long stays on the slow threads.
         tenant.took_long();
         tenant.took_long();
-        for _ in 0..3 * PENALTY {
+        for _ in 0..3 * PENALTY_CALLS {
             assert_eq!(speeds(&tenant, 1), [false]);
             tenant.took_long();
         }

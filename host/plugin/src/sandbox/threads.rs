@@ -1,16 +1,16 @@
 //! Run guests on threads of their own.
 //!
-//! A guest that computes for long would block the I/O of the caller's runtime. So guests have their own threads: fast
-//! ones and slow ones. A call usually begins on a fast thread. Most calls end there, however often they wait for I/O. A
-//! call that uses more than [`FAST`] of processor time continues on the slow threads. These have the lowest priority of
-//! the machine, and all of them pause together now and then, so that other programs can run. A call that other programs
-//! keep from running there continues on one more thread, which gets a share of the busy cores.
+//! A long-running guest would block I/O on the caller's runtime, so guests have dedicated threads: fast ones and slow
+//! ones. A call usually starts on a fast thread, and most calls finish there, however often they wait for I/O. A call
+//! that uses more than [`FAST_CPU_BUDGET`] of CPU time moves to the slow threads. These have the lowest scheduling priority, and
+//! periodically all pause together so that other programs can run. If other programs starve a call there, it moves to
+//! one extra thread that gets a share of the busy cores.
 //!
-//! After two such calls, the tenant's next calls begin on the slow threads. Otherwise a tenant could send one long call
-//! after another, and each would use its first millisecond at the expense of all others. Tenants take turns on both
-//! kinds of threads.
+//! After two long calls, the tenant's next calls start on the slow threads. Otherwise a tenant could send one long call
+//! after another, and each would spend its first millisecond at the expense of all others. Both kinds of threads serve
+//! tenants round-robin.
 //!
-//! One more thread, the ticker, raises the engine's epoch. That interrupts guests, so that several can share a thread.
+//! One more thread, the ticker, increments the engine's epoch. That preempts guests, so that several can share a thread.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
@@ -31,25 +31,25 @@ use wasmtime::Engine;
 use super::tenant::{SandboxTenant, Speed, TenantId};
 use crate::usage::Totals;
 
-/// Time between two epochs. A guest that computes yields after one to two of them.
-pub(crate) const TICK: Duration = Duration::from_millis(1);
+/// Interval between epochs. A CPU-bound guest yields after one to two ticks.
+pub(crate) const TICK_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Processor time that a call may use on the fast threads, over all its turns.
-const FAST: Duration = Duration::from_millis(1);
+/// CPU time that a call may use on the fast threads, over all its turns.
+const FAST_CPU_BUDGET: Duration = Duration::from_millis(1);
 
-/// The cores of the slow threads. In an unoptimised build, ordinary calls use more than [`FAST`], and a busy machine would starve them.
+/// The cores of the slow threads. In an unoptimised build, ordinary calls use more than [`FAST_CPU_BUDGET`], and a busy machine would starve them.
 const SLOW_CORES: Cores = if cfg!(debug_assertions) { Cores::Shared } else { Cores::Idle };
 
-/// A turn on a slow thread ends after two ticks of processor time. If it takes this long, the thread gets hardly any.
-const STARVED: Duration = Duration::from_millis(100);
+/// A turn on a slow thread ends after two ticks of CPU time. If it takes this much wall time, the thread is being starved.
+const STARVATION_THRESHOLD: Duration = Duration::from_millis(100);
 
-/// Ticks for which the ticker continues after the last call, so that calls that follow each other need not wake it.
-const LINGER: u32 = 100;
+/// Ticks for which the ticker keeps running after the last call, so that back-to-back calls need not wake it.
+const LINGER_TICKS: u32 = 100;
 
 /// Why a call has no result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Unfinished {
-    #[error("its time is up")]
+    #[error("the call timed out")]
     TimedOut,
     /// The threads are stopping, or the work panicked.
     #[error("a guest thread ended or panicked")]
@@ -57,7 +57,7 @@ pub(crate) enum Unfinished {
 }
 
 thread_local! {
-    /// Processor time of this thread that is already in some plugin's totals.
+    /// CPU time of this thread that has already been attributed to a plugin.
     static COUNTED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
@@ -114,13 +114,13 @@ struct Scheduler {
     timeouts: Mutex<BTreeMap<Duration, Vec<Weak<Job>>>>,
 }
 
-/// One call on its way through the threads.
+/// One call, as the scheduler sees it.
 struct Job {
     scheduler: Arc<Scheduler>,
     tenant: Arc<SandboxTenant>,
     /// When the call times out, on the monotonic clock.
     end: Duration,
-    /// Counts the processor time.
+    /// Counts the CPU time.
     totals: Arc<Totals>,
     /// Runs the call and sends the result to the caller. If the future is dropped before that, the caller gets an
     /// error. `None` once the call has ended.
@@ -146,7 +146,7 @@ struct Progress {
     speed: Speed,
     /// Whether the first turn is over.
     begun: bool,
-    /// Processor time so far.
+    /// CPU time so far.
     used: Duration,
 }
 
@@ -196,10 +196,10 @@ impl Job {
 
     /// Returns whether the job needs another turn.
     fn poll(self: &Arc<Self>) -> bool {
-        let mut place = self.future.lock();
-        let Some(future) = place.as_mut() else { return false };
+        let mut slot = self.future.lock();
+        let Some(future) = slot.as_mut() else { return false };
         if self.timed_out.load(Ordering::Acquire) || self.is_abandoned.load(Ordering::Acquire) {
-            *place = None;
+            *slot = None;
             self.scheduler.active.fetch_sub(1, Ordering::Relaxed);
             return false;
         }
@@ -213,28 +213,27 @@ impl Job {
         if continues {
             self.scheduler.count_time(&self.totals.cpu_calls);
         } else {
-            *place = None;
+            *slot = None;
             self.scheduler.count_time(&self.totals.cpu_around);
             self.scheduler.active.fetch_sub(1, Ordering::Relaxed);
         }
         let took = self.scheduler.clock.monotonic().saturating_sub(begun);
-        self.note_progress(COUNTED.get().saturating_sub(before), took, continues);
+        self.record_progress(COUNTED.get().saturating_sub(before), took, continues);
         continues
     }
 
-    /// Notes the processor time of a turn, and how long it took. Moves the job to the slow threads when it has used up its time on
-    /// the fast ones.
-    fn note_progress(self: &Arc<Self>, used: Duration, took: Duration, continues: bool) {
+    /// Records the CPU time and wall time of a turn. Moves the job to the slow threads once it has used up its budget on the fast ones.
+    fn record_progress(self: &Arc<Self>, used: Duration, took: Duration, continues: bool) {
         let mut progress = self.progress.lock();
         if continues && !std::mem::replace(&mut progress.begun, true) {
             self.scheduler.timeouts.lock().entry(self.end).or_default().push(Arc::downgrade(self));
         }
         let before = progress.used;
         progress.used = before.saturating_add(used);
-        if before < FAST && progress.used >= FAST {
+        if before < FAST_CPU_BUDGET && progress.used >= FAST_CPU_BUDGET {
             progress.speed = Speed::Slow;
             self.tenant.took_long();
-        } else if progress.speed == Speed::Slow && took >= STARVED {
+        } else if progress.speed == Speed::Slow && took >= STARVATION_THRESHOLD {
             progress.speed = Speed::Starved;
         }
     }
@@ -284,7 +283,7 @@ impl Scheduler {
         }
     }
 
-    /// Adds the processor time that this thread has used since the last count.
+    /// Adds the CPU time that this thread has used since the last count.
     fn count_time(&self, total: &AtomicU64) {
         let now = self.threads.cpu_time();
         let used = now.saturating_sub(COUNTED.replace(now));
@@ -292,17 +291,17 @@ impl Scheduler {
     }
 
     /// Wakes the calls that have timed out, so that their threads end them.
-    fn end_late_calls(&self, now: Duration) {
-        let mut late = Vec::new();
+    fn wake_timed_out_calls(&self, now: Duration) {
+        let mut expired = Vec::new();
         {
             let mut timeouts = self.timeouts.lock();
             while let Some(first) = timeouts.first_entry()
                 && *first.key() <= now
             {
-                late.extend(first.remove().iter().filter_map(Weak::upgrade));
+                expired.extend(first.remove().iter().filter_map(Weak::upgrade));
             }
         }
-        for job in late {
+        for job in expired {
             job.timed_out.store(true, Ordering::Release);
             job.wake();
         }
@@ -360,7 +359,7 @@ impl GuestThreads {
     }
 
     /// Runs a tenant's work until it ends or the monotonic clock reaches `end`. The work is dropped when the caller
-    /// stops waiting. `totals` counts its processor time.
+    /// stops waiting. `totals` counts its CPU time.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         tenant: &Arc<SandboxTenant>,
@@ -416,7 +415,7 @@ impl Drop for AbandonOnDrop<'_> {
     }
 }
 
-/// Starts the thread that raises the engine's epoch every [`TICK`] while calls run. When the host stops, the thread
+/// Starts the thread that raises the engine's epoch every [`TICK_INTERVAL`] while calls run. When the host stops, the thread
 /// ends after the last call.
 fn start_ticker(env: &Env, engine: &Engine, scheduler: Arc<Scheduler>) -> io::Result<()> {
     // The ticker needs a thread of its own. On a guest thread, a guest that computes would stop the ticks that
@@ -427,10 +426,10 @@ fn start_ticker(env: &Env, engine: &Engine, scheduler: Arc<Scheduler>) -> io::Re
     let body = move || {
         runtime.block_on(async move {
             // The first call wakes it.
-            let mut idle = LINGER;
+            let mut idle = LINGER_TICKS;
             // Continue while a guest computes: without epochs it would never notice that the threads are stopping.
             while !scheduler.stopping.load(Ordering::Acquire) || scheduler.active.load(Ordering::Acquire) > 0 {
-                if idle >= LINGER {
+                if idle >= LINGER_TICKS {
                     scheduler.ticker_sleeps.store(true, Ordering::SeqCst);
                     // A call that came before the line above did not wake the ticker.
                     if scheduler.active.load(Ordering::SeqCst) == 0 {
@@ -439,10 +438,10 @@ fn start_ticker(env: &Env, engine: &Engine, scheduler: Arc<Scheduler>) -> io::Re
                     scheduler.ticker_sleeps.store(false, Ordering::Release);
                     idle = 0;
                 }
-                clock.sleep(TICK).await;
+                clock.sleep(TICK_INTERVAL).await;
                 let Some(engine) = engine.upgrade() else { return };
                 engine.increment_epoch();
-                scheduler.end_late_calls(clock.monotonic());
+                scheduler.wake_timed_out_calls(clock.monotonic());
                 idle = if scheduler.active.load(Ordering::Acquire) == 0 { idle + 1 } else { 0 };
             }
         });
@@ -456,7 +455,7 @@ mod tests {
 
     use super::*;
 
-    /// Uses `time` of processor time without waiting.
+    /// Uses `time` of CPU time without waiting.
     async fn compute(time: Duration) {
         let begun = Env::real().threads.cpu_time();
         while Env::real().threads.cpu_time().saturating_sub(begun) < time {}
@@ -469,7 +468,7 @@ mod tests {
         let end = Env::real().clock.monotonic() + Duration::from_secs(300);
         let run = async |time| threads.run(&tenant, end, &Arc::default(), compute(time)).await.is_ok();
         assert!(run(Duration::ZERO).await);
-        assert!(run(FAST).await);
+        assert!(run(FAST_CPU_BUDGET).await);
         // The caller has the result a moment before the time is noted.
         while !tenant.noted().0 {
             tokio::task::yield_now().await;
@@ -519,7 +518,7 @@ mod tests {
         assert!(rested.iter().all(|name| name.as_deref() != Some("guest-0")), "{rested:?}");
     }
 
-    /// Advances by [`STARVED`] whenever it is read, so each turn seems to take that long.
+    /// Advances by [`STARVATION_THRESHOLD`] whenever it is read, so each turn seems to take that long.
     #[derive(Default)]
     struct Starving(Mutex<Duration>);
 
@@ -530,7 +529,7 @@ mod tests {
 
         fn monotonic(&self) -> Duration {
             let mut now = self.0.lock();
-            *now += STARVED;
+            *now += STARVATION_THRESHOLD;
             *now
         }
     }
@@ -542,7 +541,7 @@ mod tests {
         let tenant = Arc::new(SandboxTenant::new(TenantId(1)));
         let work = async {
             // The first turn makes it a long call, and the second one is starved.
-            compute(FAST).await;
+            compute(FAST_CPU_BUDGET).await;
             tokio::task::yield_now().await;
             tokio::task::yield_now().await;
             std::thread::current().name().map(str::to_owned)

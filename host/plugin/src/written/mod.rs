@@ -1,4 +1,4 @@
-//! Read values as people write them: in the node's configuration, in a project's files, and in options.
+//! Parse hand-written values: in the node's configuration, in project files, and in command-line options.
 //!
 //! `avs.toml` has stricter rules of its own: its text must mean the same to the nodes of all releases.
 //!
@@ -24,19 +24,19 @@ pub trait Written: Sized {
     fn read(text: &str) -> Result<Self, String>;
 }
 
-/// Reads a value, for `#[serde(with = "written")]`. The value may be missing, or one of several.
-pub fn deserialize<'de, T: Place, D: Deserializer<'de>>(deserializer: D) -> Result<T, D::Error> {
+/// Reads a value, for `#[serde(with = "written")]`. The field may also be an `Option` or a `Vec`.
+pub fn deserialize<'de, T: WrittenField, D: Deserializer<'de>>(deserializer: D) -> Result<T, D::Error> {
     T::read_from(deserializer)
 }
 
-/// A place for values in a file.
-pub trait Place: Sized {
+/// The type of a field that holds [`Written`] values: a single one, an `Option` or a `Vec`.
+pub trait WrittenField: Sized {
     fn read_from<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error>;
 }
 
-impl<T: Written> Place for T {
+impl<T: Written> WrittenField for T {
     fn read_from<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        // A number without quotes is text, too: the value's own error says what is missing.
+        // Treat an unquoted number as text too, so that the value's own parser can say what is missing.
         #[derive(Deserialize)]
         #[serde(untagged, expecting = "write text in quotes")]
         enum Scalar {
@@ -51,13 +51,13 @@ impl<T: Written> Place for T {
     }
 }
 
-impl<T: Place> Place for Option<T> {
+impl<T: WrittenField> WrittenField for Option<T> {
     fn read_from<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         T::read_from(deserializer).map(Some)
     }
 }
 
-impl<T: Written> Place for Vec<T> {
+impl<T: Written> WrittenField for Vec<T> {
     fn read_from<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct One<T>(T);
         impl<'de, T: Written> Deserialize<'de> for One<T> {
@@ -89,20 +89,20 @@ impl Written for Duration {
     }
 }
 
-/// Returns the reader of an option that takes a whole number.
+/// Returns a parser for a command-line option that takes an integer in a range.
 pub fn number<T: Copy + FromStr + PartialOrd + Display>(
-    least: T,
-    most: Option<T>,
+    min: T,
+    max: Option<T>,
 ) -> impl Fn(&str) -> Result<T, String> + Clone {
     move |text| {
         let number =
-            text.trim().parse().ok().filter(|number| least <= *number && most.is_none_or(|most| *number <= most));
-        let end = most.map_or_else(|| "up".to_owned(), |most| format!("to {most}"));
-        number.ok_or_else(|| format!("write a whole number from {least} {end}"))
+            text.trim().parse().ok().filter(|number| min <= *number && max.is_none_or(|max| *number <= max));
+        let end = max.map_or_else(|| "up".to_owned(), |max| format!("to {max}"));
+        number.ok_or_else(|| format!("write a whole number from {min} {end}"))
     }
 }
 
-/// The errors of these types say what to write.
+/// Implements [`Written`] for types whose `FromStr` errors already say what to write.
 macro_rules! parsed {
     ($($of:ty),*) => {$(
         impl $crate::written::Written for $of {
@@ -130,13 +130,13 @@ impl Written for Address {
     fn read(text: &str) -> Result<Self, String> {
         let digits = text.strip_prefix("0x").or_else(|| text.strip_prefix("0X")).unwrap_or(text);
         digits.parse().map_err(|_| match digits.len() {
-            40 => format!("{text:?} is no address: it has another character than 0 to 9 and a to f"),
-            found => format!("{text:?} is no address: write 0x and 40 hexadecimal digits, not {found}"),
+            40 => format!("{text:?} is not an address: only the digits 0 to 9 and a to f are allowed"),
+            found => format!("{text:?} is not an address: write 0x and 40 hexadecimal digits, not {found}"),
         })
     }
 }
 
-/// Whether an address has capital and small letters that are not its checksum (EIP-55). Then somebody has mistyped it.
+/// Whether an address is mixed-case but fails its EIP-55 checksum, which indicates a typo.
 fn is_mistyped(text: &str) -> bool {
     let digits = text.trim_start_matches("0x").trim_start_matches("0X");
     let has = |of: fn(&u8) -> bool| digits.bytes().any(|digit| of(&digit));
@@ -146,8 +146,8 @@ fn is_mistyped(text: &str) -> bool {
         && digits.parse::<Address>().is_ok_and(|address| !address.to_checksum(None).ends_with(digits))
 }
 
-/// What to do about an address with a wrong checksum.
-const MISTYPED: &str = "a letter or a digit of this address is wrong: its capital letters do not fit; copy it again";
+/// The error for an address with a wrong checksum.
+const MISTYPED: &str = "this address fails its EIP-55 checksum, so it probably has a typo; copy it again";
 
 /// Reads an address in an option or an argument.
 pub fn address(text: &str) -> Result<Address, String> {
@@ -160,14 +160,14 @@ pub fn checksums(of: &str, text: &str) -> Result<(), String> {
     mistyped.filter(|_| of.contains("address")).map_or(Ok(()), |address| Err(format!("{address}: {MISTYPED}")))
 }
 
-/// Finds the addresses in a TOML file that somebody has mistyped. Release 0.1 took them.
+/// Finds the addresses in a TOML file that fail their EIP-55 checksum. Release 0.1 accepted them.
 #[must_use]
 pub fn mistyped_addresses(text: &str) -> Vec<Mistake> {
     fn find(text: &str, value: &DeValue<'_>, at: usize, key: &str, found: &mut Vec<Mistake>) {
-        let mistake = || Mistake { line: line(text, at), key: key.to_owned(), what: What::Value(MISTYPED.to_owned()) };
+        let error = || Mistake { line: line(text, at), key: key.to_owned(), what: What::Value(MISTYPED.to_owned()) };
         match value {
-            DeValue::String(list) if list.split(',').map(str::trim).any(is_mistyped) => found.push(mistake()),
-            DeValue::Integer(digits) if is_mistyped(digits.as_str()) => found.push(mistake()),
+            DeValue::String(list) if list.split(',').map(str::trim).any(is_mistyped) => found.push(error()),
+            DeValue::Integer(digits) if is_mistyped(digits.as_str()) => found.push(error()),
             DeValue::Array(items) => {
                 for (number, item) in items.iter().enumerate() {
                     find(text, item.get_ref(), item.span().start, &format!("{key}[{number}]"), found);
@@ -197,7 +197,7 @@ impl Written for B256 {
 
 impl Written for ClusterId {
     fn read(text: &str) -> Result<Self, String> {
-        text.parse().map(Self).map_err(|_| format!("{text:?} is no cluster's id: write 0x and 64 hexadecimal digits"))
+        text.parse().map(Self).map_err(|_| format!("{text:?} is not a cluster id: write 0x and 64 hexadecimal digits"))
     }
 }
 
@@ -207,18 +207,18 @@ impl Written for SocketAddr {
         let local = text.strip_prefix("localhost:").and_then(|port| port.parse().ok());
         let local = local.map(|port| Self::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port));
         local.or_else(|| text.parse().ok()).ok_or_else(|| {
-            format!("{text:?} is no address to listen at: write an IP address and a port, like 0.0.0.0:7101")
+            format!("{text:?} is not a listen address: write an IP address and a port, like 0.0.0.0:7101")
         })
     }
 }
 
-/// Reads the URL of a listener, and adds the usual port of its scheme. The first of `schemes` is the usual one.
+/// Parses the URL of a listener, and adds its scheme's default port. Errors suggest the first of `schemes`.
 pub fn listener_url(text: &str, schemes: &[&str]) -> Result<String, String> {
     let target = Target::of(text).ok().filter(|(target, _)| schemes.contains(&target.scheme.as_str()));
     let usual = schemes.first().unwrap_or(&"http");
-    let (target, path) = target.ok_or_else(|| format!("{text:?} is no URL: begin with {usual}:// and a host"))?;
+    let (target, path) = target.ok_or_else(|| format!("{text:?} is not a URL: start with {usual}:// and a host"))?;
     if !matches!(path, "" | "/") {
-        return Err(format!("{text:?} has a path: other nodes take a URL with a host and a port only"));
+        return Err(format!("{text:?} has a path: other nodes accept only a URL with a host and a port"));
     }
     let has_port = text.trim_end_matches('/').ends_with(&format!(":{}", target.port));
     Ok(if has_port { text.to_owned() } else { target.to_string() })

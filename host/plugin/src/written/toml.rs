@@ -10,10 +10,10 @@ use serde::de::{
 use toml::Spanned;
 use toml::de::{DeTable, DeValue, Error};
 
-/// What is wrong in a TOML file.
+/// An error in a TOML file, with its location.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mistake {
-    /// Counted from 1. 0 while the place is not known yet.
+    /// Counted from 1. 0 while the location is not known yet.
     pub line: usize,
     /// The path of the key, as in `avs[0].rpc`.
     pub key: String,
@@ -24,7 +24,7 @@ pub struct Mistake {
 pub enum What {
     /// The text is not TOML.
     Syntax(String),
-    /// There is no such key. These are the keys of its section.
+    /// The key is unknown. Holds the valid keys of its section.
     Unknown(&'static [&'static str]),
     Missing,
     /// The value cannot be used. The text says what to write.
@@ -36,7 +36,7 @@ impl Mistake {
         Self { line: 0, key: String::new(), what }
     }
 
-    /// Adds the key or the position that holds what was read.
+    /// Prepends the enclosing key or array index to the error's path.
     fn below(mut self, text: &str, span: &Range<usize>, name: &str) -> Self {
         let gap = if self.key.is_empty() || self.key.starts_with('[') { "" } else { "." };
         self.key = format!("{name}{gap}{}", self.key);
@@ -51,7 +51,7 @@ impl Mistake {
     }
 }
 
-/// The number of the line, from 1, that has the byte at this offset.
+/// Returns the 1-based number of the line that contains this byte offset.
 pub fn line(text: &str, at: usize) -> usize {
     text.bytes().take(at).filter(|byte| *byte == b'\n').count() + 1
 }
@@ -62,8 +62,8 @@ pub fn nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
     known.iter().copied().min_by_key(distance).filter(|other| distance(other) <= 1 + name.len() / 5)
 }
 
-/// Longest list of keys in an error.
-const MAX_NAMED: usize = 12;
+/// Errors list the valid keys only if there are at most this many.
+const MAX_LISTED_KEYS: usize = 12;
 
 impl fmt::Display for Mistake {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -76,7 +76,7 @@ impl fmt::Display for Mistake {
                 write!(f, "line {line}: there is no key `{key}`")?;
                 match nearest(key.rsplit('.').next().unwrap_or(key), known) {
                     Some(name) => write!(f, "; did you mean `{name}`?"),
-                    None if known.len() <= MAX_NAMED => write!(f, "; there are {}", known.join(", ")),
+                    None if known.len() <= MAX_LISTED_KEYS => write!(f, "; there are {}", known.join(", ")),
                     None => Ok(()),
                 }
             }
@@ -96,7 +96,7 @@ impl de::Error for Mistake {
     }
 
     fn unknown_variant(name: &str, known: &'static [&'static str]) -> Self {
-        Self::custom(format_args!("{name:?} is none of \"{}\"", known.join("\", \"")))
+        Self::custom(format_args!("{name:?} is not one of \"{}\"", known.join("\", \"")))
     }
 
     fn unknown_field(_: &str, known: &'static [&'static str]) -> Self {
@@ -108,20 +108,20 @@ impl de::Error for Mistake {
     }
 }
 
-/// Reads a TOML file. People may write a number, `true` or `false` in quotes, and a list as one text.
+/// Parses a TOML file leniently: numbers and booleans may be quoted, and a list may be one comma-separated string.
 pub fn read<T: DeserializeOwned>(text: &str) -> Result<T, Mistake> {
     parse(text, true)
 }
 
-/// Reads a TOML file whose text must mean the same everywhere.
+/// Parses a TOML file strictly, for text that every release must interpret the same way.
 pub fn read_strict<T: DeserializeOwned>(text: &str) -> Result<T, Mistake> {
     parse(text, false)
 }
 
-fn parse<T: DeserializeOwned>(text: &str, is_free: bool) -> Result<T, Mistake> {
+fn parse<T: DeserializeOwned>(text: &str, is_lenient: bool) -> Result<T, Mistake> {
     let document = DeTable::parse(text).map_err(|error| syntax(text, &error))?;
     let whole = Spanned::new(0..0, DeValue::Table(document.into_inner()));
-    T::deserialize(Node { file: File { text, is_free }, value: &whole })
+    T::deserialize(Node { file: File { text, is_lenient }, value: &whole })
 }
 
 /// Returns the line of a key, if the file has it.
@@ -145,13 +145,13 @@ fn syntax(text: &str, error: &Error) -> Mistake {
     let is_flag = |value: &str| ["true", "false", "yes", "no"].iter().any(|flag| value.eq_ignore_ascii_case(flag));
     // The rest of the message names the parser's tokens.
     let why = match (error.message().split([',', '\n']).next().unwrap_or_default(), value) {
-        ("duplicate key", _) => "an earlier line has this key or heading already: delete one of the two",
+        ("duplicate key", _) => "duplicate key or heading: delete one of the two",
         (_, Some(value)) if value.starts_with('"') && value.contains('\\') => {
             "write text with a backslash in single quotes"
         }
         (_, Some(value)) if value.starts_with(['"', '\'']) => "write text between two quotes, and nothing after them",
         (_, Some(value)) if value.starts_with('[') => "write a list like [\"one\", \"two\"], with text in quotes",
-        (_, Some(value)) if is_flag(value) => "write true or false, in small letters",
+        (_, Some(value)) if is_flag(value) => "write true or false, in lower case",
         (_, Some(value)) if value.contains(',') && !value.starts_with('{') => "write a list between [ and ]",
         (_, Some(value)) if !value.starts_with('{') => "write text in quotes",
         (why, _) => why,
@@ -168,7 +168,7 @@ pub fn keys<T: DeserializeOwned>() -> &'static [&'static str] {
     }
 }
 
-/// Refuses to give a value, and says which keys it was asked for.
+/// A deserializer that always fails, with an error that lists the struct's fields.
 struct Keys;
 
 impl<'de> Deserializer<'de> for Keys {
@@ -196,8 +196,8 @@ impl<'de> Deserializer<'de> for Keys {
 #[derive(Clone, Copy)]
 struct File<'a> {
     text: &'a str,
-    /// Whether people may leave out or add quotes and brackets.
-    is_free: bool,
+    /// Whether quotes and brackets may be added or omitted.
+    is_lenient: bool,
 }
 
 /// A value in a file.
@@ -214,17 +214,17 @@ impl Node<'_> {
         !before.rsplit('\n').next().unwrap_or_default().contains('=')
     }
 
-    fn number<'de, V: Visitor<'de>>(self, visitor: V, least: i128, most: i128) -> Result<V::Value, Mistake> {
+    fn number<'de, V: Visitor<'de>>(self, visitor: V, min: i128, max: i128) -> Result<V::Value, Mistake> {
         let number = match self.value.get_ref() {
             DeValue::Integer(digits) => i128::from_str_radix(digits.as_str(), digits.radix()).ok(),
-            DeValue::String(text) if self.file.is_free => text.trim().parse().ok(),
+            DeValue::String(text) if self.file.is_lenient => text.trim().parse().ok(),
             _ => None,
         };
-        // Most keys allow less than their type. So its limits are no advice.
+        // Most keys have a narrower range than their type, so quoting the type's limits would mislead.
         match number {
             None => Err(de::Error::custom("write a whole number")),
-            Some(number) if number < least => Err(de::Error::custom("write a number without a minus")),
-            Some(number) if number > most => Err(de::Error::custom("write a smaller number")),
+            Some(number) if number < min => Err(de::Error::custom("write a non-negative number")),
+            Some(number) if number > max => Err(de::Error::custom("write a smaller number")),
             Some(number) => match u64::try_from(number) {
                 Ok(number) => visitor.visit_u64(number),
                 Err(_) => visitor.visit_i64(i64::try_from(number).unwrap_or_default()),
@@ -250,8 +250,8 @@ impl<'de> Deserializer<'de> for Node<'_> {
             DeValue::Integer(digits) => match i64::from_str_radix(digits.as_str(), digits.radix()) {
                 Ok(number) => visitor.visit_i64(number),
                 // An address or a hash without quotes.
-                Err(_) if self.file.is_free => visitor.visit_str(&digits.to_string()),
-                Err(_) => Err(de::Error::custom("write a number of 64 bits")),
+                Err(_) if self.file.is_lenient => visitor.visit_str(&digits.to_string()),
+                Err(_) => Err(de::Error::custom("write a number that fits into 64 bits")),
             },
             DeValue::Float(number) => visitor.visit_f64(number.as_str().parse().unwrap_or(f64::NAN)),
             DeValue::Boolean(flag) => visitor.visit_bool(*flag),
@@ -269,8 +269,8 @@ impl<'de> Deserializer<'de> for Node<'_> {
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
         match self.value.get_ref() {
             DeValue::Boolean(flag) => visitor.visit_bool(*flag),
-            DeValue::String(text) if self.file.is_free && text == "true" => visitor.visit_bool(true),
-            DeValue::String(text) if self.file.is_free && text == "false" => visitor.visit_bool(false),
+            DeValue::String(text) if self.file.is_lenient && text == "true" => visitor.visit_bool(true),
+            DeValue::String(text) if self.file.is_lenient && text == "false" => visitor.visit_bool(false),
             _ => Err(de::Error::custom("write true or false")),
         }
     }
@@ -304,7 +304,7 @@ impl<'de> Deserializer<'de> for Node<'_> {
         let Self { file, value } = self;
         match value.get_ref() {
             DeValue::Array(items) => visitor.visit_seq(Items { file, items: items.iter().enumerate() }),
-            DeValue::String(list) if file.is_free => {
+            DeValue::String(list) if file.is_lenient => {
                 let item = |item: &str| Spanned::new(value.span(), DeValue::String(item.trim().to_owned().into()));
                 let items: Vec<_> = list.split(',').map(item).collect();
                 visitor.visit_seq(Items { file, items: items.iter().enumerate() })
@@ -326,7 +326,7 @@ impl<'de> Deserializer<'de> for Node<'_> {
                 _ => "write a section with keys of its own",
             }));
         };
-        // A missing key has no place: the section's counts.
+        // A missing key has no span, so report that of its section.
         let read = visitor.visit_map(Entries { file, entries: table.iter(), next: None });
         read.map_err(|why| why.at(file.text, &value.span()))
     }

@@ -90,7 +90,7 @@ async fn a_file_that_this_host_did_not_write_is_compiled_again() {
     ] {
         fs::write(&path, bytes).unwrap();
         assert_eq!(load(directory.path(), &guest).await.origin(), Origin::Compiled, "{what}");
-        assert_eq!(load(directory.path(), &guest).await.origin(), Origin::Disk, "{what}: mended");
+        assert_eq!(load(directory.path(), &guest).await.origin(), Origin::Disk, "{what}: repaired");
     }
 }
 

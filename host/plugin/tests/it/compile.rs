@@ -140,7 +140,7 @@ async fn a_component_that_does_not_compile_has_the_same_error_with_and_without_a
 async fn a_program_that_is_no_compiler_has_an_error_for_each_ending() {
     let shell = |script| program("/bin/sh", &["-c", script]);
     for (compiler, code, part) in [
-        (program("/nonexistent/compiler", &[]), "compiler-unusable", "does not start"),
+        (program("/nonexistent/compiler", &[]), "compiler-unusable", "failed to start"),
         (program("/bin/cat", &["-"]), "compiler-crashed", "exit code"),
         // This program writes its input back, with the request's secret key. That is still not a valid reply.
         (shell("cat"), "compiler-unusable", "not a compiler's reply"),

@@ -175,7 +175,8 @@ impl Threads for Watched {
 
 #[tokio::test]
 async fn threads_end_with_the_last_plugin() {
-    let ((began, begun), (ended, ends)) = (mpsc::channel(), mpsc::channel());
+    let (began, begun) = mpsc::channel();
+    let (ended, ends) = mpsc::channel();
     let mut env = Env::real();
     env.threads = Arc::new(Watched { inner: env.threads, began, ended });
     let host = Host::new(options(), &env).unwrap();

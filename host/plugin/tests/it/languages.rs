@@ -201,19 +201,19 @@ async fn every_language_gives_the_same_bytes_and_refusals_for_the_same_fuel_each
         for ((case, once), again) in cases.iter().zip(&first.fuel).zip(&second.fuel) {
             assert_eq!(once, again, "{name}: {}: the fuel differs between two runs", case.what);
         }
-        let most = *first.fuel.iter().max().unwrap();
+        let max = *first.fuel.iter().max().unwrap();
         // Even the largest input must stay far below the plugin's limit.
-        assert!(most <= plugin.manifest().limits.fuel / 2, "{name}: a call takes {most} fuel of its limit");
+        assert!(max <= plugin.manifest().limits.fuel / 2, "{name}: a call takes {max} fuel of its limit");
         let mean = |run: &Run| run.cpu.as_secs_f64() * 1e3 / cases.len() as f64;
         // Calls in kept instances use other amounts of fuel, but return the same answers.
         let (keeping, _) = load(&host, &folder, name, "\n[runtime]\nreuse-calls = 1000\n").await;
         run(name, &keeping, &cases).await;
         let kept = run(name, &keeping, &cases).await;
         assert!(keeping.totals().reused >= cases.len() as u64, "{name}: no instance was kept");
-        let least = first.fuel.iter().min().unwrap();
+        let min = first.fuel.iter().min().unwrap();
         writeln!(
             report,
-            "{name:<24} {:>9.1} KB  loaded in {:>6.2} s  {least} to {most} fuel a call, {:.2} ms CPU, kept {:.2}",
+            "{name:<24} {:>9.1} KB  loaded in {:>6.2} s  {min} to {max} fuel a call, {:.2} ms CPU, kept {:.2}",
             bytes as f64 / 1024.0,
             took.as_secs_f64(),
             mean(&second),

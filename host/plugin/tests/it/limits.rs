@@ -87,7 +87,7 @@ async fn all_memories_share_one_limit() {
 
 #[tokio::test]
 async fn tables_count_as_memory() {
-    // The memory has three of four pages. The fourth has room for 8,192 pointers, so a table of 8,193 elements is too
+    // The memory has three of four pages. The fourth holds 8,192 pointers, so a table of 8,193 elements is too
     // large.
     let guest = |elements: u32| Guest { extra: format!("(table {elements} funcref)"), ..Guest::default() };
     load(&guest(8192).limits("memory-bytes = 262_144")).await.unwrap();

@@ -151,7 +151,7 @@ fn every_key_is_read() {
 }
 
 #[test]
-fn mistakes_are_named_with_their_line_and_the_fix() {
+fn errors_name_their_line_and_the_fix() {
     let cases = [
         (manifest("", "fuel = 1"), 6, "(limits.fuel): write a whole number from 1000 to 1000000000000"),
         (manifest("", "\nmemory-bytes = 10"), 7, "limits.memory-bytes"),
@@ -165,10 +165,10 @@ fn mistakes_are_named_with_their_line_and_the_fix() {
         (manifest("import = []", ""), 4, "no key import; did you mean `imports`?"),
         (manifest("needs = []", ""), 4, "no key needs; there are name, version, world"),
         (manifest("imports = [\"wasi\"]", ""), 4, "write one of \"chain\", \"log\", \"config\""),
-        (manifest("imports = [\n\"log\",\n\"log\"]", ""), 4, "\"log\" stands there twice"),
+        (manifest("imports = [\n\"log\",\n\"log\"]", ""), 4, "\"log\" is listed twice"),
         (manifest("imports = \"log\"", ""), 4, "write a list between [ and ]"),
         (manifest("limits = 5", "").replace("[limits]", ""), 4, "write a section"),
-        (manifest("", "").replace("0.1", "0.9"), 3, "(world): \"0.9\" is none of \"0.1\""),
+        (manifest("", "").replace("0.1", "0.9"), 3, "(world): \"0.9\" is not one of \"0.1\""),
         (manifest("", "").replace("probe", ""), 1, "(name): write 1 to 64 bytes"),
         (manifest("", "").replace("probe", "a\\u0007"), 1, "without control characters"),
         (manifest("", "").replace("\"probe\"", "probe"), 1, ""),
@@ -199,7 +199,7 @@ fn mistakes_are_named_with_their_line_and_the_fix() {
         (manifest("", "[config.a]\ntype = \"string\""), 6, "has no effect without \"config\""),
         (manifest("imports = [\"config\"]", "[config.a]"), 6, "config.a.type is missing; add it"),
         (manifest("imports = [\"config\"]", "[config.\"A b\"]\ntype = \"string\""), 6, "of a-z, 0-9, `-`, `_` and `.`"),
-        (manifest("imports = [\"config\"]", "[config.a]\ntype = \"float\""), 7, "is none of \"string\""),
+        (manifest("imports = [\"config\"]", "[config.a]\ntype = \"float\""), 7, "is not one of \"string\""),
         (
             manifest("imports = [\"config\"]", "[config.a]\ntype = \"integer\"\ndefault = \"1\""),
             6,
@@ -253,7 +253,7 @@ fn mistakes_are_named_with_their_line_and_the_fix() {
 }
 
 #[test]
-fn mistakes_have_codes() {
+fn errors_have_codes() {
     let code = |text: &str| Manifest::parse(text).unwrap_err().code();
     assert_eq!(code("name = "), "manifest-syntax");
     assert_eq!(code("nam = 1"), "manifest-unknown-key");
@@ -301,17 +301,17 @@ fn every_number_may_be_as_large_and_small_as_the_schema_says() {
     let schema: Value = serde_json::from_str(&schema()).unwrap();
     let mut count = 0;
     for (path, key) in values(&schema, "") {
-        let (Some(least), Some(most)) = (key["minimum"].as_i64(), key["maximum"].as_i64()) else { continue };
+        let (Some(min), Some(max)) = (key["minimum"].as_i64(), key["maximum"].as_i64()) else { continue };
         count += 1;
         // No value of the store may be larger than the store.
-        let good = if path == "keyvalue.value-bytes" { [least, 8192] } else { [least, most] };
+        let good = if path == "keyvalue.value-bytes" { [min, 8192] } else { [min, max] };
         for number in good {
             let text = with(&path, number);
             Manifest::parse(&text).unwrap_or_else(|error| panic!("{path}: {error}"));
         }
-        for number in [least - 1, most + 1] {
+        for number in [min - 1, max + 1] {
             let said = Manifest::parse(&with(&path, number)).expect_err(&path).to_string();
-            assert!(said.contains(&format!("write a whole number from {least} to {most}")), "{path}: {said}");
+            assert!(said.contains(&format!("write a whole number from {min} to {max}")), "{path}: {said}");
         }
     }
     assert_eq!(count, 14);
@@ -339,23 +339,23 @@ fn texts_and_lists_have_a_limit() {
         Manifest::parse(&with(path, good)).unwrap_or_else(|error| panic!("{path}: {error}"));
         assert!(Manifest::parse(&with(path, bad.clone())).is_err(), "{path} = {bad}");
     }
-    for (path, item, most) in [
+    for (path, item, max) in [
         ("secrets", "s#", 16),
         ("http.allow", "https://a#.org", 64),
         ("trigger.1.topics", "0x00000000000000000000000000000000000000000000000000000000000000#", 64),
         ("transactions.1.functions", "f#()", 64),
     ] {
         let of = |number: usize| item.replace('#', &(number + 10).to_string());
-        Manifest::parse(&with(path, (0..most).map(of).collect::<Vec<_>>()))
+        Manifest::parse(&with(path, (0..max).map(of).collect::<Vec<_>>()))
             .unwrap_or_else(|error| panic!("{path}: {error}"));
-        let said = Manifest::parse(&with(path, (0..=most).map(of).collect::<Vec<_>>())).expect_err(path).to_string();
-        assert!(said.contains(&format!("write at most {most}")), "{path}: {said}");
+        let said = Manifest::parse(&with(path, (0..=max).map(of).collect::<Vec<_>>())).expect_err(path).to_string();
+        assert!(said.contains(&format!("write at most {max}")), "{path}: {said}");
         assert!(Manifest::parse(&with(path, vec![of(0), of(0)])).expect_err(path).to_string().contains("twice"));
     }
-    for (path, most) in [("golden", 16), ("transactions", 16)] {
+    for (path, max) in [("golden", 16), ("transactions", 16)] {
         let entry = toml::from_str::<toml::Value>(EVERYTHING).unwrap()[path][0].clone();
-        Manifest::parse(&with(path, vec![entry.clone(); most])).unwrap_or_else(|error| panic!("{path}: {error}"));
-        Manifest::parse(&with(path, vec![entry; most + 1])).expect_err(path);
+        Manifest::parse(&with(path, vec![entry.clone(); max])).unwrap_or_else(|error| panic!("{path}: {error}"));
+        Manifest::parse(&with(path, vec![entry; max + 1])).expect_err(path);
     }
 }
 

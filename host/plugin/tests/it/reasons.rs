@@ -22,12 +22,12 @@ async fn why(guest: &Guest, chain: Arc<dyn ChainReader>) -> CallError {
 async fn a_refused_request_is_named_with_the_setting_that_would_allow_it() {
     let mut guest = asking("evil.example.org");
     guest.body("on-task-request", &format!("{} {}", ask("evil.example.org"), failed()));
-    let remark = "http://evil.example.org:80 is not on the allow-list: add it to http.allow in avs.toml, and ask the operator to allow it";
-    assert_eq!(why(&guest, chain()).await, CallError::Guest(format!("probe; before that: {remark}")));
+    let hint = "http://evil.example.org:80 is not on the allow-list: add it to http.allow in avs.toml, and ask the operator to allow it";
+    assert_eq!(why(&guest, chain()).await, CallError::Guest(format!("probe; before that: {hint}")));
 
     guest.manifest = manifest("", "");
-    let remark = "the plugin used `http`, which avs.toml does not list, or which this callback may not use";
-    assert_eq!(why(&guest, chain()).await, CallError::Guest(format!("probe; before that: {remark}")));
+    let hint = "the plugin used `http`, which avs.toml does not list, or which this callback may not use";
+    assert_eq!(why(&guest, chain()).await, CallError::Guest(format!("probe; before that: {hint}")));
 }
 
 /// Every read fails because the contract reverts.

@@ -122,7 +122,7 @@ async fn kept_instances_never_take_the_slot_of_a_call() {
 
 #[tokio::test]
 async fn memory_of_kept_instances_is_limited() {
-    // Each instance has 3 pages (196,608 bytes), so there is room for one and not for two.
+    // Each instance has 3 pages (196,608 bytes), so one fits and two do not.
     let options = HostOptions { kept_memory_bytes: 300_000, ..options() };
     let bundles = [counting("", "", 100).bundle(), counting("", "", 100).bundle()];
     let (_host, plugins) = load_with(options, &bundles).await;

@@ -117,7 +117,7 @@ impl<A: Observe> observer::Guest for Adapter<A> {
         let task = task::<A::Request>(wire).map_err(task_error)?;
         let mut seen = Vec::with_capacity(observations.len());
         for observation in observations {
-            // An error here would let one liar stop the AVS.
+            // An error here would let one malicious operator halt the AVS.
             let Ok(value) = A::Observation::decode_canonical(&observation.value) else { continue };
             let stakes = observation.stakes.iter().map(|stake| bytes32(stake).map(|word| U256::from_be_bytes(word.0)));
             let stakes = stakes.collect::<Result<Vec<_>, Bad>>().map_err(task_error)?;

@@ -1,4 +1,4 @@
-//! The imports that only `on-task-request` may use: `wasi:config`, `wasi:http`, `wasi:keyvalue` and `eigenshift:secrets`.
+//! The imports that reach outside the sandbox: `wasi:config`, `wasi:http`, `wasi:keyvalue` and `eigenshift:secrets`.
 
 use std::fmt::Debug;
 
@@ -13,7 +13,7 @@ use crate::wit::outside::wasi::http::types::{
 use crate::wit::outside::wasi::io::streams::StreamError;
 use crate::wit::outside::wasi::keyvalue::{atomics, store};
 
-/// Most bytes that a stream takes at once.
+/// Maximum size of one write to a stream, in bytes.
 const CHUNK: usize = 4096;
 
 impl From<config::Error> for OutsideError {

@@ -38,7 +38,7 @@ pub struct FakeChain {
 }
 
 impl FakeChain {
-    /// Makes a chain without results.
+    /// Creates a chain without prepared results.
     #[must_use]
     pub fn new() -> Self {
         Self::default()

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use crate::OutsideError;
 use crate::http::{Request, Response};
 
-/// What a plugin finds outside its sandbox. Without one, every access is denied.
+/// A fake environment for native tests: configuration, secrets, state and HTTP. Without one, every access is denied.
 ///
 /// ```
 /// use eigenshift_guest::{http, keyvalue, testing::Outside};
@@ -30,7 +30,7 @@ thread_local! {
 }
 
 impl Outside {
-    /// Makes an outside without anything in it.
+    /// Creates an empty environment.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -64,7 +64,7 @@ impl Outside {
         self
     }
 
-    /// Runs a part of a test that finds this outside. Returns its result, and the outside as it is afterwards.
+    /// Runs `part` in this environment. Returns its result and the environment's final state.
     pub fn run<T>(self, part: impl FnOnce() -> T) -> (T, Self) {
         let before = CURRENT.replace(Some(self));
         let result = part();
@@ -90,7 +90,7 @@ impl Outside {
     }
 }
 
-/// Gives `access` the outside of the running test.
+/// Runs `access` on the environment of the current test.
 pub(crate) fn outside<T>(
     import: &'static str,
     access: impl FnOnce(&mut Outside) -> Result<T, OutsideError>,

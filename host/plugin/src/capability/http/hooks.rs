@@ -10,14 +10,14 @@ use wasmtime_wasi_http::p2::bindings::http::types::ErrorCode;
 use wasmtime_wasi_http::{Error, ForbiddenHeaderFilter, RequestOptions, Result, WasiBody, WasiHttpHooks};
 
 use super::Client;
-use super::send::{Answered, Exchange, Failed, in_wasi, is_forbidden};
-use crate::capability::Remark;
+use super::send::{StreamingResponse, Exchange, SendError, to_wasi_error, is_forbidden};
+use crate::capability::ErrorHint;
 use crate::capability::secrets::Redactor;
 use crate::egress::Denied;
 use crate::manifest::{Http, Import};
 use crate::usage::Totals;
 
-/// Longest single write to a request's body. The host keeps up to three of them until the request is sent.
+/// Maximum size of one write to a request body. The host buffers up to three writes until the request is sent.
 const CHUNK_BYTES: usize = 16 * 1024;
 
 /// What one call needs to send requests.
@@ -31,7 +31,7 @@ pub(crate) struct Access {
     pub totals: Arc<Totals>,
     /// Requests that the call has sent so far.
     pub sent: u32,
-    pub remark: Remark,
+    pub hint: ErrorHint,
 }
 
 impl Access {
@@ -39,10 +39,10 @@ impl Access {
     fn refuse(&self, denied: &Denied) -> Error {
         self.totals.http_refused.fetch_add(1, Ordering::Relaxed);
         self.explain(denied);
-        in_wasi(denied)
+        to_wasi_error(denied)
     }
 
-    /// Explains an error if a limit on a body causes it.
+    /// Records the reason if the error was caused by a body size limit.
     fn explained(&self, error: Error) -> Error {
         match error {
             Error::HttpRequestBodySize(_) => self.explain(&Denied::RequestSize(self.limits.request_bytes)),
@@ -57,7 +57,7 @@ impl Access {
         if let Some(answers) = &self.client.policy.answers {
             answers.denied(&why);
         }
-        self.remark.set(&why);
+        self.hint.set(&why);
         let plugin = &*self.plugin;
         let code = denied.code();
         tracing::debug!(target: "eigenshift_plugin::egress", plugin, code, "request refused: {why}");
@@ -67,26 +67,26 @@ impl Access {
 /// The requests of one call. Without access, every request is denied.
 pub(crate) struct Hooks {
     access: Option<Access>,
-    remark: Remark,
+    hint: ErrorHint,
     /// Each open request of the call holds one permit.
     slots: Arc<Semaphore>,
 }
 
 impl Hooks {
-    pub(crate) fn new(access: Option<Access>, remark: Remark) -> Self {
+    pub(crate) fn new(access: Option<Access>, hint: ErrorHint) -> Self {
         let slots = access.as_ref().map_or(0, |access| access.limits.concurrency as usize);
-        Self { access, remark, slots: Arc::new(Semaphore::new(slots)) }
+        Self { access, hint, slots: Arc::new(Semaphore::new(slots)) }
     }
 
-    /// Returns how many requests the call has sent. A response to one of them may still be on its way.
+    /// Returns how many requests the call has sent. Some may still be in flight.
     pub(crate) fn sent(&self) -> u32 {
         self.access.as_ref().map_or(0, |access| access.sent)
     }
 }
 
-/// Carries the response's body. wasmtime polls it while the guest reads.
+/// Drives the connection that delivers the response body. wasmtime polls it while the guest reads.
 type Connection = Box<dyn Future<Output = Result<()>> + Send>;
-/// A request on its way. Ends with the head of the response.
+/// A request in flight. Resolves once the response headers have arrived.
 type Sending = Box<dyn Future<Output = Result<(http::Response<WasiBody>, Connection)>> + Send>;
 
 fn fail(error: Error) -> Sending {
@@ -119,7 +119,7 @@ impl WasiHttpHooks for Hooks {
         _processed: Box<dyn Future<Output = Result<()>> + Send>,
     ) -> Sending {
         let Some(access) = &mut self.access else {
-            self.remark.set_denied(Import::Http);
+            self.hint.set_denied(Import::Http);
             return fail(Error::HttpRequestDenied);
         };
         if access.sent >= access.limits.requests_per_call {
@@ -142,11 +142,11 @@ impl WasiHttpHooks for Hooks {
         };
         let access = access.clone();
         let sending = async move {
-            let answered = access.client.send(exchange).await;
-            let Answered { response, connection } = match answered {
-                Ok(answered) => answered,
-                Err(Failed::Denied(denied)) => return Err(access.refuse(&denied)),
-                Err(Failed::Error(error)) => return Err(access.explained(error)),
+            let outcome = access.client.send(exchange).await;
+            let StreamingResponse { response, connection } = match outcome {
+                Ok(outcome) => outcome,
+                Err(SendError::Denied(denied)) => return Err(access.refuse(&denied)),
+                Err(SendError::Error(error)) => return Err(access.explained(error)),
             };
             let response = response.map(|body| body.map_err(move |error| access.explained(error)).boxed_unsync());
             Ok((response, Box::new(connection) as Connection))

@@ -2,11 +2,11 @@
 //!
 //! wasmtime implements the interface for guests. This module sends the requests. For each request it
 //! 1. checks the target against the manifest's allow-list and the operator's ([`egress`](crate::egress)),
-//! 2. looks the host's name up, once,
+//! 2. resolves the host name, once,
 //! 3. removes the blocked addresses and dials one of the others.
 //!
-//! This module does not follow redirects. The guest reads the redirect like any other response and sends a new request,
-//! which is checked again. It decompresses nothing, so the limits on bytes also limit what the guest has to read.
+//! Redirects are not followed. The guest reads a redirect like any other response and may send a new request, which is
+//! checked again. Nothing is decompressed, so the byte limits also bound what the guest has to read.
 //!
 //! - `hooks`: called by wasmtime for each request.
 //! - `send`: one request and its response.
@@ -36,14 +36,14 @@ use crate::manifest::Http;
 pub(crate) use hooks::{Access, Hooks};
 pub use tls::{Roots, RootsError};
 
-/// Answers a plugin's requests instead of the network, for tests that replay recorded responses. The checks and limits
-/// stay the same, but no name is looked up and https needs no certificate authorities.
+/// Replaces the network for a plugin's requests, in tests that replay recorded responses. All checks and limits still
+/// apply, but there is no DNS lookup and https needs no root certificates.
 pub trait Answers: fmt::Debug + Send + Sync {
     /// Returns the response to an allowed request. With `None`, the request fails as if the host could not be reached.
     /// The request has its full URL: the host in lower case, the port only when it is not the scheme's default.
     fn answer(&self, request: &Request<Bytes>) -> Option<Response<Bytes>>;
 
-    /// Whether a request without a response goes to the network. `learn` gets what comes back.
+    /// Whether a request without a recorded response goes to the network. The response is then passed to `learn`.
     fn is_online(&self) -> bool {
         false
     }
@@ -55,26 +55,26 @@ pub trait Answers: fmt::Debug + Send + Sync {
     fn denied(&self, why: &str);
 }
 
-/// The operator's limits on the requests of one AVS. The manifest has limits, too: the stricter one counts.
+/// The operator's limits on the requests of one AVS. The manifest has limits too; the stricter one applies.
 #[derive(Clone, Debug)]
 pub struct HttpPolicy {
-    /// Where requests may go. They must match the manifest's list as well. `None`: only the manifest's list counts.
+    /// Allowed destinations. A request must also match the manifest's list. With `None`, only the manifest's list applies.
     pub allow: Option<Vec<Rule>>,
     /// Exceptions for blocked addresses.
     pub addresses: Policy,
     /// Hosts of the node's own public URLs. Their addresses are blocked.
     pub own_hosts: Vec<Host>,
-    /// Most requests at the same time, over all calls of the AVS.
+    /// Maximum number of concurrent requests, across all calls of the AVS.
     pub concurrency: u32,
-    /// Longest time of a request, from the wait for a free slot to the last byte of the response.
+    /// Timeout of a request, from the wait for a free slot to the last byte of the response.
     pub timeout: Duration,
-    /// Longest body of a request.
+    /// Maximum size of a request body.
     pub request_bytes: u64,
-    /// Longest body of a response.
+    /// Maximum size of a response body.
     pub response_bytes: u64,
     /// `None`: https requests fail, http requests work.
     pub roots: Option<Roots>,
-    /// Requests pass through a proxy in a tunnel to an address that this node has resolved and checked.
+    /// A proxied request is tunnelled to an address that this node has resolved and checked itself.
     pub proxies: Proxies,
     /// Send only GET and HEAD.
     pub reads_only: bool,
@@ -100,7 +100,7 @@ impl Default for HttpPolicy {
     }
 }
 
-/// Most name look-ups of one AVS that run at the same time.
+/// Maximum number of concurrent DNS lookups per AVS.
 const MAX_LOOKUPS: usize = 4;
 
 /// Sends the requests of one AVS.
@@ -110,8 +110,8 @@ pub(crate) struct Client {
     policy: HttpPolicy,
     /// Each open request of the AVS holds one permit.
     slots: Arc<Semaphore>,
-    /// Each running look-up holds one permit. A look-up of the operating system cannot be cancelled, so one that hangs
-    /// keeps its permit until it returns. Otherwise a plugin could block every thread that looks up names.
+    /// Each running DNS lookup holds one permit. The system resolver cannot be cancelled, so a lookup that hangs keeps
+    /// its permit until it returns. Otherwise a plugin could block every resolver thread.
     lookups: Arc<Semaphore>,
 }
 
@@ -140,7 +140,7 @@ impl Client {
         }
     }
 
-    /// Checks a request against the manifest's and the operator's rules, before its name is looked up.
+    /// Checks a request against the manifest's and the operator's rules, before the DNS lookup.
     fn decide(&self, limits: &Http, method: &str, url: &str) -> Result<Target, Denied> {
         let target = decide(method, url, &limits.allow)?;
         if self.policy.reads_only && !["GET", "HEAD"].contains(&method) {

@@ -1,4 +1,4 @@
-//! Send one request: look the name up once, check the addresses, dial one of them, return the response unchanged.
+//! Send one request: resolve the name once, check the addresses, dial one of them, and return the response unchanged.
 
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
@@ -21,7 +21,7 @@ use wasmtime_wasi_http::{DEFAULT_FORBIDDEN_HEADERS, Error, RequestOptions, WasiB
 
 use super::Client;
 use super::tls::server_name;
-use super::wire::{Cut, Limited, Metered, Why};
+use super::wire::{AbortSignal, Limited, Metered, AbortReason};
 use crate::egress::{Denied, Host, Policy, Scheme, Target, filter};
 use crate::manifest::Http;
 
@@ -29,11 +29,11 @@ const MAX_REQUEST_HEADERS: usize = 64;
 const MAX_REQUEST_HEADER_BYTES: usize = 32 * 1024;
 const MAX_RESPONSE_HEADERS: usize = 100;
 const MAX_RESPONSE_HEAD_BYTES: usize = 64 * 1024;
-/// Addresses of one look-up that are checked; the others are ignored.
-const MAX_RESOLVED: usize = 64;
+/// Maximum number of addresses checked per DNS lookup. The rest are ignored.
+const MAX_RESOLVED_ADDRESSES: usize = 64;
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Failed {
+pub(super) enum SendError {
     #[error(transparent)]
     Denied(#[from] Denied),
     #[error(transparent)]
@@ -42,7 +42,7 @@ pub(super) enum Failed {
 
 /// Returns the error of `wasi:http` for a denied request. The guest sees only this error. The operator's log has the
 /// reason.
-pub(super) fn in_wasi(denied: &Denied) -> Error {
+pub(super) fn to_wasi_error(denied: &Denied) -> Error {
     match denied {
         Denied::Method(_) | Denied::ReadsOnly(_) => Error::HttpRequestMethodInvalid,
         Denied::Url(_) | Denied::Scheme(_) | Denied::UserInfo | Denied::Host { .. } | Denied::Port(_) => {
@@ -57,15 +57,14 @@ pub(super) fn in_wasi(denied: &Denied) -> Error {
     }
 }
 
-/// Whether a guest must not set this header. Such headers concern the connection or name the host: hyper and this
-/// module set them.
+/// Whether a guest must not set this header. These are the hop-by-hop headers and `Host`, which hyper and this module set.
 pub(super) fn is_forbidden(name: &HeaderName) -> bool {
     DEFAULT_FORBIDDEN_HEADERS.contains(name) || [header::TE, header::TRAILER, header::EXPECT].contains(name)
 }
 
-pub(super) struct Answered {
+pub(super) struct StreamingResponse {
     pub response: Response<WasiBody>,
-    /// Carries the response's body: the caller has to poll it until it ends.
+    /// Delivers the response body. The caller must poll it to completion.
     pub connection: BoxFuture<'static, Result<(), Error>>,
 }
 
@@ -111,87 +110,87 @@ fn tls_error(error: &std::io::Error) -> Error {
 impl Client {
     /// Sends a request. The timeout covers everything from the wait for a free slot to the last byte of the response's
     /// body.
-    pub(super) async fn send(&self, exchange: Exchange) -> Result<Answered, Failed> {
+    pub(super) async fn send(&self, exchange: Exchange) -> Result<StreamingResponse, SendError> {
         check_head(exchange.request.headers(), &exchange.limits)?;
-        let cut = Arc::new(Cut::default());
+        let abort = Arc::new(AbortSignal::default());
         let deadline = self.clock.sleep(exchange.limits.timeout);
-        let work = pin!(self.exchange(exchange, Arc::clone(&cut)));
+        let work = pin!(self.exchange(exchange, Arc::clone(&abort)));
         match select(work, deadline).await {
             Either::Right(_) => Err(Error::HttpResponseTimeout.into()),
-            Either::Left((answered, deadline)) => {
-                let Answered { response, connection } = answered?;
+            Either::Left((outcome, deadline)) => {
+                let StreamingResponse { response, connection } = outcome?;
                 let connection = async move {
                     if let Either::Right(_) = select(connection, deadline).await {
-                        cut.set(Why::Late);
+                        abort.set(AbortReason::TimedOut);
                     }
                     Ok(())
                 };
-                Ok(Answered { response, connection: connection.boxed() })
+                Ok(StreamingResponse { response, connection: connection.boxed() })
             }
         }
     }
 
-    async fn exchange(&self, exchange: Exchange, cut: Arc<Cut>) -> Result<Answered, Failed> {
-        let Some(answers) = &self.policy.answers else { return self.ask(exchange, cut).await };
+    async fn exchange(&self, exchange: Exchange, abort: Arc<AbortSignal>) -> Result<StreamingResponse, SendError> {
+        let Some(answers) = &self.policy.answers else { return self.send_over_network(exchange, abort).await };
         let limits = Arc::clone(&exchange.limits);
-        let asked = whole_request(&exchange.target, exchange.request, &limits, &cut).await?;
-        if let Some(response) = answers.answer(&asked) {
+        let buffered = buffer_request(&exchange.target, exchange.request, &limits, &abort).await?;
+        if let Some(response) = answers.answer(&buffered) {
             return Ok(from_memory(response, &limits)?);
         }
         if !answers.is_online() {
             return Err(Error::ConnectionRefused.into());
         }
-        let request = asked.clone().map(in_memory);
-        let Answered { response, connection } = self.ask(Exchange { request, ..exchange }, cut).await?;
+        let request = buffered.clone().map(in_memory);
+        let StreamingResponse { response, connection } = self.send_over_network(Exchange { request, ..exchange }, abort).await?;
         let (head, body) = response.into_parts();
-        // The connection carries the body.
+        // The body arrives only while the connection is polled.
         let (body, _) = join(body.collect(), connection).await;
         let response = Response::from_parts(head, Bytes::from(body?.to_bytes()));
-        answers.learn(&asked, &response);
+        answers.learn(&buffered, &response);
         Ok(from_memory(response, &limits)?)
     }
 
     /// Sends a request over the network.
-    async fn ask(&self, exchange: Exchange, cut: Arc<Cut>) -> Result<Answered, Failed> {
+    async fn send_over_network(&self, exchange: Exchange, abort: Arc<AbortSignal>) -> Result<StreamingResponse, SendError> {
         let Exchange { target, request, options, limits, call_slots } = exchange;
         let permits = [acquire(&call_slots).await?, acquire(&self.slots).await?];
-        let connecting = self.connect(&target, &limits, &cut);
+        let connecting = self.connect(&target, &limits, &abort);
         let stream = self.within(options.connect_timeout, Error::ConnectionTimeout, connecting).await?;
-        let answering = converse(stream, to_origin(&target, request)?, &limits, &cut, permits).map_err(Failed::from);
-        self.within(options.first_byte_timeout, Error::ConnectionReadTimeout, answering).await
+        let receiving = send_on_connection(stream, to_origin(&target, request)?, &limits, &abort, permits).map_err(SendError::from);
+        self.within(options.first_byte_timeout, Error::ConnectionReadTimeout, receiving).await
     }
 
-    /// Runs a step, and fails with `late` when it takes longer than the guest's own timeout for this step.
+    /// Runs a step under the timeout that the guest has set for it, if any. Fails with `on_timeout` when that expires.
     async fn within<T>(
         &self,
         timeout: Option<Duration>,
-        late: Error,
-        step: impl Future<Output = Result<T, Failed>> + Send,
-    ) -> Result<T, Failed> {
+        on_timeout: Error,
+        step: impl Future<Output = Result<T, SendError>> + Send,
+    ) -> Result<T, SendError> {
         let Some(timeout) = timeout else { return step.await };
         match select(pin!(step), self.clock.sleep(timeout)).await {
             Either::Left((result, _)) => result,
-            Either::Right(_) => Err(late.into()),
+            Either::Right(_) => Err(on_timeout.into()),
         }
     }
 
     async fn resolve(&self, name: &str, port: u16) -> Result<Vec<IpAddr>, Error> {
         let permit = acquire(&self.lookups).await?;
         let lookup = self.net.resolve(name, port);
-        // The look-up runs in a task of its own. When the request times out, the look-up continues and keeps its
-        // permit.
+        // Run the lookup in its own task, so that it continues and keeps its permit if the request times out.
         let lookup = tokio::spawn(async move {
             let _permit = permit;
             lookup.await
         });
         match lookup.await {
-            Ok(Ok(found)) => Ok(found.into_iter().map(|address| address.ip()).take(MAX_RESOLVED).collect()),
+            Ok(Ok(found)) => Ok(found.into_iter().map(|address| address.ip()).take(MAX_RESOLVED_ADDRESSES).collect()),
             _ => Err(Error::DnsError { rcode: None, info_code: None }),
         }
     }
 
-    /// Returns the addresses behind the node's public URLs, and those of the target that are this machine's. A router
-    /// in front of the node may have the public address, and the machine may have others.
+    /// Returns the addresses of the node's public URLs, plus those of the target's addresses that belong to this
+    /// machine. Both are needed: behind a router, the public address is not the machine's, and the machine may have
+    /// others.
     async fn own_addresses(&self, target: &Target, resolved: &[IpAddr]) -> Vec<IpAddr> {
         let mut own: Vec<IpAddr> = match &target.host {
             Host::Address(address) => vec![*address],
@@ -207,7 +206,7 @@ impl Client {
         own
     }
 
-    /// Connects to one of the checked addresses. A proxy gets the address, too: it could resolve the name to a blocked one.
+    /// Connects to one of the checked addresses. A proxy also gets the address, because it might resolve the name to a blocked one.
     async fn dial(&self, target: &Target, addresses: Vec<SocketAddr>) -> Result<Box<dyn Stream>, Error> {
         let url = Uri::try_from(target.url("/")).map_err(|_| Error::HttpRequestUriInvalid)?;
         let net = self.net.as_ref();
@@ -227,8 +226,8 @@ impl Client {
         })
     }
 
-    /// Looks the host up, checks the addresses and connects to one of them.
-    async fn connect(&self, target: &Target, limits: &Http, cut: &Arc<Cut>) -> Result<Box<dyn Stream>, Failed> {
+    /// Resolves the host, checks the addresses and connects to one of them.
+    async fn connect(&self, target: &Target, limits: &Http, abort: &Arc<AbortSignal>) -> Result<Box<dyn Stream>, SendError> {
         let resolved = match &target.host {
             Host::Address(_) => Vec::new(),
             Host::Name(name) => self.resolve(name, target.port).await?,
@@ -236,14 +235,14 @@ impl Client {
         let own = self.own_addresses(target, &resolved).await;
         let addresses = Policy { own, ..self.policy.addresses.clone() };
         let stream = self.dial(target, filter(target, &resolved, &addresses)?).await?;
-        let metered = Metered::new(stream, limits.request_bytes, limits.response_bytes, Arc::clone(cut));
+        let metered = Metered::new(stream, limits.request_bytes, limits.response_bytes, Arc::clone(abort));
         if target.scheme == Scheme::Http {
             return Ok(Box::new(metered));
         }
         let roots = self.policy.roots.as_ref().ok_or(Error::ConfigurationError)?;
         let name = server_name(&target.host).ok_or(Error::HttpRequestUriInvalid)?;
         let stream = TlsConnector::from(Arc::clone(&roots.0)).connect(name, metered).await;
-        Ok(Box::new(stream.map_err(|error| cut.error().unwrap_or_else(|| tls_error(&error)))?))
+        Ok(Box::new(stream.map_err(|error| abort.error().unwrap_or_else(|| tls_error(&error)))?))
     }
 }
 
@@ -251,8 +250,7 @@ async fn acquire(slots: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Error> 
     Arc::clone(slots).acquire_owned().await.map_err(|_| Error::ConnectionLimitReached)
 }
 
-/// Prepares the request for the server. The first line gets only the path and query. The `Host` header names the
-/// checked target.
+/// Converts the request to origin form: the request line has only path and query, and `Host` names the checked target.
 fn to_origin(target: &Target, mut request: Request<WasiBody>) -> Result<Request<WasiBody>, Error> {
     let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
     *request.uri_mut() = Uri::try_from(path).map_err(|_| Error::HttpRequestUriInvalid)?;
@@ -261,17 +259,17 @@ fn to_origin(target: &Target, mut request: Request<WasiBody>) -> Result<Request<
     Ok(request)
 }
 
-/// Waits for a request's body. Returns the request with its full URL.
-async fn whole_request(
+/// Buffers a request's body. Returns the request with its absolute URL.
+async fn buffer_request(
     target: &Target,
     request: Request<WasiBody>,
     limits: &Http,
-    cut: &Arc<Cut>,
+    abort: &Arc<AbortSignal>,
 ) -> Result<Request<Bytes>, Error> {
     let (mut head, body) = request.into_parts();
     let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
     head.uri = Uri::try_from(target.url(path)).map_err(|_| Error::HttpRequestUriInvalid)?;
-    let body = Limited::request(body, limits.request_bytes, Arc::clone(cut)).collect().await?.to_bytes();
+    let body = Limited::request(body, limits.request_bytes, Arc::clone(abort)).collect().await?.to_bytes();
     Ok(Request::from_parts(head, body.into()))
 }
 
@@ -279,25 +277,25 @@ fn in_memory(body: Bytes) -> WasiBody {
     Full::new(body.0).map_err(|never| match never {}).boxed_unsync()
 }
 
-/// Gives the guest a response that is here already.
-fn from_memory(response: Response<Bytes>, limits: &Http) -> Result<Answered, Error> {
+/// Wraps a buffered response for the guest.
+fn from_memory(response: Response<Bytes>, limits: &Http) -> Result<StreamingResponse, Error> {
     let bytes = response.body().len() as u64;
     if bytes > limits.response_bytes {
         return Err(Error::HttpResponseBodySize(Some(bytes)));
     }
-    Ok(Answered { response: response.map(in_memory), connection: std::future::ready(Ok(())).boxed() })
+    Ok(StreamingResponse { response: response.map(in_memory), connection: std::future::ready(Ok(())).boxed() })
 }
 
 /// Sends the request over an open connection and waits for the head of the response. The connection keeps the permits
 /// until it ends.
-async fn converse(
+async fn send_on_connection(
     stream: Box<dyn Stream>,
     request: Request<WasiBody>,
     limits: &Http,
-    cut: &Arc<Cut>,
+    abort: &Arc<AbortSignal>,
     permits: [OwnedSemaphorePermit; 2],
-) -> Result<Answered, Error> {
-    let failed = |_: hyper::Error| cut.error().unwrap_or(Error::HttpProtocolError);
+) -> Result<StreamingResponse, Error> {
+    let failed = |_: hyper::Error| abort.error().unwrap_or(Error::HttpProtocolError);
     let (mut sender, connection) = http1::Builder::new()
         .max_headers(MAX_RESPONSE_HEADERS)
         .max_buf_size(MAX_RESPONSE_HEAD_BYTES)
@@ -311,19 +309,19 @@ async fn converse(
         Ok(())
     };
     let mut connection: BoxFuture<'static, Result<(), Error>> = connection.boxed();
-    let request = request.map(|body| Limited::request(body, limits.request_bytes, Arc::clone(cut)));
-    let (answered, connection) = match select(pin!(sender.send_request(request)), &mut connection).await {
-        Either::Left((answered, _)) => (answered, connection),
-        // The connection ended first. `sending` then returns at once, with a response or an error.
+    let request = request.map(|body| Limited::request(body, limits.request_bytes, Arc::clone(abort)));
+    let (outcome, connection) = match select(pin!(sender.send_request(request)), &mut connection).await {
+        Either::Left((outcome, _)) => (outcome, connection),
+        // The connection closed first, so `sending` resolves immediately, with a response or an error.
         Either::Right((_, sending)) => (sending.await, std::future::ready(Ok(())).boxed()),
     };
-    let response = answered.map_err(failed)?;
+    let response = outcome.map_err(failed)?;
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         return Err(Error::HttpUpgradeFailed);
     }
     if let Some(bytes) = content_length(response.headers()).filter(|bytes| *bytes > limits.response_bytes) {
         return Err(Error::HttpResponseBodySize(Some(bytes)));
     }
-    let response = response.map(|body| Limited::response(body, limits.response_bytes, Arc::clone(cut)).boxed_unsync());
-    Ok(Answered { response, connection })
+    let response = response.map(|body| Limited::response(body, limits.response_bytes, Arc::clone(abort)).boxed_unsync());
+    Ok(StreamingResponse { response, connection })
 }

@@ -39,7 +39,7 @@ impl Roots {
         Self::of(found.certs)
     }
 
-    /// Does the same for the plugin of an AVS. Without them, the plugin cannot send `https` requests: then this logs a warning.
+    /// Like [`Roots::system`], for the plugin of an AVS. On failure, logs a warning that the plugin cannot send `https` requests.
     pub fn for_plugin(avs: &str) -> Option<Self> {
         Self::system().inspect_err(|error| tracing::warn!(avs, "the plugin cannot send https requests: {error}")).ok()
     }

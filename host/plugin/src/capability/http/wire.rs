@@ -12,34 +12,34 @@ use hyper::body::{Body, Frame, Incoming, SizeHint};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use wasmtime_wasi_http::{Error, WasiBody};
 
-/// In each direction, a connection may carry twice the longest body plus this, for heads, chunk framing and TLS.
-const OVERHEAD: u64 = 256 * 1024;
+/// Allowance for headers, chunk framing and TLS. Each direction of a connection may carry twice the body limit plus this.
+const OVERHEAD_BYTES: u64 = 256 * 1024;
 
-/// Why this host ended an exchange.
+/// Why this host aborted an exchange.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Why {
-    Late,
+pub(super) enum AbortReason {
+    TimedOut,
     RequestTooLarge,
     ResponseTooLarge,
 }
 
-impl Why {
+impl AbortReason {
     fn error(self) -> Error {
         match self {
-            Self::Late => Error::HttpResponseTimeout,
+            Self::TimedOut => Error::HttpResponseTimeout,
             Self::RequestTooLarge => Error::HttpRequestBodySize(None),
             Self::ResponseTooLarge => Error::HttpResponseBodySize(None),
         }
     }
 }
 
-/// Tells the readers and writers of an exchange why this host ended it. hyper only tells them that it ended.
+/// Tells the readers and writers of an exchange why this host aborted it. hyper only reports that it ended.
 #[derive(Debug, Default)]
-pub(super) struct Cut(OnceLock<Why>);
+pub(super) struct AbortSignal(OnceLock<AbortReason>);
 
-impl Cut {
+impl AbortSignal {
     /// Records the reason. A later reason does not replace it.
-    pub(super) fn set(&self, why: Why) {
+    pub(super) fn set(&self, why: AbortReason) {
         let _ = self.0.set(why);
     }
 
@@ -51,21 +51,21 @@ impl Cut {
 /// A connection that fails when it has carried too many bytes in one direction.
 pub(super) struct Metered {
     stream: Box<dyn Stream>,
-    may_read: u64,
-    may_write: u64,
-    cut: Arc<Cut>,
+    read_budget: u64,
+    write_budget: u64,
+    abort: Arc<AbortSignal>,
 }
 
 impl Metered {
     /// `request_bytes` and `response_bytes` are the limits on the bodies.
-    pub(super) fn new(stream: Box<dyn Stream>, request_bytes: u64, response_bytes: u64, cut: Arc<Cut>) -> Self {
-        let most = |body: u64| body.saturating_mul(2).saturating_add(OVERHEAD);
-        Self { stream, may_read: most(response_bytes), may_write: most(request_bytes), cut }
+    pub(super) fn new(stream: Box<dyn Stream>, request_bytes: u64, response_bytes: u64, abort: Arc<AbortSignal>) -> Self {
+        let budget = |body: u64| body.saturating_mul(2).saturating_add(OVERHEAD_BYTES);
+        Self { stream, read_budget: budget(response_bytes), write_budget: budget(request_bytes), abort }
     }
 
-    fn too_much(&self, why: Why) -> io::Error {
-        self.cut.set(why);
-        io::Error::new(io::ErrorKind::QuotaExceeded, "the connection has carried too many bytes")
+    fn quota_exceeded(&self, why: AbortReason) -> io::Error {
+        self.abort.set(why);
+        io::Error::new(io::ErrorKind::QuotaExceeded, "the connection exceeded its byte limit")
     }
 }
 
@@ -74,23 +74,23 @@ impl AsyncRead for Metered {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
         let read = (buffer.filled().len() - before) as u64;
-        match self.may_read.checked_sub(read) {
+        match self.read_budget.checked_sub(read) {
             Some(left) => {
-                self.may_read = left;
+                self.read_budget = left;
                 Poll::Ready(Ok(()))
             }
-            None => Poll::Ready(Err(self.too_much(Why::ResponseTooLarge))),
+            None => Poll::Ready(Err(self.quota_exceeded(AbortReason::ResponseTooLarge))),
         }
     }
 }
 
 impl AsyncWrite for Metered {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        if bytes.len() as u64 > self.may_write {
-            return Poll::Ready(Err(self.too_much(Why::RequestTooLarge)));
+        if bytes.len() as u64 > self.write_budget {
+            return Poll::Ready(Err(self.quota_exceeded(AbortReason::RequestTooLarge)));
         }
         let written = ready!(Pin::new(&mut self.stream).poll_write(cx, bytes))?;
-        self.may_write = self.may_write.saturating_sub(written as u64);
+        self.write_budget = self.write_budget.saturating_sub(written as u64);
         Poll::Ready(Ok(written))
     }
 
@@ -108,19 +108,19 @@ pub(super) struct Limited {
     body: WasiBody,
     left: u64,
     /// The reason to record when the body becomes too long.
-    too_large: Why,
-    cut: Arc<Cut>,
+    too_large: AbortReason,
+    abort: Arc<AbortSignal>,
 }
 
 impl Limited {
-    pub(super) fn request(body: WasiBody, max: u64, cut: Arc<Cut>) -> Self {
-        Self { body, left: max, too_large: Why::RequestTooLarge, cut }
+    pub(super) fn request(body: WasiBody, max: u64, abort: Arc<AbortSignal>) -> Self {
+        Self { body, left: max, too_large: AbortReason::RequestTooLarge, abort }
     }
 
-    pub(super) fn response(body: Incoming, max: u64, cut: Arc<Cut>) -> Self {
-        let reason = Arc::clone(&cut);
+    pub(super) fn response(body: Incoming, max: u64, abort: Arc<AbortSignal>) -> Self {
+        let reason = Arc::clone(&abort);
         let body = body.map_err(move |_| reason.error().unwrap_or(Error::HttpResponseIncomplete)).boxed_unsync();
-        Self { body, left: max, too_large: Why::ResponseTooLarge, cut }
+        Self { body, left: max, too_large: AbortReason::ResponseTooLarge, abort }
     }
 }
 
@@ -140,7 +140,7 @@ impl Body for Limited {
                 Poll::Ready(Some(Ok(Frame::data(data))))
             }
             None => {
-                self.cut.set(self.too_large);
+                self.abort.set(self.too_large);
                 Poll::Ready(Some(Err(self.too_large.error())))
             }
         }

@@ -1,8 +1,7 @@
 //! `wasi:keyvalue`: store an AVS's data on this node between calls.
 //!
-//! Every AVS has one store. It stays when the node restarts and when the AVS gets a new bundle. The stores of two
-//! operators may differ, so only `on-task-request` and `observe` may use one: only their results may differ
-//! between operators.
+//! Every AVS has one store, which survives restarts and bundle upgrades. Stores may differ between operators, so only
+//! the non-deterministic callbacks, `on-task-request` and `observe`, have access.
 //!
 //! - `store`: the file and the operations on it.
 //! - `quota`: how much the file may hold.
@@ -24,8 +23,7 @@ pub const MAX_KEY_BYTES: usize = 1024;
 /// Why an operation on a plugin's store fails. The store is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyValueError {
-    /// The node cannot open the file in which it keeps the AVS's data: the disk fails, the file is damaged, or another
-    /// process has it open.
+    /// The node cannot open the file with the AVS's data: the disk is failing, the file is corrupt, or another process has it open.
     #[error("the store cannot be opened: {0}; repair the disk, or delete the file and lose the plugin's data")]
     Open(#[from] redb::DatabaseError),
     /// The node cannot read or write the file in which it keeps the AVS's data. The disk may be full or failing.
@@ -37,7 +35,7 @@ pub enum KeyValueError {
     /// The node is stopping this AVS and has closed its store.
     #[error("the store is closed: the AVS is stopping")]
     Closed,
-    /// A version of the bundle that is on trial can write only if the store has at most 64 MiB: then it has a copy.
+    /// A bundle version on trial writes to a copy of the store. A store of more than 64 MiB is not copied, and is read-only for it.
     #[error("this version of the bundle is on trial, and the store is too large for a copy: it may only read")]
     ReadOnly,
     /// The plugin used an empty key or one that is too long.
@@ -46,7 +44,7 @@ pub enum KeyValueError {
     /// The plugin tried to write a value that is longer than its manifest allows.
     #[error("the value has {len} bytes, but keyvalue.value-bytes in avs.toml allows {max}")]
     Value { len: usize, max: u64 },
-    /// With this write, the keys and values of the store would need more bytes than the manifest allows.
+    /// The write would take the total size of keys and values above the manifest's quota.
     #[error("the store would hold {wanted} bytes, but keyvalue.bytes in avs.toml allows {max}: delete something first")]
     Bytes { wanted: u64, max: u64 },
     /// The store already has as many keys as the manifest allows.

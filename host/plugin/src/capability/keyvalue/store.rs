@@ -20,18 +20,18 @@ const USAGE: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("usage");
 /// The only key of the usage table.
 const TOTAL: &str = "total";
 /// Version of the records' format.
-const FRAME: u8 = 1;
+const FRAME_VERSION: u8 = 1;
 /// Longest record, in bytes. A manifest allows values of at most 1 MiB.
-const MAX_RECORD: usize = 2 * 1024 * 1024;
+const MAX_RECORD_BYTES: usize = 2 * 1024 * 1024;
 
-/// Largest store that is copied, in bytes of keys and values.
-const MAX_COPY: u64 = 64 * 1024 * 1024;
-/// Bytes of a copy that stay in memory.
-const COPY_CACHE: usize = 1024 * 1024;
+/// Maximum total size of keys and values for which a store is copied.
+const MAX_COPY_BYTES: u64 = 64 * 1024 * 1024;
+/// Size of a copy's page cache.
+const COPY_CACHE_BYTES: usize = 1024 * 1024;
 
 /// [`KeyValueStore::keys`] returns one page of keys. A page ends at this many keys or this many bytes.
-const PAGE_KEYS: usize = 1_000;
-const PAGE_BYTES: usize = 64 * 1024;
+const MAX_PAGE_KEYS: usize = 1_000;
+const MAX_PAGE_BYTES: usize = 64 * 1024;
 
 /// A record of the table `entries`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -54,7 +54,7 @@ fn storage(error: impl fmt::Display) -> KeyValueError {
 }
 
 fn decode(bytes: &[u8]) -> Result<StoredValue, KeyValueError> {
-    Ok(frame::decode(FRAME, bytes, MAX_RECORD)?)
+    Ok(frame::decode(FRAME_VERSION, bytes, MAX_RECORD_BYTES)?)
 }
 
 fn check_key(key: &str) -> Result<(), KeyValueError> {
@@ -63,7 +63,7 @@ fn check_key(key: &str) -> Result<(), KeyValueError> {
 
 fn usage(table: &impl ReadableTable<&'static str, &'static [u8]>) -> Result<Usage, KeyValueError> {
     match table.get(TOTAL).map_err(storage)? {
-        Some(record) => Ok(frame::decode(FRAME, record.value(), MAX_RECORD)?),
+        Some(record) => Ok(frame::decode(FRAME_VERSION, record.value(), MAX_RECORD_BYTES)?),
         None => Ok(Usage::default()),
     }
 }
@@ -103,11 +103,11 @@ fn transact<T>(
         match value {
             Some(value) => {
                 let stored = StoredValue { version: after.version, value: value.into() };
-                entries.insert(key, frame::encode(FRAME, &stored).as_slice()).map_err(storage)?;
+                entries.insert(key, frame::encode(FRAME_VERSION, &stored).as_slice()).map_err(storage)?;
             }
             None => drop(entries.remove(key).map_err(storage)?),
         }
-        totals.insert(TOTAL, frame::encode(FRAME, &after).as_slice()).map_err(storage)?;
+        totals.insert(TOTAL, frame::encode(FRAME_VERSION, &after).as_slice()).map_err(storage)?;
         result
     };
     database::commit_durably(write).map_err(storage)?;
@@ -146,11 +146,11 @@ impl KeyValueStore {
         Ok(Self { database, pool, writer: turn(), reader: turn(), writable: true })
     }
 
-    /// Returns a store that begins with the same keys and values, and whose writes nobody else sees. Its file has no name any more, and
-    /// ends with the last clone. `path` must be in the directory of the store. Writes to a store that is too large for a copy fail with
+    /// Returns a private copy of the store. Its file is unlinked at once, so it disappears with the last clone. `path`
+    /// must be in the store's directory. A store that is too large to copy is shared instead, and writes fail with
     /// [`KeyValueError::ReadOnly`].
     pub async fn copy(&self, env: &Env, path: &Path) -> Result<Self, KeyValueError> {
-        if self.usage().await?.bytes > MAX_COPY {
+        if self.usage().await?.bytes > MAX_COPY_BYTES {
             return Ok(Self { writable: false, ..self.clone() });
         }
         let env = env.clone();
@@ -158,9 +158,9 @@ impl KeyValueStore {
         let pool = self.pool.clone();
         let original = self.database.clone();
         let work = move || {
-            // A crash may have left one.
+            // A crash may have left an earlier copy behind.
             env.disk.remove(&path).map_err(storage)?;
-            let copy = Self::open(&env, &path, pool, COPY_CACHE)?;
+            let copy = Self::open(&env, &path, pool, COPY_CACHE_BYTES)?;
             env.disk.remove(&path).map_err(storage)?;
             let read = original.get().ok_or(KeyValueError::Closed)?.begin_read().map_err(storage)?;
             let mut write = copy.database.get().ok_or(KeyValueError::Closed)?.begin_write().map_err(storage)?;
@@ -184,7 +184,7 @@ impl KeyValueStore {
         self.database.close();
     }
 
-    /// Holds the reason once the disk has failed. From then on all operations fail until the node starts again.
+    /// Holds the error once the disk has failed. All operations then fail until the node restarts.
     #[must_use]
     pub fn failure(&self) -> watch::Receiver<Option<String>> {
         self.database.failure()
@@ -200,7 +200,7 @@ impl KeyValueStore {
         let work = move || {
             // Keep the permit until the work is done, even if the caller has stopped waiting.
             let _permit = permit;
-            // `close` waits for it.
+            // `close` waits for this guard.
             let database = database.get().ok_or(KeyValueError::Closed)?;
             work(&database)
         };
@@ -260,7 +260,7 @@ impl KeyValueStore {
             let mut bytes = 0;
             for record in table.range::<&str>((from, Bound::Unbounded)).map_err(storage)? {
                 let (key, _) = record.map_err(storage)?;
-                if keys.len() >= PAGE_KEYS || bytes >= PAGE_BYTES {
+                if keys.len() >= MAX_PAGE_KEYS || bytes >= MAX_PAGE_BYTES {
                     return Ok((keys, true));
                 }
                 bytes += key.value().len();
@@ -275,7 +275,7 @@ impl KeyValueStore {
         self.write(key, quota, move |_| Ok(((), Write::Put(value)))).await
     }
 
-    /// Removes a key. A missing key is no error.
+    /// Removes a key. Succeeds if the key does not exist.
     pub async fn delete(&self, key: String, quota: Keyvalue) -> Result<(), KeyValueError> {
         self.write(key, quota, |found| Ok(((), if found.is_some() { Write::Remove } else { Write::Keep }))).await
     }

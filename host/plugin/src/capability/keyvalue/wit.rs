@@ -8,7 +8,7 @@ use super::{KeyValueError, KeyValueStore, Swap, Versioned};
 use crate::capability::CallState;
 use crate::capability::bindings::wasi::keyvalue::{atomics, store as wit};
 use crate::manifest::{Import, Keyvalue};
-use crate::text::{MAX_TEXT, clean};
+use crate::text::{MAX_TEXT_BYTES, clean};
 
 pub(in crate::capability) const VERSION: &str = "0.2.0-draft2";
 
@@ -42,14 +42,14 @@ impl Access {
 }
 
 fn refused(error: &KeyValueError) -> wit::Error {
-    wit::Error::Other(clean(&format!("{}: {error}", error.code()), MAX_TEXT))
+    wit::Error::Other(clean(&format!("{}: {error}", error.code()), MAX_TEXT_BYTES))
 }
 
 impl CallState {
     /// Counts an operation and returns the store with its quota.
     fn keyvalue(&mut self) -> Result<(KeyValueStore, Keyvalue), wit::Error> {
         let Some((store, quota)) = &self.keyvalue.open else {
-            self.log.remark.set_denied(Import::Keyvalue);
+            self.log.hint.set_denied(Import::Keyvalue);
             return Err(wit::Error::AccessDenied);
         };
         if self.keyvalue.operations >= quota.operations_per_call {
@@ -187,10 +187,10 @@ impl atomics::Host for CallState {
     async fn swap(&mut self, handle: Resource<Cas>, value: Vec<u8>) -> wasmtime::Result<Result<(), atomics::CasError>> {
         self.count_host_call()?;
         let Cas { key, version } = self.table.delete(handle)?;
-        let again = key.clone();
+        let retry_key = key.clone();
         Ok(match operate!(self, |store, quota| store.swap(key, version, value, quota)) {
             Ok(Swap::Done) => Ok(()),
-            Ok(Swap::Changed(version)) => match self.new_handle(Cas { key: again, version }) {
+            Ok(Swap::Changed(version)) => match self.new_handle(Cas { key: retry_key, version }) {
                 Ok(handle) => Err(atomics::CasError::CasFailed(handle)),
                 Err(full) => Err(atomics::CasError::StoreError(full)),
             },

@@ -32,7 +32,7 @@ pub const MAX_SECRET_BYTES: usize = 4096;
 #[error("the secret has {0} bytes: use {MIN_SECRET_BYTES} to {MAX_SECRET_BYTES}")]
 pub struct SecretError(usize);
 
-/// A secret's value. Dropping it overwrites the memory. It cannot be printed or serialised:
+/// A secret's value, zeroised on drop. It cannot be printed or serialised:
 ///
 /// ```compile_fail
 /// fn printed<T: std::fmt::Debug>() {}
@@ -69,7 +69,7 @@ impl FromIterator<(String, SecretValue)> for Secrets {
 }
 
 impl Secrets {
-    /// Returns these secrets with others. The others win over those of the same name.
+    /// Returns these secrets merged with `others`, which take precedence when names collide.
     #[must_use]
     pub fn with(&self, others: impl IntoIterator<Item = (String, SecretValue)>) -> Self {
         self.0.iter().map(|(name, value)| (name.clone(), value.clone())).chain(others).collect()

@@ -6,21 +6,20 @@ use base64::Engine as _;
 use base64::prelude::{BASE64_STANDARD_NO_PAD, BASE64_URL_SAFE_NO_PAD};
 use zeroize::Zeroizing;
 
-use crate::text::{MAX_TEXT, clean, push};
+use crate::text::{MAX_TEXT_BYTES, clean, push};
 
 const REDACTED: &str = "[redacted]";
 /// A secret with several lines, such as a key in PEM, is also searched for line by line. Shorter lines than this are
 /// skipped, because they may appear in other texts by chance.
-const MIN_LINE: usize = 16;
+const MIN_LINE_BYTES: usize = 16;
 
-/// The texts to search for, longest first. Empty for a plugin without secrets.
+/// The byte patterns to redact, longest first. Empty for a plugin without secrets.
 #[derive(Default)]
 pub(crate) struct Redactor(Vec<Zeroizing<Vec<u8>>>);
 
 /// Encodes every byte with `write_byte`.
 fn encode(bytes: &[u8], write_byte: impl Fn(&mut String, u8) -> fmt::Result) -> Vec<u8> {
-    // No encoding needs more than 5 characters per byte. A string that grows would leave copies of the secret in
-    // memory.
+    // No encoding needs more than 5 characters per byte. A reallocation would leave copies of the secret in memory.
     let mut text = String::with_capacity(bytes.len() * 5);
     for byte in bytes {
         // Writing to a string does not fail.
@@ -50,7 +49,7 @@ fn encodings(value: &[u8]) -> Vec<Vec<u8>> {
     if let Ok(text) = std::str::from_utf8(value) {
         forms.push(text.escape_debug().to_string().into_bytes());
     }
-    forms.extend(value.split(|byte| *byte == b'\n').filter(|line| line.len() >= MIN_LINE).map(<[u8]>::to_vec));
+    forms.extend(value.split(|byte| *byte == b'\n').filter(|line| line.len() >= MIN_LINE_BYTES).map(<[u8]>::to_vec));
     forms
 }
 
@@ -62,9 +61,8 @@ impl Redactor {
         Self(needles)
     }
 
-    /// Removes the secrets from a guest's text, escapes control characters, and shortens the text to `max` bytes. It
-    /// removes the secrets before it shortens the text. Otherwise a part of a secret could remain, which the search
-    /// would not find.
+    /// Redacts secrets in a guest's text, escapes control characters, and truncates the text to `max` bytes. Redaction
+    /// comes first, because truncation could leave a partial secret that no longer matches.
     pub(crate) fn clean(&self, text: &str, max: usize) -> String {
         if self.0.is_empty() {
             return clean(text, max);
@@ -90,9 +88,9 @@ impl Redactor {
         cleaned
     }
 
-    /// Like [`Redactor::clean`], with the usual maximum length.
+    /// Like [`Redactor::clean`], with the default length limit.
     pub(crate) fn text(&self, text: &str) -> String {
-        self.clean(text, MAX_TEXT)
+        self.clean(text, MAX_TEXT_BYTES)
     }
 }
 
@@ -157,8 +155,8 @@ mod tests {
 
     #[test]
     fn a_long_text_is_shortened() {
-        let text = "y".repeat(4 * MAX_TEXT);
-        assert_eq!(redactor(&["0123456789abcdef"]).text(&text).len(), MAX_TEXT);
+        let text = "y".repeat(4 * MAX_TEXT_BYTES);
+        assert_eq!(redactor(&["0123456789abcdef"]).text(&text).len(), MAX_TEXT_BYTES);
     }
 
     #[test]
@@ -167,7 +165,7 @@ mod tests {
         let redactor = redactor(&["0123456789abcdef"]);
         let text = "y".repeat(64 * 1024 * 1024);
         let start = std::time::Instant::now();
-        assert_eq!(redactor.text(&text).len(), MAX_TEXT);
+        assert_eq!(redactor.text(&text).len(), MAX_TEXT_BYTES);
         assert!(start.elapsed() < std::time::Duration::from_secs(1));
     }
 }

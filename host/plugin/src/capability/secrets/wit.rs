@@ -23,8 +23,8 @@ pub(crate) struct Access {
     /// `None` when every secret is denied.
     open: Option<Secrets>,
     uses: u32,
-    /// Names of the revealed secrets. Each has one line in the audit trail: with more lines, a plugin could push those of
-    /// others out of the trail.
+    /// Names of the secrets revealed so far. Each is written to the audit trail only once per call, so that a plugin
+    /// cannot flood the trail and push other entries out.
     revealed: BTreeSet<Option<String>>,
 }
 
@@ -51,7 +51,7 @@ impl wit::Host for CallState {
             Ok(secrets) => secrets.0.get(&name).cloned().ok_or(wit::SecretError::NoSuchSecret),
             Err(denied) => {
                 if matches!(denied, wit::SecretError::AccessDenied) {
-                    self.log.remark.set_denied(Import::Secrets);
+                    self.log.hint.set_denied(Import::Secrets);
                 }
                 Err(denied)
             }

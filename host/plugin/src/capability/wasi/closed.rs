@@ -15,11 +15,11 @@ use wasmtime_wasi::{HostMonotonicClock, HostWallClock};
 
 use crate::capability::log::{Level, Log};
 
-/// A clock that stands still, at a number of seconds since 1970. Clones share the time.
+/// A frozen clock, in seconds since 1970. Clones share the time.
 #[derive(Clone)]
-pub(super) struct Frozen(Arc<AtomicU64>);
+pub(super) struct FrozenClock(Arc<AtomicU64>);
 
-impl Frozen {
+impl FrozenClock {
     pub(super) fn at(time: u64) -> Self {
         Self(Arc::new(AtomicU64::new(time)))
     }
@@ -33,7 +33,7 @@ impl Frozen {
     }
 }
 
-impl HostWallClock for Frozen {
+impl HostWallClock for FrozenClock {
     fn resolution(&self) -> Duration {
         Duration::from_secs(1)
     }
@@ -43,7 +43,7 @@ impl HostWallClock for Frozen {
     }
 }
 
-impl HostMonotonicClock for Frozen {
+impl HostMonotonicClock for FrozenClock {
     fn resolution(&self) -> u64 {
         1_000_000_000
     }
@@ -54,9 +54,9 @@ impl HostMonotonicClock for Frozen {
 }
 
 /// Longest single write to a stream, in bytes.
-const MAX_WRITE: usize = 64 * 1024;
+const MAX_WRITE_BYTES: usize = 64 * 1024;
 /// Longest line, in bytes.
-const MAX_LINE: usize = 8 * 1024;
+const MAX_LINE_BYTES: usize = 8 * 1024;
 const TOO_LONG: &str = "[a line of more than 8 KiB]";
 
 struct Lines {
@@ -71,8 +71,7 @@ impl Lines {
     fn end_line(&mut self) {
         let line = mem::take(&mut self.unfinished);
         if mem::take(&mut self.too_long) {
-            // The beginning of the line is not logged: it may end in a part of a secret, which redaction would not
-            // find.
+            // Do not log the truncated line: it may end in a partial secret, which redaction would miss.
             self.log.write(self.level, TOO_LONG);
         } else if !line.is_empty() {
             self.log.write(self.level, &String::from_utf8_lossy(&line));
@@ -84,7 +83,7 @@ impl Lines {
             match byte {
                 b'\n' => self.end_line(),
                 b'\r' => {}
-                _ if self.unfinished.len() >= MAX_LINE => self.too_long = true,
+                _ if self.unfinished.len() >= MAX_LINE_BYTES => self.too_long = true,
                 byte => self.unfinished.push(*byte),
             }
         }
@@ -111,8 +110,8 @@ impl Output {
         self.0.lock().end_line();
     }
 
-    /// Logs the following lines as lines of another call.
-    pub(super) fn begin_again(&self, log: Log) {
+    /// Attributes the following lines to another call.
+    pub(super) fn start_next_call(&self, log: Log) {
         self.0.lock().log = log;
     }
 }
@@ -150,6 +149,6 @@ impl OutputStream for Output {
     }
 
     fn check_write(&mut self) -> Result<usize, StreamError> {
-        Ok(MAX_WRITE)
+        Ok(MAX_WRITE_BYTES)
     }
 }

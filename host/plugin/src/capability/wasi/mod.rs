@@ -1,15 +1,14 @@
-//! WASI 0.2 without access to the machine, for the tools whose components always import it.
+//! WASI 0.2 without access to the machine, for toolchains whose components always import it.
 //!
-//! The clock stands still at the task's time. The random bytes are derived from the task and the callback. There are no
-//! arguments, environment variables, files or sockets. Printed text goes to the operator's log. So a component that
-//! uses WASI still gives equal results on every operator. Only `wasi:http` reaches outside, and the operator has to
-//! grant it.
+//! The clock is frozen at the task's time. Random bytes are derived from the task and the callback. There are no
+//! arguments, environment variables, files or sockets. Printed text goes to the operator's log. A component that uses
+//! WASI is therefore still deterministic. Only `wasi:http` reaches outside, and the operator has to grant it.
 //!
 //! The host links WASI only into components that import it.
 //!
 //! - `closed`: the clock and the output streams.
 //! - `random`: the random bytes.
-//! - `requests`: the length of an HTTP request's texts.
+//! - `requests`: length limits on the strings of an HTTP request.
 //! - here: the interfaces and the state of a call.
 
 mod closed;
@@ -30,8 +29,8 @@ use wasmtime_wasi_io::bindings::wasi::io;
 
 use super::http::Hooks;
 use super::log::{Level, Log};
-use super::{CallState, Remark};
-use closed::{Frozen, Output};
+use super::{CallState, ErrorHint};
+use closed::{FrozenClock, Output};
 use random::Random;
 
 /// The interfaces that every component may import.
@@ -92,7 +91,7 @@ impl CallContext {
     }
 }
 
-/// Largest set of HTTP headers that a guest may hold in the host's memory.
+/// Maximum size of one set of HTTP headers that a guest holds in host memory.
 const MAX_FIELD_BYTES: usize = 64 * 1024;
 
 /// The WASI state of one call.
@@ -102,7 +101,7 @@ pub(crate) struct WasiState {
     http: WasiHttpCtx,
     pub hooks: Hooks,
     /// `ctx` has clones of the clock and the outputs. They are kept here to set them for the next call.
-    clock: Frozen,
+    clock: FrozenClock,
     stdout: Output,
     stderr: Output,
     log: Log,
@@ -113,7 +112,7 @@ impl WasiState {
         let seed = context.seed(log.export, log.avs.as_ref(), log.task);
         let stdout = Output::new(log.with_own_line_limit(), Level::Info);
         let stderr = Output::new(log.with_own_line_limit(), Level::Warn);
-        let clock = Frozen::at(context.time);
+        let clock = FrozenClock::at(context.time);
         let ctx = WasiCtx::builder()
             .stdout(stdout.clone())
             .stderr(stderr.clone())
@@ -127,20 +126,21 @@ impl WasiState {
 
     /// Prepares the state for the next call in the same instance. The guest's handles stay valid and belong to that
     /// call.
-    pub(crate) fn begin_again(&mut self, next: Self) {
+    pub(crate) fn start_next_call(&mut self, next: Self) {
         let Self { ctx: _, random, http: _, hooks, clock, stdout: _, stderr: _, log } = next;
-        (self.random, self.hooks) = (random, hooks);
+        self.random = random;
+        self.hooks = hooks;
         self.clock.set(clock.time());
-        self.stdout.begin_again(log.with_own_line_limit());
-        self.stderr.begin_again(log.with_own_line_limit());
+        self.stdout.start_next_call(log.with_own_line_limit());
+        self.stderr.start_next_call(log.with_own_line_limit());
         self.log = log;
     }
 
-    /// Ends a call. Returns false when the call has sent HTTP requests: a response may still be on its way.
+    /// Ends a call. Returns false if the call has sent HTTP requests, which may still be in flight.
     pub(crate) fn end(&mut self) -> bool {
         self.stdout.end();
         self.stderr.end();
-        std::mem::replace(&mut self.hooks, Hooks::new(None, Remark::default())).sent() == 0
+        std::mem::replace(&mut self.hooks, Hooks::new(None, ErrorHint::default())).sent() == 0
     }
 }
 
@@ -168,7 +168,7 @@ impl WasiHttpView for CallState {
 /// creates a state that gives access to nothing.
 fn wasi<'a>(state: &'a mut Option<Box<WasiState>>, log: &Log) -> &'a mut WasiState {
     state.get_or_insert_with(|| {
-        let hooks = Hooks::new(None, log.remark.clone());
+        let hooks = Hooks::new(None, log.hint.clone());
         Box::new(WasiState::new(CallContext::default(), log.with_own_line_limit(), hooks))
     })
 }
@@ -200,7 +200,7 @@ pub(crate) fn add_to_linker(linker: &mut Linker<CallState>) -> wasmtime::Result<
     let options = wasmtime_wasi_http::p2::bindings::LinkOptions::default();
     http::outgoing_handler::add_to_linker::<Call, WasiHttp>(l, Call::http)?;
     http::types::add_to_linker::<Call, WasiHttp>(l, &(&options).into(), Call::http)?;
-    requests::bound_texts(l)
+    requests::limit_string_lengths(l)
 }
 
 struct Io;

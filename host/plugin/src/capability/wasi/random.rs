@@ -1,18 +1,17 @@
-//! Pseudo-random bytes that are derived from the task and the callback, so that they are equal on every operator.
+//! Deterministic pseudo-random bytes, derived from the task and the callback.
 
 use eigenshift_types::{B256, keccak256};
 use wasmtime_wasi::p2::bindings::random::{insecure, insecure_seed, random};
 
 use crate::capability::CallState;
 
-/// Random bytes that one call may read. They cost the host far more time than they cost the guest fuel, so fuel alone
-/// would not limit them.
+/// Maximum number of random bytes per call. They cost the host much time and the guest little fuel, so fuel alone would not limit them.
 const MAX_BYTES: u64 = 1024 * 1024;
 
-/// A generator that hashes a seed, a name and a counter with keccak256 to get the next 32 bytes. Its output must never
-/// change: operators with different releases must get equal bytes. Libraries for random numbers do not promise that
-/// between versions.
-struct Seeded {
+/// A counter-mode generator: each 32-byte block is a keccak256 hash of a seed, a name and a counter. Its output must
+/// never change, because operators on different releases must get the same bytes. RNG libraries do not guarantee that
+/// across versions.
+struct SeededGenerator {
     seed: B256,
     block: B256,
     counter: u64,
@@ -20,7 +19,7 @@ struct Seeded {
     used: usize,
 }
 
-impl Seeded {
+impl SeededGenerator {
     fn new(seed: B256, name: &str) -> Self {
         let seed = keccak256([seed.as_slice(), name.as_bytes()].concat());
         Self { seed, block: B256::ZERO, counter: 0, used: B256::len_bytes() }
@@ -56,18 +55,18 @@ impl Seeded {
 
 /// The random bytes of one call.
 pub(super) struct Random {
-    secure: Seeded,
-    insecure: Seeded,
+    secure: SeededGenerator,
+    insecure: SeededGenerator,
     seed: (u64, u64),
     left: u64,
 }
 
 impl Random {
     pub(super) fn new(seed: B256) -> Self {
-        let mut own = Seeded::new(seed, "seed");
+        let mut own = SeededGenerator::new(seed, "seed");
         let seed_of_guest = (own.number(), own.number());
-        let secure = Seeded::new(seed, "secure");
-        let insecure = Seeded::new(seed, "insecure");
+        let secure = SeededGenerator::new(seed, "secure");
+        let insecure = SeededGenerator::new(seed, "insecure");
         Self { secure, insecure, seed: seed_of_guest, left: MAX_BYTES }
     }
 
@@ -123,7 +122,7 @@ mod tests {
 
     #[test]
     fn random_bytes_are_pinned_and_differ_by_seed_and_name() {
-        let draw = |seed: u8, name| Seeded::new(B256::repeat_byte(seed), name).list(70);
+        let draw = |seed: u8, name| SeededGenerator::new(B256::repeat_byte(seed), name).list(70);
         assert_eq!(draw(1, "secure"), draw(1, "secure"));
         assert_ne!(draw(1, "secure"), draw(2, "secure"));
         assert_ne!(draw(1, "secure"), draw(1, "insecure"));

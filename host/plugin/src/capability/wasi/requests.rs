@@ -1,4 +1,4 @@
-//! Bound the texts of an HTTP request, which wasmtime keeps at any length until the guest drops the request.
+//! Limit the strings of an HTTP request. wasmtime would keep them, at any length, until the guest drops the request.
 
 use wasmtime::component::{ComponentNamedList, Lift, Linker, Resource};
 use wasmtime_wasi_http::p2::bindings::http::types::{HostOutgoingRequest as Setters, Method, Scheme};
@@ -11,8 +11,8 @@ use crate::egress::MAX_URL_BYTES;
 
 type Request = Resource<HostOutgoingRequest>;
 
-/// Replaces wasmtime's setters with ones that refuse a longer text than a URL may have.
-pub(super) fn bound_texts(linker: &mut Linker<CallState>) -> wasmtime::Result<()> {
+/// Replaces wasmtime's setters with ones that reject strings longer than [`MAX_URL_BYTES`].
+pub(super) fn limit_string_lengths(linker: &mut Linker<CallState>) -> wasmtime::Result<()> {
     linker.allow_shadowing(true);
     let text = |text: &Option<String>| text.as_ref().map_or(0, String::len);
     setter(linker, "set-path-with-query", text, |http, request, path| {

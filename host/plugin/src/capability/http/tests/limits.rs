@@ -5,7 +5,7 @@ use hyper::body::Frame;
 use wasmtime_wasi_http::WasiHttpHooks;
 
 use super::*;
-use crate::capability::Remark;
+use crate::capability::ErrorHint;
 use crate::capability::http::{Access, Hooks};
 use crate::capability::secrets::Secrets;
 
@@ -17,8 +17,8 @@ fn plain() -> Request<WasiBody> {
     get("http://api.example.org/")
 }
 
-/// A server that answers with `first`, then repeats `again` after each `pause` until the client closes the connection.
-fn endless(first: &'static [u8], again: &'static [u8], pause: Duration) -> Serve {
+/// A server that answers with `first`, then repeats `repeated` after each `interval` until the client closes the connection.
+fn endless(first: &'static [u8], repeated: &'static [u8], interval: Duration) -> Serve {
     Arc::new(move |mut stream| {
         async move {
             head(&mut stream).await;
@@ -26,8 +26,8 @@ fn endless(first: &'static [u8], again: &'static [u8], pause: Duration) -> Serve
                 return;
             }
             loop {
-                tokio::time::sleep(pause).await;
-                if stream.write_all(again).await.is_err() {
+                tokio::time::sleep(interval).await;
+                if stream.write_all(repeated).await.is_err() {
                     return;
                 }
             }
@@ -77,7 +77,7 @@ async fn a_request_that_a_limit_stops_is_explained_with_the_setting() {
         (announced, 0, HttpPolicy::default(), "`http-request-bytes`"),
         (plain(), 0, HttpPolicy::default(), "`http-response-bytes`"),
     ] {
-        let remark = Remark::default();
+        let hint = ErrorHint::default();
         let access = Access {
             client: client(&Recorder::new(Arc::clone(&long)), policy),
             limits: Arc::new(limits()),
@@ -85,23 +85,23 @@ async fn a_request_that_a_limit_stops_is_explained_with_the_setting() {
             redactor: Arc::new(Secrets::default().redactor()),
             totals: Arc::default(),
             sent,
-            remark: remark.clone(),
+            hint: hint.clone(),
         };
-        let mut hooks = Hooks::new(Some(access), remark.clone());
+        let mut hooks = Hooks::new(Some(access), hint.clone());
         let sending = hooks.send_request(request, None, Box::new(std::future::ready(Ok(()))));
         if let Ok((response, connection)) = Box::into_pin(sending).await {
             let driving = tokio::spawn(Box::into_pin(connection));
             assert!(response.into_body().collect().await.is_err());
             driving.abort();
         }
-        let why = remark.explain("it failed".to_owned());
+        let why = hint.explain("it failed".to_owned());
         assert!(why.contains(setting), "{why}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_endless_head_fails_before_the_timeout() {
-    for (first, again) in [
+    for (first, repeated) in [
         (&b"HTTP/1.1 200 OK\r\nx: "[..], &b"yyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyy"[..]),
         (b"HTTP/1.1 200 OK\r\n", b"x: y\r\n"),
         (b"", b"HTTP/1.1 100 Continue\r\n\r\n"),
@@ -112,8 +112,8 @@ async fn an_endless_head_fails_before_the_timeout() {
             b"1;xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx\r\ny\r\n",
         ),
     ] {
-        let again: &'static [u8] = Box::leak(again.repeat(30).into_boxed_slice());
-        let error = served(endless(first, again, TICK)).await.unwrap_err();
+        let repeated: &'static [u8] = Box::leak(repeated.repeat(30).into_boxed_slice());
+        let error = served(endless(first, repeated, TICK)).await.unwrap_err();
         assert!(!matches!(error, Error::HttpResponseTimeout), "{first:?} {error:?}");
     }
 }

@@ -30,7 +30,7 @@ type Serve = Arc<dyn Fn(DuplexStream) -> BoxFuture<'static, ()> + Send + Sync>;
 /// The network of a test. `serve` answers at every address.
 #[derive(Clone)]
 struct Recorder {
-    /// The resolver's answers, one per look-up. The last one is repeated.
+    /// The resolver's answers, one per lookup. The last one is repeated.
     answers: Arc<Mutex<Vec<Vec<&'static str>>>>,
     lookup_time: Duration,
     /// An address of the machine that the client runs on.

@@ -1,17 +1,17 @@
-//! Names the place in a plugin's sources at which it crashed.
+//! Map a trap to its location in the plugin's sources.
 
 use std::fmt;
 
 use wasmtime::WasmBacktrace;
 
-/// Knows the sources of a component. The tools for plugin authors have them, nodes do not.
+/// Source information for a component. The tools for plugin authors have it; nodes do not.
 pub trait Sources: fmt::Debug + Send + Sync {
     /// Returns the file and the line of the code at one of these offsets in the component's file. The innermost function
     /// comes first.
     fn place(&self, offsets: &[usize]) -> Option<String>;
 }
 
-/// Returns where in the component's file the code was that trapped, and its callers.
+/// Returns the offsets, in the component's file, of the trapping instruction and its callers.
 pub(crate) fn offsets(error: &wasmtime::Error) -> Vec<usize> {
     let backtrace = error.downcast_ref::<WasmBacktrace>();
     backtrace
