@@ -1,4 +1,4 @@
-//! Reads contract events from this node's chain endpoint, however many there are.
+//! Reads contract events from this node's chain endpoint, one page at a time.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,38 +10,38 @@ use eigenshift_types::EventLog;
 use eigenshift_types::logic::EventFilter;
 use parking_lot::Mutex;
 
-/// Blocks in one query.
-const MAX_SPAN: u64 = 500;
-/// A page should have about this many events, so that memory does not grow with the backlog.
+/// Maximum number of blocks in one query.
+const MAX_SPAN_BLOCKS: u64 = 500;
+/// Target number of events per page. Keeps memory use independent of the backlog.
 pub(crate) const PAGE_EVENTS: usize = 1000;
-/// How many blocks a reader repeats. An endpoint may leave events out of its reply: one server behind it knows a block that another one
-/// lacks. 64 blocks are 13 minutes on Ethereum.
+/// Number of blocks that a reader scans again. A load-balanced endpoint may omit events, because one of its servers lacks a block that
+/// another already has. 64 blocks are 13 minutes on Ethereum.
 pub(crate) const OVERLAP: u64 = 64;
 
-/// Receipts with at least so many events are cached for a moment: each event's task would fetch the whole receipt again.
-const MANY_EVENTS: usize = 8;
+/// Receipts with at least this many events are cached briefly. Otherwise each event's task would fetch the whole receipt again.
+const MIN_EVENTS_TO_CACHE: usize = 8;
 const MAX_RECEIPTS: usize = 4;
 const RECEIPT_LIFETIME: Duration = Duration::from_secs(2);
 
-/// All events from some position to the end of a block, in the order of the chain.
+/// All events from a position to the end of `last_block`, in chain order.
 pub(crate) struct Page {
     pub events: Vec<EventLog>,
     pub last_block: u64,
 }
 
-/// Adapts the range of a query to the density of events, down to one block.
+/// Adapts the block range of a query to the density of events, down to a single block.
 pub(crate) struct Pager {
     span: u64,
 }
 
 impl Default for Pager {
     fn default() -> Self {
-        Self { span: MAX_SPAN }
+        Self { span: MAX_SPAN_BLOCKS }
     }
 }
 
 impl Pager {
-    /// Reads the first page of the events from `from` to the block `to`, which must not be before it.
+    /// Reads the first page of events from `from` through block `to`, which must not precede `from`.
     pub async fn read(
         &mut self,
         chain: &dyn Chain,
@@ -57,7 +57,7 @@ impl Pager {
                     if events.len() > 2 * PAGE_EVENTS {
                         self.span = half;
                     } else if events.len() < PAGE_EVENTS / 2 {
-                        self.span = (self.span + self.span.div_ceil(4)).min(MAX_SPAN);
+                        self.span = (self.span + self.span.div_ceil(4)).min(MAX_SPAN_BLOCKS);
                     }
                     events.retain(|event| Position::of(event) >= from);
                     return Ok(Page { events, last_block });
@@ -84,7 +84,7 @@ async fn read_all(chain: &dyn Chain, filters: &[EventFilter], from: u64, to: u64
     Ok(events)
 }
 
-/// Whether one of the filters selects an event.
+/// Whether any of the filters matches an event.
 pub(crate) fn is_selected(filters: &[EventFilter], event: &EventLog) -> bool {
     let from = event.block.number;
     let to = event.block.number;
@@ -94,17 +94,17 @@ pub(crate) fn is_selected(filters: &[EventFilter], event: &EventLog) -> bool {
         .any(|EventFilter { address, topics0 }| LogFilter { address, topics0, from, to }.matches(event))
 }
 
-/// Looks up single events.
+/// Looks up individual events.
 #[derive(Default)]
 pub(crate) struct EventFinder {
-    /// The newest large receipts, with the time of their arrival (monotonic).
+    /// The most recent large receipts, each with the monotonic time at which it was fetched.
     receipts: Mutex<VecDeque<(Duration, Arc<Receipt>)>>,
-    /// Held while a receipt is fetched for a transaction's later event, so that the tasks of a flood share one request.
+    /// Held while fetching a receipt from a block that already has one cached, so that a burst of tasks shares one request.
     fetching: tokio::sync::Mutex<()>,
 }
 
 impl EventFinder {
-    /// Returns an event if the canonical chain has it. Without a receipt, it is found only if one of the filters selects it.
+    /// Returns an event if it is on the canonical chain. If its receipt is unavailable, it is found only if one of the filters matches it.
     pub async fn find(
         &self,
         chain: &dyn Chain,
@@ -116,7 +116,7 @@ impl EventFinder {
         if let Some(receipt) = self.receipt(chain, id, now).await? {
             return Ok(receipt.logs.iter().find(is_wanted).cloned());
         }
-        // Endpoints forget the receipts of old transactions before their events.
+        // Endpoints prune the receipts of old transactions earlier than their events.
         let block = id.position.block;
         if block.saturating_add(OVERLAP) > chain.heads().borrow().block.number {
             return Ok(None);
@@ -125,8 +125,8 @@ impl EventFinder {
     }
 
     async fn receipt(&self, chain: &dyn Chain, id: &QuestionId, now: Duration) -> Result<Option<Arc<Receipt>>, Error> {
-        let is_crowded = self.receipts.lock().iter().any(|(_, receipt)| receipt.block == id.block());
-        let _fetching = if is_crowded { Some(self.fetching.lock().await) } else { None };
+        let is_block_cached = self.receipts.lock().iter().any(|(_, receipt)| receipt.block == id.block());
+        let _fetching = if is_block_cached { Some(self.fetching.lock().await) } else { None };
         let cached = self.receipts.lock().iter().find_map(|(since, receipt)| {
             let is_valid = now.saturating_sub(*since) < RECEIPT_LIFETIME && receipt.block == id.block();
             (is_valid && receipt.tx == id.tx).then(|| Arc::clone(receipt))
@@ -135,7 +135,7 @@ impl EventFinder {
             return Ok(cached);
         }
         let receipt = chain.receipt(id.tx).await?.map(Arc::new);
-        if let Some(receipt) = receipt.as_ref().filter(|receipt| receipt.logs.len() >= MANY_EVENTS) {
+        if let Some(receipt) = receipt.as_ref().filter(|receipt| receipt.logs.len() >= MIN_EVENTS_TO_CACHE) {
             let mut receipts = self.receipts.lock();
             receipts.retain(|(_, known)| known.tx != receipt.tx);
             receipts.truncate(MAX_RECEIPTS - 1);

@@ -1,4 +1,4 @@
-//! Operator sets as this node's own chain endpoints have them.
+//! Reads operator sets from this node's own chain endpoints.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,25 +10,25 @@ use eigenshift_ledger::Settings;
 use eigenshift_types::{Address, B256, OperatorSet, Quorums, Registry, Stake, TableRegistry};
 use parking_lot::Mutex;
 
-/// Number of entries that a cache keeps. The oldest entry is dropped first.
-const KEPT: usize = 32;
+/// Capacity of each cache. The oldest entry is evicted first.
+const MAX_CACHED: usize = 32;
 
-/// The newest entries, by key.
+/// A small FIFO cache.
 type Cache<K, V> = Mutex<Vec<(K, Arc<V>)>>;
 
 fn find<K: PartialEq, V>(cache: &Cache<K, V>, key: &K) -> Option<Arc<V>> {
     cache.lock().iter().find(|(known, _)| known == key).map(|(_, value)| Arc::clone(value))
 }
 
-fn keep<K, V>(cache: &Cache<K, V>, key: K, value: &Arc<V>) {
+fn insert<K, V>(cache: &Cache<K, V>, key: K, value: &Arc<V>) {
     let mut entries = cache.lock();
-    if entries.len() >= KEPT {
+    if entries.len() >= MAX_CACHED {
         entries.remove(0);
     }
     entries.push((key, Arc::clone(value)));
 }
 
-/// Says in which quorum some operators together have less stake than its threshold.
+/// Describes the first quorum in which the combined stake of `operators` is below the threshold. None if they meet all thresholds.
 pub(crate) fn missing_stake(
     set: &OperatorSet,
     quorums: &Quorums,
@@ -49,32 +49,32 @@ pub(crate) fn missing_stake(
     })
 }
 
-/// The operators that may answer a task.
+/// The operators that may respond to a task.
 pub(crate) struct TaskOperators {
     pub set: Arc<OperatorSet>,
-    /// Reference timestamp of the operator table that holds them. None if the registry has no tables.
+    /// Reference timestamp of the operator table that lists them. None if the registry has no tables.
     pub table_time: Option<u32>,
 }
 
 /// Reads operator sets from the chain, and caches them.
 pub(crate) struct OperatorSets {
     chain: Arc<dyn Chain>,
-    /// The chain on which operators register. Usually the same one.
+    /// The chain on which operators register. Usually the same as `chain`.
     source: Arc<dyn Chain>,
-    /// By registry contract and block hash. Operator tables: by verifier contract and root.
-    by_place: Cache<(Address, B256), OperatorSet>,
-    /// The registry's newest answer, so that the same one is decoded only once.
+    /// Keyed by registry contract and block hash or, for operator tables, by verifier contract and root.
+    by_location: Cache<(Address, B256), OperatorSet>,
+    /// The registry's latest reply, kept so that an identical one is not decoded again.
     newest: Mutex<Option<(registry::Answer, Arc<OperatorSet>)>>,
-    /// By the digest of the operator set.
+    /// Keyed by the digest of the operator set.
     decoded: Cache<B256, Operators>,
 }
 
 impl OperatorSets {
     pub fn new(chain: Arc<dyn Chain>, source: Arc<dyn Chain>) -> Self {
-        Self { chain, source, by_place: Mutex::default(), newest: Mutex::default(), decoded: Mutex::default() }
+        Self { chain, source, by_location: Mutex::default(), newest: Mutex::default(), decoded: Mutex::default() }
     }
 
-    /// Whether an account is registered as an operator now.
+    /// Whether an account is currently registered as an operator.
     pub async fn is_registered(&self, registry: Registry, operator: Address) -> Result<bool, Error> {
         let head = self.source.head().await?.block.hash;
         registry::is_registered(self.source.as_ref(), registry, operator, head).await
@@ -85,7 +85,7 @@ impl OperatorSets {
         Ok(self.at(settings, &self.chain.head().await?).await?.set)
     }
 
-    /// Reads the operators that may answer a task with this reference block.
+    /// Reads the operators that may respond to a task with this reference block.
     pub async fn at(&self, settings: &Settings, block: &Header) -> Result<TaskOperators, Error> {
         let quorums = &settings.quorums.numbers;
         if let Registry::OperatorSet(registry) = &settings.registry {
@@ -96,7 +96,7 @@ impl OperatorSets {
             let has = |number: &u8| set.quorums.iter().any(|quorum| quorum.number == *number);
             if !quorums.iter().all(has) {
                 return Err(Error::InvalidInput(format!(
-                    "the cluster has the quorums {quorums:?}, but the operator table has {} types of weight",
+                    "the cluster has the quorums {quorums:?}, but the operator table has {} weight types",
                     set.quorums.len()
                 )));
             }
@@ -104,7 +104,7 @@ impl OperatorSets {
         }
         let key = (settings.registry.address(), block.block.hash);
         let has_quorums = |set: &Arc<OperatorSet>| set.quorums.iter().map(|quorum| &quorum.number).eq(quorums);
-        if let Some(set) = find(&self.by_place, &key).filter(has_quorums) {
+        if let Some(set) = find(&self.by_location, &key).filter(has_quorums) {
             return Ok(TaskOperators { set, table_time: None });
         }
         let answer =
@@ -118,30 +118,30 @@ impl OperatorSets {
                 set
             }
         };
-        keep(&self.by_place, key, &set);
+        insert(&self.by_location, key, &set);
         Ok(TaskOperators { set, table_time: None })
     }
 
-    /// Reads the operators of a table, once for each table. The ledger's own set cannot replace this: the table's root
-    /// proves keys and weights, but not whose they are.
+    /// Reads the operators of a table, once per table. The set in the ledger is no substitute: the table's root proves keys and weights,
+    /// but not which operators they belong to.
     async fn in_table(&self, registry: &TableRegistry, table: &Table) -> Result<Arc<OperatorSet>, Error> {
         let key = (registry.verifier, table.root);
-        if let Some(set) = find(&self.by_place, &key) {
+        if let Some(set) = find(&self.by_location, &key) {
             return Ok(set);
         }
         let set = Arc::new(table::operators(self.source.as_ref(), registry, table).await?);
-        keep(&self.by_place, key, &set);
+        insert(&self.by_location, key, &set);
         Ok(set)
     }
 
-    /// The set with its points decoded. None if the set is invalid. The first call for a set takes 0.3 ms for each
-    /// operator: run it on the BLS pool.
+    /// The set with its curve points decoded. None if the set is invalid. The first call for a set takes 0.3 ms per operator, so run it on
+    /// the BLS pool.
     pub fn decoded(&self, set: &OperatorSet) -> Option<Arc<Operators>> {
         if let Some(known) = find(&self.decoded, &set.digest) {
             return Some(known);
         }
         let decoded = Arc::new(Operators::from_set(set).ok()?);
-        keep(&self.decoded, set.digest, &decoded);
+        insert(&self.decoded, set.digest, &decoded);
         Some(decoded)
     }
 }

@@ -1,17 +1,17 @@
-//! Which blocks of the AVS's chain this node relies on.
+//! Decides which blocks of the AVS's chain count as confirmed or final.
 
 use eigenshift_chain::{Chain, Error};
 use eigenshift_types::BlockRef;
 
 use crate::context::AvsContext;
 
-/// How many blocks a working endpoint may be behind the others.
+/// Maximum number of blocks by which a healthy endpoint may lag behind the others.
 pub(crate) const MOST_BEHIND: u64 = 64;
 
 /// Depth at which a block counts as final on a chain that does not finalize blocks. Ethereum needs 64 to 96.
-const ASSUMED_FINAL: u64 = 128;
+const ASSUMED_FINAL_DEPTH: u64 = 128;
 
-/// Number of the newest block that no reorganisation is expected to replace.
+/// Number of the latest block that no reorg is expected to replace.
 pub(crate) async fn final_number(chain: &dyn Chain) -> Result<u64, Error> {
     let finalized = chain.finalized().await.map(|header| header.block.number);
     final_or_assumed(finalized, chain.heads().borrow().block.number)
@@ -19,12 +19,12 @@ pub(crate) async fn final_number(chain: &dyn Chain) -> Result<u64, Error> {
 
 fn final_or_assumed(finalized: Result<u64, Error>, head: u64) -> Result<u64, Error> {
     match finalized {
-        Err(error) if lacks_finality(&error) => Ok(head.saturating_sub(ASSUMED_FINAL)),
+        Err(error) if lacks_finality(&error) => Ok(head.saturating_sub(ASSUMED_FINAL_DEPTH)),
         finalized => finalized,
     }
 }
 
-/// Whether a request for the block `finalized` failed because there is none. Some endpoints reply with null, others with an error.
+/// Whether a request for the `finalized` block failed because there is none. Some endpoints reply with null, others with an error.
 const fn lacks_finality(error: &Error) -> bool {
     matches!(error, Error::NotFinalized | Error::Refused { .. })
 }
@@ -35,8 +35,8 @@ pub(crate) async fn is_confirmed(ctx: &AvsContext, block: BlockRef) -> Result<bo
     Ok(newest.is_some_and(|newest| newest >= block.number) && ctx.chain.is_canonical(block).await?)
 }
 
-/// Number of the newest block with enough confirmations. Without the setting `confirmations`, the newest finalized
-/// block, or that at depth [`ASSUMED_FINAL`] if the endpoint has none. None if there is no such block yet.
+/// Number of the latest block with enough confirmations. If `confirmations` is not set, this is the latest finalized block, or the block at
+/// depth [`ASSUMED_FINAL_DEPTH`] if the endpoint has none. None if there is no such block yet.
 pub(crate) async fn confirmed_number(ctx: &AvsContext) -> Result<Option<u64>, Error> {
     let confirmations = ctx.setting(|settings| settings.confirmations);
     let finalized = async { ctx.chain.finalized().await.map(|header| header.block.number) };
@@ -44,7 +44,7 @@ pub(crate) async fn confirmed_number(ctx: &AvsContext) -> Result<Option<u64>, Er
     newest_confirmed(confirmations, finalized, head).await
 }
 
-/// Awaits only the block numbers that it needs.
+/// Awaits `finalized` and `head` only when needed, to save requests.
 async fn newest_confirmed(
     confirmations: Option<u64>,
     finalized: impl Future<Output = Result<u64, Error>>,
@@ -53,7 +53,7 @@ async fn newest_confirmed(
     let depth = match confirmations {
         Some(blocks) => blocks,
         None => match finalized.await {
-            Err(error) if lacks_finality(&error) => ASSUMED_FINAL,
+            Err(error) if lacks_finality(&error) => ASSUMED_FINAL_DEPTH,
             finalized => return finalized.map(Some),
         },
     };

@@ -1,4 +1,4 @@
-//! What every part of one AVS works with: the ledger, the chain, the logic, and how long it waits.
+//! The context that all components of one AVS share: ledger, chain, logic and timeouts.
 
 pub(crate) mod blocks;
 
@@ -31,35 +31,33 @@ use crate::signing::guard::Guard;
 use crate::telemetry::counters::Counters;
 use crate::util::since::Since;
 
-/// How long this node waits. Each node may have its own values: they do not change the results on which nodes must
-/// agree.
+/// Timeouts and intervals of this node. They may differ between nodes, because they do not affect results that nodes must agree on.
 #[derive(Clone, Copy, Debug)]
 pub struct Timeouts {
     /// The leader marks a member as down when it has not heard from the member for this long.
     pub down_after: Duration,
-    /// The leader gives an open task to another aggregator when the task made no progress for this long.
+    /// The leader reassigns an open task to another aggregator when it has made no progress for this long.
     pub idle_after: Duration,
-    /// An operator sends its response again after this time, until the response is certified.
+    /// Interval at which an operator resends its response until it is certified.
     pub resend: Duration,
-    /// Pause after a first failure. It doubles with each further one, up to `retry_most`.
+    /// Initial backoff after a failure. It doubles with each further failure, up to `retry_most`.
     pub retry_first: Duration,
-    /// Longest pause between tries.
+    /// Maximum backoff between attempts.
     pub retry_most: Duration,
     /// After this time, a transaction without a receipt is replaced by one with a higher fee.
     pub stuck_after: Duration,
-    /// This long before a task expires, the aggregator tells the plugin to decide now. Tasks that expire by blocks
-    /// ignore it.
+    /// This long before a task expires, the aggregator asks the plugin for a final decision. Ignored for tasks that expire by block count.
     pub final_call: Duration,
-    /// Pause between two checks of members, expiries, timers and transactions while there is work.
+    /// Interval at which members, expiries, timers and transactions are checked while there is work.
     pub tick: Duration,
-    /// Limit for one HTTP request to another node.
+    /// Timeout of one HTTP request to another node.
     pub request: Duration,
-    /// After this time, the leader gives the vote of a member that is down to a learner.
+    /// When a voter has been down for this long, the leader replaces it with a learner.
     pub replace_after: Duration,
-    /// After this time without a task that begins or ends, members ask for another leader.
+    /// When no task has started or ended for this long, members ask for another leader.
     pub idle_turn: Duration,
-    /// Members leave a leader that is due to hand over and has not done so for this long. The times in which they accuse a leader that
-    /// holds up tasks, and suspend it, are multiples of this.
+    /// Members stop following a leader whose leadership transfer is overdue by this long. The delays for accusing and suspending a leader
+    /// that stalls tasks are multiples of this value.
     pub overdue: Duration,
 }
 
@@ -82,12 +80,12 @@ impl Default for Timeouts {
     }
 }
 
-/// What every part of one AVS gets. The operator's keys and money are not here: only the parts that need them get them.
+/// State shared by all components of one AVS. The operator's keys and funds are left out: they go only to the components that need them.
 pub(crate) struct AvsContext {
     pub env: Env,
     pub service: Service,
     pub identity: Identity,
-    /// The operator's id, which follows from its BLS key.
+    /// Derived from the operator's BLS key.
     pub operator_id: OperatorId,
     pub ledger: LedgerClient,
     pub group: Group,
@@ -97,12 +95,12 @@ pub(crate) struct AvsContext {
     pub operator_sets: OperatorSets,
     /// Threads for curve arithmetic.
     pub bls_pool: Pool,
-    /// Threads for calls that wait for an fsync.
+    /// Threads for calls that block on an fsync.
     pub io_pool: Pool,
     pub timeouts: Timeouts,
     /// Whether only contract events create tasks.
     pub events_only: bool,
-    /// When this node first saw each unsettled task. Lock it only while the ledger is read, or alone.
+    /// When this node first saw each unsettled task. Lock order: take it inside a ledger read, or with no other lock.
     pub first_seen: Mutex<Since<TaskId>>,
     pub events: EventFinder,
     pub refusals: Refusals,
@@ -111,23 +109,23 @@ pub(crate) struct AvsContext {
 }
 
 impl AvsContext {
-    /// Starts some work apart from the caller. When the AVS stops, the work ends at its next `await`, as in a crash: what counts is in
-    /// the ledger or in the guard.
+    /// Spawns a background job. When the AVS stops, the job is cancelled at its next `await`, as in a crash. All durable state is in the
+    /// ledger or the signing guard.
     pub fn spawn<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> JoinHandle<Option<T>> {
         self.env.spawn(self.stop.clone().run_until_cancelled_owned(work))
     }
 
-    /// Starts a part of the AVS that runs until the AVS stops. If it panics, it begins again.
+    /// Spawns a component that runs until the AVS stops, and restarts it if it panics.
     pub fn drive<Part: Clone + Send + 'static, W: Future<Output = ()> + Send + 'static>(
         self: &Arc<Self>,
         part: Part,
         work: impl Fn(Part) -> W + Send + 'static,
     ) {
-        self.spawn(Arc::clone(self).despite_panics(move || work(part.clone())));
+        self.spawn(Arc::clone(self).restart_on_panic(move || work(part.clone())));
     }
 
-    /// Does some work to its end. After a panic, waits and begins again.
-    pub async fn despite_panics<W: Future<Output = ()>>(self: Arc<Self>, work: impl Fn() -> W) {
+    /// Runs `work` to completion. After a panic, backs off and restarts it.
+    pub async fn restart_on_panic<W: Future<Output = ()>>(self: Arc<Self>, work: impl Fn() -> W) {
         let mut backoff = Backoff::new(&self.timeouts);
         loop {
             let working = work();
@@ -135,7 +133,7 @@ impl AvsContext {
                 return;
             }
             self.counters.count("panic", "began-again");
-            tracing::error!("a part of this AVS panicked and begins again: please report the panic's message");
+            tracing::error!("a component of this AVS panicked and will restart: please report the panic message");
             self.env.clock.sleep(backoff.next()).await;
         }
     }
@@ -145,12 +143,12 @@ impl AvsContext {
         self.env.clock.monotonic()
     }
 
-    /// How long this node has known an unsettled task.
+    /// Time since this node first saw an unsettled task.
     pub fn age(&self, task: TaskId) -> Duration {
         self.first_seen.lock().age(&task, self.now())
     }
 
-    /// The task in the form that callbacks get.
+    /// Converts a task to the form that callbacks receive.
     pub fn task(&self, spec: &TaskSpec) -> logic::Task {
         logic::Task {
             index: spec.index,
@@ -161,12 +159,12 @@ impl AvsContext {
         }
     }
 
-    /// The parts of a task's request, if it has observations. Users of other logic can send requests that only look so.
+    /// Decodes a task's request if it carries observations. If the logic does not observe, a user's request may merely look as if it did.
     pub fn observed(&self, spec: &TaskSpec) -> Option<Observed> {
         Observed::decode(&spec.request).filter(|_| self.logic_of(spec).is_none_or(|logic| logic.observer().is_some()))
     }
 
-    /// The observations of a task in the form that callbacks get.
+    /// A task's observations in the form that callbacks receive.
     pub fn seen(&self, spec: &TaskSpec) -> Vec<logic::Observation> {
         let seen = |observed: Observed| {
             self.ledger.read(|state| Some(observed.seen(state.sets.get(&spec.set_digest)?, &spec.quorums)))
@@ -189,7 +187,8 @@ impl AvsContext {
         self.ledger.read(|state| state.settings.as_ref().map(value).unwrap_or_default())
     }
 
-    /// The operators whose nodes get the log from this leader. A member that is marked down because it cannot be elected still signs.
+    /// The operators whose nodes receive the log from this leader. Includes members that are marked down only because they cannot be
+    /// elected: they still sign.
     pub fn reachable_operators(&self) -> BTreeSet<Address> {
         let peers = self.group.health().members;
         let is_heard = |node: NodeId| {
@@ -206,20 +205,20 @@ impl AvsContext {
         leads(self.identity.node, &self.group.leadership().borrow())
     }
 
-    /// Waits until this node leads. Returns the term, or none when the Raft group stops.
+    /// Waits until this node leads, and returns the term. Returns none when the Raft group stops.
     pub async fn wait_to_lead(&self) -> Option<u64> {
         let mut leadership = self.group.leadership();
         Some(leadership.wait_for(|leadership| leads(self.identity.node, leadership)).await.ok()?.term)
     }
 
-    /// Asks the leader for its last applied entry, and waits until this node has applied that entry, too. Returns false
-    /// if this takes longer than [`Timeouts::down_after`].
+    /// Asks the leader for its last applied index, and waits until this node has applied that entry too. Returns false if this takes longer
+    /// than [`Timeouts::down_after`].
     ///
-    /// Without this, a node that was offline would see tasks as open that ended long ago, and answer them.
+    /// Without this, a node that was offline would respond to tasks that ended long ago.
     pub async fn catch_up(&self) -> bool {
         let catching_up = async {
             let Some(leaders) = self.index_at_leader().await else { return true };
-            // An error means that this node applies no more entries.
+            // An error means that this node has stopped applying entries.
             self.ledger.changes().wait_for(|applied| *applied >= leaders).await.is_ok()
         };
         self.env.timeout(self.timeouts.down_after, catching_up).await.unwrap_or(false)
@@ -252,15 +251,15 @@ fn leads(node: NodeId, leadership: &Leadership) -> bool {
     leadership.ready && leadership.leader == Some(node)
 }
 
-/// An error as text, for work that only logs it and tries again.
+/// Converts an error to a string, for callers that only log it and retry.
 pub(crate) fn text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 
-/// Pauses between tries. Each is twice as long as the one before, up to a limit.
+/// Exponential backoff: each delay is twice the previous one, up to a maximum.
 pub(crate) struct Backoff {
     next: Duration,
-    most: Duration,
+    max: Duration,
 }
 
 impl Backoff {
@@ -268,14 +267,14 @@ impl Backoff {
         Self::up_to(timeouts.retry_most, timeouts)
     }
 
-    pub fn up_to(most: Duration, timeouts: &Timeouts) -> Self {
-        Self { next: timeouts.retry_first, most }
+    pub fn up_to(max: Duration, timeouts: &Timeouts) -> Self {
+        Self { next: timeouts.retry_first, max }
     }
 
     pub fn next(&mut self) -> Duration {
-        let pause = self.next;
-        self.next = (pause * 2).min(self.most);
-        pause
+        let delay = self.next;
+        self.next = (delay * 2).min(self.max);
+        delay
     }
 }
 
@@ -290,9 +289,9 @@ mod tests {
     }
 
     #[test]
-    fn the_pause_after_a_failure_doubles_up_to_a_limit() {
+    fn the_backoff_doubles_up_to_a_limit() {
         let mut backoff = Backoff::new(&Timeouts::default());
-        let pauses: Vec<u128> = (0..9).map(|_| backoff.next().as_millis()).collect();
-        assert_eq!(pauses, [50, 100, 200, 400, 800, 1600, 3200, 5000, 5000]);
+        let delays: Vec<u128> = (0..9).map(|_| backoff.next().as_millis()).collect();
+        assert_eq!(delays, [50, 100, 200, 400, 800, 1600, 3200, 5000, 5000]);
     }
 }

@@ -1,4 +1,4 @@
-//! Whether this node can pay for transactions.
+//! Tracks whether this node can pay for transactions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,24 +10,24 @@ use tokio::sync::Notify;
 use crate::context::AvsContext;
 use crate::outbox::spending::{PaymentError, Spending, SpendingStatus};
 
-/// How long a node leaves transactions to the others when its operator finds gas too dear or does not allow one, or when its
-/// endpoint or its signer refuses them.
-const LEFT_TO_OTHERS: Duration = Duration::from_secs(60);
-/// How old the known balance may be, and how long the endpoint may take to say it.
-const BALANCE: Duration = Duration::from_secs(30);
-const ANSWER: Duration = Duration::from_secs(1);
+/// How long a node leaves transactions to other members after one exceeded the operator's fee limit, was not allowed by the operator, or
+/// was rejected by the endpoint or the signer.
+const PAYMENT_RETRY_DELAY: Duration = Duration::from_secs(60);
+/// Maximum age of the cached balance.
+const BALANCE_REFRESH_INTERVAL: Duration = Duration::from_secs(30);
+const BALANCE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Times are monotonic.
+/// The sender account's ability to pay. Times are monotonic.
 pub(crate) struct Funds {
     ctx: Arc<AvsContext>,
     /// The account that sends transactions.
     pub account: Address,
     pub(super) spending: Spending,
-    /// Why this node did not pay for its last transaction, and since when.
+    /// Why this node declined to pay for its last transaction, and when.
     unpaid: Mutex<Option<(PaymentError, Duration)>>,
-    /// Wakes when this node does not pay for a transaction.
+    /// Notified when this node declines to pay for a transaction.
     pub refused: Notify,
-    /// What the account had, and when this node looked.
+    /// The account's last known balance, and when it was read.
     balance: Mutex<Option<(Amount, Duration)>>,
 }
 
@@ -47,11 +47,11 @@ impl Funds {
         let chain = self.ctx.chain.as_ref();
         let can_pay = match &why {
             PaymentError::NoFunds { account, need, .. } => chain.balance(*account).await.is_ok_and(|has| has >= need.0),
-            PaymentError::DayLimit { next, .. } => self.spending.has_room(chain, *next).await,
+            PaymentError::DayLimit { next, .. } => self.spending.can_afford(chain, *next).await,
             PaymentError::FeeLimit { .. }
             | PaymentError::NotAllowed(_)
             | PaymentError::Endpoint(_)
-            | PaymentError::Signer(_) => self.ctx.now().saturating_sub(since) >= LEFT_TO_OTHERS,
+            | PaymentError::Signer(_) => self.ctx.now().saturating_sub(since) >= PAYMENT_RETRY_DELAY,
         };
         if can_pay {
             *self.unpaid.lock() = None;
@@ -59,14 +59,14 @@ impl Funds {
         can_pay
     }
 
-    /// Whether the account has nothing, although the AVS sends answers on chain. Asks the endpoint unless it has done so lately.
+    /// Whether the account's balance is zero although the AVS submits results on chain. Uses the cached balance if it is recent.
     pub async fn is_empty(&self) -> bool {
         let ctx = &self.ctx;
         let known = *self.balance.lock();
         if ctx.active_logic().is_none_or(|logic| !logic.submits()) {
             *self.balance.lock() = None;
-        } else if known.is_none_or(|(_, since)| ctx.now().saturating_sub(since) >= BALANCE)
-            && let Some(Ok(balance)) = ctx.env.timeout(ANSWER, ctx.chain.balance(self.account)).await
+        } else if known.is_none_or(|(_, since)| ctx.now().saturating_sub(since) >= BALANCE_REFRESH_INTERVAL)
+            && let Some(Ok(balance)) = ctx.env.timeout(BALANCE_TIMEOUT, ctx.chain.balance(self.account)).await
         {
             *self.balance.lock() = Some((Amount(balance), ctx.now()));
         }

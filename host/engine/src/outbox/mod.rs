@@ -1,14 +1,17 @@
-//! Sends all transactions of one AVS: nonce, signature, cost, announcement in the ledger, sending, in this order.
+//! Sends all transactions of one AVS. For each one it takes a nonce, signs, counts the cost, records the intent in the ledger, and
+//! broadcasts, in that order.
 //!
-//! The leader creates tasks on chain, and the aggregator submits answers. A later leader or aggregator reads the announcement and knows
-//! what may still be mined. The outbox is only memory: after a restart, a transaction in the ledger is replaced.
+//! The leader sends the transactions that create tasks on chain, and the aggregator those that submit results. The recorded intent tells a
+//! later leader or aggregator what may still be mined. The outbox keeps transactions in memory only: after a restart, it replaces those
+//! that the ledger lists.
 //!
 //! # Layout
-//! - this file: the steps.
-//! - `nonces`: the account's nonces and their gaps. All AVSs that send from one account share them.
+//! - this file: the steps above.
+//! - `nonces`: nonce allocation and gap detection, shared by all AVSs that send from one account.
 //! - `records`: the transactions that this process has signed.
 //! - `funds`: whether this node can pay.
-//! - [`reorgs`]: sends transactions again when the chain has replaced blocks.
+//! - [`spending`]: the operator's daily spending limit.
+//! - [`reorgs`]: detects reorgs and rebroadcasts dropped transactions.
 
 mod funds;
 mod nonces;
@@ -32,20 +35,19 @@ use crate::replication::ledger::CommandError;
 pub(crate) use funds::Funds;
 pub(crate) use nonces::Nonces;
 use nonces::Sent;
-use records::{Announced, Records, announced_nonces};
-pub(crate) use records::{Known, Replaced};
+use records::{TxRecord, Records, intent_nonces};
+pub(crate) use records::{PendingTx, ReplacedTx};
 
-/// Number of longest pauses after which nobody looks after a transaction any more.
-const LOOKS: u32 = 3;
+/// A transaction is abandoned after this many maximum backoff intervals without a check.
+const ABANDON_AFTER_BACKOFFS: u32 = 3;
 
-/// A call that the AVS's logic gave, and that this node may sign. Only [`Outbox::allow`] makes one, so that no other call
-/// of a plugin is ever signed.
+/// A call from the AVS's logic that this node may sign. Only [`Outbox::allow`] constructs one, so an unchecked plugin call is never signed.
 #[derive(Clone)]
 pub(crate) struct AllowedCall(TransactionRequest);
 
-/// Why a transaction was not announced.
+/// Why a transaction intent was not recorded.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum AnnounceError {
+pub(crate) enum IntentError {
     #[error(transparent)]
     Chain(#[from] Error),
     #[error(transparent)]
@@ -54,24 +56,24 @@ pub(crate) enum AnnounceError {
     Ledger(#[from] CommandError),
 }
 
-/// What may still happen to an announced transaction that has no receipt.
+/// Status of a transaction that has an intent in the ledger but no receipt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Prospect {
+pub(crate) enum TxStatus {
     /// It can no longer be mined: the account has used its nonce.
     Lost,
-    /// It is this node's own. The node can send it again, or replace it.
+    /// It belongs to this node, which can rebroadcast or replace it.
     Own,
-    /// It is another operator's, and may still be mined.
+    /// It belongs to another operator, and may still be mined.
     Foreign,
 }
 
 pub(crate) struct Outbox {
     pub ctx: Arc<AvsContext>,
-    /// The account that signs transactions. Other members learn it from each announcement.
+    /// The account that signs transactions. Other members learn its address from each intent.
     sender: Arc<dyn Signer>,
     nonces: Arc<Nonces>,
     records: Mutex<Records>,
-    /// Held while a gap is filled. All workers see it at the same block.
+    /// Held while filling a nonce gap, because all workers detect the gap at the same block.
     filling: tokio::sync::Mutex<()>,
     pub funds: Arc<Funds>,
 }
@@ -82,8 +84,8 @@ impl Outbox {
         Self { ctx, sender, nonces, records: Mutex::default(), filling: tokio::sync::Mutex::default(), funds }
     }
 
-    /// Checks a transaction against the rules for the logic that gave it. If only this node's operator does not allow it,
-    /// the node leaves it to other members.
+    /// Checks a transaction against the rules for the logic that produced it. If only this node's operator disallows it, the node leaves it
+    /// to other members.
     pub fn allow(&self, logic: &dyn Callbacks, transaction: Transaction) -> Result<AllowedCall, TransactionError> {
         logic.check_transaction(&transaction).inspect_err(|error| {
             self.ctx.counters.count("transaction", error.code());
@@ -96,64 +98,66 @@ impl Outbox {
         Ok(AllowedCall(TransactionRequest { to: Some(to), data, value, gas: None }))
     }
 
-    /// Signs a transaction, logs the command that announces it, and sends it. The transaction takes a fresh nonce, or that of `replaced`.
-    /// Returns its hash. A failure to send is no error: the worker that follows the transaction sends it again.
+    /// Signs a transaction, records its intent in the ledger, broadcasts it, and returns its hash. It takes a fresh nonce, or the nonce of
+    /// `replaced`. A failed broadcast is not an error: the worker that tracks the transaction rebroadcasts it.
     ///
-    /// Goes on if the caller ends meanwhile, because its task moves on or a client hangs up. Otherwise an announced transaction might
-    /// never be sent, and would hold up all later ones.
-    pub async fn announce(
+    /// Runs to completion even if the caller is cancelled because its task was reassigned or a client disconnected. Otherwise a recorded
+    /// transaction might never be sent, and would block all later nonces.
+    pub async fn record_and_send(
         self: &Arc<Self>,
         call: AllowedCall,
-        replaced: Option<Replaced>,
-        announcement: impl FnOnce(&SignedTransaction) -> Command + Send + 'static,
-    ) -> Result<B256, AnnounceError> {
+        replaced: Option<ReplacedTx>,
+        intent: impl FnOnce(&SignedTransaction) -> Command + Send + 'static,
+    ) -> Result<B256, IntentError> {
         let outbox = Arc::clone(self);
-        let announcing = async move { outbox.announce_here(call, replaced, announcement).await };
-        self.ctx.env.spawn(announcing).await.unwrap_or(Err(CommandError::Stopped.into()))
+        let sending = async move { outbox.record_and_send_inner(call, replaced, intent).await };
+        self.ctx.env.spawn(sending).await.unwrap_or(Err(CommandError::Stopped.into()))
     }
 
-    async fn announce_here(
+    async fn record_and_send_inner(
         &self,
         call: AllowedCall,
-        replaced: Option<Replaced>,
-        announcement: impl FnOnce(&SignedTransaction) -> Command,
-    ) -> Result<B256, AnnounceError> {
-        let (AvsContext { chain, ledger, .. }, own) = (&*self.ctx, self.funds.account);
+        replaced: Option<ReplacedTx>,
+        intent: impl FnOnce(&SignedTransaction) -> Command,
+    ) -> Result<B256, IntentError> {
+        let AvsContext { chain, ledger, .. } = &*self.ctx;
+        let own = self.funds.account;
         let (nonce, replacements, lease) = match replaced {
             Some(replaced) => (replaced.nonce, replaced.bump(), None),
             None => {
-                // Another program may use the account, too. Its transactions are not replaced.
+                // Another program may share the account. The pending count skips its transactions, so they are not replaced.
                 let first = chain.pending_count(own).await?;
-                let announced = ledger.read(|state| announced_nonces(state, self.ctx.identity.node, own));
-                let lease = self.nonces.take(first, announced, self.ctx.now());
+                let recorded = ledger.read(|state| intent_nonces(state, self.ctx.identity.node, own));
+                let lease = self.nonces.take(first, recorded, self.ctx.now());
                 (lease.nonce, 0, Some(lease))
             }
         };
         let signed = self.sign(&call.0, nonce, replacements).await?;
-        let announced = Announced { call, signed, replacements, signed_at: self.ctx.now() };
-        let announced = ledger.read(|state| self.records.lock().add(state, announced));
-        ledger.propose(&announcement(&announced.signed)).await?;
+        let record = TxRecord { call, signed, replacements, signed_at: self.ctx.now() };
+        let record = ledger.read(|state| self.records.lock().add(state, record));
+        ledger.propose(&intent(&record.signed)).await?;
         if let Some(lease) = lease {
-            lease.keep(self.looks_end());
+            lease.keep(self.tracking_deadline());
         }
-        if let Err(error) = self.send(&announced.signed).await {
-            tracing::debug!(tx = %announced.signed.hash, "transaction not sent yet: {error}");
-            // A replacement may be refused because the first one waits. Some accounts may have only one transaction that waits (EIP-7702).
+        if let Err(error) = self.send(&record.signed).await {
+            tracing::debug!(tx = %record.signed.hash, "transaction not sent yet: {error}");
+            // A replacement may be rejected because the original is pending. Some accounts may have only one pending transaction
+            // (EIP-7702).
             let is_refused = replaced.is_none() && matches!(error, Error::Refused { .. });
             if is_refused && chain.transaction_count(own).await.is_ok_and(|mined| mined == nonce) {
-                self.leave_to_others(PaymentError::Endpoint(error));
+                self.decline_payment(PaymentError::Endpoint(error));
             }
         }
-        Ok(announced.signed.hash)
+        Ok(record.signed.hash)
     }
 
-    /// Signs a transaction, if the operator's limits allow its cost. All transactions of the AVS come through here.
+    /// Signs a transaction if its cost is within the operator's limits. Every transaction of the AVS passes through here.
     async fn sign(
         &self,
         request: &TransactionRequest,
         nonce: u64,
         bump: u32,
-    ) -> Result<SignedTransaction, AnnounceError> {
+    ) -> Result<SignedTransaction, IntentError> {
         let chain = self.ctx.chain.as_ref();
         let (unpaid, error) = match chain.prepare(self.sender.as_ref(), request, nonce, bump).await {
             Ok(signed) => match self.funds.spending.count(chain, &signed).await {
@@ -166,31 +170,31 @@ impl Outbox {
             Err(error) => (PaymentError::of(&error), error.into()),
         };
         if let Some(why) = unpaid {
-            self.leave_to_others(why);
+            self.decline_payment(why);
         }
         Err(error)
     }
 
-    /// When nobody looks after a transaction any more, unless a worker does so again (monotonic).
-    fn looks_end(&self) -> Duration {
-        self.ctx.now() + self.ctx.timeouts.retry_most * LOOKS
+    /// The monotonic time at which a transaction counts as abandoned, unless a worker checks it again.
+    fn tracking_deadline(&self) -> Duration {
+        self.ctx.now() + self.ctx.timeouts.retry_most * ABANDON_AFTER_BACKOFFS
     }
 
     fn empty(&self) -> TransactionRequest {
         TransactionRequest::call(self.funds.account, Bytes::new())
     }
 
-    /// Whether the endpoint refuses an empty transaction, too. Otherwise the fault is in the transaction, and every node would refuse it.
+    /// Whether the endpoint also rejects an empty transaction. If not, the transaction itself is at fault, and every node would reject it.
     async fn refuses_all(&self) -> bool {
         matches!(self.dry_run(&self.empty()).await, Err(Error::Refused { .. }))
     }
 
     async fn dry_run(&self, request: &TransactionRequest) -> Result<(), Error> {
-        // No chain takes a transaction with this nonce (EIP-2681), so the signature is worth nothing.
+        // No chain accepts this nonce (EIP-2681), so the signed transaction is unusable.
         self.ctx.chain.prepare(self.sender.as_ref(), request, u64::MAX, 0).await.map(drop)
     }
 
-    fn leave_to_others(&self, why: PaymentError) {
+    fn decline_payment(&self, why: PaymentError) {
         self.ctx.counters.count("payment", why.code());
         self.funds.cannot_pay(why);
     }
@@ -201,16 +205,16 @@ impl Outbox {
         self.ctx.chain.send(signed).await
     }
 
-    /// Sends a transaction again that the ledger names, if this process has signed it.
-    pub async fn send_again(&self, tx: B256) -> Result<(), Error> {
-        let Some(announced) = self.records.lock().get(tx) else { return Ok(()) };
-        self.send(&announced.signed).await
+    /// Rebroadcasts a transaction that the ledger lists, if this process signed it.
+    pub async fn rebroadcast(&self, tx: B256) -> Result<(), Error> {
+        let Some(record) = self.records.lock().get(tx) else { return Ok(()) };
+        self.send(&record.signed).await
     }
 
-    /// What decides whether a transaction is sent again or replaced. None if this process has not signed it.
-    pub fn known(&self, tx: B256) -> Option<Known> {
-        let announced = self.records.lock().get(tx)?;
-        Some(announced.known(&self.nonces, self.ctx.now(), self.ctx.timeouts.stuck_after))
+    /// The data needed to choose between rebroadcasting and replacing a transaction. None if this process did not sign it.
+    pub fn pending_tx(&self, tx: B256) -> Option<PendingTx> {
+        let record = self.records.lock().get(tx)?;
+        Some(record.pending_tx(&self.nonces, self.ctx.now(), self.ctx.timeouts.stuck_after))
     }
 
     /// The call of a transaction that this process has signed.
@@ -218,65 +222,65 @@ impl Outbox {
         Some(self.records.lock().get(tx)?.call.clone())
     }
 
-    /// Whether the contract reverts a call in a simulation.
+    /// Whether a call reverts in simulation.
     pub async fn reverts(&self, Transaction { to, data, value }: Transaction) -> bool {
         let request = TransactionRequest { to: Some(to), data, value, gas: None };
         matches!(self.dry_run(&request).await, Err(Error::Reverted(_)))
     }
 
-    /// Whether a planned transaction may be of an earlier process of this node. Any leader can name this node's account in a plan, so this
-    /// holds only if no empty transactions are needed to reach its nonce.
+    /// Whether a planned transaction may come from this node before a restart. Any leader can name this node's account in a plan, so this
+    /// is true only if the nonce is reachable without filling a gap.
     pub async fn may_have_planned(&self, sender: Address, nonce: u64) -> Result<bool, Error> {
         Ok(sender == self.funds.account && nonce <= self.ctx.chain.pending_count(sender).await?)
     }
 
-    /// Finds out what may happen to a transaction without a receipt. Sees to it that this node's own can be mined. Its sender does not
-    /// show that it is this node's: `is_announcer` says whether this node has announced it.
-    pub async fn prospect(&self, sender: Address, nonce: u64, is_announcer: bool) -> Result<Prospect, Error> {
+    /// Determines the status of a transaction without a receipt. For this node's own, also fills any nonce gap that blocks it. The sender
+    /// address does not prove ownership: `is_own_intent` says whether this node recorded the intent.
+    pub async fn tx_status(&self, sender: Address, nonce: u64, is_own_intent: bool) -> Result<TxStatus, Error> {
         let ctx = &self.ctx;
-        let is_own = is_announcer && sender == self.funds.account;
+        let is_own = is_own_intent && sender == self.funds.account;
         let mined = ctx.chain.transaction_count(sender).await?;
         let head = ctx.chain.heads().borrow().block.number;
         if is_own {
             self.nonces.see_mined(mined, ctx.now());
         }
         if mined > nonce {
-            return Ok(Prospect::Lost);
+            return Ok(TxStatus::Lost);
         }
         if !is_own {
-            return Ok(Prospect::Foreign);
+            return Ok(TxStatus::Foreign);
         }
-        // Workers that follow a transaction ask this at each block.
-        self.nonces.look_after(nonce, self.looks_end());
+        // Workers that track a transaction call this at every block.
+        self.nonces.track(nonce, self.tracking_deadline());
         if let Some(bump) = self.nonces.gap_before(nonce, head, ctx.setting(|settings| settings.reassign_grace)) {
             let _filling = self.filling.lock().await;
             self.fill_gap(mined, nonce, bump).await?;
         }
-        Ok(Prospect::Own)
+        Ok(TxStatus::Own)
     }
 
-    /// Sends an empty transaction for each nonce from `mined` to `end` that is missing or abandoned.
+    /// Sends an empty transaction for each nonce in `mined..end` whose transaction is missing or abandoned.
     ///
-    /// The chain takes an account's transactions in the order of their nonces, so a missing one holds up all later ones for
-    /// ever. It is missing if a crash came before it was sent, or if a reorganisation dropped it, and its task has ended since.
-    /// An abandoned one waits with too low a fee, and nobody raises that any more.
+    /// An account's transactions are mined in nonce order, so a gap blocks all later ones indefinitely. A transaction is missing if the
+    /// node crashed before sending it, or a reorg dropped it, and its task has since ended. An abandoned one is pending with too low a fee,
+    /// which no worker raises any more.
     async fn fill_gap(&self, mined: u64, end: u64, bump: u32) -> Result<(), Error> {
-        // Before this one, transactions wait that this node does not follow. Another program may have sent them, or this node for a task
-        // that has moved on.
+        // Lower nonces have pending transactions that this node may not track: from another program, or from this node for a task that has
+        // moved on.
         let first_missing = self.ctx.chain.pending_count(self.funds.account).await?;
         let head = self.ctx.chain.heads().borrow().block.number;
         let grace = self.ctx.setting(|settings| settings.reassign_grace);
         for nonce in mined..end {
             let is_open = nonce >= first_missing || self.nonces.may_replace(nonce, head, grace);
-            if !is_open || self.nonces.is_looked_after(nonce, self.ctx.now()) {
+            if !is_open || self.nonces.is_tracked(nonce, self.ctx.now()) {
                 continue;
             }
             let signed = match self.sign(&self.empty(), nonce, bump).await {
                 Ok(signed) => signed,
-                Err(AnnounceError::Chain(error)) => return Err(error),
+                Err(IntentError::Chain(error)) => return Err(error),
                 Err(_) => return Ok(()),
             };
-            tracing::info!(nonce, "sending an empty transaction: later ones wait for this nonce");
+            tracing::info!(nonce, "sending an empty transaction to fill a nonce gap");
             self.nonces.note_sent(nonce, Sent::Empty { head });
             self.ctx.chain.send(&signed).await?;
         }

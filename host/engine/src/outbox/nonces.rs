@@ -1,4 +1,4 @@
-//! The nonces of an account that sends transactions, and the gaps between them.
+//! Allocates the nonces of a sender account, and detects gaps between them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,21 +8,20 @@ use parking_lot::Mutex;
 /// Largest gap that this node fills. Ethereum nodes refuse transactions whose nonce is further ahead.
 const MAX_GAP: u64 = 64;
 
-/// Most steps by which an empty transaction's fee is raised. Beyond the operator's limit on fees, it would never be signed.
+/// Maximum number of fee bumps for an empty transaction. Above the operator's fee limit, it would never be signed.
 const MAX_GAP_BUMP: u32 = 8;
 
-/// Nonces of which a host remembers that it has used them. Far more than can wait at once.
+/// Number of used nonces that a host remembers. Far more than can be pending at once.
 const MAX_SENT: usize = 1024;
 
-/// The nonces of one account that are taken by transactions which are not mined yet. Every transaction that this host
-/// sends from the account gets its nonce here.
+/// The nonces of one account's unmined transactions. Every transaction that this host sends from the account gets its nonce here.
 #[derive(Default)]
 pub(crate) struct Nonces {
-    /// For each taken nonce: until when an AVS looks after its transaction (monotonic).
+    /// For each reserved nonce, the monotonic time until which an AVS tracks its transaction.
     taken: Mutex<BTreeMap<u64, Duration>>,
-    /// None until an AVS has looked.
+    /// None until an AVS has read the count.
     mined: Mutex<Option<Mined>>,
-    /// The highest nonces with which an AVS of this host has sent a transaction. Any other one may be another program's.
+    /// The highest nonces that this host's AVSs have used. Any other nonce may belong to another program.
     sent: Mutex<BTreeMap<u64, Sent>>,
 }
 
@@ -30,7 +29,7 @@ pub(crate) struct Nonces {
 #[derive(Clone, Copy)]
 pub(super) enum Sent {
     Call,
-    /// It fills a gap, and was sent when the newest block had the number `head`.
+    /// Fills a gap. `head` is the number of the latest block when it was sent.
     Empty {
         head: u64,
     },
@@ -42,20 +41,21 @@ struct Mined {
     count: u64,
     /// Monotonic.
     at: Duration,
-    /// Since then, if a transaction has waited behind a gap: the head at which the current period began, and the periods before it.
+    /// Set once a transaction waits behind a gap at this count: the head at which the current grace period began, and the number of elapsed
+    /// periods.
     gap: Option<(u64, u32)>,
 }
 
-/// A nonce whose transaction is not announced yet. Dropping the lease frees the nonce.
+/// A nonce whose transaction intent is not recorded yet. Dropping the lease frees the nonce.
 pub(crate) struct Lease<'a> {
     nonces: &'a Nonces,
     pub nonce: u64,
 }
 
 impl Lease<'_> {
-    /// The transaction is announced: its nonce stays taken, and counts as looked after until `until` (monotonic).
+    /// Call this once the intent is recorded. The nonce stays reserved, and counts as tracked until `until` (monotonic).
     pub fn keep(self, until: Duration) {
-        self.nonces.look_after(self.nonce, until);
+        self.nonces.track(self.nonce, until);
         std::mem::forget(self);
     }
 }
@@ -67,11 +67,11 @@ impl Drop for Lease<'_> {
 }
 
 impl Nonces {
-    /// Takes the lowest free nonce, so that no gap stays after a failed try. `first` is the lowest one that no known transaction of the
-    /// account has, and `announced` has the nonces that the ledger knows.
-    pub fn take(&self, first: u64, announced: impl IntoIterator<Item = u64>, now: Duration) -> Lease<'_> {
+    /// Leases the lowest free nonce, so that a failed attempt leaves no gap. `first` is the lowest nonce that no known transaction of the
+    /// account uses, and `recorded` lists the nonces in the ledger.
+    pub fn take(&self, first: u64, recorded: impl IntoIterator<Item = u64>, now: Duration) -> Lease<'_> {
         let mut taken = self.taken.lock();
-        for nonce in announced {
+        for nonce in recorded {
             taken.entry(nonce).or_default();
         }
         // Another AVS may have read an older `first`, or have an endpoint that lags.
@@ -81,16 +81,16 @@ impl Nonces {
         Lease { nonces: self, nonce: free }
     }
 
-    /// An AVS of this host sends the transaction with this nonce again, or replaces it, at least until `until` (monotonic).
-    pub fn look_after(&self, nonce: u64, until: Duration) {
+    /// Notes that an AVS of this host will rebroadcast or replace the transaction with this nonce at least until `until` (monotonic).
+    pub fn track(&self, nonce: u64, until: Duration) {
         self.taken.lock().insert(nonce, until);
     }
 
-    pub fn is_looked_after(&self, nonce: u64, now: Duration) -> bool {
+    pub fn is_tracked(&self, nonce: u64, now: Duration) -> bool {
         self.taken.lock().get(&nonce).is_some_and(|until| now < *until)
     }
 
-    /// Call this before sending: the endpoint may have a transaction although its reply was lost.
+    /// Call this before sending: the endpoint may accept a transaction even if its reply is lost.
     pub(super) fn note_sent(&self, nonce: u64, transaction: Sent) {
         let mut sent = self.sent.lock();
         sent.insert(nonce, transaction);
@@ -99,8 +99,8 @@ impl Nonces {
         }
     }
 
-    /// Whether an empty transaction may replace the one that waits with this nonce, if no AVS looks after it. It must be this host's own.
-    /// An empty one has `grace` blocks to be mined: only then does its replacement offer more.
+    /// Whether an empty transaction may replace the pending one with this nonce, provided that no AVS tracks it. Only this host's own
+    /// transactions qualify. A previous empty one gets `grace` blocks to be mined, because the fee is bumped only after that.
     pub fn may_replace(&self, nonce: u64, head: u64, grace: u64) -> bool {
         self.sent.lock().get(&nonce).is_some_and(|sent| match *sent {
             Sent::Call => true,
@@ -116,18 +116,18 @@ impl Nonces {
         }
     }
 
-    /// Since when the transaction with this nonce is the account's next one (monotonic). None if others must be mined before it.
+    /// The monotonic time since which this nonce has been next in line. None if lower nonces are still unmined.
     pub fn next_since(&self, nonce: u64) -> Option<Duration> {
         self.mined.lock().filter(|mined| mined.count >= nonce).map(|mined| mined.at)
     }
 
-    /// Whether the nonces before `nonce` must be filled: it has waited for `grace` blocks, and none was mined. Returns how often to
-    /// raise the fee. An earlier transaction with such a nonce may still wait somewhere, so each try offers more.
+    /// If `nonce` has waited behind a gap for `grace` blocks with nothing mined, returns the number of fee bumps for filling the gap. An
+    /// earlier transaction with a missing nonce may still be in some mempool, so each attempt pays more.
     pub fn gap_before(&self, nonce: u64, head: u64, grace: u64) -> Option<u32> {
         let mut mined = self.mined.lock();
         let mined = mined.as_mut().filter(|mined| (1..=MAX_GAP).contains(&nonce.saturating_sub(mined.count)))?;
         let (since, periods) = mined.gap.get_or_insert((head, 0));
-        // A long time in which nobody has looked is one period.
+        // A long time without a check counts as one period.
         if head.saturating_sub(*since) >= grace.max(1) {
             (*since, *periods) = (head, (*periods + 1).min(MAX_GAP_BUMP));
         }
@@ -171,15 +171,15 @@ mod tests {
     }
 
     #[test]
-    fn a_nonce_is_no_gap_while_it_is_leased_or_an_avs_looks_after_it() {
+    fn a_leased_or_tracked_nonce_is_not_a_gap() {
         let nonces = Nonces::default();
         let lease = nonces.take(5, [], at(0));
-        assert!(nonces.is_looked_after(5, at(1000)));
+        assert!(nonces.is_tracked(5, at(1000)));
         lease.keep(at(10));
-        nonces.look_after(6, at(20));
-        assert_eq!([9, 10].map(|now| nonces.is_looked_after(5, at(now))), [true, false]);
-        assert_eq!([19, 20].map(|now| nonces.is_looked_after(6, at(now))), [true, false]);
-        assert_eq!(nonces.take(5, [7], at(30)).nonce, 8, "the ledger has a transaction of an earlier process");
+        nonces.track(6, at(20));
+        assert_eq!([9, 10].map(|now| nonces.is_tracked(5, at(now))), [true, false]);
+        assert_eq!([19, 20].map(|now| nonces.is_tracked(6, at(now))), [true, false]);
+        assert_eq!(nonces.take(5, [7], at(30)).nonce, 8, "the ledger has a transaction from before a restart");
     }
 
     #[test]
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn an_avs_with_an_old_count_gets_no_nonce_that_another_one_looks_after() {
+    fn an_avs_with_a_stale_count_gets_no_nonce_that_another_one_tracks() {
         let nonces = Nonces::default();
         let take = |first, now| {
             let lease = nonces.take(first, [], at(now));
@@ -210,30 +210,30 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
-        /// Workers take nonces, and then announce them or end. The chain mines what it can.
+        /// Workers lease nonces, then either record them or are cancelled. The chain mines what it can.
         #[test]
         fn no_nonce_is_used_twice_or_stays_open_in_any_order_of_workers_and_blocks(
             steps in proptest::collection::vec((0..4_u8, any::<prop::sample::Index>()), 1..80)
         ) {
             let nonces = Nonces::default();
             let mut leases = Vec::new();
-            let mut announced = BTreeSet::new();
+            let mut recorded = BTreeSet::new();
             let mut mined = 0;
             for (step, which) in steps {
                 match step {
                     0 => leases.push(nonces.take(mined, [], at(0))),
-                    1 => mined = (0..).find(|nonce| !announced.contains(nonce)).unwrap(),
+                    1 => mined = (0..).find(|nonce| !recorded.contains(nonce)).unwrap(),
                     _ if leases.is_empty() => {}
                     2 => drop(leases.swap_remove(which.index(leases.len()))),
                     _ => {
                         let lease = leases.swap_remove(which.index(leases.len()));
-                        prop_assert!(announced.insert(lease.nonce));
+                        prop_assert!(recorded.insert(lease.nonce));
                         lease.keep(at(0));
                     }
                 }
             }
             drop(leases);
-            for open in (0..80).filter(|nonce| !announced.contains(nonce)) {
+            for open in (0..80).filter(|nonce| !recorded.contains(nonce)) {
                 let lease = nonces.take(mined, [], at(0));
                 prop_assert_eq!(lease.nonce, open);
                 lease.keep(at(0));

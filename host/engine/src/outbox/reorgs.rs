@@ -1,7 +1,7 @@
-//! Notices when the chain replaces blocks (a reorganisation), and sends this node's transactions again.
+//! Detects reorgs, and rebroadcasts this node's dropped transactions.
 //!
-//! Events and receipts count as soon as they are in a block, long before the chain finalizes the block. So a
-//! reorganisation can take them back. The parts that depend on them watch a channel, and look again.
+//! Events and receipts can count as soon as they are in a block, long before the block is finalized, so a reorg can roll them back.
+//! Components that depend on them watch a channel, and check again.
 
 use std::sync::Arc;
 
@@ -10,60 +10,60 @@ use tokio::sync::watch;
 
 use super::Outbox;
 
-/// Number of heads after a reorganisation at which a node sends its transactions again. A single try can fail, and then
-/// every later transaction of the account would wait for the missing one.
-const SEND_AGAIN: u32 = 8;
+/// After a reorg, a node rebroadcasts at this many consecutive heads. A single attempt can fail, and the missing transaction would block
+/// all later nonces.
+const REBROADCAST_HEADS: u32 = 8;
 
-struct Memory {
-    /// The newest head that was compared.
+struct ReorgState {
+    /// The last head that was compared.
     last: BlockRef,
-    /// Heads at which this node still sends its transactions again.
-    again: u32,
+    /// Number of further heads at which to rebroadcast.
+    heads_left: u32,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Actions {
-    tell: bool,
-    send_again: bool,
+    notify: bool,
+    rebroadcast: bool,
 }
 
-/// What to do at a new head. `there` is the block that the chain has now at the height of the last head. None if the endpoint is behind
-/// or does not answer: then the next head is compared with the same block.
-fn next(memory: &mut Memory, head: BlockRef, there: Option<BlockRef>) -> Actions {
-    let Some(there) = there else { return Actions::default() };
-    let is_replaced = there != std::mem::replace(&mut memory.last, head);
-    let again = if is_replaced { SEND_AGAIN } else { memory.again };
-    memory.again = again.saturating_sub(1);
-    Actions { tell: is_replaced, send_again: again > 0 }
+/// Decides what to do at a new head. `canonical` is the block now at the height of the previous head. It is none if the endpoint lags or
+/// does not reply; the next head is then compared with the same block.
+fn next(state: &mut ReorgState, head: BlockRef, canonical: Option<BlockRef>) -> Actions {
+    let Some(canonical) = canonical else { return Actions::default() };
+    let is_replaced = canonical != std::mem::replace(&mut state.last, head);
+    let heads_left = if is_replaced { REBROADCAST_HEADS } else { state.heads_left };
+    state.heads_left = heads_left.saturating_sub(1);
+    Actions { notify: is_replaced, rebroadcast: heads_left > 0 }
 }
 
-/// Compares each new head with the last one. `replaced` changes with each reorganisation.
+/// Compares each new head with the previous one, and signals `replaced` on every reorg.
 pub(crate) async fn run(outbox: Arc<Outbox>, replaced: watch::Sender<()>) {
     let chain = &outbox.ctx.chain;
     let mut heads = chain.heads();
-    let mut memory = Memory { last: heads.borrow_and_update().block, again: 0 };
+    let mut state = ReorgState { last: heads.borrow_and_update().block, heads_left: 0 };
     while heads.changed().await.is_ok() {
         let head = *heads.borrow_and_update();
-        let last = memory.last;
-        // Another parent means that this node has missed a head, or that the chain has replaced the last one.
-        let there = if head.parent == last.hash {
+        let last = state.last;
+        // A different parent means a missed head or a reorg.
+        let canonical = if head.parent == last.hash {
             Some(last)
         } else {
             chain.header_by_number(last.number).await.ok().flatten().map(|header| header.block)
         };
-        let actions = next(&mut memory, head.block, there);
-        if actions.tell {
-            tracing::info!(former = %last, new = %head.block, "the chain has replaced blocks");
+        let actions = next(&mut state, head.block, canonical);
+        if actions.notify {
+            tracing::info!(former = %last, new = %head.block, "chain reorg detected");
             replaced.send_replace(());
         }
-        // The endpoint may have forgotten the transactions that no block holds any more.
-        if actions.send_again
+        // The endpoint may have discarded the transactions of the replaced blocks.
+        if actions.rebroadcast
             && let Ok(mined) = chain.transaction_count(outbox.funds.account).await
         {
             let unmined = outbox.records.lock().unmined(mined);
             for signed in unmined {
                 if let Err(error) = chain.send(&signed).await {
-                    tracing::debug!(tx = %signed.hash, "transaction not sent again: {error}");
+                    tracing::debug!(tx = %signed.hash, "failed to rebroadcast transaction: {error}");
                 }
             }
         }
@@ -76,15 +76,15 @@ mod tests {
     use eigenshift_testing::ledger::block;
 
     #[test]
-    fn transactions_are_sent_again_at_eight_heads_after_the_old_height_has_another_hash() {
-        let mut memory = Memory { last: block(10), again: 0 };
-        assert_eq!(next(&mut memory, block(12), Some(block(10))), Actions::default(), "a head was only missed");
-        assert_eq!((next(&mut memory, block(13), None), memory.last), (Actions::default(), block(12)));
+    fn transactions_are_rebroadcast_at_eight_heads_after_a_reorg() {
+        let mut state = ReorgState { last: block(10), heads_left: 0 };
+        assert_eq!(next(&mut state, block(12), Some(block(10))), Actions::default(), "a head was only missed");
+        assert_eq!((next(&mut state, block(13), None), state.last), (Actions::default(), block(12)));
         let other = BlockRef { hash: block(99).hash, ..block(12) };
-        assert_eq!(next(&mut memory, block(14), Some(other)), Actions { tell: true, send_again: true });
+        assert_eq!(next(&mut state, block(14), Some(other)), Actions { notify: true, rebroadcast: true });
         for head in 15..30 {
-            let expected = Actions { tell: false, send_again: head < 22 };
-            assert_eq!(next(&mut memory, block(head), Some(block(head - 1))), expected, "{head}");
+            let expected = Actions { notify: false, rebroadcast: head < 22 };
+            assert_eq!(next(&mut state, block(head), Some(block(head - 1))), expected, "{head}");
         }
     }
 }

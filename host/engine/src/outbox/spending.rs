@@ -1,8 +1,7 @@
-//! What the transactions of one AVS cost this node each day.
+//! Tracks and limits what one AVS's transactions cost this node per day.
 //!
-//! The AVS's logic decides how many transactions there are and how much gas they use. So the operator sets a limit. A
-//! transaction counts with the most that its gas may cost, from before it is announced until its receipt is known. What a
-//! rollup charges for data on Ethereum is only in the receipt.
+//! The AVS's logic decides how many transactions are sent and how much gas they use, so the operator sets a limit. A transaction counts at
+//! its maximum gas cost from before its intent is recorded until its receipt is known. A rollup's L1 data fee appears only in the receipt.
 
 use std::collections::BTreeMap;
 
@@ -17,38 +16,37 @@ use crate::util::json_file::NoteFile;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
-/// Transactions without a known receipt. With more, the oldest count with their highest cost.
-const MOST_OPEN: usize = 64;
+/// Maximum number of transactions awaiting a receipt. Beyond it, the oldest are settled at their maximum cost.
+const MAX_OPEN: usize = 64;
 
-/// The node looks for receipts each time it has so many more open transactions.
-const SETTLE: usize = 8;
+/// The node polls for receipts whenever the number of open transactions is a multiple of this.
+const SETTLE_BATCH: usize = 8;
 
-/// The most that the AVS's transactions may cost in a day if the operator sets no limit.
+/// The daily spending limit of an AVS if the operator sets none: 1 ether.
 #[must_use]
 pub fn default_limit() -> Amount {
     Amount(U256::from(10).pow(U256::from(18)))
 }
 
-/// Why this node does not pay for a transaction now. Its duties go to other members until it can.
+/// Why this node cannot pay for a transaction now. Other members take over its duties until it can.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PaymentError {
-    /// The account that sends the AVS's transactions has too little.
+    /// The account that sends the AVS's transactions has insufficient funds.
     #[error("account {account} has {have}, and a transaction may cost {need}: send ether to the account")]
     NoFunds { account: Address, have: Amount, need: Amount },
-    /// Gas costs more than the operator allows.
+    /// The gas price exceeds the operator's limit.
     #[error("a transaction costs {fee} per gas now, and `max-fee-per-gas` is {max}: raise it, or wait")]
     FeeLimit { fee: Amount, max: Amount },
-    /// The AVS's transactions have cost as much as the operator allows for a day. Transactions without a receipt count with
-    /// the most that they may cost.
+    /// The AVS's transactions have reached the operator's daily limit. Transactions without a receipt count at their maximum cost.
     #[error(
         "the AVS's transactions have cost {spent} today, and the next one may cost {next}; `max-spending-per-day` is \
          {limit}: raise it, or wait until midnight (UTC)"
     )]
     DayLimit { spent: Amount, next: Amount, limit: Amount },
-    /// The chain's endpoint answers questions, but refuses to estimate or to send transactions.
+    /// The chain endpoint serves reads, but refuses to estimate or send transactions.
     #[error("the chain's endpoint refuses transactions: {0}; use another endpoint in `rpc`")]
     Endpoint(Error),
-    /// The signer in `sender-signer` does not answer, or gives no valid signature.
+    /// The signer in `sender-signer` does not reply, or returns an invalid signature.
     #[error("the transaction was not signed: {0}")]
     Signer(String),
     /// The operator's configuration does not allow a transaction that the plugin needs.
@@ -70,7 +68,7 @@ impl PaymentError {
         }
     }
 
-    /// Returns none if the error has nothing to do with the account.
+    /// Returns none if the error is unrelated to the account.
     pub(crate) fn of(error: &Error) -> Option<Self> {
         match error {
             Error::NoFunds { account, have, need } => {
@@ -90,26 +88,26 @@ impl PaymentError {
 pub struct SpendingStatus {
     /// The account that sends them.
     pub account: Address,
-    /// What they have cost today (UTC). Those without a receipt count with the most that they may cost.
+    /// Their cost today (UTC). Those without a receipt count at their maximum cost.
     pub today: Amount,
-    /// The operator's limit for a day.
+    /// The operator's daily limit.
     pub most_per_day: Amount,
-    /// The operator's limit for the price of gas. None if there is none.
+    /// The operator's gas price limit, if any.
     pub most_per_gas: Option<Amount>,
-    /// What the account has. None until the node has looked, and if the AVS sends no answers on chain.
+    /// The account's balance. None until the node has read it, or if the AVS submits no results on chain.
     #[serde(default)]
     pub balance: Option<Amount>,
-    /// Why the node does not pay for transactions now: a code, and what to do.
+    /// Why the node currently does not pay for transactions: an error code and the fix.
     pub unpaid: Option<String>,
 }
 
 /// A nonce whose transaction has no known receipt yet.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Open {
-    /// The most that one of its transactions may cost.
+    /// The highest possible cost of any of its transactions.
     cost: Amount,
     value: Amount,
-    /// The first one, and those that replaced it.
+    /// The original transaction and its replacements.
     txs: Vec<B256>,
 }
 
@@ -117,7 +115,7 @@ struct Open {
 struct Day {
     /// Days since 1970 (UTC).
     number: u64,
-    /// What the transactions with known receipts have cost.
+    /// Total cost of the settled transactions.
     paid: Amount,
     /// By nonce.
     open: BTreeMap<u64, Open>,
@@ -128,7 +126,7 @@ impl Day {
         Amount(self.open.values().fold(self.paid.0, |sum, open| sum.saturating_add(open.cost.0)))
     }
 
-    /// Only one of the transactions with a nonce is mined, so the dearest one counts.
+    /// Only one transaction per nonce is mined, so the most expensive one counts.
     fn add(&mut self, transaction: &SignedTransaction) {
         let cost = cost(transaction);
         let none = || Open { cost, value: Amount(transaction.value), txs: Vec::new() };
@@ -140,16 +138,16 @@ impl Day {
         }
     }
 
-    /// Counts the fee that a receipt names. On a rollup, it can be higher than expected.
+    /// Settles a nonce with the fee from its receipt. On a rollup, the fee can exceed the estimate.
     fn pay(&mut self, nonce: u64, fee: U256) {
         if let Some(open) = self.open.remove(&nonce) {
             self.paid.0 = self.paid.0.saturating_add(fee).saturating_add(open.value.0);
         }
     }
 
-    /// Replaces the highest cost of transactions by what they have cost, as far as their receipts are known.
+    /// Replaces maximum costs with actual costs for all transactions that have a receipt.
     async fn settle(&mut self, chain: &dyn Chain) {
-        let looking = self.open.iter().map(async |(nonce, open)| {
+        let lookups = self.open.iter().map(async |(nonce, open)| {
             for tx in &open.txs {
                 if let Ok(Some(receipt)) = chain.receipt(*tx).await {
                     return Some((*nonce, receipt.fee));
@@ -157,10 +155,10 @@ impl Day {
             }
             None
         });
-        for (nonce, fee) in join_all(looking).await.into_iter().flatten() {
+        for (nonce, fee) in join_all(lookups).await.into_iter().flatten() {
             self.pay(nonce, fee);
         }
-        while self.open.len() >= MOST_OPEN
+        while self.open.len() >= MAX_OPEN
             && let Some((_, oldest)) = self.open.pop_first()
         {
             self.paid.0 = self.paid.0.saturating_add(oldest.cost.0);
@@ -172,7 +170,7 @@ fn cost(transaction: &SignedTransaction) -> Amount {
     Amount(transaction.max_fee.saturating_add(transaction.value))
 }
 
-/// Counts what the transactions of one AVS cost. A file keeps the sum over restarts.
+/// Counts what one AVS's transactions cost. The total is persisted across restarts.
 pub(crate) struct Spending {
     file: NoteFile,
     pub limit: Amount,
@@ -193,12 +191,12 @@ impl Spending {
         if day.number == number { day } else { Day { number, ..Day::default() } }
     }
 
-    /// What the transactions of today have cost so far, or may still cost.
+    /// Today's spending, with open transactions at their maximum cost.
     pub fn spent(&self) -> Amount {
         self.today().spent()
     }
 
-    /// Counts a transaction before it is announced. Refuses one that could exceed the day's limit.
+    /// Counts a transaction before its intent is recorded. Rejects it if it could exceed the daily limit.
     pub async fn count(&self, chain: &dyn Chain, transaction: &SignedTransaction) -> Result<(), PaymentError> {
         let _counting = self.counting.lock().await;
         let mut day = self.today();
@@ -207,33 +205,33 @@ impl Spending {
             day.add(transaction);
             day
         };
-        let is_due = !day.open.is_empty() && day.open.len().is_multiple_of(SETTLE);
+        let is_due = !day.open.is_empty() && day.open.len().is_multiple_of(SETTLE_BATCH);
         if is_due || with(&day).spent() > self.limit {
             day.settle(chain).await;
         }
         let counted = with(&day);
         let is_allowed = counted.spent() <= self.limit;
         let refusal = PaymentError::DayLimit { spent: day.spent(), next: cost(transaction), limit: self.limit };
-        self.keep(if is_allowed { counted } else { day }).await;
+        self.persist(if is_allowed { counted } else { day }).await;
         if is_allowed { Ok(()) } else { Err(refusal) }
     }
 
-    /// Whether a transaction that may cost this much is within the day's limit now.
-    pub async fn has_room(&self, chain: &dyn Chain, next: Amount) -> bool {
+    /// Whether a transaction with the maximum cost `next` currently fits within the daily limit.
+    pub async fn can_afford(&self, chain: &dyn Chain, next: Amount) -> bool {
         let _counting = self.counting.lock().await;
         let mut day = self.today();
-        let has_room = |day: &Day| day.spent().0.saturating_add(next.0) <= self.limit.0;
-        if !has_room(&day) && !day.open.is_empty() {
+        let fits = |day: &Day| day.spent().0.saturating_add(next.0) <= self.limit.0;
+        if !fits(&day) && !day.open.is_empty() {
             day.settle(chain).await;
-            self.keep(day.clone()).await;
+            self.persist(day.clone()).await;
         }
-        has_room(&day)
+        fits(&day)
     }
 
-    async fn keep(&self, day: Day) {
+    async fn persist(&self, day: Day) {
         self.day.lock().clone_from(&day);
         if let Err(why) = self.file.write(&day).await {
-            tracing::warn!("what this AVS has spent today would be forgotten at a restart: {why}");
+            tracing::warn!("failed to persist today's spending, so a restart would lose it: {why}");
         }
     }
 }

@@ -1,7 +1,22 @@
-//! A task's life, in the order of these modules.
+//! The lifecycle of a task, with one folder per role.
 //!
-//! `duties` lists what this node must do for each task now, and [`runner`] keeps one worker for each entry. So the work continues after a
-//! restart, and under a new leader. A change of the ledger only wakes the runner; the state tells it what to do.
+//! [`common::duties`] derives from the ledger what this node must do for each task, and [`runner`] keeps one worker per duty. Work
+//! therefore resumes after a restart and under a new leader. A ledger change only wakes the runner: the state alone determines what it
+//! does.
+//!
+//! # Layout
+//! The roles, in the order in which a task passes through them:
+//! - [`create`] (leader): turns timers, events and requests into tasks.
+//! - [`respond`] (every operator): validates a task, signs a response, and delivers it.
+//! - [`aggregate`] (aggregator): collects responses, and logs certificates.
+//! - [`submit`] (aggregator): submits the result on chain, and closes the task.
+//! - [`verify`] (every member): checks what the leader and aggregators logged, and detects withheld work.
+//!
+//! Across the roles:
+//! - [`queue`]: retries each question until it is answered, rejected or past its deadline.
+//! - [`common`]: rules and checks that several roles share.
+//! - [`runner`], `workers`: start and cancel the workers.
+//! - `outcomes`: logs and counts how tasks end.
 
 pub(crate) mod aggregate;
 pub(crate) mod common;

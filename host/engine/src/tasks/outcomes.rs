@@ -1,5 +1,4 @@
-//! Logs and counts how each task ended, and how long its steps took. An operator sees in the morning what happened at
-//! night.
+//! Logs and counts how each task ended and how long its steps took, so that an operator can reconstruct what happened.
 
 use eigenshift_ledger::queue::{Closed, Closing, QuestionId};
 use eigenshift_ledger::{Phase, State, Task};
@@ -15,14 +14,14 @@ use crate::telemetry::times::Times;
 struct Ended {
     index: TaskIndex,
     outcome: Outcome,
-    /// Operators who signed, and all that could sign.
+    /// Number of operators that signed, and of those eligible to sign.
     signers: usize,
     operators: usize,
-    /// Whether this operator is among the signers. None if it could not sign.
+    /// Whether this operator is among the signers. None if it was not eligible.
     signed: Option<bool>,
-    /// Whether enough operators gave the same answer.
+    /// Whether enough operators signed the same result.
     is_certified: bool,
-    /// Whether its question is lost with it, because the ledger version has no queue.
+    /// Whether its question gets no retry, because this ledger version has no queue.
     is_last_attempt: bool,
 }
 
@@ -50,12 +49,12 @@ impl Ended {
         }
         let own = match signed {
             Some(true) => "",
-            Some(false) => ", this operator not",
+            Some(false) => ", but not this operator",
             None => ", this operator has no stake",
         };
         match outcome {
             Outcome::Finalized { tx, .. } => {
-                // Another aggregator may have had more luck.
+                // Clear any submission error: another aggregator may have succeeded.
                 answers.submitted(task, None);
                 tracing::info!(
                     task,
@@ -77,7 +76,7 @@ impl Ended {
     }
 }
 
-/// The values of `State::ends` and `Queue::closings` up to which ends are reported.
+/// The values of `State::ends` and `Queue::closings` up to which outcomes have been reported.
 pub(crate) struct Outcomes {
     ends: u64,
     closings: u64,
@@ -89,8 +88,8 @@ impl Outcomes {
         Self { ends: state.ends, closings: state.queue.closings }
     }
 
-    /// Reports the tasks and the questions that have ended since the last look.
-    pub fn look(&mut self, ctx: &AvsContext, answers: &Answers, times: &Times) {
+    /// Reports the tasks and questions that have ended since the last call.
+    pub fn report_new(&mut self, ctx: &AvsContext, answers: &Answers, times: &Times) {
         let (ended, closed): (Vec<Ended>, Vec<Closed>) = ctx.ledger.read(|state| {
             let before = std::mem::replace(self, Self::after(state));
             times.look(state, state.ended_since(before.ends), ctx.now());

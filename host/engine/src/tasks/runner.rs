@@ -1,4 +1,4 @@
-//! Keeps one worker for each of this node's [duties](crate::tasks::common::duties), and looks at what the others have logged.
+//! Keeps one worker for each of this node's [duties](crate::tasks::common::duties), and verifies what other members have logged.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use tokio::sync::watch;
 
 use crate::context::AvsContext;
 use crate::tasks::aggregate::certify::Certifier;
-use crate::tasks::common::duties::{self, Duties, Local};
+use crate::tasks::common::duties::{self, Duties, LocalState};
 use crate::tasks::create::planned;
 use crate::tasks::outcomes::Outcomes;
 use crate::tasks::respond::Responder;
@@ -22,14 +22,14 @@ pub(crate) struct Runner {
     pub certifier: Arc<Certifier>,
     pub submitter: Arc<Submitter>,
     pub times: Arc<Times>,
-    /// Changes with each reorganisation of the chain.
+    /// Signalled on every reorg.
     pub reorgs: watch::Sender<()>,
 }
 
 impl Runner {
     pub async fn run(self: Arc<Self>) {
         let Self { ctx, responder, certifier, submitter, .. } = &*self;
-        // A majority confirms a new leader after its first entry is applied. So leadership can change without the ledger.
+        // A majority confirms a new leader after its first entry is applied, so leadership can change without a ledger change.
         let mut changes = ctx.ledger.changes();
         let mut leadership = ctx.group.leadership();
         let mut reorgs = self.reorgs.subscribe();
@@ -39,10 +39,10 @@ impl Runner {
         let mut submitting = Workers::default();
         let mut following = Workers::default();
         let mut verifier = Verifier::new(responder);
-        // None until this node has caught up: it reports no task that ended while it was away.
+        // None until this node has caught up, so that it does not report tasks that ended while it was offline.
         let mut outcomes: Option<Outcomes> = None;
         loop {
-            let local = Local {
+            let local = LocalState {
                 node: ctx.identity.node,
                 leads: ctx.leads(),
                 caught_up: outcomes.is_some(),
@@ -56,9 +56,9 @@ impl Runner {
             submitting.reconcile(&ctx.env, submit, worker(ctx, submitter, Submitter::submit));
             let plan = |outbox, trigger, _| planned::follow(outbox, trigger);
             following.reconcile(&ctx.env, follow, worker(ctx, &submitter.outbox, plan));
-            verifier.look();
+            verifier.check_new_entries();
             if let Some(outcomes) = &mut outcomes {
-                outcomes.look(ctx, &submitter.answers, &self.times);
+                outcomes.report_new(ctx, &submitter.answers, &self.times);
             }
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() { return },
@@ -70,7 +70,8 @@ impl Runner {
     }
 }
 
-/// Makes the workers of one kind of duty. A worker that panics begins again. All end when the AVS stops, before the guard closes.
+/// Builds the workers for one kind of duty. A worker restarts if it panics. All are cancelled when the AVS stops, before the signing guard
+/// closes.
 fn worker<Part: Send + Sync + 'static, Key: Clone + Send + 'static, Value: Send + Sync + 'static, W>(
     ctx: &Arc<AvsContext>,
     part: &Arc<Part>,
@@ -81,7 +82,7 @@ where
 {
     move |key, value| {
         let part = Arc::clone(part);
-        let working = Arc::clone(ctx).despite_panics(move || work(Arc::clone(&part), key.clone(), value.clone()));
+        let working = Arc::clone(ctx).restart_on_panic(move || work(Arc::clone(&part), key.clone(), value.clone()));
         ctx.stop.clone().run_until_cancelled_owned(working).map(drop).boxed()
     }
 }

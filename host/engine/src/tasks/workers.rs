@@ -1,6 +1,6 @@
-//! One async worker for each key.
+//! Keeps one async worker per key.
 //!
-//! A worker may be ended at any `await`, as in a crash. It gives back in `Drop` what it holds in memory.
+//! A worker may be cancelled at any `await`, as in a crash, so it must release its in-memory resources in `Drop`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,16 +11,16 @@ use tokio_util::task::AbortOnDropHandle;
 
 struct Worker<Value> {
     value: watch::Sender<Value>,
-    /// The worker holds this lock. So the next one with its key begins only when this one is gone.
+    /// Held by the worker, so that the next worker with the same key starts only after this one is dropped.
     lock: Arc<Mutex<()>>,
     _task: AbortOnDropHandle<()>,
 }
 
-/// Dropping this ends all workers.
+/// Dropping this cancels all workers.
 pub(crate) struct Workers<Key, Value> {
-    /// A worker that has finished stays here while its key is wanted, so that it does not begin again.
+    /// A finished worker stays here while its key is wanted, so that it is not restarted.
     wanted: BTreeMap<Key, Worker<Value>>,
-    /// The locks of workers that were told to end, and still run.
+    /// The locks of workers that were cancelled but are still running.
     ending: BTreeMap<Key, Arc<Mutex<()>>>,
 }
 
@@ -31,7 +31,7 @@ impl<Key, Value> Default for Workers<Key, Value> {
 }
 
 impl<Key: Ord + Clone, Value: PartialEq> Workers<Key, Value> {
-    /// Ends the workers whose keys are not in `wanted`, tells the others their new values, and starts missing ones.
+    /// Cancels the workers whose keys are not in `wanted`, sends the others their new values, and starts missing ones.
     pub fn reconcile<W: Future<Output = ()> + Send + 'static>(
         &mut self,
         env: &Env,
@@ -48,7 +48,8 @@ impl<Key: Ord + Clone, Value: PartialEq> Workers<Key, Value> {
                 }
                 continue;
             }
-            let ((value, receiver), lock) = (watch::channel(value), self.ending.remove(&key).unwrap_or_default());
+            let (value, receiver) = watch::channel(value);
+            let lock = self.ending.remove(&key).unwrap_or_default();
             let waiting = Arc::clone(&lock).lock_owned();
             let working = work(key.clone(), receiver);
             let task = env.spawn(async move {
@@ -66,7 +67,7 @@ mod tests {
 
     use super::*;
 
-    /// Says when its worker is gone.
+    /// Reports when its worker is dropped.
     struct End(mpsc::UnboundedSender<String>);
 
     impl Drop for End {
@@ -77,7 +78,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_worker_hears_new_values_ends_before_its_successor_begins_and_finishes_only_once() {
-        let (env, mut workers, (log, mut lines)) = (Env::real(), Workers::default(), mpsc::unbounded_channel());
+        let env = Env::real();
+        let mut workers = Workers::default();
+        let (log, mut lines) = mpsc::unbounded_channel();
         // A worker finishes when its value is 0.
         let work = |key: char, mut value: watch::Receiver<u8>| {
             let log = log.clone();
@@ -87,7 +90,7 @@ mod tests {
                     let now = *value.borrow_and_update();
                     end.0.send(format!("{key}{now}")).unwrap();
                     if now == 0 || value.changed().await.is_err() {
-                        // An ended worker is dropped here.
+                        // A cancelled worker is dropped here.
                         return if now > 0 {
                             std::future::pending().await
                         };

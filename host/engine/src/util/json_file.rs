@@ -1,4 +1,4 @@
-//! A small JSON file with something that only this node knows.
+//! A small JSON file for node-local state.
 
 use std::path::PathBuf;
 
@@ -11,7 +11,7 @@ const MAX_BYTES: u64 = 1 << 20;
 #[derive(Clone)]
 pub(crate) struct NoteFile {
     pub env: Env,
-    /// Threads that may wait for the disk.
+    /// Threads that may block on disk I/O.
     pub pool: Pool,
     pub path: PathBuf,
 }
@@ -23,7 +23,7 @@ impl NoteFile {
         let path = self.path.clone();
         let bytes = self.pool.run(move || disk.read(&path, MAX_BYTES)).await.ok()?.transpose()?;
         let note = bytes.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
-        note.inspect_err(|error| tracing::warn!("the node goes on without {}: {error}", self.path.display())).ok()
+        note.inspect_err(|error| tracing::warn!("ignoring unreadable file {}: {error}", self.path.display())).ok()
     }
 
     /// Replaces the file durably.

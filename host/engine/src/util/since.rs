@@ -1,9 +1,9 @@
-//! Know how long something has lasted.
+//! Tracks how long conditions have held.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Facts that hold, and when each began (monotonic).
+/// The facts that currently hold, each with the monotonic time at which it began.
 #[derive(Clone)]
 pub(crate) struct Since<Fact>(BTreeMap<Fact, Duration>);
 
@@ -14,7 +14,7 @@ impl<Fact> Default for Since<Fact> {
 }
 
 impl<Fact: Ord> Since<Fact> {
-    /// Takes all facts that hold now. One that did not hold at the last call begins now.
+    /// Replaces the set of facts. Those that did not hold at the previous call begin at `now`.
     pub fn see(&mut self, facts: impl IntoIterator<Item = Fact>, now: Duration) {
         let mut before = std::mem::take(&mut self.0);
         self.0 = facts
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fact_that_returns_begins_anew() {
+    fn a_fact_that_returns_gets_a_new_start_time() {
         let mut since = Since::default();
         let at = Duration::from_secs;
         since.see(["up", "open"], at(1));

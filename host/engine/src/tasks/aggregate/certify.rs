@@ -1,4 +1,4 @@
-//! Adds up signatures and logs certificates, at a task's aggregator.
+//! Aggregates signatures and logs certificates. Runs on a task's aggregator.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,14 +17,14 @@ use crate::tasks::common::new_certificates::NewCertificates;
 pub(crate) struct Certifier {
     pub ctx: Arc<AvsContext>,
     pub collector: Collector,
-    /// What the aggregation service finds.
+    /// Certificates and equivocations from the aggregation service.
     pub events: Mutex<Events>,
     pub new_certificates: Arc<NewCertificates>,
     pub evidence: Arc<EvidenceStore>,
 }
 
 impl Certifier {
-    /// Has the responses to a task counted. Under each assignment epoch, the count begins anew.
+    /// Keeps a task open for aggregation. Restarts the aggregation in each new assignment epoch.
     pub(crate) async fn aggregate(self: Arc<Self>, index: TaskIndex, mut epoch: watch::Receiver<u64>) {
         let mut backoff = Backoff::new(&self.ctx.timeouts);
         loop {
@@ -48,16 +48,16 @@ impl Certifier {
         let (code, why) = match aggregation_of(&self.ctx, index).await.map(|task| self.collector.open(task, epoch)) {
             Some(Ok(counting)) => return Some(counting),
             Some(Err(why)) => ("error", why),
-            // The task has ended, and so will this worker.
+            // The task has ended, so this worker is about to be cancelled.
             None if self.ctx.ledger.read(|state| state.live_task(index).is_none()) => return None,
-            None => ("operator-set", "the task's bundle or operator set is not here".to_owned()),
+            None => ("operator-set", "the task's bundle or operator set is not available on this node".to_owned()),
         };
         self.ctx.counters.count("aggregation-not-opened", code);
         tracing::warn!(task = index, "cannot aggregate yet: {why}");
         None
     }
 
-    /// Logs certificates and stores evidence, until the AVS stops. This runs apart from the workers, which may end at any moment.
+    /// Logs certificates and stores evidence until the AVS stops. Runs separately from the workers, which may be cancelled at any time.
     pub async fn run(self: Arc<Self>) {
         let mut events = self.events.lock().await;
         while let Some(event) = events.next().await {
@@ -69,7 +69,7 @@ impl Certifier {
                     certifier.new_certificates.remove(&certificate);
                 })),
                 Event::Equivocation(proof) => {
-                    drop(self.ctx.spawn(keep_evidence(ctx, Arc::clone(&self.evidence), proof)))
+                    drop(self.ctx.spawn(store_evidence(ctx, Arc::clone(&self.evidence), proof)))
                 }
                 // The ledger says when a task has ended.
                 Event::Expired { .. } | Event::Ended { .. } => {}
@@ -114,7 +114,7 @@ async fn aggregation_of(ctx: &Arc<AvsContext>, index: TaskIndex) -> Option<TaskA
     })
 }
 
-/// Logs a certificate. Tries again for as long as this node aggregates the task.
+/// Logs a certificate. Retries for as long as this node aggregates the task.
 async fn log(certifier: &Certifier, certificate: &Certificate) {
     let Certifier { ctx, collector, new_certificates: new, .. } = certifier;
     let mut backoff = Backoff::new(&ctx.timeouts);
@@ -124,9 +124,9 @@ async fn log(certifier: &Certifier, certificate: &Certificate) {
             let wanted = task.aggregator == ctx.identity.node && !task.certificates.contains_key(&certificate.key);
             wanted.then_some((task.assignment_epoch, task.submits, task.created_at != task.first_created_at))
         });
-        let Some((assignment_epoch, submits, has_begun_again)) = assignment else { return };
-        // The certificate may be from before the task began again, with another request. The ledger would not notice.
-        if has_begun_again && !collector.has_certified(certificate, assignment_epoch) {
+        let Some((assignment_epoch, submits, has_restarted)) = assignment else { return };
+        // The certificate may predate a restart of the task with a different request. The ledger would not detect that.
+        if has_restarted && !collector.has_certified(certificate, assignment_epoch) {
             return;
         }
         let command = Command::Certificate { assignment_epoch, certificate: Box::new(certificate.clone()) };
@@ -139,7 +139,7 @@ async fn log(certifier: &Certifier, certificate: &Certificate) {
                 ctx.ledger.nudge();
             }
         };
-        // The first of them begins first: the certificate must be before the transaction in the log.
+        // `join3` polls the proposal first. This matters: the certificate must precede the transaction intent in the log.
         let (logged, ..) = join3(ctx.ledger.propose(&command), submit, vouch).await;
         match logged {
             Ok(_) => return,
@@ -152,11 +152,11 @@ async fn log(certifier: &Certifier, certificate: &Certificate) {
     }
 }
 
-/// Stores the proof that an operator signed two answers. Tries again until it is on disk: a restart would lose it.
-async fn keep_evidence(ctx: Arc<AvsContext>, store: Arc<EvidenceStore>, evidence: Evidence) {
+/// Stores the proof that an operator equivocated. Retries until it is on disk, because a restart would lose it.
+async fn store_evidence(ctx: Arc<AvsContext>, store: Arc<EvidenceStore>, evidence: Evidence) {
     let task = evidence.task;
     let operator = evidence.operator;
-    tracing::warn!(task, %operator, "an operator signed two answers to one question");
+    tracing::warn!(task, %operator, "equivocation: an operator signed two conflicting responses");
     let mut backoff = Backoff::new(&ctx.timeouts);
     loop {
         let store = Arc::clone(&store);

@@ -1,8 +1,7 @@
-//! Checks and counts the operators' responses, at a task's aggregator.
+//! Validates and counts the operators' responses. Runs on a task's aggregator.
 //!
-//! [`Collector::receive`] checks each response, cheap checks first: envelope, duplicate, open task, operator set, the
-//! digest that the plugin derives from the payload, and last the BLS signature. The listener has checked the size
-//! before.
+//! [`Collector::receive`] runs the cheap checks first: envelope, duplicate, open task, operator set, the digest that the plugin derives
+//! from the payload, and finally the BLS signature. The listener has already checked the size.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -21,45 +20,45 @@ use crate::context::{AvsContext, text};
 use crate::logic::caught;
 use crate::tasks::respond::deliver::Ack;
 
-/// Why an aggregator did not take a response.
+/// Why an aggregator rejected a response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Rejection {
     /// The sender belongs to another cluster, or to this one before it was recovered.
     #[error("the response is for another cluster or epoch")]
     WrongCluster,
-    /// The aggregator knows no member with this node id. The member may have been removed.
-    #[error("node {0} is no member; join first")]
+    /// The aggregator has no member with this node id. The member may have been removed.
+    #[error("node {0} is not a member; join the cluster first")]
     NotAMember(NodeId),
     /// The envelope's signature does not match the node key of the sender.
     #[error("the envelope is not signed by node {0}")]
     BadEnvelope(NodeId),
-    /// The operator sent many bad responses to this task, or many for tasks that the aggregator does not know yet.
-    #[error("node {0} sends more than is taken from one operator; wait a moment")]
+    /// The operator sent too many invalid responses to this task, or too many for tasks that the aggregator does not know yet.
+    #[error("node {0} exceeded the per-operator response limit; retry later")]
     TooMany(NodeId),
-    /// The task is finalized, done, expired or failed.
+    /// The task is confirmed on chain, done, expired or failed.
     #[error("task {0} has ended")]
     TaskEnded(TaskIndex),
-    /// The task was given to another aggregator. The operator sends its response there.
+    /// The task was reassigned to another aggregator. The operator resends its response there.
     #[error("node {aggregator} aggregates this task (assignment epoch {assignment_epoch})")]
     NotAggregator { aggregator: NodeId, assignment_epoch: u64 },
     /// The operator has no stake in the task's quorums, so its signature would not count.
     #[error("the operator has no stake in the task's quorums at its reference block")]
     NotInOperatorSet,
-    /// The plugin refuses the response. Code and message are the plugin's own.
+    /// The plugin rejects the response, with its own code and message.
     #[error("{message}")]
     Plugin { code: String, message: String },
     /// The aggregator's plugin or its aggregation service failed.
-    #[error("the response could not be processed now ({code}); send it again later")]
+    #[error("the response could not be processed ({code}); retry later")]
     Unprocessed {
         /// The code of the failure.
         code: String,
-        /// Whether the payload caused it: it traps the plugin or uses up its limits.
+        /// Whether the payload caused the failure by trapping the plugin or exhausting its limits.
         payload: bool,
     },
-    /// The plugin derives another key or digest from the payload than the envelope names.
-    #[error("the payload gives key {key} and digest {digest}, the envelope says otherwise")]
+    /// The key or digest that the plugin derives from the payload differs from the envelope's.
+    #[error("the payload yields key {key} and digest {digest}, which do not match the envelope")]
     WrongDigest { key: ResponseKey, digest: B256 },
-    /// The aggregation service refuses the signature.
+    /// The aggregation service rejects the signature.
     #[error("{message}")]
     Aggregation { code: &'static str, message: String },
     /// The aggregator's node is shutting down.
@@ -99,7 +98,7 @@ impl Rejection {
         }
     }
 
-    /// Whether the sender is to blame. The aggregator finds out first whether the response did come from the sender.
+    /// Whether the sender is at fault. These rejections occur only after the sender is authenticated.
     fn blames_sender(&self) -> bool {
         match self {
             Self::Plugin { .. } | Self::WrongDigest { .. } | Self::Aggregation { .. } => true,
@@ -109,24 +108,23 @@ impl Rejection {
     }
 }
 
-/// How many responses of one operator may wait because they came before their task, and for how long.
-const PARKED_PER_OPERATOR: usize = 16;
-const PARKED_FOR: Duration = Duration::from_secs(60);
+/// Responses that arrive before their task are parked. These constants limit their number per operator, and their lifetime.
+const MAX_PARKED_PER_OPERATOR: usize = 16;
+const PARKED_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Bad responses that the aggregator takes from one operator per task. Each may cost a plugin call and a signature
-/// check.
-const REFUSED_PER_OPERATOR: u32 = 256;
+/// Maximum number of invalid responses per operator and task. Each may cost a plugin call and a signature check.
+const MAX_REFUSED_PER_OPERATOR: u32 = 256;
 
-/// Plugin results that the aggregator remembers per task, and how many of them one operator may cause.
-const DERIVED: usize = 512;
-const DERIVED_PER_OPERATOR: usize = 32;
+/// Maximum number of cached plugin results per task, in total and per operator.
+const MAX_DERIVED: usize = 512;
+const MAX_DERIVED_PER_OPERATOR: usize = 32;
 
-/// What one operator has cost for one task.
+/// The resources that one operator has used for one task.
 #[derive(Clone, Copy, Default)]
-struct Cost {
+struct OperatorUsage {
     refused: u32,
-    /// Responses that are being checked now. They count like refused ones, so that sending many at once gains nothing.
-    under_way: u32,
+    /// Responses being checked. They count as rejected ones do, so that concurrent requests cannot bypass the limit.
+    in_flight: u32,
     /// Plugin results in [`OpenTask::derived`] that this operator caused.
     remembered: usize,
 }
@@ -134,27 +132,27 @@ struct Cost {
 /// An open task that this node aggregates.
 #[derive(Default)]
 struct OpenTask {
-    /// The ledger may have a later one already. Then this count is about to be dropped.
+    /// If the ledger already has a later epoch, this entry is about to be dropped.
     assignment_epoch: u64,
     /// Responses that were counted.
     counted: BTreeSet<(NodeId, ResponseKey, B256)>,
-    /// What the plugin derived from a payload, by a hash of the payload.
+    /// What the plugin derived from each payload, by payload hash.
     derived: BTreeMap<B256, Result<AggregateKey, Rejection>>,
-    costs: BTreeMap<NodeId, Cost>,
+    costs: BTreeMap<NodeId, OperatorUsage>,
 }
 
 impl OpenTask {
-    /// Keeps a result of the plugin, if there is room for it and for its sender.
+    /// Caches a plugin result, unless the cache or the sender's share of it is full.
     fn remember(&mut self, sender: NodeId, hash: B256, derived: &Result<AggregateKey, Rejection>) {
         let cost = self.costs.entry(sender).or_default();
-        if self.derived.len() < DERIVED && cost.remembered < DERIVED_PER_OPERATOR {
+        if self.derived.len() < MAX_DERIVED && cost.remembered < MAX_DERIVED_PER_OPERATOR {
             cost.remembered += 1;
             self.derived.insert(hash, derived.clone());
         }
     }
 }
 
-/// A response that came before its task.
+/// A response that arrived before its task.
 struct Parked {
     /// Monotonic time.
     since: Duration,
@@ -178,33 +176,33 @@ impl Tasks {
     }
 }
 
-/// Counts a response as under way until this value is dropped.
-struct UnderWay<'a> {
+/// Counts a response as in flight until dropped.
+struct InFlight<'a> {
     tasks: &'a Mutex<Tasks>,
     task: TaskIndex,
     sender: NodeId,
 }
 
-impl<'a> UnderWay<'a> {
+impl<'a> InFlight<'a> {
     fn begin(tasks: &'a Mutex<Tasks>, task: TaskIndex, sender: NodeId) -> Self {
         if let Some(open) = tasks.lock().open.get_mut(&task) {
-            open.costs.entry(sender).or_default().under_way += 1;
+            open.costs.entry(sender).or_default().in_flight += 1;
         }
         Self { tasks, task, sender }
     }
 }
 
-impl Drop for UnderWay<'_> {
+impl Drop for InFlight<'_> {
     fn drop(&mut self) {
         let mut tasks = self.tasks.lock();
-        // The task may have been closed and opened again: then this response is not in its costs.
+        // If the task was closed and reopened, its costs do not include this response.
         if let Some(cost) = tasks.open.get_mut(&self.task).and_then(|open| open.costs.get_mut(&self.sender)) {
-            cost.under_way = cost.under_way.saturating_sub(1);
+            cost.in_flight = cost.in_flight.saturating_sub(1);
         }
     }
 }
 
-/// Takes responses for the tasks that this node aggregates. Cheap to clone.
+/// Receives responses to the tasks that this node aggregates. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Collector {
     ctx: Arc<AvsContext>,
@@ -219,8 +217,8 @@ impl Collector {
         Self { boot_id: B256::from(ctx.env.random_32()), ctx, aggregation, tasks: Arc::default() }
     }
 
-    /// Checks a response and counts it. Keeps a response that came before its task, and counts it later. `from` is the member
-    /// whose own connection brought it, if one did.
+    /// Validates and counts a response. One that arrives before its task is parked and counted later. `from` is the authenticated member if
+    /// the response came over a peer connection.
     pub async fn receive(&self, envelope: ResponseEnvelope, from: Option<NodeId>) -> Result<Ack, Rejection> {
         let task = envelope.task;
         let sender = envelope.node;
@@ -241,7 +239,7 @@ impl Collector {
         result
     }
 
-    /// Counts a bad response of an operator.
+    /// Counts an invalid response against its operator.
     fn charge(&self, task: TaskIndex, sender: NodeId) {
         if let Some(open) = self.tasks.lock().open.get_mut(&task) {
             open.costs.entry(sender).or_default().refused += 1;
@@ -266,7 +264,7 @@ impl Collector {
                 return Ok(ack(true));
             }
             let cost = open.costs.get(&sender).copied().unwrap_or_default();
-            if cost.refused.saturating_add(cost.under_way) >= REFUSED_PER_OPERATOR {
+            if cost.refused.saturating_add(cost.in_flight) >= MAX_REFUSED_PER_OPERATOR {
                 return Err(Rejection::TooMany(sender));
             }
         }
@@ -274,12 +272,12 @@ impl Collector {
             self.park(envelope)?;
             return Ok(ack(false));
         };
-        let _under_way = UnderWay::begin(&self.tasks, envelope.task, sender);
+        let _in_flight = InFlight::begin(&self.tasks, envelope.task, sender);
         let derived = self.derive(&spec, operator, &envelope).await?;
         if (derived.task_index, &derived.key, derived.digest) != (envelope.task, &envelope.key, envelope.digest) {
             return Err(Rejection::WrongDigest { key: derived.key, digest: derived.digest });
         }
-        // The task may have begun again, with another request, while the plugin worked.
+        // The task may have restarted with a different request during the plugin call.
         if self.tasks.lock().of(&envelope).is_none() {
             return Err(Rejection::Unprocessed {
                 code: ResponseError::NotOpen(spec.index).code().to_owned(),
@@ -297,8 +295,8 @@ impl Collector {
         };
         match self.aggregation.add(response).await {
             Ok(Accepted::AlreadyCertified { digest }) if digest != counted.2 => {
-                // Another digest is certified, so the aggregation service did not check this signature. Charge the
-                // operator for it: it could send any number of such digests.
+                // A different digest is already certified, so the aggregation service did not verify this signature. Charge the operator,
+                // which could otherwise send any number of such digests.
                 self.charge(spec.index, sender);
                 Ok(ack(true))
             }
@@ -324,7 +322,7 @@ impl Collector {
         let is_open = self.tasks.lock().of(envelope).is_some();
         self.ctx.ledger.read(|state| {
             let Some(task) = state.tasks.get(&envelope.task) else {
-                // A contract's numbers are lower than those of a successor.
+                // A contract's task indexes are lower than those that a successor assigns.
                 let is_contracts = first_index(self.ctx.identity.epoch).is_some_and(|first| envelope.task < first);
                 return if envelope.task >= state.index_floor || is_contracts {
                     Ok(None)
@@ -353,16 +351,16 @@ impl Collector {
         })
     }
 
-    /// Keeps a response until its task is open here.
+    /// Holds a response until this node opens its task.
     fn park(&self, envelope: ResponseEnvelope) -> Result<(), Rejection> {
         let now = self.ctx.now();
         let mut tasks = self.tasks.lock();
         let parked = tasks.parked.entry(envelope.node).or_default();
-        parked.retain(|parked| now.saturating_sub(parked.since) < PARKED_FOR);
+        parked.retain(|parked| now.saturating_sub(parked.since) < PARKED_TIMEOUT);
         if parked.iter().any(|parked| parked.envelope == envelope) {
             return Ok(());
         }
-        if parked.len() >= PARKED_PER_OPERATOR {
+        if parked.len() >= MAX_PARKED_PER_OPERATOR {
             return Err(Rejection::TooMany(envelope.node));
         }
         parked.push_back(Parked { since: now, envelope });
@@ -376,8 +374,8 @@ impl Collector {
         operator: OperatorId,
         envelope: &ResponseEnvelope,
     ) -> Result<AggregateKey, Rejection> {
-        // Key and digest of a payload are the same for all operators. A refusal may be about the sender, so it is
-        // remembered for that operator only.
+        // A payload's key and digest are the same for all operators. A rejection may depend on the sender, so it is cached for that
+        // operator only.
         let of_payload = keccak256(frame::canonical(&(&envelope.payload, &envelope.extension)));
         let of_sender = keccak256(frame::canonical(&(of_payload, operator)));
         let known = self
@@ -412,7 +410,7 @@ impl Collector {
         derived
     }
 
-    /// Whether the count under this assignment epoch has certified the same digest.
+    /// Whether the aggregation in this assignment epoch has certified the same digest.
     pub fn has_certified(&self, certificate: &Certificate, assignment_epoch: u64) -> bool {
         let is_same = |progress: &KeyProgress| {
             (&progress.key, progress.digest, progress.stage)
@@ -422,7 +420,7 @@ impl Collector {
             && self.aggregation.progress(certificate.task).is_some_and(|keys| keys.iter().any(is_same))
     }
 
-    /// Counts responses for a task until the result is dropped. Also checks those that came before the task.
+    /// Accepts responses to a task until the returned guard is dropped. Also processes the task's parked responses.
     pub fn open(&self, aggregation: TaskAggregation, assignment_epoch: u64) -> Result<Counting<'_>, String> {
         let task = aggregation.task;
         self.aggregation.open(aggregation).map_err(text)?;
@@ -444,7 +442,7 @@ impl Collector {
             let collector = self.clone();
             let sender = envelope.node;
             self.ctx.env.spawn(async move {
-                // `receive` counts a refusal. The operator sends its response again.
+                // `receive` counts a rejection, and the operator resends its response.
                 let _ = collector.receive(envelope, Some(sender)).await;
             });
         }
@@ -452,7 +450,7 @@ impl Collector {
     }
 }
 
-/// A task whose responses are counted. Dropping this forgets the task and its responses.
+/// Keeps a task open for responses. Dropping it discards the task and its responses.
 pub(crate) struct Counting<'a> {
     collector: &'a Collector,
     task: TaskIndex,

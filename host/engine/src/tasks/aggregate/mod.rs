@@ -1,4 +1,8 @@
 //! The aggregator's role: collect responses and certify them.
+//!
+//! # Layout
+//! - [`collect`]: validates each response, and passes it to the aggregation service.
+//! - [`certify`]: opens tasks for aggregation, logs their certificates, and stores evidence of equivocation.
 
 pub(crate) mod certify;
 pub(crate) mod collect;

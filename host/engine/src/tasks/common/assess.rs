@@ -1,4 +1,4 @@
-//! What this node's chain and plugin say about an event, and where the search for questions begins.
+//! Assesses events against this node's own chain and plugin, and determines where the scan for questions starts.
 
 use eigenshift_chain::Error;
 use eigenshift_ledger::queue::{Position, QuestionId};
@@ -29,7 +29,7 @@ pub(crate) async fn filters(ctx: &AvsContext) -> Result<Vec<EventFilter>, String
     caught(source.event_filters()).await.map_err(text)
 }
 
-/// Returns an event if this node's chain has it, and the active plugin listens for it.
+/// Returns an event if it is on this node's chain and matches the active plugin's filters.
 pub(crate) async fn find_event(ctx: &AvsContext, id: &QuestionId) -> Result<Option<EventLog>, String> {
     let filters = filters(ctx).await?;
     let event = ctx.events.find(&*ctx.chain, &filters, id, ctx.now()).await.map_err(text)?;
@@ -52,7 +52,7 @@ pub(crate) async fn assess(ctx: &AvsContext, event: &EventLog, at: BlockRef) -> 
     })
 }
 
-/// Whether the contract has an answer to the task that an event in `block` would become.
+/// Whether the contract already has an answer for the task that an event in `block` would create.
 pub(crate) async fn is_answered_before(
     ctx: &AvsContext,
     logic: &dyn Callbacks,
@@ -73,11 +73,11 @@ pub(crate) async fn is_answered_before(
     if !is_answered(logic, &task, at).await? {
         return Ok(false);
     }
-    // If the cluster numbers the tasks, the contract may have an answer to another question under the next index.
+    // If the cluster assigns task indexes, the answer stored under the next index may belong to another question.
     Ok(new.index.is_some() || is_answered(logic, &logic::Task { index: u32::MAX, ..task }, at).await?)
 }
 
-/// Whether the contract has an answer to a task after the block `at`. A plugin that cannot tell holds up no task.
+/// Whether the contract has an answer to a task as of block `at`. False if the plugin cannot tell, so that the task is not blocked.
 pub(crate) async fn is_answered(logic: &dyn Callbacks, task: &logic::Task, at: BlockRef) -> Result<bool, CallError> {
     let Some(submission) = logic.submission().filter(|_| at.number >= task.reference_block.number) else {
         return Ok(false);
@@ -88,7 +88,7 @@ pub(crate) async fn is_answered(logic: &dyn Callbacks, task: &logic::Task, at: B
     }
 }
 
-/// Whether a task is that of a question whose deadline has passed.
+/// Whether a task belongs to a question whose deadline has passed.
 pub(crate) fn is_past_deadline(ctx: &AvsContext, task: &Task) -> bool {
     let now = ctx.chain.heads().borrow().timestamp;
     QuestionId::of_task(task).is_some()
@@ -110,14 +110,14 @@ pub(crate) async fn first_open(ctx: &AvsContext) -> Result<Position, Error> {
     let from = match cursor {
         Some(cursor) => cursor,
         None if event_block <= start_block => Position::default(),
-        // Blocks that are not final may have been replaced since the last event had its task.
+        // Non-final blocks may have been reorged since the last event's task was created.
         None => Position::start_of(event_block.min(final_number(&*ctx.chain).await?).saturating_sub(OVERLAP)),
     };
     Ok(from.max(Position::start_of(start_block)).max(window_floor(ctx).await?))
 }
 
-/// Until the ledger has a cursor, it knows only a window of recent triggers. Once that is full, an event before the returned position has
-/// had its task, even if the window lacks it.
+/// Until the ledger has a cursor, it keeps only a window of recent triggers. Once the window is full, every event before the returned
+/// position has had its task, even if it is no longer in the window.
 pub(crate) async fn window_floor(ctx: &AvsContext) -> Result<Position, Error> {
     let samples = |state: &State| {
         let is_full = state.queue.cursor.is_none() && state.triggers.len() >= state.max_triggers();
@@ -140,7 +140,7 @@ pub(crate) async fn window_floor(ctx: &AvsContext) -> Result<Position, Error> {
     Ok(floor)
 }
 
-/// The oldest event in the window, and one further in: the oldest may have had its task out of order.
+/// The oldest event in the window and one a quarter of the way in, because the oldest may have been handled out of order.
 fn window_samples(state: &State) -> Vec<TriggerId> {
     let events = || state.triggers.iter().filter(|trigger| matches!(trigger, TriggerId::Event { .. }));
     [0, events().count() / 4].into_iter().filter_map(|at| events().nth(at).cloned()).collect()

@@ -1,4 +1,4 @@
-//! Compares what the leader logged about a task with this node's own chain and plugin. Nothing is believed because a leader says it.
+//! Checks what the leader logged about a task against this node's own chain and plugin. The leader is never trusted.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,13 +22,13 @@ pub(crate) enum NoResponse {
     NotLoaded,
     /// This node's chain endpoint does not know the reference block yet.
     UnknownBlock(BlockRef),
-    /// Another try may succeed, after this pause if the plugin asked for one.
+    /// A transient failure, with the retry delay that the plugin asked for, if any.
     Later(String, Option<Duration>),
-    /// This node's chain or the leader does not confirm the task yet. If that lasts, the leader has invented it.
+    /// This node's chain or the leader cannot confirm the task yet. If this persists, the leader fabricated it.
     Unconfirmed(String),
-    /// The contract has an answer. A reorganisation may drop it.
+    /// The contract has an answer, though a reorg may still drop it.
     Answered,
-    /// No honest leader logs this task.
+    /// No honest leader would log this task.
     Invalid(String),
     /// This node will never respond to the task.
     Final(String),
@@ -50,17 +50,17 @@ impl NoResponse {
 
 pub(crate) fn call_failed(error: CallError) -> NoResponse {
     match error {
-        CallError::RetryAfter(pause) => NoResponse::Later("the plugin asks to be called later".to_owned(), Some(pause)),
+        CallError::RetryAfter(delay) => NoResponse::Later("the plugin asked for a retry later".to_owned(), Some(delay)),
         CallError::NotApplicable(_) | CallError::InvalidTask(_) | CallError::BadOutput(_) | CallError::Unsupported => {
             NoResponse::never(error)
         }
-        // The other errors may be temporary: this node is busy, or the plugin traps on data that will change.
+        // The other errors may be transient: this node is busy, or the plugin traps on data that will change.
         error => NoResponse::later(error),
     }
 }
 
-/// Checks that the chain has dropped a block. In that block, an event created another task with the same index, which
-/// this node has answered. As long as the block is on the chain, a second answer would contradict the first.
+/// Checks that a reorg has dropped `block`. An event in it created another task with the same index, which this node signed. While the
+/// block is canonical, a second response would conflict with the first.
 pub(crate) async fn check_dropped(chain: &dyn Chain, block: BlockRef) -> Result<(), NoResponse> {
     match chain.header_by_number(block.number).await.map_err(NoResponse::later)? {
         Some(header) if header.block != block => Ok(()),
@@ -71,7 +71,7 @@ pub(crate) async fn check_dropped(chain: &dyn Chain, block: BlockRef) -> Result<
     }
 }
 
-/// Checks that this operator has signed a task's index for no other event that is still on the chain.
+/// Checks that this operator has not signed a task's index for another event that is still canonical.
 pub(crate) async fn check_index(ctx: &AvsContext, spec: &TaskSpec) -> Result<(), NoResponse> {
     let guard = ctx.guard.clone();
     let index = spec.index;
@@ -82,18 +82,18 @@ pub(crate) async fn check_index(ctx: &AvsContext, spec: &TaskSpec) -> Result<(),
     Ok(())
 }
 
-/// Checks that this node's chain has a reference block, with this time.
+/// Checks that this node's chain has the reference block, and that its timestamp matches.
 pub(crate) async fn check_block(chain: &dyn Chain, block: BlockRef, time: u64) -> Result<Header, NoResponse> {
     let header = chain.header_by_hash(block.hash).await.map_err(NoResponse::later)?;
     let header = header.ok_or(NoResponse::UnknownBlock(block))?;
     if header.block != block || header.timestamp != time {
-        return Err(NoResponse::invalid("the chain has another number or time for the task's reference block"));
+        return Err(NoResponse::invalid("the number or timestamp of the task's reference block does not match the chain"));
     }
     Ok(header)
 }
 
-/// Compares what the leader logged about the chain with this node's own chain endpoint. The operator has `account`, and a BLS key over
-/// `curve`.
+/// Checks what the leader logged about the chain against this node's own endpoint. `account` is the operator's, and `curve` is that of its
+/// BLS key.
 pub(crate) async fn check_against_chain(
     ctx: &AvsContext,
     task: &Task,
@@ -103,19 +103,19 @@ pub(crate) async fn check_against_chain(
     let cluster_curve = ctx.setting(|settings| settings.curve);
     if cluster_curve != curve {
         return Err(NoResponse::Final(format!(
-            "the cluster signs over {cluster_curve}, this node's BLS key is over {curve}: configure the operator's key for that curve"
+            "the cluster uses {cluster_curve}, but this node's BLS key uses {curve}: configure the operator's key for the cluster's curve"
         )));
     }
     match check_operator_set(ctx, &task.spec).await?.by_address(account) {
         Some(record) if record.id == ctx.operator_id => Ok(()),
         Some(record) => {
-            Err(NoResponse::Final(format!("the registry has another BLS key for this operator, id {}", record.id)))
+            Err(NoResponse::Final(format!("the registry has a different BLS key for this operator, id {}", record.id)))
         }
         None => Err(NoResponse::never("this operator has no stake in the task's quorums")),
     }
 }
 
-/// Returns a task's operator set, if this node's chain has it at the reference block. Complains if the chain has another one.
+/// Returns a task's operator set if it matches this node's chain at the reference block. Logs a complaint if it differs.
 pub(crate) async fn check_operator_set(ctx: &AvsContext, spec: &TaskSpec) -> Result<Arc<OperatorSet>, NoResponse> {
     let header = check_block(&*ctx.chain, spec.reference_block, spec.reference_time).await?;
     let is_logged = |state: &State| state.sets.contains_key(&spec.set_digest).then(|| state.settings.clone())?;
@@ -130,7 +130,7 @@ pub(crate) async fn check_operator_set(ctx: &AvsContext, spec: &TaskSpec) -> Res
         let evidence = format!("at block {} this node reads set {found}", spec.reference_block);
         complain(ctx, ComplaintKind::OperatorSet, Some(spec.index), evidence).await;
         return Err(NoResponse::Invalid(format!(
-            "the task names operator set {}{}, but this node's chain endpoint gives {found}",
+            "the task names operator set {}{}, but this node's chain endpoint returns {found}",
             spec.set_digest,
             table(spec.table_time)
         )));
@@ -138,9 +138,9 @@ pub(crate) async fn check_operator_set(ctx: &AvsContext, spec: &TaskSpec) -> Res
     Ok(own.set)
 }
 
-pub(crate) const OTHER_TASK: &str = "its plugin makes another task, or none, of the task's trigger";
+pub(crate) const OTHER_TASK: &str = "its plugin derives a different task, or none, from the task's trigger";
 
-/// Returns the task that this node's plugin makes of an event in a block. None if the trigger is no event.
+/// Returns the task that this node's plugin derives from an event in `block`. None if the trigger is not an event.
 pub(crate) async fn task_of_event(
     ctx: &AvsContext,
     trigger: &TriggerId,
@@ -148,11 +148,11 @@ pub(crate) async fn task_of_event(
     logic: &dyn Callbacks,
 ) -> Result<Option<NewTask>, NoResponse> {
     let Some(id) = QuestionId::of_trigger(trigger, block.number) else { return Ok(None) };
-    // With another hash, the same event would count as an unused trigger.
+    // With a different block hash, the same event would count as an unused trigger.
     if id.block_hash != block.hash {
         return Err(NoResponse::invalid("the task's event is not in its reference block"));
     }
-    let source = logic.source().ok_or_else(|| NoResponse::invalid("the task's bundle makes no tasks of events"))?;
+    let source = logic.source().ok_or_else(|| NoResponse::invalid("the task's bundle does not create tasks from events"))?;
     let filters = caught(source.event_filters()).await.map_err(call_failed)?;
     let event = ctx.events.find(&*ctx.chain, &filters, &id, ctx.now()).await.map_err(NoResponse::later)?;
     let event =

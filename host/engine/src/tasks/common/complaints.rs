@@ -1,4 +1,4 @@
-//! Tells the cluster what this node finds wrong. The ledger acts when most voters say the same.
+//! Reports faults that this node detects to the cluster. The ledger acts when a majority of voters report the same one.
 
 use eigenshift_ledger::State;
 use eigenshift_ledger::command::{Command, ComplaintKind};
@@ -7,7 +7,7 @@ use eigenshift_types::{NodeId, TaskIndex};
 
 use crate::context::AvsContext;
 
-/// How often a complaint is repeated that the log does not show.
+/// Maximum number of retries for a complaint that does not appear in the log.
 const MAX_REPEATS: u32 = 20;
 
 /// Logs a complaint about the current leader or an aggregator.
@@ -16,7 +16,7 @@ pub(crate) async fn complain(ctx: &AvsContext, kind: ComplaintKind, task: Option
     tracing::warn!(?task, "complaint: {evidence}");
     let ledger = ctx.ledger.clone();
     let own = ctx.identity.node;
-    let subject = task.and_then(|index| ledger.read(|state| unheard(state, own, kind, index)));
+    let subject = task.and_then(|index| ledger.read(|state| unlogged_subject(state, own, kind, index)));
     let log = async move || {
         let complaint =
             Command::Complaint { term: ledger.read(|state| state.term), kind, task, evidence: evidence.clone() };
@@ -25,7 +25,7 @@ pub(crate) async fn complain(ctx: &AvsContext, kind: ComplaintKind, task: Option
         }
     };
     log().await;
-    // A malicious leader drops the complaint that would free a question. The next leader must get it.
+    // A malicious leader may drop the complaint that would release a question. Retry, so that the next leader receives it.
     let Some(index) = task.filter(|_| subject.is_some()) else { return };
     let ledger = ctx.ledger.clone();
     let clock = ctx.env.clock.clone();
@@ -33,7 +33,7 @@ pub(crate) async fn complain(ctx: &AvsContext, kind: ComplaintKind, task: Option
     ctx.spawn(async move {
         for _ in 0..MAX_REPEATS {
             clock.sleep(interval).await;
-            if ledger.read(|state| unheard(state, own, kind, index)) != subject {
+            if ledger.read(|state| unlogged_subject(state, own, kind, index)) != subject {
                 return;
             }
             log().await;
@@ -41,8 +41,8 @@ pub(crate) async fn complain(ctx: &AvsContext, kind: ComplaintKind, task: Option
     });
 }
 
-/// The attempt and the assignment of a task on which a voter's complaint would have an effect. None if the ledger has the complaint.
-fn unheard(state: &State, voter: NodeId, kind: ComplaintKind, index: TaskIndex) -> Option<(u64, u64)> {
+/// The task attempt and assignment epoch that a voter's complaint would affect. None if it would have no effect, or is already logged.
+fn unlogged_subject(state: &State, voter: NodeId, kind: ComplaintKind, index: TaskIndex) -> Option<(u64, u64)> {
     let task = state.tasks.get(&index).filter(|_| state.version() >= 4 && state.voters.contains(&voter))?;
     let is_own = |known: &Complaints| (known.kind, known.task) == (kind, Some(index)) && known.by.contains_key(&voter);
     let assignment = match kind {

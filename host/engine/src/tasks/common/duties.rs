@@ -1,4 +1,4 @@
-//! What this node must do for each task now, and why. These rules are pure.
+//! Derives this node's current duties for each task from the ledger. These rules are pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,27 +10,27 @@ use eigenshift_types::{NodeId, ResponseKey, TaskIndex};
 use crate::tasks::common::new_certificates::NewCertificates;
 use crate::util::since::Since;
 
-/// What this node knows besides the ledger.
-pub(crate) struct Local<'a> {
+/// Node-local inputs, in addition to the ledger.
+pub(crate) struct LocalState<'a> {
     pub node: NodeId,
     pub leads: bool,
-    /// Whether this node has waited for the entries that its leader had at the start.
+    /// Whether this node has waited at startup to catch up with its leader.
     pub caught_up: bool,
     pub new_certificates: &'a NewCertificates,
     /// Monotonic.
     pub now: Duration,
 }
 
-/// Each entry gets a worker. The worker wakes when the entry's value changes, and ends when the entry goes.
+/// Each entry gets a worker, which wakes when the entry's value changes and is cancelled when the entry disappears.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Duties {
-    /// Sign this operator's response, and bring it to the aggregator: `respond`.
+    /// Sign this operator's response and deliver it to the aggregator: `respond`.
     pub answer: BTreeMap<TaskId, Destination>,
-    /// Count the operators' responses under this assignment epoch: `certify`.
+    /// Aggregate the operators' responses in this assignment epoch: `aggregate::certify`.
     pub aggregate: BTreeMap<TaskIndex, u64>,
-    /// Put the answer on chain, and close the task: `submit`.
+    /// Submit the result on chain and close the task: `submit`.
     pub submit: BTreeMap<TaskId, Progress>,
-    /// Follow the transaction that creates a task on chain: `planned`.
+    /// Track the transaction that creates a task on chain: `create::planned`.
     pub follow: BTreeMap<TriggerId, ()>,
 }
 
@@ -51,20 +51,20 @@ pub(crate) struct Progress {
     pub since: Duration,
     assignment_epoch: u64,
     certificates: usize,
-    /// Number of announced transactions.
+    /// Number of recorded transaction intents.
     intents: usize,
     disputed: bool,
 }
 
-/// Lists this node's duties. `first_seen` is what it remembers between two calls.
-pub(crate) fn next(state: &State, local: &Local<'_>, first_seen: &mut Since<TaskId>) -> Duties {
+/// Lists this node's duties. `first_seen` carries state between calls.
+pub(crate) fn next(state: &State, local: &LocalState<'_>, first_seen: &mut Since<TaskId>) -> Duties {
     first_seen.see(state.unsettled_tasks().map(Task::id), local.now);
     let joined = state.members.get(&local.node).map(|member| member.joined_at);
     let mut duties = Duties::default();
     for task in state.unsettled_tasks() {
         let Task { aggregator, assignment_epoch, disputed, .. } = *task;
-        // A node that was offline sees tasks as open that ended long ago. A task from before this node joined may have the signature of an
-        // earlier node of the same operator, whose disk is lost.
+        // A node that has not caught up may see tasks as open that ended long ago. A task that predates this node's join may have been
+        // signed by an earlier node of the same operator, whose disk is lost.
         if task.is_live() && local.caught_up && joined.is_some_and(|joined| task.first_created_at > joined) {
             let url = state.members.get(&aggregator).map(|member| member.join.join.http_url.clone());
             let certified = task.certificates.keys().cloned().collect();
@@ -76,7 +76,7 @@ pub(crate) fn next(state: &State, local: &Local<'_>, first_seen: &mut Since<Task
         if task.is_live() {
             duties.aggregate.insert(task.spec.index, assignment_epoch);
         }
-        // Also for a task that has ended, if most members dispute its receipt. An answer that stays off chain ends with its certificate.
+        // Includes ended tasks whose receipt a majority disputes. A task with an off-chain result ends with its certificate.
         if task.submits {
             let since = first_seen.get(&task.id()).unwrap_or(local.now);
             let certificates = task.certificates.len() + local.new_certificates.of(task).len();

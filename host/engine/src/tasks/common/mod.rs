@@ -1,4 +1,14 @@
 //! Rules and checks that several roles share.
+//!
+//! # Layout
+//! - [`duties`]: derives this node's duties from the ledger.
+//! - [`check`]: checks a task's block, operator set and event against this node's own chain.
+//! - [`origin`]: checks that a task follows from its trigger.
+//! - [`assess`]: decides whether an event needs a task, and where the scan for questions starts.
+//! - [`observe`]: provides this operator's observations, and validates those in a task.
+//! - [`complaints`]: logs complaints about the leader or an aggregator.
+//! - [`new_certificates`]: certificates that are not in the ledger yet.
+//! - [`proofs`]: encodes certificates for the contract.
 
 pub(crate) mod assess;
 pub(crate) mod check;

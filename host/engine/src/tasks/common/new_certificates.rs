@@ -1,12 +1,12 @@
-//! Certificates that this node has made, until its ledger has them.
+//! Certificates that this node has aggregated but that are not in its ledger yet.
 
 use eigenshift_ledger::Task;
 use eigenshift_types::Certificate;
 use parking_lot::Mutex;
 
-/// Certificates that this node has made and that its ledger does not have yet, each with the task's assignment epoch.
+/// Unlogged certificates, each with its task's assignment epoch.
 ///
-/// The node submits an answer with them at once. So certificate and announced transaction are logged in one round trip.
+/// The node starts submitting with them immediately, so the certificate and the transaction intent are logged in one round trip.
 #[derive(Default)]
 pub(crate) struct NewCertificates(Mutex<Vec<(u64, Certificate)>>);
 
@@ -18,7 +18,7 @@ impl NewCertificates {
         }
     }
 
-    /// Removes a certificate, because the ledger has it or the task needs it no longer.
+    /// Removes a certificate that is now in the ledger, or that its task no longer needs.
     pub fn remove(&self, certificate: &Certificate) {
         self.0.lock().retain(|(_, known)| known != certificate);
     }

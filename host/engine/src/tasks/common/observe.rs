@@ -1,4 +1,4 @@
-//! Gives this operator's observations to the leader, and checks those in a task. Every member runs this.
+//! Provides this operator's observations to the leader, and validates the observations in a task. Runs on every member.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,27 +20,27 @@ use crate::rpc::requests::RequestError;
 use crate::tasks::common::check::{NoResponse, check_block, task_of_event};
 use crate::tasks::common::complaints::complain;
 
-/// Calls of `observe` at a time.
-const CONCURRENT: usize = 64;
-/// Values that wait for their tasks.
-const MOST_KEPT: usize = 4096;
-/// Members, and as many former ones.
-const MOST_AUTHORS: usize = 2048;
-/// The ledger takes no longer name of a timer or key of a request.
-const MAX_NAME: usize = 128;
-/// The code with which a member refuses a question that its plugin calls invalid.
-pub(crate) const INVALID: &str = "plugin-invalid-task";
+/// Maximum number of concurrent `observe` calls.
+const MAX_CONCURRENT_CALLS: usize = 64;
+/// Maximum number of observed values awaiting their tasks.
+const MAX_KEPT: usize = 4096;
+/// Enough for all members and as many former ones.
+const MAX_AUTHORS: usize = 2048;
+/// The ledger's limit for a timer name or request key.
+const MAX_NAME_BYTES: usize = 128;
+/// Error code for a question that the member's plugin rejects as invalid.
+pub(crate) const INVALID_TASK_CODE: &str = "plugin-invalid-task";
 
 /// This operator's value for one trigger.
-struct Kept {
+struct CachedObservation {
     /// When the node was first asked (monotonic), and in which term.
     since: Duration,
     term: u64,
-    /// Hash of the request in that question, and the number and time of its block.
+    /// From the first query: the hash of its request, and the number and timestamp of its block.
     request: B256,
     block: u64,
     reference_time: u64,
-    /// When the logic gave the value, and the value.
+    /// The time of the observation, and its value.
     value: OnceCell<(u64, Bytes)>,
 }
 
@@ -48,12 +48,12 @@ pub(crate) struct Observing {
     ctx: Arc<AvsContext>,
     health: Arc<Health>,
     /// By trigger and bundle.
-    kept: Mutex<BTreeMap<(TriggerId, B256), Arc<Kept>>>,
+    kept: Mutex<BTreeMap<(TriggerId, B256), Arc<CachedObservation>>>,
     has_kept: Notify,
     calls: Semaphore,
-    /// When this process began (monotonic).
+    /// When this process started (monotonic).
     started: Duration,
-    /// An observer may leave the cluster before its task arrives. Then the ledger has lost its key.
+    /// Node keys of observers. An observer may leave the cluster before its task arrives, and the ledger then no longer has its key.
     authors: Mutex<BTreeMap<NodeId, Author>>,
 }
 
@@ -75,7 +75,7 @@ impl From<NoResponse> for RequestError {
 
 impl Observing {
     pub fn new(ctx: Arc<AvsContext>, health: Arc<Health>) -> Self {
-        let calls = Semaphore::new(CONCURRENT);
+        let calls = Semaphore::new(MAX_CONCURRENT_CALLS);
         Self {
             started: ctx.now(),
             ctx,
@@ -87,40 +87,40 @@ impl Observing {
         }
     }
 
-    /// The time of most members' clocks, or else of this node's, in milliseconds since 1970.
+    /// The time that most members' clocks agree on, or else this node's own, in Unix milliseconds.
     pub fn time(&self) -> u64 {
         self.health.agreed_time().unwrap_or_else(|| self.ctx.env.clock.unix_ms())
     }
 
-    /// Returns this operator's signed value. The code `not-now` means that the leader may ask again at once.
+    /// Returns this operator's signed observation. The code `not-now` means that the leader may retry immediately.
     pub async fn give(&self, from: NodeId, asked: &Asked) -> Result<Given, RequestError> {
         let ctx = &self.ctx;
         let leadership = *ctx.group.leadership().borrow();
         if leadership.leader != Some(from) {
             return Err(RequestError::not_now("it follows another leader"));
         }
-        let is_long = matches!(&asked.trigger, TriggerId::Timer { name: key, .. } | TriggerId::Request { key } if key.len() > MAX_NAME);
+        let is_long = matches!(&asked.trigger, TriggerId::Timer { name: key, .. } | TriggerId::Request { key } if key.len() > MAX_NAME_BYTES);
         let limit = ctx.setting(|settings| Some(settings.max_request_bytes as usize));
         let limit = limit.ok_or_else(|| RequestError::not_now("it has not received the cluster's settings yet"))?;
         if is_long || asked.request.len() > limit {
-            return Err(refused("the request, or the trigger's name, is too long"));
+            return Err(refused("the request or the trigger's name is too long"));
         }
         if ctx.ledger.read(|state| state.is_used_at(&asked.trigger, asked.reference_block.number)) {
-            return Err(refused("the trigger has its task already"));
+            return Err(refused("the trigger already has a task"));
         }
         let logic = ctx.active_logic().filter(|logic| logic.bundle_digest() == asked.bundle);
         let logic = logic.ok_or(NoResponse::NotLoaded)?;
         let observer = logic.observer().ok_or_else(|| refused("the active bundle does not observe"))?;
-        let _call = self.calls.try_acquire().map_err(|_| RequestError::not_now("it observes for 64 other tasks"))?;
+        let _call = self.calls.try_acquire().map_err(|_| RequestError::not_now("it is already observing for 64 other tasks"))?;
         check_block(&*ctx.chain, asked.reference_block, asked.reference_time).await?;
         if !matches!(asked.trigger, TriggerId::Event { .. }) {
             self.check_age(asked.reference_block.number).await?;
         }
         let of_event = task_of_event(ctx, &asked.trigger, asked.reference_block, logic.as_ref()).await?;
         if of_event.is_some_and(|task| task.request != asked.request) {
-            return Err(refused("its plugin makes another task of the event"));
+            return Err(refused("its plugin derives a different task from the event"));
         }
-        // A request may be sent again with another payload.
+        // A request may be resent with a different payload.
         if !matches!(asked.trigger, TriggerId::Request { .. }) {
             self.check_refusals(&asked.trigger)?;
         }
@@ -131,7 +131,7 @@ impl Observing {
         Ok(Given { at, value, signature })
     }
 
-    /// Keeps a leader from calling the plugin again too early. Each call may cost a request with the operator's API key.
+    /// Prevents a leader from calling the plugin again too early. Each call may cost a request with the operator's API key.
     fn check_refusals(&self, trigger: &TriggerId) -> Result<(), RequestError> {
         let refusals = &self.ctx.refusals;
         let now = self.ctx.now();
@@ -139,12 +139,12 @@ impl Observing {
             return Err(refused(CallError::RetryAfter(Duration::from_secs(delay.as_secs() + 1))));
         }
         if refusals.is_invalid(trigger, self.ctx.timeouts.overdue * 5, now) {
-            return Err(RequestError::new(INVALID, "its plugin has called the question invalid"));
+            return Err(RequestError::new(INVALID_TASK_CODE, "its plugin rejected the question as invalid"));
         }
         Ok(())
     }
 
-    /// Refuses a block that has not been the reference block for minutes. A feed on chain would give an old value there.
+    /// Rejects a reference block that is minutes out of date. An on-chain feed would return a stale value there.
     async fn check_age(&self, block: u64) -> Result<(), RequestError> {
         let chain = &self.ctx.chain;
         let lag = self.ctx.setting(|settings| settings.reference_lag);
@@ -161,18 +161,18 @@ impl Observing {
         Ok(())
     }
 
-    /// Returns the place of the trigger's value. The next leader gets the same value for its newer block, but no leader can pass off
-    /// what it had observed at an old block.
-    fn keep(&self, asked: &Asked, term: u64) -> Result<Arc<Kept>, RequestError> {
+    /// Returns the cache entry for the trigger's value. The next leader gets the same value for its newer block, but no leader can reuse a
+    /// value that was observed at an old block.
+    fn keep(&self, asked: &Asked, term: u64) -> Result<Arc<CachedObservation>, RequestError> {
         let since = self.ctx.now();
         let request = keccak256(&asked.request);
         let reference_time = asked.reference_time;
         let mut all = self.kept.lock();
-        if all.len() >= MOST_KEPT {
-            return Err(RequestError::not_now("too many of its values wait for their tasks"));
+        if all.len() >= MAX_KEPT {
+            return Err(RequestError::not_now("too many of its observations are waiting for their tasks"));
         }
         let new = || {
-            Arc::new(Kept {
+            Arc::new(CachedObservation {
                 since,
                 term,
                 request,
@@ -182,13 +182,13 @@ impl Observing {
             })
         };
         let kept = all.entry((asked.trigger.clone(), asked.bundle)).or_insert_with(new);
-        // A try that has ended without a value binds nobody.
+        // An attempt that ended without a value is not binding.
         if Arc::strong_count(kept) == 1 && !kept.value.initialized() {
             *kept = new();
         }
         self.has_kept.notify_one();
         if kept.request != request || kept.reference_time.abs_diff(reference_time) > KEPT.as_secs() {
-            return Err(refused("it was asked something else for this trigger less than a minute ago"));
+            return Err(refused("it received a different request for this trigger less than a minute ago"));
         }
         Ok(Arc::clone(kept))
     }
@@ -201,7 +201,7 @@ impl Observing {
         self.ctx.refusals.note(&asked.trigger, value.as_ref().err(), self.ctx.now());
         let explain = |error| match error {
             CallError::Busy => RequestError::not_now(error),
-            CallError::InvalidTask(_) => RequestError::new(INVALID, error),
+            CallError::InvalidTask(_) => RequestError::new(INVALID_TASK_CODE, error),
             error => refused(error),
         };
         Ok((self.time(), value.map_err(explain)?))
@@ -210,14 +210,14 @@ impl Observing {
     fn learn_authors(&self) {
         self.ctx.ledger.read(|state| {
             let mut authors = self.authors.lock();
-            if authors.len() >= MOST_AUTHORS {
+            if authors.len() >= MAX_AUTHORS {
                 authors.clear();
             }
             authors.extend(state.members.iter().map(|(node, member)| (*node, (member.operator(), *member.key()))));
         });
     }
 
-    /// Checks the observations of a task that this node has known since `arrived` (monotonic). Complains if they break a rule.
+    /// Validates the observations of a task that this node first saw at `arrived` (monotonic). Logs a complaint if they break a rule.
     pub(crate) async fn check(
         &self,
         task: &Task,
@@ -241,7 +241,7 @@ impl Observing {
         let times = || observed.iter().flat_map(|observed| &observed.entries).map(|entry| entry.given.at);
         let first = times().min().unwrap_or_default();
         let last = times().max().unwrap_or_default();
-        // The age counts at the first logging. The voters that saw it would have rejected the task.
+        // Observation age is judged when the task is first logged. The voters that saw it then would have rejected stale ones.
         let (is_question, is_retry) = ctx.ledger.read(|state| {
             (
                 state.version() >= 4 && QuestionId::of_task(task).is_some(),
@@ -261,7 +261,7 @@ impl Observing {
             rules.check(&entries, |node| authors.get(&node).copied())
         };
         let Err(why) = ctx.bls_pool.run(checking).await.map_err(NoResponse::never)? else { return Ok(()) };
-        let why = format!("the task's observations do not count: {why}");
+        let why = format!("the task's observations are invalid: {why}");
         if is_question && !is_witness {
             return Err(NoResponse::Final(why));
         }
@@ -269,7 +269,8 @@ impl Observing {
         Err(if is_question { NoResponse::Invalid(why) } else { NoResponse::Final(why) })
     }
 
-    /// Forgets each value after a minute. Complains if its leader still leads and has made no task of it: it may dislike the result.
+    /// Evicts each value after a minute. Complains if the leader that requested it still leads but created no task: it may be withholding a
+    /// result that it dislikes.
     pub async fn run(self: Arc<Self>) {
         let ctx = &self.ctx;
         let mut complained = 0;
@@ -289,7 +290,7 @@ impl Observing {
             });
             if let Some((_, kept)) = dropped.filter(|_| !ctx.leads()) {
                 complained = kept.term;
-                let evidence = "the leader has had an observation of this node for a minute, and made no task of it";
+                let evidence = "the leader has held this node's observation for a minute without creating a task";
                 complain(ctx, ComplaintKind::Withholding, None, evidence.to_owned()).await;
                 self.health.accuse(ctx.ledger.read(|state| state.leader), evidence);
             }

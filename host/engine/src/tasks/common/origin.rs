@@ -1,8 +1,9 @@
-//! Checks that a task comes from its trigger, before this operator signs. A leader could have any request answered otherwise, and a
-//! contract whose digest covers only the response would not notice.
+//! Checks that a task follows from its trigger before this operator signs. Otherwise a leader could get any request signed, and a contract
+//! whose digest covers only the response would not notice.
 //!
-//! An event is on the chain, so every node can make its task again. The log has neither the payload of a request, nor the period of a timer
-//! in the leader's own configuration. If this node cannot make such a task again, it refuses it only where the task cannot be honest.
+//! Events are on chain, so every node can reproduce their tasks. But the log contains neither a request's payload nor the period of a timer
+//! in the leader's own configuration. If this node cannot reproduce such a task, it rejects it only if no honest leader could have created
+//! it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -27,26 +28,26 @@ use crate::telemetry::times::millis;
 
 const PREDECESSORS_INDEX: &str = "the task's index belongs to a predecessor of this cluster";
 /// How early a leader may use a timer's slot, in milliseconds. The clock of a node of release 0.1 may be wrong.
-pub(crate) const EARLY: u64 = 60_000;
-/// Tasks whose trigger their creator remembers.
+pub(crate) const MAX_EARLY_MS: u64 = 60_000;
+/// Number of tasks whose triggers their creator remembers.
 const MAX_CAUSES: usize = 256;
-/// Tasks of events for which a node remembers that it has confirmed them.
+/// Number of event tasks that a node remembers having confirmed.
 const MAX_CONFIRMED: usize = 1024;
-/// How far back a node looks for an event of the plugin: in blocks on the chain, and in tasks in the ledger.
+/// How far back a node searches for one of the plugin's events: in blocks on chain, and in tasks in the ledger.
 const EVENT_BLOCKS: u64 = 500;
 const EVENT_SAMPLES: usize = 4;
-/// How long a node assumes that no contract numbers the tasks, before it looks again.
+/// How long a node caches the finding that no contract assigns the task indexes.
 const NUMBERING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The triggers of the timer and request tasks that this process has logged last, each with a hash of its task.
+/// The triggers of the latest timer and request tasks that this process logged, each with a hash of its task.
 #[derive(Default)]
-pub(crate) struct Causes(Mutex<VecDeque<(TriggerId, B256, Trigger)>>);
+pub(crate) struct RecentTriggers(Mutex<VecDeque<(TriggerId, B256, Trigger)>>);
 
 fn hash(spec: &TaskSpec) -> B256 {
     keccak256(frame::canonical(spec))
 }
 
-impl Causes {
+impl RecentTriggers {
     pub(crate) fn note(&self, id: &TriggerId, trigger: &Trigger, spec: &TaskSpec) {
         let mut causes = self.0.lock();
         causes.truncate(MAX_CAUSES - 1);
@@ -62,7 +63,7 @@ impl Causes {
     }
 }
 
-/// Whether a contract numbers the tasks of a bundle, and when this node found out (monotonic).
+/// Whether a contract assigns the indexes of a bundle's tasks, and when this node determined that (monotonic).
 #[derive(Clone, Copy)]
 struct Numbering {
     bundle: B256,
@@ -73,7 +74,7 @@ struct Numbering {
 pub(crate) struct Origins {
     ctx: Arc<AvsContext>,
     health: Arc<Health>,
-    causes: Arc<Causes>,
+    causes: Arc<RecentTriggers>,
     /// Number of a block that this node has seen finalized.
     finalized: AtomicU64,
     numbering: Mutex<Option<Numbering>>,
@@ -82,7 +83,7 @@ pub(crate) struct Origins {
 
 type Plan = Result<TriggerPlan, CallError>;
 
-/// Calls `on-trigger`. Fails only if another call may give something else.
+/// Calls `on-trigger`. The outer error is for transient failures only.
 async fn plan(source: &dyn TaskSource, block: BlockRef, trigger: &Trigger) -> Result<Plan, NoResponse> {
     match caught(source.on_trigger(block, trigger)).await {
         Err(error) if error.may_pass() => Err(call_failed(error)),
@@ -101,7 +102,7 @@ fn check_flag(task: &Task, logic: &dyn Callbacks) -> Result<(), NoResponse> {
 }
 
 impl Origins {
-    pub fn new(ctx: Arc<AvsContext>, health: Arc<Health>, causes: Arc<Causes>) -> Self {
+    pub fn new(ctx: Arc<AvsContext>, health: Arc<Health>, causes: Arc<RecentTriggers>) -> Self {
         Self {
             ctx,
             health,
@@ -112,7 +113,7 @@ impl Origins {
         }
     }
 
-    /// `creator` is the member that led when the task reached this node.
+    /// `creator` is the member that was the leader when the task reached this node.
     pub(crate) async fn check(&self, task: &Task, logic: &dyn Callbacks, creator: NodeId) -> Result<(), NoResponse> {
         check_flag(task, logic)?;
         if self.ctx.identity.epoch.0 > 0 && self.ctx.ledger.read(State::version) < 4 {
@@ -131,8 +132,8 @@ impl Origins {
         }
     }
 
-    /// Checks a task that this operator has signed before. A leader can create it again with other fields, and the signatures would fit.
-    /// What cannot be checked now passes: the endpoint may have lost the state of the task's block since.
+    /// Rechecks a task that this operator has already signed. A leader could recreate it with different fields, and the signatures would
+    /// still be valid. Inconclusive checks pass, because the endpoint may have pruned the state of the task's block.
     pub(crate) async fn check_again(&self, task: &Task, logic: &dyn Callbacks) -> Result<(), NoResponse> {
         check_flag(task, logic)?;
         if !matches!(task.trigger, TriggerId::Event { .. }) {
@@ -144,7 +145,7 @@ impl Origins {
         }
     }
 
-    /// Whether the cluster may give a task this index. An operator that has lost its guard may have signed those of a predecessor.
+    /// Whether the cluster may assign this index. An operator that lost its signing guard may already have signed a predecessor's indexes.
     fn is_own_index(&self, task: &Task) -> bool {
         first_index(self.ctx.identity.epoch).is_some_and(|first| task.spec.index >= first)
     }
@@ -161,19 +162,19 @@ impl Origins {
         if ctx.ledger.read(|state| state.cluster.as_ref().is_some_and(|cluster| block.number < cluster.start_block)) {
             return Err(NoResponse::invalid("the task's event is older than the cluster's start block"));
         }
-        // A reorganisation can give the index of an unconfirmed event to another question, and the signature would fit that one.
+        // A reorg can give an unconfirmed event's index to another question, for which the signature would also be valid.
         if !self.is_deep_enough(block.number).await? {
             return Err(NoResponse::Unconfirmed("the task's event is not confirmed yet".to_owned()));
         }
         self.check_request(task, logic).await
     }
 
-    /// Whether this node has found that a task is the one of its event.
+    /// Whether this node has confirmed that a task matches its event.
     pub(crate) fn has_confirmed(&self, task: &Task) -> bool {
         self.confirmed.lock().contains(&task.id())
     }
 
-    /// Checks that the plugin makes this task of the task's event.
+    /// Checks that the plugin derives this task from the task's event.
     pub(crate) async fn check_request(&self, task: &Task, logic: &dyn Callbacks) -> Result<(), NoResponse> {
         let own = task_of_event(&self.ctx, &task.trigger, task.spec.reference_block, logic).await?;
         let new = own.filter(|new| self.is_same(new, &task.spec)).ok_or_else(|| NoResponse::invalid(OTHER_TASK))?;
@@ -186,7 +187,7 @@ impl Origins {
         Ok(())
     }
 
-    /// Whether a block number has the cluster's confirmations. Asks the endpoint only if what this node knows is not enough.
+    /// Whether a block number has the confirmations that the cluster requires. Queries the endpoint only if cached data is not enough.
     async fn is_deep_enough(&self, number: u64) -> Result<bool, NoResponse> {
         let confirmations = self.ctx.setting(|settings| settings.confirmations);
         let known = match confirmations {
@@ -226,11 +227,11 @@ impl Origins {
         } else if matches!(own, Ok(TriggerPlan::Transact(_)))
             || self.is_numbered_by_contract(logic, source, block).await?
         {
-            "the task takes a number of the contract's tasks"
+            "the task uses an index that only the contract may assign"
         } else {
             return Ok(());
         };
-        // The plugin may make tasks of a few payloads or slots only. Then the creator can name the one that it had.
+        // The plugin may create tasks only for certain payloads or slots. In that case the creator can supply the trigger that it used.
         let named = if is_exact { Some(trigger) } else { self.ask_creator(creator, &task.trigger).await? };
         let Some(named) = named else { return Err(NoResponse::invalid(why)) };
         match plan(source, block, &named).await? {
@@ -240,23 +241,23 @@ impl Origins {
         }
     }
 
-    /// The trigger that the plugin has probably seen, and whether that is certain.
+    /// The trigger that the leader's plugin probably received, and whether that is certain.
     fn likely_trigger(&self, task: &Task, source: &dyn TaskSource) -> Result<(Trigger, bool), NoResponse> {
         let TriggerId::Timer { name, start } = &task.trigger else {
             return Ok((Trigger::Request(self.ctx.task(&task.spec).request), false));
         };
-        if self.health.agreed_time().is_some_and(|now| task.trigger.begins_after(now.saturating_add(EARLY))) {
+        if self.health.agreed_time().is_some_and(|now| task.trigger.begins_after(now.saturating_add(MAX_EARLY_MS))) {
             return Err(NoResponse::Unconfirmed("the timer's slot has not begun".to_owned()));
         }
         let timer = source.timers().into_iter().find(|timer| timer.name == *name);
         let every = timer.as_ref().map_or(1000, |timer| millis(timer.every).max(1));
         if timer.is_some() && !start.is_multiple_of(every) {
-            return Err(NoResponse::invalid("no slot of the timer begins at the task's time"));
+            return Err(NoResponse::invalid("the task's time is not the start of a timer slot"));
         }
         Ok((Trigger::Timer { name: name.clone(), slot: start / every }, timer.is_some()))
     }
 
-    /// Returns the trigger that the creator has given to its plugin. None if it names none of the right kind.
+    /// Returns the trigger that the creator passed to its plugin. None if the creator supplies none of the right kind.
     async fn ask_creator(&self, creator: NodeId, id: &TriggerId) -> Result<Option<Trigger>, NoResponse> {
         let ctx = &self.ctx;
         let named = if creator == ctx.identity.node {
@@ -295,7 +296,7 @@ impl Origins {
         Ok(by_contract)
     }
 
-    /// A contract numbers the tasks if the plugin has it create them, or takes the index of a task from an event.
+    /// A contract assigns the task indexes if the plugin creates tasks through it, or takes a task's index from an event.
     async fn find_numbering(
         &self,
         logic: &dyn Callbacks,
@@ -316,7 +317,7 @@ impl Origins {
                 return Ok(new.index.is_some());
             }
         }
-        // The leader may have withheld all events. A node whose endpoint refuses to look for them still signs.
+        // The leader may have withheld all events. If the endpoint rejects the log query, this node still signs.
         let to = ctx.chain.heads().borrow().block.number;
         for filter in filters {
             let from = to.saturating_sub(EVENT_BLOCKS - 1);
@@ -336,7 +337,7 @@ fn newest_events(state: &State) -> Vec<(TriggerId, BlockRef)> {
     events.take(EVENT_SAMPLES).map(|task| (task.trigger.clone(), task.spec.reference_block)).collect()
 }
 
-/// Whether the plugin ignores triggers of this kind whatever they hold, and has another source of tasks. `own` is its plan for `trigger`.
+/// Whether the plugin ignores this kind of trigger regardless of content, and has another source of tasks. `own` is its plan for `trigger`.
 async fn ignores_kind(
     source: &dyn TaskSource,
     block: BlockRef,

@@ -1,4 +1,4 @@
-//! Encodes a task's certificates as the contract's registry wants them.
+//! Encodes a task's certificates in the format that the contract's registry expects.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ pub(crate) async fn certificates(ctx: &Arc<AvsContext>, task: &Task) -> Result<V
         certified.values().map(|certificate| contract_parts(&operators, &spec.quorums, certificate).ok()).collect()
     };
     let parts = ctx.bls_pool.run(work).await.map_err(text)?;
-    let parts = parts.ok_or("a certificate does not fit its operator set")?;
+    let parts = parts.ok_or("a certificate does not match its operator set")?;
     let mut unencoded = Vec::with_capacity(parts.len());
     for (parts, certificate) in parts.into_iter().zip(task.certificates.values()) {
         let form = match task.spec.table_time {
@@ -51,7 +51,7 @@ pub(crate) async fn certificates(ctx: &Arc<AvsContext>, task: &Task) -> Result<V
     Ok(task.certificates.values().zip(proofs.map_err(text)?).map(certificate).collect())
 }
 
-/// The digest that the logic gives to a certified payload. The operators signed it together with the table's time.
+/// The digest that the logic derives from a certified payload. The operators signed it together with the table's timestamp.
 async fn message(ctx: &AvsContext, task: &Task, certificate: &Certificate) -> Result<B256, String> {
     let logic = ctx.logic_of(&task.spec).ok_or(NOT_LOADED)?;
     let derived = of_certified(logic.as_ref(), &ctx.task(&task.spec), &certificate.payload).await;

@@ -1,4 +1,4 @@
-//! Creates the tasks of many triggers at once, if they wait for observations. So a slow service holds up only its own tasks.
+//! Creates tasks that need observations concurrently, so that a slow service delays only its own tasks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,31 +12,31 @@ use tokio::sync::Semaphore;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use crate::context::AvsContext;
-use crate::tasks::create::{TaskCreator, TriggerError, Triggered, free_places, has_room};
+use crate::tasks::create::{TaskCreator, TriggerError, Triggered, free_capacity, has_capacity};
 
-/// When to ask again for the result of a trigger. Its task does not wait for that.
-pub(crate) const LOOK_AGAIN: Duration = Duration::from_millis(250);
-/// Triggers for which the leader gathers at a time.
-const MOST: usize = 64;
-/// How many more than there is room for. These keep a slow service from holding up a cluster that has one task open at a time.
-const SPARE: usize = 4;
-/// Nobody asks for the result of a trigger that has its task, or of a timer's past slot.
-const MOST_RESULTS: usize = 2048;
+/// How often callers poll for the outcome of a trigger. The task itself is not delayed by this.
+pub(crate) const RESULT_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Maximum number of triggers for which the leader gathers observations concurrently.
+const MAX_CONCURRENT: usize = 64;
+/// Gatherings allowed beyond the free capacity. They keep a slow service from blocking a cluster that allows only one open task.
+const SPARE_PERMITS: usize = 4;
+/// Uncollected results are discarded at this count. Nobody polls a trigger that already has its task, or a timer's past slot.
+const MAX_RESULTS: usize = 2048;
 
 type Created = Result<Triggered, TriggerError>;
 
-pub(crate) struct AtOnce {
+pub(crate) struct ConcurrentCreator {
     pub creator: TaskCreator,
-    places: Arc<Semaphore>,
-    begun: Mutex<BTreeMap<TriggerId, oneshot::Receiver<Created>>>,
+    permits: Arc<Semaphore>,
+    started: Mutex<BTreeMap<TriggerId, oneshot::Receiver<Created>>>,
 }
 
-impl AtOnce {
+impl ConcurrentCreator {
     pub fn new(creator: TaskCreator) -> Self {
-        Self { creator, places: Arc::new(Semaphore::new(MOST)), begun: Mutex::default() }
+        Self { creator, permits: Arc::new(Semaphore::new(MAX_CONCURRENT)), started: Mutex::default() }
     }
 
-    /// Creates a trigger's task as [`TaskCreator::create`] does. Returns none while that goes on in the background.
+    /// Like [`TaskCreator::create`], but returns none while the creation continues in the background.
     pub async fn create(
         &self,
         ctx: &AvsContext,
@@ -44,33 +44,34 @@ impl AtOnce {
         trigger: Trigger,
         block: Option<BlockRef>,
     ) -> Option<Created> {
-        let ended = self.begun.lock().get_mut(&id).map(oneshot::Receiver::try_recv);
+        let ended = self.started.lock().get_mut(&id).map(oneshot::Receiver::try_recv);
         match ended {
             Some(Err(TryRecvError::Empty)) => return None,
             Some(ended) => {
-                self.begun.lock().remove(&id);
-                return Some(ended.unwrap_or_else(|_| Err(TriggerError::not_now("the creation panicked"))));
+                self.started.lock().remove(&id);
+                return Some(ended.unwrap_or_else(|_| Err(TriggerError::not_now("task creation panicked"))));
             }
             None => {}
         }
-        if ctx.active_logic().is_none_or(|logic| logic.observer().is_none()) || !ctx.ledger.read(has_room) {
+        if ctx.active_logic().is_none_or(|logic| logic.observer().is_none()) || !ctx.ledger.read(has_capacity) {
             return Some(self.creator.create(&id, &trigger, block, Duration::ZERO).await);
         }
-        let free = ctx.ledger.read(free_places);
-        let is_useful = MOST - self.places.available_permits() < free + SPARE;
-        if let Some(place) = Arc::clone(&self.places).try_acquire_owned().ok().filter(|_| is_useful) {
-            let mut begun = self.begun.lock();
-            if begun.len() >= MOST_RESULTS {
-                begun.retain(|_, result| matches!(result.try_recv(), Err(TryRecvError::Empty)));
+        let free = ctx.ledger.read(free_capacity);
+        let is_useful = MAX_CONCURRENT - self.permits.available_permits() < free + SPARE_PERMITS;
+        if let Some(permit) = Arc::clone(&self.permits).try_acquire_owned().ok().filter(|_| is_useful) {
+            let mut started = self.started.lock();
+            if started.len() >= MAX_RESULTS {
+                started.retain(|_, result| matches!(result.try_recv(), Err(TryRecvError::Empty)));
             }
-            let ((sender, result), creator) = (oneshot::channel(), self.creator.clone());
-            begun.insert(id.clone(), result);
+            let (sender, result) = oneshot::channel();
+            let creator = self.creator.clone();
+            started.insert(id.clone(), result);
             ctx.spawn(async move {
                 let created = creator.create(&id, &trigger, block, Duration::ZERO).await;
                 if let Err(error @ TriggerError::NotObserved(_)) = &created {
                     tracing::warn!(trigger = ?id, "{error}");
                 }
-                drop((place, sender.send(created)));
+                drop((permit, sender.send(created)));
             });
         }
         None

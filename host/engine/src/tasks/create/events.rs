@@ -1,4 +1,4 @@
-//! Reads the chain's events and creates their tasks, at the leader.
+//! Scans the chain for events and creates their tasks. Runs on the leader.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -15,85 +15,86 @@ use crate::context::{AvsContext, Backoff, text};
 use crate::health::{Health, Reading};
 use crate::logic::caught;
 use crate::tasks::common::assess::{first_open, window_floor};
-use crate::tasks::create::concurrent::{AtOnce, LOOK_AGAIN};
-use crate::tasks::create::triggers::{LONGEST_PAUSE, retry_pause};
+use crate::tasks::create::concurrent::{ConcurrentCreator, RESULT_POLL_INTERVAL};
+use crate::tasks::create::triggers::{MAX_RETRY_DELAY, retry_delay};
 use crate::tasks::create::{TriggerError, Triggered};
 use crate::tasks::queue::Queue;
 use crate::tasks::verify::backlog::Backlog;
 use crate::telemetry::counters::Counters;
 
-/// Without a deadline, an event waits at least so long for its task to be created.
-pub(crate) const MIN_WAIT: Duration = Duration::from_secs(1800);
+/// Without a deadline, an event waits at least this long for its task to be created.
+pub(crate) const MIN_CREATION_TIMEOUT: Duration = Duration::from_secs(1800);
 
-/// Events that are handled before the timers get their turn.
+/// Maximum number of events handled before timers get a turn.
 const MAX_BATCH: usize = 256;
 
-/// Most events that wait for their tasks while later ones get theirs.
-const MOST_WAITING: usize = 64;
+/// Maximum number of events that may wait for their tasks while later events overtake them.
+const MAX_WAITING: usize = 64;
 
-/// Before ledger version 4: most events that wait besides, because operators could not observe for them. Any user of the contract can ask for something that does not
-/// exist, so these must not hold up others: beyond this number, the oldest is dropped.
-const MOST_UNOBSERVED: usize = 1024;
+/// Before ledger version 4: maximum number of additional events that wait because operators could not observe for them. Any user of the
+/// contract can ask for something that does not exist, so these must not block others. Beyond this limit, the oldest is dropped.
+const MAX_UNOBSERVED: usize = 1024;
 
-/// For so many of these the leader gathers again at a time. The other places of [`AtOnce`] stay free for new events and for timers.
-const MOST_REPEATED: usize = 2;
+/// Maximum number of unobserved events that the leader retries concurrently. The other permits of [`ConcurrentCreator`] stay free for new
+/// events and timers.
+const MAX_CONCURRENT_RETRIES: usize = 2;
 
 /// An event whose task cannot be created now. Times are monotonic.
-struct Waiting {
+struct WaitingEvent {
     event: EventLog,
     since: Duration,
     next_try: Duration,
-    /// Why the last try failed. None during the first one.
+    /// Why the last attempt failed. None during the first attempt.
     why: Option<TriggerError>,
-    /// Whether the leader gathers for it again at the moment.
+    /// Whether the leader is currently gathering observations for a retry.
     is_repeated: bool,
     backoff: Backoff,
 }
 
-impl Waiting {
+impl WaitingEvent {
     const fn is_unobserved(&self) -> bool {
         matches!(self.why, Some(TriggerError::NotObserved(_)))
     }
 }
 
-/// What comes after a try to create an event's task.
+/// What to do after an attempt to create an event's task.
 enum Next {
-    /// The next event.
+    /// Continue with the next event.
     Done,
-    /// Another try after this pause. Later events may overtake it.
+    /// Retry after this delay. Later events may overtake this one.
     Later(Duration, TriggerError),
-    /// The leader gathers observations for it. Events of the next blocks may overtake it.
+    /// The leader is gathering observations. Events in the next blocks may overtake this one.
     Gathering,
-    /// Nothing until this pause is over: no event can have a task.
-    Pause(Duration),
+    /// No event can get a task now, so stop for this long.
+    Blocked(Duration),
 }
 
-/// How far the leader has read the chain's events. A backlog stays on chain: only one page of it is here.
+/// The leader's progress through the chain's events. A backlog stays on chain: only one page is held in memory.
 pub(crate) struct Events {
     queue: Arc<Queue>,
     /// The term in which this node leads.
     term: u64,
-    /// Whether blocks that this node has read may have been replaced, or read by other leaders.
-    must_go_back: bool,
-    /// The ledger's count of released events when this node last went back for them.
+    /// Set if scanned blocks may have been reorged, or scanned by other leaders.
+    must_rewind: bool,
+    /// The ledger's count of released events at the last rewind.
     releases: u64,
     /// The block of an event that a former leader has withheld.
     withheld: Option<u64>,
-    /// Whether the last scan ended at an event that has no room for its task.
-    pub waits_for_room: bool,
+    /// Whether the last scan stopped at an event for lack of task capacity.
+    pub waits_for_capacity: bool,
     /// The filters of the bundle with this digest.
     filters: Option<(B256, Vec<EventFilter>)>,
     pager: Pager,
     /// The first block that this node has not read yet.
     cursor: u64,
-    /// No block before this one is read a second time: they have too many events.
+    /// Blocks before this one are not rescanned, because they have too many events.
     repeat_from: u64,
     /// What is left of the last page.
     unread: VecDeque<EventLog>,
-    /// Events that created no task, in blocks that the leader may read again.
+    /// Events that created no task, in blocks that may be rescanned.
     ignored: BTreeSet<QuestionId>,
     /// Events whose tasks cannot be created now.
-    waiting: BTreeMap<QuestionId, Waiting>,
+    waiting: BTreeMap<QuestionId, WaitingEvent>,
     backoff: Backoff,
 }
 
@@ -102,10 +103,10 @@ impl Events {
         Self {
             queue,
             term: 0,
-            must_go_back: true,
+            must_rewind: true,
             releases: 0,
             withheld: None,
-            waits_for_room: false,
+            waits_for_capacity: false,
             filters: None,
             pager: Pager::default(),
             cursor: 0,
@@ -117,20 +118,21 @@ impl Events {
         }
     }
 
-    /// This node leads in this term.
+    /// Notes that this node leads in `term`.
     pub fn lead(&mut self, ctx: &AvsContext, health: &Health, backlog: &Backlog, term: u64) {
         if std::mem::replace(&mut self.term, term) == term {
             return;
         }
         let first_unread = self.unread.front().map_or(self.cursor, |event| event.block.number);
         self.withheld = backlog.oldest_withheld().filter(|block| *block < first_unread);
-        // From version 4 on, the ledger says when other leaders have freed an event. Leadership may move with each task of a flood.
-        self.must_go_back |= self.withheld.is_some() || ctx.ledger.read(State::version) < 4;
+        // From version 4 on, the ledger shows when other leaders have released an event, so a new term needs no rewind. Under load,
+        // leadership may move with every task.
+        self.must_rewind |= self.withheld.is_some() || ctx.ledger.read(State::version) < 4;
         health.see_reading(Reading::Events, None);
     }
 
     pub fn see_reorg(&mut self) {
-        self.must_go_back = true;
+        self.must_rewind = true;
         // The chain may have dropped an answer.
         self.ignored.clear();
     }
@@ -139,10 +141,9 @@ impl Events {
         self.filters.as_ref().is_some_and(|(_, filters)| !filters.is_empty())
     }
 
-    /// Creates the tasks of the next events. Returns how long to wait until the next look, or none if all confirmed blocks are
-    /// read.
-    pub async fn scan(&mut self, ctx: &AvsContext, creator: &AtOnce) -> Result<Option<Duration>, String> {
-        self.waits_for_room = false;
+    /// Creates the tasks of the next events. Returns the delay until the next scan, or none if all confirmed blocks have been read.
+    pub async fn scan(&mut self, ctx: &AvsContext, creator: &ConcurrentCreator) -> Result<Option<Duration>, String> {
+        self.waits_for_capacity = false;
         let known = self.filters.take();
         let logic = ctx.active_logic().ok_or("the active bundle is not loaded here yet")?;
         let Some(source) = logic.source() else { return Ok(None) };
@@ -151,7 +152,7 @@ impl Events {
             Some((of, filters)) if of == digest => filters,
             known => {
                 // The rest of the page was read with other filters.
-                self.must_go_back |= known.is_some();
+                self.must_rewind |= known.is_some();
                 caught(source.event_filters()).await.map_err(text)?
             }
         };
@@ -160,19 +161,19 @@ impl Events {
             return Ok(None);
         }
         let releases = ctx.ledger.read(|state| state.queue.releases);
-        if self.must_go_back || (releases != self.releases && self.unread.is_empty()) {
-            self.go_back(ctx, releases).await?;
+        if self.must_rewind || (releases != self.releases && self.unread.is_empty()) {
+            self.rewind(ctx, releases).await?;
         }
-        if let Some(pause) = self.try_again(ctx, creator).await {
-            self.waits_for_room = true;
-            return Ok(Some(pause));
+        if let Some(delay) = self.retry_waiting(ctx, creator).await {
+            self.waits_for_capacity = true;
+            return Ok(Some(delay));
         }
         let has_more = !self.unread.is_empty() || self.read(ctx, &filters).await?;
-        let pause = self.create_tasks(ctx, creator).await;
+        let delay = self.create_tasks(ctx, creator).await;
         let first_unread = self.unread.front().map_or(Position::start_of(self.cursor), Position::of);
         self.queue.note_read(self.waiting.keys().map(|id| id.position).fold(first_unread, Position::min));
         self.backoff = Backoff::new(&ctx.timeouts);
-        Ok(pause.or(has_more.then_some(Duration::ZERO)).or_else(|| self.until_next_try(ctx.now())))
+        Ok(delay.or(has_more.then_some(Duration::ZERO)).or_else(|| self.until_next_try(ctx.now())))
     }
 
     /// Reads the next page. Returns whether confirmed blocks follow it.
@@ -199,8 +200,8 @@ impl Events {
         Ok(page.last_block < newest)
     }
 
-    /// Works through the page. Returns a pause if some of it is left.
-    async fn create_tasks(&mut self, ctx: &AvsContext, creator: &AtOnce) -> Option<Duration> {
+    /// Processes the current page. Returns a delay if events remain.
+    async fn create_tasks(&mut self, ctx: &AvsContext, creator: &ConcurrentCreator) -> Option<Duration> {
         let mut handled = 0;
         while let Some(event) = self.unread.front().cloned() {
             let id = QuestionId::of_event(&event);
@@ -210,21 +211,21 @@ impl Events {
                     return Some(Duration::ZERO);
                 }
                 if self.queue.is_busy() || !self.may_overtake(&ctx.counters, id.position.block) {
-                    return Some(self.until_next_try(now).map_or(ctx.timeouts.tick, |pause| pause.min(LOOK_AGAIN)));
+                    return Some(self.until_next_try(now).map_or(ctx.timeouts.tick, |delay| delay.min(RESULT_POLL_INTERVAL)));
                 }
                 handled += 1;
-                let backoff = Backoff::up_to(LONGEST_PAUSE, &ctx.timeouts);
-                let mut waiting = Waiting { event, since: now, next_try: now, why: None, is_repeated: false, backoff };
+                let backoff = Backoff::up_to(MAX_RETRY_DELAY, &ctx.timeouts);
+                let mut waiting = WaitingEvent { event, since: now, next_try: now, why: None, is_repeated: false, backoff };
                 match self.create_task(ctx, creator, &mut waiting).await {
                     Next::Done => {}
-                    Next::Pause(pause) => {
-                        self.waits_for_room = true;
-                        return Some(pause);
+                    Next::Blocked(delay) => {
+                        self.waits_for_capacity = true;
+                        return Some(delay);
                     }
-                    Next::Gathering => drop(self.waiting.insert(id, Waiting { next_try: now + LOOK_AGAIN, ..waiting })),
-                    Next::Later(pause, why) => {
-                        tracing::info!(block = %id.block(), "an event waits for its task: {why}");
-                        self.waiting.insert(id, Waiting { next_try: now + pause, why: Some(why), ..waiting });
+                    Next::Gathering => drop(self.waiting.insert(id, WaitingEvent { next_try: now + RESULT_POLL_INTERVAL, ..waiting })),
+                    Next::Later(delay, why) => {
+                        tracing::info!(block = %id.block(), "task creation for an event will be retried: {why}");
+                        self.waiting.insert(id, WaitingEvent { next_try: now + delay, why: Some(why), ..waiting });
                     }
                 }
             }
@@ -241,75 +242,76 @@ impl Events {
     fn may_overtake(&mut self, counters: &Counters, block: u64) -> bool {
         let mut unobserved = self.waiting.iter().filter(|(_, waiting)| waiting.is_unobserved());
         let count = unobserved.clone().count();
-        let oldest = unobserved.next().map(|(place, _)| *place);
+        let oldest = unobserved.next().map(|(id, _)| *id);
         let others = self.waiting.len() - count;
-        if let Some(oldest) = oldest.filter(|_| count > MOST_UNOBSERVED)
-            && let Some(Waiting { why: Some(why), .. }) = self.waiting.remove(&oldest)
+        if let Some(oldest) = oldest.filter(|_| count > MAX_UNOBSERVED)
+            && let Some(WaitingEvent { why: Some(why), .. }) = self.waiting.remove(&oldest)
         {
             self.drop_event(counters, oldest, &why);
         }
-        // The next leader reads only `OVERLAP` blocks before the last event that has a task.
+        // The next leader rescans only `OVERLAP` blocks before the last event that has a task.
         let would_lose =
-            |(id, waiting): (&QuestionId, &Waiting)| waiting.why.is_none() && id.position.block + OVERLAP < block;
-        others < MOST_WAITING && !self.waiting.iter().any(would_lose)
+            |(id, waiting): (&QuestionId, &WaitingEvent)| waiting.why.is_none() && id.position.block + OVERLAP < block;
+        others < MAX_WAITING && !self.waiting.iter().any(would_lose)
     }
 
     fn until_next_try(&self, now: Duration) -> Option<Duration> {
         self.next_tries().iter().map(|(at, _)| at.saturating_sub(now)).min()
     }
 
-    /// The waiting events whose turn it is, with the time of their next try.
+    /// The waiting events that are eligible for a retry, each with the time of its next attempt.
     fn next_tries(&self) -> Vec<(Duration, QuestionId)> {
         let (mut unobserved, others): (Vec<_>, Vec<_>) =
             self.waiting.iter().partition(|(_, waiting)| waiting.is_unobserved());
         unobserved.sort_by_key(|(_, waiting)| (!waiting.is_repeated, waiting.next_try));
-        unobserved.truncate(MOST_REPEATED);
-        others.into_iter().chain(unobserved).map(|(place, waiting)| (waiting.next_try, *place)).collect()
+        unobserved.truncate(MAX_CONCURRENT_RETRIES);
+        others.into_iter().chain(unobserved).map(|(id, waiting)| (waiting.next_try, *id)).collect()
     }
 
-    /// Tries the events again that wait for their tasks. Returns a pause if no event can have a task now.
-    async fn try_again(&mut self, ctx: &AvsContext, creator: &AtOnce) -> Option<Duration> {
+    /// Retries the waiting events that are due. Returns a delay if no event can get a task now.
+    async fn retry_waiting(&mut self, ctx: &AvsContext, creator: &ConcurrentCreator) -> Option<Duration> {
         let now = ctx.now();
-        for (_, place) in self.next_tries().into_iter().filter(|(at, _)| *at <= now) {
-            let mut waiting = self.waiting.remove(&place)?;
+        for (_, id) in self.next_tries().into_iter().filter(|(at, _)| *at <= now) {
+            let mut waiting = self.waiting.remove(&id)?;
             let next =
-                if self.is_new(ctx, &place) { self.create_task(ctx, creator, &mut waiting).await } else { Next::Done };
+                if self.is_new(ctx, &id) { self.create_task(ctx, creator, &mut waiting).await } else { Next::Done };
             waiting.is_repeated = matches!(next, Next::Gathering);
             match next {
                 Next::Done => continue,
-                Next::Pause(pause) => {
-                    self.waiting.insert(place, waiting);
-                    return Some(pause);
+                Next::Blocked(delay) => {
+                    self.waiting.insert(id, waiting);
+                    return Some(delay);
                 }
-                Next::Later(_, why) if self.is_over(ctx, &waiting).await => {
-                    self.drop_event(&ctx.counters, place, &why);
+                Next::Later(_, why) if self.has_timed_out(ctx, &waiting).await => {
+                    self.drop_event(&ctx.counters, id, &why);
                     continue;
                 }
-                Next::Later(pause, why) => (waiting.next_try, waiting.why) = (now + pause, Some(why)),
-                Next::Gathering => waiting.next_try = now + LOOK_AGAIN,
+                Next::Later(delay, why) => (waiting.next_try, waiting.why) = (now + delay, Some(why)),
+                Next::Gathering => waiting.next_try = now + RESULT_POLL_INTERVAL,
             }
-            self.waiting.insert(place, waiting);
+            self.waiting.insert(id, waiting);
         }
         None
     }
 
-    /// Whether an event has waited for so long that the next leader would not find it any more.
-    async fn is_over(&self, ctx: &AvsContext, waiting: &Waiting) -> bool {
+    /// Whether an event has waited so long that the next leader would no longer find it.
+    async fn has_timed_out(&self, ctx: &AvsContext, waiting: &WaitingEvent) -> bool {
         let now = ctx.now();
-        now.saturating_sub(waiting.since) >= MIN_WAIT
+        now.saturating_sub(waiting.since) >= MIN_CREATION_TIMEOUT
             && final_number(&*ctx.chain)
                 .await
                 .is_ok_and(|last| waiting.event.block.number < last.saturating_sub(OVERLAP))
     }
 
-    fn drop_event(&mut self, counters: &Counters, place: QuestionId, why: &TriggerError) {
+    fn drop_event(&mut self, counters: &Counters, id: QuestionId, why: &TriggerError) {
         counters.count("event-dropped", why.code());
         counters.count("question", if is_rejection(why) { "rejected" } else { "deadline" });
-        tracing::warn!(block = place.position.block, tx = %place.tx, "event dropped: {why}");
-        self.ignored.insert(place);
+        tracing::warn!(block = id.position.block, tx = %id.tx, "event dropped: {why}");
+        self.ignored.insert(id);
     }
 
-    /// Returns when to read events again. A node that cannot read them for some seconds leaves leadership to others.
+    /// Reports a scan's outcome to `health`, and returns the delay until the next scan. A node whose scans fail for several seconds gives
+    /// up leadership.
     pub fn judge(
         &mut self,
         counters: &Counters,
@@ -324,9 +326,8 @@ impl Events {
         })
     }
 
-    /// Goes back to the first block that may hold a new event. Blocks that are not final may have been replaced since a
-    /// leader read them.
-    async fn go_back(&mut self, ctx: &AvsContext, releases: u64) -> Result<(), String> {
+    /// Rewinds to the first block that may contain a new event. Non-final blocks may have been reorged since a leader scanned them.
+    async fn rewind(&mut self, ctx: &AvsContext, releases: u64) -> Result<(), String> {
         let last_final = final_number(&*ctx.chain).await.map_err(text)?;
         let waits = self.waiting.keys().map(|id| id.position.block).chain(self.withheld).min().unwrap_or(u64::MAX);
         let read = self.unread.front().map_or(self.cursor, |event| event.block.number);
@@ -340,13 +341,15 @@ impl Events {
             self.repeat_from = first_open(ctx).await.map_err(text)?.block;
             read.max(self.repeat_from)
         };
-        (self.must_go_back, self.withheld, self.releases) = (false, None, releases);
+        self.must_rewind = false;
+        self.withheld = None;
+        self.releases = releases;
         self.unread.clear();
         self.waiting.clear();
         Ok(())
     }
 
-    async fn create_task(&mut self, ctx: &AvsContext, creator: &AtOnce, waiting: &mut Waiting) -> Next {
+    async fn create_task(&mut self, ctx: &AvsContext, creator: &ConcurrentCreator, waiting: &mut WaitingEvent) -> Next {
         let block = waiting.event.block;
         let id = QuestionId::of_event(&waiting.event);
         let trigger = TriggerId::of_event(ctx.service.chain_id, &waiting.event);
@@ -359,29 +362,29 @@ impl Events {
                 return Next::Done;
             }
             Some(Ok(_)) => return Next::Done,
-            Some(Err(TriggerError::NoRoom(_) | TriggerError::NotLeader)) => return Next::Pause(ctx.timeouts.tick),
-            Some(Err(TriggerError::NoOperators(_))) if creator.creator.obstacle().await.is_some() => {
-                return Next::Pause(ctx.timeouts.tick * 10);
+            Some(Err(TriggerError::NoRoom(_) | TriggerError::NotLeader)) => return Next::Blocked(ctx.timeouts.tick),
+            Some(Err(TriggerError::NoOperators(_))) if creator.creator.blocker().await.is_some() => {
+                return Next::Blocked(ctx.timeouts.tick * 10);
             }
             Some(Err(error)) => error,
         };
-        let pause = retry_pause(&error, ctx.timeouts.tick, &mut waiting.backoff);
-        // Only operators that observe call a question invalid here. The voters must hear that from them.
+        let delay = retry_delay(&error, ctx.timeouts.tick, &mut waiting.backoff);
+        // Here only observing operators reject a question as invalid, and the voters must confirm that with them.
         let is_dropped = matches!(&error, TriggerError::Plugin(error) if error.blame() == Blame::Input && !matches!(error, CallError::InvalidTask(_)));
         if ctx.ledger.read(State::version) < 4 || is_dropped {
-            let Some(pause) = pause else {
+            let Some(delay) = delay else {
                 self.drop_event(&ctx.counters, id, &error);
                 return Next::Done;
             };
-            return Next::Later(pause, error);
+            return Next::Later(delay, error);
         }
-        // A short failure is not worth a log entry.
+        // A brief failure is not worth a ledger entry.
         let waited = ctx.now().saturating_sub(waiting.since);
-        let is_short = |pause: &Duration| {
-            waited + *pause < ctx.timeouts.overdue / 12 && !matches!(error, TriggerError::NotObserved(_))
+        let is_short = |delay: &Duration| {
+            waited + *delay < ctx.timeouts.overdue / 12 && !matches!(error, TriggerError::NotObserved(_))
         };
-        if let Some(pause) = pause.filter(is_short) {
-            return Next::Later(pause, error);
+        if let Some(delay) = delay.filter(is_short) {
+            return Next::Later(delay, error);
         }
         if let TriggerError::Plugin(delay @ CallError::RetryAfter(_)) = &error {
             ctx.refusals.note(&trigger, Some(delay), ctx.now());
@@ -392,7 +395,7 @@ impl Events {
     }
 }
 
-/// Whether the plugin has decided against an event, or fails on it.
+/// Whether the plugin rejects an event, or fails on it permanently.
 const fn is_rejection(error: &TriggerError) -> bool {
     matches!(error, TriggerError::Plugin(error) if !error.may_pass())
 }

@@ -1,4 +1,4 @@
-//! Collects the members' observations for a new task, at the leader.
+//! Collects the members' observations for a new task. Runs on the leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,17 +15,18 @@ use crate::context::{AvsContext, Backoff};
 use crate::logic::observed::{Asked, Author, Entry, Given, OLDEST_GATHERED, Observed, Rules};
 use crate::logic::{Observer, caught};
 use crate::rpc::requests::{self, RequestError};
-use crate::tasks::common::observe::{INVALID, Observing};
+use crate::tasks::common::observe::{INVALID_TASK_CODE, Observing};
 
 /// How long the leader waits for observers with enough stake.
-const LIMIT: Duration = Duration::from_secs(12);
-/// An error names the reasons of so many members, each with so many characters.
-const REASONS: (usize, usize) = (4, 200);
+const GATHER_TIMEOUT: Duration = Duration::from_secs(12);
+/// An error quotes the reasons of at most this many members, each truncated to this many characters.
+const MAX_REASONS: usize = 4;
+const MAX_REASON_CHARS: usize = 200;
 
-/// Why there is no task.
+/// Why gathering failed.
 pub(crate) struct NotGathered {
     pub why: String,
-    /// Whether operators that reach the thresholds call the question invalid.
+    /// Whether operators whose stake meets the thresholds reject the question as invalid.
     pub is_invalid: bool,
 }
 
@@ -35,7 +36,7 @@ impl From<String> for NotGathered {
     }
 }
 
-/// Returns the request of a task with its observations. `spec` has the plugin's own request.
+/// Returns the task's request with the observations attached. `spec` holds the plugin's original request.
 pub(crate) async fn gather(
     ctx: &AvsContext,
     observing: &Observing,
@@ -50,22 +51,22 @@ pub(crate) async fn gather(
     let now = observing.time();
     let rules = Rules { question, set, quorums: &spec.quorums, max_bytes, now, oldest: OLDEST_GATHERED };
     let entries = collect(ctx, observing, &asked, &rules, wait).await?;
-    let room = ctx.setting(|settings| settings.max_request_bytes as usize);
-    let observed = Observed::fitting(asked.request, entries, set, room);
+    let max_request_bytes = ctx.setting(|settings| settings.max_request_bytes as usize);
+    let observed = Observed::fitting(asked.request, entries, set, max_request_bytes);
     if let Some(missing) = rules.missing(&observed.entries) {
         let count = observed.entries.len();
         return Err(format!(
-            "only {count} values fit into a request of {room} bytes: {missing}; shorten the request, or lower max-bytes in [observe]"
+            "only {count} values fit into a request of {max_request_bytes} bytes: {missing}; shorten the request, or lower max-bytes in [observe]"
         ).into());
     }
-    // A task without an answer would hold a place until it expires.
+    // A task that cannot produce a result would occupy capacity until it expires.
     let task = logic::Task { request: spec.request.clone(), ..ctx.task(spec) };
     let combined = caught(observer.combine(&task, &observed.seen(set, &spec.quorums))).await;
-    combined.map_err(|error| format!("combine has no answer: {error}"))?;
+    combined.map_err(|error| format!("combine returned no result: {error}"))?;
     Ok(observed.encode())
 }
 
-/// Asks all members that are up. When the observers have enough stake, waits for the others for `wait`.
+/// Queries all members that are up. Once the observers have enough stake, waits up to `wait` for the rest.
 async fn collect(
     ctx: &AvsContext,
     observing: &Observing,
@@ -83,7 +84,7 @@ async fn collect(
     });
     let clock = &ctx.env.clock;
     let body = bytes::Bytes::from(frame::canonical(asked));
-    let mut deadline = clock.monotonic() + LIMIT;
+    let mut deadline = clock.monotonic() + GATHER_TIMEOUT;
     let mut reasons: BTreeMap<NodeId, String> =
         members.iter().map(|(node, ..)| (*node, "it is too slow".to_owned())).collect();
     let ask = async |member: (NodeId, usize, Author), mut backoff: Option<Backoff>| {
@@ -106,11 +107,11 @@ async fn collect(
         ctx.env.timeout(deadline.saturating_sub(clock.monotonic()), asking.next()).await
     {
         let (node, position, author) = member;
-        // The member may lack the newest block or log entry for a moment.
+        // The member may briefly lack the latest block or log entry.
         if given.as_ref().is_err_and(|error| error.code == "not-now") && ctx.leads() {
             asking.push(ask(member, backoff.or_else(|| Some(Backoff::up_to(Duration::from_secs(1), &ctx.timeouts)))));
         }
-        rejecting.extend(given.as_ref().is_err_and(|error| error.code == INVALID).then_some(author.0));
+        rejecting.extend(given.as_ref().is_err_and(|error| error.code == INVALID_TASK_CODE).then_some(author.0));
         let entry = given.map(|given| Entry { node, position, given }).map_err(|error| error.message);
         match entry.and_then(|entry| Ok(rules.check_one(&entry, author).map(|()| entry)?)) {
             Ok(entry) => {
@@ -122,18 +123,18 @@ async fn collect(
                 }
             }
             Err(why) => {
-                drop(reasons.insert(node, why.chars().filter(|letter| !letter.is_control()).take(REASONS.1).collect()))
+                drop(reasons.insert(node, why.chars().filter(|letter| !letter.is_control()).take(MAX_REASON_CHARS).collect()))
             }
         }
     }
     let Some(missing) = missing else { return Ok(entries) };
-    let reasons: String = reasons.iter().take(REASONS.0).map(|(node, why)| format!("; node {node}: {why}")).collect();
+    let reasons: String = reasons.iter().take(MAX_REASONS).map(|(node, why)| format!("; node {node}: {why}")).collect();
     let is_invalid = missing_stake(rules.set, rules.quorums, rejecting.into_iter()).is_none();
-    Err(NotGathered { why: format!("too few operators observe: {missing}{reasons}"), is_invalid })
+    Err(NotGathered { why: format!("too few operators provided an observation: {missing}{reasons}"), is_invalid })
 }
 
 async fn ask_other(group: &Group, node: NodeId, body: bytes::Bytes) -> Result<Given, RequestError> {
-    // The caller's limit comes first.
-    let answer = group.ask(node, requests::OBSERVE, body, LIMIT * 2).await?;
-    frame::from_canonical(&answer).map_err(|_| RequestError::new("malformed", "its answer is no observation"))
+    // The caller's timeout expires first.
+    let reply = group.ask(node, requests::OBSERVE, body, GATHER_TIMEOUT * 2).await?;
+    frame::from_canonical(&reply).map_err(|_| RequestError::new("malformed", "its reply is not a valid observation"))
 }

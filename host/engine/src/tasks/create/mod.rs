@@ -1,4 +1,12 @@
-//! Creates tasks from triggers, at the leader.
+//! The leader's role: create tasks from triggers.
+//!
+//! # Layout
+//! - this file: [`TaskCreator`] asks the plugin about a trigger, waits for capacity, and logs the task.
+//! - [`triggers`]: the leader's loop over timers and events.
+//! - [`events`]: scans the chain for events.
+//! - [`gather`](mod@gather): collects observations for a new task.
+//! - [`concurrent`]: runs creations that wait for observations in the background.
+//! - [`planned`]: sends and tracks transactions that create tasks on chain.
 
 pub(crate) mod concurrent;
 pub(crate) mod events;
@@ -25,13 +33,12 @@ use crate::chain::operator_sets::{self, TaskOperators};
 use crate::context::AvsContext;
 use crate::health::{Health, Reading};
 use crate::logic::{Callbacks, caught};
-use crate::outbox::{AnnounceError, Outbox};
+use crate::outbox::{IntentError, Outbox};
 use crate::replication::ledger::CommandError;
 use crate::tasks::common::assess::{block_time, is_answered_before};
 use crate::tasks::common::observe::Observing;
-use crate::tasks::common::origin::Causes;
+use crate::tasks::common::origin::RecentTriggers;
 use crate::tasks::create::gather::{NotGathered, gather};
-use crate::tasks::create::planned;
 
 /// What the leader did about a trigger.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,7 +50,7 @@ pub enum Triggered {
     Planned { tx: B256 },
     /// The plugin wants no task, for this reason.
     Ignored { reason: String },
-    /// An earlier trigger with the same id has created its task or transaction.
+    /// An earlier trigger with the same id already created a task or transaction.
     Used,
 }
 
@@ -51,35 +58,35 @@ pub enum Triggered {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TriggerError {
     /// Only the leader creates tasks, and another node leads or is about to.
-    #[error("this node does not lead; send it to the leader")]
+    #[error("this node is not the leader; send the request to the leader")]
     NotLeader,
-    /// The cluster has as many open tasks as its settings allow, or leadership is being handed over.
-    #[error("no task could be created within {0:?}: too many are open, or a hand-over is due; try again")]
+    /// The cluster has reached its limit of open tasks, or a leadership transfer is in progress.
+    #[error("no task could be created within {0:?}: too many are open, or a leadership transfer is due; try again")]
     NoRoom(Duration),
     /// The plugin's `on-trigger` failed.
-    #[error("the plugin makes no task of it: {0}")]
+    #[error("the plugin failed to create a task: {0}")]
     Plugin(CallError),
-    /// The chain endpoint or the cluster did not answer.
-    #[error("not now: {0}; try again")]
+    /// The chain endpoint or the cluster did not reply.
+    #[error("temporarily unavailable: {0}; try again")]
     NotNow(String),
-    /// This node cannot read what a task needs.
+    /// This node cannot read the chain data that a task needs.
     #[error("the leader cannot read the chain: {0}")]
     Chain(String),
-    /// The members have too little stake to answer a task, or the AVS's chain has no valid operator table.
-    #[error("no task can be answered now: {0}; try again")]
+    /// The members have too little stake to certify a task, or the AVS's chain has no valid operator table.
+    #[error("no task can be certified now: {0}; try again")]
     NoOperators(String),
-    /// Operators with enough stake gave no value in time, or the plugin's `combine` makes no answer of the values.
-    #[error("no task, because {0}")]
+    /// Too little stake provided an observation in time, or the plugin's `combine` produced no result from the observations.
+    #[error("no task was created: {0}")]
     NotObserved(String),
     /// The plugin cannot create tasks from this kind of trigger, or its plan is not allowed.
-    #[error("unusable: {0}")]
+    #[error("invalid trigger: {0}")]
     Invalid(&'static str),
-    /// The task begins with a transaction, and the contract reverts it in a simulation.
+    /// The transaction that would create the task reverts in simulation.
     #[error(
-        "the contract refuses the transaction that creates the task: {0}; correct the request, unless that reason passes"
+        "task creation reverted in simulation: {0}; fix the request, or retry if the cause is temporary"
     )]
     Reverted(String),
-    /// The task begins with a transaction that the plugin may not send.
+    /// The plugin is not allowed to send the transaction that would create the task.
     #[error(transparent)]
     Transaction(#[from] TransactionError),
 }
@@ -109,28 +116,27 @@ impl TriggerError {
     }
 }
 
-/// How long an administrator's request waits while too many tasks are open, or while a hand-over is due.
-const ROOM: Duration = Duration::from_secs(30);
+/// How long an administrator's request waits while too many tasks are open or a leadership transfer is due.
+const CAPACITY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Pause before the next try when another request took the last free place.
-const CROWDED: Duration = Duration::from_millis(5);
+/// Delay before retrying when another request took the last free capacity.
+const CONTENTION_DELAY: Duration = Duration::from_millis(5);
 
-/// Refusals of the ledger that are temporary: too many open tasks, a hand-over, or a bundle that was activated
-/// meanwhile.
-const PASSING: [&str; 3] = ["too-many-open-tasks", "hand-over-due", "wrong-bundle"];
+/// Ledger error codes that are transient: too many open tasks, a leadership transfer, or a newly activated bundle.
+const TRANSIENT_CODES: [&str; 3] = ["too-many-open-tasks", "hand-over-due", "wrong-bundle"];
 
-/// The ledger's refusal of an operator set that contradicts itself or is empty.
+/// Ledger error code for an operator set that is inconsistent or empty.
 const INVALID_SET: &str = "invalid-operator-set";
 
-/// The ledger's codes for a task that breaks a rule, so that another try would fail, too. If the cluster numbers the tasks, `index-used` is
-/// temporary: the next try takes another index.
-const INVALID_TASK: [&str; 3] = [INDEX_USED, "invalid-task", "too-large"];
+/// Ledger error codes for a task that breaks a rule, so that a retry would also fail. If the cluster assigns the indexes, `index-used` is
+/// transient: the next attempt takes another index.
+const INVALID_TASK_CODES: [&str; 3] = [INDEX_USED, "invalid-task", "too-large"];
 const INDEX_USED: &str = "index-used";
 
-const EVENTS_ONLY: &str = "the leader has `events-only` set, so only the contract's events make tasks";
+const EVENTS_ONLY: &str = "the leader has `events-only` set, so only contract events create tasks";
 
-/// Requests that are handled at once. Others wait.
-const CONCURRENT: usize = 64;
+/// Maximum number of requests handled concurrently. Further ones wait.
+const MAX_CONCURRENT_REQUESTS: usize = 64;
 
 /// Creates tasks. Cheap to clone.
 #[derive(Clone)]
@@ -144,30 +150,30 @@ pub(crate) struct TaskCreator {
     next_index: Arc<Mutex<TaskIndex>>,
     /// Held by the request that logs an operator set.
     logs_set: Arc<tokio::sync::Mutex<()>>,
-    pub causes: Arc<Causes>,
-    /// The term in which this node leads, while no event and no timer waits for room.
+    pub causes: Arc<RecentTriggers>,
+    /// The term in which this node leads. None while an event or timer is waiting for capacity.
     served: watch::Sender<Option<u64>>,
     /// Whether the last task that this node created came from a request.
     last_was_request: Arc<AtomicBool>,
-    /// Whether the last free place is kept for a waiting question.
+    /// Whether capacity for one task is reserved for a waiting question.
     reserved: Arc<AtomicBool>,
 }
 
-/// How many blocks back an endpoint must know states.
-pub(crate) const STATES: u64 = 100;
+/// Number of recent blocks whose state every endpoint must have.
+pub(crate) const RECENT_STATE_BLOCKS: u64 = 100;
 
-/// Whether the ledger would take another task now.
-pub(crate) fn has_room(state: &State) -> bool {
-    !state.rotation.is_moving() && free_places(state) > 0
+/// Whether the ledger would accept another task now.
+pub(crate) fn has_capacity(state: &State) -> bool {
+    !state.rotation.is_moving() && free_capacity(state) > 0
 }
 
 /// How many more tasks may be open.
-pub(crate) fn free_places(state: &State) -> usize {
-    let most = state.settings.as_ref().map_or(0, |settings| settings.max_open_tasks as usize);
-    most.saturating_sub(state.live_tasks().count())
+pub(crate) fn free_capacity(state: &State) -> usize {
+    let max = state.settings.as_ref().map_or(0, |settings| settings.max_open_tasks as usize);
+    max.saturating_sub(state.live_tasks().count())
 }
 
-/// The tasks that an event's transaction created before a reorganisation, which has moved it to another block or dropped its answer.
+/// The tasks that an event's transaction created before a reorg moved it to another block or dropped its answer.
 fn former_tasks<'a>(state: &'a State, id: &'a TriggerId) -> impl Iterator<Item = &'a Task> {
     state.tasks.values().filter(move |task| match (&task.trigger, id) {
         (
@@ -178,21 +184,21 @@ fn former_tasks<'a>(state: &'a State, id: &'a TriggerId) -> impl Iterator<Item =
     })
 }
 
-/// Says in which quorum the members have too little stake to certify a task. Operators that join later do not answer the
-/// tasks from before.
+/// Describes the quorum in which the members have too little stake to certify a task. Operators that join later do not respond to earlier
+/// tasks.
 fn missing_stake(state: &State, set: &OperatorSet, quorums: &Quorums) -> Option<String> {
     let missing = operator_sets::missing_stake(set, quorums, state.members.values().map(Member::operator))?;
     Some(format!("too few operators have joined: {missing}"))
 }
 
-/// Says in which quorum the operators that are `up` have too little stake to certify a task.
+/// Describes the quorum in which the operators that are `up` have too little stake to certify a task.
 pub(crate) fn lacks_stake(state: &State, set: &OperatorSet, up: &BTreeSet<Address>) -> Option<String> {
     let quorums = &state.settings.as_ref()?.quorums;
     let down = || operator_sets::missing_stake(set, quorums, up.iter().copied());
     missing_stake(state, set, quorums).or_else(|| Some(format!("too few operators are up: {}", down()?)))
 }
 
-/// Says so if no member can pay for a transaction. Attempts would then only fill the set of waiting questions.
+/// Returns a reason if no member can pay for a transaction. Attempts would then only fill the set of waiting questions.
 pub(crate) fn lacks_funds(state: &State) -> Option<String> {
     let mut up = state.members.iter().filter(|(_, member)| !member.down);
     (state.deadline_ms().is_some() && up.all(|(node, member)| member.obstacles.get(node) == Some(&Obstacle::NoFunds)))
@@ -206,7 +212,7 @@ impl TaskCreator {
             outbox,
             health,
             observing,
-            slots: Arc::new(Semaphore::new(CONCURRENT)),
+            slots: Arc::new(Semaphore::new(MAX_CONCURRENT_REQUESTS)),
             next_index: Arc::default(),
             logs_set: Arc::default(),
             causes: Arc::default(),
@@ -220,8 +226,8 @@ impl TaskCreator {
         self.served.send_if_modified(|served| std::mem::replace(served, term) != term);
     }
 
-    /// Whether a request must leave the next place to an event or a timer. Any member may send requests, so they get at most every
-    /// second place while these wait.
+    /// Whether a request must yield to an event or timer. Any member may send requests, so they get at most every second task while events
+    /// or timers wait.
     fn must_yield(&self, id: &TriggerId) -> bool {
         let is_request = |id: &TriggerId| matches!(id, TriggerId::Request { .. });
         let ctx = &self.ctx;
@@ -235,17 +241,17 @@ impl TaskCreator {
         *self.served.borrow() != Some(self.ctx.group.leadership().borrow().term)
     }
 
-    /// Whether an event, a timer or a request waits for a place.
+    /// Whether an event, timer or request is waiting for capacity.
     pub(crate) fn is_contested(&self) -> bool {
-        self.triggers_wait() || self.slots.available_permits() < CONCURRENT
+        self.triggers_wait() || self.slots.available_permits() < MAX_CONCURRENT_REQUESTS
     }
 
     pub(crate) fn reserve(&self, is_reserved: bool) {
         self.reserved.store(is_reserved, Ordering::Relaxed);
     }
 
-    /// Why no question can be answered now, whichever it is.
-    pub(crate) async fn obstacle(&self) -> Option<String> {
+    /// Why no question at all can be answered now, if that is so.
+    pub(crate) async fn blocker(&self) -> Option<String> {
         let ctx = &self.ctx;
         let up = self.ctx.reachable_operators();
         let suspected = |state: &State| {
@@ -262,7 +268,7 @@ impl TaskCreator {
         }
     }
 
-    /// Refuses a question whose attempt would be in vain.
+    /// Rejects a question whose attempt would be futile.
     async fn check_question(&self, block: BlockRef) -> Result<(), TriggerError> {
         let ctx = &self.ctx;
         if let Some(why) = ctx.ledger.read(lacks_funds) {
@@ -287,29 +293,29 @@ impl TaskCreator {
         let id = TriggerId::Request { key };
         let _slot = self.slots.acquire().await.map_err(|_| TriggerError::NotLeader)?;
         let trigger = Trigger::Request(payload);
-        let deadline = self.ctx.now() + ROOM;
+        let deadline = self.ctx.now() + CAPACITY_TIMEOUT;
         loop {
             let left = deadline.saturating_sub(self.ctx.now());
             match self.create(&id, &trigger, None, left).await {
-                Err(TriggerError::NoRoom(_)) if left.is_zero() => return Err(TriggerError::NoRoom(ROOM)),
-                Err(TriggerError::NoRoom(_)) => self.ctx.env.clock.sleep(CROWDED).await,
+                Err(TriggerError::NoRoom(_)) if left.is_zero() => return Err(TriggerError::NoRoom(CAPACITY_TIMEOUT)),
+                Err(TriggerError::NoRoom(_)) => self.ctx.env.clock.sleep(CONTENTION_DELAY).await,
                 done => return done,
             }
         }
     }
 
-    /// Creates the task of a trigger. Waits at most `patience` until another task may be open. Chain reads for the task
-    /// see the state after `block`. If `block` is none, [`TaskCreator::reference_block`] chooses the block.
+    /// Creates the task of a trigger, waiting up to `timeout` for capacity. The task's chain reads see the state after `block`. If `block`
+    /// is none, [`TaskCreator::reference_block`] chooses it.
     pub async fn create(
         &self,
         id: &TriggerId,
         trigger: &Trigger,
         block: Option<BlockRef>,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Triggered, TriggerError> {
-        let created = self.try_create(id, trigger, block, patience).await;
-        // An ordinary endpoint has no older states.
-        let oldest = self.ctx.chain.heads().borrow().block.number.saturating_sub(STATES);
+        let created = self.try_create(id, trigger, block, timeout).await;
+        // A non-archive endpoint has no state for older blocks.
+        let oldest = self.ctx.chain.heads().borrow().block.number.saturating_sub(RECENT_STATE_BLOCKS);
         if block.is_none_or(|block| block.number >= oldest) {
             match &created {
                 Err(TriggerError::Chain(why)) => self.health.see_reading(Reading::Operators, Some(why)),
@@ -325,10 +331,10 @@ impl TaskCreator {
         id: &TriggerId,
         trigger: &Trigger,
         block: Option<BlockRef>,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Triggered, TriggerError> {
         let number = block.map_or(0, |block| block.number);
-        self.wait_for_room(id, number, patience).await?;
+        self.wait_for_capacity(id, number, timeout).await?;
         if self.ctx.ledger.read(|state| state.is_used_at(id, number)) {
             return Ok(Triggered::Used);
         }
@@ -344,7 +350,7 @@ impl TaskCreator {
                 TriggerPlan::Create(NewTask { index: None, request: payload.clone(), keys_expected: 1 })
             }
             (None, _) => {
-                return Err(TriggerError::Invalid("the bundle has no task-source, so only requests make tasks"));
+                return Err(TriggerError::Invalid("the bundle has no task-source, so only requests create tasks"));
             }
         };
         match plan {
@@ -364,14 +370,14 @@ impl TaskCreator {
             }
             TriggerPlan::Create(task) => self.log(id, trigger, task, block, logic.as_ref()).await,
             TriggerPlan::Transact(transaction) if !transaction.value.is_zero() => {
-                Err(TriggerError::Invalid("a transaction that creates a task carries no value"))
+                Err(TriggerError::Invalid("a transaction that creates a task must not transfer value"))
             }
             TriggerPlan::Transact(transaction) => {
                 let cause = Cause { id: id.clone(), trigger: trigger.clone(), block };
                 let call = self.outbox.allow(logic.as_ref(), transaction)?;
-                match planned::announce(&self.outbox, cause, call, None).await {
+                match planned::record_and_send(&self.outbox, cause, call, None).await {
                     Ok(tx) => Ok(Triggered::Planned { tx }),
-                    Err(AnnounceError::Chain(Error::Reverted(data))) => {
+                    Err(IntentError::Chain(Error::Reverted(data))) => {
                         Err(TriggerError::Reverted(revert::explain(&data)))
                     }
                     Err(error) => Err(TriggerError::not_now(error)),
@@ -381,35 +387,35 @@ impl TaskCreator {
         }
     }
 
-    async fn wait_for_room(&self, id: &TriggerId, block: u64, patience: Duration) -> Result<(), TriggerError> {
+    async fn wait_for_capacity(&self, id: &TriggerId, block: u64, timeout: Duration) -> Result<(), TriggerError> {
         let ctx = &self.ctx;
         let mut changes = ctx.ledger.changes();
         let mut served = self.served.subscribe();
-        let deadline = ctx.now() + patience;
+        let deadline = ctx.now() + timeout;
         loop {
             changes.borrow_and_update();
             served.borrow_and_update();
             if !ctx.leads() {
                 return Err(TriggerError::NotLeader);
             }
-            // A task that begins again takes the place of the former one.
-            let has_place = |state: &State| {
+            // A restarted task replaces the former one, so it needs no extra capacity.
+            let can_create = |state: &State| {
                 let has_waited =
                     QuestionId::of_trigger(id, block).is_some_and(|id| state.queue.waiting.contains_key(&id));
                 let kept = usize::from(self.reserved.load(Ordering::Relaxed) && !has_waited);
-                (has_room(state) && free_places(state) > kept) || former_tasks(state, id).any(Task::is_live)
+                (has_capacity(state) && free_capacity(state) > kept) || former_tasks(state, id).any(Task::is_live)
             };
-            if ctx.ledger.read(has_place) && !self.must_yield(id) {
+            if ctx.ledger.read(can_create) && !self.must_yield(id) {
                 return Ok(());
             }
             let left = deadline.saturating_sub(ctx.now());
             if left.is_zero() {
-                return Err(TriggerError::NoRoom(patience));
+                return Err(TriggerError::NoRoom(timeout));
             }
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() { return Err(TriggerError::NotLeader) },
                 _ = served.changed() => {}
-                // A node may lose leadership without applying an entry: look again after a tick.
+                // A node may lose leadership without applying an entry, so check again after a tick.
                 () = ctx.env.clock.sleep(left.min(ctx.timeouts.tick)) => {}
                 () = ctx.stop.cancelled() => return Err(TriggerError::NotLeader),
             }
@@ -429,8 +435,8 @@ impl TaskCreator {
         header.map(|header| header.block).ok_or_else(|| TriggerError::NotNow(format!("block {number} is not known")))
     }
 
-    /// Logs an operator set if the ledger does not have it yet. The stakes may change while many tasks begin. Then one of them logs
-    /// the new set for all.
+    /// Logs an operator set if the ledger does not have it yet. If stakes change while many tasks are being created, only one of them logs
+    /// the new set.
     async fn log_set(&self, set: &OperatorSet, block: BlockRef) -> Result<(), TriggerError> {
         let ledger = &self.ctx.ledger;
         let is_known = || ledger.read(|state| state.sets.contains_key(&set.digest));
@@ -467,9 +473,9 @@ impl TaskCreator {
         let operators = ctx.operator_sets.at(&settings, &header).await;
         let TaskOperators { set, table_time } = operators.map_err(|error| match error {
             Error::NoTable => TriggerError::NoOperators(error.to_string()),
-            // Endpoints have no common code for a pruned state.
+            // Endpoints have no common error code for pruned state.
             Error::UnknownBlock(_) | Error::Refused { .. }
-                if block.number.saturating_add(STATES) < ctx.chain.heads().borrow().block.number =>
+                if block.number.saturating_add(RECENT_STATE_BLOCKS) < ctx.chain.heads().borrow().block.number =>
             {
                 TriggerError::Chain(format!(
                     "it needs an archive endpoint for the state of block {}: {error}",
@@ -488,7 +494,7 @@ impl TaskCreator {
             former.map(|former| former.spec.index)
         });
         let task = NewTask { index: task.index.or(former), ..task };
-        let refusals = if task.index.is_some() { &INVALID_TASK[..] } else { &INVALID_TASK[1..] };
+        let refusals = if task.index.is_some() { &INVALID_TASK_CODES[..] } else { &INVALID_TASK_CODES[1..] };
         let mut spec = TaskSpec {
             index: task.index.unwrap_or_else(|| ctx.ledger.read(|state| state.next_index)),
             request: task.request,
@@ -528,7 +534,7 @@ impl TaskCreator {
             self.last_was_request.store(matches!(trigger, Trigger::Request(_)), Ordering::Relaxed);
             return Ok(Triggered::Task { index });
         }
-        // The answer to this try was lost, or a repetition of the request was faster. A trigger that is free again has no task yet.
+        // The reply to this proposal may have been lost, or a duplicate request may have won. A trigger that was released has no task yet.
         let own = |state: &State| {
             state
                 .tasks
@@ -542,8 +548,8 @@ impl TaskCreator {
         }
         match logged {
             Ok(_) => Err(TriggerError::not_now("whether the task was created is not known yet")),
-            // The task was made for settings that have been replaced meanwhile. Its trigger gets another try.
-            Err(CommandError::Refused { .. }) if ctx.setting(|now| *now != settings) => Err(TriggerError::NoRoom(ROOM)),
+            // The settings changed while the task was being built, so its trigger is retried.
+            Err(CommandError::Refused { .. }) if ctx.setting(|now| *now != settings) => Err(TriggerError::NoRoom(CAPACITY_TIMEOUT)),
             // A malicious leader may have taken the event's index. It becomes free when that task ends.
             Err(CommandError::Refused { code, message })
                 if code == INDEX_USED
@@ -555,11 +561,11 @@ impl TaskCreator {
             Err(CommandError::Refused { code, message }) if refusals.contains(&code.as_str()) => {
                 tracing::warn!(task = index, "the plugin's task breaks a rule: {message}");
                 Err(TriggerError::Invalid(
-                    "the plugin's task breaks a rule of the cluster; the leader's log says which",
+                    "the plugin's task breaks a rule of the cluster; see the leader's log",
                 ))
             }
-            Err(CommandError::Refused { code, .. }) if PASSING.contains(&code.as_str()) => {
-                Err(TriggerError::NoRoom(ROOM))
+            Err(CommandError::Refused { code, .. }) if TRANSIENT_CODES.contains(&code.as_str()) => {
+                Err(TriggerError::NoRoom(CAPACITY_TIMEOUT))
             }
             // This node lost leadership meanwhile.
             Err(CommandError::Refused { code, .. }) if code == TriggerError::NotLeader.code() => {

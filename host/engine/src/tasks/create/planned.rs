@@ -1,4 +1,4 @@
-//! Transactions that create tasks on chain. The leader announces them, follows them, and replaces them when needed.
+//! Transactions that create tasks on chain. The leader records them as plans, tracks them, and replaces them when needed.
 
 use std::sync::Arc;
 
@@ -13,42 +13,42 @@ use crate::context::blocks::is_confirmed;
 use crate::context::{AvsContext, text};
 use crate::leader::approvals::{self, Approvals};
 use crate::logic::caught;
-use crate::outbox::{AllowedCall, AnnounceError, Known, Outbox, Prospect, Replaced};
+use crate::outbox::{AllowedCall, IntentError, PendingTx, Outbox, TxStatus, ReplacedTx};
 use crate::replication::ledger::LedgerClient;
 use crate::rpc::requests::{self, RequestError};
 use crate::tasks::common::assess::{Assessment, assess, find_event};
 use eigenshift_ledger::queue::QuestionId;
 
-/// Blocks after which a plan ends if the plugin still cannot say what to send.
-const PATIENCE: u64 = 1000;
+/// A plan is closed after this many blocks if the plugin still cannot produce its transaction.
+const PLAN_TIMEOUT_BLOCKS: u64 = 1000;
 
-/// Signs the call that creates a task on chain, announces it in the ledger, and sends it.
-pub(crate) async fn announce(
+/// Signs the call that creates a task on chain, records it in the ledger, and sends it.
+pub(crate) async fn record_and_send(
     outbox: &Arc<Outbox>,
     cause: Cause,
     call: AllowedCall,
-    replaced: Option<Replaced>,
-) -> Result<B256, AnnounceError> {
+    replaced: Option<ReplacedTx>,
+) -> Result<B256, IntentError> {
     let plan = |signed: &SignedTransaction| {
         Command::PlanTask(Box::new(PlanTask { cause, sender: signed.from, nonce: signed.nonce, tx: signed.hash }))
     };
-    outbox.announce(call, replaced, plan).await
+    outbox.record_and_send(call, replaced, plan).await
 }
 
-/// Looks at a trigger's plan after each block.
+/// Checks a trigger's plan after each block.
 pub(crate) async fn follow(outbox: Arc<Outbox>, trigger: TriggerId) {
     let ctx = &outbox.ctx;
     let mut heads = ctx.chain.heads();
-    let mut memory = Memory::default();
+    let mut memory = PlanState::default();
     loop {
         heads.mark_unchanged();
         if let Some(plan) = ctx.ledger.read(|state| state.plans.get(&trigger).cloned())
             && let Err(why) = act(&outbox, &plan, &mut memory).await
         {
             ctx.counters.count("plan", "failed");
-            tracing::debug!(?trigger, "cannot follow the task's transaction now: {why}");
+            tracing::debug!(?trigger, "failed to track the transaction that creates the task: {why}");
         }
-        // Nothing changes before the next block. The endpoint may tell of it late.
+        // Nothing changes before the next block, but the endpoint may report that block late.
         tokio::select! {
             changed = heads.changed() => if changed.is_err() { return },
             () = ctx.env.clock.sleep(ctx.timeouts.retry_most) => {}
@@ -56,25 +56,25 @@ pub(crate) async fn follow(outbox: Arc<Outbox>, trigger: TriggerId) {
     }
 }
 
-/// Closes a plan when one of its transactions is confirmed. Until then, does what [`next`] says.
-async fn act(outbox: &Arc<Outbox>, plan: &PlannedTask, memory: &mut Memory) -> Result<(), String> {
+/// Closes a plan once one of its transactions is confirmed. Until then, executes the steps from [`next`].
+async fn act(outbox: &Arc<Outbox>, plan: &PlannedTask, memory: &mut PlanState) -> Result<(), String> {
     let ctx = &outbox.ctx;
     let latest = &plan.latest;
     let trigger = &plan.latest.cause.id;
-    if outbox.known(latest.tx).is_none() && is_misplanned(ctx, &latest.cause).await? {
+    if outbox.pending_tx(latest.tx).is_none() && is_misplanned(ctx, &latest.cause).await? {
         tracing::warn!(?trigger, "a former leader has planned a transaction for an event that needs a task");
         return close(ctx.ledger.clone(), trigger.clone(), Approvals::new()).await;
     }
     if let Some(receipt) = receipt(&*ctx.chain, plan).await? {
-        *memory = Memory::default();
+        *memory = PlanState::default();
         if !is_confirmed(ctx, receipt.block).await.map_err(text)? {
             return Ok(());
         }
-        let here = approve_mined(ctx, trigger);
-        let approvals = approvals::collect(ctx, Claim::Mined(trigger), requests::APPROVE_MINED, trigger, here).await;
+        let own_approval = approve_mined(ctx, trigger);
+        let approvals = approvals::collect(ctx, Claim::Mined(trigger), requests::APPROVE_MINED, trigger, own_approval).await;
         let own = Arc::clone(ctx);
         let closing = close(ctx.ledger.clone(), trigger.clone(), approvals.map_err(text)?);
-        // This worker ends with its plan, and the count must not.
+        // Closing the plan cancels this worker, so update the counter in a separate job.
         let closed = ctx.spawn(async move {
             closing.await?;
             if !receipt.success {
@@ -85,17 +85,17 @@ async fn act(outbox: &Arc<Outbox>, plan: &PlannedTask, memory: &mut Memory) -> R
         });
         return closed.await.map_err(text)?.unwrap_or(Ok(()));
     }
-    let is_announcer = outbox.known(latest.tx).is_some()
+    let is_own_intent = outbox.pending_tx(latest.tx).is_some()
         || outbox.may_have_planned(latest.sender, latest.nonce).await.map_err(text)?;
-    let prospect = outbox.prospect(latest.sender, latest.nonce, is_announcer).await.map_err(text)?;
+    let tx_status = outbox.tx_status(latest.sender, latest.nonce, is_own_intent).await.map_err(text)?;
     let head = ctx.chain.heads().borrow().block.number;
     let grace = ctx.setting(|settings| settings.reassign_grace);
-    let replaced = match next(plan, prospect, outbox.known(latest.tx), (head, grace), &mut memory.waiting) {
-        Step::Announce(replaced) => replaced,
-        Step::Send => return outbox.send_again(latest.tx).await.map_err(text),
+    let replaced = match next(plan, tx_status, outbox.pending_tx(latest.tx), (head, grace), &mut memory.waiting) {
+        Step::RecordIntent(replaced) => replaced,
+        Step::Rebroadcast => return outbox.rebroadcast(latest.tx).await.map_err(text),
         Step::Wait => return Ok(()),
         Step::Close => {
-            tracing::warn!(?trigger, "no task: none of {MAX_ANNOUNCED} transactions was mined");
+            tracing::warn!(?trigger, "no task created: none of {MAX_ANNOUNCED} transactions was mined");
             return close(ctx.ledger.clone(), trigger.clone(), Approvals::new()).await;
         }
     };
@@ -104,41 +104,42 @@ async fn act(outbox: &Arc<Outbox>, plan: &PlannedTask, memory: &mut Memory) -> R
         None => ask_plugin(outbox, &latest.cause).await?,
     };
     let Some(call) = call else {
-        tracing::warn!(?trigger, "no task: this node's plugin gives no transaction for the trigger");
+        tracing::warn!(?trigger, "no task created: this node's plugin returned no transaction for the trigger");
         return close(ctx.ledger.clone(), trigger.clone(), Approvals::new()).await;
     };
-    match announce(outbox, latest.cause.clone(), call, replaced).await {
-        // A plan that stays open keeps its nonce, and all later transactions of the account would wait.
-        Err(AnnounceError::Chain(Error::Reverted(data))) => {
+    match record_and_send(outbox, latest.cause.clone(), call, replaced).await {
+        // An open plan keeps its nonce, which would block all later transactions of the account.
+        Err(IntentError::Chain(Error::Reverted(data))) => {
             if head <= memory.refused_since.get_or_insert(head).saturating_add(grace) {
-                return outbox.send_again(latest.tx).await.map_err(text);
+                return outbox.rebroadcast(latest.tx).await.map_err(text);
             }
-            tracing::warn!(?trigger, "no task: the contract refuses its transaction: {}", revert::explain(&data));
+            tracing::warn!(?trigger, "no task created: its transaction reverts in simulation: {}", revert::explain(&data));
             close(ctx.ledger.clone(), trigger.clone(), Approvals::new()).await
         }
-        announced => announced.map(|_| memory.refused_since = None).map_err(text),
+        sent => sent.map(|_| memory.refused_since = None).map_err(text),
     }
 }
 
-/// Whether a plan is for an event for which the plugin wants no transaction. With any mined transaction, a leader could use the event up.
+/// Whether a plan is for an event for which the plugin wants no transaction. Otherwise a leader could consume the event with any mined
+/// transaction.
 async fn is_misplanned(ctx: &AvsContext, cause: &Cause) -> Result<bool, String> {
     let Some(id) = QuestionId::of_trigger(&cause.id, cause.block.number) else { return Ok(false) };
     let Some(event) = find_event(ctx, &id).await? else { return Ok(true) };
     Ok(!matches!(assess(ctx, &event, event.block).await.map_err(text)?, Assessment::Transacts))
 }
 
-/// Without approvals, the trigger may make another plan: no transaction of this one is mined.
+/// Closes a plan. Empty approvals mean that none of its transactions was mined, so the trigger may be planned again.
 async fn close(ledger: LedgerClient, trigger: TriggerId, approvals: Approvals) -> Result<(), String> {
     ledger.propose(&Command::ClosePlan { trigger, approvals }).await.map(drop).map_err(text)
 }
 
-/// Asks this node's own plugin for the call. A former leader may have logged anything, and this node's account pays.
-/// Returns none if the plugin does not want the transaction, or its manifest does not list it.
+/// Gets the call from this node's own plugin, because a former leader may have logged anything and this node's account pays. Returns none
+/// if the plugin does not want the transaction, or its manifest does not list it.
 async fn ask_plugin(outbox: &Outbox, cause: &Cause) -> Result<Option<AllowedCall>, String> {
     let logic = outbox.ctx.active_logic().ok_or("the active bundle is not loaded here yet")?;
     let is_refused = outbox.ctx.events_only && matches!(cause.trigger, Trigger::Request(_));
     let Some(source) = logic.source().filter(|_| !is_refused) else { return Ok(None) };
-    let is_new = outbox.ctx.chain.heads().borrow().block.number.abs_diff(cause.block.number) < PATIENCE;
+    let is_new = outbox.ctx.chain.heads().borrow().block.number.abs_diff(cause.block.number) < PLAN_TIMEOUT_BLOCKS;
     match caught(source.on_trigger(cause.block, &cause.trigger)).await {
         Ok(TriggerPlan::Transact(transaction)) if transaction.value.is_zero() => {
             match outbox.allow(logic.as_ref(), transaction) {
@@ -153,46 +154,46 @@ async fn ask_plugin(outbox: &Outbox, cause: &Cause) -> Result<Option<AllowedCall
 
 #[derive(Debug, PartialEq, Eq)]
 enum Step {
-    /// Send the known transaction again.
-    Send,
-    Announce(Option<Replaced>),
+    /// Rebroadcast the pending transaction.
+    Rebroadcast,
+    RecordIntent(Option<ReplacedTx>),
     Wait,
     Close,
 }
 
-/// What the leader remembers of a plan. Numbers are those of the head at that moment.
+/// The leader's in-memory state for a plan. Numbers are head block numbers.
 #[derive(Default)]
-struct Memory {
+struct PlanState {
     waiting: Waiting,
-    /// When the contract first refused a new transaction in a simulation.
+    /// When a new transaction first reverted in simulation.
     refused_since: Option<u64>,
 }
 
-/// A transaction that this node cannot send again, its prospect, and since when it has had that.
-type Waiting = Option<((B256, Prospect), u64)>;
+/// A transaction that this node cannot rebroadcast, its status, and the head at which that status began.
+type Waiting = Option<((B256, TxStatus), u64)>;
 
-/// What the leader does with a plan while none of its transactions is mined. It waits `grace` blocks for one that it cannot send again.
+/// Decides the leader's next step while none of a plan's transactions is mined. Waits `grace` blocks for one that it cannot rebroadcast.
 fn next(
     plan: &PlannedTask,
-    prospect: Prospect,
-    known: Option<Known>,
+    tx_status: TxStatus,
+    known: Option<PendingTx>,
     (head, grace): (u64, u64),
     waiting: &mut Waiting,
 ) -> Step {
-    let fact = (plan.latest.tx, prospect);
+    let fact = (plan.latest.tx, tx_status);
     waiting.take_if(|(known, _)| *known != fact);
     let has_waited = head >= waiting.get_or_insert((fact, head)).1.saturating_add(grace.max(1));
-    let replaced = match (prospect, known) {
-        (Prospect::Own, Some(sent)) if !sent.is_stuck => return Step::Send,
-        (Prospect::Own, Some(sent)) => Some(sent.replaced),
-        // An earlier process announced it, and may not have sent it.
-        (Prospect::Own, None) => Some(Replaced::unknown(plan.latest.nonce, plan.txs.len())),
-        // Another leader's transaction may still be mined. If its nonce is used, it may be mined already, and this node does not see
-        // the receipt yet.
-        (Prospect::Foreign | Prospect::Lost, _) if !has_waited => return Step::Wait,
-        (Prospect::Foreign | Prospect::Lost, _) => None,
+    let replaced = match (tx_status, known) {
+        (TxStatus::Own, Some(sent)) if !sent.is_stuck => return Step::Rebroadcast,
+        (TxStatus::Own, Some(sent)) => Some(sent.replaced),
+        // This node recorded it before a restart, and may not have sent it.
+        (TxStatus::Own, None) => Some(ReplacedTx::unknown(plan.latest.nonce, plan.txs.len())),
+        // Another leader's transaction may still be mined. If its nonce is used, it may already be mined without this node seeing the
+        // receipt yet.
+        (TxStatus::Foreign | TxStatus::Lost, _) if !has_waited => return Step::Wait,
+        (TxStatus::Foreign | TxStatus::Lost, _) => None,
     };
-    if plan.txs.len() >= MAX_ANNOUNCED { Step::Close } else { Step::Announce(replaced) }
+    if plan.txs.len() >= MAX_ANNOUNCED { Step::Close } else { Step::RecordIntent(replaced) }
 }
 
 /// Looks for a mined transaction of a plan. An older one may have been mined before its replacement.
@@ -205,7 +206,7 @@ async fn receipt(chain: &dyn Chain, plan: &PlannedTask) -> Result<Option<Receipt
     Ok(None)
 }
 
-/// Confirms as a voter that a transaction of a plan is mined.
+/// As a voter, confirms that one of a plan's transactions is mined.
 pub(crate) async fn approve_mined(ctx: &AvsContext, trigger: &TriggerId) -> Result<NodeSignature, RequestError> {
     let plan = ctx.ledger.read(|state| state.plans.get(trigger).cloned());
     let plan = plan.ok_or_else(|| RequestError::not_now("no transaction is planned for this trigger"))?;
@@ -239,21 +240,21 @@ mod tests {
     }
 
     #[test]
-    fn a_plans_transaction_is_sent_again_replaced_or_given_time() {
+    fn a_plans_transaction_is_rebroadcast_replaced_or_awaited() {
         let mut plan = plan();
         let known =
-            |replacements, is_stuck| Some(Known { replaced: Replaced { nonce: NONCE, replacements }, is_stuck });
-        let replace = |replacements| Step::Announce(Some(Replaced { nonce: NONCE, replacements }));
-        let own = |known| next(&plan, Prospect::Own, known, (10, 5), &mut None);
-        assert_eq!([known(2, false), known(2, true)].map(own), [Step::Send, replace(2)]);
+            |replacements, is_stuck| Some(PendingTx { replaced: ReplacedTx { nonce: NONCE, replacements }, is_stuck });
+        let replace = |replacements| Step::RecordIntent(Some(ReplacedTx { nonce: NONCE, replacements }));
+        let own = |known| next(&plan, TxStatus::Own, known, (10, 5), &mut None);
+        assert_eq!([known(2, false), known(2, true)].map(own), [Step::Rebroadcast, replace(2)]);
         assert_eq!(own(None), replace(1), "after a restart");
-        for (prospect, grace, end) in [(Prospect::Foreign, 5, 15), (Prospect::Lost, 5, 15), (Prospect::Lost, 0, 11)] {
+        for (tx_status, grace, end) in [(TxStatus::Foreign, 5, 15), (TxStatus::Lost, 5, 15), (TxStatus::Lost, 0, 11)] {
             let mut waiting = None;
-            let steps = [10, end - 1, end].map(|head| next(&plan, prospect, None, (head, grace), &mut waiting));
-            assert_eq!(steps, [Step::Wait, Step::Wait, Step::Announce(None)]);
+            let steps = [10, end - 1, end].map(|head| next(&plan, tx_status, None, (head, grace), &mut waiting));
+            assert_eq!(steps, [Step::Wait, Step::Wait, Step::RecordIntent(None)]);
         }
         plan.txs = vec![plan.latest.tx; MAX_ANNOUNCED];
-        assert_eq!(next(&plan, Prospect::Own, None, (10, 5), &mut None), Step::Close);
+        assert_eq!(next(&plan, TxStatus::Own, None, (10, 5), &mut None), Step::Close);
     }
 
     /// A transaction whose nonce is used may be mined. A second one would create the task twice.
@@ -261,12 +262,12 @@ mod tests {
     fn each_transaction_that_seems_lost_gets_its_own_time() {
         let mut plan = plan();
         let mut waiting = None;
-        let mut at = |plan: &PlannedTask, prospect, head| next(plan, prospect, None, (head, 5), &mut waiting);
-        assert_eq!([10, 15].map(|head| at(&plan, Prospect::Foreign, head)), [Step::Wait, Step::Announce(None)]);
+        let mut at = |plan: &PlannedTask, tx_status, head| next(plan, tx_status, None, (head, 5), &mut waiting);
+        assert_eq!([10, 15].map(|head| at(&plan, TxStatus::Foreign, head)), [Step::Wait, Step::RecordIntent(None)]);
         plan.latest.tx = B256::repeat_byte(2);
-        assert_eq!(at(&plan, Prospect::Foreign, 16), Step::Wait);
-        assert_eq!(at(&plan, Prospect::Lost, 25), Step::Wait, "it is mined, and the endpoint lacks the receipt");
-        at(&plan, Prospect::Own, 26);
-        assert_eq!(at(&plan, Prospect::Lost, 40), Step::Wait, "a reorganisation took it back, and it is mined again");
+        assert_eq!(at(&plan, TxStatus::Foreign, 16), Step::Wait);
+        assert_eq!(at(&plan, TxStatus::Lost, 25), Step::Wait, "it is mined, and the endpoint lacks the receipt");
+        at(&plan, TxStatus::Own, 26);
+        assert_eq!(at(&plan, TxStatus::Lost, 40), Step::Wait, "a reorg dropped it, and it was mined again");
     }
 }

@@ -1,4 +1,4 @@
-//! Watches timers and contract events, at the leader.
+//! Watches timers and contract events. Runs on the leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,19 +13,19 @@ use crate::context::{AvsContext, Backoff};
 use crate::health::Health;
 use crate::logic::Timer;
 use crate::replication::ledger::LedgerClient;
-use crate::tasks::common::origin::EARLY;
-use crate::tasks::create::concurrent::{AtOnce, LOOK_AGAIN};
+use crate::tasks::common::origin::MAX_EARLY_MS;
+use crate::tasks::create::concurrent::{ConcurrentCreator, RESULT_POLL_INTERVAL};
 use crate::tasks::create::events::Events;
-use crate::tasks::create::{TaskCreator, TriggerError, has_room};
+use crate::tasks::create::{TaskCreator, TriggerError, has_capacity};
 use crate::tasks::queue::Queue;
 use crate::tasks::verify::backlog::Backlog;
 use crate::telemetry::times::millis;
 
-/// Longest sleep until a timer's next slot. The machine's clock may be set in the meantime.
-const CLOCK_STEP: Duration = Duration::from_secs(1);
+/// Maximum sleep before a timer's next slot, because the system clock may be adjusted meanwhile.
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Longest pause between two tries of a trigger.
-pub(crate) const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+/// Maximum delay between two attempts for a trigger.
+pub(crate) const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 #[derive(Clone)]
 pub(crate) struct Sources {
@@ -34,9 +34,9 @@ pub(crate) struct Sources {
     pub backlog: Arc<Backlog>,
     pub queue: Arc<Queue>,
     pub creator: TaskCreator,
-    /// Those of the node's own configuration.
+    /// Timers from the node's own configuration.
     pub timers: Vec<Timer>,
-    /// Changes with each reorganisation of the chain.
+    /// Signalled on every reorg.
     pub reorgs: watch::Sender<()>,
 }
 
@@ -46,7 +46,7 @@ pub(crate) async fn run(sources: Sources) {
     let ctx = &ctx;
     let health = &health;
     let requests = creator.clone();
-    let creator = AtOnce::new(creator);
+    let creator = ConcurrentCreator::new(creator);
     let mut heads = ctx.chain.heads();
     let mut changes = ctx.ledger.changes();
     let mut reorgs = reorgs.subscribe();
@@ -54,7 +54,7 @@ pub(crate) async fn run(sources: Sources) {
     let mut slots = Slots {
         served: BTreeMap::new(),
         retry_at: BTreeMap::new(),
-        waits_for_room: false,
+        waits_for_capacity: false,
         backoff: Backoff::new(&ctx.timeouts),
     };
     loop {
@@ -65,19 +65,19 @@ pub(crate) async fn run(sources: Sources) {
             events.see_reorg();
         }
         heads.mark_unchanged();
-        let known = ctx.ledger.read(Known::of);
+        let known = ctx.ledger.read(TriggerInputs::of);
         health.compare_clocks().await;
         free_timers(ctx, health.agreed_time()).await;
         let scanned = events.scan(ctx, &creator).await;
-        let mut pause = events.judge(&ctx.counters, health, scanned);
+        let mut delay = events.judge(&ctx.counters, health, scanned);
         let logic = ctx.active_logic();
         let of_logic = logic.as_ref().and_then(|logic| logic.source()).map(|source| source.timers());
-        slots.waits_for_room = false;
+        slots.waits_for_capacity = false;
         for timer in &all_timers(of_logic.unwrap_or_default(), &timers) {
             let next = slots.fire(ctx, &creator, timer, health.agreed_time()).await;
-            pause = Some(pause.map_or(next, |pause| pause.min(next)));
+            delay = Some(delay.map_or(next, |delay| delay.min(next)));
         }
-        requests.note_served(Some(term).filter(|_| !events.waits_for_room && !slots.waits_for_room));
+        requests.note_served(Some(term).filter(|_| !events.waits_for_capacity && !slots.waits_for_capacity));
         tokio::select! {
             changed = heads.changed(), if events.wants_blocks() => if changed.is_err() { return },
             Ok(()) = reorgs.changed() => events.see_reorg(),
@@ -87,47 +87,46 @@ pub(crate) async fn run(sources: Sources) {
                 }
                 slots.retry_at.clear();
             }
-            () = ctx.env.clock.sleep(pause.unwrap_or_default()), if pause.is_some() => {}
+            () = ctx.env.clock.sleep(delay.unwrap_or_default()), if delay.is_some() => {}
         }
     }
 }
 
-/// Frees the timers' slots that were used long before they begin. Only a leader that lies does that.
+/// Releases timer slots that were used long before their start time. Only a Byzantine leader does that.
 async fn free_timers(ctx: &AvsContext, unix_ms: Option<u64>) {
     let Some(now) = unix_ms else { return };
-    let after = now.saturating_add(EARLY);
+    let after = now.saturating_add(MAX_EARLY_MS);
     let is_early = |trigger: &TriggerId| trigger.begins_after(after);
     if !ctx.ledger.read(|state| state.triggers.iter().chain(state.plans.keys()).any(is_early)) {
         return;
     }
     ctx.counters.count("timer", "used-early");
-    tracing::warn!("a former leader used timers before their time; they will fire all the same");
+    tracing::warn!("a former leader used timer slots before their start time; the timers will still fire");
     if let Err(error) = ctx.ledger.propose(&Command::FreeTimers { after }).await {
-        tracing::debug!("the timers are not free yet: {error}");
+        tracing::debug!("timer slots not released yet: {error}");
     }
 }
 
-/// The timers of the active logic, then this node's own. If two have the same name, the logic's counts.
+/// The active logic's timers, followed by this node's own. If names collide, the logic's timer wins.
 fn all_timers(mut timers: Vec<Timer>, own: &[Timer]) -> Vec<Timer> {
     let names: BTreeSet<String> = timers.iter().map(|timer| timer.name.clone()).collect();
     timers.extend(own.iter().filter(|timer| !names.contains(&timer.name)).cloned());
     timers
 }
 
-/// The state on which triggers depend besides the chain: with another bundle or other members, a trigger that created no
-/// task may create one.
+/// The ledger state that triggers depend on. After a change of bundle or members, a trigger that created no task may succeed.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Known {
+struct TriggerInputs {
     bundle: B256,
     members: usize,
 }
 
-impl Known {
+impl TriggerInputs {
     fn of(state: &State) -> Self {
         Self { bundle: state.bundle, members: state.members.len() }
     }
 
-    /// Waits until this has changed. Returns none when this node applies no more entries.
+    /// Waits until these values change. Returns none when this node stops applying entries.
     async fn changed(self, ledger: &LedgerClient, changes: &mut watch::Receiver<u64>) -> Option<()> {
         while ledger.read(Self::of) == self {
             changes.changed().await.ok()?;
@@ -136,20 +135,20 @@ impl Known {
     }
 }
 
-/// When to try a trigger again that created no task. None if another try would fail in the same way.
-pub(crate) fn retry_pause(error: &TriggerError, tick: Duration, backoff: &mut Backoff) -> Option<Duration> {
+/// The delay before retrying a trigger that created no task. None if the error is permanent.
+pub(crate) fn retry_delay(error: &TriggerError, tick: Duration, backoff: &mut Backoff) -> Option<Duration> {
     match error {
-        TriggerError::Plugin(CallError::RetryAfter(pause)) => Some((*pause).clamp(tick, LONGEST_PAUSE)),
+        TriggerError::Plugin(CallError::RetryAfter(delay)) => Some((*delay).clamp(tick, MAX_RETRY_DELAY)),
         TriggerError::Invalid(_) => None,
         TriggerError::Transaction(error) if !error.is_operators() => None,
         TriggerError::Plugin(error) if !error.may_pass() => None,
-        // These two come before any question to the plugin or the chain.
+        // These two occur before any call to the plugin or the chain, so a retry is cheap.
         TriggerError::NoRoom(_) | TriggerError::NotLeader => Some(tick),
         _ => Some(backoff.next()),
     }
 }
 
-/// When the newest slot of a timer began that has a task, or a plan for one.
+/// Start time of a timer's latest slot that has a task or a plan.
 pub(crate) fn newest_slot(state: &State, name: &str) -> Option<u64> {
     let starts = state.triggers.iter().chain(state.plans.keys()).filter_map(|trigger| match trigger {
         TriggerId::Timer { name: other, start } if other == name => Some(*start),
@@ -158,37 +157,37 @@ pub(crate) fn newest_slot(state: &State, name: &str) -> Option<u64> {
     starts.max()
 }
 
-/// A timer's slot at a time: its number, when it began, and how long to sleep until the next look.
+/// A timer's slot at `unix_ms`: its number, its start time, and the delay until the next check.
 pub(crate) fn slot_at(every: Duration, unix_ms: u64) -> (u64, u64, Duration) {
     let every = millis(every).max(1);
-    (unix_ms / every, unix_ms - unix_ms % every, Duration::from_millis(every - unix_ms % every).min(CLOCK_STEP))
+    (unix_ms / every, unix_ms - unix_ms % every, Duration::from_millis(every - unix_ms % every).min(CLOCK_CHECK_INTERVAL))
 }
 
-/// What the leader remembers of the timers' slots. A slot is one period of a timer, counted from the Unix epoch, so that all
-/// leaders count alike.
+/// The leader's in-memory state for timer slots. A slot is one period of a timer, counted from the Unix epoch so that all leaders agree.
 struct Slots {
-    /// The last slot of each timer for which the plugin gave its final word, also when that created no task.
+    /// Each timer's last slot that needs no further attempt, whether or not it created a task.
     served: BTreeMap<String, u64>,
-    /// Monotonic time of the next try, for timers that failed.
+    /// Monotonic time of the next attempt, for timers that failed.
     retry_at: BTreeMap<String, Duration>,
-    /// Whether a slot had no room for its task at the last look.
-    waits_for_room: bool,
+    /// Whether a slot lacked task capacity at the last check.
+    waits_for_capacity: bool,
     backoff: Backoff,
 }
 
 impl Slots {
-    /// Creates the task of the timer's current slot, unless the slot has one. Returns how long to wait until the next look.
-    async fn fire(&mut self, ctx: &AvsContext, creator: &AtOnce, timer: &Timer, unix_ms: Option<u64>) -> Duration {
-        let Some(unix_ms) = unix_ms else { return CLOCK_STEP };
-        let ((slot, start, next), now) = (slot_at(timer.every, unix_ms), ctx.now());
+    /// Creates the task of the timer's current slot, unless it already has one. Returns the delay until the next check.
+    async fn fire(&mut self, ctx: &AvsContext, creator: &ConcurrentCreator, timer: &Timer, unix_ms: Option<u64>) -> Duration {
+        let Some(unix_ms) = unix_ms else { return CLOCK_CHECK_INTERVAL };
+        let (slot, start, next) = slot_at(timer.every, unix_ms);
+        let now = ctx.now();
         let id = TriggerId::Timer { name: timer.name.clone(), start };
         // Another leader's clock may be a little ahead. The slots before its last one are over.
-        let (used, room) = ctx.ledger.read(|state| (newest_slot(state, &timer.name) >= Some(start), has_room(state)));
+        let (used, can_create) = ctx.ledger.read(|state| (newest_slot(state, &timer.name) >= Some(start), has_capacity(state)));
         if used || self.served.get(&timer.name) == Some(&slot) {
             return next;
         }
-        if !room {
-            self.waits_for_room = true;
+        if !can_create {
+            self.waits_for_capacity = true;
             return ctx.timeouts.tick;
         }
         if let Some(left) =
@@ -197,13 +196,13 @@ impl Slots {
             return left;
         }
         let trigger = Trigger::Timer { name: timer.name.clone(), slot };
-        let Some(created) = creator.create(ctx, id, trigger, None).await else { return next.min(LOOK_AGAIN) };
+        let Some(created) = creator.create(ctx, id, trigger, None).await else { return next.min(RESULT_POLL_INTERVAL) };
         if let Err(error) = created {
             ctx.counters.count("timer", error.code());
-            if let Some(pause) = retry_pause(&error, ctx.timeouts.tick, &mut self.backoff) {
+            if let Some(delay) = retry_delay(&error, ctx.timeouts.tick, &mut self.backoff) {
                 tracing::debug!(timer = timer.name, "no task for the timer yet: {error}");
-                self.retry_at.insert(timer.name.clone(), now + pause);
-                return pause;
+                self.retry_at.insert(timer.name.clone(), now + delay);
+                return delay;
             }
             tracing::warn!(timer = timer.name, slot, "no task for the timer: {error}");
         }
@@ -225,26 +224,26 @@ mod tests {
     }
 
     #[test]
-    fn a_trigger_is_tried_again_when_the_plugin_wants_it_when_there_is_room_or_less_and_less_often() {
+    fn a_trigger_is_retried_after_the_plugins_delay_a_tick_or_a_backoff() {
         let tick = Duration::from_millis(100);
         let second = Duration::from_secs(1);
         let mut backoff = Backoff::up_to(4 * second, &crate::Timeouts { retry_first: second, ..Default::default() });
-        let mut pause = |error| retry_pause(&error, tick, &mut backoff);
-        let wanted = |pause| TriggerError::Plugin(CallError::RetryAfter(pause));
-        assert_eq!(pause(wanted(Duration::ZERO)), Some(tick));
-        assert_eq!(pause(wanted(30 * second)), Some(30 * second));
-        assert_eq!(pause(wanted(3600 * second)), Some(LONGEST_PAUSE));
-        assert_eq!([TriggerError::NoRoom(second), TriggerError::NotLeader].map(&mut pause), [Some(tick); 2]);
+        let mut delay = |error| retry_delay(&error, tick, &mut backoff);
+        let wanted = |delay| TriggerError::Plugin(CallError::RetryAfter(delay));
+        assert_eq!(delay(wanted(Duration::ZERO)), Some(tick));
+        assert_eq!(delay(wanted(30 * second)), Some(30 * second));
+        assert_eq!(delay(wanted(3600 * second)), Some(MAX_RETRY_DELAY));
+        assert_eq!([TriggerError::NoRoom(second), TriggerError::NotLeader].map(&mut delay), [Some(tick); 2]);
         let busy = || TriggerError::NotNow("busy".to_owned());
         assert_eq!(
-            [busy(), busy(), busy(), busy()].map(&mut pause),
+            [busy(), busy(), busy(), busy()].map(&mut delay),
             [1, 2, 4, 4].map(|seconds| Some(second * seconds))
         );
-        assert_eq!(pause(TriggerError::Invalid("the same would fail again")), None);
+        assert_eq!(delay(TriggerError::Invalid("the same would fail again")), None);
     }
 
     #[test]
-    fn slots_count_from_1970_and_the_leader_looks_at_the_clock_every_second() {
+    fn slots_count_from_1970_and_the_leader_checks_the_clock_every_second() {
         let hour = Duration::from_secs(3600);
         let ms = Duration::from_millis;
         assert_eq!(slot_at(hour, 7_200_000), (2, 7_200_000, ms(1000)));

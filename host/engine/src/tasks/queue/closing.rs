@@ -1,4 +1,4 @@
-//! Decides whether a question ends without a result of this cluster. Leader and voters use the same checks.
+//! Decides whether a question is closed without a result from this cluster. The leader and the voters run the same checks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,13 +19,13 @@ use crate::rpc::requests;
 use crate::tasks::common::assess::{Assessment, assess, block_time, filters, find_event, is_answered};
 use crate::tasks::common::check::{check_index, task_of_event};
 use crate::tasks::common::proofs::{NOT_LOADED, certificates};
-use crate::tasks::create::events::MIN_WAIT;
+use crate::tasks::create::events::MIN_CREATION_TIMEOUT;
 use crate::tasks::verify::certificate_fault;
 
-/// How long a member may take to say whether its plugin rejects a question.
+/// Timeout for asking a member whether its plugin rejects a question.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Why a question should be closed. None if it should get another attempt, also if this node cannot tell.
+/// Why a question should be closed. None if it should get another attempt, or if this node cannot tell.
 pub(super) async fn reason(ctx: &Arc<AvsContext>, id: &QuestionId) -> Option<Closing> {
     for why in [Closing::Gone, Closing::Answered, Closing::Rejected, Closing::Deadline] {
         if holds(ctx, id, why).await == Ok(true) {
@@ -46,7 +46,7 @@ pub(super) async fn holds(ctx: &Arc<AvsContext>, id: &QuestionId, why: Closing) 
         }
         Closing::Rejected => is_rejected(ctx, id, task.as_ref()).await,
         Closing::Deadline => {
-            // The time in the ledger is the leader's word.
+            // The timestamp in the ledger comes from the leader, so read it from the chain.
             let asked = block_time(ctx, id.block()).await?;
             let now = ctx.chain.heads().borrow().timestamp;
             Ok(ctx.ledger.read(|state| is_over(state, id, asked, now)))
@@ -68,7 +68,7 @@ pub(super) fn is_over(state: &State, id: &QuestionId, asked: u64, now: u64) -> b
     };
     state.queue.waiting.get(id).is_some_and(|waiting| match waiting.task {
         Some(task) => !state.unsettled.contains(&task),
-        None => now.saturating_sub(asked) >= expiry.max(MIN_WAIT).as_secs(),
+        None => now.saturating_sub(asked) >= expiry.max(MIN_CREATION_TIMEOUT).as_secs(),
     })
 }
 
@@ -85,12 +85,12 @@ async fn is_gone(ctx: &Arc<AvsContext>, id: &QuestionId) -> Result<bool, String>
     }
 }
 
-/// Whether the contract has an answer after the block `at`. It is about the event, not the task: a leader may have invented the request.
+/// Whether the contract has an answer as of block `at`. Checks the event rather than the task, whose request a leader may have fabricated.
 async fn has_answer(ctx: &Arc<AvsContext>, id: &QuestionId, task: Option<&Task>, at: BlockRef) -> Result<bool, String> {
     let Some(event) = find_event(ctx, id).await? else { return Ok(false) };
     match (assess(ctx, &event, at).await, task) {
         (Ok(Assessment::Answered), _) => Ok(true),
-        // If the cluster numbers the tasks, only the task has its index.
+        // If the cluster assigns the indexes, the index is known only from the task.
         (_, Some(task)) => {
             let logic = ctx.logic_of(&task.spec).ok_or(NOT_LOADED)?;
             let is_answered = is_answered(logic.as_ref(), &ctx.task(&task.spec), at).await.map_err(text)?;
@@ -100,7 +100,7 @@ async fn has_answer(ctx: &Arc<AvsContext>, id: &QuestionId, task: Option<&Task>,
     }
 }
 
-/// Whether a task's index can be that of its event. A leader may have taken the index of a question that has its answer.
+/// Whether a task's index can belong to its event. A leader may have reused the index of an answered question.
 async fn has_own_index(ctx: &AvsContext, task: &Task) -> Result<bool, String> {
     let index = task.spec.index;
     let block = task.spec.reference_block;
@@ -115,7 +115,7 @@ async fn is_rejected(ctx: &Arc<AvsContext>, id: &QuestionId, task: Option<&Task>
     }
     match task {
         Some(task) => Ok(is_result_refused(ctx, task).await? && has_own_index(ctx, task).await?),
-        // The ledger knows the events that a former version of the plugin listened for.
+        // The ledger also holds events that only a former plugin version listened for.
         None => match find_event(ctx, id).await? {
             Some(event) => {
                 let head = ctx.chain.heads().borrow().block;
@@ -126,11 +126,11 @@ async fn is_rejected(ctx: &Arc<AvsContext>, id: &QuestionId, task: Option<&Task>
     }
 }
 
-/// Whether operators that reach the thresholds call a question invalid. Each is asked directly.
+/// Whether operators whose stake meets the thresholds reject a question as invalid. Each is asked directly.
 async fn is_called_invalid(ctx: &Arc<AvsContext>, id: &QuestionId) -> Result<bool, String> {
     let trigger = id.trigger(ctx.service.chain_id);
     let own = ctx.refusals.get(&trigger);
-    // A leader asks the others only if it has a reason to.
+    // A leader polls the others only if its own plugin has refused the question.
     if own.is_none() && ctx.leads() {
         return Ok(false);
     }
@@ -158,7 +158,7 @@ async fn is_called_invalid(ctx: &Arc<AvsContext>, id: &QuestionId) -> Result<boo
     Ok(missing_stake(&set, &settings.quorums, operators.into_iter()).is_none())
 }
 
-/// Whether the plugin's `submit` gives up on a complete and valid result, or gives a transaction that its manifest forbids.
+/// Whether the plugin's `submit` fails a complete and valid result, or returns a transaction that its manifest forbids.
 async fn is_result_refused(ctx: &Arc<AvsContext>, task: &Task) -> Result<bool, String> {
     let logic = ctx.logic_of(&task.spec).ok_or(NOT_LOADED)?;
     let is_complete = task.certificates.len() >= task.spec.keys_expected as usize;

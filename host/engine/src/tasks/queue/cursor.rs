@@ -1,4 +1,4 @@
-//! Moves the ledger's cursor over final blocks. Each voter reads them itself, so neither a leader nor one faulty endpoint can skip a
+//! Advances the ledger's cursor over final blocks. Each voter reads them itself, so neither a leader nor one faulty endpoint can skip a
 //! question.
 
 use std::sync::Arc;
@@ -13,19 +13,19 @@ use crate::context::blocks::final_number;
 use crate::context::{AvsContext, text};
 use crate::tasks::common::assess::{Assessment, assess, block_time, filters, first_open};
 
-/// While no marks are to be dropped, the cursor moves by at least so many blocks, so that an idle cluster logs little.
-const MIN_STEP: u64 = 256;
+/// Minimum step of the cursor in blocks, unless there are marks to drop. Keeps an idle cluster's log small.
+const MIN_STEP_BLOCKS: u64 = 256;
 
-/// How far this node has found all questions handled.
+/// The position up to which this node has verified that all questions are handled.
 #[derive(Default)]
-pub(super) struct Progress {
+pub(super) struct CursorProgress {
     position: Position,
     /// The ledger's count of releases at that time.
     releases: u64,
     pager: Pager,
 }
 
-/// Why a check has ended.
+/// Why a check stopped.
 enum Stop {
     /// It has reached its target.
     Target,
@@ -37,8 +37,8 @@ enum Stop {
     Missed(QuestionId, String),
 }
 
-impl Progress {
-    /// Checks one page of the events before `target`. `last_final` is a final block that is not before it.
+impl CursorProgress {
+    /// Checks one page of the events before `target`. `last_final` is a final block at or after `target`.
     async fn check(&mut self, ctx: &AvsContext, target: Position, last_final: u64) -> Result<Stop, String> {
         let releases = ctx.ledger.read(|state| state.queue.releases);
         if std::mem::replace(&mut self.releases, releases) != releases {
@@ -54,8 +54,8 @@ impl Progress {
         for event in page.events.iter().take_while(|event| Position::of(event) < target) {
             self.position = Position::of(event);
             let id = QuestionId::of_event(event);
-            let look = |state: &State| (state.intake(&id), state.plans.contains_key(&id.trigger(ctx.service.chain_id)));
-            match ctx.ledger.read(look) {
+            let lookup = |state: &State| (state.intake(&id), state.plans.contains_key(&id.trigger(ctx.service.chain_id)));
+            match ctx.ledger.read(lookup) {
                 (_, true) => return Ok(Stop::Pending),
                 (Intake::Taken | Intake::Deferred, _) => continue,
                 (Intake::New, _) => {}
@@ -84,7 +84,7 @@ async fn check_unknown(ctx: &AvsContext, event: &EventLog, last_final: BlockRef)
         Err(_) if assess(ctx, event, head.block).await == Ok(Assessment::Answered) => return None,
         Err(error) => error.to_string(),
     };
-    // If operators' plugins disagree on whether an event is a question, no leader may ever log it. That must not stop the cursor for good.
+    // If operators' plugins disagree on whether an event is a question, no leader may ever log it. That must not block the cursor forever.
     let limit = ctx.ledger.read(State::deadline_ms).unwrap_or_default().max(DEFAULT_DEADLINE_MS) / 1000;
     let is_lost = !ctx.leads()
         && block_time(ctx, event.block).await.is_ok_and(|asked| head.timestamp > asked.saturating_add(2 * limit));
@@ -92,11 +92,11 @@ async fn check_unknown(ctx: &AvsContext, event: &EventLog, last_final: BlockRef)
         return Some(Stop::Missed(id, why));
     }
     ctx.counters.count("question", "deadline");
-    tracing::warn!(question = %id, tx = %id.tx, "question given up: no leader has made a task of it");
+    tracing::warn!(question = %id, tx = %id.tx, "question given up: no leader has created a task for it");
     None
 }
 
-/// Whether all questions before a position are handled, as a voter sees it. A check that takes too long goes on at the next request.
+/// As a voter, checks that all questions before `target` are handled. A check that times out resumes at the next request.
 pub(super) async fn confirms(queue: &Queue, target: Position, releases: u64) -> Result<bool, String> {
     let ctx = &queue.ctx;
     let last_final = final_number(&*ctx.chain).await.map_err(text)?;
@@ -113,20 +113,20 @@ pub(super) async fn confirms(queue: &Queue, target: Position, releases: u64) -> 
     }
 }
 
-/// Moves the cursor while this node leads.
+/// Advances the cursor while this node leads.
 pub(crate) async fn run(queue: Arc<Queue>) {
     let ctx = &queue.ctx;
-    let mut pause = ctx.timeouts.overdue / 2;
+    let mut delay = ctx.timeouts.overdue / 2;
     loop {
-        ctx.env.clock.sleep(pause).await;
+        ctx.env.clock.sleep(delay).await;
         if ctx.wait_to_lead().await.is_none() {
             return;
         }
-        let has_more = advance(&queue).await.inspect_err(|why| tracing::debug!("the cursor has not moved: {why}"));
+        let has_more = advance(&queue).await.inspect_err(|why| tracing::debug!("failed to advance the cursor: {why}"));
         let is_crowded = ctx.ledger.read(|state| {
             state.settings.as_ref().is_some_and(|settings| state.queue.marks.len() >= settings.max_marks() / 2)
         });
-        pause = match has_more {
+        delay = match has_more {
             Ok(true) => ctx.timeouts.tick,
             _ if is_crowded => ctx.timeouts.overdue / 12,
             _ => ctx.timeouts.overdue / 2,
@@ -134,7 +134,7 @@ pub(crate) async fn run(queue: Arc<Queue>) {
     }
 }
 
-/// Moves the cursor by at most one page. Returns whether it can move further.
+/// Advances the cursor by at most one page. Returns whether it can advance further.
 async fn advance(queue: &Queue) -> Result<bool, String> {
     let ctx = &queue.ctx;
     if ctx.ledger.read(State::version) < 4 || filters(ctx).await?.is_empty() {
@@ -147,7 +147,7 @@ async fn advance(queue: &Queue) -> Result<bool, String> {
     let is_worth = |to: Position| {
         let has_marks =
             |state: &State| state.queue.marks.first().is_some_and(|mark| (mark.0, mark.1) < (to.block, to.log_index));
-        to > from && (to.block >= from.block.saturating_add(MIN_STEP) || ctx.ledger.read(has_marks))
+        to > from && (to.block >= from.block.saturating_add(MIN_STEP_BLOCKS) || ctx.ledger.read(has_marks))
     };
     if !is_worth(target) {
         return Ok(false);
@@ -162,7 +162,7 @@ async fn advance(queue: &Queue) -> Result<bool, String> {
     if is_worth(progress.position)
         && let Err(error) = queue.log(progress.releases, vec![QueueChange::Advance(progress.position)]).await
     {
-        // The voters may see an event that this node's endpoint has left out.
+        // The voters may see an event that this node's endpoint omitted.
         progress.position = Position::default();
         return Err(text(error));
     }

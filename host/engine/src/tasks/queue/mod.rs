@@ -1,12 +1,14 @@
-//! Keeps each question open until it is answered, rejected or past its deadline. Needs ledger version 4.
+//! Keeps each question open until it is answered, rejected or past its deadline. Requires ledger version 4.
 //!
-//! The leader changes the ledger's [queue](eigenshift_ledger::queue) only with the approval of most voters, who check each change on
-//! their own chain.
+//! The leader changes the ledger's [queue](eigenshift_ledger::queue) only with the approval of a majority of voters, who check each change
+//! against their own chain.
 //!
 //! # Layout
-//! - this file: what the other parts report, and the approvals.
-//! - [`retry`]: attempts of the questions that wait aside. `schedule`: when they are due.
-//! - `closing`: whether a question ends without a result. [`cursor`]: how far all questions are handled.
+//! - this file: reports from the other roles, and the voters' approvals.
+//! - [`retry`]: defers failed questions, retries them, and closes them.
+//! - `schedule`: when each retry is due.
+//! - `closing`: whether a question is closed without a result.
+//! - [`cursor`]: the position up to which all questions are handled.
 
 mod closing;
 pub(crate) mod cursor;
@@ -26,19 +28,19 @@ use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 
-use super::assess::{block_time, find_event};
 use crate::context::AvsContext;
 use crate::health::Health;
 use crate::leader::approvals;
 use crate::rpc::requests::{self, RequestError};
-use cursor::Progress;
+use crate::tasks::common::assess::{block_time, find_event};
+use cursor::CursorProgress;
 use schedule::Schedule;
 
-/// Questions about which chain and plugin are asked at a time.
-const CONCURRENT: usize = 8;
-/// Failed questions that are not logged yet. With so many, the leader reads no further events.
+/// Maximum number of questions checked against chain and plugin concurrently.
+const MAX_CONCURRENT_CHECKS: usize = 8;
+/// When this many failed questions are not logged yet, the leader stops reading events.
 const MAX_FAILED: usize = 4 * MAX_CHANGES;
-/// The code with which a voter refuses a change that its chain or plugin contradicts.
+/// Error code with which a voter rejects a change that contradicts its chain or plugin.
 const NOT_CONFIRMED: &str = "not-approved";
 
 pub(crate) struct Queue {
@@ -51,10 +53,10 @@ pub(crate) struct Queue {
     /// This node has tried to create the tasks of all events before this position.
     read_to: Mutex<Position>,
     schedule: Mutex<Schedule>,
-    /// The oldest block of a waiting question, if this node's endpoints do not have its state.
+    /// The oldest block of a waiting question, if this node's endpoints lack its state.
     unreadable: Mutex<Option<u64>>,
-    progress: tokio::sync::Mutex<Progress>,
-    /// One update is checked at a time.
+    progress: tokio::sync::Mutex<CursorProgress>,
+    /// Limits the number of updates checked concurrently.
     checks: Semaphore,
     news: Notify,
 }
@@ -75,7 +77,7 @@ impl Queue {
         }
     }
 
-    /// No task could be created for a question. It will wait aside, or be closed.
+    /// Reports that no task could be created for a question. It will be deferred or closed.
     pub(super) fn defer(&self, id: QuestionId, why: &str) {
         self.failed.lock().insert(id, short_reason(why));
         self.news.notify_one();
@@ -93,7 +95,7 @@ impl Queue {
         self.failed.lock().len() >= MAX_FAILED
     }
 
-    /// This node's plugin calls the task of a question invalid, or answered.
+    /// Reports that this node's plugin considers a question's task invalid or already answered.
     pub(super) fn suspect(&self, id: QuestionId) {
         if self.ctx.leads() && self.ctx.setting(|settings| settings.ledger_version >= 4) {
             self.suspects.lock().insert(id);
@@ -101,7 +103,7 @@ impl Queue {
         }
     }
 
-    /// Makes the next attempt of a waiting question due now, or those of all. Returns how many there are.
+    /// Makes the next attempt of one waiting question, or of all, due now. Returns the number of questions affected.
     pub fn hurry(&self, id: Option<QuestionId>) -> usize {
         let count = self.ctx.ledger.read(|state| {
             let mut schedule = self.schedule.lock();
@@ -126,7 +128,7 @@ impl Queue {
         if ctx.group.leadership().borrow().leader != Some(from) || update.changes.len() > MAX_CHANGES {
             return Err(RequestError::not_now("only the leader updates the queue, with at most 64 changes"));
         }
-        let _check = self.checks.try_acquire().map_err(|_| RequestError::not_now("it checks another update"))?;
+        let _check = self.checks.try_acquire().map_err(|_| RequestError::not_now("it is busy checking other updates"))?;
         let checks = stream::iter(update.changes.clone()).map(async |change| {
             match self.confirms(from, update.releases, &change).await {
                 Ok(true) => Ok(()),
@@ -134,7 +136,7 @@ impl Queue {
                 Err(why) => Err(RequestError::new(NOT_CONFIRMED, why)),
             }
         });
-        checks.buffer_unordered(CONCURRENT).try_collect::<()>().await?;
+        checks.buffer_unordered(MAX_CONCURRENT_CHECKS).try_collect::<()>().await?;
         Ok(approvals::sign(ctx, Claim::Queue(update)))
     }
 
@@ -142,12 +144,12 @@ impl Queue {
         let ctx = &self.ctx;
         match change {
             QueueChange::Defer { id, .. } if ctx.ledger.read(|state| state.intake(id)) == Intake::Deferred => Ok(true),
-            // Invented questions would push real ones out.
+            // Fabricated questions would evict real ones.
             QueueChange::Defer { id, time, .. } => {
                 Ok(find_event(ctx, id).await?.is_some() && block_time(ctx, id.block()).await? == *time)
             }
             QueueChange::Close { id, why } => closing::holds(ctx, id, *why).await,
-            // The leader may keep this node's complaint about a task out of the log.
+            // The leader may be censoring this node's complaint about a task.
             QueueChange::Advance(_) if self.health.accuses(leader) => Ok(false),
             QueueChange::Advance(to) => cursor::confirms(self, *to, releases).await,
         }
@@ -158,8 +160,8 @@ impl Queue {
         let ctx = &self.ctx;
         let update = QueueUpdate { releases, changes };
         let claim = Claim::Queue(&update);
-        let here = async { Ok::<_, RequestError>(approvals::sign(ctx, claim)) };
-        let approvals = approvals::collect(ctx, claim, requests::APPROVE_QUEUE, &update, here).await?;
+        let own_approval = async { Ok::<_, RequestError>(approvals::sign(ctx, claim)) };
+        let approvals = approvals::collect(ctx, claim, requests::APPROVE_QUEUE, &update, own_approval).await?;
         ctx.ledger.propose(&Command::UpdateQueue { update, approvals }).await.map(drop).map_err(RequestError::not_now)
     }
 }

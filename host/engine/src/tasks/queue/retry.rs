@@ -1,4 +1,4 @@
-//! Sets failed questions aside, begins their next attempts, and closes them. The leader acts; the other members watch that it does.
+//! Defers failed questions, retries them, and closes them. The leader acts, and the other members check that it does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,14 +11,14 @@ use eigenshift_types::logic::{CallError, Trigger};
 use futures::{StreamExt, stream};
 use tokio::task::JoinHandle;
 
-use super::{CONCURRENT, NOT_CONFIRMED, Queue, closing};
+use super::{MAX_CONCURRENT_CHECKS, NOT_CONFIRMED, Queue, closing};
 use crate::tasks::common::assess::{block_time, find_event};
-use crate::tasks::create::{STATES, TaskCreator, TriggerError, free_places, has_room};
+use crate::tasks::create::{RECENT_STATE_BLOCKS, TaskCreator, TriggerError, free_capacity, has_capacity};
 use crate::util::since::Since;
 
-/// Tasks for waiting questions that are being created at a time. Each may wait for observations.
+/// Maximum number of concurrent task creations for waiting questions. Each may wait for observations.
 const MAX_CREATIONS: usize = 8;
-/// How often the voters may refuse to set a question aside. After that, the cursor finds it again.
+/// How often the voters may refuse to defer a question. After that, the cursor finds it again.
 const MAX_REFUSALS: u32 = 5;
 
 struct Retries {
@@ -26,10 +26,10 @@ struct Retries {
     creator: TaskCreator,
     creations: BTreeMap<QuestionId, JoinHandle<Option<()>>>,
     refusals: BTreeMap<QuestionId, u32>,
-    /// Questions that were examined for their deadline, and stayed open.
+    /// Questions that were checked against their deadline and stayed open.
     examined: Since<QuestionId>,
-    /// When the leader next looks, and when each member next checks its endpoint and its leader (monotonic).
-    next_look: Duration,
+    /// Monotonic times of the leader's next pass, and of each member's next check of its endpoint and its leader.
+    next_pass: Duration,
     next_probe: Duration,
     next_accusation: Duration,
 }
@@ -43,7 +43,7 @@ pub(crate) async fn run(queue: Arc<Queue>, creator: TaskCreator) {
         creations: BTreeMap::new(),
         refusals: BTreeMap::new(),
         examined: Since::default(),
-        next_look: Duration::ZERO,
+        next_pass: Duration::ZERO,
         next_probe: Duration::ZERO,
         next_accusation: Duration::ZERO,
     };
@@ -54,11 +54,11 @@ pub(crate) async fn run(queue: Arc<Queue>, creator: TaskCreator) {
             state.deadline_ms().is_some() && state.live_tasks().any(|task| QuestionId::of_task(task).is_some())
         });
         retries.watch().await;
-        let wants_place = ctx.leads() && retries.lead().await;
-        retries.creator.reserve(wants_place);
+        let wants_capacity = ctx.leads() && retries.lead().await;
+        retries.creator.reserve(wants_capacity);
         let has_work =
             !queue.schedule.lock().is_empty() || (ctx.leads() && (has_attempts || !queue.failed.lock().is_empty()));
-        // The ledger changes often: one look in a tick is enough.
+        // The ledger changes often, and one pass per tick is enough.
         let change = async {
             let changed = if has_work { Ok(()) } else { changes.changed().await };
             ctx.env.clock.sleep(ctx.timeouts.tick).await;
@@ -72,7 +72,7 @@ pub(crate) async fn run(queue: Arc<Queue>, creator: TaskCreator) {
 }
 
 impl Retries {
-    /// Accuses a leader that neglects a question, and finds out whether this node's endpoints can read the oldest one.
+    /// Accuses a leader that neglects a question, and probes whether this node's endpoints have the state for the oldest one.
     async fn watch(&mut self) {
         let Queue { ctx, health, .. } = &*self.queue;
         let now = ctx.now();
@@ -84,42 +84,42 @@ impl Retries {
         }
         let oldest = ctx.ledger.read(|state| Some((*state.queue.waiting.keys().next()?, state.settings.clone()?)));
         let head = ctx.chain.heads().borrow().block.number;
-        let Some((id, settings)) = oldest.filter(|(id, _)| id.position.block.saturating_add(STATES) < head) else {
+        let Some((id, settings)) = oldest.filter(|(id, _)| id.position.block.saturating_add(RECENT_STATE_BLOCKS) < head) else {
             *self.queue.unreadable.lock() = None;
             return;
         };
         if now >= self.next_probe {
             self.next_probe = now + unit / 2;
             let registry = settings.registry.address();
-            // Any contract would do. A revert shows that the state is there.
+            // Any contract would do: even a revert shows that the state is available.
             let read = ctx.chain.call(registry, Default::default(), id.block_hash).await;
             let is_missing = matches!(read, Err(Error::UnknownBlock(_) | Error::Refused { .. }));
             *self.queue.unreadable.lock() = is_missing.then_some(id.position.block);
         }
     }
 
-    /// Does the leader's work. Returns whether an attempt needs the next free place.
+    /// Runs one pass of the leader's work. Returns whether to reserve capacity for a retry.
     async fn lead(&mut self) -> bool {
         let queue = Arc::clone(&self.queue);
         let now = self.queue.ctx.now();
         self.creations.retain(|_, creation| !creation.is_finished());
-        if now < self.next_look {
+        if now < self.next_pass {
             return !self.creations.is_empty();
         }
         let failed: Vec<_> =
             queue.failed.lock().iter().take(MAX_CHANGES / 2).map(|(id, why)| (*id, why.clone())).collect();
         let mut examined: BTreeSet<QuestionId> = failed.iter().map(|(id, _)| *id).collect();
-        examined.extend(self.endangered(now).into_iter().take(MAX_CHANGES / 2));
-        let (due, wants_place) = self.due(MAX_CHANGES - examined.len(), now).await;
+        examined.extend(self.closing_candidates(now).into_iter().take(MAX_CHANGES / 2));
+        let (due, wants_capacity) = self.due(MAX_CHANGES - examined.len(), now).await;
         examined.extend(&due);
 
         let ctx = &queue.ctx;
         let examining = stream::iter(examined).map(async |id| Some((id, closing::reason(ctx, &id).await?)));
         let closings: BTreeMap<QuestionId, Closing> =
-            examining.buffered(CONCURRENT).filter_map(std::future::ready).collect().await;
+            examining.buffered(MAX_CONCURRENT_CHECKS).filter_map(std::future::ready).collect().await;
         let mut changes: BTreeMap<QuestionId, QueueChange> = BTreeMap::new();
         for (&id, &why) in &closings {
-            // The ledger need not hear of an event that it does not know, and that needs nothing.
+            // No ledger entry is needed for an event that the ledger does not know and that needs no task.
             if why.gives_up() || ctx.ledger.read(|state| state.intake(&id)) != Intake::New {
                 changes.insert(id, QueueChange::Close { id, why });
             }
@@ -139,24 +139,24 @@ impl Retries {
             }
         }
         if !refused.is_empty() {
-            self.next_look = ctx.now() + ctx.timeouts.overdue / 60;
+            self.next_pass = ctx.now() + ctx.timeouts.overdue / 60;
         }
         // If the voters do not agree to close a question, it stays open.
         for id in due.into_iter().filter(|id| !closings.contains_key(id) || refused.contains(id)) {
             self.begin(id).await;
         }
-        wants_place || !self.creations.is_empty()
+        wants_capacity || !self.creations.is_empty()
     }
 
-    /// Questions that may have to be closed now, whether an attempt is due or not. Each is returned once in a while.
-    fn endangered(&mut self, now: Duration) -> Vec<QuestionId> {
+    /// Questions that may have to be closed now, whether or not an attempt is due. Each is returned only periodically.
+    fn closing_candidates(&mut self, now: Duration) -> Vec<QuestionId> {
         let ctx = &self.queue.ctx;
         let time = ctx.chain.heads().borrow().timestamp;
         let mut found = std::mem::take(&mut *self.queue.suspects.lock());
         ctx.ledger.read(|state| {
             let open = state.live_tasks().filter(|task| state.version() >= 4 && task.phase == Phase::Open);
             let open: BTreeMap<_, _> = open.filter_map(|task| Some((QuestionId::of_task(task)?, task))).collect();
-            // The aggregator finds the answer of a transaction that it knows.
+            // If the task has a transaction intent, its aggregator will find the answer.
             found.retain(|id| open.get(id).is_some_and(|task| task.intents.is_empty()));
             let waiting = state
                 .queue
@@ -178,8 +178,8 @@ impl Retries {
         found.into_iter().collect()
     }
 
-    /// At most `most` questions whose attempts can begin now, and whether one lacks only a free place.
-    async fn due(&mut self, most: usize, now: Duration) -> (Vec<QuestionId>, bool) {
+    /// Returns up to `max` questions whose attempts can start now, and whether one is waiting only for capacity.
+    async fn due(&mut self, max: usize, now: Duration) -> (Vec<QuestionId>, bool) {
         let ctx = &self.queue.ctx;
         let mut due = self.queue.schedule.lock().due(now);
         let gets_attempt = |state: &State, id: &QuestionId| {
@@ -189,19 +189,19 @@ impl Retries {
         if due.is_empty() {
             return (due, false);
         }
-        if self.creator.obstacle().await.is_some() {
-            self.next_look = now + ctx.timeouts.overdue / 60;
+        if self.creator.blocker().await.is_some() {
+            self.next_pass = now + ctx.timeouts.overdue / 60;
             return (Vec::new(), false);
         }
-        let places = ctx.setting(|settings| settings.max_open_tasks as usize);
-        let quota = self.queue.schedule.lock().quota(places, self.creator.is_contested(), now);
+        let capacity = ctx.setting(|settings| settings.max_open_tasks as usize);
+        let quota = self.queue.schedule.lock().quota(capacity, self.creator.is_contested(), now);
         let quota = quota.min(MAX_CREATIONS).saturating_sub(self.creations.len());
-        let free = ctx.ledger.read(|state| if has_room(state) { free_places(state) } else { 0 });
-        due.truncate(quota.min(free).min(most));
+        let free = ctx.ledger.read(|state| if has_capacity(state) { free_capacity(state) } else { 0 });
+        due.truncate(quota.min(free).min(max));
         (due, quota > 0 && free == 0)
     }
 
-    /// Logs changes. Returns the questions of those that were not logged.
+    /// Logs changes. Returns the questions whose changes were not logged.
     async fn log(&self, changes: BTreeMap<QuestionId, QueueChange>) -> BTreeSet<QuestionId> {
         if changes.is_empty() {
             return BTreeSet::new();
@@ -212,7 +212,7 @@ impl Retries {
         if error.code() != NOT_CONFIRMED || changes.len() == 1 {
             return changes.into_keys().collect();
         }
-        // One question on which the voters disagree must not hold up the others.
+        // One question on which the voters disagree must not block the others.
         let mut refused = BTreeSet::new();
         let give_up = self.queue.ctx.now() + self.queue.ctx.timeouts.request;
         for (id, change) in changes {

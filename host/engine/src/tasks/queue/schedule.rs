@@ -9,7 +9,7 @@ use eigenshift_ledger::State;
 use eigenshift_ledger::queue::QuestionId;
 
 struct Entry {
-    /// Failed attempts, when this node saw the first one, and when the last one.
+    /// Number of failed attempts, and when this node saw the first and the latest one.
     attempts: u32,
     first: Duration,
     last: Duration,
@@ -22,7 +22,7 @@ pub(super) struct Schedule {
     /// [`Timeouts::overdue`](crate::Timeouts::overdue). All times here are multiples of it.
     unit: Duration,
     entries: BTreeMap<QuestionId, Entry>,
-    /// When this node last began an attempt.
+    /// When this node last started an attempt.
     last_start: Option<Duration>,
 }
 
@@ -51,7 +51,8 @@ impl Schedule {
             entry.is_running = waiting.task.is_some_and(|task| state.unsettled.contains(&task));
             self.entries.insert(*id, entry);
         }
-        // A question whose attempt was running and that waits no more has its result. What held it up may have held up the others.
+        // A question that left the queue during an attempt has its result. Whatever blocked it may have blocked the others, so retry them
+        // soon.
         let is_closed = |id: &QuestionId| state.queue.closed.iter().any(|closed| closed.id == *id);
         if before.iter().any(|(id, entry)| entry.is_running && !is_closed(id)) {
             let shortest = self.backoff(Duration::ZERO);
@@ -59,7 +60,7 @@ impl Schedule {
         }
     }
 
-    /// The questions whose attempts are due, those that have been due longest first.
+    /// The questions whose attempts are due, most overdue first.
     pub fn due(&self, now: Duration) -> Vec<QuestionId> {
         let due = self.entries.iter().filter(|(_, entry)| !entry.is_running && entry.due <= now);
         let mut due: Vec<_> = due.map(|(id, entry)| (entry.due, *id)).collect();
@@ -67,17 +68,17 @@ impl Schedule {
         due.into_iter().map(|(_, id)| id).collect()
     }
 
-    /// How many attempts may begin now, if there are places for them. Later attempts never take more than half of the places. While new
-    /// triggers wait (`is_contested`), they begin so seldom that they take about a quarter, even if each lasts a minute.
-    pub fn quota(&self, places: usize, is_contested: bool, now: Duration) -> usize {
+    /// How many retries may start now, given the limit of open tasks (`capacity`). Retries never use more than half of it. While new
+    /// triggers wait (`is_contested`), retries are spaced so that they use about a quarter, even if each lasts a minute.
+    pub fn quota(&self, capacity: usize, is_contested: bool, now: Duration) -> usize {
         let running = self.entries.values().filter(|entry| entry.is_running).count();
-        let free = (places / 2).max(1).saturating_sub(running);
-        let interval = self.unit * 4 / u32::try_from(places).unwrap_or(u32::MAX).max(1);
+        let free = (capacity / 2).max(1).saturating_sub(running);
+        let interval = self.unit * 4 / u32::try_from(capacity).unwrap_or(u32::MAX).max(1);
         let is_rested = self.last_start.is_none_or(|start| now.saturating_sub(start) >= interval);
         if is_contested { free.min(usize::from(is_rested)) } else { free }
     }
 
-    /// An attempt begins. If the ledger never shows it, the next one follows after a backoff.
+    /// Notes the start of an attempt. If it never appears in the ledger, the next one follows after a backoff.
     pub fn start(&mut self, id: &QuestionId, now: Duration) {
         self.last_start = Some(now);
         let waited = self.entries.get(id).map_or(Duration::ZERO, |entry| now.saturating_sub(entry.first));
@@ -124,17 +125,17 @@ mod tests {
     }
 
     #[test]
-    fn pauses_grow_from_5_seconds_to_5_minutes() {
+    fn the_backoff_grows_from_5_seconds_to_5_minutes() {
         let mut schedule = Schedule::new(60 * SECOND);
         let mut now = 0;
-        let mut pauses = Vec::new();
+        let mut delays = Vec::new();
         for attempts in 1..7 {
             schedule.see(&waiting(&[1], attempts), now * SECOND);
-            let pause = (0..).find(|pause| !schedule.due((now + pause) * SECOND).is_empty()).unwrap_or_default();
-            pauses.push(pause);
-            now += pause + 60;
+            let delay = (0..).find(|delay| !schedule.due((now + delay) * SECOND).is_empty()).unwrap_or_default();
+            delays.push(delay);
+            now += delay + 60;
         }
-        assert_eq!(pauses, [5, 33, 79, 149, 253, 300]);
+        assert_eq!(delays, [5, 33, 79, 149, 253, 300]);
     }
 
     #[test]
@@ -150,12 +151,12 @@ mod tests {
     }
 
     #[test]
-    fn later_attempts_leave_most_places_to_new_questions() {
+    fn retries_leave_most_capacity_to_new_questions() {
         let mut schedule = Schedule::new(60 * SECOND);
         let mut state = waiting(&[1, 2, 3], 1);
         state.unsettled.insert(1);
         schedule.see(&state, Duration::ZERO);
-        assert_eq!([1, 8, 256].map(|places| schedule.quota(places, false, SECOND)), [0, 3, 127]);
+        assert_eq!([1, 8, 256].map(|capacity| schedule.quota(capacity, false, SECOND)), [0, 3, 127]);
         schedule.start(&id(2), SECOND);
         assert_eq!([30, 31].map(|now| schedule.quota(8, true, now * SECOND)), [0, 1]);
     }

@@ -1,4 +1,4 @@
-//! Sends a signed response to the task's aggregator, again and again until its key is certified.
+//! Sends a signed response to the task's aggregator, and resends it until its key is certified.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,35 +17,34 @@ use crate::tasks::aggregate::collect::Collector;
 use crate::tasks::common::duties::Destination;
 use crate::telemetry::answers::Answers;
 
-/// An aggregator's reply to a response that it does not refuse.
+/// An aggregator's reply to a response that it did not reject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Ack {
-    /// Random for each start of the aggregator. Another value means that the aggregator has lost earlier responses.
-    /// Senders may ignore it, because they repeat a response until its key is certified.
+    /// Random for each start of the aggregator. A changed value means that the aggregator has lost earlier responses. Senders may ignore
+    /// it, because they resend a response until its key is certified.
     pub boot_id: B256,
     /// False if the aggregator has not opened the task yet. It then keeps the response for a minute.
     pub counted: bool,
 }
 
-/// How long the aggregator may take to answer over the members' own connections. Then the response goes to its public
-/// listener.
-const DIRECT: Duration = Duration::from_secs(3);
+/// Timeout for delivery over the peer connection. After it, the response goes to the aggregator's public listener.
+const DIRECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Why the aggregator did not take a response.
+/// Why a response was not delivered.
 #[derive(Debug, thiserror::Error)]
 enum Undelivered {
     #[error("the aggregator has left the cluster")]
     Gone,
     #[error("{0}")]
     Refused(String),
-    #[error("{direct}; and at its public listener: {public}")]
+    #[error("{direct}; its public listener also failed: {public}")]
     Unreachable { direct: AskError, public: PostError },
 }
 
 pub(crate) struct Courier {
     pub ctx: Arc<AvsContext>,
-    /// Takes this operator's responses when this node is the aggregator.
+    /// Receives this operator's responses when this node is the aggregator.
     pub collector: Collector,
     pub http: HttpClient,
     pub health: Arc<Health>,
@@ -53,7 +52,8 @@ pub(crate) struct Courier {
 }
 
 impl Courier {
-    /// Rests while the response's key is certified: the voters may drop that certificate. The worker that calls this ends with the task.
+    /// Idles rather than returns once the response's key is certified, because the voters may drop that certificate. The calling worker is
+    /// cancelled when the task ends.
     pub(crate) async fn deliver(
         &self,
         task: TaskIndex,
@@ -70,7 +70,7 @@ impl Courier {
                 }
                 continue;
             }
-            let pause = match self.send(task, &signed, &target).await {
+            let delay = match self.send(task, &signed, &target).await {
                 Ok(Ack { counted: true, .. }) => {
                     self.answers.delivered(task, None);
                     self.health.own.lock().see_delivery(target.aggregator, true, ctx.now());
@@ -89,7 +89,7 @@ impl Courier {
             };
             tokio::select! {
                 changed = destination.changed() => if changed.is_err() { return },
-                () = ctx.env.clock.sleep(pause) => {}
+                () = ctx.env.clock.sleep(delay) => {}
             }
         }
     }
@@ -119,7 +119,7 @@ impl Courier {
         }
         let url = target.url.as_ref().ok_or(Undelivered::Gone)?;
         let body = frame::canonical(&envelope).into();
-        let direct = match ctx.group.ask(target.aggregator, requests::RESPONSE, body, DIRECT).await {
+        let direct = match ctx.group.ask(target.aggregator, requests::RESPONSE, body, DIRECT_TIMEOUT).await {
             Ok(ack) => {
                 return serde_json::from_slice(&ack).map_err(|error| Undelivered::Refused(error.to_string()));
             }
@@ -128,9 +128,9 @@ impl Courier {
             }
             Err(error) => error,
         };
-        // The other way takes longer, so a member that stays unreachable must not aggregate.
+        // The fallback is slower, so a member that stays unreachable must not aggregate.
         self.health.own.lock().see_delivery(target.aggregator, false, ctx.now());
-        // A member's own connection proves who sends. Here the signature does.
+        // A peer connection authenticates the sender. On the public listener, the envelope's signature does.
         let envelope = envelope.signed(ctx.ledger.key());
         let path = format!("/v1/avs/{}/responses", ctx.service.avs);
         match self.http.post(url, &path, &envelope, ctx.timeouts.request).await {

@@ -1,4 +1,10 @@
-//! Answers a task. Every operator's node does this.
+//! The operator's role: validate a task, sign a response, and deliver it. Runs on every node.
+//!
+//! # Layout
+//! - this file: validates the task, calls the plugin, and retries transient failures.
+//! - [`sign`]: signs responses, and persists them in the signing guard.
+//! - [`deliver`]: sends them to the aggregator until they are certified.
+//! - [`prune`]: prunes the signing guard.
 
 pub(crate) mod deliver;
 pub(crate) mod prune;
@@ -32,9 +38,8 @@ use crate::telemetry::answers::Answers;
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_types::logic::CallError;
 
-/// Target of the log lines that name each signed response, before it leaves this node. With them, a simulation finds an
-/// operator that signs two answers.
-const SIGNED: &str = "eigenshift_engine::signed";
+/// Tracing target that logs each signed response before it is sent. The simulator uses it to detect an operator that equivocates.
+const SIGNED_TARGET: &str = "eigenshift_engine::signed";
 
 pub(crate) struct Responder {
     pub ctx: Arc<AvsContext>,
@@ -76,7 +81,7 @@ impl Responder {
         };
         let guarded = GuardedTask { trigger: None, ..GuardedTask::of(&task) };
         for SignedResponse { key, digest, .. } in &signed {
-            tracing::trace!(target: SIGNED, operator = %ctx.operator_id, task = ?guarded, %key, %digest);
+            tracing::trace!(target: SIGNED_TARGET, operator = %ctx.operator_id, task = ?guarded, %key, %digest);
         }
         self.bundles.shadows.offer(ctx, &task.spec, &signed);
         self.answers.signed(index, &signed);
@@ -85,7 +90,8 @@ impl Responder {
         futures::future::join_all(delivering).await;
     }
 
-    /// Objects to a task that is invalid, or that has stayed unconfirmed although this node's endpoint is not behind. Returns whether it did.
+    /// Accuses the creator of a task that is invalid, or that stays unconfirmed although this node's endpoint is up to date. Returns
+    /// whether it did.
     async fn object(&self, task: &Task, creator: NodeId, arrived: Duration, why: &NoResponse) -> bool {
         let ctx = &self.ctx;
         let health = &self.audit.health;
@@ -106,7 +112,7 @@ impl Responder {
         true
     }
 
-    /// Returns this operator's signed responses. The guard has stored them.
+    /// Returns this operator's signed responses, already persisted in the signing guard.
     async fn prepare(
         &self,
         task: &Task,
@@ -121,7 +127,7 @@ impl Responder {
         let stored = ctx.io_pool.run(reading).await.unwrap_or(Err(GuardError::Closed));
         let (stored, event_blocks, other_task) = stored.map_err(NoResponse::never)?;
         if let Some(other) = other_task {
-            let why = format!("this operator has answered its trigger as task {other}");
+            let why = format!("this operator has already responded to the same trigger as task {other}");
             // A successor cannot know what was signed in its predecessor.
             let is_inherited = first_index(ctx.identity.epoch).is_some_and(|first| other < first);
             return Err(if is_inherited { NoResponse::Final(why) } else { NoResponse::Invalid(why) });
@@ -130,7 +136,7 @@ impl Responder {
             if let Some(logic) = ctx.logic_of(&task.spec) {
                 self.origins.check_again(task, logic.as_ref()).await?;
             }
-            // This node signed them before a restart. Do not ask the plugin again: it might answer something else.
+            // This node signed them before a restart. Do not call the plugin again: it might return a different result.
             return self.keys.complete(ctx, stored).await.map_err(NoResponse::later);
         }
         let logic = ctx.logic_of(&task.spec).ok_or(NoResponse::NotLoaded)?;
@@ -182,7 +188,7 @@ impl Responder {
         Ok(())
     }
 
-    /// Says why there is no response. It is a warning if this node gives up, or if its operator has to act.
+    /// Records and logs why there is no response. Warns if this node gives up, or if its operator has to act.
     fn explain(&self, task: &Task, why: &NoResponse) {
         let ctx = &self.ctx;
         let index = task.spec.index;
@@ -212,7 +218,7 @@ impl Responder {
     }
 }
 
-/// Waits until the next try. Returns false if no try can succeed.
+/// Waits until the next attempt. Returns false if no attempt can succeed.
 async fn wait(ctx: &AvsContext, task: &Task, why: NoResponse, backoff: &mut Backoff) -> bool {
     match why {
         NoResponse::NotLoaded => {
@@ -226,15 +232,15 @@ async fn wait(ctx: &AvsContext, task: &Task, why: NoResponse, backoff: &mut Back
         }
         NoResponse::UnknownBlock(_) => {
             let mut heads = ctx.chain.heads();
-            let pause = backoff.next();
+            let delay = backoff.next();
             tokio::select! {
-                // A new block ends the pause early, but not when the pause has its full length. A lying leader may name
-                // a block that does not exist, and this node would ask for it at every new block.
-                Ok(()) = heads.changed(), if pause < ctx.timeouts.retry_most => {}
-                () = ctx.env.clock.sleep(pause) => {}
+                // A new block cuts the backoff short, unless it has reached its maximum. A Byzantine leader may name a nonexistent block,
+                // which this node would otherwise request at every new block.
+                Ok(()) = heads.changed(), if delay < ctx.timeouts.retry_most => {}
+                () = ctx.env.clock.sleep(delay) => {}
             }
         }
-        NoResponse::Later(_, pause) => ctx.env.clock.sleep(pause.unwrap_or_default().max(backoff.next())).await,
+        NoResponse::Later(_, delay) => ctx.env.clock.sleep(delay.unwrap_or_default().max(backoff.next())).await,
         NoResponse::Answered => ctx.env.clock.sleep(ctx.timeouts.retry_most).await,
         NoResponse::Unconfirmed(_) => ctx.env.clock.sleep(backoff.next()).await,
         NoResponse::Final(_) | NoResponse::Invalid(_) => return false,

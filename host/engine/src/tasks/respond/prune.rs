@@ -15,7 +15,7 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
             match ctx.io_pool.run(move || guard.prune(floor)).await {
                 Ok(Ok(0)) => done = floor,
                 Ok(Ok(_)) => continue,
-                Ok(Err(error)) => tracing::warn!("the signing guard is not pruned: {error}"),
+                Ok(Err(error)) => tracing::warn!("failed to prune the signing guard: {error}"),
                 Err(_) => return,
             }
             break;

@@ -14,10 +14,10 @@ use crate::logic::{Callbacks, caught};
 use crate::signing::bls_key::BlsKey;
 use crate::signing::guard::{Guard, GuardError, GuardedTask, SignedResponse};
 
-/// How long a signer outside this process may take.
-const SIGNER: Duration = Duration::from_secs(3);
+/// Timeout of a request to a remote BLS signer.
+const SIGNER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The operator's BLS key, and the guard that keeps it from signing twice. Cheap to clone.
+/// The operator's BLS key, and the signing guard that prevents double signing. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Keys {
     pub bls: BlsKey,
@@ -26,8 +26,8 @@ pub(crate) struct Keys {
 
 /// Signs responses to one task.
 ///
-/// First it runs the callback that the aggregator will run, and signs only if that gives the same task, key and digest.
-/// So it never signs what the aggregator would refuse. It returns a signature only after the guard has stored it.
+/// It first runs the aggregator's validation callback, and signs only if that yields the same task, key and digest. So it never signs what
+/// the aggregator would reject. It returns a signature only after the signing guard has persisted the response.
 pub(crate) struct TaskSigner {
     ctx: Arc<AvsContext>,
     keys: Keys,
@@ -63,9 +63,9 @@ impl TaskSigner {
 
     pub async fn sign_all(&self, responses: Vec<Signable>) -> Result<Vec<SignedResponse>, SignError> {
         let ctx = &self.ctx;
-        let most = ctx.setting(|settings| settings.keys_per_task as usize).min(self.logic.max_keys());
-        if responses.is_empty() || responses.len() > most {
-            return Err(SignError::Count { found: responses.len(), most });
+        let max = ctx.setting(|settings| settings.keys_per_task as usize).min(self.logic.max_keys());
+        if responses.is_empty() || responses.len() > max {
+            return Err(SignError::Count { found: responses.len(), most: max });
         }
         for response in &responses {
             self.check(response).await?;
@@ -76,7 +76,7 @@ impl TaskSigner {
             let sign = |response: Signable| {
                 let digest = signed_digest(table_time, response.digest);
                 let Signable { key, payload, extension, .. } = response;
-                // A signer outside this process must not see the digest before the guard has it.
+                // A remote signer must not see the digest before the signing guard has persisted it.
                 let signature = if let BlsKey::Here(bls) = &bls { bls.sign(digest).encode() } else { Bytes::new() };
                 SignedResponse { signature, key, payload, digest, extension }
             };
@@ -111,21 +111,21 @@ impl TaskSigner {
 }
 
 impl Keys {
-    /// Adds the signatures that stored responses lack. The guard need not store them: a digest has only one BLS signature.
+    /// Adds missing signatures to stored responses. The signing guard need not store them, because BLS signatures are deterministic.
     pub(crate) async fn complete(
         &self,
         ctx: &AvsContext,
         mut stored: Vec<SignedResponse>,
     ) -> Result<Vec<SignedResponse>, CallError> {
-        let failed = |why: &str| CallError::Unavailable(format!("the BLS signer fails: {why}"));
+        let failed = |why: &str| CallError::Unavailable(format!("the BLS signer failed: {why}"));
         for response in stored.iter_mut().filter(|response| response.signature.is_empty()) {
             let digest = response.digest;
             let signature = match self.bls.clone() {
                 BlsKey::Here(key) => ctx.bls_pool.run(move || Some(key.sign(digest))).await,
                 BlsKey::Elsewhere(signer) => {
-                    let answer = ctx.env.timeout(SIGNER, signer.sign(digest)).await;
+                    let reply = ctx.env.timeout(SIGNER_TIMEOUT, signer.sign(digest)).await;
                     let signature =
-                        answer.ok_or_else(|| failed("no answer within 3 s"))?.map_err(|why| failed(&why))?;
+                        reply.ok_or_else(|| failed("no reply within 3 s"))?.map_err(|why| failed(&why))?;
                     let checked = move || {
                         eigenshift_bls::any::verify(&signer.public_key(), digest, &signature).then_some(signature)
                     };
@@ -134,7 +134,7 @@ impl Keys {
             };
             let signature = signature.map_err(|_| CallError::Busy)?;
             response.signature =
-                signature.ok_or_else(|| failed("its signature is that of another key or digest"))?.encode();
+                signature.ok_or_else(|| failed("its signature does not match the key or digest"))?.encode();
         }
         Ok(stored)
     }

@@ -1,5 +1,9 @@
-//! Puts answers on chain, at the task's aggregator, and then closes the task in the ledger. A task whose answer stays off chain
-//! ends with its certificate.
+//! The aggregator's role after certification: submit the result on chain, then close the task in the ledger. A task with an off-chain
+//! result ends with its certificate instead.
+//!
+//! # Layout
+//! - this file: the worker, which does all I/O with chain, plugin, outbox and ledger.
+//! - [`submission`]: the pure rules that decide its next step.
 
 pub(crate) mod submission;
 
@@ -18,17 +22,17 @@ use crate::context::blocks::is_confirmed;
 use crate::context::{AvsContext, Backoff, text};
 use crate::leader::approvals;
 use crate::logic::caught;
-use crate::outbox::{AllowedCall, AnnounceError, Outbox, Replaced};
+use crate::outbox::{AllowedCall, IntentError, Outbox, ReplacedTx};
 use crate::tasks::common::assess::is_past_deadline;
 use crate::tasks::common::duties::Progress;
 use crate::tasks::common::new_certificates::NewCertificates;
 use crate::tasks::common::proofs::{NOT_LOADED, certificates};
 use crate::tasks::submit::submission::{
-    Decision, Here, Memory, Pause, Question, Read, Receipts, Standing, Step, next, refused,
+    Decision, LocalView, SubmissionState, WakeUp, Query, QueryResults, Receipts, BlockStatus, Step, next, refused,
 };
 use crate::telemetry::answers::Answers;
 
-const SUBMITS_NOTHING: &str = "the task's bundle submits nothing";
+const SUBMITS_NOTHING: &str = "the task's bundle does not submit results";
 
 pub(crate) struct Submitter {
     pub ctx: Arc<AvsContext>,
@@ -38,10 +42,11 @@ pub(crate) struct Submitter {
 }
 
 impl Submitter {
-    /// Does what [`next`] says, until the task is settled or another node's.
+    /// Executes the steps from [`next`] until the task is settled or reassigned.
     pub(crate) async fn submit(self: Arc<Self>, (index, _): TaskId, view: watch::Receiver<Progress>) {
-        let (Self { ctx, outbox, new_certificates, answers }, since) = (&*self, view.borrow().since);
-        let memory = Memory::default();
+        let Self { ctx, outbox, new_certificates, answers } = &*self;
+        let since = view.borrow().since;
+        let memory = SubmissionState::default();
         Submission { ctx, outbox, new_certificates, answers, index, since, memory, call: None }.work(view).await;
     }
 }
@@ -54,8 +59,8 @@ struct Submission<'a> {
     index: TaskIndex,
     /// Monotonic time at which this node first saw the task.
     since: Duration,
-    memory: Memory,
-    /// The call that the plugin gave last.
+    memory: SubmissionState,
+    /// The latest call from the plugin.
     call: Option<AllowedCall>,
 }
 
@@ -68,7 +73,7 @@ impl Submission<'_> {
             let node = self.ctx.identity.node;
             let task = self.ctx.ledger.read(|state| state.tasks.get(&self.index).cloned());
             let Some(mut task) = task.filter(|task| task.is_unsettled() && task.aggregator == node) else {
-                // The task may come back before the runner has seen it go. Then the runner starts no other worker.
+                // The task may be reassigned to this node before the runner notices that it left. The runner then starts no new worker.
                 if view.changed().await.is_err() {
                     return;
                 }
@@ -76,19 +81,19 @@ impl Submission<'_> {
             };
             let new = self.new_certificates.of(&task).into_iter();
             task.certificates.extend(new.map(|certificate| (certificate.key.clone(), certificate)));
-            // The rules follow the last transaction. If the task has come back to this node, that is its own one, whatever others have
-            // announced meanwhile: it must not pay twice.
-            if let Some(own) = task.intents.iter().rposition(|intent| self.outbox.known(intent.tx).is_some()) {
+            // The rules track the last intent. If the task has returned to this node, put its own intent last, whatever others have
+            // recorded meanwhile, so that it does not pay twice.
+            if let Some(own) = task.intents.iter().rposition(|intent| self.outbox.pending_tx(intent.tx).is_some()) {
                 let own = task.intents.remove(own);
                 task.intents.push(own);
             }
             let next = self.act(&task).await;
-            let for_block = matches!(next, Ok(Pause::Block));
-            let pause = match next {
-                Ok(Pause::Tick) => self.ctx.timeouts.tick,
-                // The endpoint may tell of the block late, or before it has the block's receipts.
-                Ok(Pause::Block | Pause::Long) => self.ctx.timeouts.retry_most,
-                Ok(Pause::Retry) => backoff.next(),
+            let for_block = matches!(next, Ok(WakeUp::Block));
+            let delay = match next {
+                Ok(WakeUp::Tick) => self.ctx.timeouts.tick,
+                // The endpoint may report the block late, or before it has the block's receipts.
+                Ok(WakeUp::Block | WakeUp::Long) => self.ctx.timeouts.retry_most,
+                Ok(WakeUp::Retry) => backoff.next(),
                 Err(why) => {
                     self.ctx.counters.count("submission", "will-retry");
                     tracing::debug!(task = self.index, "task not ended yet: {why}");
@@ -101,99 +106,99 @@ impl Submission<'_> {
                     Err(_) => return,
                 },
                 Ok(()) = heads.changed(), if for_block => {}
-                () = self.ctx.env.clock.sleep(pause) => {}
+                () = self.ctx.env.clock.sleep(delay) => {}
             }
         }
     }
 
-    /// Does what can be done now.
-    async fn act(&mut self, task: &Task) -> Result<Pause, String> {
-        let mut read = Read::default();
-        let mut step = next(task, &self.here(task), &read, &mut self.memory);
+    /// Executes steps until one requires waiting.
+    async fn act(&mut self, task: &Task) -> Result<WakeUp, String> {
+        let mut read = QueryResults::default();
+        let mut step = next(task, &self.local(task), &read, &mut self.memory);
         loop {
             step = match step {
-                Step::Read(question) => {
-                    self.read(task, question, &mut read).await?;
-                    next(task, &self.here(task), &read, &mut self.memory)
+                Step::Read(query) => {
+                    self.read(task, query, &mut read).await?;
+                    next(task, &self.local(task), &read, &mut self.memory)
                 }
-                Step::Announce { replaced: None, .. } if task.is_live() && is_past_deadline(self.ctx, task) => {
+                Step::RecordIntent { replaced: None, .. } if task.is_live() && is_past_deadline(self.ctx, task) => {
                     Step::Close(Outcome::Failed { reason: "the question's deadline has passed".to_owned() })
                 }
-                Step::Announce { replaced, same_call } => self.announce(task, replaced, same_call).await?,
-                Step::Send => {
+                Step::RecordIntent { replaced, same_call } => self.record_and_send(task, replaced, same_call).await?,
+                Step::Rebroadcast => {
                     if let Some(latest) = task.intents.last() {
-                        self.outbox.send_again(latest.tx).await.map_err(text)?;
+                        self.outbox.rebroadcast(latest.tx).await.map_err(text)?;
                     }
-                    Step::Wait(Pause::Block)
+                    Step::Wait(WakeUp::Block)
                 }
                 // For a disputed task, this replaces the outcome.
                 Step::Close(outcome) => {
                     let command = self.ctx.ledger.read(|state| Command::ending(state, task.id(), outcome, None));
                     approvals::log_ending(self.ctx, command).await.map_err(text)?;
-                    Step::Wait(Pause::Retry)
+                    Step::Wait(WakeUp::Retry)
                 }
-                Step::Wait(pause) => return Ok(pause),
+                Step::Wait(wake_up) => return Ok(wake_up),
             };
         }
     }
 
-    /// Whether this node has announced a transaction. Only the aggregator of an assignment epoch can announce under it.
+    /// Whether this node recorded an intent. Only the aggregator of an assignment epoch can record intents in that epoch.
     fn is_own(&self, task: &Task, intent: &Intent) -> bool {
-        intent.assignment_epoch == task.assignment_epoch || self.outbox.known(intent.tx).is_some()
+        intent.assignment_epoch == task.assignment_epoch || self.outbox.pending_tx(intent.tx).is_some()
     }
 
-    fn here(&self, task: &Task) -> Here {
+    fn local(&self, task: &Task) -> LocalView {
         let ctx = self.ctx;
-        Here {
+        LocalView {
             submits: ctx.logic_of(&task.spec).map(|logic| logic.submission().is_some()),
             head: ctx.chain.heads().borrow().block,
             age: ctx.now().saturating_sub(self.since),
             expiry: ctx.setting(|settings| Some(settings.expiry)),
             final_call: ctx.timeouts.final_call,
             grace: ctx.setting(|settings| settings.reassign_grace),
-            announced: task.intents.last().and_then(|latest| self.outbox.known(latest.tx)),
+            pending: task.intents.last().and_then(|latest| self.outbox.pending_tx(latest.tx)),
             displaces: ctx.setting(|settings| settings.ledger_version >= 4),
         }
     }
 
-    async fn read(&mut self, task: &Task, question: Question, read: &mut Read) -> Result<(), String> {
+    async fn read(&mut self, task: &Task, query: Query, read: &mut QueryResults) -> Result<(), String> {
         let ctx = self.ctx;
-        match question {
-            Question::Receipts => read.receipts = Some(self.receipts(task).await?),
-            Question::Event => {
+        match query {
+            Query::Receipts => read.receipts = Some(self.receipts(task).await?),
+            Query::Event => {
                 let block = task.spec.reference_block;
                 let now = ctx.chain.header_by_number(block.number).await.map_err(text)?;
                 read.event_is_gone = Some(now.is_some_and(|header| header.block != block));
             }
-            Question::Prospect => {
-                let latest = task.intents.last().ok_or("no transaction is announced")?;
-                read.prospect = Some(
-                    self.outbox.prospect(latest.sender, latest.nonce, self.is_own(task, latest)).await.map_err(text)?,
+            Query::TxStatus => {
+                let latest = task.intents.last().ok_or("no transaction intent is recorded")?;
+                read.tx_status = Some(
+                    self.outbox.tx_status(latest.sender, latest.nonce, self.is_own(task, latest)).await.map_err(text)?,
                 );
             }
-            Question::Contract => {
+            Query::Contract => {
                 let logic = ctx.logic_of(&task.spec).ok_or(NOT_LOADED)?;
                 let submission = logic.submission().ok_or(SUBMITS_NOTHING)?;
                 let view = ctx.task(&task.spec);
                 let head = ctx.chain.head().await.map_err(text)?.block;
                 read.is_answered = Some(caught(submission.is_answered(&view, head)).await.map_err(text)?);
             }
-            Question::Standing(block) => {
-                read.standing = Some(if is_confirmed(ctx, block).await.map_err(text)? {
-                    Standing::Confirmed
+            Query::BlockStatus(block) => {
+                read.block_status = Some(if is_confirmed(ctx, block).await.map_err(text)? {
+                    BlockStatus::Confirmed
                 } else if ctx.chain.is_canonical(block).await.map_err(text)? {
-                    Standing::Young
+                    BlockStatus::Unconfirmed
                 } else {
-                    Standing::Replaced
+                    BlockStatus::Reorged
                 });
             }
-            Question::Plugin { is_final } => read.plugin = Some(self.ask_plugin(task, is_final).await?),
+            Query::Plugin { is_final } => read.plugin = Some(self.ask_plugin(task, is_final).await?),
         }
         Ok(())
     }
 
-    /// Asks the plugin what to do. A transaction that its manifest does not list fails the task: the next aggregator's
-    /// plugin would give the same one.
+    /// Asks the plugin what to do. A transaction that its manifest does not list fails the task, because the next aggregator's plugin would
+    /// return the same one.
     async fn ask_plugin(&mut self, task: &Task, is_final: bool) -> Result<Decision, String> {
         let logic = self.ctx.logic_of(&task.spec).ok_or(NOT_LOADED)?;
         let submission = logic.submission().ok_or(SUBMITS_NOTHING)?;
@@ -215,10 +220,10 @@ impl Submission<'_> {
         })
     }
 
-    /// Signs a transaction with the task's answer, announces it in the ledger, and sends it.
-    async fn announce(&mut self, task: &Task, replaced: Option<Replaced>, same_call: bool) -> Result<Step, String> {
+    /// Signs a transaction with the task's result, records its intent in the ledger, and sends it.
+    async fn record_and_send(&mut self, task: &Task, replaced: Option<ReplacedTx>, same_call: bool) -> Result<Step, String> {
         let former = task.intents.last().filter(|_| same_call).and_then(|latest| self.outbox.call_of(latest.tx));
-        let call = former.or(self.call.take()).ok_or("the plugin gave no call")?;
+        let call = former.or(self.call.take()).ok_or("the plugin returned no call")?;
         let index = self.index;
         let assignment_epoch = task.assignment_epoch;
         let intent = move |signed: &SignedTransaction| {
@@ -231,20 +236,20 @@ impl Submission<'_> {
                 tx: signed.hash,
             })
         };
-        match self.outbox.announce(call, replaced, intent).await {
+        match self.outbox.record_and_send(call, replaced, intent).await {
             Ok(_) => {
                 self.memory.refused_since = None;
                 self.answers.submitted(index, None);
-                Ok(Step::Wait(Pause::Block))
+                Ok(Step::Wait(WakeUp::Block))
             }
-            Err(AnnounceError::Chain(Error::Reverted(data))) => {
+            Err(IntentError::Chain(Error::Reverted(data))) => {
                 let why = revert::explain(&data);
                 tracing::debug!(task = index, "the contract refuses the answer: {why}");
-                // Later, a refusal can also mean that the announced transaction has answered the task.
+                // In later phases, a revert can also mean that the recorded transaction has already answered the task.
                 if task.phase == Phase::Open {
                     self.answers.submitted(index, Some(&why));
                 }
-                Ok(refused(task, &self.here(task), &mut self.memory, &why))
+                Ok(refused(task, &self.local(task), &mut self.memory, &why))
             }
             Err(error) => Err(text(error)),
         }
@@ -257,25 +262,25 @@ impl Submission<'_> {
             let Some(receipt) = self.ctx.chain.receipt(intent.tx).await.map_err(text)? else { continue };
             let is_own = self.is_own(task, intent);
             if receipt.success {
-                let is_young = !is_confirmed(self.ctx, receipt.block).await.map_err(text)?;
-                if is_young && is_own {
-                    return Ok(Receipts::Young);
+                let is_unconfirmed = !is_confirmed(self.ctx, receipt.block).await.map_err(text)?;
+                if is_unconfirmed && is_own {
+                    return Ok(Receipts::Unconfirmed);
                 }
-                // A malicious aggregator may have announced a transaction that does something else.
+                // A malicious aggregator may have recorded a transaction that does something else.
                 if holds_answer(self.ctx, task, receipt.block).await.map_err(text)? {
                     let answered = Receipts::Answered { tx: intent.tx, block: receipt.block };
-                    return Ok(if is_young { Receipts::Young } else { answered });
+                    return Ok(if is_unconfirmed { Receipts::Unconfirmed } else { answered });
                 }
             }
-            // It can also make its transactions fail, so they say nothing about the task.
+            // A malicious aggregator can also make its transactions revert, so only this node's own failures count.
             failed += usize::from(is_own);
         }
         Ok(Receipts::Failed(failed))
     }
 }
 
-/// Whether the contract says that a task is answered, according to this node's plugin. Also true if the plugin does not
-/// submit answers: then the AVS's team does. Fails if this node's chain has not reached `block`.
+/// Whether the contract has an answer to a task, according to this node's plugin. Also true if the plugin does not submit results, because
+/// the AVS's team then does. Fails if this node's chain has not reached `block`.
 pub(crate) async fn holds_answer(ctx: &AvsContext, task: &Task, block: BlockRef) -> Result<bool, String> {
     let logic = ctx.logic_of(&task.spec).ok_or(NOT_LOADED)?;
     let Some(submission) = logic.submission() else { return Ok(true) };

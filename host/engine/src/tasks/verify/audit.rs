@@ -1,7 +1,7 @@
-//! Watches, at each voter, whether the leader gets questions answered. It accuses a leader that withholds a timer, lets a task
-//! that this operator has signed go unanswered, or keeps an expired task. [`backlog`](crate::tasks::verify::backlog) does the same for events.
+//! Checks on each voter that the leader makes progress. Accuses a leader that withholds a timer, leaves a task that this operator signed
+//! without a result, or keeps an expired task open. [`backlog`](crate::tasks::verify::backlog) does the same for events.
 //!
-//! The cause may not be the leader's fault. An honest leader then hands over, which costs nothing, and the accusations become rarer.
+//! The leader may not be at fault. An honest leader then transfers leadership, which is harmless, and further accusations back off.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,17 +18,17 @@ use crate::context::AvsContext;
 use crate::context::blocks::confirmed_number;
 use crate::health::Health;
 use crate::logic::{TaskSource, caught};
-use crate::tasks::create::free_places;
+use crate::tasks::create::free_capacity;
 use crate::tasks::create::triggers::{newest_slot, slot_at};
 use crate::tasks::submit::submission::is_complete;
 
-/// Looks in each [`Timeouts::overdue`](crate::Timeouts::overdue). At most one signed task is picked between two looks.
-pub(crate) const LOOKS: u32 = 12;
-/// Tasks that are watched at a time.
+/// Number of checks per [`Timeouts::overdue`](crate::Timeouts::overdue). At most one signed task is sampled between two checks.
+pub(crate) const CHECKS_PER_PERIOD: u32 = 12;
+/// Maximum number of tasks watched at a time.
 const MAX_WATCHED: usize = 32;
-const MAX_WAIT: Duration = Duration::from_secs(600);
+const MAX_ACCUSATION_DELAY: Duration = Duration::from_secs(600);
 
-/// When undone work becomes a reason to accuse. Each further accusation waits twice as long. Times are monotonic.
+/// When outstanding work leads to an accusation. The wait doubles after each accusation. Times are monotonic.
 #[derive(Clone, Copy)]
 pub(crate) struct Deadline {
     pub at: Duration,
@@ -42,14 +42,14 @@ impl Deadline {
     }
 
     pub fn next(self, now: Duration) -> Self {
-        Self { rounds: self.rounds.saturating_add(1), ..Self::after(self.wait.saturating_mul(2).min(MAX_WAIT), now) }
+        Self { rounds: self.rounds.saturating_add(1), ..Self::after(self.wait.saturating_mul(2).min(MAX_ACCUSATION_DELAY), now) }
     }
 }
 
 #[derive(Clone, Copy)]
 struct Watched {
     deadline: Deadline,
-    /// The assignment epoch under which this node has found the task's certificate or receipt false.
+    /// The assignment epoch in which this node found the task's certificate or receipt invalid.
     doubted: Option<u64>,
 }
 
@@ -58,7 +58,7 @@ struct Watched {
 enum Verdict {
     /// It is answered, or the voters have agreed that it cannot be.
     Settled,
-    /// Only the contract can say.
+    /// Only the contract can tell.
     Unknown,
 }
 
@@ -77,14 +77,14 @@ pub(crate) struct Audit {
     pub ctx: Arc<AvsContext>,
     pub health: Arc<Health>,
     tasks: Mutex<BTreeMap<TaskId, Watched>>,
-    /// When the next signed task is picked (monotonic).
+    /// When the next signed task is sampled (monotonic).
     next_pick: Mutex<Duration>,
 }
 
-/// What the loop remembers between two looks.
+/// State that the audit loop keeps between checks.
 #[derive(Default)]
-struct Memory {
-    /// For each timer whose slot is unused: when its last used slot began.
+struct AuditState {
+    /// For each timer whose current slot is unused: the start of its last used slot, and the deadline.
     timers: BTreeMap<String, (Option<u64>, Deadline)>,
     /// A task that the leader should have closed.
     expired: Option<(TaskId, Deadline)>,
@@ -95,18 +95,18 @@ impl Audit {
         Self { ctx, health, tasks: Mutex::default(), next_pick: Mutex::default() }
     }
 
-    /// This operator has signed a task.
+    /// Notes that this operator has signed a task, and watches it if a sample is due.
     pub(crate) fn signed(&self, task: &Task) {
         let now = self.ctx.now();
         let mut next_pick = self.next_pick.lock();
         if now >= *next_pick {
-            *next_pick = now + self.ctx.timeouts.overdue / LOOKS;
+            *next_pick = now + self.ctx.timeouts.overdue / CHECKS_PER_PERIOD;
             drop(next_pick);
             self.watch(task, None);
         }
     }
 
-    /// This node has found a task's certificate or receipt false. The leader may not log its complaint.
+    /// Watches a task whose certificate or receipt this node found invalid. The leader might censor the complaint.
     pub(crate) fn doubt(&self, task: &Task) {
         self.watch(task, Some(task.assignment_epoch));
     }
@@ -128,9 +128,9 @@ impl Audit {
 
     pub async fn run(self: Arc<Self>) {
         let ctx = &self.ctx;
-        let mut memory = Memory::default();
+        let mut memory = AuditState::default();
         loop {
-            ctx.env.clock.sleep(ctx.timeouts.overdue / LOOKS).await;
+            ctx.env.clock.sleep(ctx.timeouts.overdue / CHECKS_PER_PERIOD).await;
             if !self.is_auditor() {
                 self.tasks.lock().clear();
                 continue;
@@ -185,7 +185,7 @@ impl Audit {
         }
     }
 
-    fn judge_expiry(&self, memory: &mut Memory) {
+    fn judge_expiry(&self, memory: &mut AuditState) {
         let ctx = &self.ctx;
         let now = self.ctx.now();
         let head = ctx.chain.heads().borrow().block.number;
@@ -200,14 +200,14 @@ impl Audit {
         });
         memory.expired = match (expired, memory.expired) {
             (Some(id), Some((known, deadline))) if id == known && now >= deadline.at => {
-                Some((id, self.accuse(deadline, &format!("task {} has expired, and is still open", id.0))))
+                Some((id, self.accuse(deadline, &format!("task {} has expired but is still open", id.0))))
             }
             (Some(id), Some((known, deadline))) if id == known => Some((id, deadline)),
             (expired, _) => expired.map(|id| (id, Deadline::after(ctx.timeouts.overdue / 2, now))),
         };
     }
 
-    async fn judge_timers(&self, source: &dyn TaskSource, memory: &mut Memory) {
+    async fn judge_timers(&self, source: &dyn TaskSource, memory: &mut AuditState) {
         let ctx = &self.ctx;
         let now = self.ctx.now();
         let mut before = std::mem::take(&mut memory.timers);
@@ -215,7 +215,7 @@ impl Audit {
         for timer in source.timers() {
             let (slot, start, _) = slot_at(timer.every, unix_ms);
             let newest = ctx.ledger.read(|state| newest_slot(state, &timer.name));
-            // A slot that has not begun is no excuse.
+            // Compare for equality: using a future slot does not excuse the leader.
             if newest == Some(start) {
                 continue;
             }
@@ -238,13 +238,13 @@ impl Audit {
         }
     }
 
-    /// Whether a trigger waits its turn: half of the places are taken, and a task that `goes_first` is under way. A task that has lasted longer
-    /// than an answer and its confirmation take is no excuse: the leader may keep it open on purpose.
+    /// Whether a trigger is legitimately queued: at least half of the capacity is in use, and a task that `goes_first` is in progress. A
+    /// task that has run longer than a result and its confirmation take is no excuse, because the leader may keep it open on purpose.
     pub(crate) async fn is_queued(&self, goes_first: impl Fn(&Task) -> bool) -> bool {
         let ctx = &self.ctx;
         let youngest = ctx.ledger.read(|state| {
             let ages = state.live_tasks().filter(|task| goes_first(task)).map(|task| ctx.age(task.id()));
-            ages.min().filter(|_| free_places(state) <= state.live_tasks().count())
+            ages.min().filter(|_| free_capacity(state) <= state.live_tasks().count())
         });
         let Some(beyond) = youngest.map(|age| age.saturating_sub(ctx.timeouts.overdue)) else { return false };
         beyond.is_zero() || self.confirmation_time().await.is_some_and(|time| beyond < time)

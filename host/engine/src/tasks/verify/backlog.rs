@@ -1,4 +1,4 @@
-//! Finds, at each member, the questions on chain that have no task yet. It counts them, and accuses a leader that withholds one.
+//! Finds questions on chain that have no task yet, counts them, and accuses a leader that withholds one. Runs on every member.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,14 +15,14 @@ use crate::chain::event_log::{OVERLAP, Pager};
 use crate::context::blocks::confirmed_number;
 use crate::context::{AvsContext, text};
 use crate::tasks::common::assess::{Assessment, assess, block_time, filters, find_event, first_open, window_floor};
-use crate::tasks::verify::audit::{Audit, Deadline, LOOKS};
+use crate::tasks::verify::audit::{Audit, Deadline, CHECKS_PER_PERIOD};
 
-/// The oldest questions are watched one by one. Later events are only counted.
+/// This many of the oldest questions are watched individually. Later events are only counted.
 const MAX_WATCHED: usize = 32;
-/// Pages that are read in one look, and blocks whose events are counted.
+/// Maximum number of pages read per scan, and of blocks whose events are counted.
 const MAX_PAGES: usize = 8;
 const MAX_COUNTED_BLOCKS: usize = 65_536;
-/// Accusations for one event. After that, no leader can make its task.
+/// Maximum number of accusations for one event. After that, assume that no leader can create its task.
 const MAX_ROUNDS: u32 = 3;
 
 #[derive(Clone, Copy)]
@@ -33,22 +33,22 @@ struct Watched {
 }
 
 #[derive(Default)]
-struct Known {
+struct Questions {
     watched: BTreeMap<QuestionId, Watched>,
-    /// Events without a task after the watched ones, by block. The plugin has not been asked about them.
+    /// Number of events without a task after the watched ones, by block. The plugin has not assessed them.
     counted: BTreeMap<u64, usize>,
 }
 
 pub(crate) struct Backlog {
     audit: Arc<Audit>,
-    /// Never read the ledger while this is locked.
-    known: Mutex<Known>,
+    /// Lock order: never read the ledger while holding this.
+    known: Mutex<Questions>,
 }
 
-/// What the loop remembers between two looks.
+/// State that the scan loop keeps between checks.
 #[derive(Default)]
-struct Memory {
-    /// The first event about which the plugin has not been asked, and the first block that has not been counted.
+struct ScanState {
+    /// The first event that the plugin has not assessed, and the first block that has not been counted.
     position: Option<Position>,
     uncounted: u64,
     pager: Pager,
@@ -62,11 +62,11 @@ impl Backlog {
         Self { audit, known: Mutex::default() }
     }
 
-    /// About how many questions the ledger does not know yet, and the timestamp of the oldest.
+    /// The approximate number of questions that the ledger does not know yet, and the timestamp of the oldest.
     pub fn size(&self, state: &State) -> (usize, Option<u64>) {
         let known = self.known.lock();
         let watched = || known.watched.iter().filter(|(id, _)| state.intake(id) == Intake::New);
-        // Tasks are created in the order of the chain. So the newest mark shows the progress since the last scan.
+        // Tasks are created in chain order, so the latest mark shows the progress since the last scan.
         let (block, _, _) = state.queue.marks.last().copied().unwrap_or_default();
         let taken =
             if known.counted.contains_key(&block) { state.queue.marks.range((block, 0, 0)..).count() } else { 0 };
@@ -76,7 +76,7 @@ impl Backlog {
         (watched().count() + counted.saturating_sub(taken), oldest.map(|watched| watched.time))
     }
 
-    /// The block of the oldest event that a leader may have withheld. This node reads events from there when it leads.
+    /// The block of the oldest event that a leader may have withheld. When this node becomes the leader, it scans from there.
     pub(crate) fn oldest_withheld(&self) -> Option<u64> {
         let ids: Vec<QuestionId> = self.known.lock().watched.keys().copied().collect();
         let is_new = |state: &State| ids.iter().find(|id| state.intake(id) == Intake::New).map(|id| id.position.block);
@@ -85,9 +85,9 @@ impl Backlog {
 
     pub async fn run(self: Arc<Self>) {
         let ctx = &self.audit.ctx;
-        let mut memory = Memory::default();
+        let mut memory = ScanState::default();
         loop {
-            ctx.env.clock.sleep(ctx.timeouts.overdue / LOOKS).await;
+            ctx.env.clock.sleep(ctx.timeouts.overdue / CHECKS_PER_PERIOD).await;
             let was_full = self.known.lock().watched.len() >= MAX_WATCHED;
             if let Err(error) = self.judge().await {
                 tracing::debug!("questions not compared with the ledger: {error}");
@@ -178,11 +178,11 @@ impl Backlog {
     }
 
     /// Reads the events since the last scan. Returns whether there are more.
-    async fn scan(&self, memory: &mut Memory) -> Result<bool, String> {
+    async fn scan(&self, memory: &mut ScanState) -> Result<bool, String> {
         let ctx = &self.audit.ctx;
         let filters = filters(ctx).await?;
         if filters.is_empty() {
-            *self.known.lock() = Known::default();
+            *self.known.lock() = Questions::default();
             return Ok(false);
         }
         let newest = match ctx.setting(|settings| settings.confirmations) {
@@ -212,8 +212,8 @@ impl Backlog {
         Ok(true)
     }
 
-    /// Reads a page, and watches its questions as far as there is space. Returns whether there is more to read.
-    async fn watch(&self, filters: &[EventFilter], to: u64, memory: &mut Memory) -> Result<bool, String> {
+    /// Reads a page, and watches its questions up to [`MAX_WATCHED`]. Returns whether there is more to read.
+    async fn watch(&self, filters: &[EventFilter], to: u64, memory: &mut ScanState) -> Result<bool, String> {
         let ctx = &self.audit.ctx;
         let Some(from) = memory.position.filter(|from| from.block <= to) else { return Ok(false) };
         let page = memory.pager.read(&*ctx.chain, filters, from, to).await.map_err(text)?;
@@ -238,7 +238,7 @@ impl Backlog {
     }
 
     /// Counts the events of the next page. Returns whether there is more to read.
-    async fn count(&self, filters: &[EventFilter], to: u64, memory: &mut Memory) -> Result<bool, String> {
+    async fn count(&self, filters: &[EventFilter], to: u64, memory: &mut ScanState) -> Result<bool, String> {
         let from = Position::start_of(memory.uncounted).max(memory.position.unwrap_or_default());
         if from.block > to || self.known.lock().counted.len() >= MAX_COUNTED_BLOCKS {
             return Ok(false);
@@ -249,7 +249,7 @@ impl Backlog {
         Ok(page.last_block < to)
     }
 
-    /// Replaces the counts of some blocks.
+    /// Replaces the event counts for a range of blocks.
     fn note_counts(&self, events: &[EventLog], blocks: impl std::ops::RangeBounds<u64>) {
         let counted = &mut self.known.lock().counted;
         counted.retain(|block, _| !blocks.contains(block));

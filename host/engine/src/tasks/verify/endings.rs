@@ -1,4 +1,5 @@
-//! Decides, as a voter, whether a task may end without an answer. From ledger version 4 on, neither leader nor aggregator can end one alone.
+//! Decides on a voter whether a task may end without a result. From ledger version 4 on, neither the leader nor the aggregator can do that
+//! alone.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,9 +24,9 @@ use crate::tasks::verify::certificate_fault;
 
 /// How much later than the leader a voter may have seen a task.
 const MAX_LAG: Duration = Duration::from_secs(1);
-/// So long after its expiry, a task may fail for any reason. This is the way out if its transactions succeed only in simulations.
-const GIVE_UP_AFTER: Duration = Duration::from_secs(3600);
-/// Failures that are checked at a time. Each check calls plugin and endpoint.
+/// This long after its expiry, a task may fail for any reason. This ends tasks whose transactions succeed only in simulation.
+const GIVE_UP_TIMEOUT: Duration = Duration::from_secs(3600);
+/// Maximum number of failures checked concurrently. Each check calls the plugin and the endpoint.
 const MAX_CHECKS: usize = 4;
 
 pub(crate) struct Endings {
@@ -33,7 +34,7 @@ pub(crate) struct Endings {
     checks: Semaphore,
 }
 
-/// Whether a task's time is over, for a node that has known it for `age` and sees the block `head`.
+/// Whether a task has timed out, for a node that has known it for `age` and whose latest block is `head`.
 fn is_over(task: &Task, expiry: Expiry, age: Duration, head: u64) -> bool {
     let has_expired = match expiry {
         Expiry::Ms(ms) => {
@@ -43,7 +44,7 @@ fn is_over(task: &Task, expiry: Expiry, age: Duration, head: u64) -> bool {
         Expiry::Blocks(blocks) => head >= task.spec.reference_block.number.saturating_add(blocks),
     };
     let life = if let Expiry::Ms(ms) = expiry { Duration::from_millis(ms) } else { Duration::ZERO };
-    has_expired && (task.phase == Phase::Open || age >= life.saturating_add(GIVE_UP_AFTER))
+    has_expired && (task.phase == Phase::Open || age >= life.saturating_add(GIVE_UP_TIMEOUT))
 }
 
 impl Endings {
@@ -51,14 +52,14 @@ impl Endings {
         Self { outbox, checks: Semaphore::new(MAX_CHECKS) }
     }
 
-    /// Signs that a task may end, if its time is over or this node could not finish it either.
+    /// Approves ending a task if it has timed out, or if this node could not finish it either.
     pub async fn approve(&self, from: NodeId, id: TaskId) -> Result<NodeSignature, RequestError> {
         let ctx = &self.outbox.ctx;
         let known = ctx.ledger.read(|state| {
             let task = state.unsettled_task(id).filter(|task| from == task.aggregator || from == state.leader)?;
             Some((task.clone(), state.settings.clone()?))
         });
-        let (task, settings) = known.ok_or_else(|| RequestError::not_now("you cannot end this task here"))?;
+        let (task, settings) = known.ok_or_else(|| RequestError::not_now("this node has no such unsettled task, or the caller is neither its aggregator nor the leader"))?;
         let head = ctx.chain.heads().borrow().block.number;
         if !is_over(&task, settings.expiry, ctx.age(id), head) && !is_past_deadline(ctx, &task) {
             let _check = self.checks.acquire().await;
@@ -84,7 +85,7 @@ impl Endings {
         }
         let logic = ctx.logic_of(&task.spec).ok_or_else(|| RequestError::not_now(NOT_LOADED))?;
         let Some(submission) = logic.submission().filter(|_| !task.certificates.is_empty()) else { return Ok(false) };
-        // With a false certificate, an aggregator could make any task look hopeless.
+        // With an invalid certificate, an aggregator could make any task look impossible to finish.
         for certificate in task.certificates.values() {
             if certificate_fault(ctx, logic.as_ref(), &task.spec, certificate)
                 .await

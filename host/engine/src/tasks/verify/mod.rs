@@ -1,9 +1,14 @@
-//! Checks what the leader and the aggregators logged. Every member runs this.
+//! Every member's role: verify what the leader and the aggregators logged.
 //!
-//! The ledger verifies signatures, but it calls no plugin and reads no chain. So each member asks its own plugin
-//! whether a certificate's payload gives the logged key and digest, and whether the rotation chooses the logged
-//! operator. It looks for receipt and operator set on its own chain. If something is wrong, the member logs a complaint. If members
-//! disagree about the state, it logs its own digest.
+//! The ledger verifies signatures, but neither calls the plugin nor reads the chain. So each member asks its own plugin whether a
+//! certificate's payload yields the logged key and digest, and whether the rotation chooses the logged operator. It checks receipts and
+//! operator sets against its own chain, and logs a complaint on any mismatch. If members disagree about the state, it logs its own digest.
+//!
+//! # Layout
+//! - this file: the checks above.
+//! - [`audit`]: accuses a leader that stalls tasks or withholds timers.
+//! - [`backlog`]: counts questions without a task, and accuses a leader that withholds one.
+//! - [`endings`]: a voter's approval for ending a task without a result.
 
 pub(crate) mod audit;
 pub(crate) mod backlog;
@@ -34,26 +39,26 @@ use crate::tasks::respond::Responder;
 use crate::tasks::submit::holds_answer;
 use crate::tasks::verify::audit::Audit;
 
-/// Blocks after that of a receipt until this node complains that it does not find the receipt.
-const PATIENCE: u64 = 2;
+/// Number of blocks after a receipt's block that this node waits before it complains that the receipt is missing.
+const RECEIPT_GRACE_BLOCKS: u64 = 2;
 
 /// A part of a task that this node checks once.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Subject {
     /// The voters may drop a certificate. The next one comes under another assignment.
     Certificate { key: ResponseKey, assignment_epoch: u64 },
-    /// After a dispute, members look for the receipt again, also for the same one.
+    /// After a dispute, members check the receipt again, even if it is the same one.
     Receipt { tx: B256, block: BlockRef, assignment_epoch: u64 },
 }
 
-/// What needs no check any more. Everything that is in the ledger at the start counts as checked, until a member complains about it.
+/// What has already been checked. Everything in the ledger at startup counts as checked, until a member complains about it.
 struct Checked {
     subjects: BTreeSet<(TaskId, Subject)>,
-    /// The tasks from before the start.
+    /// Tasks that were in the ledger at startup.
     assumed: BTreeSet<TaskId>,
     /// Value of `State::ends` at the last call of `new_tasks`.
     ends: u64,
-    /// Prune `subjects` when it has this many entries: twice as many as after the last pruning, plus [`ROOM`].
+    /// Prune `subjects` when it has this many entries: twice as many as after the last pruning, plus [`PRUNE_THRESHOLD`].
     prune_at: usize,
     /// Seed of the last rotation choice that counts as checked.
     seed: Option<B256>,
@@ -61,7 +66,7 @@ struct Checked {
     digest_index: u64,
 }
 
-const ROOM: usize = 256;
+const PRUNE_THRESHOLD: usize = 256;
 
 impl Checked {
     fn all_of(state: &State) -> Self {
@@ -74,7 +79,7 @@ impl Checked {
     /// Returns the tasks that have something new to check.
     fn new_tasks(&mut self, state: &State) -> Vec<Task> {
         let ended = state.ended_since(std::mem::replace(&mut self.ends, state.ends));
-        // The complaint of a voter that was restarting may be the one that the majority lacks.
+        // A voter that was restarting may hold the complaint that completes the majority.
         let accused = state.complaints.iter().filter_map(|complaints| state.tasks.get(&complaints.task?));
         let accused: Vec<&Task> = accused.filter(|task| self.assumed.remove(&task.id())).collect();
         for subject in accused.iter().copied().flat_map(subjects) {
@@ -85,12 +90,12 @@ impl Checked {
         let new = new.cloned().collect();
         if self.subjects.len() >= self.prune_at {
             self.subjects.retain(|((index, _), _)| state.tasks.contains_key(index));
-            self.prune_at = 2 * self.subjects.len() + ROOM;
+            self.prune_at = 2 * self.subjects.len() + PRUNE_THRESHOLD;
         }
         new
     }
 
-    /// Returns the parts of a task that were not checked. From now on they count as checked.
+    /// Returns the unchecked parts of a task, and marks them as checked.
     fn new_subjects(&mut self, task: &Task) -> Vec<Subject> {
         subjects(task).filter(|subject| self.subjects.insert(subject.clone())).map(|(_, subject)| subject).collect()
     }
@@ -106,8 +111,8 @@ impl Checked {
         Some((choice, set))
     }
 
-    /// Returns this node's digest of the last checkpoint once, if a member has logged another one. More than half of the voters decide who
-    /// is wrong.
+    /// Returns this node's digest of the last checkpoint, once, if a member has logged a different one. A majority of voters decides who is
+    /// wrong.
     fn new_digest(&mut self, state: &State) -> Option<(u64, B256)> {
         let (index, digest) = state.checkpoint;
         let is_new = index > self.digest_index && state.digests.values().any(|other| *other != digest);
@@ -135,7 +140,7 @@ fn subjects(task: &Task) -> impl Iterator<Item = (TaskId, Subject)> {
     task.certificates.keys().map(certificate).chain(receipt).map(move |subject| (id, subject))
 }
 
-/// Starts a check for each new entry. The checks run apart, and end with the AVS.
+/// Spawns a check for each new entry. The checks run in the background, and are cancelled when the AVS stops.
 pub(crate) struct Verifier<'a> {
     ctx: &'a Arc<AvsContext>,
     audit: &'a Arc<Audit>,
@@ -151,7 +156,7 @@ impl<'a> Verifier<'a> {
         Self { ctx, audit, responder, checked: ctx.ledger.read(Checked::all_of), genuine_sets: Arc::default() }
     }
 
-    pub fn look(&mut self) {
+    pub fn check_new_entries(&mut self) {
         let ctx = self.ctx;
         let checked = &mut self.checked;
         let (tasks, choice, digest) = ctx.ledger.read(|state| {
@@ -170,7 +175,7 @@ impl<'a> Verifier<'a> {
 
     fn check_task(&mut self, task: &Task) {
         let ctx = self.ctx;
-        // The aggregator has checked its own entries before it logged them. After an assignment, they may be those of another one.
+        // The aggregator checked its own entries before logging them. After a reassignment, they may come from another aggregator.
         let is_own = task.aggregator == ctx.identity.node && task.assignment_epoch == 0;
         let subjects = self.checked.new_subjects(task);
         if is_own || subjects.is_empty() {
@@ -194,7 +199,7 @@ impl<'a> Verifier<'a> {
         }
     }
 
-    /// Looks again for all receipts that a reorganisation can have taken back, also for those of this node's own tasks.
+    /// Rechecks all receipts that a reorg may have dropped, including those of this node's own tasks.
     pub fn check_receipts_again(&self) {
         let ctx = Arc::clone(self.ctx);
         let audit = Arc::clone(self.audit);
@@ -207,36 +212,36 @@ impl<'a> Verifier<'a> {
     }
 }
 
-/// The tasks whose receipts are in blocks after this one, unless they are disputed already.
+/// The undisputed tasks whose receipts are in blocks after `number`.
 fn receipts_after(state: &State, number: u64) -> Vec<(Task, (B256, BlockRef))> {
     let answered = state.tasks.values().filter(|task| !task.disputed).filter_map(|task| Some((task, receipt(task)?)));
     answered.filter(|(_, (_, block))| block.number > number).map(|(task, receipt)| (task.clone(), receipt)).collect()
 }
 
-/// With an invented operator set, a leader can certify its task alone, and end it before any operator has looked at it.
+/// With a fabricated operator set, a leader could certify its task alone, and end it before any operator has validated it.
 async fn check_set(ctx: Arc<AvsContext>, genuine: Arc<Mutex<BTreeSet<B256>>>, spec: TaskSpec) {
     if check_operator_set(&ctx, &spec).await.is_ok() {
         let mut genuine = genuine.lock();
-        if genuine.len() >= ROOM {
+        if genuine.len() >= PRUNE_THRESHOLD {
             genuine.clear();
         }
         genuine.insert(spec.set_digest);
     }
 }
 
-/// A leader can use a question up: it gives the event the index, certificate and receipt of an answered task, and ends that task before
-/// any operator has looked at it.
+/// A leader could consume a question by giving its event the index, certificate and receipt of an answered task, and ending that task
+/// before any operator has validated it.
 async fn check_question(responder: Arc<Responder>, task: Task) {
     let ctx = &responder.ctx;
     let index = task.spec.index;
     let Some(logic) = ctx.logic_of(&task.spec).filter(|_| ctx.ledger.read(State::version) >= 4) else { return };
     let mut backoff = Backoff::new(&ctx.timeouts);
     let give_up = ctx.now() + ctx.timeouts.overdue;
-    // Until then, this node's endpoint may only have missed a reorganisation.
+    // Until then, this node's endpoint may simply have missed a reorg.
     let suspect_at = ctx.now() + ctx.timeouts.overdue / 2;
     let why = loop {
         let checked = match responder.origins.check_request(&task, logic.as_ref()).await {
-            // If the cluster numbers the tasks, only the signers know that the index is another question's.
+            // If the cluster assigns the indexes, only the signers know that this one belongs to another question.
             Ok(()) => match check_index(ctx, &task.spec).await {
                 Err(NoResponse::Unconfirmed(why)) if ctx.now() >= suspect_at => Err(NoResponse::Invalid(why)),
                 checked => checked,
@@ -262,11 +267,11 @@ async fn check_certificate(audit: Arc<Audit>, task: Task, key: ResponseKey) {
     let Some((logic, certificate)) = ctx.logic_of(spec).zip(task.certificates.get(&key)) else { return };
     let problem = match certificate_fault(ctx, logic.as_ref(), spec, certificate).await {
         Ok(Some(problem)) => problem,
-        // Another aggregator would collect the same answer again, so one complaint is enough.
+        // Another aggregator would collect the same result again, so one complaint is enough.
         Ok(None)
             if task.assignment_epoch == 0 && contradicts_observations(ctx, logic.as_ref(), spec, certificate).await =>
         {
-            format!("the answer of key {key} does not follow from the task's observations")
+            format!("the result for key {key} does not follow from the task's observations")
         }
         _ => return,
     };
@@ -274,7 +279,8 @@ async fn check_certificate(audit: Arc<Audit>, task: Task, key: ResponseKey) {
     complain(ctx, ComplaintKind::Certificate, Some(spec.index), problem).await;
 }
 
-/// What this node's plugin finds wrong with a certificate. The ledger checks only that enough stake has signed its digest, for any task.
+/// The fault that this node's plugin finds in a certificate, if any. The ledger checks only that enough stake signed the digest, not which
+/// task it belongs to.
 pub(crate) async fn certificate_fault(
     ctx: &AvsContext,
     logic: &dyn Callbacks,
@@ -306,18 +312,18 @@ fn fault(spec: &TaskSpec, certificate: &Certificate, derived: &Result<AggregateK
         Ok(derived) => {
             let digest = signed_digest(spec.table_time, derived.digest);
             ((derived.task_index, &derived.key, digest) != (spec.index, key, certificate.digest))
-                .then(|| format!("the payload of key {key} gives key {} and digest {digest}", derived.key))
+                .then(|| format!("the payload of key {key} yields key {} and digest {digest}", derived.key))
         }
         Err(ProcessError::Rejected { code, .. }) => Some(format!("the payload of key {key} is rejected: {code}")),
         Err(ProcessError::Call(error)) if error.blame() == Blame::Plugin => {
             Some(format!("the payload of key {key} makes the plugin fail: {}", error.code()))
         }
-        // The call of the plugin failed on this node. That says nothing about the certificate.
+        // The plugin call failed locally, which says nothing about the certificate.
         Err(ProcessError::Call(_)) => None,
     }
 }
 
-/// Whether this node's logic makes another answer of a task's observations. A node that has signed the certificate knows that it does not.
+/// Whether this node's logic derives a different result from a task's observations. Skipped if this operator signed the certificate.
 async fn contradicts_observations(
     ctx: &AvsContext,
     logic: &dyn Callbacks,
@@ -340,18 +346,18 @@ async fn log_digest(ledger: LedgerClient, index: u64, digest: B256) {
     }
 }
 
-/// Looks for the receipt of a transaction that answered a task, until this node's chain should have it.
+/// Polls for the receipt of the transaction that answered a task. Complains if it is still missing when this node's chain should have it.
 async fn check_receipt(audit: Arc<Audit>, task: Task, tx: B256, block: BlockRef) {
     let Audit { ctx, health, .. } = &*audit;
     let index = task.spec.index;
     let mut heads = ctx.chain.heads();
     let first = heads.borrow().block.number;
-    // This node's endpoint may be behind. The aggregator may have invented the block.
-    let last = block.number.clamp(first, first.saturating_add(MOST_BEHIND)).saturating_add(PATIENCE);
+    // This node's endpoint may lag, or the aggregator may have fabricated the block.
+    let last = block.number.clamp(first, first.saturating_add(MOST_BEHIND)).saturating_add(RECEIPT_GRACE_BLOCKS);
     loop {
         let head = heads.borrow_and_update().block.number;
         match ctx.chain.receipt(tx).await {
-            // After a reorganisation the transaction may be in another block.
+            // After a reorg, the transaction may be in a different block.
             Ok(Some(receipt)) if receipt.success => match holds_answer(ctx, &task, receipt.block).await {
                 Ok(false) if head >= last && !health.is_behind().await => {
                     let problem = format!("transaction {tx} is mined, but the contract has no answer to the task");
@@ -360,10 +366,10 @@ async fn check_receipt(audit: Arc<Audit>, task: Task, tx: B256, block: BlockRef)
                     return;
                 }
                 Ok(false) => {}
-                // After an error this node cannot say that something is wrong.
+                // An error is inconclusive.
                 Ok(true) | Err(_) => return,
             },
-            // An endpoint that is behind the others does not have the receipt yet.
+            // A lagging endpoint may not have the receipt yet.
             Ok(_) if head >= last && !health.is_behind().await => break,
             _ => {}
         }
@@ -379,7 +385,7 @@ async fn check_receipt(audit: Arc<Audit>, task: Task, tx: B256, block: BlockRef)
 async fn check_choice(ctx: Arc<AvsContext>, choice: Choice, set: OperatorSet) {
     let Some(logic) = ctx.versions.get(choice.bundle) else { return };
     let Some(rotation) = logic.rotation() else { return };
-    // After an error this node cannot say whether the choice is wrong.
+    // An error is inconclusive.
     if let Ok(false) = rotation::agrees(rotation, &choice, &set).await {
         let problem = format!("with seed {} the plugin does not choose operator {}", choice.seed, choice.chosen);
         complain(&ctx, ComplaintKind::Rotation, None, problem).await;
@@ -459,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_reorganisation_only_receipts_that_are_neither_final_nor_disputed_are_looked_for() {
+    fn after_a_reorg_only_receipts_that_are_neither_final_nor_disputed_are_rechecked() {
         let mut sim = Sim::with(|_| {});
         sim.log_as(0, &sim.create(0, true));
         let mut state = sim.state().clone();

@@ -1,4 +1,4 @@
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests stop at the first surprise")]
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests panic on unexpected values")]
 
 use eigenshift_ledger::command::{Cause, PlanTask};
 use eigenshift_ledger::settings::Mode;
@@ -23,7 +23,7 @@ impl Nodes {
     fn duties(&mut self, state: &State, node: NodeId) -> Duties {
         let leads = state.leader == node;
         let now = Duration::from_secs(self.second);
-        let local = Local { node, leads, caught_up: !self.is_starting, new_certificates: &self.new_certificates, now };
+        let local = LocalState { node, leads, caught_up: !self.is_starting, new_certificates: &self.new_certificates, now };
         next(state, &local, &mut self.first_seen)
     }
 }
@@ -82,12 +82,13 @@ fn a_node_answers_only_tasks_that_began_after_it_joined() {
     sim.log_as(0, &sim.create(1, false));
     let mut state = sim.state().clone();
     state.tasks.get_mut(&0).unwrap().created_at = sim.index;
-    assert_eq!(tasks(&state, node), [1], "also if an older one begins again after a reorganisation");
+    assert_eq!(tasks(&state, node), [1], "even if an older one restarts after a reorg");
 }
 
 #[test]
 fn responses_and_work_go_to_a_new_aggregator_and_the_tasks_time_runs_on() {
-    let ((mut sim, aggregator, other), mut nodes) = (with_task(true), Nodes { second: 10, ..Nodes::default() });
+    let (mut sim, aggregator, other) = with_task(true);
+    let mut nodes = Nodes { second: 10, ..Nodes::default() };
     let id = sim.state().tasks[&0].id();
     assert_eq!(nodes.duties(sim.state(), other).answer[&id].aggregator, aggregator);
     sim.elect(1);
@@ -104,19 +105,20 @@ fn responses_and_work_go_to_a_new_aggregator_and_the_tasks_time_runs_on() {
 
 #[test]
 fn a_certificate_wakes_the_submission_before_it_is_logged_and_ends_the_responses_after_that() {
-    let ((mut sim, aggregator, _), mut nodes) = (with_task(true), Nodes::default());
+    let (mut sim, aggregator, _) = with_task(true);
+    let mut nodes = Nodes::default();
     let id = sim.state().tasks[&0].id();
-    let look = |nodes: &mut Nodes, sim: &Sim| {
+    let counts = |nodes: &mut Nodes, sim: &Sim| {
         let duties = nodes.duties(sim.state(), aggregator);
         (duties.answer[&id].certified.len(), duties.submit[&id].certificates, duties.submit[&id].intents)
     };
     nodes.new_certificates.add(7, &sim.certificate(0, "k", &[0, 1, 2], 1));
-    assert_eq!(look(&mut nodes, &sim), (0, 0, 0), "it was made under another assignment");
+    assert_eq!(counts(&mut nodes, &sim), (0, 0, 0), "it was made under another assignment");
     nodes.new_certificates.add(0, &sim.certificate(0, "k", &[0, 1, 2], 1));
-    assert_eq!(look(&mut nodes, &sim), (0, 1, 0));
+    assert_eq!(counts(&mut nodes, &sim), (0, 1, 0));
     sim.log_as(0, &sim.certify(0, "k", &[0, 1, 2], 1));
     sim.log_as(0, &sim.intent(0, 3, 1));
-    assert_eq!(look(&mut nodes, &sim), (1, 1, 1));
+    assert_eq!(counts(&mut nodes, &sim), (1, 1, 1));
 }
 
 #[test]

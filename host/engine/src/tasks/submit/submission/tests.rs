@@ -1,4 +1,4 @@
-#![allow(clippy::unwrap_used, clippy::panic, reason = "tests stop at the first surprise")]
+#![allow(clippy::unwrap_used, clippy::panic, reason = "tests panic on unexpected values")]
 
 use eigenshift_testing::ledger::{Sim, block};
 
@@ -9,9 +9,9 @@ const TX: B256 = B256::repeat_byte(7);
 /// An aggregator at block 20. Its task has one certificate.
 struct Aggregator {
     task: Task,
-    here: Here,
-    read: Read,
-    memory: Memory,
+    local: LocalView,
+    read: QueryResults,
+    memory: SubmissionState,
 }
 
 impl Aggregator {
@@ -22,25 +22,25 @@ impl Aggregator {
         let aggregator = sim.state().tasks.get(&0).unwrap().aggregator;
         let aggregator = sim.operators.iter().position(|operator| operator.node == aggregator).unwrap();
         sim.log_as(aggregator, &sim.certify(0, "k", &[0, 1, 2], 1));
-        let here = Here {
+        let local = LocalView {
             submits: Some(true),
             head: block(20),
             age: Duration::ZERO,
             expiry: Some(Expiry::Ms(60_000)),
             final_call: Duration::from_secs(5),
             grace: 5,
-            announced: None,
+            pending: None,
             displaces: false,
         };
         Self {
             task: sim.state().tasks.get(&0).unwrap().clone(),
-            here,
-            read: Read::default(),
-            memory: Memory::default(),
+            local,
+            read: QueryResults::default(),
+            memory: SubmissionState::default(),
         }
     }
 
-    /// This node has announced a transaction, whose receipt is not there yet.
+    /// This node has recorded a transaction, which has no receipt yet.
     fn submitting() -> Self {
         let mut new = Self::new();
         let intent = Intent {
@@ -56,25 +56,25 @@ impl Aggregator {
         new
     }
 
-    /// The chain took the announced transaction's nonce for another one, and the contract has no answer.
+    /// Another transaction has used the recorded transaction's nonce, and the contract has no answer.
     fn lost() -> Self {
         let mut lost = Self::submitting();
-        (lost.read.prospect, lost.read.is_answered) = (Some(Prospect::Lost), Some(false));
+        (lost.read.tx_status, lost.read.is_answered) = (Some(TxStatus::Lost), Some(false));
         lost
     }
 
     fn next(&mut self) -> Step {
-        next(&self.task, &self.here, &self.read, &mut self.memory)
+        next(&self.task, &self.local, &self.read, &mut self.memory)
     }
 
-    /// The same, so many blocks later.
+    /// The next step after `blocks` more blocks.
     fn after(&mut self, blocks: u64) -> Step {
-        self.here.head = block(self.here.head.number + blocks);
+        self.local.head = block(self.local.head.number + blocks);
         self.next()
     }
 }
 
-const NEW: Step = Step::Announce { replaced: None, same_call: false };
+const NEW: Step = Step::RecordIntent { replaced: None, same_call: false };
 
 fn fails_with(step: Step, words: &str) {
     assert!(matches!(&step, Step::Close(Outcome::Failed { reason }) if reason.contains(words)), "{step:?}");
@@ -84,22 +84,22 @@ fn fails_with(step: Step, words: &str) {
 fn the_plugin_is_asked_once_for_each_number_of_certificates_and_once_before_the_task_expires() {
     let mut open = Aggregator::new();
     let certificates = std::mem::take(&mut open.task.certificates);
-    assert_eq!(open.next(), Step::Wait(Pause::Tick), "there is nothing to submit");
+    assert_eq!(open.next(), Step::Wait(WakeUp::Tick), "there is nothing to submit");
     open.task.certificates = certificates;
-    assert_eq!(open.next(), Step::Read(Question::Plugin { is_final: false }));
+    assert_eq!(open.next(), Step::Read(Query::Plugin { is_final: false }));
     open.read.plugin = Some(Decision::NotYet);
-    assert_eq!(open.next(), Step::Wait(Pause::Tick));
-    open.read = Read::default();
+    assert_eq!(open.next(), Step::Wait(WakeUp::Tick));
+    open.read = QueryResults::default();
     let first = open.task.certificates.values().next().unwrap().clone();
     open.task.certificates.insert(eigenshift_testing::ledger::key("second"), first);
-    assert_eq!(open.next(), Step::Read(Question::Plugin { is_final: false }));
+    assert_eq!(open.next(), Step::Read(Query::Plugin { is_final: false }));
     open.read.plugin = Some(Decision::NotYet);
-    assert_eq!(open.next(), Step::Wait(Pause::Tick));
-    open.read = Read::default();
-    open.here.age = Duration::from_secs(54);
-    assert_eq!(open.next(), Step::Wait(Pause::Tick));
-    open.here.age = Duration::from_secs(55);
-    assert_eq!(open.next(), Step::Read(Question::Plugin { is_final: true }));
+    assert_eq!(open.next(), Step::Wait(WakeUp::Tick));
+    open.read = QueryResults::default();
+    open.local.age = Duration::from_secs(54);
+    assert_eq!(open.next(), Step::Wait(WakeUp::Tick));
+    open.local.age = Duration::from_secs(55);
+    assert_eq!(open.next(), Step::Read(Query::Plugin { is_final: true }));
     open.read.plugin = Some(Decision::Submit);
     assert_eq!(open.next(), NEW);
     open.read.plugin = Some(Decision::Fail("no price".to_owned()));
@@ -107,110 +107,110 @@ fn the_plugin_is_asked_once_for_each_number_of_certificates_and_once_before_the_
 
     (open.read, open.memory) = Default::default();
     let mut is_last = |expiry, seconds| {
-        (open.here.expiry, open.here.age) = (expiry, Duration::from_secs(seconds));
-        open.next() == Step::Read(Question::Plugin { is_final: true })
+        (open.local.expiry, open.local.age) = (expiry, Duration::from_secs(seconds));
+        open.next() == Step::Read(Query::Plugin { is_final: true })
     };
     let short = Some(Expiry::Ms(4_000));
     assert_eq!([is_last(short, 1), is_last(short, 2)], [false, true], "a short task has half of its time before that");
     assert!(!is_last(None, 600));
 
     // The reference block is 10. So the last quarter of 16 blocks begins with 22.
-    open.here.expiry = Some(Expiry::Blocks(16));
-    assert_eq!(open.after(1), Step::Read(Question::Plugin { is_final: false }));
-    assert_eq!(open.after(1), Step::Read(Question::Plugin { is_final: true }));
+    open.local.expiry = Some(Expiry::Blocks(16));
+    assert_eq!(open.after(1), Step::Read(Query::Plugin { is_final: false }));
+    assert_eq!(open.after(1), Step::Read(Query::Plugin { is_final: true }));
 }
 
 #[test]
 fn a_task_whose_team_submits_itself_waits_for_the_report() {
     let mut open = Aggregator::new();
-    open.here.submits = Some(false);
-    assert_eq!(open.next(), Step::Wait(Pause::Long));
+    open.local.submits = Some(false);
+    assert_eq!(open.next(), Step::Wait(WakeUp::Long));
     let mut submitting = Aggregator::submitting();
-    submitting.here.submits = Some(false);
-    assert_eq!(submitting.next(), Step::Wait(Pause::Block));
-    submitting.here.submits = None;
-    assert_eq!(submitting.next(), Step::Wait(Pause::Retry), "the bundle is not loaded yet");
+    submitting.local.submits = Some(false);
+    assert_eq!(submitting.next(), Step::Wait(WakeUp::Block));
+    submitting.local.submits = None;
+    assert_eq!(submitting.next(), Step::Wait(WakeUp::Retry), "the bundle is not loaded yet");
 }
 
 #[test]
 fn a_task_ends_with_a_confirmed_transaction_that_answered_it() {
     let mut submitting = Aggregator::submitting();
     submitting.read.receipts = None;
-    assert_eq!(submitting.next(), Step::Read(Question::Receipts));
-    submitting.read.receipts = Some(Receipts::Young);
-    assert_eq!(submitting.next(), Step::Wait(Pause::Block));
+    assert_eq!(submitting.next(), Step::Read(Query::Receipts));
+    submitting.read.receipts = Some(Receipts::Unconfirmed);
+    assert_eq!(submitting.next(), Step::Wait(WakeUp::Block));
     submitting.read.receipts = Some(Receipts::Answered { tx: TX, block: block(19) });
     assert_eq!(submitting.next(), Step::Close(Outcome::Finalized { tx: TX, block: block(19) }));
 }
 
 #[test]
-fn a_task_that_began_again_first_looks_for_its_former_answer_once_for_each_block() {
+fn a_restarted_task_first_checks_for_its_former_answer_once_per_block() {
     let mut again = Aggregator::submitting();
     again.task.phase = Phase::Open;
-    again.read = Read::default();
-    assert_eq!(again.next(), Step::Read(Question::Receipts));
+    again.read = QueryResults::default();
+    assert_eq!(again.next(), Step::Read(Query::Receipts));
     again.read.receipts = Some(Receipts::Failed(0));
-    assert_eq!(again.next(), Step::Read(Question::Plugin { is_final: false }));
-    again.read = Read::default();
-    assert_eq!(again.next(), Step::Read(Question::Plugin { is_final: false }));
-    assert_eq!(again.after(1), Step::Read(Question::Receipts));
+    assert_eq!(again.next(), Step::Read(Query::Plugin { is_final: false }));
+    again.read = QueryResults::default();
+    assert_eq!(again.next(), Step::Read(Query::Plugin { is_final: false }));
+    assert_eq!(again.after(1), Step::Read(Query::Receipts));
 }
 
 #[test]
-fn this_nodes_transaction_is_sent_again_until_it_is_stuck_and_replaced_at_once_after_a_restart() {
+fn an_own_transaction_is_rebroadcast_until_stuck_and_replaced_immediately_after_a_restart() {
     let mut submitting = Aggregator::submitting();
-    assert_eq!(submitting.next(), Step::Read(Question::Prospect));
-    submitting.read.prospect = Some(Prospect::Own);
-    let replaced = Replaced { nonce: 3, replacements: 0 };
-    submitting.here.announced = Some(Known { replaced, is_stuck: false });
-    assert_eq!(submitting.next(), Step::Send);
-    submitting.here.announced = Some(Known { replaced, is_stuck: true });
-    assert_eq!(submitting.next(), Step::Announce { replaced: Some(replaced), same_call: true });
+    assert_eq!(submitting.next(), Step::Read(Query::TxStatus));
+    submitting.read.tx_status = Some(TxStatus::Own);
+    let replaced = ReplacedTx { nonce: 3, replacements: 0 };
+    submitting.local.pending = Some(PendingTx { replaced, is_stuck: false });
+    assert_eq!(submitting.next(), Step::Rebroadcast);
+    submitting.local.pending = Some(PendingTx { replaced, is_stuck: true });
+    assert_eq!(submitting.next(), Step::RecordIntent { replaced: Some(replaced), same_call: true });
 
-    submitting.here.announced = None;
-    assert_eq!(submitting.next(), Step::Read(Question::Plugin { is_final: true }));
+    submitting.local.pending = None;
+    assert_eq!(submitting.next(), Step::Read(Query::Plugin { is_final: true }));
     submitting.read.plugin = Some(Decision::Submit);
-    let replaced = Some(Replaced { nonce: 3, replacements: 1 });
-    assert_eq!(submitting.next(), Step::Announce { replaced, same_call: false });
+    let replaced = Some(ReplacedTx { nonce: 3, replacements: 1 });
+    assert_eq!(submitting.next(), Step::RecordIntent { replaced, same_call: false });
     submitting.read.plugin = Some(Decision::NotYet);
-    assert_eq!(submitting.next(), Step::Wait(Pause::Block));
+    assert_eq!(submitting.next(), Step::Wait(WakeUp::Block));
 }
 
 #[test]
 fn another_operators_transaction_has_some_blocks_to_be_mined() {
     let mut foreign = Aggregator::submitting();
-    foreign.read.prospect = Some(Prospect::Foreign);
-    assert_eq!((foreign.next(), foreign.after(4)), (Step::Wait(Pause::Block), Step::Wait(Pause::Block)));
-    assert_eq!(foreign.after(1), Step::Read(Question::Contract));
+    foreign.read.tx_status = Some(TxStatus::Foreign);
+    assert_eq!((foreign.next(), foreign.after(4)), (Step::Wait(WakeUp::Block), Step::Wait(WakeUp::Block)));
+    assert_eq!(foreign.after(1), Step::Read(Query::Contract));
     foreign.read.is_answered = Some(false);
-    assert_eq!(foreign.next(), Step::Read(Question::Plugin { is_final: true }));
+    assert_eq!(foreign.next(), Step::Read(Query::Plugin { is_final: true }));
     foreign.read.plugin = Some(Decision::Submit);
     assert_eq!(foreign.next(), NEW);
 }
 
 #[test]
-fn an_answer_that_nobody_announced_fails_the_task_when_its_block_is_confirmed() {
+fn an_answer_without_an_intent_fails_the_task_when_its_block_is_confirmed() {
     let mut lost = Aggregator::lost();
     lost.read.is_answered = Some(true);
-    assert_eq!((lost.next(), lost.after(5)), (Step::Wait(Pause::Block), Step::Wait(Pause::Block)));
-    assert_eq!(lost.after(1), Step::Read(Question::Standing(block(20))));
-    lost.read.standing = Some(Standing::Young);
-    assert_eq!(lost.next(), Step::Wait(Pause::Block));
-    lost.read.standing = Some(Standing::Replaced);
-    assert_eq!(lost.next(), Step::Wait(Pause::Block));
-    lost.read.standing = None;
-    assert_eq!(lost.after(5), Step::Wait(Pause::Block), "it waits again for the new block");
-    assert_eq!(lost.after(1), Step::Read(Question::Standing(block(26))));
-    lost.read.standing = Some(Standing::Confirmed);
-    fails_with(lost.next(), "none of the announced transactions gave");
+    assert_eq!((lost.next(), lost.after(5)), (Step::Wait(WakeUp::Block), Step::Wait(WakeUp::Block)));
+    assert_eq!(lost.after(1), Step::Read(Query::BlockStatus(block(20))));
+    lost.read.block_status = Some(BlockStatus::Unconfirmed);
+    assert_eq!(lost.next(), Step::Wait(WakeUp::Block));
+    lost.read.block_status = Some(BlockStatus::Reorged);
+    assert_eq!(lost.next(), Step::Wait(WakeUp::Block));
+    lost.read.block_status = None;
+    assert_eq!(lost.after(5), Step::Wait(WakeUp::Block), "it waits again for the new block");
+    assert_eq!(lost.after(1), Step::Read(Query::BlockStatus(block(26))));
+    lost.read.block_status = Some(BlockStatus::Confirmed);
+    fails_with(lost.next(), "none of the recorded transactions");
 }
 
 #[test]
-fn an_answer_that_comes_back_after_a_reorganisation_has_its_whole_time_again() {
+fn an_answer_that_returns_after_a_reorg_gets_a_new_grace_period() {
     let mut lost = Aggregator::lost();
     for is_answered in [true, false, true] {
         lost.read.is_answered = Some(is_answered);
-        assert!(!matches!(lost.after(10), Step::Read(Question::Standing(_))));
+        assert!(!matches!(lost.after(10), Step::Read(Query::BlockStatus(_))));
     }
 }
 
@@ -219,18 +219,18 @@ fn a_task_fails_when_its_event_is_gone_for_some_blocks() {
     let mut lost = Aggregator::lost();
     lost.task.trigger = TriggerId::Event { chain_id: 1, block_hash: B256::ZERO, tx: B256::ZERO, log_index: 0 };
     lost.read.plugin = Some(Decision::NotYet);
-    assert_eq!(lost.next(), Step::Read(Question::Event));
+    assert_eq!(lost.next(), Step::Read(Query::Event));
     lost.read.event_is_gone = Some(true);
-    assert_eq!((lost.next(), lost.after(5)), (Step::Wait(Pause::Retry), Step::Wait(Pause::Retry)));
+    assert_eq!((lost.next(), lost.after(5)), (Step::Wait(WakeUp::Retry), Step::Wait(WakeUp::Retry)));
     lost.read.event_is_gone = Some(false);
-    assert_eq!(lost.after(1), Step::Wait(Pause::Retry));
+    assert_eq!(lost.after(1), Step::Wait(WakeUp::Retry));
     lost.read.event_is_gone = Some(true);
-    assert_eq!((lost.next(), lost.after(5)), (Step::Wait(Pause::Retry), Step::Wait(Pause::Retry)));
+    assert_eq!((lost.next(), lost.after(5)), (Step::Wait(WakeUp::Retry), Step::Wait(WakeUp::Retry)));
     fails_with(lost.after(1), "dropped the event");
 }
 
 #[test]
-fn transactions_in_vain_come_to_an_end() {
+fn failed_and_unmined_transactions_are_limited() {
     let mut lost = Aggregator::lost();
     lost.read.plugin = Some(Decision::Submit);
     lost.read.receipts = Some(Receipts::Failed(2));
@@ -240,9 +240,9 @@ fn transactions_in_vain_come_to_an_end() {
     lost.read.receipts = Some(Receipts::Failed(0));
     let intent = lost.task.intents.last().unwrap().clone();
     lost.task.intents = vec![intent; MAX_ANNOUNCED];
-    fails_with(lost.next(), "none of 64 announced transactions was mined");
+    fails_with(lost.next(), "none of 64 recorded transactions was mined");
     lost.task.assignment_epoch += 1;
-    lost.here.displaces = true;
+    lost.local.displaces = true;
     assert_eq!(lost.next(), NEW, "they are those of a former aggregator");
 }
 
@@ -250,19 +250,19 @@ fn transactions_in_vain_come_to_an_end() {
 fn an_answer_that_the_contract_refuses_fails_only_a_task_that_cannot_expire() {
     let refusing = |mut aggregator: Aggregator| {
         let mut after = |blocks| {
-            aggregator.here.head = block(aggregator.here.head.number + blocks);
-            refused(&aggregator.task, &aggregator.here, &mut aggregator.memory, "too late")
+            aggregator.local.head = block(aggregator.local.head.number + blocks);
+            refused(&aggregator.task, &aggregator.local, &mut aggregator.memory, "too late")
         };
         [after(0), after(5), after(1)]
     };
-    let wait = || Step::Wait(Pause::Block);
+    let wait = || Step::Wait(WakeUp::Block);
     let mut open = Aggregator::new();
     let mut submitting = Aggregator::submitting();
-    submitting.here.announced = Some(Known { replaced: Replaced { nonce: 3, replacements: 0 }, is_stuck: false });
-    open.here.announced = submitting.here.announced;
+    submitting.local.pending = Some(PendingTx { replaced: ReplacedTx { nonce: 3, replacements: 0 }, is_stuck: false });
+    open.local.pending = submitting.local.pending;
     assert_eq!(refusing(open), [wait(), wait(), wait()]);
     assert_eq!(refusing(Aggregator::submitting()).first(), Some(&wait()), "it has no transaction to send");
     let [first, second, third] = refusing(submitting);
-    assert_eq!((first, second), (Step::Send, Step::Send), "its nonce must not stay open");
+    assert_eq!((first, second), (Step::Rebroadcast, Step::Rebroadcast), "its nonce must not stay open");
     fails_with(third, "the contract refuses the answer: too late");
 }
