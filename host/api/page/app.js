@@ -1,13 +1,13 @@
-// The page of a node. It asks the node each second, and changes nothing.
+// The status page of a node. It polls the node every second, and is read-only.
 import { Component, html, render } from "/page/preact.js";
 
-const PAUSE = 1000;
-const TASKS = 20;
+const POLL_INTERVAL_MS = 1000;
+const MAX_TASKS = 20;
 
 const get = async (path) => {
-  const answer = await fetch(path);
-  const body = await answer.json();
-  if (!answer.ok) throw new Error(body.message);
+  const reply = await fetch(path);
+  const body = await reply.json();
+  if (!reply.ok) throw new Error(body.message);
   return body;
 };
 
@@ -23,14 +23,14 @@ const word = (hex) => {
   return letters.length > 0 && letters.every((letter) => letter >= 32 && letter < 127) ? String.fromCharCode(...letters) : hex;
 };
 
-// The values in an answer, after their names, as the plugin's schema has them: "(uint32 station) -> (uint32 taskIndex, int64 celsius)".
-// Returns the bytes themselves for types with parts, and for what does not fit the schema.
+// Decodes a response into named values, using the plugin's schema: "(uint32 station) -> (uint32 taskIndex, int64 celsius)". Returns the raw
+// bytes for composite types, and for payloads that do not match the schema.
 function decoded(schema, payload) {
   const list = schema?.split("->")[1]?.match(/^\s*\(([^()]+)\)\s*$/)?.[1];
   const fields = list?.split(",").map((field) => field.trim().split(/\s+/));
   if (!fields?.every(([type]) => /^(u?int\d*|bool|address|bytes\d*|string)$/.test(type))) return payload;
   const isLong = (type) => type === "string" || type === "bytes";
-  // Before values of any length stands where they begin.
+  // A tuple with dynamic values starts with an offset word.
   const bytes = payload.slice(fields.some(([type]) => isLong(type)) ? 66 : 2);
   const word = (at) => bytes.slice(2 * at, 2 * at + 64);
   const number = (at) => BigInt(`0x${word(at)}`);
@@ -77,20 +77,20 @@ function Members({ status }) {
         <th>State</th>
       </tr>
       ${status.members.map(
-        (member) => html`<tr key=${member.node} data-node=${member.node} class=${member.trouble ? "ill" : "well"}>
-          <td>${member.node}${member.node === status.leader && html` <b>leads</b>`}</td>
+        (member) => html`<tr key=${member.node} data-node=${member.node} class=${member.trouble ? "unhealthy" : "healthy"}>
+          <td>${member.node}${member.node === status.leader && html` <b>leader</b>`}</td>
           <td class="wide">${short(member.operator)}</td>
           <td>${member.stake_percent === null ? "none" : `${member.stake_percent} %`}</td>
           <td class="wide">${member.release ?? ""}</td>
           <td class="wide">${silence(member)}</td>
-          <td class=${member.trouble ? "bad" : "good"}>${member.trouble ?? "well"}</td>
+          <td class=${member.trouble ? "bad" : "good"}>${member.trouble ?? "healthy"}</td>
         </tr>`,
       )}
     </table>
   </section>`;
 }
 
-// A response. Nodes cut long ones, and then only the digest tells two of them apart.
+// Formats a response. Nodes truncate long ones, and then only the digest tells two apart.
 function shown({ key, digest, payload, size }, schema) {
   const isCut = payload.length < 2 + 2 * size;
   return `${word(key)} = ${isCut ? `${payload}... (${size} bytes, digest ${digest})` : decoded(schema, payload)}`;
@@ -98,13 +98,13 @@ function shown({ key, digest, payload, size }, schema) {
 
 // What one operator did with a task.
 function said({ signed, missing, unknown }, certificates, schema) {
-  if (!signed) return missing ? `has no answer: ${missing.why}` : `does not say what it did: ${unknown.why}`;
+  if (!signed) return missing ? `has no response: ${missing.why}` : `status unknown: ${unknown.why}`;
   const { responses, refused } = signed;
   const others = responses.filter((response) => !certificates.some(({ digest }) => digest === response.digest));
-  let answer = "gave the certified answer";
-  if (others.length > 0) answer = `answered ${others.map((other) => shown(other, schema)).join(", ")}`;
+  let answer = "signed the certified result";
+  if (others.length > 0) answer = `responded with ${others.map((other) => shown(other, schema)).join(", ")}`;
   // The node hides the responses until the task ends.
-  if (responses.length === 0) answer = "has answered";
+  if (responses.length === 0) answer = "has responded";
   return refused ? `${answer}; ${refused}` : answer;
 }
 
@@ -164,7 +164,7 @@ function Plugin({ bundles }) {
   return html`<section>
     <h2>Plugin</h2>
     <p class="summary">
-      ${name(bundles.active)} answers new tasks${bundles.active_ms !== null && `, for ${seconds(bundles.active_ms)}`}. The
+      ${name(bundles.active)} handles new tasks${bundles.active_ms !== null && `, for ${seconds(bundles.active_ms)}`}. The
       plugin was changed ${plural(bundles.activations, "time")}.
     </p>
     ${bundles.active_why && html`<p>It is active because ${bundles.active_why}.</p>`}
@@ -215,26 +215,26 @@ class App extends Component {
   state = { asked: false, avs: null, avss: [], status: null, tasks: [], problems: [], error: null, open: null, detail: null };
 
   componentDidMount() {
-    this.turn();
+    this.poll();
   }
 
-  async turn() {
+  async poll() {
     try {
-      await this.look();
+      await this.refresh();
     } catch (error) {
-      this.setState({ error: `The node does not answer: ${error.message}` });
+      this.setState({ error: `The node is not responding: ${error.message}` });
     }
-    setTimeout(() => this.turn(), PAUSE);
+    setTimeout(() => this.poll(), POLL_INTERVAL_MS);
   }
 
-  async look() {
+  async refresh() {
     const avss = await get("/v1/avs");
     const avs = avss.includes(this.state.avs) ? this.state.avs : avss[0];
-    // `/readyz` has the same, but answers with 503, which browsers report as a fault of the page.
+    // `/readyz` has the same data, but replies with 503, which browsers log as an error.
     const { services } = await get("/eigen/node/services");
     const problems = services.filter(({ description }) => description).map(({ id, description }) => `${id}: ${description}`);
     const path = `/v1/avs/${avs}`;
-    const [status, tasks] = avs ? [await get(`${path}/status`), await get(`${path}/tasks?limit=${TASKS}`)] : [null, []];
+    const [status, tasks] = avs ? [await get(`${path}/status`), await get(`${path}/tasks?limit=${MAX_TASKS}`)] : [null, []];
     this.setState({ avs, avss, status, tasks, problems, error: null, asked: true });
     const { open } = this.state;
     if (tasks.some(({ index }) => index === open)) await this.explain(open);
@@ -264,22 +264,22 @@ class App extends Component {
     </div>`;
     if (!status) {
       return html`<h1>EigenShift</h1>
-        <p>${asked ? "No AVS runs on this node." : "Asking the node ..."}</p>
+        <p>${asked ? "No AVS is running on this node." : "Asking the node ..."}</p>
         ${alerts}`;
     }
-    const well = status.members.filter((member) => !member.trouble).length;
+    const healthy = status.members.filter((member) => !member.trouble).length;
     return html`<div>
       <h1>${avs}</h1>
       <p class="summary">
-        ${status.leader === null ? "Nobody leads at the moment." : `Node ${status.leader} leads.`} ${well} of
-        ${" "}${plural(status.members.length, "operator")} are well. This is node ${status.node}.
+        ${status.leader === null ? "There is currently no leader." : `Node ${status.leader} is the leader.`} ${healthy} of
+        ${" "}${plural(status.members.length, "operator")} are healthy. This is node ${status.node}.
       </p>
       ${alerts}
       ${(status.endpoints ?? []).map(
         ({ url, out, behind_seconds, refuses }) => html`<p class="summary quiet">
           Endpoint ${url}:${" "}
           ${[
-            out ?? "it answers",
+            out ?? "reachable",
             behind_seconds && `its newest block is ${behind_seconds} s older than another endpoint's`,
             ...Object.entries(refuses).map(([method, why]) => `it refuses ${method}: ${why}`),
           ]
@@ -320,7 +320,7 @@ class App extends Component {
             />`,
           )}
         </ul>
-        ${tasks.length === 0 && html`<p class="quiet">There is no task yet.</p>`}
+        ${tasks.length === 0 && html`<p class="quiet">No tasks yet.</p>`}
       </section>
       <${Plugin} bundles=${status.bundles} />
     </div>`;

@@ -1,5 +1,5 @@
-//! The admin listener: it creates tasks, moves leadership (or the aggregator's role) to the next operator, and manages
-//! members, settings, bundles and AVSs.
+//! The admin listener: it creates tasks, transfers leadership (or the aggregator's role) to the next operator, and manages members,
+//! settings, bundles and AVSs.
 //!
 //! It listens on loopback only, and every request needs the node's admin token.
 
@@ -28,28 +28,27 @@ use crate::error::{ApiResult, unknown_path, wrong_method};
 use crate::hosting::{self, Hosting};
 use crate::{ApiError, Avss, Logs, body};
 
-/// Largest body of a task request, in bytes. The cluster's settings allow requests of up to 256 KiB. In hexadecimal
-/// they are twice as long, and JSON surrounds them.
-const MAX_TASK: usize = 520 * 1024;
+/// Maximum size of a task request. The cluster's settings allow requests of up to 256 KiB. Hex encoding doubles that, and JSON adds to it.
+const MAX_TASK_BYTES: usize = 520 * 1024;
 
-/// Largest body with a bundle, in bytes. The ledger takes components of up to 64 MiB and manifests of up to 256 KiB.
-const MAX_BUNDLE: usize = 65 << 20;
+/// Maximum size of a bundle. The ledger accepts components of up to 64 MiB and manifests of up to 256 KiB.
+const MAX_BUNDLE_BYTES: usize = 65 << 20;
 
-/// Largest body of the other requests, in bytes: a digest, a number and a signature.
-const MAX_SMALL: usize = 4096;
+/// Maximum size of the other requests: a digest, a number and a signature.
+const MAX_SMALL_BODY_BYTES: usize = 4096;
 
-/// Largest body with a cluster's settings, in bytes.
-const MAX_SETTINGS: usize = 16 * 1024;
+/// Maximum size of a settings proposal.
+const MAX_SETTINGS_BYTES: usize = 16 * 1024;
 
-/// Longest wait for a transaction that replaces another one.
-const REPLACED: Duration = Duration::from_secs(30);
+/// Long-poll timeout for a replacement transaction.
+const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The admin token. It cannot be printed.
 #[derive(Clone)]
 pub struct Token(Arc<Zeroizing<String>>);
 
 impl Token {
-    /// Takes a token of at least 32 characters, and refuses a shorter one.
+    /// Returns `None` for a token of fewer than 32 characters.
     #[must_use]
     pub fn new(text: String) -> Option<Self> {
         (text.len() >= 32).then(|| Self(Arc::new(Zeroizing::new(text))))
@@ -90,9 +89,9 @@ struct DeployQuery {
     /// The number of activations so far, which the publisher signed.
     sequence: u64,
     signature: Bytes,
-    /// The number of tasks on which the bundle first runs beside the active one. Without it, there is no shadow run.
+    /// The number of tasks on which the bundle first runs alongside the active one. Without it, there is no shadow run.
     shadow_tasks: Option<u32>,
-    /// In how many of these tasks the bundle's answers may differ. Default: 0.
+    /// In how many of these tasks the bundle's responses may differ. Default: 0.
     shadow_differences: Option<u32>,
 }
 
@@ -120,11 +119,11 @@ pub struct ApproveRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RemoveMemberRequest {
-    /// The member, whose operator is not registered any more.
+    /// A member whose operator is no longer registered.
     pub node: NodeId,
 }
 
-/// The answer to `POST /v1/avs/{avs}/bundles`.
+/// The reply to `POST /v1/avs/{avs}/bundles`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deployed {
     /// sha256 of the bundle.
@@ -222,25 +221,25 @@ async fn create_task(
         ApiError::new(
             400,
             "no-idempotency-key",
-            "send an Idempotency-Key header of 1 to 128 ASCII characters: a repeated request with the same key makes no second task",
+            "send an Idempotency-Key header of 1 to 128 ASCII characters: a repeated request with the same key does not create a second task",
         )
     })?;
-    let TaskRequest { payload } = body::json(&admin.env, body, MAX_TASK).await?;
+    let TaskRequest { payload } = body::json(&admin.env, body, MAX_TASK_BYTES).await?;
     if let Some(refusal) = admin.hosting.refusal(&avs, &payload).await {
         return Err(refusal);
     }
     Ok(Json(avs.request_task(key, payload).await?))
 }
 
-/// Waits until the leader replaces a transaction that creates a task, and returns the newer ones. The ledger forgets them when one
-/// is confirmed, so a client that only looks now and then could miss them.
+/// Waits until the leader replaces a transaction that creates a task, and returns the replacements. The ledger drops them once one is
+/// confirmed, so a client that polls could miss them.
 async fn replacements(
     State(admin): State<Admin>,
     path: Result<Path<(String, B256)>, PathRejection>,
 ) -> ApiResult<Vec<B256>> {
     let Path((avs, tx)) = path?;
     let mut changes = admin.avss.get(&avs)?.changes();
-    let mut late = admin.env.clock.sleep(REPLACED);
+    let mut timeout = admin.env.clock.sleep(REPLACEMENT_TIMEOUT);
     loop {
         let newer: Vec<B256> = admin.avss.get(&avs)?.read(|state| {
             let plans = state.plans.values();
@@ -251,7 +250,7 @@ async fn replacements(
         }
         tokio::select! {
             Ok(()) = changes.changed() => {}
-            () = &mut late => return Ok(Json(newer)),
+            () = &mut timeout => return Ok(Json(newer)),
         }
     }
 }
@@ -264,7 +263,7 @@ async fn deploy(
 ) -> ApiResult<Deployed> {
     let avs = avs_of(&admin, path)?;
     let Query(DeployQuery { sequence, signature, shadow_tasks, shadow_differences }) = query?;
-    let bundle = body::bytes(&admin.env, body, MAX_BUNDLE).await?;
+    let bundle = body::bytes(&admin.env, body, MAX_BUNDLE_BYTES).await?;
     let shadow = shadow_tasks.map(|tasks| Shadow { tasks, differences: shadow_differences.unwrap_or_default() });
     let digest = avs.propose_bundle(bundle.into(), Publication { sequence, shadow, signature }).await?;
     Ok(Json(Deployed { digest }))
@@ -272,27 +271,27 @@ async fn deploy(
 
 async fn rollback(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<()> {
     let avs = avs_of(&admin, path)?;
-    let request: RollbackRequest = body::json(&admin.env, body, MAX_SMALL).await?;
+    let request: RollbackRequest = body::json(&admin.env, body, MAX_SMALL_BODY_BYTES).await?;
     let publication = Publication { sequence: request.sequence, shadow: None, signature: request.signature };
     Ok(Json(avs.propose_former(request.digest, publication).await?))
 }
 
 async fn approve(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<()> {
     let avs = avs_of(&admin, path)?;
-    let request: ApproveRequest = body::json(&admin.env, body, MAX_SMALL).await?;
+    let request: ApproveRequest = body::json(&admin.env, body, MAX_SMALL_BODY_BYTES).await?;
     Ok(Json(avs.approve_bundle(request.digest).await?))
 }
 
-/// The answer is the body with which other operators approve.
+/// The reply is the request body with which other operators approve.
 async fn propose_settings(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<ApproveRequest> {
     let avs = avs_of(&admin, path)?;
-    let proposal: Proposal = body::json(&admin.env, body, MAX_SETTINGS).await?;
+    let proposal: Proposal = body::json(&admin.env, body, MAX_SETTINGS_BYTES).await?;
     Ok(Json(ApproveRequest { digest: avs.propose_settings(proposal).await? }))
 }
 
 async fn approve_settings(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<()> {
     let avs = avs_of(&admin, path)?;
-    let request: ApproveRequest = body::json(&admin.env, body, MAX_SMALL).await?;
+    let request: ApproveRequest = body::json(&admin.env, body, MAX_SMALL_BODY_BYTES).await?;
     Ok(Json(avs.approve_settings(request.digest).await?))
 }
 
@@ -302,19 +301,19 @@ async fn withdraw_settings(State(admin): State<Admin>, path: AvsPath) -> ApiResu
 
 async fn remove_member(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<()> {
     let avs = avs_of(&admin, path)?;
-    let request: RemoveMemberRequest = body::json(&admin.env, body, MAX_SMALL).await?;
+    let request: RemoveMemberRequest = body::json(&admin.env, body, MAX_SMALL_BODY_BYTES).await?;
     Ok(Json(avs.remove_member(request.node).await?))
 }
 
 async fn retry_questions(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<Retried> {
     let avs = avs_of(&admin, path)?;
-    let name: Option<QuestionName> = body::json(&admin.env, body, MAX_SMALL).await?;
+    let name: Option<QuestionName> = body::json(&admin.env, body, MAX_SMALL_BODY_BYTES).await?;
     Ok(Json(Retried { questions: avs.retry_questions(name).await? }))
 }
 
 async fn abandon_question(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<Abandoned> {
     let avs = avs_of(&admin, path)?;
-    let name: QuestionName = body::json(&admin.env, body, MAX_SMALL).await?;
+    let name: QuestionName = body::json(&admin.env, body, MAX_SMALL_BODY_BYTES).await?;
     Ok(Json(Abandoned { voters_missing: avs.abandon_question(name).await? }))
 }
 

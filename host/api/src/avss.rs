@@ -15,11 +15,11 @@ use crate::error::ErrorBody;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Phase {
-    /// The node reads the AVS's files, compiles its plugin and joins its cluster.
+    /// The node is reading the AVS's files, compiling its plugin and joining its cluster.
     Starting,
     /// The node takes part in the AVS's cluster.
     Running,
-    /// The node pauses or removes the AVS. Before a pause, it hands over leadership and ends its tasks.
+    /// The node is pausing or removing the AVS. Before a pause, it transfers leadership and drains its tasks.
     Stopping,
     /// The operator stopped the AVS. Its state is on disk, and it stays paused after a restart.
     Paused,
@@ -51,12 +51,12 @@ pub struct AvsEntry {
     pub failure: Option<ErrorBody>,
 }
 
-/// An AVS's [`Phase`], with the handle that answers requests or the reason of a failure.
+/// An AVS's [`Phase`], with the handle that serves requests or the reason for a failure.
 #[derive(Clone)]
 pub enum AvsState {
     Starting,
     Running(AvsHandle),
-    /// The AVS answers requests as long as there is a handle.
+    /// The AVS serves requests as long as there is a handle.
     Stopping(Option<AvsHandle>),
     Paused,
     Failed(ErrorBody),
@@ -102,13 +102,13 @@ impl Avss {
         self.0.write().remove(id);
     }
 
-    /// Returns the handles of all AVSs that answer requests.
+    /// Returns the handles of all AVSs that serve requests.
     #[must_use]
     pub fn handles(&self) -> Vec<AvsHandle> {
         self.0.read().values().filter_map(AvsState::handle).cloned().collect()
     }
 
-    /// Lists all AVSs, also those that do not run.
+    /// Lists all AVSs, including those that are not running.
     #[must_use]
     pub fn entries(&self) -> Vec<AvsEntry> {
         let entry = |(avs, state): (&AvsId, &AvsState)| AvsEntry {
@@ -132,7 +132,7 @@ impl Avss {
             ApiError::new(
                 503,
                 "avs-not-running",
-                "this AVS does not run on this node now: send the request to another member; \
+                "this AVS is not running on this node: send the request to another member; \
                  this node's operator sees the reason with `eigenshift avs list`",
             )
         })

@@ -1,4 +1,4 @@
-//! Request bodies with a limit on size and time.
+//! Request bodies with size and time limits.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use crate::ApiError;
 use crate::error::field;
 
-/// Longest time for a body to arrive. A slow sender must not hold a connection for ever.
+/// Timeout for receiving a body. A slow client must not hold a connection forever.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Reads a body of at most `max` bytes.
@@ -24,7 +24,7 @@ pub async fn bytes(env: &Env, body: Body, max: usize) -> Result<Bytes, ApiError>
         }
     };
     bytes.map_err(|_| {
-        ApiError::new(413, "too-large", format!("the body has more than {max} bytes, or the connection broke"))
+        ApiError::new(413, "too-large", format!("the body exceeds {max} bytes, or the connection broke"))
     })
 }
 
@@ -35,11 +35,11 @@ pub async fn bytes(env: &Env, body: Body, max: usize) -> Result<Bytes, ApiError>
 pub async fn json<T: DeserializeOwned>(env: &Env, body: Body, max: usize) -> Result<T, ApiError> {
     let bytes = bytes(env, body, max).await?;
     serde_json::from_slice(&bytes).map_err(|error| {
-        let place = format!(" at line {} column {}", error.line(), error.column());
+        let position = format!(" at line {} column {}", error.line(), error.column());
         let text = error.to_string();
-        let cure =
-            "write a JSON object; in it, bytes as \"0x\" and two digits for each, and numbers as digits without quotes";
-        let why = if error.is_data() { field(text.trim_end_matches(&place)).unwrap_or(cure) } else { "it is no JSON" };
-        ApiError::malformed(format!("the body cannot be read{place}: {why}"))
+        let hint =
+            "write a JSON object, with bytes as \"0x\" and two hex digits per byte, and numbers without quotes";
+        let why = if error.is_data() { field(text.trim_end_matches(&position)).unwrap_or(hint) } else { "it is not valid JSON" };
+        ApiError::malformed(format!("the body cannot be read{position}: {why}"))
     })
 }

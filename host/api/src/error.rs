@@ -1,4 +1,4 @@
-//! Refusals: an HTTP status with a code for programs and a message for people.
+//! Error replies: an HTTP status, a machine-readable code and a human-readable message.
 
 use std::error::Error;
 
@@ -8,27 +8,27 @@ use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 
-/// What a handler returns: a JSON body or a refusal.
+/// What a handler returns: a JSON body or an error.
 pub(crate) type ApiResult<T> = Result<Json<T>, ApiError>;
 
-/// A refused request: the HTTP status and the body.
+/// An error reply: the HTTP status and the body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ApiError {
     status: u16,
     body: ErrorBody,
 }
 
-/// The JSON body of every refusal.
+/// The JSON body of every error reply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ErrorBody {
-    /// Stable, for programs, for example `unknown-avs`.
+    /// Stable and machine-readable, for example `unknown-avs`.
     pub code: String,
-    /// For people: what happened, and what to do.
+    /// Human-readable: what happened, and how to fix it.
     pub message: String,
 }
 
 impl ApiError {
-    /// A refusal with an HTTP status of 400 or above.
+    /// Creates an error with an HTTP status of 400 or above.
     #[must_use]
     pub fn new(status: u16, code: impl Into<String>, message: impl Into<String>) -> Self {
         Self { status, body: ErrorBody { code: code.into(), message: message.into() } }
@@ -40,7 +40,7 @@ impl ApiError {
         &self.body.code
     }
 
-    /// 400: a part of the request cannot be read.
+    /// 400: part of the request cannot be parsed.
     pub(crate) fn malformed(message: impl Into<String>) -> Self {
         Self::new(400, "malformed", message)
     }
@@ -56,16 +56,16 @@ impl From<QueryRejection> for ApiError {
     fn from(rejection: QueryRejection) -> Self {
         let text = rejection.source().unwrap_or(&rejection).to_string();
         let (name, why) = text.split_once(": ").unwrap_or(("a value", &text));
-        let cure = match name {
+        let hint = match name {
             "found" | "force" => format!("write {name} as true or false"),
             "signature" => "write signature as 0x and two hexadecimal digits for each byte".to_owned(),
             _ => format!("write {name} as a whole number"),
         };
-        Self::malformed(format!("the query cannot be read: {}", field(why).unwrap_or(&cure)))
+        Self::malformed(format!("the query cannot be read: {}", field(why).unwrap_or(&hint)))
     }
 }
 
-/// Returns a parser's words if they name a field that is missing, unknown or there twice. Its other words do not say what to write.
+/// Returns a parser's message if it names a missing, unknown or duplicate field. Its other messages do not say what to write.
 pub(crate) fn field(text: &str) -> Option<&str> {
     ["missing field", "unknown field", "duplicate field"].iter().any(|words| text.starts_with(words)).then_some(text)
 }
@@ -82,5 +82,5 @@ pub(crate) async fn unknown_path() -> ApiError {
 }
 
 pub(crate) async fn wrong_method() -> ApiError {
-    ApiError::new(405, "wrong-method", "this path does not take this method")
+    ApiError::new(405, "wrong-method", "this path does not support this method")
 }

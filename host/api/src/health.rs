@@ -1,4 +1,4 @@
-//! Whether the node is alive, and what keeps it from its duty. Also in the form of EigenLayer's AVS Node API.
+//! Liveness and readiness checks, also in the format of EigenLayer's AVS Node API.
 //!
 //! <https://eigen.nethermind.io/docs/spec/api/> describes that API.
 
@@ -19,108 +19,108 @@ use tokio::sync::Mutex;
 use crate::avss::{AvsEntry, AvsState, Phase, unknown_avs};
 use crate::{ApiError, Avss};
 
-/// With less free space than this, a node soon cannot store what it acknowledges.
+/// Below this much free disk space, a node will soon be unable to persist what it acknowledges.
 pub const LEAST_FREE: u64 = 1 << 30;
 
-/// How long the condition of a running AVS counts. So any number of requests ask its members once a second.
-const FRESH: Duration = Duration::from_secs(1);
-/// The same if it has problems. They may be over soon, above all after a start.
-const FRESH_PROBLEMS: Duration = Duration::from_millis(100);
+/// How long the health of a running AVS is cached, so that any number of requests probe its members only once a second.
+const HEALTHY_TTL: Duration = Duration::from_secs(1);
+/// The same for an AVS with problems. They may clear soon, especially after a start.
+const UNHEALTHY_TTL: Duration = Duration::from_millis(100);
 
 /// The version of EigenLayer's AVS Node API.
-const SPEC: &str = "v0.0.1";
+const SPEC_VERSION: &str = "v0.0.1";
 
-/// What keeps an AVS from its duty on this node.
+/// The health of one AVS on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Condition {
+struct AvsHealth {
     phase: Phase,
     problems: Vec<String>,
     warnings: Vec<String>,
-    /// The condition is reused until this time (monotonic).
+    /// When the cached value expires (monotonic).
     fresh_until: Duration,
 }
 
-/// What a look at the node found.
+/// The result of a health check.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Findings {
-    avss: BTreeMap<AvsId, Condition>,
-    /// Free space on the disk with the node's data, in bytes. None if it is not known.
+pub(crate) struct HealthReport {
+    avss: BTreeMap<AvsId, AvsHealth>,
+    /// Free space on the data disk, in bytes, if known.
     pub disk_free: Option<u64>,
-    /// When the look ended (monotonic).
+    /// When the check finished (monotonic).
     at: Duration,
 }
 
-impl Findings {
+impl HealthReport {
     /// Number of problems of each AVS.
     pub fn problems(&self) -> impl Iterator<Item = (&AvsId, usize)> {
-        self.avss.iter().map(|(avs, condition)| (avs, condition.problems.len()))
+        self.avss.iter().map(|(avs, health)| (avs, health.problems.len()))
     }
 
-    /// What keeps the node from all its duties.
-    fn of_node(&self) -> Vec<String> {
+    /// Problems that affect the whole node.
+    fn node_problems(&self) -> Vec<String> {
         let full = self.disk_free.filter(|free| *free < LEAST_FREE);
         let full =
-            full.map(|free| format!("the disk with the node's data has only {} MiB left: make room", free >> 20));
-        // A node that has just started has read no AVS yet.
+            full.map(|free| format!("the data disk has only {} MiB left: free up space", free >> 20));
+        // A node that has just started has not loaded any AVS yet.
         let idle = self.avss.is_empty().then(|| "it has no AVS yet: `eigenshift avs add` adds one".to_owned());
         full.into_iter().chain(idle).collect()
     }
 }
 
-/// Finds out how well the AVSs are. Clones share the last result.
+/// Runs health checks. Clones share the last report.
 #[derive(Clone)]
-pub(crate) struct Checkup {
+pub(crate) struct HealthChecker {
     env: Env,
     avss: Avss,
     data_dir: Arc<Path>,
-    /// Threads that may wait for the disk.
+    /// Threads for blocking disk I/O.
     io_pool: Pool,
-    last: Arc<Mutex<Findings>>,
+    last: Arc<Mutex<HealthReport>>,
 }
 
-/// The answer to `GET /readyz`.
+/// The reply to `GET /readyz`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ready {
     /// Whether neither the node nor an AVS has a problem.
     pub ready: bool,
-    /// What keeps the node from all its duties.
+    /// Problems that affect the whole node.
     #[serde(default)]
     pub node: Vec<String>,
-    /// What keeps AVSs from their duty on this node. Paused AVSs have no problems.
+    /// Health issues of each AVS on this node. Paused AVSs have none.
     pub problems: BTreeMap<AvsId, Vec<String>>,
-    /// What the operator should look at, although the AVSs do their duty.
+    /// Conditions that need the operator's attention, although the AVS still works.
     #[serde(default)]
     pub warnings: BTreeMap<AvsId, Vec<String>>,
 }
 
-impl Checkup {
+impl HealthChecker {
     pub fn new(env: Env, avss: Avss, data_dir: &Path, io_pool: Pool) -> Self {
         Self { env, avss, data_dir: data_dir.into(), io_pool, last: Arc::default() }
     }
 
-    /// Finds out how well the node and its AVSs are. Takes up to a second if a member does not answer.
-    pub async fn look(&self) -> Findings {
+    /// Checks the health of the node and its AVSs. Takes up to a second if a member does not respond.
+    pub async fn check(&self) -> HealthReport {
         let now = self.env.clock.monotonic();
         let mut last = self.last.lock().await;
-        // All requests that have waited for a look share it.
+        // Requests that waited for a check in progress share its report.
         if now < last.at {
             return last.clone();
         }
-        let looks = self.avss.entries().into_iter().map(async |entry| {
+        let checks = self.avss.entries().into_iter().map(async |entry| {
             let fresh = last.avss.get(&entry.avs).filter(|known| now < known.fresh_until);
-            let condition = self.condition(&entry, fresh).await;
-            (entry.avs, condition)
+            let health = self.health(&entry, fresh).await;
+            (entry.avs, health)
         });
         let disk = self.env.disk.clone();
         let data_dir = Arc::clone(&self.data_dir);
-        let (avss, disk) = join(join_all(looks), self.io_pool.run(move || disk.free(&data_dir))).await;
+        let (avss, disk) = join(join_all(checks), self.io_pool.run(move || disk.free(&data_dir))).await;
         let disk_free = disk.ok().and_then(Result::ok).flatten();
-        *last = Findings { avss: avss.into_iter().collect(), disk_free, at: self.env.clock.monotonic() };
+        *last = HealthReport { avss: avss.into_iter().collect(), disk_free, at: self.env.clock.monotonic() };
         last.clone()
     }
 
-    /// Only a running AVS asks its members. An AVS that starts, or has problems, does not make the others ask more often.
-    async fn condition(&self, entry: &AvsEntry, fresh: Option<&Condition>) -> Condition {
+    /// Only a running AVS probes its members. One that is starting or unhealthy does not make the others probe more often.
+    async fn health(&self, entry: &AvsEntry, fresh: Option<&AvsHealth>) -> AvsHealth {
         let phase = entry.phase;
         let clock = &self.env.clock;
         let problems = match self.avss.state(&entry.avs) {
@@ -130,28 +130,28 @@ impl Checkup {
                 }
                 let warnings = avs.warnings();
                 let problems = avs.problems().await;
-                let fresh_until = clock.monotonic() + if problems.is_empty() { FRESH } else { FRESH_PROBLEMS };
-                return Condition { phase: Phase::Running, problems, warnings, fresh_until };
+                let fresh_until = clock.monotonic() + if problems.is_empty() { HEALTHY_TTL } else { UNHEALTHY_TTL };
+                return AvsHealth { phase: Phase::Running, problems, warnings, fresh_until };
             }
             Some(AvsState::Starting) => vec!["it is starting".to_owned()],
             Some(AvsState::Failed(failure)) => vec![format!("{}: {}", failure.code, failure.message)],
             _ => Vec::new(),
         };
-        Condition { phase, problems, warnings: Vec::new(), fresh_until: Duration::ZERO }
+        AvsHealth { phase, problems, warnings: Vec::new(), fresh_until: Duration::ZERO }
     }
 }
 
-/// The process answers.
+/// The liveness probe.
 pub(crate) async fn alive() -> &'static str {
     "ok"
 }
 
-pub(crate) async fn ready(State(checkup): State<Checkup>) -> (StatusCode, Json<Ready>) {
-    let found = checkup.look().await;
-    let node = found.of_node();
+pub(crate) async fn ready(State(checker): State<HealthChecker>) -> (StatusCode, Json<Ready>) {
+    let report = checker.check().await;
+    let node = report.node_problems();
     let mut problems = BTreeMap::new();
     let mut warnings = BTreeMap::new();
-    for (avs, state) in found.avss {
+    for (avs, state) in report.avss {
         problems.insert(avs.clone(), state.problems);
         warnings.insert(avs, state.warnings);
     }
@@ -163,7 +163,7 @@ pub(crate) async fn ready(State(checkup): State<Checkup>) -> (StatusCode, Json<R
     (code, Json(Ready { ready, node, problems, warnings }))
 }
 
-/// The answer to `GET /eigen/node`.
+/// The reply to `GET /eigen/node`.
 #[derive(Serialize)]
 pub(crate) struct NodeInfo {
     node_name: &'static str,
@@ -172,31 +172,31 @@ pub(crate) struct NodeInfo {
 }
 
 pub(crate) async fn node() -> Json<NodeInfo> {
-    Json(NodeInfo { node_name: "eigenshift", spec_version: SPEC, node_version: env!("CARGO_PKG_VERSION") })
+    Json(NodeInfo { node_name: "eigenshift", spec_version: SPEC_VERSION, node_version: env!("CARGO_PKG_VERSION") })
 }
 
 /// 200: healthy, 206: partly healthy, 503: unhealthy.
-fn code<'a>(states: impl Iterator<Item = &'a Condition>) -> StatusCode {
-    let (well, ill): (Vec<_>, Vec<_>) = states.partition(|state| state.problems.is_empty());
-    let starts = ill.iter().any(|state| state.phase == Phase::Starting);
-    match (well.is_empty(), ill.is_empty()) {
+fn code<'a>(states: impl Iterator<Item = &'a AvsHealth>) -> StatusCode {
+    let (healthy, unhealthy): (Vec<_>, Vec<_>) = states.partition(|state| state.problems.is_empty());
+    let starts = unhealthy.iter().any(|state| state.phase == Phase::Starting);
+    match (healthy.is_empty(), unhealthy.is_empty()) {
         (_, true) => StatusCode::OK,
         (true, false) if !starts => StatusCode::SERVICE_UNAVAILABLE,
         _ => StatusCode::PARTIAL_CONTENT,
     }
 }
 
-pub(crate) async fn node_health(State(checkup): State<Checkup>) -> StatusCode {
-    let found = checkup.look().await;
-    if found.of_node().is_empty() { code(found.avss.values()) } else { StatusCode::SERVICE_UNAVAILABLE }
+pub(crate) async fn node_health(State(checker): State<HealthChecker>) -> StatusCode {
+    let report = checker.check().await;
+    if report.node_problems().is_empty() { code(report.avss.values()) } else { StatusCode::SERVICE_UNAVAILABLE }
 }
 
-/// An AVS, as EigenLayer's API calls it.
+/// An AVS, which EigenLayer's API calls a service.
 #[derive(Serialize)]
 pub(crate) struct NodeService {
     id: AvsId,
     name: AvsId,
-    /// What keeps it from its duty.
+    /// Its health issues.
     description: String,
     status: &'static str,
 }
@@ -206,10 +206,10 @@ pub(crate) struct NodeServices {
     services: Vec<NodeService>,
 }
 
-pub(crate) async fn services(State(checkup): State<Checkup>) -> Json<NodeServices> {
-    let found = checkup.look().await;
-    let node = found.of_node();
-    let service = |(avs, state): (AvsId, Condition)| {
+pub(crate) async fn services(State(checker): State<HealthChecker>) -> Json<NodeServices> {
+    let report = checker.check().await;
+    let node = report.node_problems();
+    let service = |(avs, state): (AvsId, AvsHealth)| {
         let problems = [node.as_slice(), &state.problems].concat();
         NodeService {
             id: avs.clone(),
@@ -222,14 +222,14 @@ pub(crate) async fn services(State(checkup): State<Checkup>) -> Json<NodeService
             description: problems.join("; "),
         }
     };
-    Json(NodeServices { services: found.avss.into_iter().map(service).collect() })
+    Json(NodeServices { services: report.avss.into_iter().map(service).collect() })
 }
 
 pub(crate) async fn service_health(
-    State(checkup): State<Checkup>,
+    State(checker): State<HealthChecker>,
     extract::Path(avs): extract::Path<String>,
 ) -> Result<StatusCode, ApiError> {
-    let states = checkup.look().await.avss;
+    let states = checker.check().await.avss;
     let state = states.iter().find(|(id, _)| id.as_str() == avs);
     state.map(|(_, state)| code(std::iter::once(state))).ok_or_else(unknown_avs)
 }

@@ -25,20 +25,20 @@ use crate::{ApiError, body};
 /// request's connection breaks.
 #[async_trait]
 pub trait Hosting: Send + Sync + 'static {
-    /// Begins to start an AVS that is in the node's configuration and not on the node yet. With `found`, the node founds the
-    /// AVS's cluster.
+    /// Starts, in the background, an AVS that is configured but not on the node yet. With `bootstrap`, the node bootstraps the AVS's
+    /// cluster.
     ///
     /// # Errors
-    /// The AVS is on the node already or is not in the configuration, or the node stops.
-    async fn add(&self, avs: &AvsId, found: bool) -> Result<(), ApiError>;
+    /// The AVS is already on the node or is not configured, or the node is shutting down.
+    async fn add(&self, avs: &AvsId, bootstrap: bool) -> Result<(), ApiError>;
 
     /// Stops an AVS on this node, and returns when it has stopped.
     ///
     /// # Errors
-    /// The AVS is unknown, another operation on it has not ended, or the disk fails.
+    /// The AVS is unknown, another operation on it is in progress, or the disk fails.
     async fn pause(&self, avs: &AvsId) -> Result<(), ApiError>;
 
-    /// Begins to start a paused or failed AVS again.
+    /// Restarts a paused or failed AVS in the background.
     ///
     /// # Errors
     /// As [`Hosting::pause`]; also when the AVS is neither paused nor failed.
@@ -51,13 +51,13 @@ pub trait Hosting: Send + Sync + 'static {
     /// As [`Hosting::resume`]; also when the cluster cannot remove this node now.
     async fn remove(&self, avs: &AvsId, force: bool) -> Result<(), ApiError>;
 
-    /// Begins to move a running AVS whose cluster has lost its majority to a successor.
+    /// Starts moving a running AVS whose cluster has lost its majority to a successor.
     ///
     /// # Errors
-    /// As [`Hosting::pause`]; also when the cluster still has its majority, or the successor is not a valid one.
+    /// As [`Hosting::pause`]; also when the cluster still has its majority, or the successor is invalid.
     async fn recover(&self, avs: &AvsId, request: RecoverRequest) -> Result<Recovering, ApiError>;
 
-    /// Says why the AVS's plugin cannot read a task's request, if that is sure.
+    /// Returns an error if the AVS's plugin definitely cannot decode a task's request.
     async fn refusal(&self, _avs: &AvsHandle, _request: &Bytes) -> Option<ApiError> {
         None
     }
@@ -84,8 +84,8 @@ pub struct Recovering {
     pub open: Option<OpenAtLoss>,
 }
 
-/// Largest body of a [`RecoverRequest`], in bytes.
-const MAX_RECOVER: usize = 4096;
+/// Maximum size of a [`RecoverRequest`].
+const MAX_RECOVER_BYTES: usize = 4096;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -156,7 +156,7 @@ async fn remove(
 
 async fn recover(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<Recovering> {
     let avs = id(path)?;
-    let request = body::json(&admin.env, body, MAX_RECOVER).await?;
+    let request = body::json(&admin.env, body, MAX_RECOVER_BYTES).await?;
     Ok(Json(admin.hosting.recover(&avs, request).await?))
 }
 

@@ -3,23 +3,21 @@
 //! `eigenshift-node` starts both.
 //!
 //! # Layout
-//! - [`public`]: joining, responses, status, tasks, certificates, evidence and metrics; [`health`]: how well the node is.
-//! - `page`: the page at `/`, which shows the same to people.
+//! - [`public`]: joining, responses, status, tasks, certificates, evidence and metrics; [`health`]: health checks.
+//! - `page`: the status page at `/`.
 //! - [`admin`]: creating tasks, rotation and bundles; only on loopback, with a token.
 //! - [`hosting`]: the admin routes that add, pause, resume and remove AVSs and show their logs.
 //! - [`avss`]: the AVSs of this node; [`logs`]: the newest log lines of each AVS; [`metrics`]: the text of `/metrics`.
-//! - [`error`]: refusals; [`body`]: request bodies with a size limit; [`serve`]: HTTP over a limited number of
-//!   connections.
+//! - [`error`]: error replies; [`body`]: request bodies with a size limit; [`serve`]: HTTP with a connection limit.
 //!
 //! # Guarantees
-//! - Bodies, headers, connections and waiting times have limits. A request over a limit is refused with a code.
-//! - A host that holds connections, or leaves answers unread, keeps nobody else out.
-//! - Every refusal has a 4xx or 5xx status and the body `{"code": ..., "message": ...}`, also for unknown paths and
-//!   methods.
+//! - Bodies, headers, connections and wait times are limited. A request over a limit is rejected with an error code.
+//! - A client that hoards connections, or does not read its replies, cannot lock others out.
+//! - Every error has a 4xx or 5xx status and the body `{"code": ..., "message": ...}`, even for unknown paths and methods.
 //! - The admin token is compared in constant time and never printed.
 //!
 //! # Not here
-//! `eigenshift-engine` checks joins and responses. TLS for the public listener is the task of a reverse proxy.
+//! `eigenshift-engine` validates joins and responses. TLS for the public listener is left to a reverse proxy.
 
 pub mod admin;
 pub mod avss;

@@ -1,4 +1,4 @@
-//! The newest log lines of each AVS, in memory: an operator can read one AVS's log alone.
+//! The latest log lines of each AVS, in memory, so that an operator can read one AVS's log on its own.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -8,14 +8,14 @@ use eigenshift_types::AvsId;
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 
-/// Most lines kept for one AVS.
+/// Maximum lines kept for one AVS.
 pub const MAX_LINES: usize = 1000;
 
-/// Most bytes kept for one AVS.
+/// Maximum bytes kept for one AVS.
 pub const MAX_BYTES: usize = 256 * 1024;
 
-/// Longest line in bytes. The rest of a longer line is cut off.
-pub const MAX_LINE: usize = 4096;
+/// Maximum line length in bytes. Longer lines are truncated.
+pub const MAX_LINE_BYTES: usize = 4096;
 
 /// One line of a log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,16 +26,16 @@ pub struct Line {
     pub text: String,
 }
 
-/// The answer to a request for log lines, oldest line first.
+/// The reply to a request for log lines, oldest line first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page {
     /// The lines that are still kept.
     pub lines: Vec<Line>,
-    /// The number of requested lines that are no longer kept: newer lines replaced them.
+    /// The number of requested lines that newer lines have evicted.
     pub lost: u64,
 }
 
-/// The kept lines of one AVS.
+/// The ring buffer of one AVS.
 ///
 /// Invariant: the numbers in `lines` have no gap and end at `last`; `bytes` is the sum of their lengths.
 #[derive(Default)]
@@ -47,7 +47,7 @@ struct Ring {
 
 impl Ring {
     fn push(&mut self, mut text: String) {
-        text.truncate(text.floor_char_boundary(MAX_LINE));
+        text.truncate(text.floor_char_boundary(MAX_LINE_BYTES));
         self.last += 1;
         self.bytes += text.len();
         self.lines.push_back(Line { number: self.last, text });
@@ -76,12 +76,12 @@ impl fmt::Debug for Logs {
 }
 
 impl Logs {
-    /// Begins to keep an AVS's lines. Lines from an earlier call stay.
+    /// Starts keeping an AVS's lines. Lines from an earlier call are preserved.
     pub fn open(&self, avs: &AvsId) {
         self.0.write().entry(avs.to_string()).or_default();
     }
 
-    /// Drops an AVS's lines, and keeps no further ones.
+    /// Drops an AVS's lines and stops keeping new ones.
     pub fn close(&self, avs: &AvsId) {
         self.0.write().remove(avs.as_str());
     }
@@ -92,7 +92,7 @@ impl Logs {
         self.0.read().contains_key(avs)
     }
 
-    /// Adds a line. Drops the line if the AVS was not opened: a made-up name must not use memory.
+    /// Adds a line, unless the AVS was not opened: an arbitrary name must not consume memory.
     pub fn write(&self, avs: &str, text: String) {
         let ring = self.0.read().get(avs).cloned();
         if let Some(ring) = ring {
@@ -132,12 +132,12 @@ mod tests {
         let (logs, avs) = opened("long");
         for _ in 0..MAX_LINES {
             // Characters of three bytes: the limit falls inside one.
-            logs.write("long", "€".repeat(MAX_LINE));
+            logs.write("long", "€".repeat(MAX_LINE_BYTES));
         }
         let page = logs.page(&avs, 0).unwrap();
         let bytes: usize = page.lines.iter().map(|line| line.text.len()).sum();
-        assert!(bytes <= MAX_BYTES && page.lines.iter().all(|line| line.text.len() <= MAX_LINE), "{bytes}");
-        assert!(bytes > MAX_BYTES - MAX_LINE, "more lines were dropped than necessary: {bytes}");
+        assert!(bytes <= MAX_BYTES && page.lines.iter().all(|line| line.text.len() <= MAX_LINE_BYTES), "{bytes}");
+        assert!(bytes > MAX_BYTES - MAX_LINE_BYTES, "more lines were dropped than necessary: {bytes}");
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! `GET /metrics`, in Prometheus's text format.
 //!
-//! The number of label values is limited: `avs` is an AVS of this node; `event`, `phase` and `code` come from the host.
-//! Codes that a plugin or another node makes up are counted under [`OTHER`](eigenshift_engine::counters::OTHER).
+//! Label cardinality is bounded: `avs` is an AVS of this node; `event`, `phase` and `code` come from the host. Codes chosen by a plugin or
+//! another node are counted under [`OTHER`](eigenshift_engine::counters::OTHER).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,25 +21,25 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 
 use crate::Avss;
-use crate::health::Findings;
+use crate::health::HealthReport;
 
 /// Returns the metrics of the node and of all its AVSs.
-pub(crate) fn text(avss: &Avss, findings: &Findings) -> String {
+pub(crate) fn text(avss: &Avss, report: &HealthReport) -> String {
     let mut registry = Registry::with_prefix("eigenshift");
-    registry.register_collector(Box::new(NodeMetrics(avss.clone(), findings.clone())));
+    registry.register_collector(Box::new(NodeMetrics(avss.clone(), report.clone())));
     let mut text = String::new();
     // Writing to a string does not fail.
     let _ = prometheus_text::encode(&mut text, &registry);
     text
 }
 
-/// A metric of each AVS: its name, its meaning, and how to read it.
+/// A per-AVS metric: name, help text and accessor.
 type Metric<S, V> = (&'static str, &'static str, fn(&S) -> V);
 
 const GAUGES: [Metric<AvsStatus, u64>; 10] = [
-    ("settings_proposed", "Proposals for other settings of the cluster", |avs| avs.proposed_settings.len() as u64),
+    ("settings_proposed", "Pending proposals to change the cluster's settings", |avs| avs.proposed_settings.len() as u64),
     ("raft_term", "Term of the Raft group", |avs| avs.term),
-    ("raft_leads", "Whether this node leads", |avs| u64::from(avs.leads)),
+    ("raft_leads", "Whether this node is the leader", |avs| u64::from(avs.leads)),
     ("ledger_applied_index", "Last log entry that this node has applied", |avs| avs.applied),
     ("ledger_members", "Members of the cluster", |avs| avs.members.len() as u64),
     ("tasks_live", "Tasks that have not ended", |avs| avs.live_tasks as u64),
@@ -48,7 +48,7 @@ const GAUGES: [Metric<AvsStatus, u64>; 10] = [
     ("questions_oldest_age_seconds", "Time since the block of the oldest open question, or 0", |avs| {
         avs.questions.oldest_age_seconds.unwrap_or_default()
     }),
-    ("plugin_unapproved", "Versions of the plugin that wait for this node's operator", |avs| {
+    ("plugin_unapproved", "Plugin versions awaiting approval by this node's operator", |avs| {
         avs.bundles.unapproved.len() as u64
     }),
 ];
@@ -59,25 +59,25 @@ const AMOUNTS: [Metric<AvsStatus, f64>; 3] = [
         Duration::from_millis(avs.head_age_ms).as_secs_f64()
     }),
     ("spent_today_ether", "Cost of the AVS's transactions since midnight (UTC)", |avs| ether(avs.spending.today)),
-    ("spending_limit_ether", "The most that they may cost in a day", |avs| ether(avs.spending.most_per_day)),
+    ("spending_limit_ether", "Daily spending limit for the AVS's transactions", |avs| ether(avs.spending.most_per_day)),
 ];
 
 const REQUESTS: [Metric<RequestTotals, f64>; 3] = [
-    ("rpc_requests", "Requests to the chain's endpoint, which AVSs of one endpoint share", |totals| {
+    ("rpc_requests", "Requests to the chain's endpoint; AVSs that share an endpoint share this count", |totals| {
         totals.requests as f64
     }),
-    ("rpc_failures", "Requests to the chain's endpoint without an answer", |totals| totals.failures as f64),
-    ("rpc_seconds", "Time until the endpoint's answers, added up", |totals| totals.time.as_secs_f64()),
+    ("rpc_failures", "Requests to the chain's endpoint that got no reply", |totals| totals.failures as f64),
+    ("rpc_seconds", "Total latency of requests to the chain's endpoint", |totals| totals.time.as_secs_f64()),
 ];
 
-/// Events with their own metric: the event, the metric, its meaning, its label, and the label's values. Each value is there
-/// from the start, as 0: Prometheus does not see a counter rise that begins with 1.
+/// Events with a metric of their own: event, metric name, help text, label, and label values. Each value is initialized to 0, because
+/// Prometheus misses the first increase of a counter that appears at 1.
 const OWN_EVENTS: [(&str, &str, &str, &str, &[&str]); 4] = [
     ("reorg", "deep_reorgs", "Reorgs of final blocks whose questions were already handled", "across", &["cursor"]),
     (
         "question",
         "questions_closed",
-        "Questions that ended without a result of this cluster, by reason",
+        "Questions that ended without a result from this cluster, by reason",
         "reason",
         &["answered", "gone", "rejected", "deadline", "abandoned", "overflow"],
     ),
@@ -85,15 +85,15 @@ const OWN_EVENTS: [(&str, &str, &str, &str, &[&str]); 4] = [
     (
         "own-response",
         "own_responses",
-        "Answered tasks, by whether this operator's signature counted",
+        "Tasks with a result, by whether this operator's signature counted",
         "result",
         &["in-certificate", "missed"],
     ),
 ];
 
 const PLUGIN_GAUGES: [Metric<Usage, u64>; 2] = [
-    ("plugin_calls_running", "Calls that run now", |usage| usage.calls_running as u64),
-    ("plugin_memory_reserved_bytes", "Memory reserved for the calls that run now", |usage| usage.memory_reserved),
+    ("plugin_calls_running", "Plugin calls in progress", |usage| usage.calls_running as u64),
+    ("plugin_memory_reserved_bytes", "Memory reserved for plugin calls in progress", |usage| usage.memory_reserved),
 ];
 
 const PLUGIN_COUNTERS: [Metric<UsageTotals, u64>; 10] = [
@@ -110,16 +110,16 @@ const PLUGIN_COUNTERS: [Metric<UsageTotals, u64>; 10] = [
 ];
 
 const PLUGIN_TIMES: [Metric<UsageTotals, f64>; 2] = [
-    ("plugin_cpu_seconds", "Processor time of calls", |totals| totals.cpu.as_secs_f64()),
-    ("plugin_around_cpu_seconds", "Processor time between calls", |totals| totals.cpu_around.as_secs_f64()),
+    ("plugin_cpu_seconds", "CPU time of plugin calls", |totals| totals.cpu.as_secs_f64()),
+    ("plugin_around_cpu_seconds", "CPU time between plugin calls", |totals| totals.cpu_around.as_secs_f64()),
 ];
 
 fn ether(amount: Amount) -> f64 {
     f64::from(amount.0) / 1e18
 }
 
-/// Reads the metrics of the node and its AVSs when Prometheus asks for them.
-struct NodeMetrics(Avss, Findings);
+/// Collects the metrics of the node and its AVSs on each scrape.
+struct NodeMetrics(Avss, HealthReport);
 
 impl fmt::Debug for NodeMetrics {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -130,13 +130,13 @@ impl fmt::Debug for NodeMetrics {
 impl Collector for NodeMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let encoder = &mut encoder;
-        let Self(avss, findings) = self;
+        let Self(avss, report) = self;
         let version = ("version", env!("CARGO_PKG_VERSION").to_owned());
         gauge(encoder, "build", "The version of the node", std::iter::once(([version], 1_u64)))?;
-        let free = findings.disk_free.map(|free| ([], free));
-        gauge(encoder, "disk_free_bytes", "Free space on the disk with the node's data", free.into_iter())?;
-        let problems = findings.problems().map(|(avs, problems)| ([("avs", avs.to_string())], problems as u64));
-        gauge(encoder, "avs_problems", "What keeps the AVS from its duty on this node: see /readyz", problems)?;
+        let free = report.disk_free.map(|free| ([], free));
+        gauge(encoder, "disk_free_bytes", "Free space on the node's data disk", free.into_iter())?;
+        let problems = report.problems().map(|(avs, problems)| ([("avs", avs.to_string())], problems as u64));
+        gauge(encoder, "avs_problems", "Health issues of the AVS on this node: see /readyz", problems)?;
         let phases = avss.entries().into_iter().map(|entry| (("avs", entry.avs.to_string()), entry.phase.as_str()));
         gauge(
             encoder,
@@ -155,24 +155,24 @@ impl Collector for NodeMetrics {
             gauge(encoder, name, help, statuses.iter().map(|(avs, status)| (avs.clone(), read(status))))?;
         }
         let balances = statuses.iter().filter_map(|(avs, status)| Some((avs.clone(), ether(status.spending.balance?))));
-        gauge(encoder, "balance_ether", "What the account that sends the AVS's transactions has", balances)?;
+        gauge(encoder, "balance_ether", "Balance of the account that sends the AVS's transactions", balances)?;
         let silences = statuses.iter().flat_map(|([avs], status)| {
             status.members.iter().filter_map(|member| {
                 let silence = Duration::from_millis(member.silent_ms?).as_secs_f64();
                 Some(([avs.clone(), ("node", member.node.to_string())], silence))
             })
         });
-        gauge(encoder, "member_silent_seconds", "For how long another member has not answered this node", silences)?;
+        gauge(encoder, "member_silent_seconds", "Time since another member last responded to this node", silences)?;
         let endpoints = statuses.iter().flat_map(|([avs], status)| {
             status.endpoints.iter().map(|endpoint| {
-                let is_good = endpoint.trouble().is_none();
-                ([avs.clone(), ("endpoint", endpoint.url.clone())], u64::from(is_good))
+                let is_healthy = endpoint.trouble().is_none();
+                ([avs.clone(), ("endpoint", endpoint.url.clone())], u64::from(is_healthy))
             })
         });
         gauge(
             encoder,
             "rpc_endpoint_good",
-            "Whether an endpoint of the AVS's chain answers, and is up to date",
+            "Whether an endpoint of the AVS's chain responds and is up to date",
             endpoints,
         )?;
         let signers = statuses.iter().flat_map(|([avs], status)| {
@@ -181,7 +181,7 @@ impl Collector for NodeMetrics {
                 .iter()
                 .map(|(name, trouble)| ([avs.clone(), ("signer", name.clone())], u64::from(trouble.is_none())))
         });
-        gauge(encoder, "signer_up", "Whether a signer outside this process answers, and has its key", signers)?;
+        gauge(encoder, "signer_up", "Whether a remote signer responds and has its key", signers)?;
         for (name, help, read) in REQUESTS {
             counter(encoder, name, help, handles.iter().map(|avs| ([named(avs)], read(&avs.request_totals()))))?;
         }
@@ -218,17 +218,17 @@ impl Collector for NodeMetrics {
         let failures = usages.iter().flat_map(|([avs], usage)| {
             usage.failures.iter().map(|(code, count)| ([avs.clone(), ("code", String::from(*code))], *count))
         });
-        counter(encoder, "plugin_calls_failed", "Calls that the host ended, by reason", failures)
+        counter(encoder, "plugin_calls_failed", "Plugin calls that the host aborted, by reason", failures)
     }
 }
 
 /// A metric's labels.
 type Labels<const N: usize> = [(&'static str, String); N];
 
-/// How long the steps of the tasks took.
+/// Encodes the duration histograms of the task steps.
 fn steps(encoder: &mut DescriptorEncoder<'_>, handles: &[AvsHandle]) -> fmt::Result {
     let help =
-        "Time of a task's steps, as this node saw them: until its certificate, its transaction, the confirmation";
+        "Duration of a task's steps as seen by this node: certificate, transaction, confirmation";
     let mut metric = encoder.encode_descriptor("task_step_seconds", help, None, MetricType::Histogram)?;
     for avs in handles {
         for (step, histogram) in Step::ALL.into_iter().zip(avs.steps()) {

@@ -1,13 +1,13 @@
-//! The page at `/`: what `eigenshift status` shows, live and for a browser.
+//! The status page at `/`: a live view of `eigenshift status` for a browser.
 //!
-//! The files are in the folder `page`, and part of the program. The page only reads.
+//! The files in `page/` are embedded in the binary. The page is read-only.
 
 use axum::Router;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use http::header;
 
-/// Path, type and content.
+/// Path, content type and content.
 const FILES: [(&str, &str, &str); 5] = [
     ("/", "text/html; charset=utf-8", include_str!("../page/index.html")),
     ("/page/style.css", "text/css; charset=utf-8", include_str!("../page/style.css")),
@@ -16,12 +16,11 @@ const FILES: [(&str, &str, &str); 5] = [
     ("/page/licences.txt", "text/plain; charset=utf-8", include_str!("../page/licences.txt")),
 ];
 
-/// The page loads its own files and asks this node, and nothing else. Text from a plugin or another node cannot become a
-/// script.
+/// The page may only load its own files and query this node. Text from a plugin or another node cannot run as a script.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-fn answer(kind: &'static str, content: &'static str) -> Response {
+fn reply(kind: &'static str, content: &'static str) -> Response {
     let headers = [
         (header::CONTENT_TYPE, kind),
         (header::CONTENT_SECURITY_POLICY, POLICY),
@@ -34,6 +33,6 @@ fn answer(kind: &'static str, content: &'static str) -> Response {
 
 pub(crate) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
     FILES.into_iter().fold(Router::new(), |router, (path, kind, content)| {
-        router.route(path, get(async move || answer(kind, content)))
+        router.route(path, get(async move || reply(kind, content)))
     })
 }

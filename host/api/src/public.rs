@@ -24,30 +24,30 @@ use tokio::sync::Mutex;
 
 use crate::admin::AvsPath;
 use crate::error::{ApiResult, unknown_path, wrong_method};
-use crate::health::{self, Checkup, Findings};
+use crate::health::{self, HealthChecker, HealthReport};
 use crate::{ApiError, Avss, body, metrics, page};
 
-/// Largest body of a join, in bytes.
-const MAX_JOIN: usize = 16 * 1024;
+/// Maximum size of a join request.
+const MAX_JOIN_BYTES: usize = 16 * 1024;
 
-/// Largest body of a response, in bytes. The cluster's settings allow payloads of up to 64 KiB. In hexadecimal they are
-/// twice as long, and the rest of the envelope follows.
-const MAX_RESPONSE: usize = 160 * 1024;
+/// Maximum size of an operator's response. The cluster's settings allow payloads of up to 64 KiB. Hex encoding doubles that, and the
+/// envelope adds to it.
+const MAX_RESPONSE_BYTES: usize = 160 * 1024;
 
-/// Most pieces of evidence in one answer. The limit is lower than for tasks, because each piece holds two payloads.
+/// Maximum pieces of evidence in one reply. Lower than for tasks, because each piece holds two payloads.
 const MAX_EVIDENCE: usize = 16;
 
-/// The largest number of tasks in one answer.
+/// Maximum tasks in one reply.
 const MAX_TASKS: usize = 100;
 
 #[derive(Clone)]
 struct Public {
     env: Env,
     avss: Avss,
-    checkup: Checkup,
-    /// Held while the node answers a question, and rests after it. See [`in_turn`].
+    checker: HealthChecker,
+    /// Held during a query and the idle time after it. See [`throttle`].
     turn: Arc<Mutex<()>>,
-    /// Held while the node asks the other members.
+    /// Held while the node queries the other members.
     asking: Arc<Mutex<()>>,
 }
 
@@ -65,7 +65,7 @@ impl From<Rejection> for ApiError {
 
 /// Builds the public listener's routes.
 pub fn router(env: Env, avss: Avss, data_dir: &std::path::Path, io_pool: Pool) -> Router {
-    let checkup = Checkup::new(env.clone(), avss.clone(), data_dir, io_pool);
+    let checker = HealthChecker::new(env.clone(), avss.clone(), data_dir, io_pool);
     let health = Router::new()
         .route("/healthz", get(health::alive))
         .route("/readyz", get(health::ready))
@@ -73,15 +73,15 @@ pub fn router(env: Env, avss: Avss, data_dir: &std::path::Path, io_pool: Pool) -
         .route("/eigen/node/health", get(health::node_health))
         .route("/eigen/node/services", get(health::services))
         .route("/eigen/node/services/{avs}/health", get(health::service_health))
-        .with_state(checkup.clone());
-    let public = Public { env, avss, checkup, turn: Arc::default(), asking: Arc::default() };
-    // These first wait for a look at the node. That is no work, and must not hold up other questions.
-    let findings = Router::new()
+        .with_state(checker.clone());
+    let public = Public { env, avss, checker, turn: Arc::default(), asking: Arc::default() };
+    // These first wait for a health check. That uses no CPU, and must not block other queries.
+    let reports = Router::new()
         .route("/v1/avs/{avs}/status", get(status))
         .route("/metrics", get(metrics))
-        .route_layer(middleware::from_fn_with_state(public.clone(), in_turn))
-        .route_layer(middleware::from_fn_with_state(public.clone(), after_look));
-    let questions = Router::new()
+        .route_layer(middleware::from_fn_with_state(public.clone(), throttle))
+        .route_layer(middleware::from_fn_with_state(public.clone(), with_health_report));
+    let queries = Router::new()
         .route("/v1/avs", get(list))
         .route("/v1/avs/{avs}/tasks", get(tasks))
         .route("/v1/avs/{avs}/tasks/{index}", get(task))
@@ -89,15 +89,15 @@ pub fn router(env: Env, avss: Avss, data_dir: &std::path::Path, io_pool: Pool) -
         .route("/v1/avs/{avs}/questions", get(open_questions))
         .route("/v1/avs/{avs}/certificates", get(certificates))
         .route("/v1/avs/{avs}/evidence", get(evidence))
-        .route_layer(middleware::from_fn_with_state(public.clone(), in_turn));
+        .route_layer(middleware::from_fn_with_state(public.clone(), throttle));
     Router::new()
         .route("/v1/avs/{avs}/tasks/{index}/answers", get(answers))
         .route("/v1/avs/{avs}/join/challenge", post(challenge))
         .route("/v1/avs/{avs}/join", post(join))
         .route("/v1/avs/{avs}/join/statement", post(join_with_statement))
         .route("/v1/avs/{avs}/responses", post(response))
-        .merge(questions)
-        .merge(findings)
+        .merge(queries)
+        .merge(reports)
         .merge(page::routes())
         .with_state(public)
         .merge(health)
@@ -105,26 +105,26 @@ pub fn router(env: Env, avss: Avss, data_dir: &std::path::Path, io_pool: Pool) -
         .method_not_allowed_fallback(wrong_method)
 }
 
-/// Answers one question at a time, and rests after it as long as the answer took. So all questions together take at most
-/// half of one core, and the tasks have the others.
-async fn in_turn(State(public): State<Public>, question: Request, next: Next) -> Response {
+/// Serves one query at a time, then idles for as long as it took. Queries therefore use at most half a core, which leaves the rest to
+/// tasks.
+async fn throttle(State(public): State<Public>, request: Request, next: Next) -> Response {
     let turn = public.turn.lock_owned().await;
     let clock = &public.env.clock;
     let since = clock.monotonic();
-    let answer = next.run(question).await;
-    let rest = clock.sleep(clock.monotonic().saturating_sub(since));
+    let reply = next.run(request).await;
+    let idle = clock.sleep(clock.monotonic().saturating_sub(since));
     public.env.spawn(async move {
-        rest.await;
+        idle.await;
         drop(turn);
     });
-    answer
+    reply
 }
 
-/// Finds out how well the node is, and passes the findings on.
-async fn after_look(State(public): State<Public>, mut question: Request, next: Next) -> Response {
-    let findings = public.checkup.look().await;
-    question.extensions_mut().insert(findings);
-    next.run(question).await
+/// Runs a health check and attaches the report to the request.
+async fn with_health_report(State(public): State<Public>, mut request: Request, next: Next) -> Response {
+    let report = public.checker.check().await;
+    request.extensions_mut().insert(report);
+    next.run(request).await
 }
 
 async fn list(State(public): State<Public>) -> Json<Vec<String>> {
@@ -180,8 +180,8 @@ async fn observations(State(public): State<Public>, path: TaskPath) -> ApiResult
     Ok(Json(avs.observations(index)))
 }
 
-/// Asks all members what their operators did with a task. The node does this for one request at a time, so that strangers
-/// cannot make it flood the others.
+/// Asks all members what their operators did with a task. Serves one request at a time, so that unauthenticated clients cannot make the
+/// node flood its peers.
 async fn answers(State(public): State<Public>, path: TaskPath) -> ApiResult<BTreeMap<NodeId, Answer>> {
     let Path((avs, index)) = path?;
     let avs = public.avss.get(&avs)?;
@@ -209,15 +209,15 @@ async fn evidence(State(public): State<Public>, avs: AvsPath, page: Page) -> Api
 
 async fn challenge(State(public): State<Public>, avs: AvsPath, body: Body) -> ApiResult<Challenge> {
     let avs = public.avss.get(&avs?)?;
-    let request = serde_json::from_slice(&body::bytes(&public.env, body, MAX_JOIN).await?);
-    // Release 0.1 knows ledger version 2, and does not say so.
+    let request = serde_json::from_slice(&body::bytes(&public.env, body, MAX_JOIN_BYTES).await?);
+    // Release 0.1 supports ledger version 2, but does not send it.
     avs.check_newcomer(request.map_or(2, |request: ChallengeRequest| request.ledger))?;
     Ok(Json(avs.challenge()))
 }
 
 async fn join(State(public): State<Public>, avs: AvsPath, body: Body) -> ApiResult<Joined> {
     let avs = public.avss.get(&avs?)?;
-    let signed: SignedJoin = body::json(&public.env, body, MAX_JOIN).await.inspect_err(|error| {
+    let signed: SignedJoin = body::json(&public.env, body, MAX_JOIN_BYTES).await.inspect_err(|error| {
         avs.counters().count("join-refused", error.code());
     })?;
     Ok(Json(avs.join(signed).await?))
@@ -225,7 +225,7 @@ async fn join(State(public): State<Public>, avs: AvsPath, body: Body) -> ApiResu
 
 async fn join_with_statement(State(public): State<Public>, avs: AvsPath, body: Body) -> ApiResult<Joined> {
     let avs = public.avss.get(&avs?)?;
-    let proven: ProvenJoin = body::json(&public.env, body, MAX_JOIN).await.inspect_err(|error| {
+    let proven: ProvenJoin = body::json(&public.env, body, MAX_JOIN_BYTES).await.inspect_err(|error| {
         avs.counters().count("join-refused", error.code());
     })?;
     Ok(Json(avs.join_with_statement(proven).await?))
@@ -233,12 +233,12 @@ async fn join_with_statement(State(public): State<Public>, avs: AvsPath, body: B
 
 async fn response(State(public): State<Public>, avs: AvsPath, body: Body) -> ApiResult<Ack> {
     let avs = public.avss.get(&avs?)?;
-    let envelope: ResponseEnvelope = body::json(&public.env, body, MAX_RESPONSE).await.inspect_err(|error| {
+    let envelope: ResponseEnvelope = body::json(&public.env, body, MAX_RESPONSE_BYTES).await.inspect_err(|error| {
         avs.counters().count("response-refused", error.code());
     })?;
     Ok(Json(avs.receive(envelope).await?))
 }
 
-async fn metrics(State(public): State<Public>, Extension(findings): Extension<Findings>) -> impl IntoResponse {
-    ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], metrics::text(&public.avss, &findings))
+async fn metrics(State(public): State<Public>, Extension(report): Extension<HealthReport>) -> impl IntoResponse {
+    ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], metrics::text(&public.avss, &report))
 }

@@ -1,4 +1,4 @@
-//! How both listeners serve HTTP. The limits on connections are those of [`connections`].
+//! The HTTP server of both listeners. [`connections`] enforces the connection limits.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -17,11 +17,10 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use tokio_util::sync::CancellationToken;
 
-/// Most open connections. Many systems give a process 1,024 file descriptors, and the members' connections and the disk
-/// need some of them.
+/// Many systems give a process 1,024 file descriptors, and peer connections and storage need some of them.
 const MAX_CONNECTIONS: usize = 256;
 
-/// Longest time for a request's head to arrive. This limit also closes idle connections.
+/// Timeout for receiving a request's headers. It also closes idle connections.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Serves `router` until `stop` is cancelled. Open connections are closed then.
@@ -30,12 +29,12 @@ pub async fn serve(env: Env, listener: Box<dyn Listener>, router: Router, stop: 
     connections::accept(&env, listener, MAX_CONNECTIONS, stop.cancelled(), |stream, _, place| {
         let service = service.clone();
         let place = Arc::new(place);
-        let answer = service_fn(move |request: Request<Incoming>| {
+        let handler = service_fn(move |request: Request<Incoming>| {
             let place = Arc::clone(&place);
-            let answer = service.call(request.map(|body| Arriving { body, place: Arc::clone(&place) }));
+            let reply = service.call(request.map(|body| TrackedBody { body, place: Arc::clone(&place) }));
             async move {
-                answer.await.inspect(|answer: &Response<_>| {
-                    let bytes = answer.body().size_hint().lower();
+                reply.await.inspect(|reply: &Response<_>| {
+                    let bytes = reply.body().size_hint().lower();
                     place.answered(usize::try_from(bytes).unwrap_or(usize::MAX));
                 })
             }
@@ -44,7 +43,7 @@ pub async fn serve(env: Env, listener: Box<dyn Listener>, router: Router, stop: 
             .timer(TokioTimer::new())
             .header_read_timeout(HEAD_TIMEOUT)
             .max_buf_size(64 * 1024)
-            .serve_connection(TokioIo::new(stream), answer);
+            .serve_connection(TokioIo::new(stream), handler);
         async move {
             // An error here means that the client closed the connection early: nothing to do.
             let _ = connection.await;
@@ -53,15 +52,15 @@ pub async fn serve(env: Env, listener: Box<dyn Listener>, router: Router, stop: 
     .await;
 }
 
-/// The body of a request. When all of it has arrived, the peer waits for this node, and its connection stays open.
+/// A request body. Once it has been received in full, the client is waiting for this node, so its connection stays open.
 ///
-/// Only handlers that read the body get that far. The others answer at once.
-struct Arriving {
+/// Only handlers that read the body get that far. The others reply immediately.
+struct TrackedBody {
     body: Incoming,
     place: Arc<Place<Origin>>,
 }
 
-impl HttpBody for Arriving {
+impl HttpBody for TrackedBody {
     type Data = Bytes;
     type Error = hyper::Error;
 

@@ -17,7 +17,7 @@ use crate::{Error, Signer};
 pub struct Header {
     pub block: BlockRef,
     pub parent: B256,
-    /// Seconds since 1970. Never below the parent's timestamp.
+    /// Unix seconds. Never below the parent's timestamp.
     pub timestamp: u64,
 }
 
@@ -29,7 +29,7 @@ pub struct LogFilter {
     /// events.
     pub topics0: Vec<B256>,
     pub from: u64,
-    /// Last block, included.
+    /// Last block, inclusive.
     pub to: u64,
 }
 
@@ -38,7 +38,7 @@ impl LogFilter {
         if self.from <= self.to {
             Ok(())
         } else {
-            Err(Error::InvalidInput(format!("the range of blocks ends at {}, before it begins", self.to)))
+            Err(Error::InvalidInput(format!("the block range ends at {}, before it begins", self.to)))
         }
     }
 
@@ -54,18 +54,18 @@ impl LogFilter {
 /// A transaction before it has a nonce, fees and a signature.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TransactionRequest {
-    /// The contract to call. With none, the transaction deploys a new contract.
+    /// The contract to call. `None` deploys a new contract.
     pub to: Option<Address>,
     /// Calldata, or init code with constructor arguments.
     pub data: Bytes,
     /// Wei that the transaction transfers.
     pub value: U256,
-    /// Gas limit. None uses an estimate with a margin.
+    /// Gas limit. `None` uses an estimate with a margin.
     pub gas: Option<u64>,
 }
 
 impl TransactionRequest {
-    /// Makes the request for a call of a contract, without value.
+    /// Creates a contract call that transfers no value.
     #[must_use]
     pub fn call(to: Address, data: impl Into<Bytes>) -> Self {
         Self { to: Some(to), data: data.into(), ..Self::default() }
@@ -84,17 +84,17 @@ pub struct SignedTransaction {
     pub calldata_hash: B256,
     /// Wei that the transaction transfers.
     pub value: U256,
-    /// The most wei that the sender may pay for gas.
+    /// The maximum gas cost, in wei.
     pub max_fee: U256,
 }
 
 impl SignedTransaction {
-    /// Checks that `hash` belongs to `raw`. With another hash the caller would never find the receipt.
+    /// Checks that `hash` is the hash of `raw`. Otherwise the caller would never find the receipt.
     pub(crate) fn check_hash(&self) -> Result<(), Error> {
         if keccak256(&self.raw) == self.hash {
             Ok(())
         } else {
-            Err(Error::InvalidInput("the hash is not that of the transaction's bytes".to_owned()))
+            Err(Error::InvalidInput("the hash does not match the transaction's bytes".to_owned()))
         }
     }
 }
@@ -115,31 +115,31 @@ pub struct Receipt {
     pub logs: Vec<EventLog>,
 }
 
-/// What requests to an endpoint have taken so far.
+/// Cumulative statistics of the requests to an endpoint.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RequestTotals {
     pub requests: u64,
-    /// Requests without an answer. An endpoint's refusal is an answer.
+    /// Requests without a reply. A JSON-RPC error counts as a reply.
     pub failures: u64,
-    /// Time from the requests to their answers, added up.
+    /// Total latency of all requests.
     pub time: Duration,
 }
 
-/// What is known of one endpoint.
+/// The health of one endpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndpointStatus {
     /// Its scheme, host and port.
     pub url: String,
-    /// Why it is not used now. None if it answers.
+    /// Why it is out of service. `None` if it responds.
     pub out: Option<String>,
-    /// How much older its newest block is than that of another endpoint. None if it is up to date.
+    /// How far its head lags behind another endpoint's. `None` if it is up to date.
     pub behind_seconds: Option<u64>,
-    /// Methods that it refused last, with its reasons.
+    /// Methods that it recently rejected, with its reasons.
     pub refuses: BTreeMap<String, String>,
 }
 
 impl EndpointStatus {
-    /// What is wrong with it, in words. None if nothing is.
+    /// Describes its health issues. `None` if it is healthy.
     #[must_use]
     pub fn trouble(&self) -> Option<String> {
         let behind =
@@ -150,21 +150,20 @@ impl EndpointStatus {
     }
 }
 
-/// Access to one chain. Many callers may use it at the same time.
+/// Access to one chain. Safe for concurrent use.
 #[async_trait]
 pub trait Chain: Send + Sync + 'static {
     fn chain_id(&self) -> u64;
 
     async fn head(&self) -> Result<Header, Error>;
 
-    /// Returns the newest final block: one that no reorganisation can replace. A young chain has none.
+    /// Returns the latest finalized block, which no reorg can replace. A new chain may have none.
     async fn finalized(&self) -> Result<Header, Error>;
 
-    /// Returns the canonical block of this height. None if it does not exist yet, or is too old to be known.
+    /// Returns the canonical block at this height. `None` if it does not exist yet, or has been pruned.
     async fn header_by_number(&self, number: u64) -> Result<Option<Header>, Error>;
 
-    /// Returns the block with this hash, or none if it is not known. The block may be orphaned: see
-    /// [`Chain::is_canonical`].
+    /// Returns the block with this hash, or `None` if it is unknown. The block may be orphaned: see [`Chain::is_canonical`].
     async fn header_by_hash(&self, hash: B256) -> Result<Option<Header>, Error>;
 
     /// Calls a contract without a transaction, in the state after the canonical block with the hash `at`.
@@ -174,19 +173,18 @@ pub trait Chain: Send + Sync + 'static {
     /// code can read many contracts, so one request can replace hundreds of [`Chain::call`]s.
     async fn run_code(&self, code: Bytes, data: Bytes, at: B256) -> Result<Bytes, Error>;
 
-    /// Returns the events that match a filter, in the order of the chain.
+    /// Returns the events that match a filter, in chain order.
     async fn logs(&self, filter: &LogFilter) -> Result<Vec<EventLog>, Error>;
 
     /// Returns the next nonce of an account. Only mined transactions count.
     async fn transaction_count(&self, account: Address) -> Result<u64, Error>;
 
-    /// Returns the lowest nonce of an account that no known transaction has. Those that wait for a block count too, if the endpoint
-    /// knows them.
+    /// Returns the next nonce of an account, counting the pending transactions that the endpoint knows.
     async fn pending_count(&self, account: Address) -> Result<u64, Error> {
         self.transaction_count(account).await
     }
 
-    /// Returns the wei that an account has.
+    /// Returns an account's balance in wei.
     async fn balance(&self, account: Address) -> Result<U256, Error>;
 
     /// Simulates a transaction, sets its gas limit and fees, and signs it. Fails if the simulated transaction reverts, or
@@ -203,37 +201,37 @@ pub trait Chain: Send + Sync + 'static {
         bump: u32,
     ) -> Result<SignedTransaction, Error>;
 
-    /// Sends a transaction. Also succeeds if the transaction already waits for a block, or is in a block.
+    /// Broadcasts a transaction. Also succeeds if it is already pending or mined.
     async fn send(&self, transaction: &SignedTransaction) -> Result<(), Error>;
 
-    /// Returns the receipt of a transaction. None if no canonical block holds the transaction.
+    /// Returns the receipt of a transaction. `None` if it is not in a canonical block.
     async fn receipt(&self, tx: B256) -> Result<Option<Receipt>, Error>;
 
     /// Returns a channel that holds the newest block. A slow receiver does not see every block.
     fn heads(&self) -> watch::Receiver<Header>;
 
-    /// Returns the highest fee that [`Chain::prepare`] offers, in wei per gas. None if there is no limit.
+    /// Returns the highest fee that [`Chain::prepare`] offers, in wei per gas. `None` if there is no limit.
     fn max_fee_per_gas(&self) -> Option<u128> {
         None
     }
 
-    /// Returns access for the reads of one AVS's plugin, which hold up neither the host's own requests nor the reads of other
-    /// plugins. None if this chain answers at once: then plugins use it directly.
+    /// Returns a handle for one AVS's plugin, whose reads delay neither the host's requests nor other plugins. `None` if this chain replies
+    /// immediately, in which case plugins use it directly.
     fn for_plugin(&self) -> Option<Arc<dyn Chain>> {
         None
     }
 
-    /// Returns what requests to the endpoint have taken. Chains with the same endpoint share it. Zero without an endpoint.
+    /// Returns the endpoint's request statistics, which chains with the same endpoint share. Zero without an endpoint.
     fn request_totals(&self) -> RequestTotals {
         RequestTotals::default()
     }
 
-    /// Returns what is known of each endpoint, in the order of the configuration.
+    /// Returns the health of each endpoint, in configuration order.
     fn endpoints(&self) -> Vec<EndpointStatus> {
         Vec::new()
     }
 
-    /// Returns for how long the chain has not answered. Zero if it answers.
+    /// Returns how long the chain has been unresponsive. Zero if it responds.
     fn silent_for(&self) -> Duration {
         Duration::ZERO
     }

@@ -1,4 +1,4 @@
-//! Deploy contracts and send transactions, one after the other, and wait for each receipt.
+//! Deploys contracts and sends transactions sequentially, waiting for each receipt.
 
 use std::time::Duration;
 
@@ -60,7 +60,7 @@ impl Setup<'_> {
     }
 }
 
-/// Sends a transaction and waits until it is mined. Returns the receipt also of a transaction that reverted.
+/// Sends a transaction and waits until it is mined. Returns the receipt even if it reverted.
 pub async fn send_and_wait(
     chain: &dyn Chain,
     env: &Env,

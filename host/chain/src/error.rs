@@ -10,25 +10,25 @@ pub enum Error {
     /// The contract reverted, with this data: the ABI-encoded error, or nothing. The same call fails again.
     #[error("the contract reverted: {}", explain(.0))]
     Reverted(Bytes),
-    /// The block is not on the canonical chain of this endpoint, or the endpoint no longer keeps its state. An endpoint
-    /// that lags behind can know the block later, so a caller tries again until the task expires.
-    #[error("the chain access does not know block {0}: it is not there yet, orphaned, or too old")]
+    /// The block is not on this endpoint's canonical chain, or its state has been pruned. A lagging endpoint may get the block later, so
+    /// callers retry until the task expires.
+    #[error("the endpoint does not know block {0}: it has not arrived yet, is orphaned, or is too old")]
     UnknownBlock(B256),
-    /// The operators have changed since the operator table was made, so the newest state does not give it.
-    #[error("the endpoint of the source chain no longer has the state of block {block}; use one that keeps old states")]
+    /// The operators have changed since the operator table was computed, so the latest state cannot reproduce it.
+    #[error("the endpoint of the source chain no longer has the state of block {block}; use an archive endpoint")]
     ForgottenState { block: u64 },
-    /// The operators give another root than the one that the verifier has.
+    /// The operators hash to a different root than the verifier's.
     #[error(
-        "the operators of source block {block} do not give the operator table on the AVS's chain; check the endpoint of \
+        "the operators of source block {block} do not match the operator table on the AVS's chain; check the endpoint of \
          the source chain and the contracts' addresses"
     )]
     OtherTable { block: u64 },
     /// The AVS's chain has no operator table of the set, or only one that is too old or disabled.
-    #[error("the AVS's chain has no valid operator table; wait until EigenLayer brings the next one")]
+    #[error("the AVS's chain has no valid operator table; wait until EigenLayer transports the next one")]
     NoTable,
     #[error("the chain has no final block yet; try again later")]
     NotFinalized,
-    /// Another transaction of the account was mined with this nonce. Look at the chain before sending again.
+    /// Another transaction of the account was mined with this nonce. Check the chain before resending.
     #[error("another transaction of {from} has used nonce {nonce}")]
     NonceUsed { from: Address, nonce: u64 },
     /// The chain refused the request without revert data: fees too low, out of gas, or malformed. The same
@@ -40,20 +40,20 @@ pub enum Error {
         /// At most 256 characters of the endpoint's text.
         message: String,
     },
-    /// The endpoint did not answer, or is overloaded.
+    /// The endpoint did not reply, or is overloaded.
     #[error("the chain cannot be reached: {0}; try again later, or use another endpoint")]
     Unavailable(String),
-    /// The connection fails until somebody changes the configuration. The text names the fix.
+    /// The connection keeps failing until the configuration is changed. The text names the fix.
     #[error("the endpoint cannot be used: {0}")]
     Unusable(String),
     #[error("{what} took too long; try again")]
     Timeout { what: &'static str },
-    #[error("the answer has more than {max} {unit}; request less, for example fewer blocks, or raise the limit")]
+    #[error("the reply has more than {max} {unit}; request less, for example fewer blocks, or raise the limit")]
     TooLarge { max: usize, unit: &'static str },
     #[error("the endpoint serves chain {found}, not {expected}; correct the URL or the chain id")]
     WrongChain { expected: u64, found: u64 },
-    /// The answer does not fit the request. The endpoint is faulty, or the address holds another contract.
-    #[error("the endpoint gave a wrong answer: {0}; check the endpoint and the contract's address")]
+    /// The reply does not match the request. The endpoint is faulty, or the address holds a different contract.
+    #[error("the endpoint returned an invalid reply: {0}; check the endpoint and the contract's address")]
     Malformed(String),
     #[error("invalid input: {0}")]
     InvalidInput(String),
@@ -62,18 +62,18 @@ pub enum Error {
     /// The account cannot pay for the transaction. Both amounts are in wei.
     #[error("account {account} has {have} wei, and the transaction may cost {need}; send ether to the account")]
     NoFunds { account: Address, have: U256, need: U256 },
-    /// The account's key is not in this process, and no valid signature came from elsewhere. The endpoint is not at fault.
+    /// The account's key is not in this process, and no remote signer gave a valid signature. The endpoint is not at fault.
     #[error("{0}")]
     Signer(String),
     #[error("transaction {0} was mined, but it reverted")]
     TransactionFailed(B256),
-    /// The thread of the embedded chain has ended, because the host shuts down.
+    /// The embedded chain's thread has ended, because the host is shutting down.
     #[error("the embedded chain has stopped")]
     Stopped,
 }
 
 impl Error {
-    /// Returns whether the same request can succeed after a pause.
+    /// Returns whether a retry can succeed.
     #[must_use]
     pub const fn is_transient(&self) -> bool {
         matches!(self, Self::Unavailable(_) | Self::Timeout { .. } | Self::NotFinalized)
@@ -98,7 +98,7 @@ impl From<HttpError> for Error {
     }
 }
 
-/// Cuts a text to 256 characters and replaces control characters: it comes from outside and ends up in logs.
+/// Truncates untrusted text to 256 characters and replaces control characters, so that it is safe to log.
 pub(crate) fn shortened(text: &str) -> String {
     text.chars().take(256).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }

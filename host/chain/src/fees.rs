@@ -4,15 +4,14 @@ use alloy_primitives::{Address, U256};
 
 use crate::Error;
 
-/// Gas that [`gas_limit`] adds to one and a half times the estimate. The estimate is only the gas that the simulation
-/// used. A contract can give an inner call, such as a signature check, more gas than the call uses. The transaction
-/// must have this gas at that moment, or the inner call can fail.
+/// Gas that [`gas_limit`] adds to 1.5 times the estimate. The estimate is only what the simulation used. A contract can forward more gas to
+/// an inner call, such as a signature check, than the call uses. That gas must be available at the time, or the call can fail.
 const GAS_MARGIN: u64 = 100_000;
 
 /// Since the Osaka fork, chains refuse transactions with a higher gas limit (EIP-7825).
 const GAS_CAP: u64 = 1 << 24;
 
-/// Returns the gas limit for an estimate. An estimate above [`GAS_CAP`] stays as it is, for chains without this cap.
+/// Returns the gas limit for an estimate. An estimate above [`GAS_CAP`] is returned unchanged, for chains without this cap.
 pub(crate) fn gas_limit(estimate: u64) -> u64 {
     estimate.saturating_add(estimate / 2).saturating_add(GAS_MARGIN).min(GAS_CAP.max(estimate))
 }
@@ -34,22 +33,22 @@ impl Fees {
     /// Raises both fees by 12.5 % (rounded up), `steps` times.
     pub(crate) fn bumped(self, steps: u32) -> Self {
         let raise = |fee: u128| fee.saturating_add(fee.div_ceil(8));
-        // After 760 steps every fee has reached the maximum of its type, so more than 1000 steps change nothing.
+        // Every fee saturates within 760 steps, so more than 1000 steps change nothing.
         (0..steps.min(1000)).fold(self, |fees, _| Self { max: raise(fees.max), tip: raise(fees.tip) })
     }
 
-    /// Returns the most wei that this much gas may cost.
-    pub(crate) fn most(self, gas: u64) -> U256 {
+    /// Returns the maximum cost of this much gas, in wei.
+    pub(crate) fn max_cost(self, gas: u64) -> U256 {
         U256::from(self.max).saturating_mul(U256::from(gas))
     }
 
     /// Checks that an account with the balance `have` can pay for a transaction with these fees.
     pub(crate) fn check_funds(self, account: Address, have: U256, gas: u64, value: U256) -> Result<(), Error> {
-        let need = self.most(gas).saturating_add(value);
+        let need = self.max_cost(gas).saturating_add(value);
         if have >= need { Ok(()) } else { Err(Error::NoFunds { account, have, need }) }
     }
 
-    /// Returns for each fee the higher value of `self` and `floor`.
+    /// Returns the higher of `self` and `floor` for each fee.
     pub(crate) fn at_least(self, floor: Self) -> Self {
         Self { max: self.max.max(floor.max), tip: self.tip.max(floor.tip) }
     }

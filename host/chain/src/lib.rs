@@ -21,15 +21,15 @@
 //! - Both implementations accept the same signed transactions (EIP-1559, encoded by EIP-2718). Both report a revert as
 //!   [`Error::Reverted`] with its data.
 //! - [`Chain::send`] is idempotent: the same signed transaction may be sent any number of times.
-//! - An endpoint's answer has a maximum size. The crate checks that the answer fits the request.
+//! - Replies from an endpoint are limited in size, and checked against the request.
 //! - The EVM never runs on the async runtime's threads.
 //! - A [`Wallet`]'s secret is zeroised on drop and cannot be printed or serialised.
 //! - A transaction goes to the next endpoint only if the one before does not reply, is overloaded, or lacks the method.
 //! - No error, log line or `Debug` output shows an endpoint's access key: see [`RpcUrl`].
 //!
 //! # Not here
-//! Repeating a request, and deciding when to replace a transaction (`eigenshift-engine`); curve arithmetic
-//! (`eigenshift-bls`); the meaning of a contract's data (the AVS's plugin).
+//! Retries, and deciding when to replace a transaction (`eigenshift-engine`); curve arithmetic (`eigenshift-bls`); the meaning of a
+//! contract's data (the AVS's plugin).
 
 pub mod chain;
 pub mod deploy;

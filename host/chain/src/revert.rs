@@ -1,4 +1,4 @@
-//! Say in words why a contract reverted.
+//! Explains why a contract reverted.
 
 use std::sync::OnceLock;
 
@@ -7,44 +7,44 @@ use alloy_sol_types::{GenericContractError, SolInterface};
 
 use crate::error::shortened;
 
-/// Errors of EigenLayer's contracts and of this project's registries, each with its cause or cure.
-const KNOWN: &[(&str, &str)] = &[
+/// Errors of EigenLayer's contracts and of this project's registries, each with its cause or fix.
+const KNOWN_ERRORS: &[(&str, &str)] = &[
     // Registering.
-    ("AlreadyRegisteredForQuorums()", "the operator is registered already"),
-    ("BelowMinimumStakeRequirement()", "the operator has less stake than a quorum demands"),
+    ("AlreadyRegisteredForQuorums()", "the operator is already registered"),
+    ("BelowMinimumStakeRequirement()", "the operator has less stake than a quorum requires"),
     ("MaxOperatorCountReached()", "a quorum is full"),
     ("QuorumDoesNotExist()", "the AVS has no quorum with this number"),
     ("CannotReregisterYet()", "the operator was ejected; wait until the ejection's cooldown is over"),
     ("BLSPubkeyAlreadyRegistered()", "another operator has registered this BLS key"),
-    ("InvalidBLSSignatureOrPrivateKey()", "the proof does not fit the BLS key"),
+    ("InvalidBLSSignatureOrPrivateKey()", "the proof does not match the BLS key"),
     ("InvalidOperator()", "the account is not an operator of EigenLayer"),
     ("InvalidOperatorSet()", "the AVS has no operator set with this number"),
-    ("AlreadyMemberOfSet()", "the operator is a member of the operator set already"),
+    ("AlreadyMemberOfSet()", "the operator is already a member of the operator set"),
     ("NotMemberOfSet()", "the operator is not a member of the operator set"),
     ("ActivelyDelegated()", "the account delegates its stake to an operator, so it cannot become one"),
     ("OperatorNotRegistered()", "the operator is not registered"),
     ("NotRegistered()", "the operator is not registered"),
     ("InvalidPermissions()", "the account may not do this for the operator"),
     ("CurrentlyPaused()", "EigenLayer or the AVS has paused this function"),
-    ("OperatorAlreadyRegistered()", "the operator has registered a key for this operator set already"),
+    ("OperatorAlreadyRegistered()", "the operator has already registered a key for this operator set"),
     ("OperatorSetNotConfigured()", "the AVS has not set the curve of the operator set's keys"),
     ("InvalidCurveType()", "the operator set has keys over another curve"),
-    ("InvalidSignature()", "the proof does not fit the key"),
+    ("InvalidSignature()", "the proof does not match the key"),
     ("KeyNotRegistered()", "the operator must first register a key for the operator set"),
-    ("UninitializedAllocationDelay()", "the operator's allocation delay is not in force yet; wait some days"),
-    ("ModificationAlreadyPending()", "the last change of this allocation is not in force yet; wait for it"),
+    ("UninitializedAllocationDelay()", "the operator's allocation delay has not taken effect yet; wait a few days"),
+    ("ModificationAlreadyPending()", "the last change of this allocation has not taken effect yet; wait for it"),
     ("InsufficientMagnitude()", "the operator has allocated too much of its stake to other operator sets"),
-    ("SameMagnitude()", "the allocation has this value already"),
+    ("SameMagnitude()", "the allocation already has this value"),
     ("KeyAlreadyRegistered()", "this key was used before; each operator set needs a new one"),
     // Certificates that EigenLayer's middleware refuses.
-    ("InvalidBLSSignature()", "the aggregated signature does not fit the signers and the digest"),
+    ("InvalidBLSSignature()", "the aggregated signature does not match the signers and the digest"),
     ("InvalidBLSPairingKey()", "the aggregated signature could not be checked: too little gas, or an invalid point"),
-    ("NonSignerPubkeysNotSorted()", "the non-signers do not ascend by operator id"),
-    ("BytesArrayNotOrdered()", "the quorum numbers do not ascend"),
+    ("NonSignerPubkeysNotSorted()", "the non-signers are not sorted by operator id"),
+    ("BytesArrayNotOrdered()", "the quorum numbers are not in ascending order"),
     ("InvalidReferenceBlocknumber()", "the reference block is not in the past"),
     (
         "StaleStakesForbidden()",
-        "the stakes of a quorum were not updated lately; anybody can do it with `updateOperatorsForQuorum` of the registry coordinator",
+        "the stakes of a quorum have not been updated recently; anyone can update them with `updateOperatorsForQuorum` of the registry coordinator",
     ),
     ("InvalidQuorumApkHash()", "the keys of a quorum are not those of the reference block"),
     // Certificates that EigenLayer's verifier for operator sets refuses.
@@ -52,7 +52,7 @@ const KNOWN: &[(&str, &str)] = &[
     ("ReferenceTimestampDoesNotExist()", "the contract has no operator table of this time"),
     ("RootDisabled()", "EigenLayer has disabled the operator table"),
     ("VerificationFailed()", "the aggregated signature or a proof is wrong, or the proof of a non-signer is missing"),
-    ("NonSignerIndicesNotSorted()", "the non-signers do not ascend by their index in the operator table"),
+    ("NonSignerIndicesNotSorted()", "the non-signers are not sorted by their index in the operator table"),
     ("InvalidOperatorIndex()", "the operator table has no operator with this index"),
     ("ArrayLengthMismatch()", "there must be one threshold for each type of weight in the operator table"),
     ("ThresholdNotMet()", "too little stake has signed"),
@@ -61,12 +61,12 @@ const KNOWN: &[(&str, &str)] = &[
     ("InvalidOperatorSetProof()", "the operator table is not under the global root"),
     ("InvalidRoot()", "EigenLayer has disabled this global root"),
     ("TableUpdateForPastTimestamp()", "the contract has a newer operator table"),
-    ("GlobalTableRootStale()", "a newer global root is confirmed already"),
+    ("GlobalTableRootStale()", "a newer global root is already confirmed"),
     ("GlobalTableRootInFuture()", "the global root's time is in the future"),
 ];
 
 /// Errors of this project's contracts. Their names say what is wrong.
-const OWN: &str = "
+const OWN_ERRORS: &str = "
     AlreadyAnswered(uint32) AlreadyRegistered(address) AnswersNotAscending() EmptyQuorum(uint8) FeedExists(bytes32)
     HashToCurveFailed() InvalidEncoding() InvalidMaxAge() InvalidPrice(bytes32,int256) InvalidProofOfPossession()
     InvalidReferenceBlock(uint32,uint256) InvalidSource(bytes32,address) InvalidSources(uint32,uint256)
@@ -82,12 +82,12 @@ const OWN: &str = "
 /// Explains the revert data that it knows.
 pub type Explainer = Box<dyn Fn(&Bytes) -> Option<String> + Send + Sync>;
 
-static MORE: OnceLock<Explainer> = OnceLock::new();
+static EXTRA_EXPLAINER: OnceLock<Explainer> = OnceLock::new();
 
-/// Has [`explain`], and so every error of this crate, know the errors of further contracts. Only the first call in a process
-/// counts.
+/// Registers the errors of further contracts with [`explain`], and so with this crate's error messages. Only the first call in a process
+/// has an effect.
 pub fn explain_more(explainer: Explainer) {
-    let _ = MORE.set(explainer);
+    let _ = EXTRA_EXPLAINER.set(explainer);
 }
 
 /// Returns the name of the error in a contract's revert data, and what it means if that is known.
@@ -103,15 +103,15 @@ pub fn explain(data: &Bytes) -> String {
             GenericContractError::CustomError(never) => match never {},
         };
     }
-    let known = KNOWN.iter().find(|(signature, _)| data.get(..4) == keccak256(signature).get(..4));
+    let known = KNOWN_ERRORS.iter().find(|(signature, _)| data.get(..4) == keccak256(signature).get(..4));
     if let Some((signature, meaning)) = known {
         return format!("{}: {meaning}", signature.trim_end_matches("()"));
     }
     let own = || {
-        let signature = OWN.split_whitespace().find(|signature| data.get(..4) == keccak256(signature).get(..4))?;
+        let signature = OWN_ERRORS.split_whitespace().find(|signature| data.get(..4) == keccak256(signature).get(..4))?;
         Some(signature.split('(').next()?.to_owned())
     };
-    let explained = MORE.get().and_then(|explainer| explainer(data)).or_else(own);
+    let explained = EXTRA_EXPLAINER.get().and_then(|explainer| explainer(data)).or_else(own);
     shortened(&explained.unwrap_or_else(|| data.to_string()))
 }
 

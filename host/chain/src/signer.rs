@@ -23,12 +23,12 @@ pub trait Signer: fmt::Debug + Send + Sync + 'static {
     /// Signs the Keccak-256 hash of `message`. Of the two valid values of s, the signature has the lower one.
     async fn sign(&self, message: &[u8]) -> Result<Signature, Error>;
 
-    /// Returns whether only the account's owner can sign, in a wallet. Then [`Signer::sign`] always fails.
+    /// Returns whether the key is offline, in its owner's wallet. [`Signer::sign`] then always fails.
     fn is_elsewhere(&self) -> bool {
         false
     }
 
-    /// Asks a remote signer whether it answers and has the key. Returns `None` if there is no remote signer.
+    /// Checks that a remote signer is reachable and has the key. Returns `None` if there is no remote signer.
     async fn health(&self) -> Option<Result<(), String>> {
         None
     }
@@ -46,7 +46,7 @@ impl Signer for Elsewhere {
 
     async fn sign(&self, _message: &[u8]) -> Result<Signature, Error> {
         Err(Error::Signer(format!(
-            "the key of {} is not on this machine; sign a join with `eigenshift operator statement`",
+            "the key of {} is not on this machine; sign a join authorization with `eigenshift operator statement`",
             self.0
         )))
     }
@@ -107,6 +107,6 @@ pub(crate) async fn sign_transaction(
         from: signer.address(),
         calldata_hash: keccak256(&request.data),
         value: request.value,
-        max_fee: fees.most(gas_limit),
+        max_fee: fees.max_cost(gas_limit),
     })
 }

@@ -27,7 +27,7 @@ impl Wallet {
     pub fn from_bytes(secret: &[u8; 32]) -> Result<Self, Error> {
         PrivateKeySigner::from_bytes(&B256::from(*secret))
             .map(|signer| Self(Arc::new(signer)))
-            .map_err(|_| Error::InvalidInput("a secp256k1 key is above 0 and below the group's order".to_owned()))
+            .map_err(|_| Error::InvalidInput("a secp256k1 key must be above 0 and below the group order".to_owned()))
     }
 
     /// Reads a secret key in hexadecimal, with or without `0x`. Ignores white space around it. No error contains the
@@ -36,7 +36,7 @@ impl Wallet {
         let mut secret = Zeroizing::new([0_u8; 32]);
         let text = text.trim();
         alloy_primitives::hex::decode_to_slice(text.strip_prefix("0x").unwrap_or(text), secret.as_mut_slice())
-            .map_err(|_| Error::InvalidInput("a secp256k1 key is 64 hexadecimal digits".to_owned()))?;
+            .map_err(|_| Error::InvalidInput("a secp256k1 key must be 64 hexadecimal digits".to_owned()))?;
         Self::from_bytes(&secret)
     }
 
@@ -49,7 +49,7 @@ impl Wallet {
         }
     }
 
-    /// Returns the text of a new key file, which other tools read, too. As costly as [`Self::open`].
+    /// Returns the contents of a new key file, in a format that other tools read too. As costly as [`Self::open`].
     pub fn to_key_file(&self, password: &str, kdf: Kdf, env: &Env) -> Result<String, KeystoreError> {
         let fill = |bytes: &mut [u8]| env.random.fill(bytes);
         AccountKeystore::encrypt(&self.to_bytes(), self.address(), password, kdf, fill)

@@ -18,20 +18,20 @@ use serde_json::{Value, json};
 use crate::error::shortened;
 use crate::{Error, RpcUrl, Signer};
 
-/// Longest time for one signature, with the search for the key.
-const TIMEOUT: Duration = Duration::from_secs(3);
-/// Longest answer, in bytes. A list of 7,800 keys fits.
-const MAX_ANSWER: usize = 1 << 20;
+/// Timeout for one signature, including the key lookup.
+const SIGN_TIMEOUT: Duration = Duration::from_secs(3);
+/// A list of 7,800 keys fits.
+const MAX_REPLY_BYTES: usize = 1 << 20;
 
 /// An account whose key is in a web3signer that runs in mode `eth1`.
 ///
-/// Every failure is an [`Error::Signer`]. It has scheme, host and port of the URL, and no text of the signer's answer.
+/// Every failure is an [`Error::Signer`]. It includes the URL's scheme, host and port, but no text from the signer's reply.
 pub struct Web3Signer {
     url: RpcUrl,
     address: Address,
     client: Client,
     clock: Arc<dyn Clock>,
-    /// The account's public key, x and y. web3signer knows the account only by this name.
+    /// The account's public key, x and y, by which web3signer identifies the account.
     key: OnceLock<B512>,
 }
 
@@ -61,7 +61,7 @@ impl Web3Signer {
     async fn ask(&self, route: &str, json: Option<Value>) -> Result<Vec<u8>, String> {
         let json = json.map(|json| json.to_string().into_bytes());
         let request = self.url.request(&format!("/api/v1/eth1/{route}"), json).map_err(|error| error.to_string())?;
-        let reply = self.client.send(request, MAX_ANSWER).await.map_err(|error| match error {
+        let reply = self.client.send(request, MAX_REPLY_BYTES).await.map_err(|error| match error {
             HttpError::Connection(cause) => format!("it cannot be reached: {}", shortened(&cause)),
             error => shortened(&error.to_string()),
         })?;
@@ -73,17 +73,17 @@ impl Web3Signer {
         }
     }
 
-    async fn in_time<T>(&self, work: impl Future<Output = Result<T, String>>) -> Result<T, Error> {
-        match select(Box::pin(work), self.clock.sleep(TIMEOUT)).await {
+    async fn with_timeout<T>(&self, work: impl Future<Output = Result<T, String>>) -> Result<T, Error> {
+        match select(Box::pin(work), self.clock.sleep(SIGN_TIMEOUT)).await {
             Either::Left((done, _)) => done.map_err(|why| failure(&self.url, why)),
-            Either::Right(_) => Err(failure(&self.url, format!("it did not answer within {} s", TIMEOUT.as_secs()))),
+            Either::Right(_) => Err(failure(&self.url, format!("it did not reply within {} s", SIGN_TIMEOUT.as_secs()))),
         }
     }
 
     async fn find_key(&self) -> Result<B512, String> {
-        let answer = self.ask("publicKeys", None).await?;
+        let reply = self.ask("publicKeys", None).await?;
         let keys: Vec<String> =
-            serde_json::from_slice(&answer).map_err(|_| "its answer is no list of keys; check the URL".to_owned())?;
+            serde_json::from_slice(&reply).map_err(|_| "its reply is not a list of keys; check the URL".to_owned())?;
         let key = keys
             .iter()
             .filter_map(|key| key.parse::<B512>().ok())
@@ -99,10 +99,10 @@ impl Web3Signer {
         };
         // web3signer hashes the data with Keccak-256.
         let body = json!({ "data": hex::encode_prefixed(message) });
-        let answer = self.ask(&format!("sign/{key}"), Some(body)).await?;
-        let signature = hex::decode(answer.trim_ascii()).ok().and_then(|bytes| Signature::from_raw(&bytes).ok());
+        let reply = self.ask(&format!("sign/{key}"), Some(body)).await?;
+        let signature = hex::decode(reply.trim_ascii()).ok().and_then(|bytes| Signature::from_raw(&bytes).ok());
         // Ethereum refuses a transaction with a high s (EIP-2).
-        let signature = signature.ok_or_else(|| "its answer is no signature of 65 bytes".to_owned())?.normalized_s();
+        let signature = signature.ok_or_else(|| "its reply is not a 65-byte signature".to_owned())?.normalized_s();
         if signature.recover_address_from_prehash(&keccak256(message)).ok() != Some(self.address) {
             return Err(format!("its signature is not from {}, or is for another message", self.address));
         }
@@ -117,11 +117,11 @@ impl Signer for Web3Signer {
     }
 
     async fn sign(&self, message: &[u8]) -> Result<Signature, Error> {
-        self.in_time(self.signature(message)).await
+        self.with_timeout(self.signature(message)).await
     }
 
     /// Asks for the list of keys: `/upcheck` says nothing about this account's key.
     async fn health(&self) -> Option<Result<(), String>> {
-        Some(self.in_time(self.find_key()).await.map(|_| ()).map_err(|error| error.to_string()))
+        Some(self.with_timeout(self.find_key()).await.map(|_| ()).map_err(|error| error.to_string()))
     }
 }

@@ -1,4 +1,4 @@
-//! What the admin listener may do with a node.
+//! The operations that the admin listener can perform on a node.
 
 use std::sync::{Arc, Weak};
 
@@ -11,7 +11,7 @@ use crate::error::NodeError;
 use crate::node::{AvsOptions, Inner};
 use crate::setup::AvsSetup;
 
-/// Gives the options of an AVS by its name. The `eigenshift` binary reads them from the operator's configuration.
+/// Looks up the options of an AVS by name. The `eigenshift` binary reads them from the operator's configuration.
 #[async_trait]
 pub trait Source: Send + Sync + 'static {
     /// Fails with [`NodeError::NotConfigured`] when there is no AVS of that name.
@@ -20,12 +20,12 @@ pub trait Source: Send + Sync + 'static {
     /// Returns the AVS's current options. May wait for the AVS's chain.
     async fn options(&self, avs: &AvsId) -> Result<AvsOptions, NodeError>;
 
-    /// Returns the same with more options. The node calls only this.
+    /// Like [`Source::options`], with the additional options of [`AvsSetup`]. The node calls only this one.
     async fn setup(&self, avs: &AvsId) -> Result<AvsSetup, NodeError> {
         self.options(avs).await.map(AvsSetup::from)
     }
 
-    /// From now on, the options say that this node founds the AVS's cluster.
+    /// Makes this node the bootstrap node of the AVS: options returned from now on must say so.
     fn found(&self, avs: &AvsId);
 }
 
@@ -57,9 +57,9 @@ impl Control {
 
 #[async_trait]
 impl Hosting for Control {
-    async fn add(&self, avs: &AvsId, found: bool) -> Result<(), ApiError> {
+    async fn add(&self, avs: &AvsId, bootstrap: bool) -> Result<(), ApiError> {
         let (node, source) = self.source(avs).await?;
-        if found {
+        if bootstrap {
             source.found(avs);
         }
         let name = avs.clone();

@@ -12,10 +12,10 @@ use eigenshift_types::{AvsId, ClusterId, NodeId};
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum NodeError {
-    /// Two processes must never share a data directory: they would sign different answers.
+    /// Two processes must never share a data directory: they could sign conflicting responses.
     #[error("the data directory {0} is in use by another process; stop that one, or give this one its own directory")]
     InUse(PathBuf),
-    /// A file or folder cannot be used: it is damaged or belongs to another user, or the disk is full or fails.
+    /// A file or directory cannot be used: it is corrupt or belongs to another user, or the disk is full or failing.
     #[error("{path}: {why}", path = path.display())]
     Directory {
         /// The file or folder.
@@ -23,18 +23,18 @@ pub enum NodeError {
         /// What failed, and what to do.
         why: String,
     },
-    /// The same operator joined again from another machine, or the members removed this node.
+    /// The same operator rejoined from another machine, or the members removed this node.
     #[error(
-        "node {node} was removed from the cluster; to come back, remove the AVS here and add it again, or join with an empty data directory"
+        "node {node} was removed from the cluster; to rejoin, remove the AVS here and add it again, or join with an empty data directory"
     )]
     Removed {
         /// The node's id.
         node: NodeId,
     },
-    /// The folder `raft` is gone, but not the record of this node's place in the cluster. The node no longer knows for whom
-    /// it voted. If it voted again, the cluster could have two leaders and lose tasks.
+    /// The `raft` directory is gone, but the node's membership record remains. The node no longer knows how it voted. If it voted again,
+    /// the cluster could elect two leaders and lose tasks.
     #[error(
-        "node {node} has lost its log and may not vote again; `eigenshift avs remove {avs} --force`, then `eigenshift avs add {avs}` joins again under a new node id"
+        "node {node} has lost its log and may not vote again; `eigenshift avs remove {avs} --force`, then `eigenshift avs add {avs}` rejoins under a new node id"
     )]
     LogLost {
         /// The node's id.
@@ -42,10 +42,10 @@ pub enum NodeError {
         /// The AVS.
         avs: AvsId,
     },
-    /// The name in the configuration was used before for an AVS with another chain or service manager.
+    /// The configured name was previously used for an AVS with a different chain or service manager.
     #[error(
-        "this node has an AVS of this name with another chain or service manager; if its contracts were deployed again, `eigenshift avs \
-         remove NAME --force` and `eigenshift avs add NAME` join the new cluster; with `--found`, one node founds it"
+        "this node has an AVS of this name with another chain or service manager; if its contracts were redeployed, `eigenshift avs \
+         remove NAME --force` and `eigenshift avs add NAME` join the new cluster; with `--found`, one node bootstraps it"
     )]
     OtherRecord,
     /// Another program uses the port, or the machine does not have the address.
@@ -56,15 +56,15 @@ pub enum NodeError {
         /// What failed.
         why: String,
     },
-    /// The admin listener has no encryption, so only programs on the same machine may reach it.
-    #[error("the admin listener is for loopback only, {0} is not; use 127.0.0.1")]
+    /// The admin listener is unencrypted, so only programs on the same machine may reach it.
+    #[error("the admin listener must be on loopback, but {0} is not; use 127.0.0.1")]
     AdminOffLoopback(SocketAddr),
     /// The Raft store or the connections to other nodes could not be set up.
     #[error("consensus: {0}")]
     Consensus(#[from] eigenshift_consensus::Error),
-    /// The machine lacks something that running plugins needs.
+    /// The machine does not meet the requirements for running plugins.
     #[cfg(feature = "wasm")]
-    #[error("the plugin host does not start: {0}")]
+    #[error("the plugin host failed to start: {0}")]
     PluginHost(#[from] eigenshift_plugin::HostError),
     /// The configured plugin breaks a rule or exceeds a limit. The message begins with the reason.
     #[cfg(feature = "wasm")]
@@ -82,16 +82,16 @@ pub enum NodeError {
     /// The signing guard or the evidence of the AVS cannot be used.
     #[error(transparent)]
     Engine(#[from] StartError),
-    /// The chain endpoint does not answer, or answers with an error.
+    /// The chain endpoint is unreachable, or returns an error.
     #[error("the chain: {0}")]
     Chain(String),
-    /// The founder's `[avs.cluster]` section has a value that no cluster may have.
-    #[error("the cluster settings are not usable: {0}")]
+    /// The bootstrap node's `[avs.cluster]` section has an invalid value.
+    #[error("invalid cluster settings: {0}")]
     Settings(&'static str),
-    /// No member admitted the node. It keeps trying.
+    /// No member admitted the node. It keeps retrying.
     #[error("{0}")]
     Join(String),
-    /// The member's configuration names another chain or service manager than this node's.
+    /// The member is configured with a different chain or service manager than this node.
     #[error(
         "{url} serves another AVS, chain or service manager under this name; check the join list and the contract's address"
     )]
@@ -99,46 +99,46 @@ pub enum NodeError {
         /// The member's public URL.
         url: String,
     },
-    /// A member in `join`, the data directory or `--found` leads to another cluster than the configuration names.
+    /// A member in `join`, the data directory or `--found` leads to a different cluster than the configured one.
     #[error("cluster {0} is not the one in cluster-id; ask operators that you trust for the id and for their URLs")]
     OtherCluster(ClusterId),
-    /// The operator's key is not on this machine, and the file in `operator-join` cannot make this node a member.
-    #[error("{0}; sign a new statement with `eigenshift operator statement`, and name its file in operator-join")]
+    /// The operator's key is not on this machine, and the join authorization in `operator-join` is missing or invalid for this node.
+    #[error("{0}; sign a new join authorization with `eigenshift operator statement`, and name its file in operator-join")]
     NoStatement(String),
-    /// The member that admitted this node may be lying about the cluster.
+    /// The member that admitted this node may be malicious: its member list does not verify.
     #[error(
         "{url} names member {node}, whose key no registered operator signed; do not trust {url}: join through another member"
     )]
     UntrustedMember {
-        /// The public URL of the member that answered.
+        /// The public URL of the member that replied.
         url: String,
-        /// The member that it named.
+        /// The listed member that failed verification.
         node: NodeId,
     },
     /// The operating system refuses more threads.
-    #[error("no thread could be started: {0}")]
+    #[error("cannot start a thread: {0}")]
     Threads(std::io::Error),
-    /// The AVS was added before.
-    #[error("this node has an AVS of that name already; resume it if it does not run")]
+    /// The AVS has already been added.
+    #[error("this node already has an AVS of that name; resume it if it is not running")]
     Duplicate,
     /// The name is misspelled, or the AVS was removed.
-    #[error("this node has no AVS {0}; `eigenshift avs list` shows those that it has")]
+    #[error("this node has no AVS {0}; `eigenshift avs list` lists its AVSs")]
     Unknown(AvsId),
     /// Only AVSs with a section in the configuration can be added or resumed.
     #[error(
         "the node's configuration has no AVS {0}; add its [[avs]] section to the file that the node was started with"
     )]
     NotConfigured(AvsId),
-    /// The configuration, or a file that it names, cannot be read or has a wrong value.
+    /// The configuration, or a file that it refers to, is unreadable or has an invalid value.
     #[error("{0}")]
     Configuration(String),
     /// Only one operation on an AVS runs at a time.
-    #[error("another operation on this AVS is under way; try again when it has ended")]
+    #[error("another operation on this AVS is in progress; retry when it has finished")]
     Busy,
     /// Only a paused or failed AVS can be resumed or removed.
     #[error("the AVS is {0}, so there is nothing to resume; to remove it, pause it first")]
     NotPaused(&'static str),
-    /// The operator paused the AVS, maybe in an earlier process.
+    /// The operator paused the AVS, possibly before the last restart.
     #[error("the AVS is paused; `eigenshift avs resume` starts it again")]
     Paused,
     /// The operator paused the AVS while it was starting.
@@ -147,9 +147,9 @@ pub enum NodeError {
     /// The node is shutting down.
     #[error("the node is stopping")]
     Stopping,
-    /// A signature for one AVS could count for the other one.
+    /// A signature for one AVS could be valid for the other.
     #[error(
-        "AVS {other} on this node has the same BLS key: a signature for one could count for the other; give each its own key, or set share-bls-key = true for both"
+        "AVS {other} on this node has the same BLS key: a signature for one could be valid for the other; give each its own key, or set share-bls-key = true for both"
     )]
     SharedKey {
         /// The other AVS.
@@ -158,38 +158,38 @@ pub enum NodeError {
     /// The operator removed the AVS from this node earlier.
     #[error("the AVS was removed from this host; `eigenshift avs add` joins its cluster again")]
     Left,
-    /// Founding a second cluster would forget what this operator has signed.
+    /// Bootstrapping a second cluster would lose track of what this operator has signed.
     #[error(
         "this host was in a cluster of this AVS before: start without --found, and give join = [...] with its members; after a lost majority, use `eigenshift cluster recover`"
     )]
     FoundedBefore,
-    /// The first member of a cluster leads it, so the others must reach it.
+    /// The first member of a cluster is its leader, so the others must be able to reach it.
     #[error(
         "an outbound-only node cannot bootstrap a cluster; do that on a node with open ports, raft-url and http-url, and let this one join"
     )]
     OutboundOnlyBootstrap,
-    /// Leaders of release 0.2 cannot reach a member without a listener. The node keeps trying.
+    /// Leaders of release 0.2 cannot reach a member without a listener. The node keeps retrying.
     #[error(
         "outbound-only needs a cluster with ledger version 4; ask its operators to run `eigenshift cluster upgrade`, or open both ports and set raft-url and http-url instead"
     )]
     OutboundOnlyUnsupported,
-    /// A successor is only for a cluster that has lost its majority for good. The node has changed nothing.
+    /// A successor is only for a cluster that has permanently lost its majority. The node has changed nothing.
     #[error("no recovery: {0}")]
     NoRecovery(String),
-    /// A cluster is founded once. A node that lost its disk must join its cluster again.
+    /// A cluster is bootstrapped only once. A node that lost its disk must rejoin its cluster.
     #[error(
-        "this node has no cluster of {0} yet: give join = [...] with URLs of members; only if there is no cluster yet, found it with `eigenshift run --found {0}` on one node"
+        "this node has no cluster of {0} yet: give join = [...] with URLs of members; only if there is no cluster yet, bootstrap it with `eigenshift run --found {0}` on one node"
     )]
     NoCluster(AvsId),
-    /// The chain's first block is another one than at the AVS's first start.
+    /// The chain's genesis block has changed since the AVS first started.
     #[error(
-        "chain {0} is not the one that {1} began with: its first block is another one; point `rpc` at the former chain. If that was a \
+        "chain {0} is not the one that {1} started on: its genesis block differs; point `rpc` at the original chain. If that was a \
          development chain and is gone: on each node, run `eigenshift avs remove --force {1}` and delete `avs/{1}` in the data \
-         directory, then found the AVS again"
+         directory, then bootstrap the AVS again"
     )]
     OtherChain(u64, AvsId),
-    /// The node was started with `--found`, and the AVS has a cluster.
-    #[error("{0} has a cluster already, which {1} knows; start without --found, and this node joins it")]
+    /// The node was started with `--found`, but the AVS already has a cluster.
+    #[error("{0} already has a cluster, according to {1}; start without --found, and this node joins it")]
     ClusterExists(AvsId, String),
     /// Removing the last member ends the cluster.
     #[error("this node is the last member of its cluster: removing it ends the cluster; use --force if you want that")]
@@ -197,14 +197,14 @@ pub enum NodeError {
     /// The cluster has no leader, or too few voters are up to remove a member.
     #[error(
         "the cluster has not removed this node: {0}; nothing was deleted: try again; with --force \
-         this node goes anyway, and if it was one of two, the other can do nothing alone"
+         this node leaves anyway, and if it was one of two, the other loses its majority"
     )]
     NotLeft(String),
-    /// This node cannot apply the cluster's log: its state differs from the others', or its version is too old.
+    /// This node cannot apply the cluster's log: its state has diverged, or its release is too old.
     #[error("{0}")]
     Halted(String),
     /// The Raft group of the AVS ended with an error.
-    #[error("the group stopped on this node: {0}")]
+    #[error("the Raft group stopped on this node: {0}")]
     GroupStopped(String),
 }
 
@@ -263,7 +263,7 @@ impl NodeError {
         }
     }
 
-    /// Whether an AVS that failed for this reason may start later without anybody's help.
+    /// Whether an AVS that failed with this error may start later without intervention.
     pub(crate) const fn may_pass(&self) -> bool {
         match self {
             Self::Directory { .. }
@@ -280,7 +280,7 @@ impl NodeError {
         }
     }
 
-    /// HTTP status of the admin listener's answer.
+    /// HTTP status of the admin listener's reply.
     pub(crate) const fn status(&self) -> u16 {
         match self {
             Self::Unknown(_) | Self::NotConfigured(_) => 404,
@@ -292,16 +292,16 @@ impl NodeError {
     }
 }
 
-/// The error for a file with the wrong content.
+/// The error for a corrupt file.
 pub(crate) fn damaged(path: &Path, why: &dyn std::fmt::Display) -> NodeError {
     let why =
         format!("{why}; nothing was overwritten: repair or restore the file, or rejoin with an empty data directory");
     NodeError::Directory { path: path.to_owned(), why }
 }
 
-/// The error for a fault that can pass, such as a full disk.
+/// The error for a transient fault, such as a full disk.
 pub(crate) fn unusable(path: &Path, why: &dyn std::fmt::Display) -> NodeError {
-    let why = format!("{why}; check the disk's room and the file's owner, then try again");
+    let why = format!("{why}; check the free disk space and the file's owner, then try again");
     NodeError::Directory { path: path.to_owned(), why }
 }
 

@@ -1,13 +1,13 @@
 //! Adds, pauses, resumes and removes the AVSs of a node.
 //!
-//! One operation on an AVS runs at a time. Operations on other AVSs do not wait for it. An operation runs to its end,
-//! even if its caller stops waiting.
+//! Only one operation runs on an AVS at a time; other AVSs are not blocked. An operation runs to completion even if its caller stops
+//! waiting.
 //!
 //! - `starting` becomes `running`, or `failed` with the reason. A pause cancels the start.
 //! - `running` becomes `stopping`, then `paused`. It becomes `failed` when the cluster removes this node, or when the
 //!   Raft group stops.
-//! - `paused` and `failed` become `starting` again, or the AVS is removed and leaves the list. The node itself tries again after
-//!   a failure that can pass, such as a full disk.
+//! - `paused` and `failed` become `starting` again, or the AVS is removed and leaves the list. The node retries automatically after a
+//!   transient failure, such as a full disk.
 
 use std::future::Future;
 use std::sync::{Arc, Weak};
@@ -25,16 +25,16 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use crate::error::NodeError;
-use crate::launch::{Opened, Start};
+use crate::launch::{AvsResources, Start};
 use crate::node::{AvsOptions, Inner, Node};
 use crate::setup::AvsSetup;
 
 /// How long a pause waits for the tasks that this node aggregates.
-pub(crate) const DRAIN: Duration = Duration::from_secs(10);
+pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a node waits before it starts a failed AVS again. After each further failure, twice as long.
-const FIRST_RETRY: Duration = Duration::from_secs(10);
-const LONGEST_RETRY: Duration = Duration::from_secs(60);
+/// Initial backoff before a failed AVS is restarted. It doubles with each further failure.
+const MIN_RESTART_BACKOFF: Duration = Duration::from_secs(10);
+const MAX_RESTART_BACKOFF: Duration = Duration::from_secs(60);
 
 /// The lock that an operation on an AVS holds while it runs.
 type Operation = OwnedMutexGuard<()>;
@@ -50,7 +50,7 @@ struct Claim {
 pub(crate) struct Slot {
     pub avs: AvsId,
     operating: Arc<tokio::sync::Mutex<()>>,
-    /// Cancels the running start.
+    /// Cancels the start in progress.
     cancel_start: Mutex<CancellationToken>,
     running: Mutex<Option<RunningAvs>>,
     /// Stays set while the AVS is paused, so that no other AVS takes the key.
@@ -58,18 +58,18 @@ pub(crate) struct Slot {
     last_retry: Mutex<Option<Retry>>,
 }
 
-/// The last time that the node started a failed AVS again.
+/// The most recent automatic restart of a failed AVS.
 #[derive(Clone, Copy)]
 struct Retry {
-    /// How long it had waited before.
+    /// The backoff that preceded it.
     after: Duration,
-    /// When it did so (monotonic).
+    /// When it happened (monotonic).
     at: Duration,
 }
 
 struct RunningAvs {
-    opened: Opened,
-    /// Ends [`Inner::watch`].
+    opened: AvsResources,
+    /// Cancels [`Inner::watch`].
     ended: CancellationToken,
 }
 
@@ -96,23 +96,22 @@ fn failed(error: &NodeError) -> AvsState {
 
 /// Waits for an operation and returns its result.
 async fn result<T>(task: JoinHandle<Result<T, NodeError>>) -> Result<T, NodeError> {
-    // Nobody aborts the task, so an error means that the runtime ends.
+    // The task is never aborted, so an error means that the runtime is shutting down.
     task.await.unwrap_or(Err(NodeError::Stopping))
 }
 
 impl Node {
     /// Starts an AVS and returns when the node is a member of its cluster.
     ///
-    /// After an error the AVS stays on the list as failed, until it is resumed or removed. An AVS that was paused in an
-    /// earlier process stays paused. An AVS that was removed from this node does not start: use [`Node::rejoin`].
+    /// After an error the AVS stays listed as failed until it is resumed or removed. An AVS that was paused before a restart stays paused.
+    /// An AVS that was removed from this node does not start: use [`Node::rejoin`].
     pub async fn add(&self, options: impl Into<AvsSetup>) -> Result<AvsHandle, NodeError> {
         let setup = options.into();
         let avs = setup.options.service.avs.clone();
         self.add_setup_with(&avs, async { Ok(setup) }).await
     }
 
-    /// Starts an AVS as [`Node::add`] does. While the caller still prepares `options`, the list shows the AVS as
-    /// starting.
+    /// Like [`Node::add`], but lists the AVS as starting while `options` is still being prepared.
     pub async fn add_with(
         &self,
         avs: &AvsId,
@@ -121,7 +120,7 @@ impl Node {
         self.add_setup_with(avs, async { options.await.map(AvsSetup::from) }).await
     }
 
-    /// Starts an AVS as [`Node::add_with`] does, with more options.
+    /// Like [`Node::add_with`], with the additional options of [`AvsSetup`].
     pub async fn add_setup_with(
         &self,
         avs: &AvsId,
@@ -130,18 +129,17 @@ impl Node {
         result(self.0.begin_add(avs, false, options)?).await
     }
 
-    /// Starts an AVS as [`Node::add`] does, even if it was removed from this node. The node then joins the cluster
-    /// again under a new node id. It never signs a different answer to a task that it answered before.
+    /// Like [`Node::add`], but also starts an AVS that was removed from this node. The node then rejoins the cluster under a new node id.
+    /// It never signs a response that conflicts with an earlier one.
     pub async fn rejoin(&self, options: impl Into<AvsSetup>) -> Result<AvsHandle, NodeError> {
         let setup = options.into();
         let avs = setup.options.service.avs.clone();
         result(self.0.begin_add(&avs, true, async { Ok(setup) })?).await
     }
 
-    /// Starts an AVS again that is paused or has failed.
+    /// Restarts a paused or failed AVS.
     ///
-    /// [`NodeError::Busy`], [`NodeError::NotPaused`] and [`NodeError::Unknown`] change nothing. After other errors the
-    /// AVS has failed.
+    /// [`NodeError::Busy`], [`NodeError::NotPaused`] and [`NodeError::Unknown`] change nothing. Any other error leaves the AVS failed.
     pub async fn resume(&self, options: impl Into<AvsSetup>) -> Result<AvsHandle, NodeError> {
         let setup = options.into();
         let avs = setup.options.service.avs.clone();
@@ -150,14 +148,14 @@ impl Node {
 
     /// Stops an AVS on this node until it is resumed. The AVS stays paused when the process restarts.
     ///
-    /// The node hands leadership to another voter, waits up to ten seconds for the tasks that it aggregates, and frees
-    /// the AVS's memory. The AVS's files stay. A pause cancels a running start. After an error the AVS keeps running.
+    /// The node transfers leadership, waits up to ten seconds for the tasks that it aggregates, and frees the AVS's memory. The AVS's files
+    /// are kept. A pause cancels a start in progress. After an error the AVS keeps running.
     pub async fn pause(&self, avs: &AvsId) -> Result<(), NodeError> {
         self.0.pause(avs).await
     }
 
-    /// Removes a paused or failed AVS. The cluster removes this node, and the node deletes the AVS's log, bundles and
-    /// key-value store. The node keeps the record of its signed answers, in case the operator joins again.
+    /// Removes a paused or failed AVS. The cluster removes this node, and the node deletes the AVS's log, bundles and key-value store. It
+    /// keeps the signing guard, in case the operator rejoins.
     ///
     /// With `force`, the node does not ask the cluster. The cluster then counts it as a member that is down.
     /// [`NodeError::LastMember`] and [`NodeError::NotLeft`] change nothing.
@@ -184,7 +182,7 @@ impl Inner {
         self.env.spawn(work.instrument(tracing::error_span!("avs", %avs)))
     }
 
-    /// Starts an AVS and returns at once. With `rejoin`, an AVS that left its cluster joins again.
+    /// Starts an AVS in the background. With `rejoin`, an AVS that left its cluster rejoins it.
     pub fn begin_add(
         self: &Arc<Self>,
         avs: &AvsId,
@@ -207,7 +205,8 @@ impl Inner {
             self.options.logs.open(avs);
             self.avss.set(avs, AvsState::Starting);
         }
-        let (node, start) = (Arc::clone(self), Start { node: Arc::clone(self), rejoin, cancel });
+        let node = Arc::clone(self);
+        let start = Start { node: Arc::clone(self), rejoin, cancel };
         Ok(self.run(avs, async move {
             let _operation = operation;
             match node.is_paused(&slot.avs).await {
@@ -234,7 +233,7 @@ impl Inner {
     }
 
     /// Returns the slot of a paused or failed AVS, locked for one operation.
-    fn resting(&self, avs: &AvsId) -> Result<(Arc<Slot>, Operation), NodeError> {
+    fn lock_inactive(&self, avs: &AvsId) -> Result<(Arc<Slot>, Operation), NodeError> {
         let slot = self.slot(avs)?;
         let operation = slot.begin_operation()?;
         if self.stop.is_cancelled() {
@@ -252,11 +251,11 @@ impl Inner {
         avs: &AvsId,
         options: impl Future<Output = Result<AvsSetup, NodeError>> + Send + 'static,
     ) -> Result<JoinHandle<Result<AvsHandle, NodeError>>, NodeError> {
-        let (slot, operation) = self.resting(avs)?;
-        Ok(self.start_again(slot, operation, options))
+        let (slot, operation) = self.lock_inactive(avs)?;
+        Ok(self.restart(slot, operation, options))
     }
 
-    fn start_again(
+    fn restart(
         self: &Arc<Self>,
         slot: Arc<Slot>,
         operation: Operation,
@@ -267,7 +266,8 @@ impl Inner {
         // Set this before the list shows the AVS as starting, so that a pause always cancels this start.
         *slot.cancel_start.lock() = cancel.clone();
         self.avss.set(&avs, AvsState::Starting);
-        let (node, start) = (Arc::clone(self), Start { node: Arc::clone(self), rejoin: true, cancel });
+        let node = Arc::clone(self);
+        let start = Start { node: Arc::clone(self), rejoin: true, cancel };
         self.run(&avs, async move {
             let _operation = operation;
             if let Err(error) = node.set_paused(&slot.avs, false).await {
@@ -278,26 +278,28 @@ impl Inner {
         })
     }
 
-    /// Shows an AVS as failed. If the reason can pass, starts it again later, unless the operator does something with it before.
+    /// Marks an AVS as failed. If the error is transient, schedules a restart, unless the operator intervenes first.
     fn fail(self: &Arc<Self>, slot: &Arc<Slot>, why: &NodeError) {
         self.avss.set(&slot.avs, failed(why));
         let Some(source) = self.source.get().cloned().filter(|_| why.may_pass()) else { return };
         let clock = Arc::clone(&self.env.clock);
-        let recent = slot.last_retry.lock().filter(|last| clock.monotonic() < last.at + LONGEST_RETRY * 2);
-        let after = recent.map_or(FIRST_RETRY, |last| (last.after * 2).min(LONGEST_RETRY));
-        tracing::info!("starting again in {} s", after.as_secs());
-        let (node, slot, stop): (Weak<Self>, _, _) = (Arc::downgrade(self), Arc::clone(slot), self.stop.clone());
+        let recent = slot.last_retry.lock().filter(|last| clock.monotonic() < last.at + MAX_RESTART_BACKOFF * 2);
+        let after = recent.map_or(MIN_RESTART_BACKOFF, |last| (last.after * 2).min(MAX_RESTART_BACKOFF));
+        tracing::info!("restarting in {} s", after.as_secs());
+        let node: Weak<Self> = Arc::downgrade(self);
+        let slot = Arc::clone(slot);
+        let stop = self.stop.clone();
         self.env.spawn(async move {
             tokio::select! {
                 () = clock.sleep(after) => {}
                 () = stop.cancelled() => return,
             }
             let Some(node) = node.upgrade() else { return };
-            let Ok((current, operation)) = node.resting(&slot.avs) else { return };
+            let Ok((current, operation)) = node.lock_inactive(&slot.avs) else { return };
             if Arc::ptr_eq(&current, &slot) && matches!(node.avss.state(&slot.avs), Some(AvsState::Failed(_))) {
                 *slot.last_retry.lock() = Some(Retry { after, at: clock.monotonic() });
                 let avs = slot.avs.clone();
-                drop(node.start_again(slot, operation, async move { source.setup(&avs).await }));
+                drop(node.restart(slot, operation, async move { source.setup(&avs).await }));
             }
         });
     }
@@ -309,7 +311,7 @@ impl Inner {
         start: &Start,
         options: impl Future<Output = Result<AvsSetup, NodeError>> + Send,
     ) -> Result<AvsHandle, NodeError> {
-        let mut opened = Opened::default();
+        let mut opened = AvsResources::default();
         let starting = async {
             let options = start.unless_cancelled(options).await?;
             self.claim(slot, &options.options).await?;
@@ -340,12 +342,12 @@ impl Inner {
         }
     }
 
-    /// Records the AVS's BLS key. Fails when another AVS has the same key and one of them does not share it.
+    /// Claims the AVS's BLS key. Fails if another AVS has the same key, unless both allow sharing.
     async fn claim(&self, slot: &Slot, options: &AvsOptions<BlsKey>) -> Result<(), NodeError> {
         let bls = options.bls.clone();
         let key = self.bls_pool.run(move || bls.operator_id()).await.map_err(|_| NodeError::Stopping)?;
         let claim = Claim { key, shared: options.share_bls_key };
-        // Keep the lock to the end: of two AVSs that start together, the second must see the first one's key.
+        // Hold the lock throughout: of two AVSs that start concurrently, the second must see the first one's key.
         let slots = self.slots.lock();
         for other in slots.values().filter(|other| other.avs != slot.avs) {
             let taken = other.claim.lock();
@@ -360,7 +362,7 @@ impl Inner {
     pub async fn pause(self: &Arc<Self>, avs: &AvsId) -> Result<(), NodeError> {
         let slot = self.slot(avs)?;
         let operation = if matches!(self.avss.state(avs), Some(AvsState::Starting)) {
-            // A start holds the lock. Cancel the start, then wait for its end.
+            // A start holds the lock. Cancel it and wait for it to finish.
             slot.cancel_start.lock().cancel();
             Arc::clone(&slot.operating).lock_owned().await
         } else {
@@ -373,14 +375,14 @@ impl Inner {
             if !node.slots.lock().contains_key(&slot.avs) {
                 return Err(NodeError::Unknown(slot.avs.clone()));
             }
-            // Store this first: after a crash in the middle, the AVS is paused at the next start.
+            // Persist this first, so that the AVS stays paused if the process crashes midway.
             node.set_paused(&slot.avs, true).await?;
             let running = slot.running.lock().take();
             if let Some(RunningAvs { opened, ended }) = running {
                 if let Some(handle) = opened.handle() {
                     node.avss.set(&slot.avs, AvsState::Stopping(Some(handle.clone())));
                     tokio::select! {
-                        () = handle.retire(DRAIN) => {}
+                        () = handle.retire(DRAIN_TIMEOUT) => {}
                         () = node.stop.cancelled() => {}
                     }
                 }
@@ -396,7 +398,7 @@ impl Inner {
     }
 
     pub async fn remove(self: &Arc<Self>, avs: &AvsId, force: bool) -> Result<(), NodeError> {
-        let (slot, operation) = self.resting(avs)?;
+        let (slot, operation) = self.lock_inactive(avs)?;
         let before = self.avss.state(avs).unwrap_or(AvsState::Paused);
         self.avss.set(avs, AvsState::Stopping(None));
         let node = Arc::clone(self);
@@ -413,8 +415,7 @@ impl Inner {
         .await
     }
 
-    /// Closes an AVS that ended without an operator's request, and shows it as failed. Does nothing when the AVS was
-    /// paused meanwhile.
+    /// Closes an AVS that stopped on its own, and marks it as failed. Does nothing if it was paused in the meantime.
     pub async fn ended(self: &Arc<Self>, slot: &Arc<Slot>, ended: &CancellationToken, why: NodeError) {
         let _operation = Arc::clone(&slot.operating).lock_owned().await;
         if ended.is_cancelled() {
@@ -427,12 +428,12 @@ impl Inner {
         self.fail(slot, &why);
     }
 
-    /// Closes all AVSs at the same time. Starts are cancelled.
+    /// Closes all AVSs concurrently. Starts in progress are cancelled.
     pub async fn close_all(&self) {
         let slots: Vec<Arc<Slot>> = self.slots.lock().values().cloned().collect();
         let closing = slots.iter().map(|slot| {
             let closing = async {
-                // Wait for the running operation. `stop` has told it to end soon.
+                // Wait for the operation in progress, which `stop` has already cancelled.
                 let _operation = slot.operating.lock().await;
                 let running = slot.running.lock().take();
                 if let Some(RunningAvs { opened, ended }) = running {

@@ -1,4 +1,4 @@
-//! What a node stores about itself: its place in each cluster, its key, and the administrator's token.
+//! A node's persistent identity: its membership in each cluster, its key, and the admin token.
 
 use std::path::{Path, PathBuf};
 
@@ -13,12 +13,12 @@ use crate::error::{NodeError, damaged, directory_error};
 use crate::membership::StartOfLedger;
 
 const VERSION: u8 = 1;
-const MAX_RECORD: u64 = 1024 * 1024;
+const MAX_RECORD_BYTES: u64 = 1024 * 1024;
 
 /// A node's membership in the cluster of one AVS.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// The AVS. The node refuses to start another AVS under the same name.
+    /// The node refuses to start a different AVS under the same name.
     pub service: Service,
     /// Random id of the cluster.
     pub cluster: ClusterId,
@@ -26,23 +26,22 @@ pub struct Record {
     pub epoch: Epoch,
     /// This node's id in the cluster.
     pub node: NodeId,
-    /// Whether this node founded the cluster. It writes the ledger's first entry.
+    /// Whether this node bootstrapped the cluster. That node writes the ledger's first entry.
     pub founder: bool,
-    /// Whether the node has created its signing guard, the file that records every signed answer. From then on, the
-    /// node does not start without that file.
+    /// Whether the node has created its signing guard, the file that records every signed response. Once it has, the node refuses to start
+    /// without that file.
     pub guarded: bool,
     /// Whether the cluster removed this node. A removed node does not start again.
     pub removed: bool,
-    /// What this node must still write into the ledger of the cluster that it founded.
+    /// The initial ledger entry that the bootstrap node has yet to write.
     #[serde(default)]
     pub start: Option<StartOfLedger>,
     /// The other members at the time of joining.
     pub peers: Vec<Peer>,
-    /// Whether the node has deleted everything except this record, the signing guard and the evidence. The operator may
-    /// join again.
+    /// Whether the node has deleted everything except this record, the signing guard and the evidence. The operator may then rejoin.
     #[serde(default)]
     pub erased: bool,
-    /// This operator's earlier node on this host. The new node takes over its signing guard.
+    /// This operator's previous node on this host, whose signing guard the new node inherits.
     #[serde(default)]
     pub predecessor: Option<Predecessor>,
 }
@@ -68,28 +67,28 @@ fn path(directory: &Path) -> PathBuf {
     directory.join("identity")
 }
 
-/// Reads the record in an AVS's directory. None if the node never was a member.
+/// Reads the record in an AVS's directory. Returns `None` if the node has never been a member.
 pub fn read(env: &Env, directory: &Path) -> Result<Option<Record>, NodeError> {
     let path = path(directory);
-    let Some(bytes) = env.disk.read(&path, MAX_RECORD).map_err(|error| directory_error(&path, &error))? else {
+    let Some(bytes) = env.disk.read(&path, MAX_RECORD_BYTES).map_err(|error| directory_error(&path, &error))? else {
         return Ok(None);
     };
     frame::decode(VERSION, &bytes, usize::MAX).map(Some).map_err(|error| damaged(&path, &error))
 }
 
-/// Writes the record into an AVS's directory, durably.
+/// Durably writes the record to an AVS's directory.
 pub fn write(env: &Env, directory: &Path, record: &Record) -> Result<(), NodeError> {
     let path = path(directory);
     env.disk.create_dir_all(directory).map_err(|error| directory_error(directory, &error))?;
     env.disk.write_atomic(&path, &frame::encode(VERSION, record)).map_err(|error| directory_error(&path, &error))
 }
 
-/// Reads the node's key. Creates it at the first start.
+/// Reads the node's key, or creates it on first start.
 pub fn node_key(env: &Env, directory: &Path) -> Result<NodeKey, NodeError> {
     let path = directory.join("node.key");
     let known = env.disk.read(&path, 64).map_err(|error| directory_error(&path, &error))?.map(Zeroizing::new);
     if let Some(bytes) = known {
-        let seed: &[u8; 32] = bytes.as_slice().try_into().map_err(|_| damaged(&path, &"it does not hold 32 bytes"))?;
+        let seed: &[u8; 32] = bytes.as_slice().try_into().map_err(|_| damaged(&path, &"expected 32 bytes"))?;
         return Ok(NodeKey::from_seed(seed));
     }
     let seed = Zeroizing::new(env.random_32());
@@ -97,7 +96,7 @@ pub fn node_key(env: &Env, directory: &Path) -> Result<NodeKey, NodeError> {
     Ok(NodeKey::from_seed(&seed))
 }
 
-/// Reads the administrator's token. Creates one of 64 hexadecimal digits at the first start.
+/// Reads the admin token, or creates one of 64 hexadecimal digits on first start.
 pub fn admin_token(env: &Env, directory: &Path) -> Result<Zeroizing<String>, NodeError> {
     let path = directory.join("admin.token");
     let known = env.disk.read(&path, 1024).map_err(|error| directory_error(&path, &error))?.map(Zeroizing::new);

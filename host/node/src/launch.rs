@@ -25,9 +25,9 @@ use crate::error::unusable;
 use crate::error::{NodeError, directory_error};
 use crate::hosting::Slot;
 use crate::identity::{self, Predecessor, Record};
-use crate::membership::{Newcomer, StartOfLedger};
+use crate::membership::{Applicant, StartOfLedger};
 use crate::node::{AvsOptions, Entrance, Inner, Logic};
-use crate::recovery::{self, Plan, Role};
+use crate::recovery::{self, RecoveryPlan, Role};
 use crate::setup::AvsSetup;
 use crate::used_ids::UsedIds;
 
@@ -40,13 +40,12 @@ const FIRST_BLOCK: &str = "first-block";
 pub(crate) const KEYVALUE: &str = "keyvalue.redb";
 pub(crate) const BUNDLES: &str = "bundles";
 
-/// How long the endpoint may take to name the chain's first block.
-const FIRST_BLOCK_LIMIT: Duration = Duration::from_secs(5);
+/// Timeout for reading the chain's genesis block.
+const FIRST_BLOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What an AVS has open. Close it with [`Inner::close`]. Dropping is not enough: a file may still be open when the AVS
-/// starts again.
+/// The resources that an AVS has open. Close them with [`Inner::close`]: after a mere drop, a file may still be open when the AVS restarts.
 #[derive(Default)]
-pub(crate) struct Opened {
+pub(crate) struct AvsResources {
     #[cfg(feature = "wasm")]
     keyvalue: Option<eigenshift_plugin::KeyValueStore>,
     group: Option<Group>,
@@ -54,7 +53,7 @@ pub(crate) struct Opened {
     handle: Option<AvsHandle>,
 }
 
-impl Opened {
+impl AvsResources {
     /// Holds only a Raft group.
     pub fn of(group: Group) -> Self {
         Self { group: Some(group), ..Self::default() }
@@ -64,7 +63,7 @@ impl Opened {
         self.handle.as_ref()
     }
 
-    /// Returns the reason once the disk has failed under one of the AVS's databases.
+    /// Resolves with the reason once one of the AVS's databases has a disk failure.
     fn disk_failure(&self) -> impl Future<Output = String> + Send + use<> {
         let failures = self.handle.iter().map(AvsHandle::guard_failure);
         #[cfg(feature = "wasm")]
@@ -92,7 +91,7 @@ impl Opened {
     }
 }
 
-/// Returns why a disk has failed, or none if its file was closed.
+/// Waits for a disk failure and returns its reason. Returns `None` if the file is closed first.
 async fn reason(mut failure: watch::Receiver<Option<String>>) -> Option<String> {
     failure.wait_for(Option::is_some).await.ok()?.clone()
 }
@@ -106,14 +105,13 @@ struct LoadedLogic {
 /// The start of one AVS.
 pub(crate) struct Start {
     pub node: Arc<Inner>,
-    /// Whether an AVS that left its cluster joins again.
+    /// Whether an AVS that left its cluster rejoins it.
     pub rejoin: bool,
     pub cancel: CancellationToken,
 }
 
 impl Start {
-    /// Waits for work that may take any time, and gives up when the start is cancelled. Never use this for work that
-    /// opens files: they would stay open.
+    /// Awaits unbounded work until the start is cancelled. Never use this for work that opens files: they would stay open.
     pub async fn unless_cancelled<T>(&self, work: impl Future<Output = Result<T, NodeError>>) -> Result<T, NodeError> {
         tokio::select! {
             done = work => done,
@@ -121,20 +119,20 @@ impl Start {
         }
     }
 
-    /// Starts an AVS. After an error, `opened` has what must be closed again.
-    pub async fn run(&self, setup: AvsSetup, opened: &mut Opened) -> Result<(AvsHandle, Record), NodeError> {
+    /// Starts an AVS. After an error, the caller must close `opened`.
+    pub async fn run(&self, setup: AvsSetup, opened: &mut AvsResources) -> Result<(AvsHandle, Record), NodeError> {
         let AvsSetup { options, cluster_id, raft_urls, settings_pause, statement, events_only, deadline } = setup;
         let node = &*self.node;
         let directory = node.directory(&options.service.avs);
         let folder = directory.clone();
-        let plan = node.disk(move |env| Plan::read(env, &folder)).await?;
+        let plan = node.disk(move |env| RecoveryPlan::read(env, &folder)).await?;
         let known = self.earlier_record(&options, plan.as_ref()).await?;
         // The configuration may still name the predecessor.
         let pending =
             plan.as_ref().filter(|plan| known.as_ref().is_some_and(|known| known.cluster == plan.predecessor));
         let cluster_id = match pending.map(|plan| &plan.role) {
             Some(Role::Join { cluster, .. }) => Some(*cluster),
-            Some(Role::Found(_)) => None,
+            Some(Role::Bootstrap(_)) => None,
             None => cluster_id.filter(|id| plan.as_ref().is_none_or(|plan| plan.predecessor != *id)),
         };
         self.check_chain(&options, known.as_ref().is_some_and(|record| !record.removed)).await?;
@@ -142,7 +140,7 @@ impl Start {
         let data_dir = node.options.data_dir.clone();
         let avs = options.service.avs.clone();
         let used = node.disk(move |env| UsedIds::read(env, &data_dir, &avs)).await?;
-        let newcomer = Newcomer {
+        let applicant = Applicant {
             env: &node.env,
             service: &options.service,
             chain: options.chain.as_ref(),
@@ -163,18 +161,18 @@ impl Start {
                 self.load_plugin(&options.service, Arc::clone(&options.chain), *plugin, opened).await?
             }
         };
-        // The new node takes over the guard of the former one: an AVS may come back to its former contracts.
+        // The new node inherits the previous node's guard: an AVS may return to its former contracts.
         let predecessor = known.as_ref().map(|former| Predecessor { node: former.node, guarded: former.guarded });
         let record = match (known, pending.map(|plan| &plan.role), &options.entrance) {
             (Some(record), ..) if !record.removed => record,
-            (_, Some(Role::Found(succession)), _) => {
+            (_, Some(Role::Bootstrap(succession)), _) => {
                 let Succession { epoch, settings, bundle_digest, start_block, .. } = succession.as_ref().clone();
-                let found = newcomer.found(StartOfLedger { settings, bundle_digest, start_block });
-                Record { predecessor, epoch, ..self.unless_cancelled(found).await? }
+                let bootstrap = applicant.bootstrap(StartOfLedger { settings, bundle_digest, start_block });
+                Record { predecessor, epoch, ..self.unless_cancelled(bootstrap).await? }
             }
             (_, Some(Role::Join { url, registry, .. }), _) => Record {
                 predecessor,
-                ..self.unless_cancelled(newcomer.join(std::slice::from_ref(url), *registry)).await?
+                ..self.unless_cancelled(applicant.join(std::slice::from_ref(url), *registry)).await?
             },
             (Some(former), None, Entrance::Found { .. }) if former.service == options.service => {
                 return Err(NodeError::FoundedBefore);
@@ -188,13 +186,13 @@ impl Start {
                     bundle_digest: callbacks.bundle_digest(),
                     start_block: *start_block,
                 };
-                Record { predecessor, ..self.unless_cancelled(newcomer.found(start)).await? }
+                Record { predecessor, ..self.unless_cancelled(applicant.bootstrap(start)).await? }
             }
             (_, None, Entrance::Join { urls, registry }) => {
-                Record { predecessor, ..self.unless_cancelled(newcomer.join(urls, *registry)).await? }
+                Record { predecessor, ..self.unless_cancelled(applicant.join(urls, *registry)).await? }
             }
         };
-        newcomer.check_cluster(record.cluster)?;
+        applicant.check_cluster(record.cluster)?;
         node.write_record(&options.service.avs, &record).await?;
         let used = used.clone();
         let cluster = record.cluster;
@@ -209,10 +207,10 @@ impl Start {
         if let Some(start) = record.start.clone() {
             let ledger = node.ledger(&record, &replica, &group);
             let (queue, publication) = match plan.map(|plan| plan.role) {
-                Some(Role::Found(succession)) => (succession.queue, succession.publication),
+                Some(Role::Bootstrap(succession)) => (succession.queue, succession.publication),
                 _ => (Queue { deadline_ms: deadline.millis(&start.settings), ..Queue::default() }, None),
             };
-            self.unless_cancelled(newcomer.start_ledger(&record, &ledger, start, queue, publication)).await?;
+            self.unless_cancelled(applicant.start_ledger(&record, &ledger, start, queue, publication)).await?;
         }
         let engine = eigenshift_engine::AvsOptions {
             service: options.service,
@@ -256,7 +254,7 @@ impl Start {
     async fn earlier_record(
         &self,
         options: &AvsOptions<BlsKey>,
-        plan: Option<&Plan>,
+        plan: Option<&RecoveryPlan>,
     ) -> Result<Option<Record>, NodeError> {
         let known = self.node.read_record(&options.service.avs).await?;
         let Some(record) = &known else { return Ok(None) };
@@ -274,12 +272,12 @@ impl Start {
         }
     }
 
-    /// Fails if the chain's first block is another one than at the AVS's first start. A development chain that was started anew has the
-    /// same id, but none of the blocks that the cluster knows.
-    async fn check_chain(&self, options: &AvsOptions<BlsKey>, goes_on: bool) -> Result<(), NodeError> {
+    /// Fails if the chain's genesis block has changed since the AVS first started. A development chain that was reset has the same id, but
+    /// none of the blocks that the cluster knows.
+    async fn check_chain(&self, options: &AvsOptions<BlsKey>, is_resuming: bool) -> Result<(), NodeError> {
         let first = options.chain.header_by_number(0);
-        // Without an answer, the chain counts as the same.
-        let Some(Ok(Some(first))) = self.node.env.timeout(FIRST_BLOCK_LIMIT, first).await else { return Ok(()) };
+        // Without a reply, assume that the chain is the same.
+        let Some(Ok(Some(first))) = self.node.env.timeout(FIRST_BLOCK_TIMEOUT, first).await else { return Ok(()) };
         let avs = &options.service.avs;
         let hash = format!("{}\n", first.block.hash);
         let directory = self.node.directory(avs);
@@ -288,14 +286,14 @@ impl Start {
             let path = directory.join(FIRST_BLOCK);
             let failed = |error: std::io::Error| directory_error(&path, &error);
             let known = env.disk.read(&path, 1024).map_err(failed)?;
-            if known.is_none() || !goes_on {
+            if known.is_none() || !is_resuming {
                 env.disk.create_dir_all(&directory).map_err(failed)?;
                 env.disk.write_atomic(&path, written.as_bytes()).map_err(failed)?;
             }
             Ok(known)
         });
         match known.await? {
-            Some(known) if goes_on && known != hash.as_bytes() => {
+            Some(known) if is_resuming && known != hash.as_bytes() => {
                 Err(NodeError::OtherChain(options.chain.chain_id(), avs.clone()))
             }
             _ => Ok(()),
@@ -308,7 +306,7 @@ impl Start {
         service: &eigenshift_types::Service,
         chain: Arc<dyn eigenshift_chain::Chain>,
         mut options: crate::plugins::PluginOptions,
-        opened: &mut Opened,
+        opened: &mut AvsResources,
     ) -> Result<LoadedLogic, NodeError> {
         let node = &*self.node;
         // Keep the permit until the plugin is loaded.
@@ -331,7 +329,7 @@ impl Inner {
         self.options.data_dir.join("avs").join(avs.as_str())
     }
 
-    /// Runs work that waits for the disk.
+    /// Runs blocking disk I/O on the I/O pool.
     pub async fn disk<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Env) -> Result<T, NodeError> + Send + 'static,
@@ -351,7 +349,7 @@ impl Inner {
         self.disk(move |env| identity::write(env, &directory, &record)).await
     }
 
-    /// Whether the operator has paused the AVS, also in an earlier process.
+    /// Whether the operator has paused the AVS. This survives restarts.
     pub async fn is_paused(&self, avs: &AvsId) -> Result<bool, NodeError> {
         let path = self.directory(avs).join(PAUSED);
         self.disk(move |env| {
@@ -361,7 +359,7 @@ impl Inner {
         .await
     }
 
-    /// Stores durably whether an AVS is paused.
+    /// Persists whether an AVS is paused.
     pub async fn set_paused(&self, avs: &AvsId, paused: bool) -> Result<(), NodeError> {
         let directory = self.directory(avs);
         self.disk(move |env| {
@@ -377,7 +375,7 @@ impl Inner {
         .await
     }
 
-    /// Hands the signing guard of this operator's earlier node on this host to the new node.
+    /// Transfers the signing guard of this operator's previous node on this host to the new node.
     async fn inherit_guard(&self, directory: &Path, record: &Record) -> Result<(), NodeError> {
         let Some(predecessor) = record.predecessor.filter(|_| !record.guarded) else { return Ok(()) };
         let path = directory.join(GUARD);
@@ -432,8 +430,8 @@ impl Inner {
         LedgerClient::new(replica.clone(), group.clone(), env, key, record.identity())
     }
 
-    /// Closes what an AVS has open. After that, it may be started again.
-    pub async fn close(&self, avs: &AvsId, opened: Opened) {
+    /// Closes an AVS's resources, so that it can be restarted.
+    pub async fn close(&self, avs: &AvsId, opened: AvsResources) {
         if let Some(handle) = opened.handle {
             handle.shutdown().await;
         }
@@ -451,8 +449,8 @@ impl Inner {
         }
     }
 
-    /// Ends the AVS on this node when its cluster removes the node, or when its Raft group stops.
-    pub fn watch(self: &Arc<Self>, slot: &Arc<Slot>, record: Record, opened: &Opened, ended: CancellationToken) {
+    /// Stops the AVS on this node when its cluster removes the node, or when its Raft group stops.
+    pub fn watch(self: &Arc<Self>, slot: &Arc<Slot>, record: Record, opened: &AvsResources, ended: CancellationToken) {
         let (Some(group), Some(replica), Some(handle)) = (&opened.group, &opened.replica, &opened.handle) else {
             return;
         };
@@ -462,7 +460,8 @@ impl Inner {
         let group = group.clone();
         let handle = handle.clone();
         let stop = self.stop.clone();
-        let (node, slot): (Weak<Self>, _) = (Arc::downgrade(self), Arc::clone(slot));
+        let node: Weak<Self> = Arc::downgrade(self);
+        let slot = Arc::clone(slot);
         let broken = opened.disk_failure();
         let fatal = Arc::clone(&self.fatal);
         self.env.spawn(async move {
@@ -474,7 +473,7 @@ impl Inner {
                 changed = stopped.wait_for(Option::is_some) => if changed.is_err() { return } else { false },
                 why = broken => {
                     fatal.send_replace(Some(format!(
-                        "the files of {} cannot be used any more: {why}; repair the disk or make room on it, then start again",
+                        "the files of {} can no longer be used: {why}; repair the disk or free up space, then restart the node",
                         slot.avs
                     )));
                     return;
@@ -495,7 +494,7 @@ impl Inner {
             tracing::error!(code = why.code(), "{why}");
             let Some(node) = node.upgrade() else { return };
             if was_removed && let Err(error) = node.write_record(&slot.avs, &Record { removed: true, ..record }).await {
-                tracing::error!("the removal was not stored: {error}");
+                tracing::error!("cannot persist the removal: {error}");
             }
             node.ended(&slot, &ended, why).await;
         });

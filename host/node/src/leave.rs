@@ -1,4 +1,4 @@
-//! Takes this node out of an AVS's cluster for good.
+//! Permanently removes this node from an AVS's cluster.
 
 use std::time::Duration;
 
@@ -10,19 +10,19 @@ use eigenshift_types::AvsId;
 
 use crate::error::NodeError;
 use crate::identity::Record;
-use crate::launch::Opened;
+use crate::launch::AvsResources;
 use crate::node::Inner;
 
 /// How long the cluster may take to remove this node.
-const LIMIT: Duration = Duration::from_secs(30);
-const PAUSE: Duration = Duration::from_millis(100);
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The reason for the removal that the ledger stores.
 const REASON: &str = "its operator removed the AVS from the host";
 
 impl Inner {
-    /// Asks the cluster to remove this node, unless `force` is set. Then deletes what the node no longer needs. If the
-    /// process crashes during this call, call it again.
+    /// Asks the cluster to remove this node, unless `force` is set, then deletes what the node no longer needs. Safe to repeat after a
+    /// crash.
     pub async fn leave(&self, avs: &AvsId, force: bool) -> Result<(), NodeError> {
         let record = self.read_record(avs).await?;
         let Some(record) = record else { return self.erase(avs, None).await };
@@ -41,23 +41,23 @@ impl Inner {
         let replica = Replica::default();
         let group = self.start_group(record, &replica).await?;
         let ledger = self.ledger(record, &replica, &group);
-        let mut obstacle = "nobody leads at the moment".to_owned();
+        let mut blocker = "there is currently no leader".to_owned();
         let resigned = tokio::select! {
-            resigned = self.until_removed(record, &group, &ledger, &mut obstacle) => resigned,
-            () = self.env.clock.sleep(LIMIT) => Err(None),
+            resigned = self.until_removed(record, &group, &ledger, &mut blocker) => resigned,
+            () = self.env.clock.sleep(REMOVAL_TIMEOUT) => Err(None),
             () = self.stop.cancelled() => Err(Some(NodeError::Stopping)),
         };
-        self.close(avs, Opened::of(group)).await;
-        resigned.map_err(|error| error.unwrap_or(NodeError::NotLeft(obstacle)))
+        self.close(avs, AvsResources::of(group)).await;
+        resigned.map_err(|error| error.unwrap_or(NodeError::NotLeft(blocker)))
     }
 
-    /// Waits until the cluster has removed this node. Writes to `obstacle` why the node is still a member.
+    /// Waits until the cluster has removed this node. Keeps the reason why it is still a member in `blocker`.
     async fn until_removed(
         &self,
         record: &Record,
         group: &Group,
         ledger: &LedgerClient,
-        obstacle: &mut String,
+        blocker: &mut String,
     ) -> Result<(), Option<NodeError>> {
         let mut removed = group.removed();
         let mut asked = false;
@@ -65,17 +65,17 @@ impl Inner {
             let leadership = *group.leadership().borrow();
             match leadership.leader {
                 Some(leader) if leader == record.node => {
-                    // Only a confirmed leader knows the newest members. They may no longer include this node.
+                    // Only a confirmed leader knows the current membership, which may no longer include this node.
                     if leadership.ready && ledger.read(|state| state.members.keys().all(|node| *node == record.node)) {
                         return Err(Some(NodeError::LastMember));
                     }
                     if !group.hand_on().await {
-                        *obstacle = "this node leads, and no other voter takes over".to_owned();
+                        *blocker = "this node is the leader, and no other voter takes over".to_owned();
                     }
                 }
                 Some(_) if !asked && !group.is_dispensable().await => {
-                    *obstacle =
-                        "without this node, too few voters would answer; first bring the others back".to_owned();
+                    *blocker =
+                        "without this node, too few voters would be reachable; bring the others back first".to_owned();
                 }
                 Some(_) if !asked => {
                     let reason = REASON.to_owned();
@@ -84,15 +84,15 @@ impl Inner {
                     match ledger.propose(&command).await {
                         Ok(_) => asked = true,
                         Err(CommandError::Refused { code, .. }) if code == "unknown-member" => asked = true,
-                        Err(error) => *obstacle = error.to_string(),
+                        Err(error) => *blocker = error.to_string(),
                     }
                 }
-                Some(_) => *obstacle = "the leader has not removed it from the voters yet".to_owned(),
+                Some(_) => *blocker = "the leader has not removed it from the voters yet".to_owned(),
                 None => {}
             }
             tokio::select! {
                 changed = removed.wait_for(|removed| *removed) => if changed.is_ok() { return Ok(()) },
-                () = self.env.clock.sleep(PAUSE) => {}
+                () = self.env.clock.sleep(RETRY_INTERVAL) => {}
             }
         }
     }

@@ -3,14 +3,14 @@
 //! For the `eigenshift` binary, and for Rust teams that embed the node in their own program.
 //!
 //! # Layout
-//! - [`node`]: the node's options and its start: listeners, stores, threads. `setup`: options that few nodes need.
+//! - [`node`]: options and startup: listeners, stores, threads. `setup`: advanced options.
 //! - `hosting`: adds, pauses, resumes and removes AVSs. `launch` starts one AVS. `leave` takes this node out of an
 //!   AVS's cluster.
-//! - [`membership`]: founds a cluster, or joins one. [`statement`]: what an operator signs for that in a wallet.
-//! - [`identity`]: what a node stores about its place in a cluster.
-//! - [`plugins`] (feature `wasm`): the plugins of an AVS and their bundles on disk. `requests` finds requests that a plugin cannot read.
+//! - [`membership`]: bootstraps a cluster, or joins one. [`statement`]: the join authorization that an operator signs in a wallet.
+//! - [`identity`]: a node's persistent identity and memberships.
+//! - [`plugins`] (feature `wasm`): an AVS's plugins and their bundles on disk. `requests` detects requests that a plugin cannot decode.
 //! - [`native`]: native Rust callbacks instead of a plugin.
-//! - [`control`]: what the admin listener may do; [`local`]: a cluster on one machine; [`error`]: why something fails.
+//! - [`control`]: the admin listener's operations; [`local`]: a cluster on one machine; [`error`]: the error type.
 //!
 //! # Features
 //! - `wasm` (default): runs plugins. Without it, wasmtime is not built.
@@ -18,12 +18,12 @@
 //!   Without it, revm is not built.
 //!
 //! # Guarantees
-//! - Only one process uses a data directory at a time. The start fails if the directory is in use, is damaged, or
-//!   belongs to a removed member. Nothing is overwritten then.
-//! - A cluster is founded once. After a crash during the founding, the next start continues with the same cluster.
+//! - Only one process uses a data directory at a time. Startup fails, and overwrites nothing, if the directory is in use, is corrupt, or
+//!   belongs to a removed member.
+//! - A cluster is bootstrapped once. After a crash during bootstrap, the next start continues with the same cluster.
 //! - An operation on one AVS does not wait for operations on other AVSs. An operation that fails leaves no file open.
-//! - A node that leaves an AVS's cluster keeps the record of its signed answers. If the operator joins again on this
-//!   host, the new node never signs a different answer to the same task.
+//! - A node that leaves an AVS's cluster keeps its signing guard. If the operator rejoins on this host, the new node never signs a
+//!   conflicting response.
 //! - A joining node trusts a member's key only if a registered operator signed it. The node reads the operator registry
 //!   through its own chain endpoint.
 //!
@@ -58,7 +58,7 @@ pub use eigenshift_bls::Curve;
 pub use eigenshift_engine::{BlsKey, BlsSigner};
 pub use error::NodeError;
 pub use local::OperatorKeys;
-pub use node::{AvsOptions, Entrance, Logic, Node, NodeOptions, Snapshots, TransactionOptions};
+pub use node::{AvsOptions, Entrance, JoinMode, Logic, Node, NodeOptions, Snapshots, TransactionOptions};
 #[cfg(feature = "wasm")]
 pub use plugins::{Approval, PluginHost, PluginOptions};
 pub use setup::{AvsSetup, Deadline};

@@ -18,11 +18,11 @@ use crate::{Logs, NodeOptions};
 const REGISTRY: &str = include_str!("../../../contracts/out/OperatorRegistry.json");
 const REGISTRY_12381: &str = include_str!("../../../contracts/out/OperatorRegistry12381.json");
 
-/// Gas for a change of stakes. Its cost depends on the other transactions in the block, so an estimate may be too low.
+/// Gas limit for a stake update. Its cost depends on the other transactions in the block, so an estimate may be too low.
 const STAKE_GAS: u64 = 2_000_000;
 
-/// Longest wait for one set-up transaction.
-const TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout for one setup transaction.
+const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The keys of one operator.
 #[derive(Clone)]
@@ -34,7 +34,7 @@ pub struct OperatorKeys {
 }
 
 impl OperatorKeys {
-    /// Random keys.
+    /// Generates a random account and BLS key.
     pub fn random(env: &Env, curve: Curve) -> Result<Self, Error> {
         let bls = SecretKey::generate(curve, |bytes| env.random.fill(bytes));
         Ok(Self { wallet: Wallet::random(env)?, bls: Arc::new(bls) })
@@ -44,7 +44,7 @@ impl OperatorKeys {
 /// Returns a [`Setup`] that sends its transactions from `wallet`.
 #[must_use]
 pub fn setup<'a>(chain: &'a dyn Chain, env: &'a Env, wallet: &'a dyn Signer) -> Setup<'a> {
-    Setup { chain, env, wallet, timeout: TIMEOUT }
+    Setup { chain, env, wallet, timeout: SETUP_TIMEOUT }
 }
 
 /// Deploys an operator registry for keys over `curve`. `owner` administers it.

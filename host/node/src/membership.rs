@@ -1,4 +1,4 @@
-//! Founds a cluster, or joins one.
+//! Bootstraps a cluster, or joins one.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use crate::used_ids::UsedIds;
 use crate::{NodeError, statement};
 
 /// A node that is about to become a member.
-pub(crate) struct Newcomer<'a> {
+pub(crate) struct Applicant<'a> {
     pub env: &'a Env,
     pub service: &'a Service,
     pub chain: &'a dyn Chain,
@@ -31,37 +31,36 @@ pub(crate) struct Newcomer<'a> {
     pub wallet: &'a dyn Signer,
     pub node_key: &'a NodeKey,
     pub statement: Option<&'a SignedJoin>,
-    /// The member that this data directory has been before.
+    /// The previous membership recorded in this data directory.
     pub former: Option<(ClusterId, NodeId)>,
     pub used: &'a UsedIds,
     pub urls: &'a Urls,
-    /// The only cluster that the operator wants to be in.
+    /// If set, the only cluster that the node may be a member of.
     pub cluster_id: Option<ClusterId>,
 }
 
-/// What a founder writes into the ledger first.
+/// The initial ledger entry, written by the bootstrap node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StartOfLedger {
-    /// The cluster's settings.
+    /// The cluster's initial settings.
     pub settings: Settings,
-    /// The bundle of the first tasks.
+    /// The initially active bundle.
     pub bundle_digest: B256,
     /// The first block whose events create tasks.
     pub start_block: u64,
 }
 
-/// Longest wait for a member's answer. The member asks its leader, and the cluster may have to elect a new leader
-/// first.
-const ANSWER: Duration = Duration::from_secs(40);
-const PAUSE: Duration = Duration::from_millis(200);
-const LONGEST_PAUSE: Duration = Duration::from_secs(10);
-/// Rounds in which members refuse a statement until the node gives up. One of them may still repeat an answer that was lost.
-const REFUSALS: u32 = 4;
+/// Timeout for a member's reply. The member forwards to its leader, and the cluster may have to elect one first.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(40);
+const MIN_BACKOFF: Duration = Duration::from_millis(200);
+const MAX_BACKOFF: Duration = Duration::from_secs(10);
+/// Rounds in which members reject the join before the node gives up. A member may still resend a reply that was lost.
+const MAX_REJECTED_ROUNDS: u32 = 4;
 
 /// Asks a member for a challenge, which also names its cluster.
 pub(crate) async fn ask_for_challenge(http: &HttpClient, url: &str, service: &Service) -> Result<Challenge, NodeError> {
     let request = ChallengeRequest { ledger: *LEDGER_VERSIONS.end() };
-    let asked = http.post(url, &format!("/v1/avs/{}/join/challenge", service.avs), &request, ANSWER).await;
+    let asked = http.post(url, &format!("/v1/avs/{}/join/challenge", service.avs), &request, REPLY_TIMEOUT).await;
     let challenge: Challenge = asked.map_err(|error| NodeError::Join(error.to_string()))?;
     if challenge.service == *service { Ok(challenge) } else { Err(NodeError::OtherService { url: url.to_owned() }) }
 }
@@ -83,24 +82,25 @@ pub(crate) fn chain_failed(error: eigenshift_chain::Error) -> NodeError {
     NodeError::Chain(error.to_string())
 }
 
-impl Newcomer<'_> {
-    /// Returns the operator's statement, or none if the operator's key signs here. Fails if the statement is not for this node.
-    fn statement(&self, founds: bool) -> Result<Option<&SignedJoin>, NodeError> {
+impl Applicant<'_> {
+    /// Returns the operator's join authorization, or `None` if the node can sign with the operator's key. Fails if the authorization is not
+    /// for this node.
+    fn statement(&self, bootstraps: bool) -> Result<Option<&SignedJoin>, NodeError> {
         if !self.wallet.is_elsewhere() {
             return Ok(None);
         }
-        let missing = || NodeError::NoStatement("this node is no member, and has no signed statement".to_owned());
+        let missing = || NodeError::NoStatement("this node is not a member, and has no join authorization".to_owned());
         let statement @ SignedJoin { join, .. } = self.statement.ok_or_else(missing)?;
         let needs = [
             (join.service == *self.service, "is for another AVS, chain or service manager"),
             (join.operator == self.wallet.address() && statement.is_authentic(), "is not signed by this operator"),
-            (join.node_key == self.node_key.public(), "is for another node, or for a data directory that is gone"),
-            ((&join.raft_url, &join.http_url) == (&self.urls.raft, &self.urls.http), "has other URLs than this node"),
-            (founds || join.issuer != NodeId(0), "founds a cluster, and the node was started without --found"),
-            (!founds || join.issuer == NodeId(0), "was made without --found"),
+            (join.node_key == self.node_key.public(), "is for another node, or for a data directory that no longer exists"),
+            ((&join.raft_url, &join.http_url) == (&self.urls.raft, &self.urls.http), "has different URLs than this node"),
+            (bootstraps || join.issuer != NodeId(0), "bootstraps a cluster, but the node was started without --found"),
+            (!bootstraps || join.issuer == NodeId(0), "was made without --found"),
         ];
         let unmet = needs.into_iter().find(|(holds, _)| !holds);
-        unmet.map_or(Ok(Some(statement)), |(_, why)| Err(NodeError::NoStatement(format!("the statement {why}"))))
+        unmet.map_or(Ok(Some(statement)), |(_, why)| Err(NodeError::NoStatement(format!("the join authorization {why}"))))
     }
 
     async fn sign_join(&self, cluster: ClusterId, issuer: NodeId, challenge: B256) -> Result<SignedJoin, NodeError> {
@@ -118,7 +118,7 @@ impl Newcomer<'_> {
         sign_join(self.wallet, join).await.map_err(chain_failed)
     }
 
-    /// Fails if the operator has named another cluster.
+    /// Fails if the operator has configured a different cluster id.
     pub fn check_cluster(&self, found: ClusterId) -> Result<(), NodeError> {
         if self.cluster_id.is_some_and(|wanted| wanted != found) { Err(NodeError::OtherCluster(found)) } else { Ok(()) }
     }
@@ -140,7 +140,7 @@ impl Newcomer<'_> {
     }
 
     /// The record of a new cluster with this node as its first member.
-    pub async fn found(&self, start: StartOfLedger) -> Result<Record, NodeError> {
+    pub async fn bootstrap(&self, start: StartOfLedger) -> Result<Record, NodeError> {
         if self.urls.is_outbound_only() {
             return Err(NodeError::OutboundOnlyBootstrap);
         }
@@ -149,7 +149,7 @@ impl Newcomer<'_> {
         }
         let cluster = match self.statement(true)? {
             Some(SignedJoin { join, .. }) if self.used.has(join.cluster_id, NodeId(1)) => {
-                let why = "the statement has founded a cluster already: join that one, without --found";
+                let why = "the join authorization has already bootstrapped a cluster: join that one, without --found";
                 return Err(NodeError::NoStatement(why.to_owned()));
             }
             Some(SignedJoin { join, .. }) => match check_age(self.chain, join).await {
@@ -162,7 +162,7 @@ impl Newcomer<'_> {
         Ok(Record { founder: true, start: Some(start), ..self.record(cluster, Epoch(0), NodeId(1)) })
     }
 
-    /// Writes the first command into the ledger. After a crash in the middle, the next start tries again.
+    /// Writes the first command to the ledger. If the process crashes midway, the next start retries.
     pub async fn start_ledger(
         &self,
         record: &Record,
@@ -172,10 +172,10 @@ impl Newcomer<'_> {
         publication: Option<Publication>,
     ) -> Result<(), NodeError> {
         let StartOfLedger { settings, bundle_digest, start_block } = start;
-        // No member exists yet that could issue a challenge, so the founder draws it.
+        // No member exists yet that could issue a challenge, so the bootstrap node generates it.
         let join = match self.statement(true)? {
             Some(statement) if statement.join.cluster_id == record.cluster => statement.clone(),
-            Some(_) => return Err(NodeError::NoStatement("the statement is for another cluster".to_owned())),
+            Some(_) => return Err(NodeError::NoStatement("the join authorization is for another cluster".to_owned())),
             None => self.sign_join(record.cluster, NodeId(0), B256::from(self.env.random_32())).await?,
         };
         let service = self.service.clone();
@@ -185,7 +185,7 @@ impl Newcomer<'_> {
         while ledger.read(|state| state.cluster.is_none()) {
             if let Err(error) = ledger.propose(&command).await {
                 tracing::info!("the ledger has not started yet: {error}");
-                self.env.clock.sleep(PAUSE).await;
+                self.env.clock.sleep(MIN_BACKOFF).await;
             }
         }
         Ok(())
@@ -193,14 +193,14 @@ impl Newcomer<'_> {
 
     /// Asks the members at `urls` in turn until one of them admits this node.
     ///
-    /// Returns an error only when another try cannot help: a member serves another AVS, or names a member whose key no
-    /// registered operator signed, or the operator's statement does not count, or the cluster takes no outbound-only members.
+    /// Fails only when a retry cannot help: a member serves a different AVS or lists a member whose key no registered operator signed, the
+    /// join authorization is invalid, or the cluster does not support outbound-only members.
     pub async fn join(&self, urls: &[String], registry: Registry) -> Result<Record, NodeError> {
         if urls.is_empty() {
             return Err(NodeError::NoCluster(self.service.avs.clone()));
         }
         let http = HttpClient::new(self.env);
-        let mut pause = PAUSE;
+        let mut backoff = MIN_BACKOFF;
         let attempt = B256::from(self.env.random_32());
         let mut refusals = 0;
         self.statement(false)?;
@@ -219,11 +219,11 @@ impl Newcomer<'_> {
                 }
             }
             refusals += u32::from(refusal.is_some());
-            if let Some(refusal) = refusal.filter(|_| refusals >= REFUSALS) {
+            if let Some(refusal) = refusal.filter(|_| refusals >= MAX_REJECTED_ROUNDS) {
                 return Err(refusal);
             }
-            self.env.clock.sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            self.env.clock.sleep(backoff).await;
+            backoff = (backoff * 2).min(MAX_BACKOFF);
         }
     }
 
@@ -239,25 +239,25 @@ impl Newcomer<'_> {
         self.check_cluster(challenge.cluster_id)?;
         let joined: Joined = if let Some(statement) = self.statement(false)? {
             if statement.join.cluster_id != challenge.cluster_id {
-                return Err(NodeError::NoStatement(format!("the statement is for another cluster than that of {url}")));
+                return Err(NodeError::NoStatement(format!("the join authorization is for another cluster than that of {url}")));
             }
             let block = self.chain.head().await.map_err(chain_failed)?.block;
             let proven = ProvenJoin::new(statement.clone(), self.node_key, challenge.challenge, block, attempt);
-            http.post(url, &format!("{path}/statement"), &proven, ANSWER)
+            http.post(url, &format!("{path}/statement"), &proven, REPLY_TIMEOUT)
                 .await
                 .map_err(|error| refused(self.urls, error))?
         } else {
             let signed = self.sign_join(challenge.cluster_id, challenge.issuer, challenge.challenge).await?;
-            http.post(url, &path, &signed, ANSWER).await.map_err(|error| refused(self.urls, error))?
+            http.post(url, &path, &signed, REPLY_TIMEOUT).await.map_err(|error| refused(self.urls, error))?
         };
         let peers = self.trusted_peers(url, &challenge, &joined, registry).await?;
         Ok(Record { peers, ..self.record(challenge.cluster_id, challenge.epoch, joined.node) })
     }
 
-    /// Returns the members whose keys a registered operator has signed. The member that answered may lie.
+    /// Returns the members whose keys a registered operator has signed. The member that replied may be Byzantine.
     ///
-    /// An operator that has left the registry may still have a node in the cluster. This node does not connect to it before
-    /// the log, which a majority has confirmed, says that it is a member.
+    /// An operator that has left the registry may still have a node in the cluster. This node connects to it only once the committed log
+    /// confirms its membership.
     async fn trusted_peers(
         &self,
         url: &str,

@@ -1,4 +1,4 @@
-//! The node: its options, its start and its end.
+//! The node: options, startup and shutdown.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -29,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::control::{Control, Source};
 use crate::error::{NodeError, damaged, directory_error};
-use crate::hosting::{DRAIN, Slot};
+use crate::hosting::{DRAIN_TIMEOUT, Slot};
 use crate::identity;
 use crate::launch::BUNDLES;
 use crate::local::OperatorKeys;
@@ -41,7 +41,7 @@ use crate::plugins::{Approval, PluginHost, PluginOptions, Plugins};
 pub struct Snapshots {
     /// Log entries between two snapshots.
     pub every: u64,
-    /// Log entries that stay on disk before the newest snapshot, for members that are a little behind.
+    /// Log entries retained before the latest snapshot, for members that lag slightly.
     pub keep_logs: u64,
 }
 
@@ -51,53 +51,64 @@ impl Default for Snapshots {
     }
 }
 
-/// What a node needs.
+/// The configuration of a node, shared by all its AVSs.
 #[derive(Clone, Debug)]
 pub struct NodeOptions {
     /// The directory for everything that the node stores.
     pub data_dir: PathBuf,
-    /// Listener for other nodes. Port 0 takes a free one.
+    /// Listener for other nodes. Port 0 picks a free port.
     pub raft: SocketAddr,
-    /// Public HTTP listener. Port 0 takes a free one.
+    /// Public HTTP listener. Port 0 picks a free port.
     pub http: SocketAddr,
-    /// Listener for the administrator, on loopback only. None for no administration over HTTP.
+    /// Admin listener; must be on loopback. `None` disables the admin API.
     pub admin: Option<SocketAddr>,
-    /// URL at which others reach the Raft listener. None for the listener's address.
+    /// Advertised URL of the Raft listener. Defaults to its address.
     pub raft_url: Option<String>,
-    /// URL at which others reach the public listener. None for the listener's address.
+    /// Advertised URL of the public listener. Defaults to its address.
     pub http_url: Option<String>,
-    /// Plain text instead of TLS between nodes, on loopback only.
+    /// Uses plaintext instead of TLS between nodes. Allowed on loopback only.
     pub insecure_dev: bool,
     /// Compiles and runs the plugins.
     #[cfg(feature = "wasm")]
     pub plugins: PluginHost,
-    /// How often the node stores the whole ledger.
+    /// How often the node takes a snapshot of the ledger.
     pub snapshots: Snapshots,
     /// Raft's timeouts. They must be the same on all nodes of a cluster.
     pub timing: Timing,
-    /// How long this node waits. Each node may have its own values.
+    /// Local timeouts, which may differ between nodes.
     pub timeouts: Timeouts,
-    /// The newest log lines of each AVS. The program that installs the process's log fills them.
+    /// Buffers the latest log lines of each AVS. The program that installs the log subscriber writes to it.
     pub logs: Logs,
 }
 
-/// How a node becomes a member of its cluster. A node whose data directory has a cluster already goes on in that one.
+/// How a node becomes a member of its cluster. Ignored if its data directory already belongs to a cluster.
 #[derive(Clone, Debug)]
 pub enum Entrance {
-    /// The node founds the cluster. Exactly one node may do that.
+    /// The node bootstraps the cluster. Exactly one node may do that. See also [`Entrance::bootstrap`].
     Found {
-        /// The cluster's first settings.
+        /// The cluster's initial settings.
         settings: Box<Settings>,
         /// The first block whose events create tasks.
         start_block: u64,
     },
     /// The node asks these members to admit it.
     Join {
-        /// Public URLs of members, `http://host:port` each. One that answers is enough.
+        /// Public URLs of members, as `http://host:port`. One reachable member is enough.
         urls: Vec<String>,
         /// The operator registry contract. The node checks the members against it.
         registry: Registry,
     },
+}
+
+/// How a node becomes a member of its cluster: it bootstraps the cluster or joins it. The same type as [`Entrance`].
+pub type JoinMode = Entrance;
+
+impl Entrance {
+    /// The node bootstraps a cluster with these settings. Events create tasks from `start_block` on.
+    #[must_use]
+    pub fn bootstrap(settings: Settings, start_block: u64) -> Self {
+        Self::Found { settings: Box::new(settings), start_block }
+    }
 }
 
 /// The AVS's logic.
@@ -107,11 +118,11 @@ pub enum Logic {
     Plugin(Box<PluginOptions>),
     /// Native Rust callbacks.
     Native(Arc<dyn Callbacks>),
-    /// Native Rust callbacks in several versions. A publisher changes the version as that of a plugin.
+    /// Versioned native Rust callbacks. A publisher rolls out a new version as it would a plugin.
     NativeVersions {
-        /// The version with which a cluster begins.
+        /// The initial version of a new cluster.
         first: Arc<dyn Callbacks>,
-        /// Makes versions from their bundles. Has the bundle of the first version, too.
+        /// Loads versions from their bundles. Must also hold the bundle of the initial version.
         others: Arc<dyn BundleStore>,
     },
 }
@@ -130,9 +141,9 @@ impl Logic {
 /// Who sends the AVS's transactions, and what they may cost.
 #[derive(Clone, Debug)]
 pub struct TransactionOptions {
-    /// The account that sends and pays for them. None for the operator's account.
+    /// The account that sends and pays for them. Defaults to the operator's account.
     pub sender: Option<Arc<dyn Signer>>,
-    /// The most that they may cost in a day (UTC). At the limit, other members take over.
+    /// Spending limit per day (UTC). Once it is reached, other members take over.
     pub max_per_day: Amount,
 }
 
@@ -142,16 +153,16 @@ impl Default for TransactionOptions {
     }
 }
 
-/// What one AVS on a node needs. For a BLS key outside this process, see [`AvsSetup::new`](crate::AvsSetup::new).
+/// The configuration of one AVS on a node. For a BLS key in a remote signer, see [`AvsSetup::new`](crate::AvsSetup::new).
 pub struct AvsOptions<Key = Arc<SecretKey>> {
-    /// The AVS.
+    /// Name, chain and service manager of the AVS.
     pub service: Service,
     /// How the node becomes a member.
     pub entrance: Entrance,
     /// The operator's BLS key for this AVS.
     pub bls: Key,
-    /// Whether other AVSs of this node may have the same BLS key. They must allow it too. The risk: a signature for one
-    /// AVS could count for the other.
+    /// Whether other AVSs on this node may use the same BLS key. They must allow it too. The risk is that a signature for one AVS could be
+    /// valid for the other.
     pub share_bls_key: bool,
     /// The operator's account.
     pub wallet: Arc<dyn Signer>,
@@ -159,19 +170,19 @@ pub struct AvsOptions<Key = Arc<SecretKey>> {
     pub transactions: TransactionOptions,
     /// The AVS's chain.
     pub chain: Arc<dyn Chain>,
-    /// The chain on which operators register with EigenLayer. None if it is the AVS's chain.
+    /// The chain on which operators register with EigenLayer. Defaults to the AVS's chain.
     pub source: Option<Arc<dyn Chain>>,
-    /// The AVS's logic.
+    /// The plugin or native callbacks that compute responses.
     pub logic: Logic,
-    /// Accounts whose new versions of the logic this node runs. It runs no version that somebody else signed, even if
-    /// the cluster's settings allow it.
+    /// Accounts that this node trusts to publish new versions of the logic. It runs no version signed by anyone else, even if the cluster's
+    /// settings allow it.
     pub publishers: Vec<Address>,
-    /// Timers that create tasks while this node leads, besides those of the plugin.
+    /// Timers that create tasks while this node is the leader, in addition to the plugin's.
     pub timers: Vec<Timer>,
 }
 
 impl AvsOptions {
-    /// The operator answers tasks with this logic. Everything else has its default.
+    /// Creates options with defaults for everything that is not an argument.
     #[must_use]
     pub fn new(service: Service, entrance: Entrance, keys: OperatorKeys, chain: Arc<dyn Chain>, logic: Logic) -> Self {
         Self {
@@ -190,12 +201,12 @@ impl AvsOptions {
     }
 }
 
-/// Threads for calls that wait for the disk. Each waits for one fsync at a time.
+/// Threads for blocking disk I/O. Each waits for one fsync at a time.
 const IO_THREADS: usize = 2;
-/// Largest number of jobs that wait for a thread, in each pool.
-const QUEUE: usize = 256;
+/// Maximum number of queued jobs in each thread pool.
+const MAX_QUEUED_JOBS: usize = 256;
 
-/// What all AVSs of a node share.
+/// State shared by all AVSs of a node.
 pub(crate) struct Inner {
     pub env: Env,
     pub options: NodeOptions,
@@ -209,19 +220,19 @@ pub(crate) struct Inner {
     pub io_pool: Pool,
     pub avss: Avss,
     pub slots: Mutex<BTreeMap<AvsId, Arc<Slot>>>,
-    /// Gives the options of AVSs that the administrator names.
+    /// Provides the options of AVSs that are added or resumed by name.
     pub source: OnceLock<Arc<dyn Source>>,
     pub stop: CancellationToken,
     /// The accept loops of the public and the admin listener. They end when the listeners are closed.
     listening: Mutex<Vec<JoinHandle<()>>>,
     /// None once the node has stopped.
-    pub open: Mutex<Option<Open>>,
+    pub open: Mutex<Option<OpenStore>>,
     admin: Option<SocketAddr>,
     pub fatal: Arc<watch::Sender<Option<String>>>,
 }
 
 /// The Raft store and the lock of the data directory. Only one node can hold them at a time.
-pub(crate) struct Open {
+pub(crate) struct OpenStore {
     pub store: Store,
     _lock: Box<dyn Lock>,
 }
@@ -231,7 +242,7 @@ pub(crate) struct Open {
 pub struct Node(pub(crate) Arc<Inner>);
 
 impl Node {
-    /// Locks the data directory and starts the listeners. A start that fails overwrites nothing.
+    /// Locks the data directory and starts the listeners. A failed start overwrites nothing.
     pub async fn start(env: Env, options: NodeOptions) -> Result<Self, NodeError> {
         let directory = options.data_dir.clone();
         env.disk.create_dir_all(&directory).map_err(|error| directory_error(&directory, &error))?;
@@ -272,14 +283,14 @@ impl Node {
             http: options.http_url.clone().unwrap_or_else(|| format!("http://{http}")),
         };
         let cores = env.threads.cores();
-        let bls_pool = env.threads.pool("bls", cores, QUEUE).map_err(NodeError::Threads)?;
-        let io_pool = env.threads.pool("disk", IO_THREADS, QUEUE).map_err(NodeError::Threads)?;
+        let bls_pool = env.threads.pool("bls", cores, MAX_QUEUED_JOBS).map_err(NodeError::Threads)?;
+        let io_pool = env.threads.pool("disk", IO_THREADS, MAX_QUEUED_JOBS).map_err(NodeError::Threads)?;
         #[cfg(feature = "wasm")]
         let plugins = Plugins::start(&env, &options.plugins, &directory)?;
         let services = HostServices::new(&env);
         let fatal = Arc::new(watch::Sender::new(None));
         watch_store(&env, &store, &fatal, &stop);
-        // Serve only now, when nothing can fail any more. After an error, the port is free again.
+        // Start serving only once nothing can fail, so that an error leaves the port free.
         let public = public::router(env.clone(), avss.clone(), &directory, io_pool.clone());
         let listening = vec![env.spawn(serve::serve(env.clone(), listener, public, stop.clone()))];
         let inner = Arc::new(Inner {
@@ -297,7 +308,7 @@ impl Node {
             listening: Mutex::new(listening),
             source: OnceLock::new(),
             stop,
-            open: Mutex::new(Some(Open { store, _lock: lock })),
+            open: Mutex::new(Some(OpenStore { store, _lock: lock })),
             admin: admin.as_ref().map(|(listener, _)| listener.local_addr()),
             fatal,
             options,
@@ -312,12 +323,12 @@ impl Node {
         Ok(Self(inner))
     }
 
-    /// Names the source of options for AVSs that the administrator adds or resumes by name. Only the first call counts.
+    /// Sets the source of options for AVSs that are added or resumed by name. Only the first call has an effect.
     pub fn configured_by(&self, source: Arc<dyn Source>) {
         let _ = self.0.source.set(source);
     }
 
-    /// Returns the handle of an AVS that runs now. After some failures the node starts an AVS again, which then has another handle.
+    /// Returns the handle of a running AVS. The handle changes when the node restarts the AVS after a transient failure.
     #[must_use]
     pub fn running(&self, avs: &AvsId) -> Option<AvsHandle> {
         self.0.avss.state(avs)?.handle().cloned()
@@ -341,29 +352,28 @@ impl Node {
         self.0.admin
     }
 
-    /// Holds a text when the process must end, because the node can no longer store what it acknowledges. The text is
-    /// the reason.
+    /// Receives the reason once the process must exit, because the node can no longer persist what it acknowledges.
     #[must_use]
     pub fn fatal(&self) -> watch::Receiver<Option<String>> {
         self.0.fatal.subscribe()
     }
 
-    /// Hands the leadership of all AVSs to other voters, and brings this node's tasks to an end. Takes ten seconds at most.
-    /// Call it before [`Node::shutdown`], so that the next tasks do not wait until the others miss this node.
+    /// Transfers the leadership of all AVSs and drains this node's tasks, for up to ten seconds. Call it before [`Node::shutdown`] for a
+    /// graceful shutdown: otherwise new tasks wait until the other members detect that this node is down.
     pub async fn retire(&self) {
-        join_all(self.0.avss.handles().iter().map(|avs| avs.retire(DRAIN))).await;
+        join_all(self.0.avss.handles().iter().map(|avs| avs.retire(DRAIN_TIMEOUT))).await;
     }
 
-    /// Stops the node and closes its files. The other members choose new leaders.
+    /// Stops the node and closes its files. The other members elect new leaders.
     pub async fn shutdown(self) {
         self.0.stop.cancel();
         self.0.close_all().await;
         self.0.transport.shutdown().await;
         let listening = std::mem::take(&mut *self.0.listening.lock());
-        // Now another node can listen at the same addresses.
+        // Once these have ended, another node can bind the same addresses.
         join_all(listening).await;
         let open = self.0.open.lock().take();
-        if let Some(Open { store, _lock }) = open {
+        if let Some(OpenStore { store, _lock }) = open {
             store.close().await;
         }
     }
@@ -377,13 +387,13 @@ impl Node {
     }
 }
 
-/// Removes the files that a crash has left half written in the AVSs' directories. They may be what fills the disk, so do this
-/// before a database is opened.
+/// Removes partially written files that a crash left in the AVSs' directories. They may be what fills the disk, so this runs before any
+/// database is opened.
 fn remove_unfinished(disk: &dyn Disk, directory: &Path) {
     for avs in disk.list(&directory.join("avs")).unwrap_or_default() {
         for directory in [avs.join(BUNDLES), avs] {
             if let Err(error) = remove_temporary(disk, &directory) {
-                tracing::warn!("temporary files stay in {}: {error}", directory.display());
+                tracing::warn!("cannot remove temporary files in {}: {error}", directory.display());
             }
         }
     }
@@ -392,13 +402,13 @@ fn remove_unfinished(disk: &dyn Disk, directory: &Path) {
 /// Reports the failure of the Raft store in `fatal`.
 fn watch_store(env: &Env, store: &Store, fatal: &Arc<watch::Sender<Option<String>>>, stop: &CancellationToken) {
     let mut poisoned = store.poisoned();
-    let telling = Arc::clone(fatal);
+    let fatal = Arc::clone(fatal);
     let stopping = stop.clone();
     env.spawn(async move {
         tokio::select! {
             poison = poisoned.wait_for(Option::is_some) => {
                 let why = poison.ok().and_then(|why| why.clone()).unwrap_or_default();
-                telling.send_replace(Some(format!("the Raft store cannot be written any more: {why}; repair the disk, then start again")));
+                fatal.send_replace(Some(format!("the Raft store can no longer be written: {why}; repair the disk, then restart the node")));
             }
             () = stopping.cancelled() => {}
         }

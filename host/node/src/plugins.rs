@@ -25,28 +25,28 @@ use crate::NodeError;
 use crate::error::directory_error;
 use crate::launch::{BUNDLES, KEYVALUE};
 use crate::node::Inner;
-use crate::requests::Loaded;
+use crate::requests::LoadedPlugins;
 
-/// Largest file of a bundle: component, manifest, and the manifest's length.
-const MAX_FILE: u64 = 4 + MAX_COMPONENT_BYTES as u64 + MAX_MANIFEST_BYTES as u64;
+/// Maximum size of a bundle file: component, manifest, and the manifest's length.
+const MAX_BUNDLE_FILE_BYTES: u64 = 4 + MAX_COMPONENT_BYTES as u64 + MAX_MANIFEST_BYTES as u64;
 
-const SUFFIX: &str = ".bundle";
-/// An empty file with this suffix says that the bundle is approved.
-const APPROVED: &str = ".approved";
-/// An empty file with this name says that each approved bundle has its file. Older software stored only the approvals by
-/// command. With [`Approval::Automatic`], all bundles that it left on disk count as approved: it ran them.
+const BUNDLE_SUFFIX: &str = ".bundle";
+/// An empty file with this suffix marks a bundle as approved.
+const APPROVED_SUFFIX: &str = ".approved";
+/// An empty file with this name means that every approved bundle has a marker file. Older releases recorded only manual approvals. With
+/// [`Approval::Automatic`], all bundles that they left on disk count as approved, because they ran them.
 const ALL_RECORDED: &str = "approvals-recorded";
 
-/// Memory for one plugin's key-value store.
-const KEYVALUE_CACHE: usize = 1024 * 1024;
+/// Cache size of one plugin's key-value store.
+const KEYVALUE_CACHE_BYTES: usize = 1024 * 1024;
 
 /// Threads for the plugins' key-value stores. The signing guard uses other threads: it must never wait for a plugin.
 const KEYVALUE_THREADS: usize = 2;
-/// Largest number of jobs that wait for these threads.
-const QUEUE: usize = 256;
+/// Maximum number of jobs queued for these threads.
+const MAX_QUEUED_JOBS: usize = 256;
 
-/// Largest number of AVSs that load their plugins at the same time.
-const LOADS: usize = 4;
+/// Maximum number of AVSs that load their plugins concurrently.
+const MAX_CONCURRENT_LOADS: usize = 4;
 
 /// A plugin, and what the operator lets it use.
 #[derive(Clone)]
@@ -57,21 +57,21 @@ pub struct PluginOptions {
     pub grants: Grants,
     /// Whether the operator must approve new versions.
     pub approval: Approval,
-    /// Configuration, secrets and limits. When it names no key-value store and the grants have `keyvalue`, the node
-    /// opens one in the AVS's directory.
+    /// Configuration, secrets and limits. If it has no key-value store and `keyvalue` is granted, the node opens one in the AVS's
+    /// directory.
     pub provided: TenantOptions,
 }
 
-/// Which new versions of a plugin the operator approves.
+/// Which new versions of a plugin need the operator's approval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Approval {
-    /// Those that ask for more than the last approved one. For the others, a trusted publisher's signature is enough.
+    /// Those that request more permissions than the last approved one. For the others, a trusted publisher's signature is enough.
     #[default]
     Automatic,
     /// All of them.
     Manual,
-    /// None, because the operators are parts of a development tool. No configuration file can say this.
+    /// None. For operators inside a development tool; a configuration file cannot select this.
     #[serde(skip)]
     Unneeded,
 }
@@ -79,7 +79,7 @@ pub enum Approval {
 /// The plugin host of a node.
 #[derive(Clone, Debug)]
 pub enum PluginHost {
-    /// The node has its own. In production, a child process compiles the plugins.
+    /// The node has its own host. In production, a child process compiles the plugins.
     Own(Compiler),
     /// Several nodes in one process share a host, which compiles each component once.
     Shared(Host),
@@ -90,7 +90,7 @@ pub(crate) struct Plugins {
     host: Host,
     keyvalue_pool: Pool,
     loads: Semaphore,
-    pub loaded: Arc<Loaded>,
+    pub loaded: Arc<LoadedPlugins>,
 }
 
 impl Plugins {
@@ -102,11 +102,11 @@ impl Plugins {
                 Host::new(HostOptions { cache_dir, compiler: compiler.clone(), ..HostOptions::default() }, env)?
             }
         };
-        let keyvalue_pool = env.threads.pool("keyvalue", KEYVALUE_THREADS, QUEUE).map_err(NodeError::Threads)?;
-        Ok(Self { host, keyvalue_pool, loads: Semaphore::new(LOADS), loaded: Arc::default() })
+        let keyvalue_pool = env.threads.pool("keyvalue", KEYVALUE_THREADS, MAX_QUEUED_JOBS).map_err(NodeError::Threads)?;
+        Ok(Self { host, keyvalue_pool, loads: Semaphore::new(MAX_CONCURRENT_LOADS), loaded: Arc::default() })
     }
 
-    /// Waits while [`LOADS`] other AVSs load their plugins. Load the plugin while you hold the permit.
+    /// Waits while [`MAX_CONCURRENT_LOADS`] other AVSs load their plugins. Hold the permit while loading.
     pub async fn permit_to_load(&self) -> Result<SemaphorePermit<'_>, NodeError> {
         self.loads.acquire().await.map_err(|_| NodeError::Stopping)
     }
@@ -119,14 +119,14 @@ impl Plugins {
         let opened = self.keyvalue_pool.run(move || {
             env.disk.create_dir_all(&directory).map_err(|error| directory_error(&directory, &error))?;
             let path = directory.join(KEYVALUE);
-            let opened = KeyValueStore::open(&env, &path, pool, KEYVALUE_CACHE);
+            let opened = KeyValueStore::open(&env, &path, pool, KEYVALUE_CACHE_BYTES);
             opened.map_err(|source| NodeError::Keyvalue { path, source })
         });
         opened.await.unwrap_or(Err(NodeError::Stopping))
     }
 
     pub async fn close_keyvalue(&self, store: KeyValueStore) {
-        // An error means that the pool has ended, and with it all uses of the store.
+        // An error means that the pool has shut down, so nothing uses the store any more.
         let _ = self.keyvalue_pool.run(move || store.close()).await;
     }
 }
@@ -137,7 +137,7 @@ pub(crate) struct BundleFiles {
     directory: PathBuf,
     io_pool: Pool,
     host: Host,
-    loaded: Arc<Loaded>,
+    loaded: Arc<LoadedPlugins>,
     /// All versions of the plugin share the limits of one tenant.
     tenant: Tenant,
     provided: TenantOptions,
@@ -151,14 +151,14 @@ pub(crate) struct BundleFiles {
 }
 
 fn bundle_path(directory: &Path, digest: B256) -> PathBuf {
-    directory.join(format!("{digest:x}{SUFFIX}"))
+    directory.join(format!("{digest:x}{BUNDLE_SUFFIX}"))
 }
 
 fn approval_path(directory: &Path, digest: B256) -> PathBuf {
-    directory.join(format!("{digest:x}{APPROVED}"))
+    directory.join(format!("{digest:x}{APPROVED_SUFFIX}"))
 }
 
-/// The digest in a file's name. None for files with another suffix.
+/// Parses the digest in a file name. Returns `None` for files with another suffix.
 fn digest_of(path: &Path, suffix: &str) -> Option<B256> {
     path.file_name()?.to_str()?.strip_suffix(suffix)?.parse().ok()
 }
@@ -168,18 +168,18 @@ fn disk_failed(error: impl std::fmt::Display) -> LoadFailure {
 }
 
 fn load_failure(error: LoadError) -> LoadFailure {
-    let may_pass = match &error {
+    let is_transient = match &error {
         LoadError::Internal(_) => true,
         LoadError::Describe(error) => {
             matches!(error, CallError::Busy | CallError::Deadline | CallError::Internal(_))
         }
         _ => false,
     };
-    if may_pass { LoadFailure::NotNow(error.to_string()) } else { LoadFailure::Refused(error.to_string()) }
+    if is_transient { LoadFailure::NotNow(error.to_string()) } else { LoadFailure::Refused(error.to_string()) }
 }
 
 impl BundleFiles {
-    /// The bundles in an AVS's directory. Stores the bundle that the operator configured, which also approves it.
+    /// Opens the bundles in an AVS's directory. Stores the configured bundle, which counts as approved.
     pub async fn open(
         node: &Inner,
         service: Service,
@@ -200,7 +200,7 @@ impl BundleFiles {
             approved: RwLock::default(),
             configured: options.bundle.digest(),
             service,
-            // One share for all versions of the plugin.
+            // All versions of the plugin share one RPC quota.
             chain: chain.for_plugin().unwrap_or(chain),
         };
         files.write(&options.bundle).await?;
@@ -216,9 +216,9 @@ impl BundleFiles {
                 Ok((paths, are_recorded))
             })
             .await?;
-        self.approved.write().extend(paths.iter().filter_map(|path| digest_of(path, APPROVED)));
+        self.approved.write().extend(paths.iter().filter_map(|path| digest_of(path, APPROVED_SUFFIX)));
         let has_run = |digest: &B256| !are_recorded && self.approval == Approval::Automatic && *digest != configured;
-        let earlier = paths.iter().filter_map(|path| digest_of(path, SUFFIX)).filter(has_run);
+        let earlier = paths.iter().filter_map(|path| digest_of(path, BUNDLE_SUFFIX)).filter(has_run);
         for digest in earlier.chain([configured]) {
             if !self.approved.read().contains(&digest) {
                 self.approve(digest).await?;
@@ -250,7 +250,7 @@ impl BundleFiles {
         .await
     }
 
-    /// Compiles a bundle and makes callbacks of it.
+    /// Compiles a bundle and wraps it in callbacks.
     pub async fn callbacks(&self, bundle: Bundle) -> Result<Arc<WasmCallbacks>, LoadError> {
         self.callbacks_for(&self.tenant, bundle).await.inspect(|logic| self.loaded.add(&self.service.avs, logic))
     }
@@ -261,11 +261,11 @@ impl BundleFiles {
     }
 
     async fn read(&self, digest: B256) -> Result<Bundle, LoadFailure> {
-        let reading = self.blocking(move |env, directory| env.disk.read(&bundle_path(directory, digest), MAX_FILE));
+        let reading = self.blocking(move |env, directory| env.disk.read(&bundle_path(directory, digest), MAX_BUNDLE_FILE_BYTES));
         let bytes = reading.await?.ok_or_else(|| LoadFailure::NotNow(format!("bundle {digest} is not on disk")))?;
         let bundle = Bundle::from_bytes(&bytes.into()).filter(|bundle| bundle.digest() == digest);
         let Some(bundle) = bundle else {
-            // The next try fetches the bundle from another member.
+            // The next attempt fetches the bundle from another member.
             self.blocking(move |env, directory| env.disk.remove(&bundle_path(directory, digest))).await?;
             return Err(LoadFailure::NotNow(format!("the file of bundle {digest} was damaged")));
         };
@@ -301,8 +301,8 @@ impl BundleStore for BundleFiles {
     async fn keep(&self, digest: B256, bytes: Bytes) -> Result<(), LoadFailure> {
         match Bundle::from_bytes(&bytes).filter(|bundle| bundle.digest() == digest) {
             Some(bundle) => self.write(&bundle).await,
-            // Do not refuse the bundle for ever: the member that sent wrong bytes is to blame.
-            None => Err(LoadFailure::NotNow(format!("the fetched bytes are not those of bundle {digest}"))),
+            // Retryable: the fault lies with the member that sent the bytes, not with the bundle.
+            None => Err(LoadFailure::NotNow(format!("the fetched bytes do not match bundle {digest}"))),
         }
     }
 
@@ -333,15 +333,15 @@ impl BundleStore for BundleFiles {
             let copy = store.copy(&self.env, &self.directory.join(format!("{digest:x}.trial"))).await;
             provided.keyvalue = Some(copy.map_err(disk_failed)?);
         }
-        // A version that was active has sent its requests before.
+        // A previously active version has already sent its requests.
         let tenant = self.host.shadow_tenant(provided, is_new);
         Ok(self.callbacks_for(&tenant, self.read(digest).await?).await.map_err(load_failure)?)
     }
 
     async fn kept(&self) -> Result<Vec<B256>, LoadFailure> {
         let paths = self.blocking(|env, directory| env.disk.list(directory)).await?;
-        // Older software let an operator approve a bundle before the node had fetched it.
-        let digest = |path: &PathBuf| digest_of(path, SUFFIX).or_else(|| digest_of(path, APPROVED));
+        // Older releases let an operator approve a bundle before the node had fetched it.
+        let digest = |path: &PathBuf| digest_of(path, BUNDLE_SUFFIX).or_else(|| digest_of(path, APPROVED_SUFFIX));
         Ok(paths.iter().filter_map(digest).collect::<BTreeSet<_>>().into_iter().collect())
     }
 
@@ -384,10 +384,10 @@ mod tests {
         assert_eq!(Bundle::from_bytes(&Bytes::from_static(&[0xff; 6])), None);
         let path = bundle_path(Path::new("/d"), bundle.digest());
         assert_eq!(path.parent(), Some(Path::new("/d")));
-        assert_eq!(digest_of(&path, SUFFIX), Some(bundle.digest()));
-        assert_eq!(digest_of(&approval_path(Path::new("/d"), bundle.digest()), APPROVED), Some(bundle.digest()));
+        assert_eq!(digest_of(&path, BUNDLE_SUFFIX), Some(bundle.digest()));
+        assert_eq!(digest_of(&approval_path(Path::new("/d"), bundle.digest()), APPROVED_SUFFIX), Some(bundle.digest()));
         for other in ["/d/notes", "/d/x.bundle", "/d/.bundle"] {
-            assert_eq!(digest_of(Path::new(other), SUFFIX), None);
+            assert_eq!(digest_of(Path::new(other), BUNDLE_SUFFIX), None);
         }
     }
 }

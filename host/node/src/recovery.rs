@@ -1,6 +1,6 @@
 //! Moves this node from a cluster that has lost its majority to a successor.
 //!
-//! Storing the [`Plan`] commits the move. The next start of the AVS carries it out, so a crash in between loses nothing.
+//! Storing the [`RecoveryPlan`] commits the move. The next start of the AVS carries it out, so a crash in between loses nothing.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ const VERSION: u8 = 1;
 const MAX_BYTES: u64 = 2 << 20;
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Plan {
+pub(crate) struct RecoveryPlan {
     /// The cluster that has lost its majority.
     pub predecessor: ClusterId,
     pub role: Role,
@@ -33,11 +33,12 @@ pub(crate) struct Plan {
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) enum Role {
-    Found(Box<Succession>),
+    #[serde(rename = "Found")]
+    Bootstrap(Box<Succession>),
     Join { url: String, cluster: ClusterId, registry: Registry },
 }
 
-impl Plan {
+impl RecoveryPlan {
     pub fn read(env: &Env, directory: &Path) -> Result<Option<Self>, NodeError> {
         let path = directory.join(FILE);
         let bytes = env.disk.read(&path, MAX_BYTES).map_err(|error| directory_error(&path, &error))?;
@@ -53,8 +54,8 @@ impl Plan {
 }
 
 impl Node {
-    /// Leaves the cluster of a running AVS, which has lost its majority for good, and bootstraps or joins a successor. The node keeps
-    /// its signing guard and its bundles. This returns when the AVS is starting: [`Node::list`] shows how that ends.
+    /// Leaves the cluster of a running AVS, which has permanently lost its majority, and bootstraps or joins a successor. The node keeps
+    /// its signing guard and its bundles. Returns once the AVS is starting: [`Node::list`] shows the outcome.
     ///
     /// [`NodeError::NoRecovery`] changes nothing.
     pub async fn recover(&self, setup: impl Into<AvsSetup>, request: RecoverRequest) -> Result<Recovering, NodeError> {
@@ -92,11 +93,11 @@ impl Inner {
         Ok(recovering)
     }
 
-    async fn plan(&self, avs: &AvsId, request: &RecoverRequest) -> Result<(Plan, Recovering), NodeError> {
+    async fn plan(&self, avs: &AvsId, request: &RecoverRequest) -> Result<(RecoveryPlan, Recovering), NodeError> {
         let refused = |why: &dyn std::fmt::Display| NodeError::NoRecovery(why.to_string());
         let Some(AvsState::Running(handle)) = self.avss.state(avs) else {
             return Err(refused(
-                &"the AVS does not run on this node; without its log, join the successor like a new operator",
+                &"the AVS is not running on this node; without its log, join the successor like a new operator",
             ));
         };
         let predecessor = handle.identity().cluster;
@@ -106,7 +107,7 @@ impl Inner {
             }
             let (succession, open) = handle.plan_successor().await.map_err(|error| refused(&error))?;
             let recovering = Recovering { epoch: succession.epoch, open: Some(open) };
-            return Ok((Plan { predecessor, role: Role::Found(Box::new(succession)) }, recovering));
+            return Ok((RecoveryPlan { predecessor, role: Role::Bootstrap(Box::new(succession)) }, recovering));
         };
         let challenge = ask_for_challenge(&HttpClient::new(&self.env), &url, handle.service())
             .await
@@ -120,13 +121,13 @@ impl Inner {
         let registry = handle.read(|state| state.settings.as_ref().map(|settings| settings.registry));
         let registry =
             registry.ok_or_else(|| refused(&"this node has no ledger yet; join the successor like a new operator"))?;
-        Ok((Plan { predecessor, role: Role::Join { url, cluster, registry } }, Recovering { epoch, open: None }))
+        Ok((RecoveryPlan { predecessor, role: Role::Join { url, cluster, registry } }, Recovering { epoch, open: None }))
     }
 
     /// Deletes the predecessor's log. Returns the record of a node that may join a cluster again.
     pub async fn leave_predecessor(&self, avs: &AvsId, record: Record) -> Result<Record, NodeError> {
         let record = Record { removed: true, erased: true, ..record };
-        // First this: the node must never vote in the predecessor again.
+        // Persist this first: the node must never vote in the predecessor again.
         self.write_record(avs, &record).await?;
         let store = self.open.lock().as_ref().map(|open| open.store.clone()).ok_or(NodeError::Stopping)?;
         store.forget(avs).await?;

@@ -1,4 +1,4 @@
-//! Find requests that the active plugin cannot read, before they become tasks.
+//! Detects requests that the active plugin cannot decode, before they become tasks.
 
 use std::sync::{Arc, Weak};
 
@@ -8,19 +8,19 @@ use eigenshift_types::logic::{CallError, PeerResponse, ProcessError};
 use eigenshift_types::{AvsId, Bytes, OperatorId};
 use parking_lot::Mutex;
 
-/// The plugin versions that this node has loaded. The engine decides how long they live.
+/// The plugin versions that this node has loaded. The references are weak: the engine owns them.
 #[derive(Default)]
-pub(crate) struct Loaded(Mutex<Vec<(AvsId, Weak<WasmCallbacks>)>>);
+pub(crate) struct LoadedPlugins(Mutex<Vec<(AvsId, Weak<WasmCallbacks>)>>);
 
-impl Loaded {
+impl LoadedPlugins {
     pub fn add(&self, avs: &AvsId, logic: &Arc<WasmCallbacks>) {
         let mut loaded = self.0.lock();
         loaded.retain(|(_, logic)| logic.strong_count() > 0);
         loaded.push((avs.clone(), Arc::downgrade(logic)));
     }
 
-    /// Says why the plugin cannot read a request. Its schema is only a text, so the plugin decides. The node asks the
-    /// callback that checks responses: it depends only on its arguments, and no answer counts without it.
+    /// Returns why the plugin cannot decode a request. The schema is only descriptive text, so the plugin must decide. This uses the
+    /// callback that validates responses: it is deterministic, and no response counts unless it passes.
     pub async fn refusal(&self, avs: &AvsHandle, request: &Bytes) -> Option<CallError> {
         let service = avs.service();
         let active = avs.read(|state| state.bundle);

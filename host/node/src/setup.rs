@@ -1,4 +1,4 @@
-//! The options that few nodes need.
+//! Advanced options, which few nodes need.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +15,7 @@ impl NodeOptions {
     /// Makes the node a member that accepts no connections from the others. It signs and observes, and never votes, leads or
     /// aggregates. Its clusters need ledger version 4.
     ///
-    /// This replaces both URLs by reserved ones. The node ignores `raft`, and serves `http` for its own operator.
+    /// Replaces both URLs with reserved ones. The node ignores `raft`, and serves `http` for its own operator.
     #[must_use]
     pub fn outbound_only(self) -> Self {
         Self { raft_url: Some(OUTBOUND_RAFT_URL.to_owned()), http_url: Some(OUTBOUND_HTTP_URL.to_owned()), ..self }
@@ -26,27 +26,28 @@ impl NodeOptions {
     }
 }
 
-/// [`AvsOptions`] and more. Programs name every field of that type, so new options come here: make this one with `from`, then set them.
+/// [`AvsOptions`] plus advanced options. Callers build that type field by field, so new options are added here. Create this one with
+/// `from`, then set its fields.
 #[non_exhaustive]
 pub struct AvsSetup {
-    /// What every AVS needs.
+    /// The options that every AVS needs.
     pub options: AvsOptions<BlsKey>,
-    /// The node joins no cluster with another id.
+    /// If set, the node joins only the cluster with this id.
     pub cluster_id: Option<ClusterId>,
-    /// Where to reach members, in place of the URLs that the cluster knows.
+    /// Overrides the Raft URLs that members advertise.
     pub raft_urls: BTreeMap<NodeId, String>,
-    /// After a change of the cluster's settings, the node signs no other one for this long.
+    /// Cooldown after a change of the cluster's settings, during which the node signs no further change.
     pub settings_pause: Duration,
-    /// What the operator has signed in a wallet, if the account's key is elsewhere. See [`Draft`](crate::statement::Draft).
+    /// The join authorization, if the operator's key is not on this machine. See [`Draft`](crate::statement::Draft).
     pub statement: Option<SignedJoin>,
-    /// The node signs only tasks that contract events created. As leader it refuses requests, and a timer may only send a
-    /// transaction that creates a task on chain. All operators of the AVS should set it alike.
+    /// The node signs only tasks that contract events created. As leader it rejects requests, and a timer may only send a transaction that
+    /// creates a task on chain. All operators of the AVS should use the same value.
     pub events_only: bool,
     /// The deadline of questions in a cluster that this node bootstraps.
     pub deadline: Deadline,
 }
 
-/// For how long after its block a question gets attempts. Ledger versions before 4 give each question one.
+/// How long after its block a question is retried. Ledger versions before 4 give each question one attempt.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Deadline {
@@ -55,7 +56,7 @@ pub enum Deadline {
     Default,
     /// A question gets one attempt.
     Expiry,
-    /// From one second to 365 days. The settings' `expiry` must be a time.
+    /// From one second to 365 days. The settings' `expiry` must be a duration.
     After(Duration),
 }
 
@@ -73,7 +74,7 @@ impl Deadline {
 }
 
 impl AvsSetup {
-    /// Takes options whose BLS key may be outside this process. Everything else has its default.
+    /// Takes options whose BLS key may be in a remote signer, and uses defaults for the rest.
     #[must_use]
     pub const fn new(options: AvsOptions<BlsKey>) -> Self {
         Self {

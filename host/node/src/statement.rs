@@ -1,4 +1,4 @@
-//! What an operator signs in a wallet, so that its key need not be on the node.
+//! Join authorizations: an operator signs one in a wallet, so that its key need not be on the node.
 
 use std::path::Path;
 
@@ -12,23 +12,23 @@ use crate::error::{NodeError, directory_error};
 use crate::identity;
 use crate::membership::{ask_for_challenge, chain_failed};
 
-/// What a statement is made of.
+/// The inputs of a join authorization.
 pub struct Draft<'a> {
-    /// The node's data directory. The node may run.
+    /// The node's data directory. The node may be running.
     pub data_dir: &'a Path,
-    /// The AVS.
+    /// Name, chain and service manager of the AVS.
     pub service: Service,
     /// The account that signs.
     pub operator: Address,
     /// How other members reach the node.
     pub urls: Urls,
-    /// Public URLs of members. None for a node that founds a cluster.
+    /// Public URLs of members. `None` for a bootstrap node.
     pub members: Option<&'a [String]>,
 }
 
 impl Draft<'_> {
-    /// Returns the message to sign: for new URLs if the node is a member, else for its join. Makes the node's key if it has none. Waits
-    /// for the disk.
+    /// Returns the message to sign: it authorizes new URLs if the node is a member, and its join otherwise. Creates the node's key if there
+    /// is none. Blocks on disk I/O.
     pub async fn message(self, env: &Env, chain: &dyn Chain) -> Result<Join, NodeError> {
         let Self { data_dir, service, operator, urls, members } = self;
         env.disk.create_dir_all(data_dir).map_err(|error| directory_error(data_dir, &error))?;
@@ -36,14 +36,14 @@ impl Draft<'_> {
         let record = identity::read(env, &data_dir.join("avs").join(service.avs.as_str()))?;
         let (cluster_id, issuer) = match (record.filter(|record| !record.removed), members) {
             (Some(record), _) if record.service != service => return Err(NodeError::OtherRecord),
-            // The node ended while it founded the cluster.
+            // The node stopped while bootstrapping the cluster.
             (Some(record), _) if record.start.is_some() => (record.cluster, NodeId(0)),
             (Some(_), None) => {
                 return Err(NodeError::ClusterExists(service.avs, "this node's data directory".to_owned()));
             }
-            // It names the node itself, so nobody can join with it after the node's removal.
+            // The issuer is the node itself, so the authorization cannot be used to join after the node's removal.
             (Some(record), Some(_)) => (record.cluster, record.node),
-            (None, Some(members)) => first_answer(env, members, &service).await?,
+            (None, Some(members)) => first_reply(env, members, &service).await?,
             (None, None) => (ClusterId(B256::from(env.random_32())), NodeId(0)),
         };
         let block = chain.head().await.map_err(chain_failed)?.block;
@@ -62,8 +62,8 @@ impl Draft<'_> {
     }
 }
 
-/// Returns cluster and id of the first member that answers.
-async fn first_answer(env: &Env, members: &[String], service: &Service) -> Result<(ClusterId, NodeId), NodeError> {
+/// Returns the cluster id and node id of the first member that replies.
+async fn first_reply(env: &Env, members: &[String], service: &Service) -> Result<(ClusterId, NodeId), NodeError> {
     let http = HttpClient::new(env);
     let mut why = "it is empty".to_owned();
     for url in members {
@@ -73,16 +73,16 @@ async fn first_answer(env: &Env, members: &[String], service: &Service) -> Resul
         }
     }
     Err(NodeError::Join(format!(
-        "no member in `join` answers: {why}; correct the list, or add --found if there is no cluster yet"
+        "no member in `join` responds: {why}; correct the list, or add --found if there is no cluster yet"
     )))
 }
 
-/// Explains why a member did not take a statement.
+/// Explains why a member rejected a join authorization.
 pub(crate) fn refused(error: PostError) -> NodeError {
     match error {
         PostError::Refused { code, message, .. } if code == "old-statement" => NodeError::NoStatement(message),
         PostError::Refused { code, .. } if code == "unknown-path" => NodeError::Join(
-            "this member has release 0.1, which takes no statement; ask its operator to upgrade, or name another one in `join`".to_owned(),
+            "this member runs release 0.1, which does not accept join authorizations; ask its operator to upgrade, or name another one in `join`".to_owned(),
         ),
         error => NodeError::Join(error.to_string()),
     }

@@ -1,7 +1,7 @@
-//! The ids under which this node's key has been a member. They are stored beside the key, and outlive the AVS's other files.
+//! The node ids that this node's key has used. They are stored beside the key, and outlive the AVS's other files.
 //!
-//! A node that took one of them again would have forgotten its votes. No member can refuse that to a founder, and one that lies can offer
-//! it to a newcomer.
+//! A node that reused one would have forgotten its votes. Nobody can stop a bootstrap node from doing so, and a Byzantine member can offer
+//! a used id to a joining node.
 
 use std::path::{Path, PathBuf};
 
@@ -11,7 +11,7 @@ use eigenshift_types::{AvsId, ClusterId, NodeId};
 use crate::error::{NodeError, directory_error};
 
 /// Only the newest ones are kept.
-const MOST: usize = 256;
+const MAX_IDS: usize = 256;
 const MAX_BYTES: u64 = 1024 * 1024;
 
 #[derive(Clone)]
@@ -33,13 +33,13 @@ impl UsedIds {
         self.lines.contains(&format!("{cluster} {node}"))
     }
 
-    /// Stores one more id. Call it before the node can vote.
+    /// Persists an id. Call it before the node can vote.
     pub fn add(mut self, env: &Env, cluster: ClusterId, node: NodeId) -> Result<(), NodeError> {
         if self.has(cluster, node) {
             return Ok(());
         }
         self.lines.insert(0, format!("{cluster} {node}"));
-        self.lines.truncate(MOST);
+        self.lines.truncate(MAX_IDS);
         let folder = self.path.parent().map_or(Ok(()), |folder| env.disk.create_dir_all(folder));
         let written = folder.and_then(|()| env.disk.write_atomic(&self.path, self.lines.join("\n").as_bytes()));
         written.map_err(|error| directory_error(&self.path, &error))

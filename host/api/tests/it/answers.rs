@@ -1,4 +1,4 @@
-//! Golden bodies of the HTTP answers: a changed field name or shape breaks the programs that read them.
+//! Golden bodies of the HTTP replies: a changed field name or shape breaks the programs that read them.
 
 use std::path::Path;
 

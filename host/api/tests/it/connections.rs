@@ -1,4 +1,4 @@
-//! Hosts that hold connections to a listener keep nobody else out.
+//! Clients that hoard connections to a listener cannot lock others out.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -18,7 +18,7 @@ const SOON: Duration = Duration::from_secs(15);
 
 async fn connect(address: SocketAddr, request: &[u8]) -> TcpStream {
     let mut stream = TcpStream::connect(address).await.unwrap();
-    // The listener may have closed the connection already, to make room.
+    // The listener may have closed the connection already, to admit another.
     let _ = stream.write_all(request).await;
     stream
 }

@@ -114,7 +114,7 @@ pub(super) struct View<'a> {
     pub(super) accounts: &'a Accounts,
     pub(super) blocks: &'a Blocks,
     pub(super) number: u64,
-    /// An address, and the code that a call finds there instead of the account's own code.
+    /// Overrides the code at an address.
     pub(super) replaced: Option<(Address, Bytecode)>,
 }
 

@@ -1,4 +1,4 @@
-//! The embedded chain: its accounts, blocks and waiting transactions, and how it makes the next block.
+//! The embedded chain's accounts, blocks and pending transactions, and its block production.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -22,11 +22,11 @@ use crate::{Error, Header, LogFilter, Receipt, SignedTransaction, TransactionReq
 
 pub(super) const MAX_LOGS: usize = 10_000;
 
-/// Fewest blocks that the chain keeps: contracts can read the hashes of the last 256.
+/// Minimum number of retained blocks: contracts can read the hashes of the last 256.
 const MIN_HISTORY: u64 = 256;
 
-/// How many results of calls the chain keeps. All operators in one process ask the same of a block.
-const MAX_ANSWERS: usize = 16;
+/// Size of the call cache. All operators in one process make the same calls at a block.
+const MAX_CACHED_CALLS: usize = 16;
 
 /// A call of a contract at a block, with code that replaces the contract's.
 #[derive(Clone, PartialEq, Eq)]
@@ -57,14 +57,14 @@ pub(super) struct Blockchain {
     blocks: Blocks,
     accounts: Accounts,
     pool: Pool,
-    /// Whether each transaction gets a block at once.
+    /// Whether each transaction is mined immediately.
     pub(super) automine: bool,
     receipts: HashMap<B256, Receipt>,
     heads: watch::Sender<Header>,
-    /// Number of reorganisations so far. It is in each block's header, so that a new block never has an old one's hash.
+    /// Number of reorgs so far. It goes into each header, so that a new block never has the hash of a replaced one.
     branch: u64,
-    /// The newest calls and their results.
-    answers: VecDeque<(Call, Bytes)>,
+    /// The most recent calls and their results.
+    call_cache: VecDeque<(Call, Bytes)>,
 }
 
 impl Blockchain {
@@ -77,8 +77,8 @@ impl Blockchain {
             timestamp: options.start_time,
             gas_limit: BLOCK_GAS,
             base_fee_per_gas: Some(BASE_FEE),
-            // Random, so that two chains never share a block hash. Otherwise a node could take data that it stored for
-            // an earlier chain for data of this one.
+            // Random, so that two chains never share a block hash. Otherwise a node could mistake data that it stored for an earlier chain
+            // for data of this one.
             mix_hash: B256::from(env.random_32()),
             ..consensus::Header::default()
         };
@@ -99,7 +99,7 @@ impl Blockchain {
             receipts: HashMap::new(),
             heads,
             branch: 0,
-            answers: VecDeque::new(),
+            call_cache: VecDeque::new(),
         };
         (blockchain, receiver)
     }
@@ -132,7 +132,7 @@ impl Blockchain {
         self.accounts.nonce(account, block)
     }
 
-    /// Returns the nonce for the account's next transaction, after those that wait.
+    /// Returns the account's next nonce, counting pending transactions.
     pub(super) fn next_nonce(&self, account: Address) -> u64 {
         self.pool.next_nonce(account, self.nonce(account))
     }
@@ -175,18 +175,18 @@ impl Blockchain {
     pub(super) fn call(&mut self, to: Address, data: Bytes, at: B256, code: Option<Bytes>) -> Result<Bytes, Error> {
         self.header_by_hash(at).ok_or(Error::UnknownBlock(at))?;
         let call = Call { at, to, data, code };
-        if let Some((_, known)) = self.answers.iter().find(|(known, _)| *known == call) {
+        if let Some((_, known)) = self.call_cache.iter().find(|(known, _)| *known == call) {
             return Ok(known.clone());
         }
         let Call { data, code, .. } = call.clone();
         let transaction = TxEnv::builder().kind(TxKind::Call(to)).data(data).gas_limit(CALL_GAS).build_fill();
-        let answer = self.simulate(at, transaction, code.map(|code| (to, Bytecode::new_raw(code))))?;
-        self.answers.truncate(MAX_ANSWERS - 1);
-        self.answers.push_front((call, answer.clone()));
-        Ok(answer)
+        let output = self.simulate(at, transaction, code.map(|code| (to, Bytecode::new_raw(code))))?;
+        self.call_cache.truncate(MAX_CACHED_CALLS - 1);
+        self.call_cache.push_front((call, output.clone()));
+        Ok(output)
     }
 
-    /// Runs a transaction on the state after a block, and returns its output. `replaced` is code in place of an account's.
+    /// Runs a transaction on the state after a block, and returns its output. `replaced` overrides an account's code.
     pub(super) fn simulate(
         &self,
         at: B256,
@@ -199,11 +199,11 @@ impl Blockchain {
         Ok(evm::simulate(view, self.chain_id, block, transaction)?.output)
     }
 
-    /// Returns the lowest gas limit with which a transaction succeeds, to within 100. It can be higher than the gas that the transaction
-    /// uses, because a call passes on only a part of what is left.
+    /// Returns the lowest gas limit with which a transaction succeeds, to within 100. It can exceed the gas used, because a call forwards
+    /// only part of the remaining gas.
     pub(super) fn estimate_gas(&self, from: Address, request: TransactionRequest) -> Result<u64, Error> {
         let head = self.blocks.head.block;
-        let most = request.gas.unwrap_or(BLOCK_GAS);
+        let max_gas = request.gas.unwrap_or(BLOCK_GAS);
         let used = |limit: u64| {
             let block = block_env(head.number + 1, self.next_timestamp(), head.hash);
             let transaction = TxEnv::builder()
@@ -215,8 +215,8 @@ impl Blockchain {
                 .build_fill();
             evm::simulate(self.view(head.number), self.chain_id, block, transaction).map(|done| done.gas)
         };
-        let mut too_little = used(most)?;
-        let mut enough = most;
+        let mut too_little = used(max_gas)?;
+        let mut enough = max_gas;
         if used(too_little).is_ok() {
             return Ok(too_little);
         }
@@ -323,9 +323,9 @@ impl Blockchain {
         self.mine();
         for transaction in replaced.into_iter().rev() {
             let nonce = self.nonce(transaction.from);
-            // A transaction that waited meanwhile can have taken the nonce, or the pool is full.
+            // A newer pending transaction may have taken the nonce, or the pool may be full.
             if let Err(error) = self.pool.add(transaction, nonce) {
-                tracing::debug!(%error, "a reorganisation lost a transaction");
+                tracing::debug!(%error, "a reorg dropped a transaction");
             }
         }
         for _ in 0..depth {

@@ -11,7 +11,7 @@ use crate::Header;
 
 pub(super) struct Block {
     pub(super) header: Header,
-    /// The whole header, whose hash is the block's.
+    /// The full header, whose hash is the block hash.
     pub(super) sealed: consensus::Header,
     pub(super) transactions: Vec<VerifiedTransaction>,
     pub(super) logs: Vec<EventLog>,
@@ -62,9 +62,9 @@ impl Blocks {
         Some(block)
     }
 
-    /// Removes and returns the oldest block if more than `most` are kept.
-    pub(super) fn pop_beyond(&mut self, most: u64) -> Option<Block> {
-        let block = if self.kept.len() as u64 > most { self.kept.pop_front() } else { None }?;
+    /// Removes and returns the oldest block if more than `max` are kept.
+    pub(super) fn pop_beyond(&mut self, max: u64) -> Option<Block> {
+        let block = if self.kept.len() as u64 > max { self.kept.pop_front() } else { None }?;
         self.by_hash.remove(&block.header.block.hash);
         Some(block)
     }

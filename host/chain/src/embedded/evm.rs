@@ -19,7 +19,7 @@ pub(super) const CALL_GAS: u64 = 50_000_000;
 /// Base fee of every block, wei per gas.
 pub(super) const BASE_FEE: u64 = 1_000_000_000;
 
-/// Runs a transaction. Returns its changes, and does not write them.
+/// Runs a transaction and returns its state changes without committing them.
 pub(super) fn transact(
     view: View<'_>,
     chain_id: u64,

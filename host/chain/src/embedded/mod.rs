@@ -34,8 +34,8 @@ use crate::fees::{Fees, gas_limit};
 use crate::signer::sign_transaction;
 use crate::{Chain, Error, Header, LogFilter, Receipt, SignedTransaction, Signer, TransactionRequest};
 
-/// Most jobs that wait for the chain's thread. When the queue is full, callers wait.
-const QUEUE: usize = 256;
+/// Maximum number of jobs queued for the chain's thread. When the queue is full, callers wait.
+const MAX_QUEUED_JOBS: usize = 256;
 
 /// Priority fee of prepared transactions, wei per gas.
 const TIP: u128 = 1_000_000_000;
@@ -48,9 +48,9 @@ pub struct EmbeddedOptions {
     pub block_interval: Duration,
     /// A block is final when this many blocks follow it.
     pub finality_depth: u64,
-    /// Accounts that have a million ether each from the start.
+    /// Accounts that start with a million ether each.
     pub funded: Vec<Address>,
-    /// Timestamp of block 0, in seconds since 1970. Later timestamps follow the monotonic clock.
+    /// Timestamp of block 0, in Unix seconds. Later timestamps follow the monotonic clock.
     pub start_time: u64,
     /// Number of blocks that are kept with state, logs and receipts; at least 256.
     pub history: u64,
@@ -90,7 +90,7 @@ impl EmbeddedChain {
         let interval = options.block_interval;
         let pool = env
             .threads
-            .pool("embedded-chain", 1, QUEUE)
+            .pool("embedded-chain", 1, MAX_QUEUED_JOBS)
             .map_err(|error| Error::Unavailable(format!("no thread for the embedded chain: {error}")))?;
         let (blockchain, heads) = Blockchain::new(options, env);
         let chain = Self { chain_id, blockchain: Arc::new(Mutex::new(blockchain)), pool, heads };
@@ -111,12 +111,12 @@ impl EmbeddedChain {
         Ok(chain)
     }
 
-    /// Makes a block now, with the transactions that wait.
+    /// Mines a block with the pending transactions.
     pub async fn mine_now(&self) -> Result<Header, Error> {
         self.run(Blockchain::mine).await
     }
 
-    /// With `true`, the chain also makes a block for each transaction, at once. Contracts are deployed quickly then.
+    /// With `true`, the chain also mines each transaction immediately, which speeds up deployments.
     pub async fn set_automine(&self, automine: bool) -> Result<(), Error> {
         self.run(move |blockchain| blockchain.automine = automine).await
     }

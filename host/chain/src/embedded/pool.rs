@@ -1,4 +1,4 @@
-//! The transactions that wait for a block.
+//! The mempool of the embedded chain.
 
 use std::collections::BTreeMap;
 
@@ -11,12 +11,12 @@ use revm::context::TxEnv;
 use super::evm::{BASE_FEE, BLOCK_GAS};
 use crate::Error;
 
-/// Largest transaction in bytes, as in geth's pool.
-const MAX_RAW: usize = 128 * 1024;
-/// Most transactions that wait, of all senders together.
-const MAX_WAITING: usize = 4096;
+/// Maximum transaction size, as in geth's pool.
+const MAX_TRANSACTION_BYTES: usize = 128 * 1024;
+/// Maximum number of pending transactions, across all senders.
+const MAX_PENDING: usize = 4096;
 /// How far a transaction's nonce may be ahead of its account's next nonce.
-const MAX_AHEAD: u64 = 64;
+const MAX_NONCE_GAP: u64 = 64;
 
 /// A transaction with a valid signature.
 #[derive(Clone, Debug)]
@@ -30,10 +30,10 @@ pub(super) struct VerifiedTransaction {
 }
 
 impl VerifiedTransaction {
-    /// Decodes a transaction and makes all checks that do not depend on the accounts.
+    /// Decodes a transaction and runs all stateless checks.
     pub(super) fn decode(raw: &[u8], chain_id: u64) -> Result<Self, Error> {
         let refused = |why: &str| Error::refused(-32000, why);
-        if raw.len() > MAX_RAW {
+        if raw.len() > MAX_TRANSACTION_BYTES {
             return Err(refused("oversized transaction: at most 131072 bytes"));
         }
         let envelope = TxEnvelope::decode_2718_exact(raw)
@@ -52,7 +52,7 @@ impl VerifiedTransaction {
         let from = signed
             .signature()
             .recover_address_from_prehash(&signed.signature_hash())
-            .map_err(|_| refused("the signature belongs to no account"))?;
+            .map_err(|_| refused("cannot recover the sender from the signature"))?;
         if body.gas_limit > BLOCK_GAS {
             return Err(refused("the gas limit is above the block's"));
         }
@@ -62,7 +62,7 @@ impl VerifiedTransaction {
         Ok(Self { hash: *signed.hash(), from, body: body.clone(), signature: *signed.signature(), arrival: 0 })
     }
 
-    /// Returns what the sender pays in every block, in wei per gas.
+    /// Returns the effective gas price in wei, which is the same in every block.
     pub(super) fn price(&self) -> u128 {
         self.body.effective_gas_price(Some(BASE_FEE))
     }
@@ -83,20 +83,20 @@ impl VerifiedTransaction {
     }
 }
 
-/// Waiting transactions by sender and nonce.
+/// Pending transactions by sender and nonce.
 #[derive(Debug, Default)]
 pub(super) struct Pool {
     senders: BTreeMap<Address, BTreeMap<u64, VerifiedTransaction>>,
-    waiting: usize,
+    pending: usize,
     arrivals: u64,
 }
 
 impl Pool {
-    /// Adds a transaction. If one with the same nonce already waits, the new one must offer at least a tenth more in
-    /// both fees, and replaces it. `account_nonce` is the sender's next nonce.
+    /// Adds a transaction. To replace a pending one with the same nonce, it must raise both fees by at least 10 %. `account_nonce` is the
+    /// sender's next nonce.
     pub(super) fn add(&mut self, mut transaction: VerifiedTransaction, account_nonce: u64) -> Result<(), Error> {
         let nonce = transaction.body.nonce;
-        if nonce > account_nonce.saturating_add(MAX_AHEAD) {
+        if nonce > account_nonce.saturating_add(MAX_NONCE_GAP) {
             return Err(Error::refused(-32000, "the nonce is more than 64 ahead of the account's"));
         }
         self.arrivals += 1;
@@ -105,22 +105,22 @@ impl Pool {
         match sender.get(&nonce) {
             Some(present) if present.hash == transaction.hash => return Ok(()),
             Some(present) if !replaces(&transaction.body, &present.body) => {
-                return Err(Error::refused(-32000, "both fees of a replacement must be a tenth higher"));
+                return Err(Error::refused(-32000, "both fees of a replacement must be at least 10 % higher"));
             }
             Some(_) => {}
-            None if self.waiting >= MAX_WAITING => {
-                return Err(Error::Unavailable("4096 transactions wait for a block".to_owned()));
+            None if self.pending >= MAX_PENDING => {
+                return Err(Error::Unavailable("the pool is full: 4096 transactions are pending".to_owned()));
             }
-            None => self.waiting += 1,
+            None => self.pending += 1,
         }
         sender.insert(nonce, transaction);
         Ok(())
     }
 
-    /// Returns the first nonce from `nonce` on that none of the account's waiting transactions has.
+    /// Returns the first nonce, starting at `nonce`, that none of the account's pending transactions uses.
     pub(super) fn next_nonce(&self, account: Address, mut nonce: u64) -> u64 {
-        let waiting = self.senders.get(&account);
-        while waiting.is_some_and(|waiting| waiting.contains_key(&nonce)) {
+        let pending = self.senders.get(&account);
+        while pending.is_some_and(|pending| pending.contains_key(&nonce)) {
             nonce += 1;
         }
         nonce
@@ -129,15 +129,15 @@ impl Pool {
     /// Removes and returns the next transaction for a block: the one that arrived first, among those that have their
     /// account's next nonce and a gas limit of at most `gas`.
     pub(super) fn next(&mut self, account_nonce: impl Fn(Address) -> u64, gas: u64) -> Option<VerifiedTransaction> {
-        let candidate = |(from, waiting): (&Address, &BTreeMap<u64, VerifiedTransaction>)| {
-            let first = waiting.get(&account_nonce(*from))?;
+        let candidate = |(from, pending): (&Address, &BTreeMap<u64, VerifiedTransaction>)| {
+            let first = pending.get(&account_nonce(*from))?;
             (first.body.gas_limit <= gas).then_some((first.arrival, *from, first.body.nonce))
         };
         let (_, from, nonce) = self.senders.iter().filter_map(candidate).min()?;
-        let waiting = self.senders.get_mut(&from)?;
-        let transaction = waiting.remove(&nonce)?;
-        self.waiting -= 1;
-        if waiting.is_empty() {
+        let pending = self.senders.get_mut(&from)?;
+        let transaction = pending.remove(&nonce)?;
+        self.pending -= 1;
+        if pending.is_empty() {
             self.senders.remove(&from);
         }
         Some(transaction)

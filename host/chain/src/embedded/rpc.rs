@@ -22,10 +22,10 @@ use super::pool::VerifiedTransaction;
 use super::{EmbeddedChain, TIP};
 use crate::{Error, SignedTransaction, TransactionRequest};
 
-/// Most requests in one batch.
+/// Maximum number of requests in one batch.
 const MAX_BATCH: usize = 100;
 
-/// Most blocks of `eth_feeHistory`, as in geth.
+/// Maximum number of blocks for `eth_feeHistory`, as in geth.
 const MAX_FEE_HISTORY: u64 = 1024;
 
 #[derive(Deserialize)]
@@ -35,14 +35,14 @@ struct Request {
     params: Option<Vec<Value>>,
 }
 
-/// What a call finds at an address instead of the account there.
+/// A state override of `eth_call`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Replacement {
+struct CodeOverride {
     code: Bytes,
 }
 
-/// The error of an answer.
+/// A JSON-RPC error object.
 #[derive(Serialize)]
 struct Failure {
     code: i64,
@@ -68,13 +68,13 @@ impl From<Error> for Failure {
     }
 }
 
-type Answer = Result<Value, Failure>;
+type RpcResult = Result<Value, Failure>;
 
-fn value(value: impl Serialize) -> Answer {
+fn value(value: impl Serialize) -> RpcResult {
     serde_json::to_value(value).map_err(|error| Failure::new(-32603, error.to_string()))
 }
 
-fn quantity(number: u64) -> Answer {
+fn quantity(number: u64) -> RpcResult {
     value(U64::from(number))
 }
 
@@ -85,24 +85,24 @@ fn parameter<T: DeserializeOwned>(params: &[Value], at: usize) -> Result<T, Fail
 }
 
 impl EmbeddedChain {
-    /// Answers a JSON-RPC request, or a batch of them. There are no accounts with keys here: senders sign.
+    /// Serves a JSON-RPC request or batch. The chain holds no keys: senders sign their own transactions.
     pub async fn answer(&self, request: &[u8]) -> Value {
         let requests = match serde_json::from_slice(request) {
             Ok(Value::Array(requests)) if requests.len() > MAX_BATCH => {
                 return failed(&Value::Null, &Failure::new(-32600, format!("at most {MAX_BATCH} requests in a batch")));
             }
             Ok(Value::Array(requests)) => requests,
-            Ok(request) => return self.answer_one(request).await,
-            Err(error) => return failed(&Value::Null, &Failure::new(-32700, format!("no JSON: {error}"))),
+            Ok(request) => return self.handle_one(request).await,
+            Err(error) => return failed(&Value::Null, &Failure::new(-32700, format!("invalid JSON: {error}"))),
         };
-        let mut answers = Vec::with_capacity(requests.len());
+        let mut replies = Vec::with_capacity(requests.len());
         for request in requests {
-            answers.push(self.answer_one(request).await);
+            replies.push(self.handle_one(request).await);
         }
-        Value::Array(answers)
+        Value::Array(replies)
     }
 
-    async fn answer_one(&self, request: Value) -> Value {
+    async fn handle_one(&self, request: Value) -> Value {
         let id = request.get("id").cloned().unwrap_or_default();
         let answer = match serde_json::from_value::<Request>(request) {
             Ok(request) => match self.run(move |blockchain| blockchain.answer(&request)).await {
@@ -131,7 +131,7 @@ fn request_of(call: &rpc::TransactionRequest) -> TransactionRequest {
     }
 }
 
-/// A log in the form of the endpoint.
+/// Converts a log to its JSON-RPC form.
 fn log(log: &EventLog, block: &Block) -> rpc::Log {
     let position = block.transactions.iter().position(|transaction| transaction.hash == log.tx);
     rpc::Log {
@@ -159,7 +159,7 @@ fn transaction(transaction: &VerifiedTransaction, position: usize, block: &Block
 }
 
 impl Blockchain {
-    fn answer(&mut self, Request { method, params }: &Request) -> Answer {
+    fn answer(&mut self, Request { method, params }: &Request) -> RpcResult {
         let params = params.as_deref().unwrap_or_default();
         match method.as_str() {
             "web3_clientVersion" => value(concat!("eigenshift/", env!("CARGO_PKG_VERSION"))),
@@ -185,7 +185,7 @@ impl Blockchain {
                 let Ok(found) = view.storage_ref(parameter(params, 0)?, parameter(params, 1)?);
                 value(B256::from(found))
             }
-            "eth_call" => self.call_as_asked(params),
+            "eth_call" => self.eth_call(params),
             "eth_estimateGas" => {
                 let call: rpc::TransactionRequest = parameter(params, 0)?;
                 quantity(self.estimate_gas(call.from.unwrap_or_default(), request_of(&call))?)
@@ -200,19 +200,19 @@ impl Blockchain {
                 let whole: Option<bool> = parameter(params, 1)?;
                 value(self.block(params, 0).ok().map(|block| full_block(block, whole.unwrap_or(false))))
             }
-            "eth_getLogs" => self.logs_as_asked(&parameter(params, 0)?),
+            "eth_getLogs" => self.eth_get_logs(&parameter(params, 0)?),
             _ => Err(Failure::new(-32601, format!("this chain has no method {method:.64}"))),
         }
     }
 
-    /// Finds the block that a parameter names by number, hash or tag. Without the parameter, it is the newest one.
+    /// Finds the block that a parameter names by number, hash or tag. Defaults to the latest block.
     fn block(&self, params: &[Value], at: usize) -> Result<&Block, Failure> {
         let wanted = parameter::<Option<BlockId>>(params, at)?.unwrap_or_default();
         let found = match wanted {
             BlockId::Hash(hash) => self.blocks().by_hash(hash.block_hash),
             BlockId::Number(tag) => self.blocks().by_number(self.number(tag)),
         };
-        found.ok_or_else(|| Failure::new(-32000, "the block is not there yet, or no longer kept"))
+        found.ok_or_else(|| Failure::new(-32000, "the block does not exist yet, or has been pruned"))
     }
 
     fn number(&self, tag: BlockNumberOrTag) -> u64 {
@@ -226,7 +226,7 @@ impl Blockchain {
         }
     }
 
-    fn transaction_count(&self, params: &[Value]) -> Answer {
+    fn transaction_count(&self, params: &[Value]) -> RpcResult {
         let account: Address = parameter(params, 0)?;
         if parameter::<Option<BlockId>>(params, 1)?.is_some_and(|block| block.is_pending()) {
             return quantity(self.next_nonce(account));
@@ -234,7 +234,7 @@ impl Blockchain {
         quantity(self.nonce_at(account, self.block(params, 1)?.header.block.number))
     }
 
-    fn call_as_asked(&self, params: &[Value]) -> Answer {
+    fn eth_call(&self, params: &[Value]) -> RpcResult {
         let asked: rpc::TransactionRequest = parameter(params, 0)?;
         let request = request_of(&asked);
         let call = TxEnv::builder()
@@ -244,13 +244,13 @@ impl Blockchain {
             .value(request.value)
             .gas_limit(request.gas.unwrap_or(CALL_GAS).min(CALL_GAS))
             .build_fill();
-        let replaced: Option<BTreeMap<Address, Replacement>> = parameter(params, 2)?;
+        let replaced: Option<BTreeMap<Address, CodeOverride>> = parameter(params, 2)?;
         let replaced = replaced.and_then(|mut replaced| replaced.pop_first());
-        let replaced = replaced.map(|(account, Replacement { code })| (account, Bytecode::new_raw(code)));
+        let replaced = replaced.map(|(account, CodeOverride { code })| (account, Bytecode::new_raw(code)));
         value(self.simulate(self.block(params, 1)?.header.block.hash, call, replaced)?)
     }
 
-    fn receive_raw(&mut self, raw: Bytes) -> Answer {
+    fn receive_raw(&mut self, raw: Bytes) -> RpcResult {
         let hash = keccak256(&raw);
         let verified = VerifiedTransaction::decode(&raw, self.chain_id())?;
         self.receive(&SignedTransaction {
@@ -265,7 +265,7 @@ impl Blockchain {
         value(hash)
     }
 
-    /// Finds a mined transaction, with its block and its position in that.
+    /// Finds a mined transaction, with its block and its index in the block.
     fn find(&self, tx: B256) -> Option<(&Block, usize, &VerifiedTransaction)> {
         let block = self.blocks().by_hash(self.receipt(tx)?.block.hash)?;
         let found = block.transactions.iter().enumerate().find(|(_, transaction)| transaction.hash == tx);
@@ -302,7 +302,7 @@ impl Blockchain {
         })
     }
 
-    fn logs_as_asked(&self, filter: &rpc::Filter) -> Answer {
+    fn eth_get_logs(&self, filter: &rpc::Filter) -> RpcResult {
         let (first, last) = match filter.block_option {
             rpc::FilterBlockOption::AtBlockHash(hash) => {
                 let block = self.header_by_hash(hash).ok_or(Error::UnknownBlock(hash))?.block.number;
@@ -316,15 +316,15 @@ impl Blockchain {
         let blocks = (first.max(self.blocks().first())..=last).filter_map(|number| self.blocks().by_number(number));
         let found = blocks.flat_map(|block| block.logs.iter().map(move |log| (block, log)));
         let found = found.filter(|(_, log)| filter.matches_address(log.address) && filter.matches_topics(&log.topics));
-        let most = if first == last { usize::MAX } else { MAX_LOGS };
-        let logs: Vec<rpc::Log> = found.take(most.saturating_add(1)).map(|(block, found)| log(found, block)).collect();
-        if logs.len() > most {
+        let max = if first == last { usize::MAX } else { MAX_LOGS };
+        let logs: Vec<rpc::Log> = found.take(max.saturating_add(1)).map(|(block, found)| log(found, block)).collect();
+        if logs.len() > max {
             return Err(Error::TooLarge { max: MAX_LOGS, unit: "logs" }.into());
         }
         value(logs)
     }
 
-    fn fee_history(&self, params: &[Value]) -> Answer {
+    fn fee_history(&self, params: &[Value]) -> RpcResult {
         let wanted: U64 = parameter(params, 0)?;
         let newest = self.block(params, 1)?.header.block.number;
         let percentiles: Option<Vec<f64>> = parameter(params, 2)?;
@@ -342,7 +342,7 @@ impl Blockchain {
     }
 }
 
-/// A block in the form of the endpoint, with its transactions or only their hashes.
+/// Converts a block to its JSON-RPC form, with full transactions or only their hashes.
 fn full_block(block: &Block, whole: bool) -> rpc::Block {
     let header = Sealed::new_unchecked(block.sealed.clone(), block.header.block.hash);
     let transactions = block.transactions.iter();

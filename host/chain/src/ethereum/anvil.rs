@@ -20,7 +20,7 @@ use crate::{Error, Wallet};
 /// Anvil needs a tenth of a second to start on an idle machine.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The accounts that anvil, Hardhat and others give to developers. Everybody knows their keys.
+/// The default accounts of anvil, Hardhat and similar tools. Their keys are public.
 pub const DEVELOPMENT_ACCOUNTS: [Address; 10] = [
     address!("0xf39Fd6e51aad88F6F4ce6aB8827279cffFb92266"),
     address!("0x70997970C51812dc3A010C7d01b50e0d17dc79C8"),
@@ -37,12 +37,12 @@ pub const DEVELOPMENT_ACCOUNTS: [Address; 10] = [
 /// Key of the first of these accounts.
 pub const DEVELOPMENT_KEY: &str = "ac0974bec39a17e36ba4a6b4d238ff944bacb478cbed5efcae784d7bf4f2ff80";
 
-/// When anvil makes blocks.
+/// When anvil mines blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mining {
-    /// At once for each transaction.
+    /// Immediately for each transaction.
     PerTransaction,
-    /// At once for each transaction, and once per interval.
+    /// Immediately for each transaction, and once per interval.
     Mixed(Duration),
     /// Once per interval.
     Interval(Duration),
@@ -52,7 +52,7 @@ pub enum Mining {
 
 #[derive(Clone, Debug)]
 pub struct AnvilOptions {
-    /// Path of the anvil binary. It must not be a wrapper script: dropping [`AnvilNode`] would end only the script.
+    /// Path of the anvil binary. It must not be a wrapper script: dropping [`AnvilNode`] would kill only the script.
     pub program: PathBuf,
     pub chain_id: u64,
     pub mining: Mining,
@@ -68,7 +68,7 @@ impl AnvilOptions {
     }
 }
 
-/// A running anvil on a free loopback port. Dropping it ends the process.
+/// A running anvil on a free loopback port. Dropping it kills the process.
 #[derive(Debug)]
 pub struct AnvilNode {
     process: Child,
@@ -79,7 +79,7 @@ impl AnvilNode {
     /// Starts anvil and waits until it listens.
     pub async fn start(options: &AnvilOptions, env: &Env) -> Result<Self, Error> {
         let mut command = Command::new(&options.program);
-        // Fix the hard fork, so that gas and precompiles are as on the embedded chain.
+        // Pin the hard fork, so that gas and precompiles match the embedded chain.
         command.args(["--host", "127.0.0.1", "--port", "0", "--hardfork", "prague"]);
         command.args(["--slots-in-an-epoch", &options.slots_in_an_epoch.to_string()]);
         command.args(["--chain-id", &options.chain_id.to_string()]);
@@ -110,7 +110,7 @@ impl AnvilNode {
         match select(address, env.clock.sleep(START_TIMEOUT)).await {
             Either::Left((Ok(address), _)) => node.url = format!("http://{address}"),
             Either::Left((Err(_), _)) => {
-                return Err(failed("it ended before it listened; run it by hand to see why".to_owned()));
+                return Err(failed("it exited before listening; run it by hand to see why".to_owned()));
             }
             Either::Right(_) => return Err(Error::Timeout { what: "the start of anvil" }),
         }
@@ -154,8 +154,7 @@ fn seconds(interval: Duration) -> String {
     format!("{:.3}", interval.as_secs_f64().max(0.001))
 }
 
-/// Finds anvil's address in its output and sends the address to `found`. Then reads on until anvil ends, because a full
-/// pipe would stop anvil.
+/// Finds anvil's address in its output and sends it to `found`. Keeps reading until anvil exits, because a full pipe would block it.
 fn read_output(output: Option<impl Read>, found: oneshot::Sender<String>) {
     let Some(output) = output else { return };
     let mut found = Some(found);

@@ -1,4 +1,4 @@
-//! Check an endpoint's answers and convert them into this crate's types.
+//! Validates an endpoint's replies and converts them to this crate's types.
 
 use alloy::network::AnyReceiptEnvelope;
 use alloy::rpc::json_rpc::{ErrorPayload, RpcError};
@@ -22,10 +22,10 @@ pub(super) fn plain(error: TransportError) -> Error {
         RpcError::Transport(kind) => exchange_error(kind),
         // Leave out the body, which may be long.
         RpcError::DeserError { err, .. } => {
-            tracing::debug!("an answer cannot be read: {err}");
-            Error::malformed("it is not what JSON-RPC prescribes, so the URL or its access key may be wrong")
+            tracing::debug!("cannot parse a reply: {err}");
+            Error::malformed("it is not valid JSON-RPC, so the URL or its access key may be wrong")
         }
-        RpcError::NullResp => Error::malformed("the answer is null"),
+        RpcError::NullResp => Error::malformed("the result is null"),
         other => Error::malformed(other),
     }
 }
@@ -56,8 +56,8 @@ fn refused(payload: &ErrorPayload) -> Error {
     Error::refused(payload.code, &payload.message)
 }
 
-/// Finds the revert data in an error. Most nodes give it as hexadecimal text. Nethermind writes the word `Reverted`
-/// before it. Some providers put it into nested objects: this function opens at most `depth` of them.
+/// Finds the revert data in an error. Most nodes return it as a hex string, which Nethermind prefixes with `Reverted`. Some providers nest
+/// it in objects: this function descends at most `depth` levels.
 fn revert_data(value: &Value, depth: u8) -> Option<Bytes> {
     match value {
         Value::String(text) => text.strip_prefix("Reverted ").unwrap_or(text).strip_prefix("0x")?.parse().ok(),
@@ -86,10 +86,10 @@ pub(super) fn log(log: RpcLog) -> Result<EventLog, Error> {
     Ok(EventLog { address: log.inner.address, topics, data, block: BlockRef { number, hash }, tx, index })
 }
 
-/// Converts logs. Refuses an answer with a log that does not match the filter.
-pub(super) fn logs(answer: Vec<RpcLog>, filter: &LogFilter) -> Result<Vec<EventLog>, Error> {
-    let mut logs = Vec::with_capacity(answer.len());
-    for entry in answer {
+/// Converts logs. Rejects the reply if a log does not match the filter.
+pub(super) fn logs(reply: Vec<RpcLog>, filter: &LogFilter) -> Result<Vec<EventLog>, Error> {
+    let mut logs = Vec::with_capacity(reply.len());
+    for entry in reply {
         if entry.removed {
             continue;
         }
@@ -108,13 +108,13 @@ pub(super) fn logs(answer: Vec<RpcLog>, filter: &LogFilter) -> Result<Vec<EventL
 pub(super) struct RpcReceipt {
     #[serde(flatten)]
     receipt: TransactionReceipt<AnyReceiptEnvelope<RpcLog>>,
-    /// Wei that the sender paid for the transaction's data on Ethereum, besides the gas.
+    /// The L1 data fee in wei, paid in addition to gas.
     #[serde(rename = "l1Fee")]
     l1_fee: Option<U256>,
-    /// The rollup's operator takes this for each gas: in millionths of a wei since Isthmus, in hundreds of wei since Jovian.
+    /// The rollup operator's fee per gas: in millionths of a wei since Isthmus, in hundreds of wei since Jovian.
     #[serde(rename = "operatorFeeScalar")]
     operator_fee_scalar: Option<U256>,
-    /// Wei that the rollup's operator takes for each transaction.
+    /// The rollup operator's fee per transaction, in wei.
     #[serde(rename = "operatorFeeConstant")]
     operator_fee_constant: Option<U256>,
     /// Receipts have this since Jovian.
@@ -122,20 +122,20 @@ pub(super) struct RpcReceipt {
     da_footprint: Option<U256>,
 }
 
-/// Converts a receipt. Returns none if the transaction is not in a block.
-pub(super) fn receipt(tx: B256, answer: RpcReceipt) -> Result<Option<Receipt>, Error> {
-    let RpcReceipt { receipt: answer, l1_fee, operator_fee_scalar, operator_fee_constant, da_footprint } = answer;
-    if answer.transaction_hash != tx {
-        return Err(Error::malformed("the receipt is of another transaction"));
+/// Converts a receipt. Returns `None` if the transaction is not in a block.
+pub(super) fn receipt(tx: B256, reply: RpcReceipt) -> Result<Option<Receipt>, Error> {
+    let RpcReceipt { receipt: reply, l1_fee, operator_fee_scalar, operator_fee_constant, da_footprint } = reply;
+    if reply.transaction_hash != tx {
+        return Err(Error::malformed("the receipt is for another transaction"));
     }
-    let (Some(number), Some(hash)) = (answer.block_number, answer.block_hash) else {
+    let (Some(number), Some(hash)) = (reply.block_number, reply.block_hash) else {
         return Ok(None);
     };
-    let success = answer.inner.status();
-    let contract = answer.contract_address;
-    let logs = answer.inner.logs().iter().cloned().map(log).collect::<Result<Vec<_>, _>>()?;
-    let gas = U256::from(answer.gas_used).saturating_mul(U256::from(answer.effective_gas_price));
-    let by_gas = U256::from(answer.gas_used).saturating_mul(operator_fee_scalar.unwrap_or_default());
+    let success = reply.inner.status();
+    let contract = reply.contract_address;
+    let logs = reply.inner.logs().iter().cloned().map(log).collect::<Result<Vec<_>, _>>()?;
+    let gas = U256::from(reply.gas_used).saturating_mul(U256::from(reply.effective_gas_price));
+    let by_gas = U256::from(reply.gas_used).saturating_mul(operator_fee_scalar.unwrap_or_default());
     let by_gas = match da_footprint {
         Some(_) => by_gas.saturating_mul(U256::from(100)),
         None => by_gas / U256::from(1_000_000),
@@ -181,7 +181,7 @@ mod tests {
     #[test]
     fn deeply_nested_revert_data_and_long_messages_are_bounded() {
         let nested = (0..100).fold("\"0xab\"".to_owned(), |inner, _| format!("{{\"data\":{inner}}}"));
-        let answer = answered(&format!("{{\"code\":-1,\"message\":\"{}\",\"data\":{nested}}}", "x".repeat(10_000)));
-        assert_eq!(answer, Error::Refused { code: -1, message: "x".repeat(256) });
+        let reply = answered(&format!("{{\"code\":-1,\"message\":\"{}\",\"data\":{nested}}}", "x".repeat(10_000)));
+        assert_eq!(reply, Error::Refused { code: -1, message: "x".repeat(256) });
     }
 }

@@ -1,7 +1,7 @@
 //! Send JSON-RPC over HTTP to the best of several endpoints.
 //!
-//! A spare endpoint never makes things worse: the first one keeps its whole timeout, and no request waits for an endpoint that is known to
-//! be unresponsive once another one has replied. Failed endpoints are probed in the background.
+//! A fallback endpoint never makes things worse: the first one keeps its full timeout, and once any endpoint has replied, no request waits
+//! for one that is known to be unresponsive. Failed endpoints are probed in the background.
 //!
 //! Errors never contain the URL's path, because the path may hold an access key: see [`RpcUrl`].
 
@@ -21,27 +21,27 @@ use futures::stream::FuturesUnordered;
 use serde_json::{Value, json};
 
 use super::replies::{
-    AMBIGUOUS, INVALID_INPUT, OVERLOADED, Reply, SEND, Worth, custom, error_of, refusal, result_of, worth,
+    AMBIGUOUS, INVALID_INPUT, OVERLOADED, Reply, SEND, ReplyQuality, custom, error_of, refusal, result_of, quality,
 };
 use super::target::Target;
 use super::{EthereumOptions, RpcUrl};
 use crate::error::shortened;
 use crate::{EndpointStatus, Error};
 
-/// How much older the newest block of an endpoint may be than that of another one, in seconds.
-const MOST_BEHIND: u64 = 30;
+/// How far an endpoint's head may lag behind another's.
+const MAX_LAG_SECONDS: u64 = 30;
 
-const TIMED_OUT: Error = Error::Timeout { what: "the endpoint's answer" };
+const TIMED_OUT: Error = Error::Timeout { what: "the endpoint's reply" };
 
 /// An endpoint's newest block.
 struct Head {
     number: u64,
-    /// In seconds since 1970.
+    /// Unix seconds.
     time: u64,
 }
 
 pub(super) struct Failover {
-    /// In the order of the configuration.
+    /// In configuration order.
     targets: Vec<Target>,
     /// Index of the target that replied last.
     current: AtomicUsize,
@@ -76,8 +76,8 @@ impl Failover {
         }
     }
 
-    /// Asks each endpoint again which chain it serves, before its next request.
-    pub fn doubt_chain(&self) {
+    /// Makes each endpoint confirm its chain id again before its next request.
+    pub fn recheck_chain_id(&self) {
         self.targets.iter().for_each(|target| target.checked.store(false, Ordering::Relaxed));
     }
 
@@ -90,7 +90,7 @@ impl Failover {
         self.env.clock.monotonic()
     }
 
-    /// How long one endpoint is awaited before the next one is asked as well.
+    /// How long to wait for one endpoint before also trying the next.
     fn hedge_delay(&self, method: &str) -> Duration {
         // A header is cheap, and a node that gets none for two seconds gives up its duties.
         if method == "eth_getBlockByNumber" { self.share() / 4 } else { self.share() }
@@ -106,8 +106,8 @@ impl Failover {
         self.targets.iter().any(|target| target.is_probe_due(self.now()))
     }
 
-    /// Probes several endpoints for their newest blocks. Those that are behind are used last until the next comparison. If no block comes
-    /// for longer than usual (`is_late`), an endpoint is behind as soon as it lacks one.
+    /// Probes the heads of all endpoints. Those that lag are used last until the next comparison. If the next block is overdue (`is_late`),
+    /// missing a single block counts as lagging.
     pub async fn compare_heads(&self, is_late: bool) {
         if self.targets.len() < 2 {
             return;
@@ -122,14 +122,14 @@ impl Failover {
             head.ok()
         }));
         let heads = heads.await;
-        // A block of the future proves nothing.
-        let latest = self.env.clock.unix_ms() / 1000 + MOST_BEHIND;
+        // Ignore blocks with a future timestamp.
+        let latest = self.env.clock.unix_ms() / 1000 + MAX_LAG_SECONDS;
         let known = heads.iter().flatten().filter(|head| head.time <= latest);
         let Some(newest) = known.max_by_key(|head| (head.time, head.number)) else { return };
         for (target, head) in self.targets.iter().zip(&heads) {
             if let Some(head) = head {
                 let seconds = newest.time.saturating_sub(head.time);
-                let is_behind = seconds > MOST_BEHIND || (is_late && head.number < newest.number);
+                let is_behind = seconds > MAX_LAG_SECONDS || (is_late && head.number < newest.number);
                 target.compared(is_behind.then_some(seconds));
             }
         }
@@ -143,22 +143,22 @@ impl Failover {
         self.env.timeout(timeout, work).await.unwrap_or_else(|| Err(custom(TIMED_OUT)))
     }
 
-    /// Asks the endpoints in turn until one has a final reply, or else returns the best. A plugin's request may be slow or refused
-    /// because of what it asks, so it marks no endpoint as bad.
+    /// Tries the endpoints in turn until one gives a final reply, or else returns the best reply. A plugin's request may be slow or
+    /// rejected through its own fault, so it never marks an endpoint as unhealthy.
     pub async fn request(&self, packet: &RequestPacket, is_plugin: bool) -> Reply {
         let method = packet.method_names().next().unwrap_or_default();
         let started_at = self.now();
         let mut untried: Vec<(usize, &Target)> = self.targets.iter().enumerate().collect();
-        untried.sort_by_cached_key(|(_, target)| target.turn(method, started_at));
+        untried.sort_by_cached_key(|(_, target)| target.priority(method, started_at));
         let mut untried = untried.into_iter();
         let mut attempts = FuturesUnordered::new();
         // The targets of the running attempts, and when each began.
         let mut awaited = BTreeMap::new();
         let mut overloaded: Vec<(&Target, String)> = Vec::new();
-        // Of equal replies, that of the preferred endpoint counts: a misconfigured spare must not make an outage look permanent.
-        let mut best = ((Worth::Nothing, Reverse(usize::MAX)), Err(TransportErrorKind::backend_gone()));
+        // Among equal replies, the preferred endpoint wins: a misconfigured fallback must not make an outage look permanent.
+        let mut best = ((ReplyQuality::NoReply, Reverse(usize::MAX)), Err(TransportErrorKind::backend_gone()));
         loop {
-            let has_reply = best.0.0 > Worth::Nothing;
+            let has_reply = best.0.0 > ReplyQuality::NoReply;
             if let Some((index, target)) = untried.find(|(_, target)| !(has_reply && target.is_unresponsive())) {
                 let left = self.timeout.saturating_sub(self.now().saturating_sub(started_at));
                 let timeout = if has_reply { self.share() } else { left.max(self.share()) };
@@ -172,10 +172,10 @@ impl Failover {
             let Some(ended) = ended else { continue };
             let Some((index, reply)) = ended else { break };
             let Some((target, asked_at)) = awaited.remove(&index) else { break };
-            let worth = worth(method, &reply);
+            let quality = quality(method, &reply);
             let now = self.now();
             match (&reply, refusal(&reply)) {
-                _ if worth == Worth::Answer => {
+                _ if quality == ReplyQuality::Final => {
                     target.answered(method);
                     self.current.store(index, Ordering::Relaxed);
                     overloaded.iter().for_each(|(other, why)| other.failed(now, Duration::ZERO, why));
@@ -184,15 +184,15 @@ impl Failover {
                     return reply;
                 }
                 _ if is_plugin => {}
-                (Err(why), _) if worth == Worth::Nothing => target.failed(now, now.saturating_sub(asked_at), why),
+                (Err(why), _) if quality == ReplyQuality::NoReply => target.failed(now, now.saturating_sub(asked_at), why),
                 (_, Some(why)) if error_of(&reply).is_some_and(|error| OVERLOADED.contains(&error.code)) => {
                     overloaded.push((target, why));
                 }
                 (_, Some(why)) => target.refused(method, now, &why),
                 _ => {}
             }
-            if (worth, Reverse(index)) > best.0 {
-                best = ((worth, Reverse(index)), reply);
+            if (quality, Reverse(index)) > best.0 {
+                best = ((quality, Reverse(index)), reply);
             }
         }
         // If no endpoint did better, the request itself may exceed a limit.
@@ -251,7 +251,7 @@ impl Failover {
     async fn ask(&self, target: &Target, packet: &RequestPacket) -> Reply {
         let json = serde_json::to_vec(packet).map_err(RpcError::ser_err)?;
         let request = target.url.request("", Some(json)).map_err(custom)?;
-        let max = self.max_bytes.saturating_mul(if is_indivisible(packet) { INDIVISIBLE } else { 1 });
+        let max = self.max_bytes.saturating_mul(if is_indivisible(packet) { INDIVISIBLE_SIZE_FACTOR } else { 1 });
         let response = target.client.send(request, max).await.map_err(|error| custom(error.into()))?;
         let status = response.status();
         // With these status codes, the same request can succeed later. Ignore the body: it can hold a JSON-RPC error
@@ -259,8 +259,8 @@ impl Failover {
         if matches!(status.as_u16(), 408 | 425 | 429 | 500..) {
             return Err(custom(Error::Unavailable(format!("HTTP status {}", status.as_u16()))));
         }
-        // An answer that is not UTF-8 is no JSON either.
-        let body = target.url.hide_in(String::from_utf8(response.into_body().into()).unwrap_or_default());
+        // A body that is not UTF-8 is not JSON either.
+        let body = target.url.redact(String::from_utf8(response.into_body().into()).unwrap_or_default());
         match serde_json::from_str(&body) {
             Ok(answer) => Ok(answer),
             Err(err) if status.is_success() => Err(RpcError::DeserError { err, text: String::new() }),
@@ -276,7 +276,7 @@ fn single(method: &'static str, params: Value) -> Result<RequestPacket, Transpor
     Ok(RequestPacket::Single(RpcRequest::new(method, Id::Number(0), params).serialize().map_err(RpcError::ser_err)?))
 }
 
-/// Returns a request that has a result if the endpoint can run calls at all, or if it has the transaction of `packet` already.
+/// Returns a probe that succeeds if the endpoint can run calls at all, or if it already has the transaction in `packet`.
 fn control_request(packet: &RequestPacket) -> Option<RequestPacket> {
     let request = packet.as_single()?;
     match request.method() {
@@ -289,8 +289,8 @@ fn control_request(packet: &RequestPacket) -> Option<RequestPacket> {
     }
 }
 
-/// By this factor, the reply to a request that cannot be split may exceed the limit. By default that is 64 MiB, or 100,000 events.
-const INDIVISIBLE: usize = 8;
+/// The reply to a request that cannot be split may exceed the size limit by this factor. By default that is 64 MiB, or 100,000 events.
+const INDIVISIBLE_SIZE_FACTOR: usize = 8;
 
 /// Whether a request asks for the events of one block or of one transaction. Anybody can fill either with events.
 fn is_indivisible(packet: &RequestPacket) -> bool {

@@ -1,5 +1,4 @@
-//! Remember the headers that the endpoint has shown lately. A block's hash stands for its whole content, so nobody needs to ask for the
-//! same hash again.
+//! Caches recent headers by hash. A hash commits to the whole block, so an entry never goes stale.
 
 use std::collections::VecDeque;
 
@@ -8,13 +7,13 @@ use parking_lot::Mutex;
 
 use crate::Header;
 
-/// Number of headers that are kept. All tasks of a moment use a few blocks.
-const KEPT: usize = 64;
+/// Cache capacity. Concurrent tasks refer to only a few blocks.
+const MAX_HEADERS: usize = 64;
 
 #[derive(Default)]
-pub(super) struct Headers(Mutex<VecDeque<Header>>);
+pub(super) struct HeaderCache(Mutex<VecDeque<Header>>);
 
-impl Headers {
+impl HeaderCache {
     pub fn find(&self, hash: B256) -> Option<Header> {
         self.0.lock().iter().rev().find(|header| header.block.hash == hash).copied()
     }
@@ -24,7 +23,7 @@ impl Headers {
         if headers.iter().rev().any(|known| known.block.hash == header.block.hash) {
             return;
         }
-        if headers.len() >= KEPT {
+        if headers.len() >= MAX_HEADERS {
             headers.pop_front();
         }
         headers.push_back(header);

@@ -1,11 +1,11 @@
-//! Use an Ethereum endpoint: JSON-RPC over HTTP, through alloy. Poll it for new blocks.
+//! An Ethereum endpoint: JSON-RPC over HTTP through alloy, polled for new blocks.
 
 pub mod anvil;
 mod convert;
 mod failover;
 mod headers;
 mod offers;
-mod places;
+mod permits;
 mod poll;
 mod replies;
 mod shared;
@@ -32,7 +32,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use self::convert::{RpcReceipt, plain, simulated};
-use self::headers::Headers;
+use self::headers::HeaderCache;
 use self::offers::Offers;
 use self::replies::{METHOD_NOT_FOUND, is_about_request};
 use self::spans::Spans;
@@ -52,35 +52,35 @@ use eigenshift_types::EventLog;
 /// Code that returns `block.number`: NUMBER, PUSH 0, MSTORE, PUSH 32, PUSH 0, RETURN.
 pub(crate) const BLOCK_NUMBER: [u8; 9] = [0x43, 0x60, 0, 0x52, 0x60, 32, 0x60, 0, 0xf3];
 
-/// Pauses after which a refused call at a known block is repeated.
-const AFTER_REFUSAL: [Duration; 2] = [Duration::from_millis(200), Duration::from_millis(800)];
+/// Delays before retrying a call that was rejected at a known block.
+const CALL_RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(200), Duration::from_millis(800)];
 
 /// Priority fee for endpoints that suggest none, in wei per gas.
 const DEFAULT_TIP: u128 = 1_000_000_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EthereumOptions {
-    /// The chain that the endpoint must serve. None accepts every chain.
+    /// The chain that the endpoint must serve. `None` accepts any chain.
     pub chain_id: Option<u64>,
-    /// More endpoints of the same chain. When one gives no answer, refuses a request or lacks a block, the next one is asked.
+    /// Further endpoints of the same chain. If one does not reply, rejects a request or lacks a block, the next one is tried.
     pub fallbacks: Vec<RpcUrl>,
-    /// Time between two requests for the newest block.
+    /// How often the latest block is polled.
     pub poll_interval: Duration,
-    /// Timeout of one request. With n endpoints, the next one is asked as well after an n-th of it. A request that must wait for
-    /// others, see `max_in_flight`, may wait for the same time before.
+    /// Timeout of one request. With n endpoints, the request is hedged to the next one after 1/n of it. A request may first wait just as
+    /// long for a permit, see `max_in_flight`.
     pub request_timeout: Duration,
-    /// Most requests at the same time, besides one for the plugin of each AVS. Others wait. The reads of each plugin get a
-    /// share of them, see [`Chain::for_plugin`].
+    /// Maximum number of concurrent requests, plus one for each AVS's plugin. Further requests wait. Each plugin gets a fair share, see
+    /// [`Chain::for_plugin`].
     pub max_in_flight: usize,
-    /// Largest answer in bytes.
+    /// Maximum size of a reply.
     pub max_response_bytes: usize,
-    /// Most events that one [`Chain::logs`] returns.
+    /// Maximum number of events that one [`Chain::logs`] returns.
     pub max_logs: usize,
-    /// Most blocks per `eth_getLogs`. A longer range takes several requests. An endpoint that refuses so many is asked for fewer.
+    /// Maximum number of blocks per `eth_getLogs`. A longer range takes several requests. The range shrinks if an endpoint rejects it.
     pub max_log_range: u64,
     /// Highest fee that a transaction or its replacement may offer, in wei per gas.
     pub max_fee_per_gas: u128,
-    /// Root certificates (PEM) that are trusted for https, besides those of the system.
+    /// Root certificates (PEM) trusted for https, in addition to the system's.
     pub extra_roots_pem: Option<String>,
     pub proxies: Proxies,
 }
@@ -116,12 +116,12 @@ struct Connection {
     chain_id: u64,
     options: EthereumOptions,
     heads: watch::Receiver<Header>,
-    headers: Headers,
+    headers: HeaderCache,
     offers: Mutex<Offers>,
     spans: Spans,
     clock: Arc<dyn Clock>,
-    /// Monotonic time of the last answer to a request for the newest block, in milliseconds.
-    answered_at: AtomicU64,
+    /// Monotonic time of the last successful poll, in milliseconds.
+    replied_at: AtomicU64,
     /// Whether an endpoint has ever returned the block `finalized`.
     has_finality: AtomicBool,
 }
@@ -139,10 +139,10 @@ impl EthereumChain {
         transport.failover().expect_chain(chain_id);
         let (sender, heads) = watch::channel(newest_header(&provider).await?);
         let interval = options.poll_interval;
-        let headers = Headers::default();
+        let headers = HeaderCache::default();
         let offers = Mutex::default();
         let clock = Arc::clone(&env.clock);
-        let answered_at = AtomicU64::new(millis(clock.monotonic()));
+        let replied_at = AtomicU64::new(millis(clock.monotonic()));
         let spans = Spans::new(options.max_log_range);
         let connection = Arc::new(Connection {
             transport,
@@ -153,14 +153,14 @@ impl EthereumChain {
             offers,
             spans,
             clock,
-            answered_at,
+            replied_at,
             has_finality: AtomicBool::new(false),
         });
         env.spawn(poll::run(Arc::downgrade(&connection), poller, sender, Arc::clone(&env.clock), interval));
         Ok(Self { connection, provider })
     }
 
-    /// Returns access to a connection through one of its transports.
+    /// Returns a handle that uses a connection through the given transport.
     fn through(transport: BoundedHttp, connection: &Arc<Connection>) -> Self {
         let provider = RootProvider::new(RpcClient::new(transport, false));
         Self { connection: Arc::clone(connection), provider }
@@ -177,7 +177,7 @@ impl EthereumChain {
         self.provider.raw_request(method.to_owned().into(), params).await.map_err(plain)
     }
 
-    /// Compares the newest blocks of several endpoints. [`Chain::endpoints`] then has the result.
+    /// Compares the heads of all endpoints. [`Chain::endpoints`] returns the result.
     pub async fn compare_endpoints(&self) {
         self.connection.transport.failover().compare_heads(false).await;
     }
@@ -194,12 +194,12 @@ impl EthereumChain {
         Ok(!self.provider.get_code_at(address).await.map_err(plain)?.is_empty())
     }
 
-    /// Returns how many transactions of an account wait for a block.
+    /// Returns the number of an account's pending transactions.
     pub async fn waiting(&self, account: Address) -> Result<u64, Error> {
         Ok(self.pending_count(account).await?.saturating_sub(self.transaction_count(account).await?))
     }
 
-    /// Like [`Chain::call`], but the contract sees another block number.
+    /// Like [`Chain::call`], but overrides the block number that the contract sees.
     pub async fn call_as_if(&self, to: Address, data: Bytes, at: B256, number: u64) -> Result<Bytes, Error> {
         let block = BlockOverrides { number: Some(U256::from(number)), ..BlockOverrides::default() };
         let call = self.provider.call(rpc_request(&TransactionRequest::call(to, data)));
@@ -209,7 +209,7 @@ impl EthereumChain {
     async fn call_with(&self, changes: StateOverride, to: Address, data: Bytes, at: B256) -> Result<Bytes, Error> {
         let request = rpc_request(&TransactionRequest::call(to, data));
         // `requireCanonical` of EIP-1898: the endpoint must refuse a read at an orphaned block.
-        let mut pauses = AFTER_REFUSAL.into_iter();
+        let mut delays = CALL_RETRY_DELAYS.into_iter();
         loop {
             let call = self.provider.call(request.clone()).block(BlockId::hash_canonical(at));
             let call = if changes.is_empty() { call } else { call.overrides(changes.clone()) };
@@ -217,9 +217,9 @@ impl EthereumChain {
                 Ok(output) => return Ok(output),
                 Err(error) => self.unknown_block_or(simulated(error), at).await,
             };
-            match pauses.next() {
-                // Of several servers behind one URL, one may lack the block.
-                Some(pause) if matches!(error, Error::Refused { .. }) => self.connection.clock.sleep(pause).await,
+            match delays.next() {
+                // One of the servers behind a load balancer may lack the block.
+                Some(delay) if matches!(error, Error::Refused { .. }) => self.connection.clock.sleep(delay).await,
                 _ => return Err(error),
             }
         }
@@ -255,8 +255,8 @@ impl EthereumChain {
         };
         let mut fees = Fees::for_base_fee(base_fee.into(), tip).bumped(bump);
         let mut offers = self.connection.offers.lock();
-        if let Some(least) = offers.least(from, nonce, bump) {
-            fees = fees.at_least(least);
+        if let Some(min_fees) = offers.min_fees(from, nonce, bump) {
+            fees = fees.at_least(min_fees);
         }
         let max = self.connection.options.max_fee_per_gas;
         if fees.max > max {
@@ -352,19 +352,19 @@ impl Chain for EthereumChain {
                 request = request.event_signature(part.topics0.clone());
             }
             let blocks = part.to - part.from + 1;
-            let answer = match self.provider.get_logs(&request).await {
+            let reply = match self.provider.get_logs(&request).await {
                 Err(error) if blocks > 1 && is_about_request(&error) => {
                     self.connection.spans.refused(blocks, self.connection.clock.monotonic());
                     continue;
                 }
-                answer => answer.map_err(plain)?,
+                reply => reply.map_err(plain)?,
             };
-            self.connection.spans.taken(blocks);
+            self.connection.spans.accepted(blocks);
             // A caller cannot split one block.
-            if logs.len().saturating_add(answer.len()) > max && filter.from < end {
+            if logs.len().saturating_add(reply.len()) > max && filter.from < end {
                 return Err(Error::TooLarge { max, unit: "logs" });
             }
-            logs.extend(convert::logs(answer, &part)?);
+            logs.extend(convert::logs(reply, &part)?);
             let Some(next) = part.to.checked_add(1) else { break };
             part.from = next;
         }
@@ -398,9 +398,8 @@ impl Chain for EthereumChain {
         let mut simulation = rpc_request(request);
         // Without a sender, the endpoint simulates a call from the zero address, and a contract's owner check fails.
         simulation.from = Some(from);
-        // The pending state includes the transactions that wait for a block. A new transaction runs after them, so
-        // simulate it there. Simulate a replacement on the newest block: the pending state already includes the
-        // transaction that it replaces.
+        // A new transaction runs after the pending ones, so simulate it on the pending state. Simulate a replacement on the latest block,
+        // because the pending state already includes the transaction that it replaces.
         let estimate_at =
             async |state| self.provider.estimate_gas(simulation.clone()).block(state).await.map_err(simulated);
         let estimating = async {
@@ -408,7 +407,7 @@ impl Chain for EthereumChain {
                 // Some rollups and providers have no pending state.
                 Err(error) if bump == 0 && !matches!(error, Error::Reverted(_)) => {
                     match estimate_at(BlockId::latest()).await {
-                        // If the endpoint was only busy, an earlier transaction may still prevent this.
+                        // If the endpoint was only busy, a pending transaction may still prevent this revert.
                         Err(revert @ Error::Reverted(_)) if matches!(error, Error::Refused { .. }) => Err(revert),
                         estimate => estimate.map_err(|_| error),
                     }
@@ -433,8 +432,8 @@ impl Chain for EthereumChain {
             Err(error @ Error::Refused { .. }) => error,
             Err(error) => return Err(error),
         };
-        // "Already known" and "nonce too low" have the same code, so look at the chain. Read the count before the
-        // receipt: if the transaction is mined in between, the receipt shows it.
+        // "Already known" and "nonce too low" have the same code, so check the chain. Read the count before the receipt: if the transaction
+        // is mined in between, the receipt shows it.
         let count = self.transaction_count(transaction.from).await?;
         if self.receipt(transaction.hash).await?.is_some() {
             return Ok(());
@@ -447,10 +446,10 @@ impl Chain for EthereumChain {
     }
 
     async fn receipt(&self, tx: B256) -> Result<Option<Receipt>, Error> {
-        let answer: Result<Option<RpcReceipt>, _> =
+        let reply: Result<Option<RpcReceipt>, _> =
             self.provider.client().request("eth_getTransactionReceipt", (tx,)).await;
-        match answer.map_err(plain)? {
-            Some(answer) => convert::receipt(tx, answer),
+        match reply.map_err(plain)? {
+            Some(reply) => convert::receipt(tx, reply),
             None => Ok(None),
         }
     }
@@ -476,12 +475,12 @@ impl Chain for EthereumChain {
     }
 
     fn silent_for(&self) -> Duration {
-        let answered_at = Duration::from_millis(self.connection.answered_at.load(Ordering::Relaxed));
-        // The next request for the newest block follows after one interval.
+        let replied_at = Duration::from_millis(self.connection.replied_at.load(Ordering::Relaxed));
+        // The next poll is due only after one interval.
         self.connection
             .clock
             .monotonic()
-            .saturating_sub(answered_at)
+            .saturating_sub(replied_at)
             .saturating_sub(self.connection.options.poll_interval)
     }
 }

@@ -6,12 +6,12 @@ use alloy_primitives::Address;
 
 use crate::fees::Fees;
 
-/// Most entries in [`Offers`].
-const MAX: usize = 1024;
+/// Maximum number of entries in [`Offers`].
+const MAX_OFFERS: usize = 1024;
 
 /// The last fees for each account and nonce. A replacement must offer more, even if the base fee has fallen since.
 ///
-/// A restart loses these fees. After it, the n-th replacement offers the current fees, raised n times.
+/// These fees are lost on restart. The n-th replacement then offers the current fees, bumped n times.
 #[derive(Default)]
 pub(super) struct Offers {
     last: BTreeMap<(Address, u64), Offer>,
@@ -30,7 +30,7 @@ struct Offer {
 impl Offers {
     /// Returns the last fees for this nonce, raised once for each replacement since then. `None` if there are none, or
     /// if the last offer was for a later replacement.
-    pub(super) fn least(&self, from: Address, nonce: u64, bump: u32) -> Option<Fees> {
+    pub(super) fn min_fees(&self, from: Address, nonce: u64, bump: u32) -> Option<Fees> {
         let last = self.last.get(&(from, nonce))?;
         Some(last.fees.bumped(bump.checked_sub(last.bump)?))
     }
@@ -39,7 +39,7 @@ impl Offers {
     pub(super) fn add(&mut self, from: Address, nonce: u64, bump: u32, fees: Fees) {
         self.added += 1;
         self.last.insert((from, nonce), Offer { bump, fees, number: self.added });
-        if self.last.len() > MAX
+        if self.last.len() > MAX_OFFERS
             && let Some(oldest) = self.last.iter().min_by_key(|(_, offer)| offer.number).map(|(key, _)| *key)
         {
             self.last.remove(&oldest);
@@ -58,12 +58,12 @@ mod tests {
         let fees = Fees { max: 80, tip: 8 };
         let mut offers = Offers::default();
         offers.add(high, 0, 0, fees);
-        for nonce in 0..MAX as u64 {
+        for nonce in 0..MAX_OFFERS as u64 {
             offers.add(low, nonce, 0, fees);
         }
-        assert_eq!(offers.least(high, 0, 0), None);
-        assert_eq!(offers.least(low, 0, 0), Some(fees));
-        assert_eq!(offers.least(low, 0, 1), Some(Fees { max: 90, tip: 9 }));
-        assert_eq!(offers.last.len(), MAX);
+        assert_eq!(offers.min_fees(high, 0, 0), None);
+        assert_eq!(offers.min_fees(low, 0, 0), Some(fees));
+        assert_eq!(offers.min_fees(low, 0, 1), Some(Fees { max: 90, tip: 9 }));
+        assert_eq!(offers.last.len(), MAX_OFFERS);
     }
 }

@@ -1,4 +1,4 @@
-//! Ask an endpoint for new blocks, and compare several endpoints.
+//! Polls an endpoint for new blocks, and compares the heads of several endpoints.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -14,36 +14,36 @@ use super::{Connection, millis, newest_header};
 use crate::Header;
 
 /// How often the newest blocks of several endpoints are compared.
-const COMPARE_EVERY: Duration = Duration::from_secs(60);
+const COMPARE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// How long a block may be late, besides half of the usual time between two.
-const LATE: Duration = Duration::from_secs(2);
+/// Grace period before a block counts as late, on top of 1.5 times the average block time.
+const LATE_BLOCK_GRACE: Duration = Duration::from_secs(2);
 
-/// No reorganisation replaces so many blocks. An endpoint whose newest block is so much older may serve another chain now.
-const FAR_BACK: u64 = 64;
+/// No reorg is this deep. An endpoint whose head falls back this far may now serve a different chain.
+const MAX_REORG_DEPTH: u64 = 64;
 
-/// How often new blocks come.
-struct Rhythm {
-    /// When the newest one came (monotonic).
+/// Tracks the time between blocks.
+struct BlockTimes {
+    /// When the latest block arrived (monotonic).
     newest: Duration,
-    /// Time between two blocks, as it usually is.
-    usual: Duration,
+    /// Moving average of the time between two blocks.
+    average: Duration,
 }
 
-impl Rhythm {
-    fn heard(&mut self, now: Duration) {
+impl BlockTimes {
+    fn record(&mut self, now: Duration) {
         let last = now.saturating_sub(self.newest);
-        self.usual = if self.usual.is_zero() { last } else { (self.usual * 3 + last) / 4 };
+        self.average = if self.average.is_zero() { last } else { (self.average * 3 + last) / 4 };
         self.newest = now;
     }
 
     /// How late the next block is.
     fn late(&self, now: Duration) -> Duration {
-        now.saturating_sub(self.newest).saturating_sub(self.usual * 3 / 2 + LATE)
+        now.saturating_sub(self.newest).saturating_sub(self.average * 3 / 2 + LATE_BLOCK_GRACE)
     }
 }
 
-/// Asks for the newest block once per interval, until the connection is dropped.
+/// Polls the latest block once per interval, until the connection is dropped.
 pub(super) async fn run(
     connection: Weak<Connection>,
     provider: RootProvider<Ethereum>,
@@ -51,22 +51,22 @@ pub(super) async fn run(
     clock: Arc<dyn Clock>,
     interval: Duration,
 ) {
-    let rhythm = Mutex::new(Rhythm { newest: clock.monotonic(), usual: Duration::ZERO });
-    // Side by side: the comparison waits for the slowest endpoint.
+    let block_times = Mutex::new(BlockTimes { newest: clock.monotonic(), average: Duration::ZERO });
+    // Run both concurrently: the comparison waits for the slowest endpoint.
     tokio::select! {
-        () = poll(&connection, &provider, &heads, &rhythm, clock.as_ref(), interval) => {}
-        () = compare(&connection, &rhythm, clock.as_ref(), interval) => {}
+        () = poll(&connection, &provider, &heads, &block_times, clock.as_ref(), interval) => {}
+        () = compare(&connection, &block_times, clock.as_ref(), interval) => {}
     }
 }
 
-async fn compare(connection: &Weak<Connection>, rhythm: &Mutex<Rhythm>, clock: &dyn Clock, interval: Duration) {
+async fn compare(connection: &Weak<Connection>, block_times: &Mutex<BlockTimes>, clock: &dyn Clock, interval: Duration) {
     let mut compared_at = None;
     while let Some(transport) = connection.upgrade().map(|connection| connection.transport.clone()) {
         let now = clock.monotonic();
-        // The longer no block comes, the less often a comparison is worth it.
-        let late = rhythm.lock().late(now);
-        let pause = if late.is_zero() { COMPARE_EVERY } else { late.min(COMPARE_EVERY) };
-        if transport.failover().is_probe_due() || compared_at.is_none_or(|at| now.saturating_sub(at) >= pause) {
+        // Back off: the longer no block arrives, the less a comparison is likely to help.
+        let late = block_times.lock().late(now);
+        let delay = if late.is_zero() { COMPARE_INTERVAL } else { late.min(COMPARE_INTERVAL) };
+        if transport.failover().is_probe_due() || compared_at.is_none_or(|at| now.saturating_sub(at) >= delay) {
             compared_at = Some(now);
             transport.failover().compare_heads(!late.is_zero()).await;
         }
@@ -79,7 +79,7 @@ async fn poll(
     connection: &Weak<Connection>,
     provider: &RootProvider<Ethereum>,
     heads: &watch::Sender<Header>,
-    rhythm: &Mutex<Rhythm>,
+    block_times: &Mutex<BlockTimes>,
     clock: &dyn Clock,
     interval: Duration,
 ) {
@@ -90,16 +90,16 @@ async fn poll(
         }
         match newest_header(provider).await {
             Ok(head) => {
-                let is_far_back = head.block.number.saturating_add(FAR_BACK) < heads.borrow().block.number;
+                let is_far_back = head.block.number.saturating_add(MAX_REORG_DEPTH) < heads.borrow().block.number;
                 if let Some(connection) = connection.upgrade() {
                     if is_far_back {
-                        connection.transport.failover().doubt_chain();
+                        connection.transport.failover().recheck_chain_id();
                     }
                     connection.headers.add(head);
-                    connection.answered_at.store(millis(clock.monotonic()), Ordering::Relaxed);
+                    connection.replied_at.store(millis(clock.monotonic()), Ordering::Relaxed);
                 }
                 if heads.send_if_modified(|last| std::mem::replace(last, head) != head) {
-                    rhythm.lock().heard(clock.monotonic());
+                    block_times.lock().record(clock.monotonic());
                 }
             }
             Err(error) => tracing::debug!(%error, "cannot read the newest block"),

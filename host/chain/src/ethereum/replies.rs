@@ -14,7 +14,7 @@ pub(super) const SEND: &str = "eth_sendRawTransaction";
 // The codes are those of EIP-1474.
 pub(super) const METHOD_NOT_FOUND: i64 = -32601;
 const METHOD_NOT_SUPPORTED: i64 = -32004;
-/// What geth returns for a missing state or a rejected transaction.
+/// What geth returns for missing state or a rejected transaction.
 pub(super) const INVALID_INPUT: i64 = -32000;
 /// "Limit exceeded", and an HTTP status that some providers put into the body.
 pub(super) const OVERLOADED: [i64; 2] = [-32005, 429];
@@ -26,22 +26,22 @@ pub(super) fn is_busy(code: i64) -> bool {
     OVERLOADED.contains(&code) || AMBIGUOUS.contains(&code)
 }
 
-/// Carries an error of this crate through alloy. [`exchange_error`] takes it out again.
+/// Wraps an error of this crate for alloy. [`exchange_error`] unwraps it.
 pub(super) fn custom(error: Error) -> TransportError {
     TransportErrorKind::custom(error)
 }
 
-/// What an endpoint's answer is worth. Others are asked for a better one.
+/// The quality of a reply, from worst to best. Unless it is final, other endpoints are tried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Worth {
-    /// The endpoint gave no answer, or one that is no JSON-RPC.
-    Nothing,
-    /// It is overloaded, its plan is used up, or it does not have the block.
-    Excuse,
-    /// It refuses the request. Another one may have other limits, or keep older states.
+pub(super) enum ReplyQuality {
+    /// There was no reply, or it was not JSON-RPC.
+    NoReply,
+    /// The endpoint is overloaded, is out of quota, or does not have the block.
+    Unavailable,
+    /// The endpoint rejects the request. Another one may have different limits, or keep older state.
     Refusal,
     /// A result, a revert, or the verdict on a transaction.
-    Answer,
+    Final,
 }
 
 pub(super) fn error_of(reply: &Reply) -> Option<&ErrorPayload> {
@@ -53,40 +53,40 @@ pub(super) fn result_of(reply: &Reply) -> Option<&str> {
     Some(reply.as_ref().ok()?.first_payload()?.as_success()?.get()).filter(|result| *result != "null")
 }
 
-/// An endpoint's words if it refuses a request.
-pub(super) fn refusal(answer: &Reply) -> Option<String> {
-    match answer {
-        Ok(answer) => answer.first_payload()?.as_error().map(|error| error.message.to_string()),
+/// Returns the endpoint's message if it rejected the request.
+pub(super) fn refusal(reply: &Reply) -> Option<String> {
+    match reply {
+        Ok(reply) => reply.first_payload()?.as_error().map(|error| error.message.to_string()),
         Err(error) => is_about_request(error).then(|| error.to_string()),
     }
 }
 
-pub(super) fn worth(method: &str, answer: &Reply) -> Worth {
-    let payload = match answer {
-        Ok(answer) => answer.first_payload(),
-        Err(error) if is_about_request(error) => return Worth::Refusal,
-        Err(_) => return Worth::Nothing,
+pub(super) fn quality(method: &str, reply: &Reply) -> ReplyQuality {
+    let payload = match reply {
+        Ok(reply) => reply.first_payload(),
+        Err(error) if is_about_request(error) => return ReplyQuality::Refusal,
+        Err(_) => return ReplyQuality::NoReply,
     };
     match payload {
         Some(ResponsePayload::Success(result)) => {
-            // A transaction may be unknown everywhere. Nothing else that the node asks for is.
+            // A transaction may be unknown to all endpoints. Everything else that the node asks for exists.
             let may_be_unknown = method.starts_with("eth_getTransaction");
-            if result.get() == "null" && !may_be_unknown { Worth::Excuse } else { Worth::Answer }
+            if result.get() == "null" && !may_be_unknown { ReplyQuality::Unavailable } else { ReplyQuality::Final }
         }
-        Some(ResponsePayload::Failure(error)) if is_revert(error) => Worth::Answer,
-        Some(ResponsePayload::Failure(error)) if is_busy(error.code) => Worth::Excuse,
+        Some(ResponsePayload::Failure(error)) if is_revert(error) => ReplyQuality::Final,
+        Some(ResponsePayload::Failure(error)) if is_busy(error.code) => ReplyQuality::Unavailable,
         // "Already known", "nonce too low", "underpriced". The next endpoint may be a public one, and must not see the transaction.
         Some(ResponsePayload::Failure(error))
             if method == SEND && ![METHOD_NOT_FOUND, METHOD_NOT_SUPPORTED].contains(&error.code) =>
         {
-            Worth::Answer
+            ReplyQuality::Final
         }
-        Some(ResponsePayload::Failure(_)) => Worth::Refusal,
-        None => Worth::Nothing,
+        Some(ResponsePayload::Failure(_)) => ReplyQuality::Refusal,
+        None => ReplyQuality::NoReply,
     }
 }
 
-/// Whether the endpoint has read the request, and refuses it or has too long an answer.
+/// Whether the request itself is at fault: the endpoint rejected it, or the reply is too large.
 pub(super) fn is_about_request(error: &TransportError) -> bool {
     match error {
         RpcError::ErrorResp(_) => true,

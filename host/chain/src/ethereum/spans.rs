@@ -1,49 +1,49 @@
-//! How many blocks an `eth_getLogs` may span. Plans of providers allow 5 blocks, or thousands, and some limit the answer instead.
+//! Adapts the block range of `eth_getLogs`. Providers allow anything from 5 to thousands of blocks, and some limit the reply size instead.
 
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
-/// How long a refused span is not tried again.
-const REMEMBERED: Duration = Duration::from_secs(600);
+/// How long a rejected span is not retried.
+const REJECTION_TTL: Duration = Duration::from_secs(600);
 
 pub(super) struct Spans {
-    most: u64,
+    max: u64,
     state: Mutex<State>,
 }
 
 struct State {
     span: u64,
-    /// The shortest span that was refused, and when.
+    /// The shortest span that was rejected, and when.
     refused: Option<(u64, Duration)>,
 }
 
 impl Spans {
-    pub fn new(most: u64) -> Self {
-        let most = most.max(1);
-        Self { most, state: Mutex::new(State { span: most, refused: None }) }
+    pub fn new(max: u64) -> Self {
+        let max = max.max(1);
+        Self { max, state: Mutex::new(State { span: max, refused: None }) }
     }
 
     /// Returns the number of blocks to ask for.
     pub fn now(&self, now: Duration) -> u64 {
         let mut state = self.state.lock();
-        if state.refused.is_some_and(|(_, at)| now.saturating_sub(at) >= REMEMBERED) {
+        if state.refused.is_some_and(|(_, at)| now.saturating_sub(at) >= REJECTION_TTL) {
             state.refused = None;
         }
         state.span
     }
 
-    /// Asks for half as many from now on.
+    /// Halves the span after a rejection.
     pub fn refused(&self, blocks: u64, now: Duration) {
         let mut state = self.state.lock();
         state.span = (blocks / 2).max(1);
         state.refused = Some((blocks, now));
     }
 
-    /// Asks for twice as many from now on, unless that was refused lately.
-    pub fn taken(&self, blocks: u64) {
+    /// Doubles the span after a success, unless that size was rejected recently.
+    pub fn accepted(&self, blocks: u64) {
         let mut state = self.state.lock();
-        let longer = state.span.saturating_mul(2).min(self.most);
+        let longer = state.span.saturating_mul(2).min(self.max);
         if blocks >= state.span && state.refused.is_none_or(|(refused, _)| longer < refused) {
             state.span = longer;
         }
@@ -64,7 +64,7 @@ mod tests {
             match spans.now(now) {
                 span @ ..=10 => {
                     blocks += span;
-                    spans.taken(span);
+                    spans.accepted(span);
                 }
                 span => {
                     refusals += 1;

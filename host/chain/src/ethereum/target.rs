@@ -1,4 +1,4 @@
-//! One of several endpoints, and what is known of it.
+//! One endpoint and its health.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -16,15 +16,15 @@ use crate::error::shortened;
 /// Time from a failure to the next probe. It doubles with each further failure.
 const MIN_BACKOFF: Duration = Duration::from_secs(5);
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
-/// An endpoint that takes so long to fail is too costly to try on the off chance.
-const SLOW_FAILURE: Duration = Duration::from_millis(500);
-/// How long others are asked first for a method that it has refused.
-const REFUSED: Duration = Duration::from_secs(600);
+/// An endpoint that takes this long to fail is too costly to try speculatively.
+const SLOW_FAILURE_THRESHOLD: Duration = Duration::from_millis(500);
+/// How long other endpoints are preferred for a method that this one has rejected.
+const REJECTION_TTL: Duration = Duration::from_secs(600);
 
 pub(super) struct Target {
     pub client: Client,
     pub url: RpcUrl,
-    /// Whether it has said that it serves the right chain.
+    /// Whether its chain id has been verified.
     pub checked: AtomicBool,
     record: Mutex<Record>,
 }
@@ -32,15 +32,15 @@ pub(super) struct Target {
 /// Times are monotonic.
 #[derive(Default)]
 struct Record {
-    /// Failures since its last answer, and the first one's reason.
+    /// Consecutive failures, and the reason for the first.
     failures: u32,
     why: String,
     /// Whether the last failure was slow.
     is_unresponsive: bool,
     probe_at: Duration,
-    /// How much older its newest block was than that of another endpoint at the last look, in seconds, if that is too much.
+    /// Its lag behind another endpoint at the last comparison, in seconds, if that was excessive.
     behind: Option<u64>,
-    /// Methods that it refused, with its words, and when.
+    /// Methods that it rejected, with the message and the time.
     refused: BTreeMap<String, (String, Duration)>,
 }
 
@@ -49,11 +49,11 @@ impl Target {
         Self { client, url, checked: AtomicBool::new(false), record: Mutex::default() }
     }
 
-    /// The sort key for a request: healthy endpoints come first, then those that refuse its method, failed ones, and those that are behind.
-    pub fn turn(&self, method: &str, now: Duration) -> impl Ord + use<> {
+    /// The sort key for a request: healthy endpoints come first, then those that reject the method, failed ones, and lagging ones.
+    pub fn priority(&self, method: &str, now: Duration) -> impl Ord + use<> {
         let record = self.record.lock();
-        let refuses = record.refused.get(method).is_some_and(|(_, at)| now.saturating_sub(*at) < REFUSED);
-        // A private endpoint keeps getting the transactions, whatever becomes of its reads.
+        let refuses = record.refused.get(method).is_some_and(|(_, at)| now.saturating_sub(*at) < REJECTION_TTL);
+        // A private endpoint keeps getting the transactions, even if its reads fail.
         let is_read = method != SEND;
         (is_read && record.behind.is_some(), record.is_unresponsive, is_read && record.failures > 0, refuses)
     }
@@ -67,25 +67,25 @@ impl Target {
         record.failures > 0 && now >= record.probe_at
     }
 
-    /// Notes that a request has failed after `waited`.
+    /// Records a request that failed after `waited`.
     pub fn failed(&self, now: Duration, waited: Duration, why: &dyn Display) {
-        // Another server may answer next time.
+        // A different server may be behind the URL next time.
         self.checked.store(false, Ordering::Relaxed);
         let mut record = self.record.lock();
-        record.is_unresponsive = waited >= SLOW_FAILURE;
+        record.is_unresponsive = waited >= SLOW_FAILURE_THRESHOLD;
         if now < record.probe_at {
             return;
         }
         if record.failures == 0 {
             record.why = shortened(&why.to_string());
-            tracing::warn!("the endpoint at {} is out: {}", self.url, record.why);
+            tracing::warn!("the endpoint at {} is unavailable: {}", self.url, record.why);
         }
         record.failures = record.failures.saturating_add(1);
         let backoff = MIN_BACKOFF.saturating_mul(1 << record.failures.saturating_sub(1).min(10));
         record.probe_at = now.saturating_add(backoff.min(MAX_BACKOFF));
     }
 
-    /// Notes that it refuses a request of this method.
+    /// Records that it rejected a request for this method.
     pub fn refused(&self, method: &str, now: Duration, why: &dyn Display) {
         let mut record = self.record.lock();
         let why = shortened(&why.to_string());
@@ -94,7 +94,7 @@ impl Target {
         }
     }
 
-    /// Notes that it has answered a request of this method.
+    /// Records a final reply to a request for this method.
     pub fn answered(&self, method: &str) {
         self.record.lock().refused.remove(method);
         self.recovered();
@@ -104,26 +104,27 @@ impl Target {
         let mut record = self.record.lock();
         record.is_unresponsive = false;
         if record.failures > 0 {
-            tracing::info!("the endpoint at {} answers again", self.url);
-            (record.failures, record.probe_at) = (0, Duration::ZERO);
+            tracing::info!("the endpoint at {} has recovered", self.url);
+            record.failures = 0;
+            record.probe_at = Duration::ZERO;
         }
     }
 
-    /// Notes how much older its newest block is than that of another endpoint, in seconds, if that is too much.
+    /// Records its lag behind another endpoint, in seconds, or `None` if it is up to date.
     pub fn compared(&self, behind: Option<u64>) {
         let before = std::mem::replace(&mut self.record.lock().behind, behind);
         match behind {
             Some(seconds) if before.is_none() => {
                 tracing::warn!("the endpoint at {} is {seconds} s behind another one, which is used instead", self.url);
             }
-            None if before.is_some() => tracing::info!("the endpoint at {} has new blocks again", self.url),
+            None if before.is_some() => tracing::info!("the endpoint at {} has caught up", self.url),
             _ => {}
         }
     }
 
     pub fn status(&self, now: Duration) -> EndpointStatus {
         let mut record = self.record.lock();
-        record.refused.retain(|_, (_, at)| now.saturating_sub(*at) < REFUSED);
+        record.refused.retain(|_, (_, at)| now.saturating_sub(*at) < REJECTION_TTL);
         EndpointStatus {
             url: self.url.to_string(),
             out: (record.failures > 0).then(|| record.why.clone()),

@@ -11,7 +11,7 @@ use eigenshift_env::Env;
 use tower::Service;
 
 use super::failover::Failover;
-use super::places::{Places, Share};
+use super::permits::{Permits, Share};
 use super::replies::{Reply, custom};
 use super::{EthereumOptions, RpcUrl};
 use crate::{Error, RequestTotals};
@@ -20,7 +20,7 @@ use crate::{Error, RequestTotals};
 #[derive(Clone)]
 pub(super) struct BoundedHttp {
     inner: Arc<Inner>,
-    /// The AVS whose plugin sends the requests. None for the host.
+    /// The AVS whose plugin sends the requests. `None` for the host.
     share: Option<Share>,
     meter: Arc<Meter>,
 }
@@ -37,8 +37,8 @@ struct Inner {
     failover: Failover,
     timeout: Duration,
     env: Env,
-    /// A request holds a place until its reply's body is complete.
-    places: Arc<Places>,
+    /// A request holds a permit until the reply's body is complete.
+    permits: Arc<Permits>,
 }
 
 impl BoundedHttp {
@@ -47,7 +47,7 @@ impl BoundedHttp {
             failover: Failover::new(url, options, env)?,
             timeout: options.request_timeout,
             env: env.clone(),
-            places: Places::new(options.max_in_flight),
+            permits: Permits::new(options.max_in_flight),
         };
         Ok(Self { inner: Arc::new(inner), share: None, meter: Arc::default() })
     }
@@ -79,8 +79,8 @@ impl BoundedHttp {
 impl Inner {
     async fn request(&self, packet: &RequestPacket, share: Option<Share>) -> Reply {
         let is_plugin = share.is_some();
-        let place = self.env.timeout(self.timeout, self.places.take(share)).await;
-        let _place = place.ok_or_else(|| custom(Error::Timeout { what: "the requests before this one" }))?;
+        let permit = self.env.timeout(self.timeout, self.permits.take(share)).await;
+        let _permit = permit.ok_or_else(|| custom(Error::Timeout { what: "the requests before this one" }))?;
         self.failover.request(packet, is_plugin).await
     }
 }
@@ -101,13 +101,13 @@ impl Service<RequestPacket> for BoundedHttp {
         let meter = Arc::clone(&self.meter);
         Box::pin(async move {
             let began = inner.env.clock.monotonic();
-            let answer = inner.request(&packet, share).await;
+            let reply = inner.request(&packet, share).await;
             let took = inner.env.clock.monotonic().saturating_sub(began);
             meter.micros.fetch_add(u64::try_from(took.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
-            if answer.is_err() {
+            if reply.is_err() {
                 meter.failures.fetch_add(packet.len() as u64, Ordering::Relaxed);
             }
-            answer
+            reply
         })
     }
 }

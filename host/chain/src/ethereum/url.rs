@@ -14,13 +14,12 @@ use zeroize::Zeroizing;
 
 use crate::Error;
 
-/// Parts of a URL that are shorter than this are not taken for an access key.
-const SHORTEST_KEY: usize = 16;
+/// URL parts shorter than this are not treated as access keys.
+const MIN_KEY_BYTES: usize = 16;
 
 /// The URL of a JSON-RPC endpoint, `http://` or `https://`.
 ///
-/// Providers put the access key into the path, the query or the user's name. So `Display` and `Debug` show only scheme, host
-/// and port.
+/// Providers put the access key in the path, the query or the user name, so `Display` and `Debug` show only scheme, host and port.
 #[derive(Clone, PartialEq, Eq)]
 pub struct RpcUrl {
     whole: Zeroizing<String>,
@@ -78,7 +77,7 @@ impl RpcUrl {
         Ok(self)
     }
 
-    /// Returns a client for this URL. Only for `https` does it read the system's certificate authorities.
+    /// Returns a client for this URL. Loads the system's root certificates only for `https`.
     pub(crate) fn client(&self, env: &Env, extra_roots_pem: &str, proxies: &Proxies) -> Result<Client, HttpError> {
         let tls = self.shown.starts_with("https:").then(|| Tls::new(extra_roots_pem)).transpose()?;
         Ok(Client::new(env, tls, proxies.clone()))
@@ -102,18 +101,18 @@ impl RpcUrl {
         Ok(request)
     }
 
-    /// Whether the URL has a variable of the shell, like `${KEY}`, in the place of an access key.
+    /// Whether the URL has an unexpanded shell variable, like `${KEY}`, in place of an access key.
     #[must_use]
     pub fn has_variable(&self) -> bool {
         ["/${", "=${"].iter().any(|variable| self.whole.contains(variable))
     }
 
-    /// Removes what may be an access key from an answer: an endpoint can repeat its URL or a header in an error, and errors are logged.
-    pub(super) fn hide_in(&self, answer: String) -> String {
+    /// Redacts possible access keys from a reply: an endpoint can echo its URL or a header in an error, and errors are logged.
+    pub(super) fn redact(&self, reply: String) -> String {
         let of_headers = self.headers.values().filter_map(|value| value.to_str().ok()).flat_map(|text| text.split(' '));
         let parts = self.whole.split(['/', '?', '&', '=', '@', ':', '#']).chain(of_headers);
-        let secret = parts.filter(|part| part.len() >= SHORTEST_KEY && !self.shown.contains(part));
-        secret.fold(answer, |answer, part| if answer.contains(part) { answer.replace(part, "...") } else { answer })
+        let secret = parts.filter(|part| part.len() >= MIN_KEY_BYTES && !self.shown.contains(part));
+        secret.fold(reply, |reply, part| if reply.contains(part) { reply.replace(part, "...") } else { reply })
     }
 }
 
@@ -131,8 +130,8 @@ mod tests {
         ] {
             let url: RpcUrl = text.parse().unwrap();
             assert_eq!((url.to_string(), format!("{url:?}")), (shown.to_owned(), format!("RpcUrl({shown})")));
-            let answer = url.hide_in(format!("no access to {text}, v3"));
-            assert!(!answer.contains("0123456789abcdef") && answer.ends_with(", v3"), "{answer}");
+            let reply = url.redact(format!("no access to {text}, v3"));
+            assert!(!reply.contains("0123456789abcdef") && reply.ends_with(", v3"), "{reply}");
         }
         for wrong in ["0123456789abcdef", "ws://a.example/0123456789abcdef", "https://a b/0123456789abcdef"] {
             let error = wrong.parse::<RpcUrl>().unwrap_err();
@@ -148,7 +147,7 @@ mod tests {
         assert_eq!(request.uri(), "https://rpc.example.org:8545/v3/sign?key=1");
         assert_eq!(request.headers()["authorization"], "Basic bWU6cEBzcy8=");
         assert_eq!(request.headers()["x-token"], "Bearer 0123456789abcdef");
-        assert_eq!(url.hide_in("bad token 0123456789abcdef".to_owned()), "bad token ...");
+        assert_eq!(url.redact("bad token 0123456789abcdef".to_owned()), "bad token ...");
         let error = url.with_header("X-Token", b"0123456789abcdef\nHost: a").unwrap_err().to_string();
         assert!(error.contains("one line") && !error.contains("0123"), "{error}");
     }

@@ -27,7 +27,7 @@ pub(super) mod abi {
     }
 }
 
-/// Checks the keys in the contract's answer, and encodes them as an operator set needs them.
+/// Validates the keys that the contract returned, and encodes them for an operator set.
 pub(super) fn state(answer: abi::operatorStateReturn) -> Result<RegistryState, Error> {
     RegistryState::check_size(answer.operators.len())?;
     let operator = |operator: abi::Operator| {

@@ -30,7 +30,7 @@ pub(super) mod abi {
     }
 }
 
-/// Converts an answer without checking its points: `Operators::from_set` (`eigenshift-aggregation`) checks them.
+/// Converts a reply without validating its points: `Operators::from_set` (`eigenshift-aggregation`) does that.
 pub(super) fn state(answer: abi::operatorStateReturn) -> RegistryState {
     let operator = |operator: abi::Operator| OperatorRecord {
         id: OperatorId(operator.id),
@@ -58,7 +58,7 @@ pub(super) fn proof(parts: &ContractParts) -> Result<Bytes, Error> {
 }
 
 pub(super) fn register_calldata(proof: &G1, g1: &G1, g2: &G2) -> Bytes {
-    // The arguments have fixed lengths, so the ABI puts one after the other. `encode` gives them in the ABI's encoding.
+    // The arguments have fixed lengths, so the ABI concatenates them. `encode` already returns their ABI encoding.
     [&abi::registerCall::SELECTOR[..], &proof.encode(), &g1.encode(), &g2.encode()].concat().into()
 }
 

@@ -1,7 +1,6 @@
-//! Register an operator with EigenLayer and with an AVS's middleware, and say what is missing.
+//! Registers an operator with EigenLayer and with an AVS's middleware, and reports the missing steps.
 //!
-//! This module stores nothing: it reads the state of a registration from the chain. So an interrupted registration
-//! continues where it stopped.
+//! This module is stateless: it reads the registration status from the chain, so an interrupted registration resumes where it stopped.
 
 use alloy_primitives::{Address, B256, Bytes, U256};
 use alloy_sol_types::{SolCall, SolValue, sol};
@@ -53,7 +52,7 @@ pub(super) mod abi {
 /// The middleware's registration type `NORMAL`. The other type, with churn, replaces an operator of a full quorum.
 const NORMAL: U256 = U256::ZERO;
 
-/// How far an account is registered with EigenLayer and with an AVS.
+/// An account's registration status with EigenLayer and with an AVS.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Enrolment {
     /// Whether the account is an operator of EigenLayer.
@@ -112,7 +111,7 @@ impl<'a> Coordinator<'a> {
         self.ask(self.address, abi::quorumCountCall {}).await
     }
 
-    /// Reads how far an operator is registered.
+    /// Reads an operator's registration status.
     pub async fn enrolment(&self, operator: Address, quorums: &[u8]) -> Result<Enrolment, Error> {
         let key_id = self.ask(self.address, abi::getOperatorIdCall { operator }).await?;
         let bitmap = U256::from(self.ask(self.address, abi::getCurrentQuorumBitmapCall { id: key_id }).await?);
@@ -188,7 +187,7 @@ impl<'a> Coordinator<'a> {
     }
 }
 
-/// The transaction that makes its sender an operator of EigenLayer. It has no delay before its allocations take effect.
+/// The transaction that makes its sender an EigenLayer operator, with an allocation delay of zero.
 pub(super) fn become_operator(delegation: Address, metadata_uri: &str) -> TransactionRequest {
     let call = abi::registerAsOperatorCall {
         delegationApprover: Address::ZERO,

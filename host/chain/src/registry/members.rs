@@ -1,8 +1,7 @@
-//! Register an operator with EigenLayer and with an operator set, and say what is missing.
+//! Registers an operator with EigenLayer and with an operator set, and reports the missing steps.
 //!
-//! An operator is in the next operator table when it is an operator of EigenLayer, has a BLS key for the set, has
-//! allocated stake to the set, and has joined it. Nothing is remembered: each question reads the chain. So a registration
-//! that was interrupted goes on where it stopped.
+//! An operator is in the next operator table once it is an EigenLayer operator, has a BLS key for the set, has allocated stake to the set,
+//! and has joined it. This module is stateless: every query reads the chain, so an interrupted registration resumes where it stopped.
 
 use alloy_primitives::{Address, B256, Bytes, keccak256};
 use alloy_sol_types::{SolCall, SolValue};
@@ -14,7 +13,7 @@ use super::table::{self, Table};
 use super::{operator_set as abi, read};
 use crate::{Chain, Error, TransactionRequest};
 
-/// What the chains say about an operator of an operator set.
+/// An operator's on-chain registration status for an operator set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Enrolment {
     /// Whether the account is an operator of EigenLayer.
@@ -25,15 +24,15 @@ pub struct Enrolment {
     pub allocations: Vec<Allocation>,
     /// Whether the operator has joined the set.
     pub is_member: bool,
-    /// The weights that a table gives the operator if it is made now. Empty if the operator has no stake in the set.
+    /// The operator's weights in a table computed now. Empty if it has no stake in the set.
     pub weights: Vec<Stake>,
     /// The newest table that the verifier has.
     pub table: Option<Table>,
-    /// Whether the operator is in that table. None if the source chain's endpoint cannot say who is in it.
+    /// Whether the operator is in that table. `None` if the source chain's endpoint has pruned the necessary state.
     pub is_in_table: Option<bool>,
 }
 
-/// Parts of an operator's stake, in units of 1e-18.
+/// A fraction of an operator's stake, in units of 1e-18.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Allocation {
     pub strategy: Address,
@@ -76,7 +75,7 @@ impl<'a> SetContracts<'a> {
         read(self.source, contract, &call, self.at).await
     }
 
-    /// Reads how far an operator is registered. `chain` is the AVS's chain, which has the verifier.
+    /// Reads an operator's registration status. `chain` is the AVS's chain, which has the verifier.
     pub async fn enrolment(&self, chain: &dyn Chain, operator: Address) -> Result<Enrolment, Error> {
         let table = table::newest(chain, &self.set, chain.head().await?.block.hash).await?;
         let is_in_table = match &table {
@@ -131,8 +130,8 @@ impl<'a> SetContracts<'a> {
         become_operator(self.delegation, metadata_uri)
     }
 
-    /// The transaction that registers the operator's BLS key for the set. EigenLayer takes each key only once, for one
-    /// operator and one set.
+    /// The transaction that registers the operator's BLS key for the set. EigenLayer accepts each key only once, for one operator and one
+    /// set.
     pub async fn register_key(&self, operator: Address, key: &SecretKey) -> Result<TransactionRequest, Error> {
         let SecretKey::Bn254(key) = key else {
             return Err(Error::InvalidInput("operator tables have keys over bn254 only".to_owned()));

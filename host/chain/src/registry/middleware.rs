@@ -29,7 +29,7 @@ mod abi {
 }
 
 fn undecodable(_: alloy_sol_types::Error) -> Error {
-    Error::malformed("the registry does not answer as EigenLayer's middleware does")
+    Error::malformed("the registry does not respond like EigenLayer's middleware")
 }
 
 pub(super) async fn answer(
@@ -79,8 +79,8 @@ fn record(operator: abi::Operator, total_stakes: &mut [Stake]) -> OperatorRecord
     }
 }
 
-/// Reads the positions at which the middleware's histories hold the values of the block `reference`. Reads them in the
-/// state of the newest block, because many endpoints do not keep the state of older blocks.
+/// Reads the indices into the middleware's histories for the block `reference`. Reads at the latest block, because many endpoints prune
+/// older state.
 pub(super) async fn indices(
     chain: &dyn Chain,
     coordinator: Address,

@@ -1,10 +1,9 @@
 //! Read operator sets from the AVS's registry contract, and encode the calls that register operators.
 //!
-//! An AVS registers its operators with EigenLayer's middleware, or with this project's own registry. The own registry
-//! has one contract for each curve: `OperatorRegistry` (BN254) and `OperatorRegistry12381` (BLS12-381).
+//! An AVS registers its operators with EigenLayer's middleware, or with this project's registry. The latter has one contract for each
+//! curve: `OperatorRegistry` (BN254) and `OperatorRegistry12381` (BLS12-381).
 //!
-//! An AVS can also have an operator set of EigenLayer without the middleware. That has functions of its own, in [`table`] and
-//! [`members`].
+//! An AVS can also use an EigenLayer operator set without the middleware: see [`table`] and [`members`].
 
 mod bls12381;
 mod bn254;
@@ -26,7 +25,7 @@ use serde::Deserialize;
 
 use crate::{Chain, Error};
 
-/// Most operators in one set. The ledger holds each set that a task uses.
+/// Maximum number of operators in one set. The ledger holds each set that a task uses.
 pub const MAX_OPERATORS: usize = 1024;
 
 /// `OperatorStatus.REGISTERED` of the middleware. The other values are 0 (never registered) and 2 (deregistered).
@@ -51,21 +50,21 @@ mod abi {
 pub enum ProofForm {
     /// `SignatureParams` of this project's own registry for this curve.
     SignatureParams(Curve),
-    /// `NonSignerStakesAndSignature` of EigenLayer's middleware. It includes the positions at which the middleware's
-    /// histories hold the stakes and keys of the task's block.
+    /// `NonSignerStakesAndSignature` of EigenLayer's middleware. It includes the indices into the middleware's stake and key histories for
+    /// the task's block.
     Middleware(CheckSignaturesIndices),
     /// `BN254Certificate` of EigenLayer's verifier of operator tables.
     Table {
         /// Reference timestamp of the task's operator table.
         time: u32,
-        /// What the signed digest was made of, see [`certificate_digest`](eigenshift_types::certificate_digest).
+        /// The message from which the signed digest is derived, see [`certificate_digest`](eigenshift_types::certificate_digest).
         message: B256,
     },
 }
 
 impl ProofForm {
-    /// Chooses the form for a registry. For the middleware, reads the positions of the block `reference` from the
-    /// chain. For an operator set make a [`ProofForm::Table`] instead.
+    /// Chooses the form for a registry. For the middleware, reads the history indices of the block `reference` from the chain. For an
+    /// operator set, build a [`ProofForm::Table`] instead.
     pub async fn read(
         chain: &dyn Chain,
         registry: Registry,
@@ -98,7 +97,7 @@ fn needs_table() -> Error {
     Error::InvalidInput("the operators are in an operator table: this function does not know which one".to_owned())
 }
 
-/// What a registry's contract says of its operators, not decoded. While they do not change, the contract says the same.
+/// A registry's undecoded operator state. It stays equal as long as the operators do not change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
     registry: Registry,
@@ -117,7 +116,7 @@ pub async fn answer(
     at: BlockRef,
 ) -> Result<Answer, Error> {
     if quorums.is_empty() || !quorums.is_sorted_by(|a, b| a < b) {
-        return Err(Error::InvalidInput("quorum numbers must be strictly ascending, and at least one".to_owned()));
+        return Err(Error::InvalidInput("quorum numbers must be non-empty and strictly ascending".to_owned()));
     }
     // Another node may have sent `at`. The set will contain its block number, so check that number and hash belong
     // together.
@@ -226,8 +225,7 @@ pub fn deregister_calldata() -> Bytes {
 }
 
 /// Returns the calldata with which the registry's owner sets an operator's stakes, as pairs of quorum number and stake.
-/// Works with this project's registries, not with EigenLayer's middleware. They hold stakes below 2^96, so a
-/// higher one becomes 2^96 - 1.
+/// Works with this project's registries, not with EigenLayer's middleware. Stakes saturate at 2^96 - 1.
 #[must_use]
 pub fn set_stakes_calldata(operator: Address, stakes: &[(u8, Stake)]) -> Bytes {
     let call = abi::setStakesCall {
@@ -243,12 +241,12 @@ struct Reader {
     code: Bytes,
 }
 
-/// Runs a function of a contract that nobody has deployed, in the state after the block `at`. `compiled` is the
-/// compiler's output for a contract in `contracts/readers`.
+/// Runs a function of an undeployed contract, in the state after the block `at`. `compiled` is the compiler's output for a contract in
+/// `contracts/readers`.
 async fn run_reader<C: SolCall>(chain: &dyn Chain, compiled: &str, call: &C, at: B256) -> Result<Bytes, Error> {
     let reader: Reader =
         serde_json::from_str(compiled).map_err(|error| Error::InvalidInput(format!("a reader's code: {error}")))?;
-    let why = "the registry's contracts do not have the functions of EigenLayer's";
+    let why = "the registry's contracts do not implement EigenLayer's interfaces";
     or_without_function(chain.run_code(reader.code, call.abi_encode().into(), at).await, || Error::malformed(why))
 }
 
@@ -260,7 +258,7 @@ async fn ask<C: SolCall>(chain: &dyn Chain, registry: Address, call: &C, at: B25
     or_without_function(chain.call(registry, call.abi_encode().into(), at).await, || no_registry::<C>(registry))
 }
 
-/// A contract that does not have a function reverts, and gives no reason.
+/// A contract that lacks the called function reverts without a reason.
 fn or_without_function(answer: Result<Bytes, Error>, error: impl FnOnce() -> Error) -> Result<Bytes, Error> {
     match answer {
         Err(Error::Reverted(reason)) if reason.is_empty() => Err(error()),
@@ -273,5 +271,5 @@ fn decode<C: SolCall>(registry: Address, answer: &Bytes) -> Result<C::Return, Er
 }
 
 fn no_registry<C: SolCall>(address: Address) -> Error {
-    Error::malformed(format_args!("{address} does not answer {} as a registry does", C::SIGNATURE))
+    Error::malformed(format_args!("{address} does not respond to {} like a registry", C::SIGNATURE))
 }

@@ -1,4 +1,4 @@
-//! The answer of a registry contract, in one form for both curves.
+//! A registry contract's state, in one form for both curves.
 
 use alloy_primitives::{B256, Bytes, aliases::U96, keccak256};
 use eigenshift_types::{BlockRef, OperatorRecord, OperatorSet, QuorumRecord, Stake};
@@ -24,7 +24,7 @@ pub(super) fn stakes(values: Vec<U96>) -> Vec<Stake> {
 }
 
 impl RegistryState {
-    /// Refuses an answer with too many operators, before anything decodes their keys.
+    /// Rejects a reply with too many operators, before their keys are decoded.
     pub(super) fn check_size(operators: usize) -> Result<(), Error> {
         if operators > MAX_OPERATORS {
             return Err(Error::TooLarge { max: MAX_OPERATORS, unit: "operators" });
@@ -32,7 +32,7 @@ impl RegistryState {
         Ok(())
     }
 
-    /// Makes the operator set of these quorums at this block. Fails if the answer contradicts itself.
+    /// Builds the operator set of these quorums at this block. Fails if the state is inconsistent.
     pub(super) fn into_set(self, quorums: &[u8], at: BlockRef) -> Result<OperatorSet, Error> {
         let Self { operators, total_stakes, apks } = self;
         Self::check_size(operators.len())?;
@@ -48,7 +48,7 @@ impl RegistryState {
             }
         }
         if !operators.is_sorted_by(|a, b| a.id < b.id) {
-            return Err(wrong("the operators do not ascend by id"));
+            return Err(wrong("the operators are not sorted by id"));
         }
 
         let mut records = Vec::with_capacity(quorums.len());

@@ -1,9 +1,9 @@
-//! Read the operator tables of an EigenLayer operator set, and bring new ones to the AVS's chain.
+//! Reads the operator tables of an EigenLayer operator set, and transports new ones to the AVS's chain.
 //!
-//! Operators register on the source chain, which has EigenLayer's core. From time to time EigenLayer makes a table of each
-//! operator set there, and signs the root of a tree over all tables: the global root. Anybody may then give a set's table
-//! to the `BN254CertificateVerifier` of another chain. The verifier keeps only the root of the tree over the set's
-//! operators. So a node reads the operators on the source chain, and checks them with that root.
+//! Operators register on the source chain, which has EigenLayer's core contracts. EigenLayer periodically computes a table of each operator
+//! set there, and signs the Merkle root over all tables: the global root. Anyone may then submit a set's table to the
+//! `BN254CertificateVerifier` of another chain. The verifier stores only the Merkle root over the set's operators, so a node reads the
+//! operators on the source chain and verifies them against that root.
 
 use alloy_primitives::{Address, B256, Bytes, keccak256};
 use alloy_sol_types::{SolCall, SolValue};
@@ -18,16 +18,16 @@ use crate::{Chain, Error, TransactionRequest};
 
 const READER: &str = include_str!("../../../../contracts/readers/out/TableReader.json");
 
-/// Most types of weight in a table: a cluster has at most as many quorums.
+/// Maximum number of weight types in a table, which is also a cluster's maximum number of quorums.
 const MAX_WEIGHTS: usize = 16;
 
-/// Most operator sets of EigenLayer whose tables this module makes.
+/// Maximum number of EigenLayer operator sets whose tables this module computes.
 const MAX_SETS: usize = 4096;
 
 /// An operator table that a verifier has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Table {
-    /// Reference timestamp, in seconds since 1970. It names the table, and operators sign it.
+    /// Reference timestamp, in Unix seconds. It identifies the table, and operators sign it.
     pub time: u32,
     /// The block of the source chain whose operators are in the table.
     pub source_block: u64,
@@ -47,8 +47,7 @@ impl Table {
     }
 }
 
-/// Returns the newest table that the verifier has after the block `at` of its chain. None if there is no table, or no
-/// operator in it.
+/// Returns the verifier's latest table after the block `at` of its chain. `None` if there is no table, or it is empty.
 pub async fn newest(chain: &dyn Chain, set: &TableRegistry, at: B256) -> Result<Option<Table>, Error> {
     of_time(chain, set, 0, at).await
 }
@@ -69,11 +68,11 @@ pub async fn of_time(chain: &dyn Chain, set: &TableRegistry, time: u32, at: B256
 }
 
 fn undecodable(_: alloy_sol_types::Error) -> Error {
-    Error::malformed("the contracts do not answer as those of EigenLayer's operator tables do")
+    Error::malformed("the contracts do not respond like EigenLayer's operator table contracts")
 }
 
-/// Reads the operators of a table on the source chain, and checks them with the table's root. The set has a quorum for
-/// each type of weight, numbered from 0.
+/// Reads the operators of a table on the source chain, and verifies them against the table's root. The set has one quorum per weight type,
+/// numbered from 0.
 pub async fn operators(source: &dyn Chain, set: &TableRegistry, table: &Table) -> Result<OperatorSet, Error> {
     let read = |at: BlockRef| async move {
         let state = state(source, set, at.hash).await?;
@@ -82,9 +81,9 @@ pub async fn operators(source: &dyn Chain, set: &TableRegistry, table: &Table) -
     as_of(source, table.source_block, read).await
 }
 
-/// Reads what was true at the block `old` of the source chain. `read` returns none if its answer is another one.
+/// Reads a value as of the block `old` of the source chain. `read` returns `None` if what it finds does not match.
 ///
-/// Tries the newest block first: often nothing has changed since, and ordinary endpoints forget the state of old blocks.
+/// Tries the latest block first: often nothing has changed, and non-archive endpoints prune old state.
 async fn as_of<T, F: Future<Output = Result<Option<T>, Error>>>(
     source: &dyn Chain,
     old: u64,
@@ -161,7 +160,7 @@ pub(super) fn proof(parts: &ContractParts, table_time: u32, message: B256) -> Re
     Ok(certificate.abi_encode().into())
 }
 
-/// Returns the transaction that gives the verifier the set's table under the newest global root. None if the verifier has
+/// Returns the transaction that submits the set's table under the latest global root to the verifier. `None` if the verifier already has
 /// it. Any account may send it.
 pub async fn update(
     source: &dyn Chain,
@@ -209,8 +208,8 @@ impl SetTable {
     }
 }
 
-/// Makes the tables of all operator sets at the block `at` of the source chain, in the order of the tree under the global
-/// root. `registry` is EigenLayer's `CrossChainRegistry`.
+/// Computes the tables of all operator sets at the block `at` of the source chain, in the leaf order of the global root's tree. `registry`
+/// is EigenLayer's `CrossChainRegistry`.
 pub async fn all(source: &dyn Chain, registry: Address, at: B256) -> Result<Vec<SetTable>, Error> {
     let sets = read(source, registry, &abi::getActiveGenerationReservationsCall {}, at).await?;
     if sets.len() > MAX_SETS {

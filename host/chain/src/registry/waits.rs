@@ -1,6 +1,6 @@
-//! When EigenLayer lets an operator go on: some of its rules only hold for a time.
+//! EigenLayer's waiting periods, which block an operator's next step for some time.
 //!
-//! The contracts do not say when that time ends. So this module asks what they would answer in later blocks.
+//! The contracts do not expose when a period ends, so this module simulates calls at later block numbers.
 
 use std::collections::BTreeMap;
 
@@ -14,24 +14,24 @@ use crate::chain::READER;
 use crate::ethereum::BLOCK_NUMBER;
 use crate::{Chain, Error, EthereumChain, TransactionRequest};
 
-/// What keeps an operator from its next step.
+/// How long an operator must wait before its next step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wait {
     No,
     /// Until this block.
     Until(u64),
-    /// For ever: the operator must do something first.
+    /// Waiting does not help: the operator must act first.
     Forever,
-    /// The operator cannot go on now, and the endpoint cannot tell whether waiting helps: it ignores block overrides, as Besu does.
+    /// The operator is blocked, and the endpoint cannot tell whether waiting helps: it ignores block overrides, as Besu does.
     Unknown,
 }
 
-enum What {
+enum Action {
     Allocate,
     Join(abi::OperatorSet),
 }
 
-/// The contract with an operator's allocations, as the newest block has it.
+/// An operator's view of the allocation manager, at the latest block.
 pub struct Allocations<'a> {
     pub source: &'a EthereumChain,
     pub manager: Address,
@@ -42,23 +42,23 @@ impl Allocations<'_> {
     async fn ask<C: SolCall>(&self, call: &C, number: u64) -> Result<C::Return, Error> {
         let head = self.source.head().await?.block;
         let data = call.abi_encode().into();
-        let answer = if number <= head.number {
+        let output = if number <= head.number {
             self.source.call(self.manager, data, head.hash).await?
         } else {
             self.source.call_as_if(self.manager, data, head.hash, number).await?
         };
-        super::decode::<C>(self.manager, &answer)
+        super::decode::<C>(self.manager, &output)
     }
 
-    async fn may(&self, what: &What, number: u64) -> Result<bool, Error> {
+    async fn is_allowed(&self, action: &Action, number: u64) -> Result<bool, Error> {
         let operator = self.operator;
-        Ok(match what {
-            What::Allocate => self.ask(&abi::getAllocationDelayCall { operator }, number).await?.isSet,
-            What::Join(set) => !self.ask(&abi::isOperatorSlashableCall { operator, set: set.clone() }, number).await?,
+        Ok(match action {
+            Action::Allocate => self.ask(&abi::getAllocationDelayCall { operator }, number).await?.isSet,
+            Action::Join(set) => !self.ask(&abi::isOperatorSlashableCall { operator, set: set.clone() }, number).await?,
         })
     }
 
-    /// Whether contracts see this block number when `eth_call` asks for it.
+    /// Whether the endpoint honours a block number override in `eth_call`.
     async fn overrides_number(&self, number: u64) -> Result<bool, Error> {
         let number = U256::from(number);
         let state = BTreeMap::from([(READER, json!({ "code": Bytes::from(BLOCK_NUMBER) }))]);
@@ -71,42 +71,42 @@ impl Allocations<'_> {
         Ok(U256::try_from_be_slice(&seen) == Some(number))
     }
 
-    /// Finds the first block in which the operator may do something, at most `most` blocks from now.
-    async fn wait(&self, what: &What, most: u32) -> Result<Wait, Error> {
+    /// Finds the first block in which the action is allowed, at most `max_blocks` from now.
+    async fn wait(&self, action: &Action, max_blocks: u32) -> Result<Wait, Error> {
         let now = self.source.head().await?.block.number;
         let mut last_held = now;
-        let mut free = now + u64::from(most) + 2;
-        if self.may(what, now).await? {
+        let mut free = now + u64::from(max_blocks) + 2;
+        if self.is_allowed(action, now).await? {
             return Ok(Wait::No);
         }
-        if !self.may(what, free).await? {
+        if !self.is_allowed(action, free).await? {
             // Without the override, a wait that will end looks the same. Setting the allocation delay again would restart it.
             return Ok(if self.overrides_number(free).await? { Wait::Forever } else { Wait::Unknown });
         }
         while free - last_held > 1 {
             let middle = last_held.midpoint(free);
-            if self.may(what, middle).await? { free = middle } else { last_held = middle }
+            if self.is_allowed(action, middle).await? { free = middle } else { last_held = middle }
         }
         Ok(Wait::Until(free))
     }
 
-    /// Until when the operator cannot allocate stake. Who was an operator before there were allocations must first say how long its
-    /// allocations take to be in force.
+    /// Returns how long until the operator can allocate stake. Operators that registered before allocations existed must first set an
+    /// allocation delay.
     pub async fn until_allocating(&self) -> Result<Wait, Error> {
-        let most = self.ask(&abi::ALLOCATION_CONFIGURATION_DELAYCall {}, 0).await?;
-        self.wait(&What::Allocate, most).await
+        let max_blocks = self.ask(&abi::ALLOCATION_CONFIGURATION_DELAYCall {}, 0).await?;
+        self.wait(&Action::Allocate, max_blocks).await
     }
 
-    /// The transaction with which the operator says that its allocations are in force at once.
+    /// The transaction that sets the operator's allocation delay to zero.
     #[must_use]
     pub fn set_delay(&self) -> TransactionRequest {
         let call = abi::setAllocationDelayCall { operator: self.operator, delay: 0 };
         TransactionRequest::call(self.manager, call.abi_encode())
     }
 
-    /// Until when an operator that is no member of a set cannot join it, because it left it lately.
+    /// Returns how long until an operator that recently left a set can rejoin it.
     pub async fn until_joining(&self, set: &TableRegistry) -> Result<Wait, Error> {
-        let most = self.ask(&abi::DEALLOCATION_DELAYCall {}, 0).await?;
-        self.wait(&What::Join(set.into()), most).await
+        let max_blocks = self.ask(&abi::DEALLOCATION_DELAYCall {}, 0).await?;
+        self.wait(&Action::Join(set.into()), max_blocks).await
     }
 }

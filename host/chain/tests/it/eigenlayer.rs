@@ -12,7 +12,7 @@ use eigenshift_testing_eigenlayer::code::Deployer;
 use eigenshift_testing_eigenlayer::{Core, Middleware, Quorum};
 use eigenshift_types::{Bitmap, BlockRef, Certificate, OperatorSet, Quorums, Registry, ResponseKey};
 
-use crate::world::{Blocks, PATIENCE, World, wallet};
+use crate::world::{Blocks, TEST_TIMEOUT, World, wallet};
 
 sol! {
     struct G1Point { uint256 X; uint256 Y; }
@@ -74,7 +74,7 @@ impl Avs {
     }
 
     fn setup<'a>(&'a self, member: &'a Member) -> Setup<'a> {
-        Setup { chain: self.world.chain(), env: &self.world.env, wallet: &member.wallet, timeout: PATIENCE }
+        Setup { chain: self.world.chain(), env: &self.world.env, wallet: &member.wallet, timeout: TEST_TIMEOUT }
     }
 
     async fn coordinator(&self) -> Coordinator<'_> {
@@ -249,16 +249,16 @@ async fn the_forwarder_lets_in_operators_and_the_accounts_that_they_name() {
     let avs = Avs::start(&[&[0], &[0]]).await;
     let arguments = (avs.middleware.coordinator, avs.middleware.task_manager).abi_encode_params();
     let forwarder = avs.world.setup().deploy(FORWARDER, &arguments).await.unwrap();
-    let stranger = Setup { wallet: &avs.world.other, ..avs.world.setup() };
+    let outsider = Setup { wallet: &avs.world.other, ..avs.world.setup() };
     let [first, second] = [0, 1].map(|number| avs.setup(&avs.members[number]));
     let ask = latestTaskNumCall {}.abi_encode();
     let name = |submitter: Address| nameSubmitterCall { submitter, allowed: true }.abi_encode();
 
     first.send(forwarder, ask.clone()).await.unwrap();
-    assert!(stranger.send(forwarder, ask.clone()).await.is_err());
-    assert!(stranger.send(forwarder, name(avs.world.other.address())).await.is_err(), "a stranger names nobody");
+    assert!(outsider.send(forwarder, ask.clone()).await.is_err());
+    assert!(outsider.send(forwarder, name(avs.world.other.address())).await.is_err(), "an outsider names nobody");
     first.send(forwarder, name(avs.world.other.address())).await.unwrap();
-    stranger.send(forwarder, ask.clone()).await.unwrap();
+    outsider.send(forwarder, ask.clone()).await.unwrap();
     assert!(second.send(forwarder, name(avs.world.other.address())).await.is_err(), "the account has an operator");
 
     // The first operator names the second operator's account as its own submitter, and leaves. The second operator can
@@ -267,7 +267,7 @@ async fn the_forwarder_lets_in_operators_and_the_accounts_that_they_name() {
     let leave = avs.coordinator().await.deregister(avs.members[0].wallet.address(), &[0]);
     first.run(&leave).await.unwrap();
     second.send(forwarder, ask.clone()).await.unwrap();
-    assert!(stranger.send(forwarder, ask.clone()).await.is_err(), "its operator has left");
+    assert!(outsider.send(forwarder, ask.clone()).await.is_err(), "its operator has left");
     second.send(forwarder, name(avs.world.other.address())).await.unwrap();
-    stranger.send(forwarder, ask).await.unwrap();
+    outsider.send(forwarder, ask).await.unwrap();
 }

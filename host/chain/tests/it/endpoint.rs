@@ -1,4 +1,4 @@
-//! Tests with Ethereum endpoints that give wrong, late or too large answers, or use TLS.
+//! Tests with Ethereum endpoints that give wrong, late or oversized replies, or use TLS.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls;
 
-use crate::world::{PATIENCE, answer_at, price, wallet, within};
+use crate::world::{TEST_TIMEOUT, answer_at, price, wallet, within};
 
 /// An access key, which no error may show.
 pub const KEY: &str = "0123456789abcdef0123456789abcdef";
@@ -68,7 +68,7 @@ pub fn transaction() -> SignedTransaction {
 pub fn idle() -> EthereumOptions {
     EthereumOptions {
         poll_interval: Duration::from_secs(3600),
-        request_timeout: PATIENCE,
+        request_timeout: TEST_TIMEOUT,
         ..EthereumOptions::default()
     }
 }
@@ -203,7 +203,7 @@ async fn the_next_endpoint_of_the_same_chain_answers_when_one_is_dead() {
     let (last, last_dead) = mortal("0x7a69").await;
     let options = EthereumOptions {
         poll_interval: Duration::from_millis(10),
-        request_timeout: PATIENCE,
+        request_timeout: TEST_TIMEOUT,
         fallbacks: vec![foreign, last],
         ..EthereumOptions::default()
     };
@@ -222,7 +222,7 @@ async fn until_heard(chain: &EthereumChain) {
     until("the chain is heard", || chain.silent_for().is_zero()).await;
 }
 
-/// Polls a condition that no channel announces, until it is true.
+/// Polls a condition that no channel signals, until it is true.
 pub async fn until(what: &str, holds: impl Fn() -> bool) {
     within(what, async {
         while !holds() {
@@ -252,7 +252,7 @@ async fn reads_of_a_plugin_that_hang_hold_up_neither_the_host_nor_the_plugin_of_
         let slow = Arc::clone(&slow);
         tokio::spawn(async move { slow.call(Address::ZERO, Bytes::new(), B256::ZERO).await });
     }
-    // An AVS has a place of its own, and gets up to half of those for plugins, which are three quarters of all.
+    // An AVS has a dedicated permit, and gets up to half of those for plugins, which are three quarters of all.
     until("13 reads hang", || hanging.load(Ordering::SeqCst) >= 13).await;
     let hash = B256::repeat_byte(1);
     for _ in 0..20 {
@@ -489,7 +489,7 @@ impl Clock for FirstAttemptExpires {
 
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
         // Each of several endpoints gets a part of the request's timeout.
-        let expires = duration < PATIENCE && self.0.swap(false, Ordering::SeqCst);
+        let expires = duration < TEST_TIMEOUT && self.0.swap(false, Ordering::SeqCst);
         Box::pin(tokio::time::sleep(if expires { Duration::from_millis(100) } else { duration }))
     }
 }

@@ -1,4 +1,4 @@
-//! A spare endpoint never makes things worse, and never sees a transaction that the first one has judged.
+//! A fallback endpoint never makes things worse, and never sees a transaction that the first one has judged.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -11,7 +11,7 @@ use eigenshift_chain::deploy::Setup;
 use eigenshift_chain::{Chain, Error, registry};
 use eigenshift_types::{BlockRef, OperatorId, OperatorSet, Registry, Stake};
 
-use crate::world::{OPERATOR_REGISTRY, PATIENCE, World};
+use crate::world::{OPERATOR_REGISTRY, TEST_TIMEOUT, World};
 
 fn coordinate(value: Fq) -> Vec<u8> {
     value.into_bigint().to_bytes_be()
@@ -83,7 +83,7 @@ pub async fn the_operator_set_holds_the_registered_operators(world: World) {
     for (wallet, key) in &operators {
         let at = head(chain).await.hash;
         let digest = registry::pubkey_registration_digest(chain, registry, wallet.address(), at).await.unwrap();
-        let own = Setup { chain, env: &world.env, wallet: *wallet, timeout: PATIENCE };
+        let own = Setup { chain, env: &world.env, wallet: *wallet, timeout: TEST_TIMEOUT };
         let forged = own.send(registry, key.registration(B256::ZERO)).await;
         assert!(matches!(forged, Err(Error::Reverted(_))), "a proof for another digest: {forged:?}");
         own.send(registry, key.registration(digest)).await.unwrap();
@@ -154,12 +154,12 @@ async fn invalid_reads_are_refused(chain: &dyn Chain, registry: Address, block: 
     }
     for curve in [Curve::Bn254, Curve::Bls12381] {
         let elsewhere = registry::operators(chain, Address::repeat_byte(5).into(), curve, &[0], block).await;
-        let is_plain = matches!(&elsewhere, Err(Error::Malformed(why)) if why.contains("as a registry does"));
+        let is_plain = matches!(&elsewhere, Err(Error::Malformed(why)) if why.contains("like a registry"));
         assert!(is_plain, "no contract there: {elsewhere:?}");
     }
     let other_kind =
         registry::is_registered(chain, Registry::Middleware { address: registry }, registry, block.hash).await;
-    let is_plain = matches!(&other_kind, Err(Error::Malformed(why)) if why.contains("as a registry does"));
+    let is_plain = matches!(&other_kind, Err(Error::Malformed(why)) if why.contains("like a registry"));
     assert!(is_plain, "a contract without the function: {other_kind:?}");
     let other_curve = registry::operators(chain, registry.into(), Curve::Bls12381, &[0, 2], block).await;
     assert!(matches!(other_curve, Err(Error::Malformed(_))), "a registry of another curve: {other_curve:?}");

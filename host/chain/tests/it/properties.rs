@@ -10,7 +10,7 @@ use eigenshift_types::BlockRef;
 
 use crate::operators::the_operator_set_holds_the_registered_operators;
 use crate::world::{
-    AnswerUpdated, Blocks, NoData, NotOwner, PATIENCE, World, answer_at, latestRoundDataCall, price,
+    AnswerUpdated, Blocks, NoData, NotOwner, TEST_TIMEOUT, World, answer_at, latestRoundDataCall, price,
     transferOwnershipCall, wallet,
 };
 
@@ -148,9 +148,9 @@ async fn a_revert_is_reported_with_its_data(world: World) {
     let head = chain.head().await.unwrap();
     let empty = answer_at(chain, feed, head.block.hash).await;
     assert_eq!(empty, Err(Error::Reverted(NoData { roundId: U256::ZERO.to() }.abi_encode().into())));
-    let stranger = world.prepare(&world.other, &price(feed, 1), 0).await;
+    let outsider = world.prepare(&world.other, &price(feed, 1), 0).await;
     let refusal = NotOwner { caller: world.other.address() }.abi_encode();
-    assert_eq!(stranger, Err(Error::Reverted(refusal.clone().into())), "the simulation uses the sender");
+    assert_eq!(outsider, Err(Error::Reverted(refusal.clone().into())), "the simulation uses the sender");
     let generous = TransactionRequest { gas: Some(500_000), ..price(feed, 1) };
     assert_eq!(world.prepare(&world.other, &generous, 0).await, Err(Error::Reverted(refusal.into())));
 }
@@ -247,7 +247,7 @@ async fn waiting_for_a_block_that_never_comes_ends(world: World) {
     let waited = send_and_wait(world.chain(), &world.env, &transaction, std::time::Duration::from_millis(100)).await;
     assert!(matches!(waited, Err(Error::Timeout { .. })));
     world.mine().await;
-    let receipt = send_and_wait(world.chain(), &world.env, &transaction, PATIENCE).await.unwrap();
+    let receipt = send_and_wait(world.chain(), &world.env, &transaction, TEST_TIMEOUT).await.unwrap();
     assert!(receipt.success, "the transaction was sent before the timeout, so a second wait finds it");
 }
 

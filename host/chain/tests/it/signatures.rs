@@ -1,5 +1,5 @@
 //! Lets the registry contracts check certificates from this project. A contract must accept each correct certificate,
-//! with the stakes that this test computes. It must refuse each certificate with one mistake, and give the expected
+//! with the stakes that this test computes. It must refuse each certificate with one defect, and give the expected
 //! error.
 //!
 //! The random layouts have a fixed seed. Set `EIGENSHIFT_TEST_SEED` to try another one.
@@ -270,8 +270,8 @@ impl Case<'_> {
     }
 }
 
-/// Puts one mistake into a correct certificate. Returns the new question and the result that the contract must give.
-/// None if the certificate does not allow this mistake.
+/// Injects one defect into a correct certificate. Returns the new question and the result that the contract must give.
+/// None if the certificate does not allow this defect.
 type Tampering = fn(&Case<'_>, &mut StdRng) -> Option<(Question, Verdict)>;
 
 const TAMPERINGS: [(&str, Tampering); 27] = [
@@ -517,7 +517,7 @@ async fn world_of(curve: Curve, sizes: &[usize], seed: u64) -> (World, Vec<Layou
     (world, layouts)
 }
 
-/// Checks `cases` certificates of each layout. Tries all mistakes in every `tampered`-th certificate.
+/// Checks `cases` certificates of each layout. Tries all defects in every `tampered`-th certificate.
 async fn the_contract_agrees(curve: Curve, sizes: &[usize], cases: usize, tampered: usize) {
     let seed = seed();
     let started = Instant::now();
@@ -658,7 +658,8 @@ async fn a_key_is_registered_once_and_only_with_its_secret() {
         let digest = async |wallet: &Wallet| {
             registry::pubkey_registration_digest(world.chain(), registry, wallet.address(), at).await.unwrap()
         };
-        let (digest, foreign) = (digest(first).await, digest(second).await);
+        let foreign = digest(second).await;
+        let digest = digest(first).await;
         for (what, forged) in [
             ("another key's proof", made(&other, digest, &own)),
             ("a proof for another account", made(&own, foreign, &own)),

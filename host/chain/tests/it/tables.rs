@@ -17,7 +17,7 @@ use eigenshift_types::{
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
-use crate::world::{Blocks, PATIENCE, World, wallet};
+use crate::world::{Blocks, TEST_TIMEOUT, World, wallet};
 
 sol! {
     struct SlashParams { address operator; uint32 set; address[] strategies; uint256[] parts; string reason; }
@@ -73,7 +73,7 @@ impl Avs {
 
     fn setup(&self, member: usize) -> Setup<'_> {
         let wallet = &self.members[member];
-        Setup { chain: self.world.chain(), env: &self.world.env, wallet, timeout: PATIENCE }
+        Setup { chain: self.world.chain(), env: &self.world.env, wallet, timeout: TEST_TIMEOUT }
     }
 
     /// Creates an operator set with the first members. Each allocates a tenth of its stake.
@@ -279,7 +279,7 @@ async fn a_refused_certificate_gets_the_contracts_error_and_what_it_means() {
         ("VerificationFailed: the aggregated signature", |call| {
             call.nonSignerWitnesses[0].operatorInfoProof = Bytes::new();
         }),
-        ("NonSignerIndicesNotSorted: the non-signers do not ascend", |call| call.nonSignerWitnesses.reverse()),
+        ("NonSignerIndicesNotSorted: the non-signers are not sorted", |call| call.nonSignerWitnesses.reverse()),
         ("InvalidOperatorIndex: the operator table has no", |call| call.nonSignerWitnesses[1].operatorIndex = 4),
         ("ReferenceTimestampDoesNotExist: the contract has no", |call| call.referenceTimestamp -= 1),
     ];

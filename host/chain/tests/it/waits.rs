@@ -1,4 +1,4 @@
-//! When EigenLayer lets an operator go on, according to endpoints that treat block overrides differently.
+//! EigenLayer's waiting periods, according to endpoints that treat block overrides differently.
 
 use alloy_primitives::{Address, Bytes, U256};
 use alloy_sol_types::{SolCall, SolValue, sol};
@@ -9,7 +9,7 @@ use eigenshift_testing::chain::endpoint::{Reply, serve};
 use serde_json::{Value, json};
 
 use crate::endpoint::block;
-use crate::world::PATIENCE;
+use crate::world::TEST_TIMEOUT;
 
 sol! {
     function getAllocationDelay(address operator) external view returns (bool isSet, uint32 delay);
@@ -46,7 +46,7 @@ async fn wait(in_force_from: u64, honours_overrides: bool) -> Wait {
     })
     .await;
     let url: RpcUrl = format!("http://{address}").parse().unwrap();
-    let options = EthereumOptions { request_timeout: PATIENCE, ..EthereumOptions::default() };
+    let options = EthereumOptions { request_timeout: TEST_TIMEOUT, ..EthereumOptions::default() };
     let source = EthereumChain::connect(&url, options, &Env::real()).await.unwrap();
     let allocations = Allocations { source: &source, manager: MANAGER, operator: Address::repeat_byte(8) };
     allocations.until_allocating().await.unwrap()

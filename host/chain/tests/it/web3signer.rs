@@ -1,4 +1,4 @@
-//! The client for web3signer, against a server that answers as web3signer's source says: `Eth1SignForIdentifierHandler`,
+//! The client for web3signer, against a mock that follows web3signer's source: `Eth1SignForIdentifierHandler`,
 //! `PublicKeysListHandler`, `CredentialSigner`, `SecpArtifactSignature` and `HostAllowListHandler`.
 
 use std::net::SocketAddr;
@@ -144,8 +144,8 @@ async fn a_signature_of_another_key_and_other_wrong_answers_are_refused() {
         (200, other.to_string(), "is not from"),
         (200, format!("0x{}1b", "00".repeat(64)), "is not from"),
         (200, format!("0x{}1b", "ff".repeat(64)), "is not from"),
-        (200, format!("{SIGNATURE}00"), "no signature"),
-        (200, String::new(), "no signature"),
+        (200, format!("{SIGNATURE}00"), "not a 65-byte signature"),
+        (200, String::new(), "not a 65-byte signature"),
         (200, "0".repeat(2 << 20), "more than"),
         (403, r#"{"message":"Host not authorized."}"#.to_owned(), "--http-host-allowlist"),
         (404, "Not Found".to_owned(), "mode eth1"),

@@ -34,11 +34,11 @@ pub const OPERATOR_REGISTRY: &str = include_str!("../../../../contracts/out/Oper
 pub const OPERATOR_REGISTRY_12381: &str = include_str!("../../../../contracts/out/OperatorRegistry12381.json");
 
 /// A test that waits this long has failed. Every step is faster, also on a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Waits for `future`, and fails if that takes too long.
 pub async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, future).await.unwrap_or_else(|_| panic!("{what}: not within {PATIENCE:?}"))
+    tokio::time::timeout(TEST_TIMEOUT, future).await.unwrap_or_else(|_| panic!("{what}: not within {TEST_TIMEOUT:?}"))
 }
 
 /// When blocks are made.
@@ -73,7 +73,7 @@ pub fn wallet(seed: u8) -> Wallet {
 pub fn quick() -> EthereumOptions {
     EthereumOptions {
         poll_interval: Duration::from_millis(20),
-        request_timeout: PATIENCE,
+        request_timeout: TEST_TIMEOUT,
         ..EthereumOptions::default()
     }
 }
@@ -152,7 +152,7 @@ impl World {
     }
 
     pub fn setup(&self) -> Setup<'_> {
-        Setup { chain: self.chain(), env: &self.env, wallet: &self.owner, timeout: PATIENCE }
+        Setup { chain: self.chain(), env: &self.env, wallet: &self.owner, timeout: TEST_TIMEOUT }
     }
 
     /// Deploys a price feed.
@@ -178,7 +178,7 @@ impl World {
 
     /// Sends a transaction, mines it, and returns the receipt.
     pub async fn settle(&self, transaction: &SignedTransaction) -> Receipt {
-        let waiting = send_and_wait(self.chain(), &self.env, transaction, PATIENCE);
+        let waiting = send_and_wait(self.chain(), &self.env, transaction, TEST_TIMEOUT);
         let mining = async {
             // One more block does no harm on a chain with a timer.
             while self.chain().receipt(transaction.hash).await.unwrap().is_none() {

@@ -1,4 +1,4 @@
-//! The callbacks in the team's own types, and their bridge to the engine.
+//! The application's typed callbacks, and their adapter for the engine.
 
 use std::marker::PhantomData;
 use std::sync::OnceLock;
@@ -12,58 +12,58 @@ use futures::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// A type that can travel between operators. It is encoded as MessagePack with field names. Equal values must have
-/// equal bytes, so do not use a `HashMap` in it.
+/// A type that operators can exchange, encoded as MessagePack with field names. Equal values must encode to equal bytes, so do not use a
+/// `HashMap` in it.
 pub trait Payload: Serialize + DeserializeOwned + Clone + Send + Sync + 'static {}
 
 impl<P: Serialize + DeserializeOwned + Clone + Send + Sync + 'static> Payload for P {}
 
-/// A task with the team's own request type.
+/// A task with the application's request type.
 #[derive(Clone, Debug)]
 pub struct TaskInfo<T> {
-    /// Number of the task.
+    /// The task's index in the ledger.
     pub index: TaskIndex,
-    /// The request, in the team's own type.
+    /// The decoded request.
     pub request: T,
-    /// The AVS.
+    /// Name, chain and service manager of the AVS.
     pub service: Service,
     /// Chain reads for the task must see the state after this block.
     pub reference_block: BlockRef,
-    /// Timestamp of the reference block, in seconds since 1970.
+    /// Timestamp of the reference block, in Unix seconds.
     pub reference_time: u64,
 }
 
-/// Why the aggregator refuses a response. The aggregator sends this to the operator.
+/// Why the aggregator rejects a response. It is sent back to the operator.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{code}: {message}")]
 pub struct Rejection {
     /// Short machine-readable name in kebab-case.
     pub code: String,
-    /// For people: what is wrong and what to do.
+    /// Human-readable: what is wrong and how to fix it.
     pub message: String,
 }
 
-/// One operator's response, in the team's own type. The node sends the signature with it, and verifies the signature.
+/// One operator's response, in the application's type. The node attaches the signature and verifies it.
 pub trait SignedResponse: Clone + Send + Sync + 'static {
-    /// The answer, which the signature covers.
+    /// The payload, which the signature covers.
     type Response: Payload;
 
-    /// Makes a response from what the aggregator received. Fails if `extension` is not valid.
+    /// Builds a response from what the aggregator received. Fails if `extension` is invalid.
     fn from_parts(response: Self::Response, extension: &[u8]) -> Result<Self, Rejection>;
 
-    /// Returns the answer.
+    /// Returns the signed payload.
     fn response(&self) -> &Self::Response;
 
-    /// Returns extra bytes that travel with the answer, at most 1 KiB. The signature does not cover them.
+    /// Returns up to 1 KiB of extra bytes that are sent with the payload. The signature does not cover them.
     fn extension(&self) -> Vec<u8> {
         Vec::new()
     }
 }
 
-/// The default response type: only an answer, without an extension.
+/// The default response type: a payload without an extension.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignedTaskResponse<K> {
-    /// The operator's answer to the task, which the signature covers.
+    /// The payload, which the signature covers.
     pub response: K,
 }
 
@@ -89,8 +89,8 @@ impl GuardedSigner<'_> {
     /// Signs a response under a response key. Returns the BLS signature, uncompressed. The node sends only responses
     /// that were signed here.
     ///
-    /// Fails when the operator has signed another digest for the key, or when `on_leader_process_task_response` returns
-    /// another digest for the response.
+    /// Fails if the operator has already signed a different digest for the key, or if `on_leader_process_task_response` returns a different
+    /// digest for the response.
     pub async fn sign<S: SignedResponse>(
         &self,
         key: ResponseKey,
@@ -109,20 +109,20 @@ impl GuardedSigner<'_> {
     }
 }
 
-/// Does the AVS's work. Returns the answers to a task.
+/// Does the AVS's work: returns this operator's responses to a task.
 pub type OnTaskRequest<T, K> = Box<dyn Fn(TaskInfo<T>) -> BoxFuture<'static, Result<Vec<K>, CallError>> + Send + Sync>;
 
-/// Signs the answers with the signer.
+/// Signs the responses with the given signer.
 pub type OnSubmitTaskToLeader<T, K> = Box<
     dyn for<'a> Fn(TaskInfo<T>, Vec<K>, &'a GuardedSigner<'a>) -> BoxFuture<'a, Result<(), SignError>> + Send + Sync,
 >;
 
-/// Checks an answer. Returns the task, the response key and the digest that the answer counts for. The result must
-/// depend only on the arguments: every node must get the same result.
+/// Validates a response, and returns the task, response key and digest that it counts for. Must be deterministic: every node must get the
+/// same result from the same arguments.
 pub type OnLeaderProcessTaskResponse<T, S> =
     Box<dyn Fn(&TaskInfo<T>, OperatorId, &S) -> Result<(TaskIndex, ResponseKey, B256), Rejection> + Send + Sync>;
 
-/// Says whether an account is an operator of the AVS at a block.
+/// Returns whether an account is an operator of the AVS at a block.
 pub type IsRegisteredOperator =
     Box<dyn Fn(BlockRef, Address) -> BoxFuture<'static, Result<bool, CallError>> + Send + Sync>;
 
@@ -130,30 +130,30 @@ pub type IsRegisteredOperator =
 pub type FetchOperatorUrl =
     Box<dyn Fn(BlockRef, Address) -> BoxFuture<'static, Result<Option<String>, CallError>> + Send + Sync>;
 
-/// The AVS's logic. `T` is a task's request, `K` an answer, and `S` an operator's response with its answer.
+/// The AVS's logic. `T` is a task's request, `K` the payload of a response, and `S` the whole response.
 pub struct TaskConsensusCallbacks<T, K, S = SignedTaskResponse<K>> {
-    /// Names this version of the logic. Operators with another version do not answer the same tasks.
+    /// Identifies this version of the logic. Operators with different versions do not respond to the same tasks.
     pub version: String,
-    /// The largest number of response keys per task.
+    /// Maximum number of response keys per task.
     pub max_keys: usize,
     /// Does the AVS's work for a task.
     pub on_task_request: OnTaskRequest<T, K>,
-    /// Signs the answers.
+    /// Signs the responses.
     pub on_submit_task_to_leader: OnSubmitTaskToLeader<T, K>,
-    /// Checks one operator's answer.
+    /// Validates one operator's response.
     pub on_leader_process_task_response: OnLeaderProcessTaskResponse<T, S>,
-    /// Says whether an account may join as an operator.
+    /// Decides whether an account may join as an operator.
     pub is_registered_operator: IsRegisteredOperator,
     /// Returns the URL that an operator published.
     pub fetch_operator_url: FetchOperatorUrl,
-    /// Whether the team's own code puts answers on chain, and reports the transactions with
+    /// Whether the application submits results on chain itself, and reports the transactions with
     /// [`report_submitted`](super::TaskConsensusManager::report_submitted).
     pub reports_submissions: bool,
 }
 
 pub(super) struct Bridge<T, K, S> {
     callbacks: TaskConsensusCallbacks<T, K, S>,
-    /// Stands for the digest of a plugin's bundle. It depends only on `version`.
+    /// Takes the place of a plugin's bundle digest. Derived from `version` alone.
     digest: B256,
     pub observer: OnceLock<Box<dyn Observer>>,
     _types: PhantomData<(T, K, S)>,

@@ -23,15 +23,15 @@ use crate::{AvsOptions, Entrance, Logic, Node, NodeError, NodeOptions, OperatorK
 /// The node's listeners, directory and timeouts.
 #[derive(Clone, Debug)]
 pub struct OperatorRaftConfig {
-    /// Listener for other nodes. Port 0 takes a free one.
+    /// Listener for other nodes. Port 0 picks a free port.
     pub raft: SocketAddr,
-    /// Public HTTP listener. Port 0 takes a free one.
+    /// Public HTTP listener. Port 0 picks a free port.
     pub http: SocketAddr,
     /// The directory for everything that the node stores.
     pub storage: PathBuf,
     /// Raft's timeouts. They must be the same on all nodes of a cluster.
     pub timing: Timing,
-    /// How long this node waits. Each node may have its own values.
+    /// Local timeouts, which may differ between nodes.
     pub timeouts: Timeouts,
 }
 
@@ -40,7 +40,7 @@ pub struct OperatorRaftConfig {
 pub struct NativeAvs {
     /// Name, chain and service manager.
     pub service: Service,
-    /// The cluster's first settings. Only those of the founder count.
+    /// The cluster's initial settings. Only the bootstrap node's are used.
     pub settings: Settings,
 }
 
@@ -48,14 +48,14 @@ pub struct NativeAvs {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ManagerError {
-    /// The node does not start.
+    /// The node failed to start.
     #[error(transparent)]
     Node(#[from] NodeError),
-    /// The call needs a started node, or the node was started before.
+    /// Calls were made in the wrong order, for example before the node was started.
     #[error("{0}")]
     Order(&'static str),
-    /// The keys are another operator's.
-    #[error("the keys are those of operator {found}, not {asked}")]
+    /// The keys belong to a different operator.
+    #[error("the keys belong to operator {found}, not {asked}")]
     OtherOperator {
         /// The operator of the keys.
         found: Address,
@@ -70,26 +70,26 @@ pub enum ManagerError {
         /// Number of the block that the caller knows.
         latest: u64,
     },
-    /// The leader refuses the request, or nobody leads.
+    /// The leader rejected the request, or there is no leader.
     #[error(transparent)]
     Request(#[from] RequestError),
-    /// The ledger refuses the command, or nobody leads.
+    /// The ledger rejected the command, or there is no leader.
     #[error(transparent)]
     Command(#[from] CommandError),
-    /// The chain endpoint does not answer, or answers with an error.
+    /// The chain endpoint is unreachable, or returns an error.
     #[error("the chain: {0}")]
     Chain(#[from] eigenshift_chain::Error),
-    /// The Raft group refuses.
+    /// The Raft group returned an error.
     #[error("consensus: {0}")]
     Consensus(#[from] eigenshift_consensus::Error),
 }
 
-/// A certificate, and the certified answer in the team's own type.
+/// A certificate, and the certified result in the application's type.
 #[derive(Clone, Debug)]
 pub struct Certified<K> {
     /// The certificate as it is in the ledger.
     pub certificate: Certificate,
-    /// The certified answer. None if its bytes do not decode as `K`; honest operators never sign such bytes.
+    /// The certified result. `None` if it does not decode as `K`; honest operators never sign such bytes.
     pub response: Option<K>,
 }
 
@@ -98,7 +98,7 @@ struct RunningNode {
     handle: AvsHandle,
 }
 
-/// Runs one AVS with native callbacks: founds or joins its cluster, creates tasks, and returns certificates.
+/// Runs one AVS with native callbacks: bootstraps or joins its cluster, creates tasks, and returns certificates.
 pub struct TaskConsensusManager<T, K, S> {
     env: Env,
     config: OperatorRaftConfig,
@@ -109,7 +109,7 @@ pub struct TaskConsensusManager<T, K, S> {
     running: Mutex<Option<RunningNode>>,
 }
 
-/// Puts callbacks, node and keys together. Starts nothing yet.
+/// Creates a manager from callbacks, configuration and keys, without starting the node.
 pub fn new_avs_consensus_engine<T: Payload, K: Payload, S: SignedResponse<Response = K>>(
     env: Env,
     callbacks: TaskConsensusCallbacks<T, K, S>,
@@ -123,16 +123,15 @@ pub fn new_avs_consensus_engine<T: Payload, K: Payload, S: SignedResponse<Respon
 }
 
 impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> TaskConsensusManager<T, K, S> {
-    /// Answers tasks with the observations of all operators, instead of `on_task_request`. Call it once, before the node starts.
+    /// Computes responses from the observations of all operators, instead of with `on_task_request`. Call it once, before the node starts.
     #[must_use]
     pub fn observing<O: Payload>(self, callbacks: ObserveCallbacks<T, K, O>) -> Self {
         self.bridge.observer.get_or_init(|| Box::new(callbacks));
         self
     }
 
-    /// Starts the node. With `should_bootstrap_cluster`, the node founds the cluster; exactly one node may do that.
-    /// Without it, the node continues in the cluster that its data directory belongs to. A new node has none, so this
-    /// fails: call [`Self::join_existing_operator_cluster`] instead.
+    /// Starts the node. With `should_bootstrap_cluster`, it bootstraps the cluster; exactly one node may do that. Otherwise it resumes in
+    /// the cluster that its data directory belongs to. That fails for a new node: call [`Self::join_existing_operator_cluster`] instead.
     pub async fn initialize_raft_rpc_server(
         &self,
         should_bootstrap_cluster: bool,
@@ -144,7 +143,7 @@ impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> TaskConsensusManag
         }
         let entrance = if should_bootstrap_cluster {
             let start_block = self.chain.head().await?.block.number;
-            Entrance::Found { settings: Box::new(self.avs.settings.clone()), start_block }
+            Entrance::bootstrap(self.avs.settings.clone(), start_block)
         } else {
             // A node that already has a cluster ignores these values. Any other node is refused.
             Entrance::Join { urls: Vec::new(), registry: self.avs.settings.registry }
@@ -169,7 +168,7 @@ impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> TaskConsensusManag
     async fn start(&self, entrance: Entrance) -> Result<(), ManagerError> {
         let mut running = self.running.lock().await;
         if running.is_some() {
-            return Err(ManagerError::Order("the node is started already"));
+            return Err(ManagerError::Order("the node is already started"));
         }
         let options = NodeOptions {
             raft: self.config.raft,
@@ -200,7 +199,7 @@ impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> TaskConsensusManag
         let names_no_member = matches!(&options.entrance, Entrance::Join { urls, .. } if urls.is_empty());
         if names_no_member && node.0.read_record(&options.service.avs).await?.is_none() {
             return Err(ManagerError::Order(
-                "the data directory has no cluster yet; found one, or call join_existing_operator_cluster",
+                "the data directory has no cluster yet; bootstrap one, or call join_existing_operator_cluster",
             ));
         }
         Ok(node.add(options).await?)
@@ -220,7 +219,7 @@ impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> TaskConsensusManag
         Ok((handle.leads(), url))
     }
 
-    /// Asks the leader to hand over to the next operator. Without a leader, this node stands for election.
+    /// Asks the leader to transfer leadership to the next operator. Without a leader, this node starts an election.
     pub async fn trigger_election(&self) -> Result<(), ManagerError> {
         let handle = self.handle().await?;
         let leader = handle.group().leadership().borrow().leader;
@@ -230,8 +229,8 @@ impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> TaskConsensusManag
         }
     }
 
-    /// Creates a task, on this node or through the leader. All operators answer the task. A second call with the same
-    /// `key` creates no task and fails.
+    /// Creates a task, on this node or through the leader. All operators respond to it. A second call with the same `key` creates no task
+    /// and fails.
     pub async fn leader_send_task_request_to_followers(
         &self,
         key: &str,
@@ -240,7 +239,7 @@ impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> TaskConsensusManag
         let handle = self.handle().await?;
         match handle.request_task(key.to_owned(), frame::canonical(request).into()).await? {
             Triggered::Task { index } => Ok(index),
-            Triggered::Used => Err(ManagerError::Order("this key has made its task before")),
+            Triggered::Used => Err(ManagerError::Order("this key has already created a task")),
             Triggered::Planned { .. } | Triggered::Ignored { .. } => {
                 Err(ManagerError::Order("native callbacks have no task source"))
             }
@@ -274,9 +273,8 @@ impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> TaskConsensusManag
         }))
     }
 
-    /// Reports the transaction with which the team's own code answered a task. The task is finalized when the
-    /// transaction is confirmed. Call this on the task's aggregator, and only if the callbacks set
-    /// `reports_submissions`.
+    /// Reports the transaction with which the application submitted a task's result. The task becomes `finalized` when the transaction is
+    /// confirmed. Call this on the task's aggregator, and only if the callbacks set `reports_submissions`.
     pub async fn report_submitted(&self, task: TaskIndex, tx: B256) -> Result<(), ManagerError> {
         Ok(self.handle().await?.report_submitted(task, tx).await?)
     }
@@ -299,16 +297,16 @@ impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> TaskConsensusManag
 struct NewCertificates {
     handle: AvsHandle,
     changes: watch::Receiver<u64>,
-    /// Task and response key of each certificate that was found before.
+    /// Task and response key of each certificate seen so far.
     returned: BTreeSet<(TaskIndex, ResponseKey)>,
-    /// Value of `State::ends` at the last look at the ledger.
+    /// Value of `State::ends` when the ledger was last read.
     ends: u64,
-    /// Certificates that were found and not returned yet. The next one is last.
+    /// Certificates not yet returned, in reverse order.
     waiting: Vec<Certificate>,
 }
 
 impl NewCertificates {
-    /// Returns none when the node stops.
+    /// Returns `None` when the node stops.
     async fn next(&mut self) -> Option<Certificate> {
         loop {
             if let Some(certificate) = self.waiting.pop() {

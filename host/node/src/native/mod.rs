@@ -1,8 +1,8 @@
 //! Native Rust callbacks instead of a plugin: the library that a Rust team embeds.
 //!
 //! [`new_avs_consensus_engine`] takes the callbacks, the listeners and the keys, and returns a
-//! [`TaskConsensusManager`]. Requests and responses are the team's own types. Between operators they travel as
-//! MessagePack with field names.
+//! [`TaskConsensusManager`]. Requests and responses are the application's own types. Between operators they are encoded as MessagePack with
+//! field names.
 
 mod callbacks;
 mod manager;

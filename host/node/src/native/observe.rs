@@ -1,4 +1,4 @@
-//! Native callbacks for operators that see different values.
+//! Native callbacks for operators that may observe different values.
 
 use async_trait::async_trait;
 use eigenshift_engine::logic::Observer;
@@ -8,34 +8,34 @@ use futures::future::BoxFuture;
 
 use super::callbacks::{Payload, TaskInfo, decode_request, info};
 
-/// One operator's observation, in the team's own type. The operator may lie.
+/// One operator's observation, in the application's type. The operator may be Byzantine.
 #[derive(Clone, Debug)]
 pub struct Observed<O> {
     /// The operator that signed the value.
     pub operator_id: OperatorId,
     /// Its stake in each of the task's quorums.
     pub stakes: Vec<U256>,
-    /// What it says that it saw.
+    /// The value that it reported.
     pub value: O,
 }
 
-/// Returns what this operator sees for a request, at the task's reference block.
+/// Returns what this operator observes for a request, at the task's reference block.
 pub type Observe<T, O> = Box<dyn Fn(T, BlockRef) -> BoxFuture<'static, Result<O, CallError>> + Send + Sync>;
 
-/// Makes the answers of the observations that decode as `O`. The result must depend only on the arguments.
+/// Computes the responses from the observations that decode as `O`. Must be deterministic.
 pub type Combine<T, K, O> = Box<dyn Fn(&TaskInfo<T>, &[Observed<O>]) -> Result<Vec<K>, CallError> + Send + Sync>;
 
 /// The callbacks that take the place of `on_task_request`. `O` is an observation.
 pub struct ObserveCallbacks<T, K, O> {
-    /// The longest observation, and how long the leader waits for slow observers.
+    /// The maximum size of an observation, and how long the leader waits for slow observers.
     pub settings: ObserveSettings,
-    /// Looks at the world.
+    /// Makes this operator's observation.
     pub observe: Observe<T, O>,
-    /// Makes the answers that all operators sign.
+    /// Computes the responses that all operators sign.
     pub combine: Combine<T, K, O>,
 }
 
-/// Returns the value at which half of the observers' stake in the first quorum is reached. None without observations.
+/// Returns the median, weighted by stake in the first quorum. Returns `None` without observations.
 pub fn median<O, V: Ord>(seen: &[Observed<O>], value: impl Fn(&O) -> V) -> Option<V> {
     let stake = |seen: &Observed<O>| seen.stakes.first().copied().unwrap_or_default();
     let mut values: Vec<(V, U256)> = seen.iter().map(|seen| (value(&seen.value), stake(seen))).collect();

@@ -172,10 +172,10 @@ async fn a_body_or_query_that_cannot_be_read_is_refused_with_what_to_write() {
     let authorized = format!("Bearer {token}");
     let headers = [("authorization", authorized.as_str()), ("idempotency-key", "key")];
     for (method, path, body, end) in [
-        ("POST", "tasks", r#"{"payload":"0x123"}"#, "two digits for each, and numbers as digits without quotes"),
-        ("POST", "tasks", r#"{"payload":12}"#, "two digits for each, and numbers as digits without quotes"),
+        ("POST", "tasks", r#"{"payload":"0x123"}"#, "two hex digits per byte, and numbers without quotes"),
+        ("POST", "tasks", r#"{"payload":12}"#, "two hex digits per byte, and numbers without quotes"),
         ("POST", "tasks", "{}", "missing field `payload`"),
-        ("POST", "tasks", "payload=12", "it is no JSON"),
+        ("POST", "tasks", "payload=12", "it is not valid JSON"),
         ("GET", "logs?after=x", "", "write after as a whole number"),
         ("GET", "logs?afer=1", "", "unknown field `afer`, expected `after`"),
     ] {

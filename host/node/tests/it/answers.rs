@@ -1,4 +1,4 @@
-//! Every node can say why a task has no answer, for each operator.
+//! Every node can say why a task has no result, for each operator.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use eigenshift_testing::cluster::logic::{Probe, order, payload};
 use eigenshift_testing::cluster::{Cluster, EXPIRY, Plan, keep_leader, until, wait};
 use eigenshift_types::{Address, Bytes, Outcome, TaskIndex};
 
-use crate::skipping::Skipping;
+use crate::skipping_clock::Skipping;
 
 fn signed(answer: &Answer) -> Option<&Bytes> {
     match answer {
@@ -50,9 +50,9 @@ async fn operators_that_differ_fail_or_are_gone_are_told_apart() {
     expire(&cluster, index).await;
     let answers = cluster.answers_when("all reply", index, |answers| answers.values().all(has_signed)).await;
     let honest = payload(index, 0, order::LIE);
-    let lie = payload(index, 1, order::LIE);
+    let dishonest = payload(index, 1, order::LIE);
     let found: Vec<_> = nodes.iter().map(|node| signed(&answers[node]).cloned()).collect();
-    assert_eq!(found, [Some(honest.clone()), Some(honest), Some(lie)]);
+    assert_eq!(found, [Some(honest.clone()), Some(honest), Some(dishonest)]);
 
     let index = cluster.request("fail", order::FAIL.to_vec()).await;
     let missing = Answer::Missing { why: "the plugin refuses the task: as the test asked".to_owned() };

@@ -56,15 +56,15 @@ async fn nothing_of_an_unapproved_bundle_runs_even_when_it_is_active_and_after_t
     assert_eq!(calls(&cluster), before, "not even `describe` ran");
     let node = cluster.handle(2).identity().node;
     let obstacle = |state: &State| state.members[&node].obstacles.get(&node).copied();
-    let unfit = |state: &State| (obstacle(state) == Some(Obstacle::NoBundle)).then_some(());
-    wait(cluster.handle(0), "operator 2 is not fit", unfit).await;
+    let unhealthy = |state: &State| (obstacle(state) == Some(Obstacle::NoBundle)).then_some(());
+    wait(cluster.handle(0), "operator 2 is unhealthy", unhealthy).await;
 
     cluster.stop(2).await;
     cluster.run(2, Logic::plugin(first.clone(), Grants::all())).await;
     until("it waits again after a restart", || waits(&cluster)).await;
     assert!(!is_loaded(&cluster, 2, &second));
     approve(&cluster, 2, &second).await;
-    wait(cluster.handle(0), "operator 2 is fit", |state| obstacle(state).is_none().then_some(())).await;
+    wait(cluster.handle(0), "operator 2 is healthy", |state| obstacle(state).is_none().then_some(())).await;
     // Now the quorum needs operator 2.
     cluster.stop(1).await;
     let index = cluster.request("with operator 2", [7; 32]).await;

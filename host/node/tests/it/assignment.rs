@@ -80,7 +80,7 @@ async fn a_member_beyond_max_voters_signs_and_aggregates() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_aggregator_that_lives_and_does_nothing_is_replaced() {
     let plan =
-        Plan { settings: assignment, timeouts: |patience| patience.idle_after = Duration::from_secs(2), ..Plan::of(4) };
+        Plan { settings: assignment, timeouts: |timeouts| timeouts.idle_after = Duration::from_secs(2), ..Plan::of(4) };
     let cluster = Cluster::start(plan).await;
     let leader = cluster.leader().await;
     let idle = cluster.live().find(|number| *number != leader).unwrap();
@@ -101,7 +101,7 @@ async fn an_aggregator_that_lives_and_does_nothing_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_task_that_is_assigned_anew_is_counted_anew_and_gets_its_responses_at_once() {
+async fn a_task_that_is_reassigned_is_recounted_and_gets_its_responses_at_once() {
     // Only the new assignment can make an operator send its response again.
     let timeouts = |timeouts: &mut eigenshift_engine::Timeouts| timeouts.resend = Duration::from_secs(600);
     let cluster =

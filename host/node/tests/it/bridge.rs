@@ -66,7 +66,7 @@ fn square(question: &Value) -> Value {
     json!({ "taskIndex": question["task"], "squared": number * number })
 }
 
-fn lie(question: &Value) -> Value {
+fn wrong_square(question: &Value) -> Value {
     json!({ "taskIndex": question["task"], "squared": "1" })
 }
 
@@ -132,12 +132,12 @@ async fn three_operators_certify_what_their_services_answer_and_wait_for_one_tha
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_service_that_lies_does_not_change_the_answer() {
+async fn a_malicious_service_does_not_change_the_result() {
     let plan = Plan { settings: |settings| settings.quorums.thresholds = vec![60], ..Plan::of(3) };
     let mut cluster = Cluster::prepare(&plan).await;
     let env = cluster.env.clone();
     let services =
-        [Service::start(&env, square).await, Service::start(&env, square).await, Service::start(&env, lie).await];
+        [Service::start(&env, square).await, Service::start(&env, square).await, Service::start(&env, wrong_square).await];
     run(&mut cluster, "http-bridge", &services).await;
     let index = cluster.request("one lies", seven()).await;
     assert_eq!(signers_of_49(&cluster, index).await, [0, 1]);

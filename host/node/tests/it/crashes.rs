@@ -13,7 +13,7 @@ use eigenshift_testing::cluster::versions::{digest, version};
 use eigenshift_testing::cluster::{Cluster, Plan, until, until_free, wait, within};
 use eigenshift_types::{B256, Bundle, Outcome, TaskIndex};
 
-use crate::gates::{Gates, Step};
+use crate::gated_disk::{Gates, Step};
 
 const OPERATORS: usize = 3;
 

@@ -184,7 +184,7 @@ async fn a_node_that_lost_its_raft_log_does_not_vote_and_can_join_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_operator_that_joins_anew_replaces_its_node_which_does_not_start_again() {
+async fn an_operator_that_rejoins_replaces_its_node_which_does_not_start_again() {
     let mut cluster = Cluster::start(Plan::of(3)).await;
     let old_directory = cluster.operators[2].directory.clone();
     let (old_node, old_handle) = cluster.operators[2].running.take().unwrap();

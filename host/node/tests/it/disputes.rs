@@ -18,7 +18,7 @@ async fn a_receipt_that_most_members_do_not_see_is_disputed_and_the_answer_submi
     let plan = Plan {
         settings: keep_leader,
         submits: true,
-        timeouts: |patience| patience.retry_most = Duration::from_millis(200),
+        timeouts: |timeouts| timeouts.retry_most = Duration::from_millis(200),
         ..Plan::of(4)
     };
     let cluster = Cluster::start(plan).await;
@@ -62,8 +62,8 @@ async fn a_receipt_that_shows_late_is_not_taken_for_somebody_elses_answer() {
         operator.probe.set_answered(true);
     }
     let index = cluster.request("task", vec![1]).await;
-    let announced = |state: &State| state.tasks.get(&index).and_then(|task| task.intents.first().cloned());
-    let intent = wait(cluster.handle(leader), "a transaction is announced", announced).await;
+    let recorded = |state: &State| state.tasks.get(&index).and_then(|task| task.intents.first().cloned());
+    let intent = wait(cluster.handle(leader), "an intent is recorded", recorded).await;
     let mut heads = cluster.chain.heads();
     within("the transaction is mined", async {
         while cluster.chain.receipt(intent.tx).await.unwrap().is_none() {

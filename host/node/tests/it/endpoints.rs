@@ -69,7 +69,7 @@ const FAULTS: [(&str, Fault, Option<&str>); 18] = [
     ("a wrong access key (Ankr)", |_, _| Some(Reply::Status(403, "{\"error\":\"key\"}".into())), Some("403")),
     ("too many requests (Alchemy)", |_, _| Some(Reply::Status(429, String::new())), Some("429")),
     ("a gateway without a server", |_, _| Some(Reply::Status(502, "<html>".into())), Some("502")),
-    ("a web page", |_, _| Some(Reply::Status(200, "<html>maintenance</html>".into())), Some("wrong answer")),
+    ("a web page", |_, _| Some(Reply::Status(200, "<html>maintenance</html>".into())), Some("invalid reply")),
     ("no answer", |_, _| Some(Reply::Silence), Some("took too long")),
     ("an answer without an end", |_, _| Some(Reply::Endless), Some("more than")),
     (
@@ -375,12 +375,12 @@ async fn an_event_that_must_wait_holds_up_no_other_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_notices_that_its_chain_was_started_anew() {
+async fn a_node_notices_that_its_chain_was_reset() {
     let mut cluster = Cluster::start(Plan::of(3)).await;
     cluster.stop(2).await;
-    let anew =
+    let reset =
         EmbeddedChain::start(EmbeddedOptions { start_time: 1_700_000_000, ..EmbeddedOptions::default() }, &Env::real());
-    cluster.operators[2].chain = Some(Arc::new(anew.unwrap()));
+    cluster.operators[2].chain = Some(Arc::new(reset.unwrap()));
     let logic = cluster.native(2);
     let Err(refused) = cluster.try_run(2, logic).await else { panic!("it starts") };
     assert_eq!(refused.code(), "other-chain");

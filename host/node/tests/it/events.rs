@@ -66,7 +66,7 @@ async fn tasks(cluster: &Cluster, count: usize) -> Vec<B256> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn events_that_find_no_room_are_read_once_a_block_and_get_their_tasks_in_the_order_of_the_chain() {
+async fn events_beyond_capacity_are_read_once_a_block_and_get_their_tasks_in_the_order_of_the_chain() {
     let plan = Plan { timeouts: |timeouts| timeouts.tick = Duration::from_millis(10), ..Plan::of(1) };
     let (Alone { cluster, .. }, [first, second]) = listening(plan).await;
     cluster.hold_answers();
@@ -160,7 +160,7 @@ async fn on_version_3_an_event_is_dropped_only_when_it_has_waited_30_minutes_and
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_signatures_for_a_task_do_not_count_when_it_begins_again_with_another_request() {
+async fn the_signatures_for_a_task_do_not_count_when_it_restarts_with_another_request() {
     // One signature is enough, and the aggregator waits for the second one.
     let settings = |settings: &mut Settings| {
         (settings.quorums.thresholds, settings.allow_minority_thresholds, settings.window_ms) =

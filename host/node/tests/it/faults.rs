@@ -8,7 +8,7 @@ use eigenshift_testing::cluster::{Cluster, Plan, until};
 use eigenshift_types::Outcome;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_operator_that_lies_fails_or_panics_stops_nobody() {
+async fn one_byzantine_failing_or_panicking_operator_stops_nobody() {
     let cluster = Cluster::start(Plan { last_obeys: true, ..Plan::of(4) }).await;
     let counters = cluster.handle(3).counters();
     // Eight tasks for four operators that take turns, so the bad operator also aggregates some of them.
@@ -45,7 +45,7 @@ async fn signatures_over_different_digests_are_never_added_up() {
         cluster.run(number, cluster.native(number)).await;
     }
     cluster.wait_voters(4).await;
-    // Two operators lie and two do not. All four sign, but no digest reaches 67 percent.
+    // Two operators give a false response and two do not. All four sign, but no digest reaches 67 percent.
     let index = cluster.request("split", order::LIE.to_vec()).await;
     let aggregator = cluster.handle(0).read(|state| state.tasks[&index].aggregator);
     let counters = cluster.handle(cluster.number_of(aggregator).unwrap()).counters().clone();

@@ -191,7 +191,7 @@ async fn a_paused_avs_stays_paused_over_a_restart_and_comes_back_as_the_same_mem
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_is_paused_hands_over_and_brings_its_task_to_an_end_first() {
+async fn a_leader_that_is_paused_transfers_leadership_and_drains_its_task_first() {
     let cluster = Cluster::start(Plan { settings: keep_leader, ..Plan::of(4) }).await;
     cluster.hold_answers();
     let index = cluster.request("open", *b"task").await;
@@ -222,7 +222,7 @@ async fn a_leader_that_is_paused_hands_over_and_brings_its_task_to_an_end_first(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long-running: `cargo xtask test long`"]
-async fn long_one_that_does_not_start_says_why_leaves_nothing_open_and_starts_when_it_is_mended() {
+async fn long_one_that_does_not_start_says_why_leaves_nothing_open_and_starts_when_it_is_fixed() {
     let mut cluster = Cluster::prepare(&Plan::of(1)).await;
     cluster.plugins = shared_plugins(&cluster.env);
     cluster.run(0, cluster.native(0)).await;
@@ -282,7 +282,7 @@ async fn long_one_that_does_not_start_says_why_leaves_nothing_open_and_starts_wh
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn after_its_contracts_were_deployed_again_an_avs_begins_anew_beside_the_others() {
+async fn after_its_contracts_were_redeployed_an_avs_starts_afresh_beside_the_others() {
     let cluster = Cluster::start(Plan::of(1)).await;
     let node = cluster.node(0);
     let handle = within("a start", node.add(AvsOptions { bls: fresh(&cluster), ..found(&cluster, 0).await })).await;
@@ -380,16 +380,16 @@ async fn what_was_signed_outlives_a_removal_and_binds_whoever_joins_in_its_place
         let entrance = Entrance::Join { urls: vec![cluster.http_url(through)], registry: cluster.registry };
         AvsOptions { entrance, ..cluster.avs_options(away, native).await }
     };
-    let founding = async || {
+    let bootstrapping = async || {
         let start_block = cluster.chain.head().await.unwrap().block.number;
         let entrance = Entrance::Found { settings: Box::new(cluster.settings.clone()), start_block };
         AvsOptions { entrance, ..options().await }
     };
-    // `add`, which runs at every start of the process, does not bring the AVS back. Founding another cluster is
+    // `add`, which runs at every start of the process, does not bring the AVS back. Bootstrapping another cluster is
     // refused.
     assert!(matches!(host.add(options().await).await, Err(NodeError::Left)));
     assert!(host.list().is_empty());
-    assert!(matches!(host.rejoin(founding().await).await, Err(NodeError::FoundedBefore)));
+    assert!(matches!(host.rejoin(bootstrapping().await).await, Err(NodeError::FoundedBefore)));
     assert_eq!(host.list()[0].phase, Phase::Failed);
     let handle = within("a return", host.resume(options().await)).await.unwrap();
     let new = handle.identity().node;

@@ -52,7 +52,7 @@ async fn a_timer_makes_one_task_a_slot_at_whoever_leads() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_part_of_a_node_that_panics_begins_again() {
+async fn a_part_of_a_node_that_panics_restarts() {
     let timers = vec![Timer { name: "often".to_owned(), every: Duration::from_millis(500) }];
     let cluster = Cluster::start(Plan { settings: keep_leader, timers, ..Plan::of(1) }).await;
     let more = |least: u64| move |state: &State| Some(state.ends).filter(|ends| *ends >= least);

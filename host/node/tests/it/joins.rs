@@ -107,7 +107,7 @@ impl Door {
 async fn every_bad_join_has_its_code_and_lets_nobody_in() {
     let door = Door::open().await;
     let own = door.wallet().clone();
-    let stranger = Wallet::random(&door.cluster.env).unwrap();
+    let outsider = Wallet::random(&door.cluster.env).unwrap();
     let env = door.cluster.env.clone();
     let path = door.cluster.path("join");
 
@@ -129,8 +129,8 @@ async fn every_bad_join_has_its_code_and_lets_nobody_in() {
     assert_eq!(answer.refusal(), (400, "malformed".to_owned()), "an unknown field");
 
     // The first look-ups are free for everybody.
-    let unregistered = |join: &mut Join| join.operator = stranger.address();
-    door.refused("unregistered", &stranger, unregistered, (403, "not-registered")).await;
+    let unregistered = |join: &mut Join| join.operator = outsider.address();
+    door.refused("unregistered", &outsider, unregistered, (403, "not-registered")).await;
 
     for _ in 0..20 {
         door.cluster.embedded.as_ref().unwrap().mine_now().await.unwrap();
@@ -173,10 +173,10 @@ async fn every_bad_join_has_its_code_and_lets_nobody_in() {
 async fn a_join_that_its_operator_did_not_sign_is_refused() {
     let door = Door::open().await;
     let own = door.wallet().clone();
-    let stranger = Wallet::random(&door.cluster.env).unwrap();
+    let outsider = Wallet::random(&door.cluster.env).unwrap();
     // Signed by another account. `sign_join` refuses to do that, so the test puts the signature together.
     let join = door.message().await;
-    let signature = stranger.sign_hash(join.signing_hash()).unwrap();
+    let signature = outsider.sign_hash(join.signing_hash()).unwrap();
     let forged = SignedJoin { join, signature };
     // Changed after it was signed.
     let mut changed = sign_join(&own, door.message().await).await.unwrap();
@@ -203,7 +203,7 @@ async fn a_join_counts_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_operator_joins_after_strangers_took_many_challenges() {
+async fn an_operator_joins_after_outsiders_took_many_challenges() {
     let door = Door::open().await;
     for _ in 0..1_100 {
         door.challenge().await;
@@ -215,16 +215,16 @@ async fn an_operator_joins_after_strangers_took_many_challenges() {
 /// A look-up takes several requests to the chain's endpoint, and an account costs nothing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn accounts_that_are_not_registered_cause_few_look_ups_and_an_operator_joins_meanwhile() {
-    const STRANGERS: u64 = 40;
+    const OUTSIDERS: u64 = 40;
     let door = Door::open().await;
-    for _ in 0..STRANGERS {
-        let stranger = Wallet::random(&door.cluster.env).unwrap();
-        let join = Join { operator: stranger.address(), ..door.message().await };
-        door.send(&sign_join(&stranger, join).await.unwrap()).await;
+    for _ in 0..OUTSIDERS {
+        let outsider = Wallet::random(&door.cluster.env).unwrap();
+        let join = Join { operator: outsider.address(), ..door.message().await };
+        door.send(&sign_join(&outsider, join).await.unwrap()).await;
     }
     let looked_up = door.count("not-registered");
     let refused = door.count("too-many-joins");
-    assert!(looked_up < STRANGERS / 2 && refused > 0, "{looked_up} accounts were looked up, {refused} were not");
+    assert!(looked_up < OUTSIDERS / 2 && refused > 0, "{looked_up} accounts were looked up, {refused} were not");
     door.joins().await;
     door.cluster.end().await;
 }

@@ -53,7 +53,7 @@ fn manager(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_node_without_a_member_to_ask_does_not_start_and_can_found_a_cluster_afterwards() {
+async fn a_new_node_without_a_member_to_ask_does_not_start_and_can_bootstrap_a_cluster_afterwards() {
     let cluster = Cluster::prepare(&Plan::of(1)).await;
     let operator = &cluster.operators[0];
     let mut options = cluster.node_options(0, &operator.directory);
@@ -64,7 +64,7 @@ async fn a_new_node_without_a_member_to_ask_does_not_start_and_can_found_a_clust
     let refused = within("the refusal", manager.initialize_raft_rpc_server(false, account)).await;
     assert!(matches!(refused, Err(ManagerError::Order(_))), "{refused:?}");
     until_free(options.http).await;
-    within("the founding", manager.initialize_raft_rpc_server(true, account)).await.unwrap();
+    within("the bootstrap", manager.initialize_raft_rpc_server(true, account)).await.unwrap();
     within("the node's end", manager.shutdown()).await;
 }
 

@@ -39,7 +39,7 @@ async fn request(cluster: &Cluster) -> B256 {
 }
 
 /// Logs a transaction of the plan that nobody has sent.
-async fn announce(cluster: &Cluster, sender: Address, nonce: u64, tx: u8) {
+async fn record_intent(cluster: &Cluster, sender: Address, nonce: u64, tx: u8) {
     let cause =
         Cause { id: id(), trigger: Trigger::Request(Bytes::new()), block: cluster.chain.heads().borrow().block };
     let plan = PlanTask { cause, sender, nonce, tx: B256::repeat_byte(tx) };
@@ -75,7 +75,7 @@ async fn a_plan_is_sent_again_at_each_head_and_ends_when_any_of_its_transactions
         }
     })
     .await;
-    announce(&cluster, Address::repeat_byte(8), 0, 1).await;
+    record_intent(&cluster, Address::repeat_byte(8), 0, 1).await;
     cluster.operators[0].sight.show_all();
     all_ended(&cluster).await;
     let block = cluster.chain.receipt(tx).await.unwrap().unwrap().block;
@@ -143,7 +143,7 @@ async fn a_plan_ends_when_none_of_64_transactions_is_mined() {
     // The leader decides nothing meanwhile.
     cluster.operators[0].sight.kill(true);
     for tx in 0..MAX_ANNOUNCED {
-        announce(&cluster, Address::repeat_byte(8), 0, u8::try_from(tx).unwrap()).await;
+        record_intent(&cluster, Address::repeat_byte(8), 0, u8::try_from(tx).unwrap()).await;
     }
     cluster.operators[0].sight.kill(false);
     all_ended(&cluster).await;
@@ -165,7 +165,7 @@ async fn a_plan_that_the_contract_refuses_for_some_blocks_ends_and_later_transac
     let head = || cluster.chain.heads().borrow().block.number;
     let first = head();
     // As after a crash between its announcement and its sending.
-    announce(&cluster, cluster.operators[0].keys.wallet.address(), nonce, 1).await;
+    record_intent(&cluster, cluster.operators[0].keys.wallet.address(), nonce, 1).await;
     all_ended(&cluster).await;
     assert!(head() > first + 10);
     send_to(&probe, Address::repeat_byte(9));

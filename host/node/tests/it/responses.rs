@@ -97,7 +97,7 @@ async fn every_bad_response_has_its_code_and_is_counted_and_the_task_is_done() {
     accepted(&send(&honest).await, true);
     accepted(&send(&honest).await, true);
 
-    let stranger = ResponseEnvelope { node: NodeId(1 << 40), ..bad.plain(task, logic::payload(task, 0, b"task")) };
+    let outsider = ResponseEnvelope { node: NodeId(1 << 40), ..bad.plain(task, logic::payload(task, 0, b"task")) };
     let forged = bad.plain(task, logic::payload(task, 0, b"task")).signed(&third.node_key);
     let mut tampered = bad.good(task, b"task");
     tampered.extension = vec![1].into();
@@ -106,7 +106,7 @@ async fn every_bad_response_has_its_code_and_is_counted_and_the_task_is_done() {
     let own = Sender::of(&cluster, aggregator).plain(task, logic::payload(task, 0, b"task"));
     let cases: Vec<(&str, ResponseEnvelope, u16, &str)> = vec![
         ("the aggregator's own, unsigned", own, 403, "bad-envelope"),
-        ("non-member", stranger.signed(&bad.node_key), 403, "not-a-member"),
+        ("non-member", outsider.signed(&bad.node_key), 403, "not-a-member"),
         ("forged envelope", forged, 403, "bad-envelope"),
         ("tampered envelope", tampered, 403, "bad-envelope"),
         ("unsigned envelope", unsigned, 403, "bad-envelope"),
@@ -202,7 +202,7 @@ async fn every_bad_response_has_its_code_and_is_counted_and_the_task_is_done() {
 async fn evidence_is_written_once_the_disk_takes_it() {
     let cluster = Cluster::start(Plan { settings: keep_leader, ..Plan::of(4) }).await;
     let aggregator = cluster.leader().await;
-    let liar = Sender::of(&cluster, (aggregator + 1) % 4);
+    let byzantine = Sender::of(&cluster, (aggregator + 1) % 4);
     let file = cluster.operators[aggregator].directory.join(format!("avs/{AVS}/evidence.json"));
     // The node cannot write the file while a directory has the name of its temporary file.
     let fault = file.with_extension("json.tmp");
@@ -211,11 +211,11 @@ async fn evidence_is_written_once_the_disk_takes_it() {
     cluster.hold_answers();
     let task = cluster.request("open", *b"task").await;
     let receive = async |envelope| cluster.handle(aggregator).receive(envelope).await;
-    let first = liar.good(task, b"task");
+    let first = byzantine.good(task, b"task");
     let counts =
         async { while !matches!(receive(first.clone()).await, Ok(eigenshift_engine::Ack { counted: true, .. })) {} };
     within("the first answer counts", counts).await;
-    let second = receive(liar.plain(task, logic::payload(task, 1, b"task")).signed(&liar.node_key)).await;
+    let second = receive(byzantine.plain(task, logic::payload(task, 1, b"task")).signed(&byzantine.node_key)).await;
     assert_eq!(second.unwrap_err().code(), "equivocation");
     let counters = cluster.handle(aggregator).counters();
     until("a write has failed", || counters.get("equivocation", "not-written") > 0).await;

@@ -9,9 +9,9 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 
 /// No other time limit of a node has this length.
-const LIMIT: Duration = Duration::from_millis(10_003);
+const RETIRE_TIMEOUT: Duration = Duration::from_millis(10_003);
 
-/// A clock on which [`LIMIT`] is over at once, so before any peer can reply.
+/// A clock on which [`RETIRE_TIMEOUT`] is over at once, so before any peer can reply.
 struct Hasty(Arc<dyn Clock>);
 
 impl Clock for Hasty {
@@ -24,7 +24,7 @@ impl Clock for Hasty {
     }
 
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
-        if duration == LIMIT { ready(()).boxed() } else { self.0.sleep(duration) }
+        if duration == RETIRE_TIMEOUT { ready(()).boxed() } else { self.0.sleep(duration) }
     }
 }
 
@@ -40,7 +40,7 @@ async fn a_retiring_leader_waits_for_no_peer_beyond_its_limit() {
     cluster.wait_voters(3).await;
     let leader = cluster.handle(cluster.leader().await).clone();
     until("a successor", || !leader.group().successors().is_empty()).await;
-    assert!(leader.retire(LIMIT).now_or_never().is_some(), "the transfer outlasts the limit");
+    assert!(leader.retire(RETIRE_TIMEOUT).now_or_never().is_some(), "the transfer outlasts the limit");
     drop(leader);
     cluster.end().await;
 }

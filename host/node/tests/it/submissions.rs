@@ -1,4 +1,4 @@
-//! How an aggregator follows its transaction until the answer is on chain for good.
+//! How an aggregator follows its transaction until the answer is confirmed on chain.
 
 use std::time::Duration;
 
@@ -15,8 +15,8 @@ use eigenshift_types::logic::{Transaction, TriggerPlan};
 use eigenshift_types::{Address, B256, Bytes, Outcome, TaskIndex, U256};
 
 use crate::events::{emit, listening};
-use crate::fitness::take_turns;
-use crate::skipping::Skipping;
+use crate::health::take_turns;
+use crate::skipping_clock::Skipping;
 use crate::waiting::{Alone, create};
 
 const LONG: Duration = Duration::from_secs(600);
@@ -27,7 +27,7 @@ fn submitting() -> Plan {
 
 async fn intents(cluster: &Cluster, index: TaskIndex, least: usize) -> Vec<Intent> {
     let enough = |state: &State| Some(state.tasks.get(&index)?.intents.clone()).filter(|all| all.len() >= least);
-    wait(cluster.handle(0), "announced transactions", enough).await
+    wait(cluster.handle(0), "transaction intents", enough).await
 }
 
 async fn certified(cluster: &Cluster, index: TaskIndex) {
@@ -36,7 +36,7 @@ async fn certified(cluster: &Cluster, index: TaskIndex) {
 }
 
 /// Replaces the block of a transaction, and all later ones, by empty blocks.
-async fn take_back(chain: &EthereumChain, tx: B256) {
+async fn drop_from_chain(chain: &EthereumChain, tx: B256) {
     let block = chain.receipt(tx).await.unwrap().unwrap().block.number;
     reorganise_from(chain, block).await;
 }
@@ -164,7 +164,7 @@ async fn a_transaction_that_a_reorganisation_drops_is_sent_again() {
     let planned = within("a plan", cluster.handle(0).request_task("planned".to_owned(), Bytes::new())).await;
     let Ok(Triggered::Planned { tx }) = planned else { panic!("{planned:?}") };
     wait(cluster.handle(0), "nobody follows it any more", |state| state.plans.is_empty().then_some(())).await;
-    take_back(&chain, tx).await;
+    drop_from_chain(&chain, tx).await;
     within("a new receipt", async {
         while chain.receipt(tx).await.unwrap().is_none() {
             cluster.blocks(1).await;
@@ -181,7 +181,7 @@ async fn a_node_looks_for_receipts_again_after_a_reorganisation() {
     let index = cluster.request("task", []).await;
     let (_, Outcome::Finalized { tx, .. }) = cluster.ended(index).await else { panic!("the task has no answer") };
     cluster.operators[0].sight.hide_only(tx);
-    take_back(&chain, tx).await;
+    drop_from_chain(&chain, tx).await;
     until("a complaint", || cluster.handle(0).counters().get("complaint", "logged") > 0).await;
     cluster.end().await;
 }
@@ -195,7 +195,7 @@ async fn a_task_fails_when_the_chain_drops_its_event() {
     cluster.blocks(2).await;
     let event = emit(&cluster, &[contract]).await[0];
     intents(&cluster, 0, 1).await;
-    take_back(&chain, event).await;
+    drop_from_chain(&chain, event).await;
     let (_, outcome) = cluster.ended(0).await;
     assert!(matches!(&outcome, Outcome::Failed { reason } if reason.contains("dropped the event")), "{outcome:?}");
     cluster.end().await;

@@ -396,7 +396,7 @@ async fn a_leader_that_refuses_what_the_others_run_leads_no_more() {
     let second = keeper(1);
     let mut cluster = Cluster::prepare(&two_of_three()).await;
     for number in 0..3 {
-        // Operator 0 founds the cluster and leads at first. It does not let plugins use a key-value store.
+        // Operator 0 bootstraps the cluster and leads at first. It does not let plugins use a key-value store.
         let grants: Grants = [Import::Chain, Import::Log].into_iter().collect();
         let grants = if number == 0 { grants } else { Grants::all() };
         cluster.run(number, Logic::plugin(first.clone(), grants)).await;

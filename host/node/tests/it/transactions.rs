@@ -16,7 +16,7 @@ use eigenshift_types::logic::Transaction;
 use eigenshift_types::{Address, Amount, Bytes, Outcome, U256, keccak256};
 
 use crate::eigenlayer::answer_prices;
-use crate::fitness::{take_turns, until_seen};
+use crate::health::{take_turns, until_seen};
 
 /// Imports, and the transactions that every operator grants.
 fn usual() -> Grants {
@@ -32,14 +32,14 @@ async fn a_plugin_cannot_spend_the_operators_money_or_call_other_contracts() {
     let manager = cluster.service.service_manager;
     let account = cluster.operators[0].keys.wallet.address();
     let honest = Transaction { to: manager, data: respond.clone(), value: U256::ZERO };
-    let stranger = Address::repeat_byte(0x66);
+    let outsider = Address::repeat_byte(0x66);
     let before = cluster.chain.balance(account).await.unwrap();
     // The operator has registered.
     let sent = cluster.chain.transaction_count(account).await.unwrap();
     for (number, (bad, code)) in [
-        (Transaction { to: stranger, ..honest.clone() }, "transaction-not-listed"),
+        (Transaction { to: outsider, ..honest.clone() }, "transaction-not-listed"),
         (Transaction { data: Bytes::from_static(b"leave"), ..honest.clone() }, "transaction-not-listed"),
-        (Transaction { to: stranger, data: Bytes::new(), value: before / U256::from(2) }, "transaction-not-listed"),
+        (Transaction { to: outsider, data: Bytes::new(), value: before / U256::from(2) }, "transaction-not-listed"),
         (Transaction { value: U256::from(1), ..honest.clone() }, "transaction-value"),
     ]
     .into_iter()

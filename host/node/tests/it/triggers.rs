@@ -19,7 +19,7 @@ use crate::swap;
 
 const OFTEN: &str = "[[trigger]]\ntype = \"timer\"\nname = \"often\"\nevery = \"1s\"";
 
-/// Counts the tasks of the timer that ended well.
+/// Counts the tasks of the timer that succeeded.
 fn done(state: &State) -> usize {
     let often = |trigger: &TriggerId| matches!(trigger, TriggerId::Timer { name, .. } if name == "often");
     state.tasks.values().filter(|task| often(&task.trigger) && task.phase == Phase::Closed(Outcome::Done)).count()

@@ -11,7 +11,7 @@ use eigenshift_types::Bytes;
 use eigenshift_types::logic::{CallError, NewTask, TriggerPlan};
 
 use crate::events::prepare_listening;
-use crate::skipping::Skipping;
+use crate::skipping_clock::Skipping;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -56,7 +56,7 @@ async fn refused_after_30_seconds(cluster: &Cluster, number: usize, clock: &Skip
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_waits_30_seconds_for_room_and_says_so() {
+async fn a_request_waits_30_seconds_for_capacity_and_says_so() {
     let Alone { cluster, probe, clock } = Alone::prepare(Plan::of(1)).await.start().await;
     probe.on_triggers(|_| create());
     cluster.hold_answers();
@@ -68,7 +68,7 @@ async fn a_request_waits_30_seconds_for_room_and_says_so() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_whose_task_was_logged_meanwhile_gets_that_task() {
-    let plan = Plan { settings: crate::fitness::take_turns, ..Plan::of(1) };
+    let plan = Plan { settings: crate::health::take_turns, ..Plan::of(1) };
     let Alone { cluster, probe, .. } = Alone::prepare(plan).await.start().await;
     probe.on_triggers(|_| create());
     probe.set_deciding(false);
@@ -115,7 +115,7 @@ async fn a_node_looks_for_an_unknown_block_at_each_head_until_its_pause_is_the_l
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_leave_a_leader_that_does_not_hand_over_when_it_is_due() {
+async fn members_leave_a_leader_that_does_not_transfer_leadership_when_it_is_due() {
     let plan = Plan {
         settings: |settings| settings.rotation.order = Order::Plugin,
         timeouts: |timeouts| timeouts.overdue = Duration::from_secs(2),
@@ -176,7 +176,7 @@ async fn a_timer_is_tried_less_and_less_often_until_its_slot_is_settled() {
         }))
     });
     let Alone { cluster, probe, clock } = alone.start().await;
-    // The fourth question is about the next slot, and the pauses begin anew.
+    // The fourth question is about the next slot, and the backoff is reset.
     for (minutes, questions) in [(0, 1), (10, 2), (10, 2), (10, 4), (10, 5)] {
         clock.skip(minutes * MINUTE);
         until("a question", || probe.triggers().len() >= questions).await;

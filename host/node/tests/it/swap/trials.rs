@@ -1,4 +1,4 @@
-//! Which versions stay and which are taken back, with real nodes and WebAssembly plugins.
+//! Which versions stay and which are rolled back, with real nodes and WebAssembly plugins.
 
 use eigenshift_ledger::settings::Mode;
 use eigenshift_node::Logic;
@@ -16,7 +16,7 @@ const TASKS: usize = 125;
 /// Tasks that are asked for together.
 const TOGETHER: usize = 25;
 /// After so many tasks, a bad version must be gone.
-const MOST: usize = 100;
+const MAX_TASKS: usize = 100;
 
 /// The versions in their order. A bad one has the words that its reason must have.
 const VERSIONS: [(Work, Option<&str>); 8] = [
@@ -38,7 +38,7 @@ async fn answered(cluster: &Cluster, key: String) -> B256 {
 }
 
 /// Waits until each node has gone back to a version, and one of them gives a reason with these words.
-async fn taken_back(cluster: &Cluster, to: B256, words: &str) {
+async fn rolled_back(cluster: &Cluster, to: B256, words: &str) {
     wait_active(cluster, to).await;
     let why = |number: usize| cluster.handle(number).status().bundles.active_why.unwrap_or_default();
     until(&format!("a node says \"{words}\""), || cluster.live().any(|number| why(number).contains(words))).await;
@@ -80,20 +80,20 @@ async fn long_among_1000_tasks_of_plugins_that_differ_by_chance_good_versions_st
             // This task gets no answer, and stays open until it expires.
             cluster.request(&format!("{number}-unanswered"), [7; 32]).await;
             versions.push(version.digest());
-            taken_back(&cluster, good, words).await;
+            rolled_back(&cluster, good, words).await;
         }
         while versions.len() < TASKS {
             // Tasks follow each other faster than the voters agree. So no further one may be needed for that.
-            if let Some(words) = reason.filter(|_| versions.len() == MOST) {
-                taken_back(&cluster, good, words).await;
+            if let Some(words) = reason.filter(|_| versions.len() == MAX_TASKS) {
+                rolled_back(&cluster, good, words).await;
             }
             let tasks = versions.len()..TASKS.min(versions.len() + TOGETHER);
             versions.extend(join_all(tasks.map(|task| answered(&cluster, format!("{number}-{task}")))).await);
         }
         let own = versions.iter().filter(|digest| **digest == version.digest()).count();
         if let Some(words) = reason {
-            assert!(own <= MOST, "{work:?} had {own} tasks");
-            taken_back(&cluster, good, words).await;
+            assert!(own <= MAX_TASKS, "{work:?} had {own} tasks");
+            rolled_back(&cluster, good, words).await;
         } else {
             good = version.digest();
             assert_eq!((own, cluster.handle(0).read(|state| state.bundle)), (TASKS, good), "version {number}");
@@ -106,8 +106,8 @@ async fn long_among_1000_tasks_of_plugins_that_differ_by_chance_good_versions_st
     cluster.end().await;
 }
 
-async fn hand_over(cluster: &Cluster, to: usize) {
-    within("a hand-over", async {
+async fn transfer_leadership(cluster: &Cluster, to: usize) {
+    within("a leadership transfer", async {
         while let leader = cluster.leader().await
             && leader != to
         {
@@ -128,7 +128,7 @@ async fn a_version_that_its_publisher_rolled_back_does_not_return_when_the_one_b
         wait_active(&cluster, version.digest()).await;
     }
     roll_back(&cluster.service, cluster.handle(0), older.digest()).await;
-    taken_back(&cluster, older.digest(), &format!("its publisher {}", publisher().address())).await;
+    rolled_back(&cluster, older.digest(), &format!("its publisher {}", publisher().address())).await;
     // All nodes start again. One of them has lost the order of the versions, and then leads.
     for number in 0..3 {
         cluster.stop(number).await;
@@ -141,13 +141,13 @@ async fn a_version_that_its_publisher_rolled_back_does_not_return_when_the_one_b
     for number in 0..3 {
         until("all versions are loaded", || cluster.handle(number).status().bundles.loaded.len() == 3).await;
     }
-    hand_over(&cluster, 0).await;
+    transfer_leadership(&cluster, 0).await;
     // Both other versions answer this request.
     cluster.request("two bytes", [7; 2]).await;
     let refusals = || cluster.handle(0).counters().get("bundle-activation", "not-approved");
     until("the voters refuse again and again", || refusals() >= 6).await;
-    hand_over(&cluster, 1).await;
-    taken_back(&cluster, oldest.digest(), "unreachable").await;
+    transfer_leadership(&cluster, 1).await;
+    rolled_back(&cluster, oldest.digest(), "unreachable").await;
     assert_eq!(cluster.handle(0).read(|state| state.activations), 4, "no other version was active meanwhile");
     cluster.end().await;
 }

@@ -1,4 +1,4 @@
-//! The rhythm of Ethereum, twelve times as fast: one block per second, and a block is final when 64 blocks follow it.
+//! Ethereum's block times, twelve times as fast: one block per second, and a block is final when 64 blocks follow it.
 
 use std::time::Duration;
 

@@ -36,16 +36,16 @@ struct Nodes {
 struct Shared {
     nodes: Mutex<Nodes>,
     changed: Condvar,
-    /// Announces that a node has reached a held step.
+    /// Signals that a node has reached a held step.
     looks: watch::Sender<()>,
     is_full: AtomicBool,
-    /// Writes that found no room.
+    /// Writes that failed because the disk was full.
     refused: AtomicUsize,
 }
 
 impl Shared {
     /// Fails if the disk is full.
-    fn take_room(&self) -> io::Result<()> {
+    fn allocate(&self) -> io::Result<()> {
         if !self.is_full.load(Ordering::SeqCst) {
             return Ok(());
         }
@@ -54,7 +54,7 @@ impl Shared {
     }
 }
 
-/// The file system, for nodes whose data directories lie in `root`.
+/// The file system, for nodes whose data directories are in `root`.
 #[derive(Clone)]
 pub struct Gates {
     root: PathBuf,
@@ -73,12 +73,12 @@ impl Gates {
         Self { root: root.to_owned(), disk, shared: Arc::default(), open: Arc::default() }
     }
 
-    /// Leaves no room on the disk, or gives it back. Files that have their room can still be written.
+    /// Fills the disk, or frees it again. Space that is already allocated can still be written.
     pub fn set_full(&self, is_full: bool) {
         self.shared.is_full.store(is_full, Ordering::SeqCst);
     }
 
-    /// How many writes found no room.
+    /// How many writes failed because the disk was full.
     pub fn refused(&self) -> usize {
         self.shared.refused.load(Ordering::SeqCst)
     }
@@ -169,7 +169,7 @@ impl Disk for Gates {
         } else if is_code(path) {
             self.pass(path, Step::Compiled)?;
         }
-        self.shared.take_room()?;
+        self.shared.allocate()?;
         self.disk.write_atomic(path, bytes)
     }
 
@@ -240,7 +240,7 @@ impl RandomAccess for Mortal {
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         if len > self.len()? {
-            self.shared.take_room()?;
+            self.shared.allocate()?;
         }
         self.alive()?.set_len(len)
     }

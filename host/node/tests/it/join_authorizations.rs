@@ -1,4 +1,4 @@
-//! Joins with a statement that the operator has signed elsewhere: what members refuse, and what the node itself does.
+//! Joins with an authorization that the operator has signed offline: what members reject, and what the node itself does.
 
 use std::sync::Arc;
 
@@ -43,7 +43,7 @@ fn take_key_away(cluster: &mut Cluster, number: usize, statement: Option<SignedJ
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_take_a_statement_once_within_a_week_from_its_own_node_for_their_own_cluster() {
+async fn members_accept_an_authorization_once_within_a_week_from_its_own_node_for_their_own_cluster() {
     let env = Env::real();
     let anvil = AnvilNode::start(&AnvilOptions::new(anvil_program()), &env).await.unwrap();
     let options = EthereumOptions { poll_interval: std::time::Duration::from_millis(20), ..EthereumOptions::default() };
@@ -109,13 +109,13 @@ async fn members_take_a_statement_once_within_a_week_from_its_own_node_for_their
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_newcomer_says_why_its_statement_does_not_fit() {
+async fn a_joining_node_says_why_its_authorization_is_invalid() {
     let mut cluster = Cluster::start(Plan { running: 1, ..Plan::of(2) }).await;
     for (signed, words) in [
-        (None, "has no signed statement"),
+        (None, "has no join authorization"),
         (Some(statement(&cluster, 0, |join| join.service.chain_id = 1).await), "another AVS, chain"),
         (Some(statement(&cluster, 0, |join| join.node_key = Default::default()).await), "another node"),
-        (Some(statement(&cluster, 0, |_| {}).await), "other URLs"),
+        (Some(statement(&cluster, 0, |_| {}).await), "different URLs"),
     ] {
         take_key_away(&mut cluster, 1, signed);
         let error = cluster.try_run(1, cluster.native(1)).await.err().unwrap();
@@ -125,7 +125,7 @@ async fn a_newcomer_says_why_its_statement_does_not_fit() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_with_new_urls_goes_on_and_asks_for_a_statement_with_which_the_cluster_learns_them() {
+async fn a_member_with_new_urls_keeps_running_and_asks_for_an_authorization_with_which_the_cluster_learns_them() {
     let mut cluster = Cluster::start(Plan::of(3)).await;
     cluster.stop(1).await;
     take_key_away(&mut cluster, 1, None);
@@ -149,7 +149,7 @@ async fn a_member_with_new_urls_goes_on_and_asks_for_a_statement_with_which_the_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_founder_that_has_lost_all_but_its_key_does_not_found_the_same_cluster_again() {
+async fn a_bootstrap_node_that_has_lost_all_but_its_key_does_not_bootstrap_the_same_cluster_again() {
     let mut cluster = Cluster::start(Plan::of(1)).await;
     // The node's own first join is what its operator would sign in a wallet.
     let signed = cluster.handle(0).read(|state| state.members[&NodeId(1)].join.clone());
@@ -159,7 +159,7 @@ async fn a_founder_that_has_lost_all_but_its_key_does_not_found_the_same_cluster
         std::fs::remove_dir_all(cluster.operators[0].directory.join(folder)).unwrap();
     }
     let error = cluster.try_run(0, cluster.native(0)).await.err().unwrap();
-    assert!(error.to_string().contains("has founded a cluster already"), "{error}");
+    assert!(error.to_string().contains("has already bootstrapped a cluster"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

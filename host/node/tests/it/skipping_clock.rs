@@ -1,4 +1,4 @@
-//! A clock on which a test lets time pass at once, and sees how long a node pauses.
+//! A clock that a test can advance, and that records how long a node sleeps.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

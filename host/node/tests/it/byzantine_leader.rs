@@ -1,4 +1,4 @@
-//! A leader that logs lies costs the others one task at most.
+//! A Byzantine leader that appends false commands costs the others at most one task.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,7 @@ use crate::swap::{deploy, two_of_three};
 use crate::waiting::Alone;
 
 /// Makes operator `number` sign any command, and logs it.
-async fn lie(cluster: &Cluster, number: usize, command: Command) {
+async fn append_forged(cluster: &Cluster, number: usize, command: Command) {
     cluster.handle(number).propose(&command).await.unwrap();
 }
 
@@ -38,7 +38,7 @@ async fn nobody_sends_a_transaction_that_its_own_plugin_does_not_give() {
         trigger: Trigger::Request(Bytes::from_static(b"all of it")),
         block: cluster.chain.head().await.unwrap().block,
     };
-    lie(
+    append_forged(
         &cluster,
         leader,
         Command::PlanTask(Box::new(PlanTask { cause, sender: victim, nonce: before, tx: B256::ZERO })),
@@ -72,7 +72,7 @@ async fn a_plan_of_another_leader_is_sent_without_a_value_or_closed_and_waits_10
         let block = BlockRef { number: head.number + blocks_away, ..head };
         let cause = Cause { id: id.clone(), trigger: Trigger::Request(Bytes::copy_from_slice(request)), block };
         let plan = PlanTask { cause, sender: Address::repeat_byte(8), nonce: 0, tx: B256::ZERO };
-        lie(&cluster, 0, Command::PlanTask(Box::new(plan))).await;
+        append_forged(&cluster, 0, Command::PlanTask(Box::new(plan))).await;
         id
     };
     let waiting = plan("the plugin is busy", &[], 0).await;
@@ -92,7 +92,7 @@ async fn a_task_at_a_block_that_the_chain_never_reaches_ends() {
             keep_leader(settings);
             settings.expiry = Expiry::Blocks(10_000);
         },
-        timeouts: |patience| patience.idle_after = Duration::from_secs(1),
+        timeouts: |timeouts| timeouts.idle_after = Duration::from_secs(1),
         ..Plan::of(3)
     };
     let cluster = Cluster::start(plan).await;
@@ -103,7 +103,7 @@ async fn a_task_at_a_block_that_the_chain_never_reaches_ends() {
     spec.reference_block = BlockRef { number: u64::MAX, hash: B256::ZERO };
     let trigger = TriggerId::Request { key: "far".to_owned() };
     let leader = cluster.leader().await;
-    lie(&cluster, leader, Command::CreateTask(Box::new(CreateTask { trigger, spec, submits: false }))).await;
+    append_forged(&cluster, leader, Command::CreateTask(Box::new(CreateTask { trigger, spec, submits: false }))).await;
     assert!(matches!(cluster.ended(index + 1).await.1, Outcome::Failed { .. }));
     let index = cluster.request("after", *b"x").await;
     assert_eq!(cluster.ended(index).await.1, Outcome::Done);
@@ -128,7 +128,7 @@ async fn nobody_answers_a_task_of_an_event_that_did_not_happen() {
     let block_hash = spec.reference_block.hash;
     let trigger = TriggerId::Event { chain_id, block_hash, tx: B256::ZERO, log_index: 0 };
     let leader = cluster.leader().await;
-    lie(&cluster, leader, Command::CreateTask(Box::new(CreateTask { trigger, spec, submits: false }))).await;
+    append_forged(&cluster, leader, Command::CreateTask(Box::new(CreateTask { trigger, spec, submits: false }))).await;
     assert!(matches!(cluster.ended(index + 1).await.1, Outcome::Failed { .. }));
     cluster.end().await;
 }
@@ -149,10 +149,10 @@ async fn nobody_answers_a_task_with_invented_stakes_and_the_leader_is_accused() 
     set.quorums[0].total_stake = Stake::from(1_000_002);
     set.digest = set.compute_digest();
     let spec = TaskSpec { index: index + 1, set_digest: set.digest, ..first.spec };
-    lie(&cluster, leader, Command::OperatorSet(Box::new(set))).await;
+    append_forged(&cluster, leader, Command::OperatorSet(Box::new(set))).await;
     let asked: Vec<u32> = cluster.operators.iter().map(|operator| operator.probe.calls()).collect();
     let trigger = TriggerId::Request { key: "alone".to_owned() };
-    lie(&cluster, leader, Command::CreateTask(Box::new(CreateTask { trigger, spec, submits: false }))).await;
+    append_forged(&cluster, leader, Command::CreateTask(Box::new(CreateTask { trigger, spec, submits: false }))).await;
     let accused = |state: &State| {
         let accusers = state.complaints.iter().filter(|known| known.kind == ComplaintKind::OperatorSet);
         accusers.flat_map(|known| known.by.keys()).count()
@@ -166,7 +166,7 @@ async fn nobody_answers_a_task_with_invented_stakes_and_the_leader_is_accused() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_next_leader_lets_a_timer_fire_although_a_liar_has_used_its_time() {
+async fn the_next_leader_lets_a_timer_fire_although_a_byzantine_one_has_used_its_time() {
     // From ledger version 4 on, the voters reject the task, which frees the slot, too.
     let settings = |settings: &mut Settings| {
         keep_leader(settings);
@@ -180,7 +180,7 @@ async fn the_next_leader_lets_a_timer_fire_although_a_liar_has_used_its_time() {
     let slot = TriggerId::Timer { name: "daily".to_owned(), start: tomorrow };
     let leader = cluster.leader().await;
     let create = CreateTask { trigger: slot.clone(), spec, submits: false };
-    lie(&cluster, leader, Command::CreateTask(Box::new(create))).await;
+    append_forged(&cluster, leader, Command::CreateTask(Box::new(create))).await;
     cluster.handle(leader).rotate().await.unwrap();
     wait(cluster.handle(leader), "the time is free again", |state| (!state.is_used(&slot)).then_some(())).await;
     assert!(cluster.handle(leader).read(|state| state.tasks.values().any(|task| task.trigger == slot)));
@@ -206,13 +206,13 @@ async fn no_bundle_becomes_active_by_invented_stakes() {
     wait(cluster.handle(leader), "the leader has the bundle", is_ready).await;
 
     let mut set = cluster.handle(leader).read(|state| state.sets[&state.latest_set.unwrap()].clone());
-    let liar = cluster.operators[leader].keys.wallet.address();
-    let record = set.operators.iter_mut().find(|operator| operator.address == liar).unwrap();
+    let byzantine = cluster.operators[leader].keys.wallet.address();
+    let record = set.operators.iter_mut().find(|operator| operator.address == byzantine).unwrap();
     let more = Stake::from(1_000_000);
     record.stakes[0] = record.stakes[0].checked_add(more).unwrap();
     set.quorums[0].total_stake = set.quorums[0].total_stake.checked_add(more).unwrap();
     set.digest = set.compute_digest();
-    lie(&cluster, leader, Command::OperatorSet(Box::new(set))).await;
+    append_forged(&cluster, leader, Command::OperatorSet(Box::new(set))).await;
     let refusals = || cluster.handle(leader).counters().get("bundle-activation", "not-approved");
     until("the voters refuse", || refusals() > 0).await;
     assert_eq!(cluster.handle(leader).read(|state| state.bundle), first.digest());
@@ -231,7 +231,7 @@ async fn a_task_ends_when_none_of_64_transactions_is_mined() {
             settings.ledger_version = 3;
         },
         submits: true,
-        timeouts: |patience| patience.retry_most = Duration::from_millis(200),
+        timeouts: |timeouts| timeouts.retry_most = Duration::from_millis(200),
         ..Plan::of(3)
     };
     let cluster = Cluster::start(plan).await;
@@ -242,7 +242,7 @@ async fn a_task_ends_when_none_of_64_transactions_is_mined() {
     let mut number = 0_u64;
     while cluster.handle(leader).read(|state| state.tasks[&index].intents.len() < 64 && state.tasks[&index].is_live()) {
         number += 1;
-        // The aggregator may announce one of its own at the same time.
+        // The aggregator may record an intent of its own at the same time.
         let _ = cluster.handle(leader).report_submitted(index, B256::left_padding_from(&number.to_be_bytes())).await;
     }
     assert!(matches!(cluster.ended(index).await.1, Outcome::Failed { .. }));
@@ -264,14 +264,14 @@ async fn a_leader_is_accused_when_it_names_another_successor_than_the_logic_of_t
 async fn members_log_their_digests_of_the_state_when_one_logs_a_false_one() {
     let cluster = Cluster::start(Plan { settings: keep_leader, ..Plan::of(3) }).await;
     let leader = cluster.leader().await;
-    let liar = (leader + 1) % 3;
+    let byzantine = (leader + 1) % 3;
     let honest = cluster.handle((leader + 2) % 3);
     let node = honest.identity().node;
     while cluster.handle(leader).read(|state| state.checkpoint.0) == 0 {
-        lie(&cluster, leader, Command::FreeTimers { after: u64::MAX }).await;
+        append_forged(&cluster, leader, Command::FreeTimers { after: u64::MAX }).await;
     }
     let (index, digest) = cluster.handle(leader).read(|state| state.checkpoint);
-    lie(&cluster, liar, Command::StateDigest { index, digest: B256::ZERO }).await;
+    append_forged(&cluster, byzantine, Command::StateDigest { index, digest: B256::ZERO }).await;
     assert_eq!(wait(honest, "its digest", |state| state.digests.get(&node).copied()).await, digest);
     cluster.end().await;
 }
@@ -284,7 +284,7 @@ async fn the_leader_gives_another_operators_planned_transaction_time_to_be_mined
     let block = cluster.chain.head().await.unwrap().block;
     let cause = Cause { id, trigger: Trigger::Request(Bytes::new()), block };
     let plan = PlanTask { cause, sender: Address::repeat_byte(8), nonce: 0, tx: B256::ZERO };
-    lie(&cluster, 0, Command::PlanTask(Box::new(plan))).await;
+    append_forged(&cluster, 0, Command::PlanTask(Box::new(plan))).await;
     cluster.blocks(10).await;
     assert_eq!(probe.triggers(), []);
     cluster.end().await;
@@ -307,7 +307,7 @@ async fn requests_get_at_most_every_second_place_while_a_timer_waits() {
     let probe = Probe::new(false).timed();
     let task = NewTask { index: None, request: Bytes::new(), keys_expected: 1 };
     probe.on_triggers(move |_| Some(Ok(TriggerPlan::Create(task.clone()))));
-    // Its next slot has begun whenever a place becomes free.
+    // Its next slot has begun whenever capacity becomes free.
     let timer = Timer { name: "always".to_owned(), every: Duration::from_millis(1) };
     cluster.operators[0].setup = Box::new(move |setup| setup.options.timers = vec![timer.clone()]);
     cluster.operators[0].probe = probe.clone();
@@ -316,7 +316,7 @@ async fn requests_get_at_most_every_second_place_while_a_timer_waits() {
     let handle = cluster.handle(0);
     let requests = (0..3).map(|number| handle.request_task(number.to_string(), Bytes::new()));
     let work = async {
-        // Each task stays open until the leader has seen that the timer has no room.
+        // Each task stays open until the leader has seen that the timer is at capacity.
         for index in 0.. {
             wait(handle, "a task", |state| state.live_task(index).map(drop)).await;
             let looks = probe.timer_looks();

@@ -1,4 +1,4 @@
-//! Disks without room.
+//! Full disks.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use eigenshift_node::Phase;
 use eigenshift_testing::cluster::{Cluster, Plan, until, within};
 use eigenshift_types::Outcome;
 
-use crate::gates::Gates;
+use crate::gated_disk::Gates;
 
 const OPERATORS: usize = 3;
 
@@ -23,7 +23,7 @@ async fn begin_snapshots(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tasks_are_answered_while_disks_are_full_and_snapshots_follow_when_there_is_room() {
+async fn tasks_are_answered_while_disks_are_full_and_snapshots_follow_when_space_is_freed() {
     let mut cluster = Cluster::prepare(&Plan::of(OPERATORS)).await;
     let gates = Gates::new(Arc::clone(&cluster.env.disk), cluster.directory.path());
     cluster.env.disk = Arc::new(gates.clone());
@@ -32,13 +32,13 @@ async fn tasks_are_answered_while_disks_are_full_and_snapshots_follow_when_there
         cluster.run(number, logic).await;
     }
     cluster.wait_voters(OPERATORS).await;
-    answer(&cluster, "with room").await;
+    answer(&cluster, "with free space").await;
     gates.set_full(true);
     begin_snapshots(&cluster).await;
-    until("each snapshot has found no room", || gates.refused() >= OPERATORS).await;
-    answer(&cluster, "without room").await;
+    until("each snapshot has hit the full disk", || gates.refused() >= OPERATORS).await;
+    answer(&cluster, "with a full disk").await;
     gates.set_full(false);
-    answer(&cluster, "with room again").await;
+    answer(&cluster, "with free space again").await;
 
     let has_snapshot = |number: usize| {
         let folder = cluster.operators[number].directory.join("raft/snapshots");

@@ -16,12 +16,12 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 
-use crate::fitness::take_turns;
-use crate::pauses::{FIRST, pauses_begin_anew};
-use crate::skipping::Skipping;
+use crate::health::take_turns;
+use crate::backoff::{FIRST_BACKOFF, assert_backoff_resets};
+use crate::skipping_clock::Skipping;
 
 /// No other time limit of a node has this length.
-const REQUEST: Duration = Duration::from_millis(10_001);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(10_001);
 
 /// The connections that one machine opens.
 struct Links {
@@ -101,7 +101,7 @@ impl Rig {
         // No task moves to another aggregator because it is late, or because the machine is slow.
         let timeouts = |timeouts: &mut Timeouts| {
             (timeouts.idle_after, timeouts.down_after) = (Duration::from_secs(600), Duration::from_secs(20));
-            (timeouts.retry_first, timeouts.resend, timeouts.request) = (FIRST, Duration::from_secs(1), REQUEST);
+            (timeouts.retry_first, timeouts.resend, timeouts.request) = (FIRST_BACKOFF, Duration::from_secs(1), REQUEST_TIMEOUT);
         };
         let mut cluster = Cluster::prepare(&Plan { settings: take_turns, timeouts, ..Plan::of(3) }).await;
         let net = Arc::clone(&cluster.env.net);
@@ -144,12 +144,12 @@ async fn a_response_goes_to_the_public_listener_when_the_members_connection_is_b
         rig.ends_with_its_first_aggregator().await;
         // The time limits of both ways.
         clock.pause_of(Duration::from_secs(3)).await;
-        clock.pause_of(REQUEST).await;
+        clock.pause_of(REQUEST_TIMEOUT).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_pauses_between_tries_of_a_response_begin_anew_once_it_is_counted() {
+async fn the_backoff_of_a_response_resets_once_it_is_counted() {
     let Rig { cluster, links, clocks, aggregator, third, .. } = Rig::start(false).await;
     let cut = || links[third].set(&[cluster.node(aggregator).raft_url(), cluster.node(aggregator).http_url()]);
     cut();
@@ -160,7 +160,7 @@ async fn the_pauses_between_tries_of_a_response_begin_anew_once_it_is_counted() 
         until("it is counted", || cluster.handle(aggregator).counters().get("response", "counted") > 1).await;
         cut();
     };
-    pauses_begin_anew(&clocks[third], counted_then_cut).await;
+    assert_backoff_resets(&clocks[third], counted_then_cut).await;
     links[third].set(&[]);
     cluster.end().await;
 }
@@ -169,14 +169,14 @@ async fn the_pauses_between_tries_of_a_response_begin_anew_once_it_is_counted() 
 async fn an_aggregator_waits_5_ms_for_more_responses_before_it_checks_one() {
     let Rig { cluster, clocks, aggregator, .. } = Rig::start(false).await;
     let clock = &clocks[aggregator];
-    let patience = Duration::from_millis(5);
+    let timeout = Duration::from_millis(5);
     let counted = || cluster.handle(aggregator).counters().get("response", "counted");
     clock.set_stopped(true);
     clock.forget_pauses();
     cluster.operators[aggregator].probe.release_answers();
-    clock.pause_of(patience).await;
+    clock.pause_of(timeout).await;
     assert_eq!(counted(), 0);
-    clock.skip(patience);
+    clock.skip(timeout);
     until("the response is counted", || counted() > 0).await;
     clock.set_stopped(false);
     cluster.end().await;
@@ -192,7 +192,7 @@ async fn a_voter_reports_an_aggregator_that_it_cannot_reach_until_it_can() {
     let says = |what| move |state: &State| (state.members[&about].obstacles.get(&by).copied() == what).then_some(());
     wait(cluster.handle(0), "the report", says(Some(Obstacle::Unreachable))).await;
     rig.links[*third].set(&[]);
-    wait(cluster.handle(0), "the report is taken back", says(None)).await;
+    wait(cluster.handle(0), "the report is withdrawn", says(None)).await;
     rig.ends_with_its_first_aggregator().await;
 }
 

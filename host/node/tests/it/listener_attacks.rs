@@ -1,4 +1,4 @@
-//! Strangers attack the listeners. Meanwhile tasks take at most twice as long, and an operator joins.
+//! Unauthenticated clients attack the listeners. Meanwhile tasks take at most twice as long, and an operator joins.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -37,8 +37,8 @@ const TASKS: usize = 15;
 /// Most comparisons of the time before and during an attack. Other programs can disturb some, but not all of them.
 const ROUNDS: usize = 10;
 
-/// A join takes about a second. Most of the strangers' connections could last for 30.
-const JOIN: Duration = Duration::from_secs(20);
+/// A join takes about a second. Most of the attackers' connections could last for 30.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy, Debug)]
 enum Attack {
@@ -66,7 +66,7 @@ async fn trickle(mut stream: TcpStream, request: String) {
     }
 }
 
-/// Connects from another address than the members'. From theirs, a member's TLS handshake would have to outrun the strangers' reconnects,
+/// Connects from another address than the members'. From theirs, a member's TLS handshake would have to outrun the attackers' reconnects,
 /// which depends on the machine's speed.
 async fn connect_from_elsewhere(authority: &str) -> TcpStream {
     let socket = TcpSocket::new_v4().unwrap();
@@ -89,7 +89,7 @@ async fn ask_to_join(env: Env, chain: Arc<dyn Chain>, raft_url: String, http_url
     let limit = Duration::from_secs(5);
     loop {
         let challenge = http.post::<Challenge>(&http_url, &format!("{path}/challenge"), &(), limit).await;
-        // The other strangers may have closed the connection.
+        // The other attackers may have closed the connection.
         if let Ok(challenge) = challenge {
             let account = Wallet::random(&env).unwrap();
             let join = Join {
@@ -110,8 +110,8 @@ async fn ask_to_join(env: Env, chain: Arc<dyn Chain>, raft_url: String, http_url
     }
 }
 
-/// Attacks all nodes until `strangers` are shut down. Returns when the connections are open.
-async fn begin(attack: Attack, load: Load, cluster: &Cluster, strangers: &mut JoinSet<()>) {
+/// Attacks all nodes until `attackers` are shut down. Returns when the connections are open.
+async fn begin(attack: Attack, load: Load, cluster: &Cluster, attackers: &mut JoinSet<()>) {
     for number in cluster.live() {
         let raft_url = cluster.node(number).raft_url().to_owned();
         let http_url = cluster.http_url(number);
@@ -125,14 +125,14 @@ async fn begin(attack: Attack, load: Load, cluster: &Cluster, strangers: &mut Jo
                 ] {
                     for _ in 0..TRICKLING {
                         let stream = TcpStream::connect(authority(&http_url)).await.unwrap();
-                        strangers.spawn(trickle(stream, request.clone()));
+                        attackers.spawn(trickle(stream, request.clone()));
                     }
                 }
             }
             Attack::Silence => {
                 for _ in 0..load.silent {
                     let stream = connect_from_elsewhere(&authority(&raft_url)).await;
-                    strangers.spawn(hold(authority(&raft_url), stream));
+                    attackers.spawn(hold(authority(&raft_url), stream));
                 }
             }
             Attack::Joins => {
@@ -140,7 +140,7 @@ async fn begin(attack: Attack, load: Load, cluster: &Cluster, strangers: &mut Jo
                     let env = cluster.env.clone();
                     let chain = Arc::clone(&cluster.chain);
                     let path = cluster.path("join");
-                    strangers.spawn(ask_to_join(env, chain, raft_url.clone(), http_url.clone(), path));
+                    attackers.spawn(ask_to_join(env, chain, raft_url.clone(), http_url.clone(), path));
                 }
             }
         }
@@ -171,16 +171,16 @@ async fn start(timing_factor: u32) -> Cluster {
 
 /// Lets the third operator join under all attacks at once. Returns how long its start took.
 async fn join_under_all_attacks(cluster: &mut Cluster, load: Load) -> Duration {
-    let mut strangers = JoinSet::new();
+    let mut attackers = JoinSet::new();
     for attack in ATTACKS {
-        begin(attack, load, cluster, &mut strangers).await;
+        begin(attack, load, cluster, &mut attackers).await;
     }
     let since = Instant::now();
     let logic = cluster.native(2);
     cluster.run(2, logic).await;
     let took = since.elapsed();
     cluster.wait_voters(3).await;
-    strangers.shutdown().await;
+    attackers.shutdown().await;
     took
 }
 
@@ -191,10 +191,10 @@ async fn long_tasks_are_answered_under_each_attack_and_an_operator_joins_under_a
     // A learner is promoted only if it replies to a heartbeat within one interval.
     let mut cluster = start(4).await;
     for attack in ATTACKS {
-        let mut strangers = JoinSet::new();
-        begin(attack, LIGHT, &cluster, &mut strangers).await;
+        let mut attackers = JoinSet::new();
+        begin(attack, LIGHT, &cluster, &mut attackers).await;
         task_time(&cluster, &format!("during {attack:?}")).await;
-        strangers.shutdown().await;
+        attackers.shutdown().await;
     }
     join_under_all_attacks(&mut cluster, LIGHT).await;
     cluster.end().await;
@@ -210,10 +210,10 @@ async fn timing_a_task_takes_at_most_twice_as_long_under_each_attack_and_an_oper
         let mut during = Duration::MAX;
         for round in 0..ROUNDS {
             before = before.min(task_time(&cluster, &format!("before {attack:?} {round}")).await);
-            let mut strangers = JoinSet::new();
-            begin(attack, HEAVY, &cluster, &mut strangers).await;
+            let mut attackers = JoinSet::new();
+            begin(attack, HEAVY, &cluster, &mut attackers).await;
             during = during.min(task_time(&cluster, &format!("during {attack:?} {round}")).await);
-            strangers.shutdown().await;
+            attackers.shutdown().await;
             eprintln!("{attack:?}, round {round}: a task took {before:?} before it, and {during:?} during it");
             if during <= 2 * before {
                 break;
@@ -223,6 +223,6 @@ async fn timing_a_task_takes_at_most_twice_as_long_under_each_attack_and_an_oper
     }
     let took = join_under_all_attacks(&mut cluster, HEAVY).await;
     eprintln!("all attacks: a join took {took:?}");
-    assert!(took <= JOIN, "a join took {took:?}");
+    assert!(took <= JOIN_TIMEOUT, "a join took {took:?}");
     cluster.end().await;
 }

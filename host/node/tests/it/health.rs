@@ -1,4 +1,4 @@
-//! Members that are up but cannot do their duty: leadership and tasks pass over them, and return when they can.
+//! Members that are up but unhealthy: leadership and tasks skip them until they recover.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ pub fn take_turns(settings: &mut Settings) {
     settings.max_open_tasks = 8;
 }
 
-/// Waits until the ledger says that a member has this obstacle, or that it is fit.
+/// Waits until the ledger says that a member has this health issue, or that it is healthy.
 pub async fn until_seen(cluster: &Cluster, number: usize, obstacle: Option<Obstacle>) {
     let node = cluster.handle(number).identity().node;
     let seen = |state: &State| (state.members[&node].obstacles.get(&node).copied() == obstacle).then_some(());
@@ -31,7 +31,7 @@ async fn until_leads_not(cluster: &Cluster, number: usize) {
     until("another operator leads", || others.iter().any(|other| cluster.handle(*other).leads())).await;
 }
 
-async fn hands_over_when_its_endpoint_is_dead_or_behind(mode: fn(&mut Settings)) {
+async fn transfers_leadership_when_its_endpoint_is_dead_or_behind(mode: fn(&mut Settings)) {
     let cluster = Cluster::start(Plan { settings: mode, ..Plan::of(4) }).await;
     let leader = cluster.leader().await;
     cluster.operators[leader].sight.kill(true);
@@ -53,13 +53,13 @@ async fn hands_over_when_its_endpoint_is_dead_or_behind(mode: fn(&mut Settings))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_whose_chain_endpoint_is_dead_or_behind_hands_over_in_the_mode_leadership() {
-    hands_over_when_its_endpoint_is_dead_or_behind(keep_leader).await;
+async fn a_leader_whose_chain_endpoint_is_dead_or_behind_transfers_leadership_in_mode_leadership() {
+    transfers_leadership_when_its_endpoint_is_dead_or_behind(keep_leader).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_whose_chain_endpoint_is_dead_or_behind_hands_over_in_the_mode_assignment() {
-    hands_over_when_its_endpoint_is_dead_or_behind(take_turns).await;
+async fn a_leader_whose_chain_endpoint_is_dead_or_behind_transfers_leadership_in_mode_assignment() {
+    transfers_leadership_when_its_endpoint_is_dead_or_behind(take_turns).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -99,7 +99,7 @@ async fn a_leader_whose_endpoint_refuses_transactions_leaves_them_to_the_others(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_stops_hands_leadership_over_first_and_is_fit_again_when_it_is_back() {
+async fn a_node_that_stops_transfers_leadership_first_and_is_healthy_again_when_it_is_back() {
     let mut cluster = Cluster::start(Plan { settings: keep_leader, ..Plan::of(4) }).await;
     let leader = cluster.leader().await;
     let term = cluster.handle(leader).group().leadership().borrow().term;

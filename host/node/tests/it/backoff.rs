@@ -1,4 +1,4 @@
-//! Pauses between tries double, and begin anew after a success or after news.
+//! Retry backoff doubles, and is reset by a success or a state change.
 
 use std::time::Duration;
 
@@ -8,27 +8,27 @@ use eigenshift_testing::cluster::forgetful::Refuses;
 use eigenshift_testing::cluster::{Plan, until};
 
 use crate::events::listening;
-use crate::skipping::Skipping;
+use crate::skipping_clock::Skipping;
 use crate::waiting::{Alone, create};
 
-/// The pause after a first failure. Only pauses between tries are multiples of it.
-pub const FIRST: Duration = Duration::from_nanos(20_000_001);
+/// The backoff after a first failure. Only backoff delays are multiples of it.
+pub const FIRST_BACKOFF: Duration = Duration::from_nanos(20_000_001);
 
 fn set_first(timeouts: &mut Timeouts) {
-    timeouts.retry_first = FIRST;
+    timeouts.retry_first = FIRST_BACKOFF;
 }
 
-/// Some work of a node fails again and again, also after `news`.
-pub async fn pauses_begin_anew(clock: &Skipping, news: impl Future<Output = ()>) {
+/// Checks that `news` resets the backoff of work that keeps failing.
+pub async fn assert_backoff_resets(clock: &Skipping, news: impl Future<Output = ()>) {
     clock.forget_pauses();
-    clock.pause_of(16 * FIRST).await;
+    clock.pause_of(16 * FIRST_BACKOFF).await;
     clock.forget_pauses();
     news.await;
-    clock.pause_of(8 * FIRST).await;
+    clock.pause_of(8 * FIRST_BACKOFF).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_pauses_of_a_submission_begin_anew_when_its_task_changes() {
+async fn the_backoff_of_a_submission_resets_when_its_task_changes() {
     let plan = Plan { submits: true, timeouts: set_first, ..Plan::of(1) };
     let Alone { cluster, probe, clock } = Alone::prepare(plan).await.start().await;
     probe.on_triggers(|_| create());
@@ -38,12 +38,12 @@ async fn the_pauses_of_a_submission_begin_anew_when_its_task_changes() {
     let assign =
         Command::Assign { task, aggregator: cluster.handle(0).identity().node, assignment_epoch: 1, idle: true };
     cluster.release_answers();
-    pauses_begin_anew(&clock, async { assert!(cluster.handle(0).propose(&assign).await.is_ok()) }).await;
+    assert_backoff_resets(&clock, async { assert!(cluster.handle(0).propose(&assign).await.is_ok()) }).await;
     cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_pauses_between_reads_of_events_begin_anew_after_one_that_succeeds() {
+async fn the_backoff_between_event_reads_resets_after_one_that_succeeds() {
     let (Alone { cluster, clock, .. }, _) = listening(Plan { timeouts: set_first, ..Plan::of(1) }).await;
     let sight = &cluster.operators[0].sight;
     sight.refuse(Some(Refuses::Events));
@@ -54,6 +54,6 @@ async fn the_pauses_between_reads_of_events_begin_anew_after_one_that_succeeds()
         until("a whole read", || sight.scans() > before + 4).await;
         sight.refuse(Some(Refuses::Events));
     };
-    pauses_begin_anew(&clock, read_then_refuse).await;
+    assert_backoff_resets(&clock, read_then_refuse).await;
     cluster.end().await;
 }
