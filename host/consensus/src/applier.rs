@@ -1,4 +1,4 @@
-//! Connect openraft to the state machine: apply entries, save and install snapshots, and act on changes of members.
+//! Connects openraft to the state machine: applies entries, saves and installs snapshots, and handles membership changes.
 
 use std::io;
 use std::pin::pin;
@@ -22,11 +22,11 @@ use crate::record::{committed_entry, peers};
 use crate::store::{GroupStore, SnapshotFile};
 
 /// A batch for the state machine is full when it reaches one of these limits.
-const BATCH_ENTRIES: usize = 512;
-const BATCH_BYTES: usize = 4 << 20;
+const MAX_BATCH_ENTRIES: usize = 512;
+const MAX_BATCH_BYTES: usize = 4 << 20;
 
-/// Target of the log lines that name each applied entry. With them, a simulation compares the logs of all members.
-const APPLIED: &str = "eigenshift_consensus::applied";
+/// Tracing target that logs each applied entry. The simulator uses it to compare the logs of all members.
+const APPLIED_TARGET: &str = "eigenshift_consensus::applied";
 
 pub(crate) struct Applier {
     pub(crate) machine: Machine,
@@ -63,7 +63,7 @@ impl Applier {
         let Some(last) = batch.last else { return Ok(()) };
         self.committed.send_replace(Some(last));
         for CommittedEntry { index, term, leader, payload } in &batch.entries {
-            tracing::trace!(target: APPLIED, node = self.node, index, term, leader = leader.0, ?payload);
+            tracing::trace!(target: APPLIED_TARGET, node = self.node, index, term, leader = leader.0, ?payload);
         }
         let replies = self.machine.apply(batch.entries).await?;
         self.last_applied = Some(last);
@@ -104,11 +104,11 @@ impl Batch {
     }
 
     fn is_full(&self) -> bool {
-        self.entries.len() >= BATCH_ENTRIES || self.bytes >= BATCH_BYTES
+        self.entries.len() >= MAX_BATCH_ENTRIES || self.bytes >= MAX_BATCH_BYTES
     }
 }
 
-/// Writes a snapshot to the disk. Meanwhile the state machine applies further entries.
+/// Writes a snapshot to disk while the state machine continues to apply entries.
 pub(crate) struct SnapshotBuilder {
     store: GroupStore,
     meta: SnapshotMeta,
@@ -124,11 +124,11 @@ impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
         match self.store.save_snapshot(SnapshotFile::new(&self.meta, body.clone())).await {
             Ok(()) => Ok(Snapshot { meta: self.meta.clone(), snapshot: body }),
             Err(error) if is_damage(&error) => Err(error),
-            // An error would stop the group for good. openraft ignores a snapshot without entries: it keeps the log, and asks for
-            // the next snapshot as usual.
+            // An error would stop the group permanently. openraft ignores an empty snapshot: it keeps the log, and requests the next
+            // snapshot as usual.
             Err(error) => {
                 tracing::error!(
-                    "no snapshot was written, so the log grows until the next one: {error}; make room on the disk"
+                    "no snapshot was written, so the log grows until the next one: {error}; free some disk space"
                 );
                 Ok(Snapshot { meta: SnapshotMeta::default(), snapshot: Bytes::new() })
             }

@@ -1,4 +1,4 @@
-//! Carry out the requests of other members. The transport has already checked who sent them.
+//! Handles requests from other members. The transport has already authenticated the sender.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,21 +24,19 @@ use crate::transport::rpc::{
     TransferReply, VoteCall, code,
 };
 
-/// Answers the requests of [`crate::Group::ask`]. The arguments are the sender, whose identity is proven, and the kind
-/// and the body of the request.
+/// Handles the requests of [`crate::Group::ask`]. The arguments are the authenticated sender, and the request's kind and body.
 pub type AskHandler = Arc<dyn Fn(NodeId, String, Bytes) -> BoxFuture<'static, Result<Bytes, Refusal>> + Send + Sync>;
 
-/// How much later than the new leader's request for votes the old leader's message may arrive.
-const HAND_OVER_DELAY: Duration = Duration::from_millis(500);
+/// How long a vote request from a transfer's target waits for the old leader's transfer message.
+const TRANSFER_NOTICE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long a granted [`Call::PreVote`] is valid. In this time, the leader's lease does not stop this node from voting for that
-/// candidate.
-const PROMISE: Duration = Duration::from_millis(500);
+/// How long a granted [`Call::PreVote`] stays valid. During this time, this node votes for that candidate despite the leader's lease.
+const PRE_VOTE_TTL: Duration = Duration::from_millis(500);
 
-/// How much later than its successor a message with entries may arrive.
-const OVERTAKEN: Duration = Duration::from_millis(20);
+/// How long an append waits for an earlier one that it has overtaken.
+const REORDER_TIMEOUT: Duration = Duration::from_millis(20);
 
-/// A snapshot that has not arrived completely.
+/// A partially received snapshot.
 struct PartialSnapshot {
     from: NodeId,
     last: Option<LogIdRecord>,
@@ -58,11 +56,11 @@ pub(crate) struct Endpoint {
     pub(crate) elections: ElectionCheck,
     log: LogCheck,
     pub(crate) ask_handler: RwLock<Option<AskHandler>>,
-    arriving: Mutex<Option<PartialSnapshot>>,
-    /// Has a clone for each message with entries that this node works on.
-    logging: Arc<()>,
-    /// The member that this node said last it would elect, and when (monotonic).
-    promised: Mutex<Option<(NodeId, Duration)>>,
+    incoming_snapshot: Mutex<Option<PartialSnapshot>>,
+    /// Cloned by each append in progress, so that the reference count shows whether there are any.
+    appends_in_progress: Arc<()>,
+    /// The last member that was granted a pre-vote, and when (monotonic).
+    last_pre_vote: Mutex<Option<(NodeId, Duration)>>,
 }
 
 fn malformed(why: &str) -> Refusal {
@@ -87,7 +85,7 @@ fn vote_reply(response: VoteResponse<Types>) -> CallReply {
     }
 }
 
-/// Checks that a leader can have sent these entries.
+/// Checks that a correct leader could have sent these entries.
 fn check_entries(call: &AppendCall) -> Result<(), Refusal> {
     let leader = (call.vote.term, call.vote.node);
     let mut last = call.prev;
@@ -96,7 +94,7 @@ fn check_entries(call: &AppendCall) -> Result<(), Refusal> {
             return Err(malformed("the entries are not consecutive"));
         }
         if (id.term, id.node) > leader || last.is_some_and(|last| (id.term, id.node) < (last.term, last.node)) {
-            return Err(malformed("an entry is later than its leader, or earlier than the entry before it"));
+            return Err(malformed("an entry's term is above its leader's, or below that of the previous entry"));
         }
         if matches!(payload, PayloadRecord::Command(command) if command.len() > crate::MAX_COMMAND_BYTES) {
             return Err(malformed("a command is too large"));
@@ -117,7 +115,6 @@ impl Endpoint {
         log: LogCheck,
     ) -> Self {
         let raft = proposer.raft.clone();
-        let (ask_handler, arriving, logging, promised) = Default::default();
         Self {
             group,
             identity,
@@ -127,10 +124,10 @@ impl Endpoint {
             proposer,
             elections,
             log,
-            ask_handler,
-            arriving,
-            logging,
-            promised,
+            ask_handler: RwLock::default(),
+            incoming_snapshot: Mutex::default(),
+            appends_in_progress: Arc::default(),
+            last_pre_vote: Mutex::default(),
         }
     }
 
@@ -139,7 +136,7 @@ impl Endpoint {
             Call::Append(call) => self.append(from, call).await,
             Call::Vote(call) => {
                 self.check_vote(from, call.vote)?;
-                let skips_lease = self.has_promised(from) || (call.transfer && self.was_handed_over(from).await);
+                let skips_lease = self.has_pre_voted_for(from) || (call.transfer && self.is_transfer_target(from).await);
                 let response = self.raft.vote(vote_request(VoteCall { transfer: skips_lease, ..call })).await;
                 response.map(vote_reply).map_err(stopped)
             }
@@ -147,7 +144,7 @@ impl Endpoint {
                 self.check_vote(from, call.vote)?;
                 let response = self.raft.pre_vote(vote_request(call)).await.map_err(stopped)?;
                 if response.vote_granted {
-                    *self.promised.lock() = Some((from, self.proposer.env.clock.monotonic()));
+                    *self.last_pre_vote.lock() = Some((from, self.proposer.env.clock.monotonic()));
                 }
                 Ok(vote_reply(response))
             }
@@ -162,8 +159,8 @@ impl Endpoint {
                 Err(ProposeError::Stopped | ProposeError::Unreachable { .. }) => ProposeReply::Stopped,
             })),
             Call::Ask { kind, .. } if kind == REACHES_VOTERS => {
-                let answer = if self.elections.reaches_voters().await { YES } else { NO };
-                Ok(CallReply::Ask(Bytes::from_static(answer)))
+                let reply = if self.elections.reaches_voters().await { YES } else { NO };
+                Ok(CallReply::Ask(Bytes::from_static(reply)))
             }
             Call::Ask { kind, body } => self.ask(from, kind, body).await,
             Call::Probe => {
@@ -180,13 +177,13 @@ impl Endpoint {
         }
     }
 
-    /// Refuses a vote that names another node than its sender, or a term that no election can have reached.
+    /// Refuses a vote that does not name its sender, comes from a shunned leader, or has an implausibly high term.
     fn check_vote(&self, from: NodeId, vote: VoteRecord) -> Result<(), Refusal> {
         if vote.node != from.0 {
             return Err(Refusal::new(code::WRONG_SENDER, "the vote names another node"));
         }
-        if self.elections.has_left(from) {
-            return Err(Refusal::new(code::NOT_ELECTED, "this node has left you as its leader, for some seconds"));
+        if self.elections.is_shunned(from) {
+            return Err(Refusal::new(code::NOT_ELECTED, "this node temporarily refuses you as its leader"));
         }
         let own_term = self.raft.metrics().borrow_watched().current_term;
         if vote.is_plausible(own_term) { Ok(()) } else { Err(malformed("the term is far above that of this node")) }
@@ -198,51 +195,51 @@ impl Endpoint {
         if self.elections.is_elected(vote).await {
             Ok(())
         } else {
-            Err(Refusal::new(code::NOT_ELECTED, "most voters did not vote for you in this term"))
+            Err(Refusal::new(code::NOT_ELECTED, "a majority of voters did not confirm your election in this term"))
         }
     }
 
-    /// Whether the leader has handed over to this node. Only then may it be elected while the leader lives. The leader's
-    /// message may be a little later than the new leader's.
-    async fn was_handed_over(&self, to: NodeId) -> bool {
-        let mut handed_over = self.elections.client.handed_over.subscribe();
-        let named = handed_over.wait_for(|last| *last == Some(to.0));
-        matches!(self.proposer.env.timeout(HAND_OVER_DELAY, named).await, Some(Ok(_)))
+    /// Whether the leader has transferred leadership to `to`. Only then may `to` be elected while the leader is alive. The leader's message
+    /// may arrive slightly after the vote request.
+    async fn is_transfer_target(&self, to: NodeId) -> bool {
+        let mut transfer_target = self.elections.client.transfer_target.subscribe();
+        let named = transfer_target.wait_for(|last| *last == Some(to.0));
+        matches!(self.proposer.env.timeout(TRANSFER_NOTICE_TIMEOUT, named).await, Some(Ok(_)))
     }
 
-    /// Whether this node has just told a member that it would elect it. The member has begun a new term since. If this node kept
-    /// its leader, whose heartbeat was only late, the member could follow nobody for a while.
-    fn has_promised(&self, to: NodeId) -> bool {
+    /// Whether this node has just granted `to` a pre-vote. That member has since started a new term. If this node stayed with its leader,
+    /// whose heartbeat was merely late, the member could follow no leader for a while.
+    fn has_pre_voted_for(&self, to: NodeId) -> bool {
         let now = self.proposer.env.clock.monotonic();
-        self.promised.lock().is_some_and(|(node, since)| node == to && now.saturating_sub(since) < PROMISE)
+        self.last_pre_vote.lock().is_some_and(|(node, since)| node == to && now.saturating_sub(since) < PRE_VOTE_TTL)
     }
 
     async fn ask(&self, from: NodeId, kind: String, body: Bytes) -> CallResult {
         let handler = self.ask_handler.read().clone();
-        let handler = handler.ok_or_else(|| Refusal::new(code::NO_HANDLER, "this node does not take requests yet"))?;
-        let answer = handler(from, kind, body).await?;
-        if answer.len() > crate::MAX_ASK_BYTES {
-            return Err(malformed("the handler's answer is too large"));
+        let handler = handler.ok_or_else(|| Refusal::new(code::NO_HANDLER, "this node does not accept requests yet"))?;
+        let reply = handler(from, kind, body).await?;
+        if reply.len() > crate::MAX_ASK_BYTES {
+            return Err(malformed("the handler's reply is too large"));
         }
-        Ok(CallReply::Ask(answer))
+        Ok(CallReply::Ask(reply))
     }
 
-    /// Waits a moment if the entry before these is not in the log. It may be in a message that these have overtaken, or in one
-    /// that this node still works on. A new member does not wait: the leader first finds out that it has no entries.
+    /// Waits briefly if the preceding entry is not in the log yet. It may be in an append that was overtaken, or is still in progress. A
+    /// new member does not wait, so that the leader quickly learns that its log is empty.
     async fn until_logged(&self, before: Option<LogIdRecord>) {
         let Some(before) = before else { return };
         let mut metrics = self.raft.metrics();
         let env = &self.proposer.env;
         let logged = async {
             while metrics.borrow_and_update().last_log_index.is_some_and(|last| last < before.index) {
-                let changed = env.timeout(OVERTAKEN, metrics.changed()).await;
-                let is_idle = Arc::strong_count(&self.logging) == 1;
+                let changed = env.timeout(REORDER_TIMEOUT, metrics.changed()).await;
+                let is_idle = Arc::strong_count(&self.appends_in_progress) == 1;
                 if matches!(changed, Some(Err(_))) || (changed.is_none() && is_idle) {
                     return;
                 }
             }
         };
-        // If the entry does not come, this node tells the leader that it lacks it.
+        // If the entry never arrives, the append reports a conflict to the leader.
         env.timeout(self.elections.client.timing.election_min, logged).await;
     }
 
@@ -250,8 +247,8 @@ impl Endpoint {
         self.check_leader(from, call.vote).await?;
         check_entries(&call)?;
         self.until_logged(call.prev).await;
-        let _logging = Arc::clone(&self.logging);
-        // A former leader has entries that were never committed. It must learn that another one was elected.
+        let _in_progress = Arc::clone(&self.appends_in_progress);
+        // A deposed leader may have uncommitted entries. It must learn that another leader was elected.
         let own = self.elections.vote();
         if (call.vote.term, call.vote.node) < (own.term, own.node) {
             return Ok(CallReply::Append(AppendReply::HigherVote(own)));
@@ -259,8 +256,8 @@ impl Endpoint {
         let claimed = call.prev.into_iter().chain(call.entries.iter().map(|entry| entry.id));
         self.log.check_committed(claimed).await.map_err(|refusal| self.distrust(from, refusal))?;
 
-        // This node checks a change of members when it has logged everything before it. So it logs the entries in parts, each
-        // with a change as its first entry.
+        // A membership change can be checked only once everything before it is logged. So split the entries into parts, with each change at
+        // the start of a part.
         let AppendCall { vote, mut prev, entries, commit } = call;
         let clock = &self.proposer.env.clock;
         let begun = clock.monotonic();
@@ -275,14 +272,14 @@ impl Endpoint {
                 return Ok(CallReply::Append(reply));
             }
             prev = last;
-            // The leader does not wait for long. It sends the rest again.
+            // The leader's request is about to time out. It will resend the rest.
             if clock.monotonic().saturating_sub(begun) > self.elections.client.timing.election_min {
                 return Ok(CallReply::Append(AppendReply::Partial(prev)));
             }
         }
     }
 
-    /// Logs entries. Only the first of them may change the members.
+    /// Appends entries, of which only the first may be a membership change.
     async fn log_part(&self, from: NodeId, call: AppendCall) -> Result<AppendReply, Refusal> {
         if let Some(EntryRecord { id, payload: PayloadRecord::Membership(members) }) = call.entries.first() {
             // The leader's commit may include the approval of this change.
@@ -297,17 +294,17 @@ impl Endpoint {
         self.log_entries(call).await
     }
 
-    /// Leaves a leader that sends what the voters do not confirm.
+    /// Stops following a leader that sends entries which the voters do not confirm.
     fn distrust(&self, leader: NodeId, refusal: Refusal) -> Refusal {
         if matches!(refusal.code.as_str(), code::CONTRADICTION | code::NOT_APPROVED) {
-            tracing::warn!(group = %self.group, "this node leaves its leader, node {leader}: {}", refusal.message);
+            tracing::warn!(group = %self.group, "this node stops following its leader, node {leader}: {}", refusal.message);
             self.elections.stop_following(leader);
         }
         refusal
     }
 
-    /// The leader's last committed entry, as far as this message goes, and as it is in this node's log. A leader that lies
-    /// could name an entry that never existed.
+    /// The leader's last committed entry, capped at the end of this message and resolved against this node's log. A Byzantine leader could
+    /// name an entry that never existed.
     async fn committed(&self, call: &AppendCall) -> Result<Option<LogIdRecord>, Refusal> {
         let Some(last) = call.entries.last().map(|entry| entry.id).or(call.prev) else { return Ok(None) };
         let Some(index) = call.commit.map(|commit| commit.index.min(last.index)) else { return Ok(None) };
@@ -334,7 +331,7 @@ impl Endpoint {
             AppendEntriesResponse::Conflict => AppendReply::Conflict,
             AppendEntriesResponse::HigherVote(vote) => return Ok(AppendReply::HigherVote(vote.into())),
         };
-        self.elections.pulse.heard();
+        self.elections.heartbeater.heard();
         Ok(reply)
     }
 
@@ -342,8 +339,8 @@ impl Endpoint {
         self.check_leader(from, vote).await?;
         let leader = self.elections.vote();
         if (vote.term, vote.node) == (leader.term, leader.node) {
-            self.elections.client.handed_over.send_replace(Some(to));
-            self.elections.come_back_to(NodeId(to));
+            self.elections.client.transfer_target.send_replace(Some(to));
+            self.elections.stop_shunning(NodeId(to));
         }
         let request = TransferLeaderRequest::<Types>::new(vote.into(), to, last.map(Into::into));
         let response = self.raft.handle_transfer_leader(request).await.map_err(stopped)?;
@@ -367,7 +364,7 @@ impl Endpoint {
         if last.is_none_or(|last| (last.term, last.node) > (vote.term, vote.node))
             || membership.at.is_some_and(is_later)
         {
-            return Err(malformed("the snapshot is later than its leader, or its members are later than the snapshot"));
+            return Err(malformed("the snapshot's term is above its leader's, or its membership is newer than its last entry"));
         }
         let Some(snapshot) = self.assemble(from, chunk)? else { return Ok(CallReply::More) };
         let members = membership.clone();
@@ -379,27 +376,27 @@ impl Endpoint {
         Ok(CallReply::Snapshot(response.vote.into()))
     }
 
-    /// Adds a part to the arriving snapshot. Returns the snapshot when it is complete. A part with offset 0 begins a
-    /// new snapshot and drops an unfinished one.
+    /// Adds a chunk to the incoming snapshot, and returns the snapshot once it is complete. A chunk at offset 0 starts a new snapshot and
+    /// discards an unfinished one.
     fn assemble(&self, from: NodeId, chunk: SnapshotChunk) -> Result<Option<Bytes>, Refusal> {
-        let mut arriving = self.arriving.lock();
+        let mut incoming_snapshot = self.incoming_snapshot.lock();
         if chunk.total > MAX_SNAPSHOT_BYTES as u64 || chunk.bytes.len() > CHUNK_BYTES {
-            return Err(malformed("the snapshot or its part is too large"));
+            return Err(malformed("the snapshot or its chunk is too large"));
         }
         if chunk.offset == 0 {
             let SnapshotChunk { last, total, checksum, .. } = chunk;
-            *arriving = Some(PartialSnapshot { from, last, total, checksum, bytes: Vec::new() });
+            *incoming_snapshot = Some(PartialSnapshot { from, last, total, checksum, bytes: Vec::new() });
         }
-        let mut partial = arriving.take().ok_or_else(|| malformed("the first part of the snapshot is missing"))?;
+        let mut partial = incoming_snapshot.take().ok_or_else(|| malformed("the first chunk of the snapshot is missing"))?;
         let expected = (partial.from, partial.last, partial.total, partial.checksum, partial.bytes.len() as u64);
         if expected != (from, chunk.last, chunk.total, chunk.checksum, chunk.offset) {
-            return Err(malformed("this is not the next part of the snapshot"));
+            return Err(malformed("this is not the next chunk of the snapshot"));
         }
         partial.bytes.extend_from_slice(&chunk.bytes);
         let length = partial.bytes.len() as u64;
-        // An empty part before the end is an error: the check of the length below fails.
+        // An empty chunk before the end is an error: it fails the length check below.
         if length < partial.total && !chunk.bytes.is_empty() {
-            *arriving = Some(partial);
+            *incoming_snapshot = Some(partial);
             return Ok(None);
         }
         if length != partial.total || crc32fast::hash(&partial.bytes) != partial.checksum {

@@ -22,7 +22,7 @@ pub enum Error {
     Database(#[from] redb::Error),
     /// The system refused an operation on the store's files, the listen address or a thread.
     #[error(
-        "the Raft store or listener failed: {0}; check the disk's room and rights, and that the listen address is free"
+        "the Raft store or listener failed: {0}; check disk space and permissions, and that the listen address is free"
     )]
     Io(#[from] io::Error),
     /// A record is torn, corrupt or missing. Nothing was overwritten.
@@ -30,7 +30,7 @@ pub enum Error {
         "the log of {group} is corrupt: {what}; remove this node from the cluster and join again with a fresh directory"
     )]
     Corrupt { group: AvsId, what: String },
-    /// Without its log the node does not know for whom it voted, and could vote twice in one term.
+    /// Without its log the node has lost its vote, and could vote twice in one term.
     #[error("the log of {0} is gone; restore the disk, or remove this node from the cluster and join again")]
     LogLost(AvsId),
     #[error("the log of {group} belongs to {found}, not to {expected}; use the directory that belongs to this node")]
@@ -54,19 +54,18 @@ fn leader_text(leader: Option<NodeId>) -> String {
 }
 
 fn silence_text(silent_for: Option<Duration>) -> String {
-    silent_for.map_or_else(|| "never answered".to_owned(), |time| format!("last answered {time:?} ago"))
+    silent_for.map_or_else(|| "never replied".to_owned(), |time| format!("last replied {time:?} ago"))
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// This node does not lead, or no quorum has answered it lately. Nothing was proposed.
+    /// This node is not the leader, or no quorum has acknowledged it recently. Nothing was proposed.
     #[error("this node does not lead the group: {}", leader_text(*.leader))]
     NotLeader { leader: Option<NodeId> },
     /// The leader cannot be reached or refuses this node. Nothing was proposed.
     #[error("the leader, node {leader}, cannot be reached: {why}")]
     Unreachable { leader: NodeId, why: String },
-    /// No answer arrived in time. The command may still be committed: propose it again only if the state machine
-    /// ignores a repeated command.
+    /// The proposal timed out, but the command may still be committed. Retry only if the state machine ignores duplicates.
     #[error("the proposal was not confirmed in time; it may still be committed")]
     Uncertain,
     /// The group is stopped, on this node or on the leader.
@@ -74,7 +73,7 @@ pub enum ProposeError {
     Stopped,
     #[error("the command has {bytes} bytes; at most 1 MiB is allowed")]
     TooLarge { bytes: usize },
-    /// No state accepts the command. Nothing was proposed.
+    /// The command is invalid in every state. Nothing was proposed.
     #[error("the command is not valid: {why}")]
     Invalid { why: String },
 }
@@ -83,10 +82,10 @@ pub enum ProposeError {
 pub enum MembershipError {
     #[error("this node does not lead the group: {}", leader_text(*.leader))]
     NotLeader { leader: Option<NodeId> },
-    #[error("another change of members or a hand-over is in progress; try again later")]
+    #[error("another membership change or a leadership transfer is in progress; try again later")]
     ChangeInFlight,
-    /// The learner lacks too many entries to become a voter, or has not answered lately. `silent_for` is `None` if it
-    /// never answered this leader.
+    /// The learner lags too far behind to become a voter, or has not replied recently. `silent_for` is `None` if it never replied to this
+    /// leader.
     #[error("node {node} lacks {behind} entries and {}; try again when it has caught up", silence_text(*.silent_for))]
     NotCaughtUp { node: NodeId, behind: u64, silent_for: Option<Duration> },
     #[error("node {0} is not a member")]
@@ -97,29 +96,30 @@ pub enum MembershipError {
     #[error("node {0} is the only voter; promote another member first")]
     LastVoter(NodeId),
     /// The peer's URL is empty or too long, or Raft does not allow the change.
-    #[error("the change of members is not valid: {0}")]
+    #[error("the membership change is not valid: {0}")]
     Invalid(String),
-    /// No answer arrived in time. The change may still be committed.
-    #[error("the change was not confirmed in time; look at the members before you try again")]
+    /// The change timed out, but may still be committed.
+    #[error("the change was not confirmed in time; check the membership before you retry")]
     Uncertain,
     #[error("the group is stopped")]
     Stopped,
 }
 
+/// Why a leadership transfer failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum HandOverError {
+pub enum TransferError {
     #[error("this node does not lead the group")]
     NotLeader,
     /// The target is this node, or does not vote.
     #[error("node {0} is not another voter of the group")]
     NotVoter(NodeId),
-    /// The target does not answer. Nothing was tried. `silent_for` is `None` if it never answered this leader.
-    #[error("node {node} does not answer; it {}", silence_text(*.silent_for))]
+    /// The target does not reply, so no transfer was attempted. `silent_for` is `None` if it never replied to this leader.
+    #[error("node {node} is not responding; it {}", silence_text(*.silent_for))]
     Unreachable { node: NodeId, silent_for: Option<Duration> },
-    /// The target lacks entries of the log. Nothing was tried.
+    /// The target's log is behind, so no transfer was attempted.
     #[error("node {node} lacks {behind} entries; try again when it has caught up")]
     Lagging { node: NodeId, behind: u64 },
-    #[error("another hand-over or a change of members is in progress; try again later")]
+    #[error("another leadership transfer or a membership change is in progress; try again later")]
     InFlight,
     #[error("node {0} was elected instead")]
     Elsewhere(NodeId),
@@ -130,6 +130,10 @@ pub enum HandOverError {
     Stopped,
 }
 
+/// Former name of [`TransferError`].
+#[doc(hidden)]
+pub type HandOverError = TransferError;
+
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AskError {
     #[error("node {0} is not a known member")]
@@ -137,8 +141,8 @@ pub enum AskError {
     /// The member cannot be reached, or its host does not run the group at the moment. It has not seen the request.
     #[error("node {node} cannot be reached: {why}")]
     Unreachable { node: NodeId, why: String },
-    /// No answer arrived. The member may have seen the request.
-    #[error("no answer from node {node}: {why}")]
+    /// No reply arrived. The member may have seen the request.
+    #[error("no reply from node {node}: {why}")]
     NoAnswer { node: NodeId, why: String },
     /// The member's transport or its handler refused the request. `code` is one of the transport's codes
     /// (`wrong-cluster`, `wrong-epoch`, `wrong-receiver`, `wrong-sender`, `stranger`, `removed`, `malformed`, `stopped`,

@@ -1,10 +1,10 @@
-//! Keep one replicated log per AVS among nodes that can crash.
+//! One replicated Raft log per AVS, tolerant of node crashes.
 //!
 //! `eigenshift-engine` and `eigenshift-node` start a [`Group`] with a [`StateMachine`] and propose commands to it.
 //! openraft implements Raft. None of its types appears in this crate's API, on the wire or on disk.
 //!
 //! # Layout
-//! - [`Group`]: one AVS's Raft group on this host: proposals, members, hand-over, leadership.
+//! - [`Group`]: one AVS's Raft group on this host: proposals, membership, leadership and its transfer.
 //! - [`StateMachine`]: applies the committed entries of a group, on its own thread.
 //! - [`Store`]: `raft.redb` and the snapshots of all groups of a host. One thread writes it.
 //! - [`Transport`]: HTTP/2 over mutual TLS 1.3 between hosts, for all groups. A host without a listener dials the voters, and they
@@ -13,23 +13,22 @@
 //! - [`error`]: why a call failed.
 //!
 //! # Guarantees
-//! - An entry or a vote is acknowledged only after it is durable. After a failed commit the store writes nothing more
-//!   and does not retry the fsync. [`Store::poisoned`] reports this, so that the host can end the process.
+//! - An entry or a vote is acknowledged only after it is durable. After a failed commit the store stops writing and does not retry the
+//!   fsync. [`Store::poisoned`] reports this, so that the host can exit.
 //! - A torn or corrupt record is an error. It is never skipped.
 //! - [`Leadership::ready`] is true only on a leader that a quorum has confirmed, and that has applied everything that
 //!   was committed before.
-//! - One member that lies cannot take the group over. A node follows only a leader that the voters elected. It refuses log
-//!   entries that contradict committed ones, and members and snapshots that the members have not approved
-//!   ([`StateMachine::approved`]). A leader that sends such things loses its followers.
-//! - A node answers a request only if its TLS key belongs to the member that the request names as its sender, and if
-//!   the cluster, the epoch and the group match.
-//! - A member without a listener gets no vote. Another host keeps one reversed connection of it: the newest.
-//! - Everything that another host sends has a size limit, which is checked before decoding.
+//! - A single Byzantine member cannot take over the group. A node follows only a leader that the voters elected. It refuses log entries
+//!   that contradict committed ones, and memberships and snapshots that the members have not approved ([`StateMachine::approved_members`],
+//!   [`StateMachine::approved_digest`]). A leader that sends them loses its followers.
+//! - A node serves a request only if the peer's TLS key belongs to the member named as the sender, and the cluster, epoch and group match.
+//! - A member without a listener never becomes a voter. Other hosts keep only its newest reversed connection.
+//! - All input from other hosts has a size limit, which is checked before decoding.
 //!
 //! # Not here
-//! The meaning of commands (`eigenshift-ledger`) and the rules for joining (`eigenshift-api`, `eigenshift-node`). More than
-//! half of the voters can rewrite the log if they lie. A leader that lies can show different entries to different followers, until
-//! they compare their states. With two voters, each must believe the other.
+//! The meaning of commands (`eigenshift-ledger`) and the rules for joining (`eigenshift-api`, `eigenshift-node`). A Byzantine majority of
+//! voters can rewrite the log. A Byzantine leader can show different entries to different followers until they compare their states. With
+//! two voters, each must trust the other.
 
 mod applier;
 mod endpoint;
@@ -44,7 +43,9 @@ mod store;
 mod transport;
 
 pub use endpoint::AskHandler;
-pub use error::{AskError, Error, HandOverError, MembershipError, ProposeError};
+#[doc(hidden)]
+pub use error::HandOverError;
+pub use error::{AskError, Error, MembershipError, ProposeError, TransferError};
 pub use group::{Applied, Group, GroupOptions, Health, Leadership, PeerHealth, Role, Timing};
 pub use machine::{CommittedEntry, EntryPayload, StateMachine};
 pub use peers::{Peer, PeerBook};
@@ -52,7 +53,7 @@ pub use store::{MAX_SNAPSHOT_BYTES, Store};
 pub use transport::rpc::Refusal;
 pub use transport::{Security, Transport, TransportOptions};
 
-/// The largest command that a group accepts.
+/// Maximum size of a command.
 pub const MAX_COMMAND_BYTES: usize = 1 << 20;
-/// The largest request and the largest answer of [`Group::ask`].
+/// Maximum size of a request or reply of [`Group::ask`].
 pub const MAX_ASK_BYTES: usize = 4 << 20;

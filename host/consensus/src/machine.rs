@@ -13,11 +13,11 @@ use crate::peers::Peer;
 
 /// The state that a group replicates. The group calls it on one thread, which runs nothing else.
 ///
-/// Implementations are pure: two machines that applied the same entries return the same replies and the same snapshot.
+/// Implementations must be deterministic: two machines that applied the same entries return the same replies and the same snapshot.
 /// If a method panics, the group stops on this node.
 pub trait StateMachine: Send + 'static {
-    /// Says what is wrong with a command that no state accepts, such as one that cannot be decoded. The leader does not log
-    /// it. A faulty leader still can, so `apply` must refuse it, too.
+    /// Rejects a command that is invalid in every state, such as one that cannot be decoded. The leader does not log such a command. A
+    /// faulty leader still can, so `apply` must refuse it too.
     fn check(command: &[u8]) -> Result<(), String>
     where
         Self: Sized;
@@ -31,7 +31,7 @@ pub trait StateMachine: Send + 'static {
     /// Replaces the whole state with the one in a snapshot. After an error, the group stops on this node.
     fn restore(&mut self, bytes: &[u8]) -> Result<(), String>;
 
-    /// Returns the index of the last entry in the state, if the state has it. Then a snapshot is refused that lacks entries.
+    /// Returns the index of the last applied entry, if the state tracks it. The group uses it to refuse a snapshot with missing entries.
     fn applied(&self) -> Option<u64> {
         None
     }
@@ -39,10 +39,10 @@ pub trait StateMachine: Send + 'static {
     /// Returns who belongs to the group, as the members have approved it. With `None`, the leader decides.
     fn approved_members(&self) -> Option<Vec<Peer>>;
 
-    /// Returns a digest of all that needs the members' approval. A leader cannot change it alone.
+    /// Returns a digest of everything that requires the members' approval, and that a leader cannot change alone.
     fn approved_digest(&self) -> B256;
 
-    /// Returns that digest for the state in a snapshot. Fails if the bytes are no snapshot.
+    /// Returns that digest for the state in a snapshot. Fails if the snapshot is invalid.
     fn approved_digest_in(snapshot: &[u8]) -> Result<B256, String>
     where
         Self: Sized;
@@ -50,7 +50,7 @@ pub trait StateMachine: Send + 'static {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommittedEntry {
-    /// The entry's place in the log. The first entry has index 0.
+    /// The log index, starting at 0.
     pub index: u64,
     pub term: u64,
     /// The leader of that term, which wrote the entry.
@@ -63,8 +63,8 @@ pub enum EntryPayload {
     /// The first entry of a new leader. It has no content.
     Blank,
     Command(Bytes),
-    /// The members from this entry on. A change of voters takes two such entries: the first has the old and the new
-    /// voters, the second only the new ones.
+    /// The membership from this entry on. A change of voters uses joint consensus, so it takes two entries: the first has the old and the
+    /// new voters, the second only the new ones.
     Membership {
         voters: BTreeSet<NodeId>,
         learners: BTreeSet<NodeId>,
@@ -98,7 +98,7 @@ impl Machine {
         work: impl FnOnce(&mut dyn StateMachine) -> T + Send + 'static,
     ) -> io::Result<T> {
         let (reply, result) = oneshot::channel();
-        // If the caller no longer waits, nobody gets the result. That is no error: the machine did its work.
+        // The caller may have stopped waiting. That is not an error: the job has run.
         let job: Job = Box::new(move |machine| drop(reply.send(work(machine))));
         self.0.send(job).await.map_err(ended)?;
         result.await.map_err(ended)
@@ -126,12 +126,12 @@ impl Machine {
         self.run(|machine| machine.approved_digest()).await
     }
 
-    /// Runs work that takes long, and that belongs to no other thread.
+    /// Runs expensive work on the state machine's thread, without access to the state.
     pub(crate) async fn compute<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
         self.run(|_| work()).await
     }
 
-    /// Restores a snapshot that belongs to the log up to the entry `last`.
+    /// Restores a snapshot that covers the log up to index `last`.
     pub(crate) async fn restore(&self, bytes: Bytes, last: Option<u64>) -> io::Result<()> {
         let restore = move |machine: &mut dyn StateMachine| {
             machine.restore(&bytes)?;

@@ -35,20 +35,20 @@ use crate::transport::rpc::{
 };
 use crate::transport::{CallError, Lane, Transport};
 
-/// Time limit for sending a part of a snapshot that the receiver only stores.
-const CHUNK_LIMIT: Duration = Duration::from_secs(10);
-/// Time limit for sending the last part of a snapshot. The receiver restores its state machine before it answers.
-pub(crate) const INSTALL_LIMIT: Duration = Duration::from_secs(55);
+/// Timeout for a snapshot chunk that the receiver only buffers.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for the last chunk of a snapshot. The receiver restores its state machine before it replies.
+pub(crate) const INSTALL_TIMEOUT: Duration = Duration::from_secs(55);
 
-/// How many messages with entries may be on their way to a member.
-const UNDER_WAY: usize = 4;
+/// Maximum number of pipelined appends per member.
+const MAX_APPENDS_IN_FLIGHT: usize = 4;
 
-/// How long a member must claim a higher term until this node gives way to it, while more than half of the voters follow this
-/// node. It is also the least time between two such claims.
-const WHILE_FOLLOWED: Duration = Duration::from_secs(60);
-/// The least time between two such claims of one member, while this node has no followers. They disturb one round of an
-/// election.
-const WHILE_ALONE: Duration = Duration::from_secs(10);
+/// While a majority follows this node: how long a member must keep claiming a higher term before this node adopts it. Also the minimum time
+/// between two adoptions.
+const TERM_ADOPTION_INTERVAL: Duration = Duration::from_secs(60);
+/// While no majority follows this node: the minimum time between two adoptions of one member's higher term. Each disrupts one election
+/// round.
+const ISOLATED_TERM_ADOPTION_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Calls other members on behalf of one group.
 pub(crate) struct GroupClient {
@@ -60,13 +60,13 @@ pub(crate) struct GroupClient {
     pub(crate) book: PeerBook,
     /// The newest entry that this node knows to be committed.
     pub(crate) committed: watch::Receiver<Option<LogId>>,
-    /// The target of the last hand-over by this node or by its leader.
-    pub(crate) handed_over: watch::Sender<Option<u64>>,
+    /// The target of the last leadership transfer by this node or its leader.
+    pub(crate) transfer_target: watch::Sender<Option<u64>>,
     /// Notified when this node's list of members may be out of date. The group then asks the other members.
     pub(crate) recheck_members: Arc<Notify>,
-    /// Notified when a member does not take this node's snapshot, because the others have approved something since.
+    /// Notified when a member refuses this node's snapshot, because it predates a change that the members have approved.
     pub(crate) old_snapshot: Notify,
-    /// Since when each member claims a higher term, or when this node last gave way to it (monotonic).
+    /// For each member: when it began to claim a higher term, or when this node last adopted its term (monotonic).
     pub(crate) claims: Mutex<BTreeMap<NodeId, Duration>>,
     /// Set when the Raft group runs.
     pub(crate) metrics: OnceLock<MetricsWatch>,
@@ -74,12 +74,12 @@ pub(crate) struct GroupClient {
 }
 
 impl GroupClient {
-    /// Takes over the higher term in a member's answer, but not too often. Returns a vote for nobody in that term.
+    /// Adopts a higher term from a member's reply, subject to a rate limit. Returns a vote for no node in that term.
     ///
-    /// A member with a higher term refuses all messages of this node, so this node must take over that term at some time. But a
-    /// leader steps down when it does so. Without a limit, a lying member could make every leader step down.
+    /// A member with a higher term refuses all messages from this node, so this node must adopt the term eventually. But that makes a
+    /// leader step down, so without a limit, a Byzantine member could depose every leader.
     ///
-    /// The answer does not choose this node's next leader. This node checks that leader when the leader calls.
+    /// The reply does not determine this node's next leader. That leader is verified when it first calls.
     fn higher_term(&self, from: NodeId, term: u64) -> Option<VoteRecord> {
         let now = self.env.clock.monotonic();
         let is_followed = self.metrics.get().is_some_and(|metrics| {
@@ -87,16 +87,16 @@ impl GroupClient {
             acked.is_some_and(|acked| acked.elapsed() < self.timing.election_max)
         });
         let mut claims = self.claims.lock();
-        claims.retain(|_, since| now.saturating_sub(*since) < 2 * WHILE_FOLLOWED);
-        let gives_way = match claims.get(&from) {
+        claims.retain(|_, since| now.saturating_sub(*since) < 2 * TERM_ADOPTION_INTERVAL);
+        let adopts = match claims.get(&from) {
             None => !is_followed,
-            Some(since) => now.saturating_sub(*since) >= if is_followed { WHILE_FOLLOWED } else { WHILE_ALONE },
+            Some(since) => now.saturating_sub(*since) >= if is_followed { TERM_ADOPTION_INTERVAL } else { ISOLATED_TERM_ADOPTION_INTERVAL },
         };
-        if gives_way || !claims.contains_key(&from) {
+        if adopts || !claims.contains_key(&from) {
             claims.insert(from, now);
         }
         // No node has the id 0.
-        gives_way.then_some(VoteRecord { term, node: 0, committed: false })
+        adopts.then_some(VoteRecord { term, node: 0, committed: false })
     }
 
     pub(crate) async fn call(
@@ -105,7 +105,7 @@ impl GroupClient {
         member: &Member,
         lane: Lane,
         call: Call,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<CallReply, CallError> {
         let request = Request {
             cluster: self.identity.cluster,
@@ -116,7 +116,7 @@ impl GroupClient {
             call,
         };
         let redirected = self.book.redirected(to).map(|url| Member { url, key: member.key });
-        let reply = self.transport.call(redirected.as_ref().unwrap_or(member), lane, &request, limit).await;
+        let reply = self.transport.call(redirected.as_ref().unwrap_or(member), lane, &request, timeout).await;
         if let Err(CallError::Refused(refusal)) = &reply {
             match refusal.code.as_str() {
                 code::REMOVED => self.recheck_members.notify_one(),
@@ -133,8 +133,8 @@ pub(crate) struct Network(pub(crate) Arc<GroupClient>);
 
 impl Network {
     fn link(&self, target: u64, member: &Member, lane: Lane) -> MemberLink {
-        let searches = AtomicBool::new(false);
-        MemberLink { client: Arc::clone(&self.0), target: NodeId(target), member: member.clone(), lane, searches }
+        let is_probing = AtomicBool::new(false);
+        MemberLink { client: Arc::clone(&self.0), target: NodeId(target), member: member.clone(), lane, is_probing }
     }
 }
 
@@ -146,7 +146,7 @@ impl RaftNetworkFactory<Types> for Network {
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &Member) -> MemberLink {
-        self.link(target, node, Lane::Pulse)
+        self.link(target, node, Lane::Control)
     }
 
     async fn new_snapshot_client(&mut self, target: u64, node: &Member) -> MemberLink {
@@ -158,16 +158,16 @@ impl RaftNetworkFactory<Types> for Network {
 pub(crate) struct MemberLink {
     client: Arc<GroupClient>,
     target: NodeId,
-    /// Where the member was when the link was made.
+    /// The member's address and key when the link was created.
     member: Member,
     lane: Lane,
-    /// Whether the member lacked the entry before those that this node sent last.
-    searches: AtomicBool,
+    /// Whether the last append was a conflict, so that openraft is still searching for the member's last matching entry.
+    is_probing: AtomicBool,
 }
 
 type RpcResult<T> = Result<T, RPCError<Types>>;
 
-/// After `Unreachable`, openraft leaves the member alone for a while. After a `NetworkError` it tries again at once.
+/// After `Unreachable`, openraft backs off. After a `NetworkError`, it retries immediately.
 fn rpc_error(error: &CallError) -> RPCError<Types> {
     match error {
         CallError::Unreachable(_) | CallError::Refused(_) => Unreachable::from_string(error).into(),
@@ -175,7 +175,7 @@ fn rpc_error(error: &CallError) -> RPCError<Types> {
     }
 }
 
-/// The last entry that a member has once it has taken a message.
+/// The member's last entry once it has accepted this message.
 fn last_entry(rpc: &AppendEntriesRequest<Types>) -> Option<LogId> {
     rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id)
 }
@@ -189,45 +189,45 @@ fn wrong_reply() -> RPCError<Types> {
 }
 
 impl MemberLink {
-    async fn call(&self, lane: Lane, call: Call, limit: Duration) -> RpcResult<CallReply> {
+    async fn call(&self, lane: Lane, call: Call, timeout: Duration) -> RpcResult<CallReply> {
         // openraft keeps the link when a member moves to another URL.
         let moved = self.client.book.get(self.target).map(Member::from);
         let member = moved.as_ref().unwrap_or(&self.member);
-        self.client.call(self.target, member, lane, call, limit).await.map_err(|error| rpc_error(&error))
+        self.client.call(self.target, member, lane, call, timeout).await.map_err(|error| rpc_error(&error))
     }
 
-    /// Returns the vote in an answer to a request with the vote `own`. A higher vote counts only as far as its term is plausible.
-    fn answered_vote(&self, answer: VoteRecord, own: VoteRecord) -> RpcResult<Vote> {
-        if (answer.term, answer.node) <= (own.term, own.node) {
-            return Ok(answer.into());
+    /// Returns the vote in a reply to a request that carried the vote `own`. A higher vote counts only if its term is plausible.
+    fn vote_in_reply(&self, reply: VoteRecord, own: VoteRecord) -> RpcResult<Vote> {
+        if (reply.term, reply.node) <= (own.term, own.node) {
+            return Ok(reply.into());
         }
-        // In one term, the vote for a node with a higher id is higher. Only the next term is above both.
-        let term = answer.term.max(own.term.saturating_add(1));
-        let believed = if answer.is_plausible(own.term) { self.client.higher_term(self.target, term) } else { None };
-        believed.map(Vote::from).ok_or_else(wrong_reply)
+        // Within a term, votes are ordered by node id. Only the next term is above both.
+        let term = reply.term.max(own.term.saturating_add(1));
+        let adopted = if reply.is_plausible(own.term) { self.client.higher_term(self.target, term) } else { None };
+        adopted.map(Vote::from).ok_or_else(wrong_reply)
     }
 
-    /// Returns what this node learns from an answer to [`Call::PreVote`] with the vote `own`. openraft takes it over if it is higher
-    /// than the node's last vote. So it is a vote for nobody: the node elects nobody by it, and can follow the leader of that term.
-    fn answered_term(&self, answer: VoteRecord, own: VoteRecord, granted: bool) -> RpcResult<Vote> {
-        if granted || answer.term < own.term {
+    /// Returns what this node learns from a reply to a [`Call::PreVote`] that carried the vote `own`. openraft adopts the result if it is
+    /// higher than this node's last vote. So it is a vote for no node: it elects nobody, and lets this node follow that term's leader.
+    fn term_in_reply(&self, reply: VoteRecord, own: VoteRecord, granted: bool) -> RpcResult<Vote> {
+        if granted || reply.term < own.term {
             return Ok(VoteRecord { term: 0, node: 0, committed: false }.into());
         }
-        let term = answer.is_plausible(own.term).then_some(answer.term);
-        let believed = term.and_then(|term| self.client.higher_term(self.target, term));
-        believed.map(Vote::from).ok_or_else(wrong_reply)
+        let term = reply.is_plausible(own.term).then_some(reply.term);
+        let adopted = term.and_then(|term| self.client.higher_term(self.target, term));
+        adopted.map(Vote::from).ok_or_else(wrong_reply)
     }
 
     async fn request_vote(&self, call: Call, own: VoteRecord, option: &RPCOption) -> RpcResult<VoteResponse<Types>> {
         let is_election = matches!(call, Call::Vote(_));
-        let CallReply::Vote { vote, granted, last } = self.call(Lane::Pulse, call, option.soft_ttl()).await? else {
+        let CallReply::Vote { vote, granted, last } = self.call(Lane::Control, call, option.soft_ttl()).await? else {
             return Err(wrong_reply());
         };
         if is_election && vote.term == own.term && vote.node > own.node {
-            // Another candidate of the same term is no reason to give up.
+            // A rival candidate in the same term is no reason to withdraw.
             return Err(wrong_reply());
         }
-        let vote = if is_election { self.answered_vote(vote, own)? } else { self.answered_term(vote, own, granted)? };
+        let vote = if is_election { self.vote_in_reply(vote, own)? } else { self.term_in_reply(vote, own, granted)? };
         Ok(VoteResponse::new(vote, last.map(Into::into), granted))
     }
 
@@ -252,10 +252,10 @@ impl MemberLink {
                 checksum,
                 bytes: body.slice(offset..end),
             };
-            let limit = if is_last { INSTALL_LIMIT } else { CHUNK_LIMIT };
-            match self.call(Lane::Snapshot, Call::Snapshot(chunk), limit).await? {
+            let timeout = if is_last { INSTALL_TIMEOUT } else { CHUNK_TIMEOUT };
+            match self.call(Lane::Snapshot, Call::Snapshot(chunk), timeout).await? {
                 CallReply::Snapshot(reply) if is_last => {
-                    return Ok(SnapshotResponse::new(self.answered_vote(reply, vote.into())?));
+                    return Ok(SnapshotResponse::new(self.vote_in_reply(reply, vote.into())?));
                 }
                 CallReply::More if !is_last => offset = end,
                 _ => return Err(wrong_reply().into()),
@@ -271,30 +271,30 @@ impl MemberLink {
         let prev = rpc.prev_log_id.map(Into::into);
         let entries: Vec<EntryRecord> = rpc.entries.iter().map(Into::into).collect();
         let call = AppendCall { vote: rpc.vote.into(), prev, entries, commit: rpc.leader_commit.map(Into::into) };
-        // openraft searches for the last entry that the member has, and sends entries with each question. A new member has
-        // none, so most of the log would travel several times.
-        if self.searches.load(Ordering::Relaxed) && prev.is_some() && !call.entries.is_empty() {
-            let question = AppendCall { entries: Vec::new(), ..call };
-            let answer = self.append_call(question, option).await?;
-            if answer != AppendEntriesResponse::Success {
-                return Ok(answer);
+        // openraft searches for the member's last matching entry, and attaches entries to each probe. A new member has none, so most of the
+        // log would be sent several times. Probe without entries first.
+        if self.is_probing.load(Ordering::Relaxed) && prev.is_some() && !call.entries.is_empty() {
+            let probe = AppendCall { entries: Vec::new(), ..call };
+            let reply = self.append_call(probe, option).await?;
+            if reply != AppendEntriesResponse::Success {
+                return Ok(reply);
             }
         }
-        let answer = self.append_call(call, option).await?;
-        self.searches.store(answer == AppendEntriesResponse::Conflict, Ordering::Relaxed);
-        Ok(answer)
+        let reply = self.append_call(call, option).await?;
+        self.is_probing.store(reply == AppendEntriesResponse::Conflict, Ordering::Relaxed);
+        Ok(reply)
     }
 
     async fn append_call(&self, call: AppendCall, option: &RPCOption) -> RpcResult<AppendEntriesResponse<Types>> {
         let vote = call.vote;
         let prev = call.prev;
         let last = call.entries.last().map(|entry| entry.id).or(prev);
-        let limit = match self.lane {
-            Lane::Pulse => option.hard_ttl(),
-            // openraft allows only the time of one heartbeat. The follower's fsync alone can take that long.
+        let timeout = match self.lane {
+            Lane::Control => option.hard_ttl(),
+            // openraft allows only one heartbeat interval. The follower's fsync alone can take that long.
             _ => option.soft_ttl().max(self.client.timing.election_max),
         };
-        let CallReply::Append(reply) = self.call(self.lane, Call::Append(call), limit).await? else {
+        let CallReply::Append(reply) = self.call(self.lane, Call::Append(call), timeout).await? else {
             return Err(wrong_reply());
         };
         match reply {
@@ -305,7 +305,7 @@ impl MemberLink {
             }
             AppendReply::Conflict if prev.is_some() => Ok(AppendEntriesResponse::Conflict),
             AppendReply::Partial(_) | AppendReply::Conflict => Err(wrong_reply()),
-            AppendReply::HigherVote(higher) => Ok(AppendEntriesResponse::HigherVote(self.answered_vote(higher, vote)?)),
+            AppendReply::HigherVote(higher) => Ok(AppendEntriesResponse::HigherVote(self.vote_in_reply(higher, vote)?)),
         }
     }
 
@@ -316,11 +316,11 @@ impl MemberLink {
         self.client.metrics.get().is_none_or(votes)
     }
 
-    /// Lets new entries for a member that does not vote wait until they are committed, for at most one heartbeat. So one message tells
-    /// it both.
+    /// Holds back new entries for a learner until they are committed, for at most one heartbeat interval. One message then carries both the
+    /// entries and the commit index.
     async fn await_commit(&self, rpc: &mut AppendEntriesRequest<Types>) {
         let Some(last) = rpc.entries.last().map(|entry| entry.log_id) else { return };
-        // A change of members may give the member a vote, which the commit then needs.
+        // A membership change may make the learner a voter, whose acknowledgement the commit then needs.
         let changes_members = rpc.entries.iter().any(|entry| matches!(entry.payload, LogPayload::Membership(_)));
         if rpc.leader_commit >= Some(last) || changes_members || self.votes() {
             return;
@@ -337,18 +337,18 @@ impl MemberLink {
         }
     }
 
-    /// Like [`Self::append`]. Also returns whether the member has taken all entries.
+    /// Like [`Self::append`]. Also returns whether the member accepted all entries.
     async fn append_next(
         &self,
         rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
-        is_known: bool,
+        is_duplicate: bool,
     ) -> (RpcResult<StreamAppendResult<Types>>, bool) {
         let prev = rpc.prev_log_id;
         let last = last_entry(&rpc);
-        let answer = if is_known { Ok(AppendEntriesResponse::Success) } else { self.append(rpc, &option).await };
-        let is_whole = matches!(answer, Ok(AppendEntriesResponse::Success));
-        (answer.map(|answer| answer.into_stream_result(prev, last)), is_whole)
+        let reply = if is_duplicate { Ok(AppendEntriesResponse::Success) } else { self.append(rpc, &option).await };
+        let is_whole = matches!(reply, Ok(AppendEntriesResponse::Success));
+        (reply.map(|reply| reply.into_stream_result(prev, last)), is_whole)
     }
 }
 
@@ -363,7 +363,7 @@ impl RaftNetworkV2<Types> for MemberLink {
         self.append(rpc, &option).await
     }
 
-    /// Sends new entries before the member has answered the last ones. So an entry does not wait for the one before it.
+    /// Pipelines appends: sends new entries before the member has acknowledged the previous ones.
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
@@ -376,26 +376,26 @@ impl RaftNetworkV2<Types> for MemberLink {
         let messages = stream::unfold((input, None), move |(mut input, sent)| async move {
             let mut rpc = input.next().await?;
             link.await_commit(&mut rpc).await;
-            let news = Some((last_entry(&rpc), rpc.leader_commit));
-            // The message before this one has said the same. Its answer comes first.
-            let is_known = news == sent;
-            Some(((rpc, is_known), (input, news)))
+            let content = Some((last_entry(&rpc), rpc.leader_commit));
+            // The previous message carried the same information, and its reply is handled first.
+            let is_duplicate = content == sent;
+            Some(((rpc, is_duplicate), (input, content)))
         });
-        let answers =
-            messages.map(move |(rpc, is_known)| link.append_next(rpc, option.clone(), is_known)).buffered(UNDER_WAY);
-        let first = Some((answers.boxed(), true));
-        let answers = stream::unfold(first, |state| async {
-            let (mut answers, is_first) = state?;
-            let (answer, is_whole) = answers.next().await?;
-            let answer = match answer {
-                // The member has just confirmed the entries before these. So these have overtaken others on their way.
+        let replies =
+            messages.map(move |(rpc, is_duplicate)| link.append_next(rpc, option.clone(), is_duplicate)).buffered(MAX_APPENDS_IN_FLIGHT);
+        let first = Some((replies.boxed(), true));
+        let replies = stream::unfold(first, |state| async {
+            let (mut replies, is_first) = state?;
+            let (reply, is_whole) = replies.next().await?;
+            let reply = match reply {
+                // The member has just acknowledged the preceding entries, so the conflict means that messages were reordered.
                 Ok(Err(StreamAppendError::Conflict(_))) if !is_first => Err(overtaken()),
-                answer => answer,
+                reply => reply,
             };
-            // Without these entries, the member cannot take the later ones.
-            Some((answer, is_whole.then_some((answers, false))))
+            // Without these entries, the member cannot accept the later ones.
+            Some((reply, is_whole.then_some((replies, false))))
         });
-        std::future::ready(Ok(answers.boxed())).boxed()
+        std::future::ready(Ok(replies.boxed())).boxed()
     }
 
     async fn vote(&mut self, rpc: VoteRequest<Types>, option: RPCOption) -> RpcResult<VoteResponse<Types>> {
@@ -426,10 +426,10 @@ impl RaftNetworkV2<Types> for MemberLink {
         req: TransferLeaderRequest<Types>,
         option: RPCOption,
     ) -> RpcResult<TransferLeaderResponse<Types>> {
-        self.client.handed_over.send_replace(Some(*req.to_node_id()));
+        self.client.transfer_target.send_replace(Some(*req.to_node_id()));
         let from = (*req.from_leader()).into();
         let call = Call::Transfer { from, to: *req.to_node_id(), last: req.last_log_id().copied().map(Into::into) };
-        let CallReply::Transfer(reply) = self.call(Lane::Pulse, call, option.soft_ttl()).await? else {
+        let CallReply::Transfer(reply) = self.call(Lane::Control, call, option.soft_ttl()).await? else {
             return Err(wrong_reply());
         };
         Ok(match reply {

@@ -37,9 +37,9 @@ struct Book {
     peers: BTreeMap<NodeId, Peer>,
     /// Removed nodes. They may still connect, so that this node can tell them about their removal.
     former: BTreeMap<NodeId, Peer>,
-    /// URLs that this node's operator has given for members. They never enter the log.
+    /// URL overrides from this node's operator. They never enter the log.
     redirects: BTreeMap<NodeId, Arc<str>>,
-    /// New URLs of members, for as long as the membership in the log lacks them.
+    /// New URLs of members that the membership in the log does not have yet.
     moves: BTreeMap<NodeId, Arc<str>>,
 }
 
@@ -48,13 +48,13 @@ struct Book {
 /// The group updates the book whenever it applies a membership. A node that joins does not have the log yet: the host
 /// fills its book from the reply to the join request.
 ///
-/// Invariant: the book never goes back to an earlier log index. A node that catches up applies old memberships. If the
-/// book took them over, the node could refuse the current leader.
+/// Invariant: the book never goes back to an earlier log index. A node that catches up applies old memberships; if the book adopted them,
+/// the node could refuse the current leader.
 #[derive(Clone, Debug, Default)]
 pub struct PeerBook(Arc<RwLock<Book>>);
 
 impl PeerBook {
-    /// Replaces all members by those of log index `as_of`. Members that are missing in `peers` count as removed.
+    /// Replaces all members with those at log index `as_of`. Members that are missing in `peers` count as removed.
     /// Returns false and changes nothing if the book already has a later index.
     pub fn set(&self, as_of: u64, peers: Vec<Peer>) -> bool {
         let mut book = self.0.write();
@@ -75,7 +75,7 @@ impl PeerBook {
         true
     }
 
-    /// Calls these members at other URLs than the log has. TLS still demands each member's key, so a wrong URL can only fail.
+    /// Overrides the logged URLs of these members. TLS still verifies each member's key, so a wrong URL can only cause a failed call.
     pub fn redirect(&self, urls: &BTreeMap<NodeId, String>) {
         self.0.write().redirects = urls.iter().map(|(node, url)| (*node, url.as_str().into())).collect();
     }
@@ -128,13 +128,13 @@ impl PeerBook {
         self.0.read().former.contains_key(&node)
     }
 
-    /// Whether the key's owner may connect. Members may, and former members too: they must learn about their removal.
+    /// Whether the key's owner may connect. Former members may too, so that they can learn about their removal.
     pub(crate) fn may_connect(&self, key: &NodePublicKey) -> bool {
         let book = self.0.read();
         book.peers.values().chain(book.former.values()).any(|peer| peer.key == *key)
     }
 
-    /// Returns the log index and the members, which belong together.
+    /// Returns the log index and the members, read atomically.
     pub(crate) fn view(&self) -> (Option<u64>, Vec<Peer>) {
         let book = self.0.read();
         (book.as_of, book.peers.values().cloned().collect())

@@ -52,8 +52,8 @@ pub(crate) struct VoteRecord {
     pub(crate) committed: bool,
 }
 
-/// How far the term of a vote may be above this node's own. A cluster that elects a leader every ten seconds needs five
-/// years for as many terms. Without this limit, one vote for the highest term would end all elections.
+/// How far a vote's term may be above this node's own. At one election every ten seconds, that many terms take five years. Without this
+/// limit, a single vote for the maximum term would prevent all further elections.
 const MAX_TERM_STEP: u64 = 1 << 24;
 
 impl VoteRecord {
@@ -77,9 +77,9 @@ impl From<VoteRecord> for Vote {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MembershipRecord {
-    /// The voters. While they change there are two sets: the old voters, then the new ones.
+    /// The voters. During joint consensus there are two sets: the old voters, then the new ones.
     pub(crate) configs: Vec<BTreeSet<u64>>,
-    /// All members, also those that do not vote.
+    /// All members, including learners.
     pub(crate) nodes: BTreeMap<u64, Member>,
 }
 

@@ -14,10 +14,10 @@ use crate::Settings;
 use crate::queue::{QuestionId, Queue, QueueUpdate};
 use crate::state::{State, TaskId, TriggerId};
 
-/// A change that a member wants to make to the ledger. [`crate::apply`] decides whether to accept it.
+/// A change to the ledger, proposed by a member. [`crate::apply`] decides whether to accept it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Starts the ledger with its first member.
+    /// Initializes the ledger with its first member.
     Bootstrap(Box<Bootstrap>),
     /// Makes an operator's node a member. The entry's log index becomes the node's id.
     AddOperator {
@@ -25,7 +25,7 @@ pub enum Command {
         /// Voters with their signatures over [`Claim::Join`].
         approvals: Vec<(NodeId, NodeSignature)>,
     },
-    /// Replaces the URLs of the author's node. The operator signs them as if it joined.
+    /// Replaces the URLs of the author's node. The operator signs them in a new join authorization.
     ChangeUrls {
         join: Box<SignedJoin>,
     },
@@ -44,21 +44,21 @@ pub enum Command {
     },
     /// Adds an operator set: the AVS's operators with their keys and stakes at one block.
     OperatorSet(Box<OperatorSet>),
-    /// Announces a transaction that creates a task on chain. It is logged before the transaction is sent.
+    /// Records the intent to send a transaction that creates a task on chain. Logged before the transaction is sent.
     PlanTask(Box<PlanTask>),
-    /// Removes a planned task, because its transaction is mined or the leader gave it up.
+    /// Removes a planned task, because its transaction was mined or the leader abandoned it.
     ClosePlan {
         trigger: TriggerId,
         /// Voters with their signatures over [`Claim::Mined`]. If there are none, the trigger may make another plan.
         approvals: Vec<(NodeId, NodeSignature)>,
     },
-    /// Lets timers fire in all their slots that begin after this time, in milliseconds since 1970. A leader that lies can use
-    /// up slots before they begin.
+    /// Releases all timer slots that begin after this Unix time, in milliseconds. Needed because a malicious leader can consume slots in
+    /// advance.
     FreeTimers {
         after: u64,
     },
     CreateTask(Box<CreateTask>),
-    /// Gives a task to another aggregator.
+    /// Reassigns a task to another aggregator.
     Assign {
         task: TaskIndex,
         aggregator: NodeId,
@@ -72,13 +72,13 @@ pub enum Command {
         assignment_epoch: u64,
         certificate: Box<Certificate>,
     },
-    /// Announces a transaction that answers a task. It is logged before the transaction is sent.
+    /// Records the intent to send a transaction that submits a task's result. Logged before the transaction is sent.
     Intent(Intent),
-    /// Ends a task. From version 4 on, only with an answer: see [`Command::EndTask`].
+    /// Ends a task. From version 4, only with a result: see [`Command::EndTask`].
     Close {
         task: TaskIndex,
         outcome: Outcome,
-        /// Needed only if tasks expire at a block: that block or a later one. Members check that it is on the chain.
+        /// Required only if tasks expire by block number: the expiry block or a later one. Members check that it is on chain.
         at: Option<BlockRef>,
     },
     /// Tells all members to load a bundle.
@@ -92,20 +92,20 @@ pub enum Command {
         digest: B256,
         why: String,
     },
-    /// Makes a bundle the active one, which runs all new tasks. This is a proposed bundle that enough stake has ready
-    /// or, if the active bundle fails, a former one.
+    /// Activates a bundle for all new tasks: either a proposed bundle that enough stake has ready, or a former bundle as a rollback if the
+    /// active one fails.
     Activate {
         digest: B256,
         /// Voters with their signatures over [`Claim::Activation`].
         approvals: Vec<(NodeId, NodeSignature)>,
     },
-    /// Reports that the author got no answer to a task from the active bundle.
+    /// Reports that the active bundle produced no response to a task on the author's node.
     NoAnswer {
         task: TaskIndex,
         reason: String,
     },
-    /// Reports the author's answer to an ended task of the active bundle. The author logs this if its answer differs
-    /// from the certified one, or if no answer was certified.
+    /// Reports the author's response to an ended task of the active bundle. Logged if it differs from the certified result, or if nothing
+    /// was certified.
     Disagreement {
         task: TaskIndex,
         key: ResponseKey,
@@ -118,11 +118,11 @@ pub enum Command {
     Up {
         node: NodeId,
     },
-    /// What the author says about a member, or about itself: why the member cannot lead or aggregate, or that it can. It
-    /// replaces what the author has said before.
+    /// Reports a health issue of the author or another member, or clears it with `None`. Replaces the author's previous report about that
+    /// member.
     Fitness {
         node: NodeId,
-        obstacle: Option<Obstacle>,
+        obstacle: Option<HealthIssue>,
     },
     /// Logs the plugin's choice of the next leader.
     Turn {
@@ -138,21 +138,21 @@ pub enum Command {
         term: u64,
         kind: ComplaintKind,
         task: Option<TaskIndex>,
-        /// Text for people, at most 1,024 bytes.
+        /// Human-readable text, at most 1,024 bytes.
         evidence: String,
     },
-    /// Logs the digest of the author's state. The leader logs it at each checkpoint. The others log theirs if somebody has
-    /// logged another one. A member stops if more than half of the voters agree on a digest that it does not have.
+    /// Logs the digest of the author's state. The leader does so at each checkpoint; the others only if a logged digest differs from their
+    /// own. A member halts if a majority of voters agrees on a different digest.
     StateDigest {
         /// Log index after which the author computed the digest.
         index: u64,
         /// keccak256 of the state's canonical encoding.
         digest: B256,
     },
-    /// Ends a task. Unlike [`Command::Close`], it cannot end a later task with the same index, and it carries the approvals that an
-    /// end without an answer needs.
+    /// Ends a task. Unlike [`Command::Close`], it cannot hit a later task with the same index, and it carries the approvals required to end
+    /// a task without a result.
     EndTask(Box<EndTask>),
-    /// Begins another attempt of a task whose question waits.
+    /// Starts another attempt of the task of a waiting question.
     RetryTask {
         task: TaskIndex,
         /// Log index at which the last attempt began.
@@ -163,9 +163,9 @@ pub enum Command {
         /// Voters with their signatures over [`Claim::Queue`].
         approvals: Vec<(NodeId, NodeSignature)>,
     },
-    /// The author's operator wants to give up a waiting question.
+    /// Votes to abandon a waiting question, on behalf of the author's operator.
     Abandon(QuestionId),
-    /// As [`Command::ClusterSettings`], and also replaces the deadline of questions.
+    /// Like [`Command::ClusterSettings`], but also replaces the deadline for questions.
     SettingsWithDeadline {
         settings: Box<Settings>,
         /// See [`Queue::deadline_ms`].
@@ -187,11 +187,10 @@ impl Command {
         }
     }
 
-    /// The first ledger version that has this command. In a cluster with a lower one, every node refuses it: older ones cannot
-    /// read it.
+    /// The first ledger version that has this command. On a lower version every node refuses it, because older nodes cannot decode it.
     #[must_use]
     pub const fn since(&self) -> u32 {
-        // Without a wildcard, so that nobody adds a command, or something in one, without its version.
+        // No wildcards, so that a new command or nested variant does not compile without a version.
         match self {
             Self::Bootstrap(_)
             | Self::AddOperator { .. }
@@ -222,12 +221,12 @@ impl Command {
                 obstacle:
                     None
                     | Some(
-                        Obstacle::Stopping
-                        | Obstacle::ChainSilent
-                        | Obstacle::ChainBehind
-                        | Obstacle::NoFunds
-                        | Obstacle::NoBundle
-                        | Obstacle::Unreachable,
+                        HealthIssue::Stopping
+                        | HealthIssue::ChainSilent
+                        | HealthIssue::ChainBehind
+                        | HealthIssue::NoFunds
+                        | HealthIssue::NoBundle
+                        | HealthIssue::Unreachable,
                     ),
                 ..
             }
@@ -249,21 +248,21 @@ impl Command {
             | Self::UpdateQueue { .. }
             | Self::Abandon(_)
             | Self::SettingsWithDeadline { .. }
-            | Self::Fitness { obstacle: Some(Obstacle::Obstructive), .. }
+            | Self::Fitness { obstacle: Some(HealthIssue::Obstructive), .. }
             | Self::Complaint { kind: ComplaintKind::InvalidTask, .. } => 4,
         }
     }
 }
 
-/// Why a member cannot lead or aggregate, although it is up.
+/// Why a member cannot lead or aggregate even though it is up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Obstacle {
-    /// The operator stops the AVS on this node.
+pub enum HealthIssue {
+    /// The operator is stopping the AVS on this node.
     Stopping,
-    /// The node's chain endpoint does not answer.
+    /// The node's chain endpoint does not respond.
     ChainSilent,
-    /// The node's chain endpoint does not know the newest blocks that other members know, or the node's clock is wrong.
+    /// The node's chain endpoint lags behind those of other members, or the node's clock is wrong.
     ChainBehind,
     /// The operator's account cannot pay for a transaction.
     NoFunds,
@@ -271,15 +270,19 @@ pub enum Obstacle {
     NoBundle,
     /// Other members cannot deliver responses to the node.
     Unreachable,
-    /// The node led without doing its work, and did not hand over when most voters asked for it.
+    /// As leader, the node neglected its work and did not transfer leadership when a majority of voters demanded it.
     Obstructive,
 }
 
-impl fmt::Display for Obstacle {
+/// Former name of [`HealthIssue`].
+#[doc(hidden)]
+pub use self::HealthIssue as Obstacle;
+
+impl fmt::Display for HealthIssue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Stopping => "its operator is stopping it",
-            Self::ChainSilent => "its chain endpoint does not answer, or not what tasks need",
+            Self::ChainSilent => "its chain endpoint does not answer, or cannot serve what tasks need",
             Self::ChainBehind => "its chain endpoint lacks the newest blocks, or its clock is wrong",
             Self::NoFunds => {
                 "its account cannot pay for transactions, or its configuration, signer or chain endpoint refuses them"
@@ -291,13 +294,13 @@ impl fmt::Display for Obstacle {
     }
 }
 
-/// A test that a proposed bundle must pass on each member before the member reports the bundle ready. The member runs
-/// tasks with both the proposed and the active bundle, and compares the answers.
+/// A test that a proposed bundle must pass on each member before the member reports it ready. The member runs tasks with both the proposed
+/// and the active bundle, and compares the responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shadow {
     /// Number of tasks that the member compares.
     pub tasks: u32,
-    /// Largest number of tasks in which the answers may differ.
+    /// Maximum number of tasks in which the responses may differ.
     pub differences: u32,
 }
 
@@ -306,16 +309,15 @@ pub struct Shadow {
 pub struct Publication {
     /// Number of activations before this one. It makes the signature valid for one activation only.
     pub sequence: u64,
-    /// If set, each member first compares the bundle's answers with those of the active one. It reports the bundle as
-    /// ready only if they differ in few enough tasks.
+    /// If set, each member first compares the bundle's responses with those of the active bundle, and reports it ready only if the
+    /// differences are within the limit.
     pub shadow: Option<Shadow>,
     /// The publisher's ECDSA signature over [`activation_hash`] or, with a shadow, over [`shadow_hash`].
     pub signature: Bytes,
 }
 
 impl Publication {
-    /// Returns the account that signed this for a bundle. Refuses a signature with a high `s`, because each signature has
-    /// a second encoding with a low `s`.
+    /// Recovers the account that signed this publication for a bundle. Rejects malleable signatures (high `s`).
     #[must_use]
     pub fn publisher(&self, service: &Service, digest: B256) -> Option<Address> {
         let hash = match self.shadow {
@@ -346,16 +348,16 @@ pub struct Bootstrap {
     pub bundle_digest: B256,
     /// Contract events before this block create no tasks.
     pub start_block: u64,
-    /// From version 4 on: the deadline, and what a successor inherits of its predecessor's questions.
+    /// From version 4: the deadline, and the questions that a successor inherits from its predecessor.
     #[serde(default, skip_serializing_if = "Queue::is_default")]
     pub queue: Queue,
-    /// From version 4 on: the publisher's signature with which the bundle became active in the predecessor.
+    /// From version 4: the publication that activated the bundle in the predecessor.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub publication: Option<Publication>,
 }
 
-/// Why a task is created on chain, and what the plugin needs to make the transaction. The ledger does not have the call: a
-/// node sends only what its own plugin gives it.
+/// The trigger of an on-chain task creation, with what the plugin needs to build the transaction. The ledger does not store the call
+/// itself: a node only sends transactions built by its own plugin.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cause {
     pub id: TriggerId,
@@ -378,11 +380,11 @@ pub struct PlanTask {
 pub struct CreateTask {
     pub trigger: TriggerId,
     pub spec: TaskSpec,
-    /// Whether the answer goes on chain, because the bundle exports `task-submission`.
+    /// Whether the result is submitted on chain, because the bundle exports `task-submission`.
     pub submits: bool,
 }
 
-/// A transaction that answers a task.
+/// The intent to send a transaction that submits a task's result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Intent {
     pub task: TaskIndex,
@@ -410,19 +412,19 @@ pub struct EndTask {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ComplaintKind {
-    /// The leader does not log tasks or answers that it should log.
+    /// The leader does not log tasks or results that it should.
     Withholding,
-    /// The author's chain endpoint gives another operator set than the logged one.
+    /// The author's chain endpoint returns an operator set that differs from the logged one.
     OperatorSet,
-    /// The payload of a certificate does not belong to its key and digest.
+    /// A certificate's payload does not match its key and digest.
     Certificate,
     /// The author's chain endpoint does not have a logged receipt.
     Receipt,
     /// The author's chain endpoint does not have the block at which a task expired.
     Expiry,
-    /// The author's plugin chooses another next leader than the logged one.
+    /// The author's plugin chooses a different next leader than the logged one.
     Rotation,
-    /// The author's chain endpoint and plugin do not give this task for its trigger.
+    /// The author's chain endpoint and plugin do not derive this task from its trigger.
     InvalidTask,
 }
 
@@ -430,7 +432,7 @@ pub enum ComplaintKind {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SignedCommand {
     pub author: NodeId,
-    /// Number that the author gives to the command. The ledger ignores a second command with the same author and id.
+    /// Chosen by the author. The ledger ignores a second command with the same author and id.
     pub id: CommandId,
     /// Canonical encoding of the [`Command`]. It stays as bytes, so that the signature covers exactly the bytes that
     /// are decoded.
@@ -484,8 +486,7 @@ impl SignedCommand {
     }
 }
 
-/// What the ledger does not believe the leader alone. More than half of the voters must find the same, and sign it with
-/// their node keys.
+/// An assertion that the leader cannot authorize alone. A majority of voters must verify it independently and sign it with their node keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub enum Claim<'a> {
     /// The cluster should have these settings.
@@ -495,16 +496,16 @@ pub enum Claim<'a> {
     },
     /// The operator is registered, and its node can be reached.
     Join(&'a SignedJoin),
-    /// The member's operator is not registered any more.
+    /// The member's operator is no longer registered.
     Removal(NodeId),
-    /// By the stakes on chain, the bundle may become active. `sequence` is the number of activations before.
+    /// The stakes on chain allow the bundle to be activated. `sequence` is the number of earlier activations.
     Activation {
         digest: B256,
         sequence: u64,
     },
-    /// A transaction that was announced for this trigger is mined.
+    /// One of the transactions planned for this trigger was mined.
     Mined(&'a TriggerId),
-    /// The task may end without an answer of the cluster: its time is over, or no aggregator could finish it.
+    /// The task may end without a result from this cluster: it timed out, or no aggregator could finish it.
     Unanswered(TaskId),
     /// The voter's own chain and plugin confirm each change.
     Queue(&'a QueueUpdate),

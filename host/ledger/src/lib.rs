@@ -1,38 +1,40 @@
-//! Apply the replicated log of an AVS. The log holds commands. The result is the [`State`]: members, tasks,
+//! The ledger: the replicated state machine of an AVS. It applies the commands in the Raft log to a [`State`] of members, tasks,
 //! certificates and rotation.
 //!
-//! `eigenshift-engine` reads the state and does the work that is still open.
+//! `eigenshift-engine` reads the state and performs the outstanding work.
 //!
 //! # Layout
 //! - [`settings`]: the cluster settings.
 //! - [`command`]: all commands, and the signed form in which they are logged.
-//! - [`state`]: the state and its parts; [`rotation`]: which operator is next; [`window`]: which command ids are used.
+//! - [`state`]: the state and its parts; [`rotation`]: which operator is next; [`window`]: deduplication of command ids.
 //! - [`queue`]: which contract events are open questions.
 //! - [`apply`]: the rules: who may log a command, and when it is accepted.
 //! - [`machine`]: applies batches of log entries, takes and restores snapshots, and halts.
-//! - [`reply`]: the result of a command, and all reasons to refuse one.
+//! - [`reply`]: the reply to a command, and all reasons for refusing one.
 //!
 //! # Guarantees
-//! - `apply` depends only on the state and the entry: not on a clock, IO or randomness. Equal logs give equal states,
-//!   byte for byte. A snapshot and the rest of the log give the same state as the whole log.
-//! - A task ends once, and each of its response keys gets at most one certificate, unless most voters dispute receipt or certificate.
-//! - From version 4 on, no member alone ends a task without an answer, or closes a question. A question's task may have several
-//!   attempts; each ends once.
-//! - Each command is checked: a member signed it, its id is new, and the author may log it. A refused command changes
-//!   only the author's used ids, with one exception that [`apply`] names.
-//! - The settings limit the size of the state.
+//! - `apply` is deterministic: it depends only on the state and the entry, never on a clock, IO or randomness. Equal logs yield
+//!   byte-identical states. A snapshot plus the rest of the log yields the same state as the whole log.
+//! - A task ends once, and each of its response keys gets at most one certificate, unless a majority of voters disputes the receipt or the
+//!   certificate.
+//! - From version 4, no single member can end a task without a result, or close a question. A question's task may have several attempts;
+//!   each ends once.
+//! - Every command is checked: a member signed it, its id is new, and the author is authorized. A refused command changes only the author's
+//!   used ids, with one exception described in [`apply`].
+//! - The settings bound the size of the state.
 //!
 //! # Versions
-//! The settings name the version of the rules ([`settings::LEDGER_VERSIONS`]). Nodes of several releases apply one log, and old logs
-//! are applied again. So a change must leave what earlier versions do as it is, byte for byte:
-//! - A changed rule asks for the version: `if settings.ledger_version >= 3`. So do the checks in [`settings`], of certificates and of
-//!   signatures.
-//! - A new field of the state, of a task or of a member has `#[serde(default, skip_serializing_if = "...")]`, and its default value in
+//! The settings select the version of the rules ([`settings::LEDGER_VERSIONS`]). Nodes of different releases apply the same log, and old
+//! logs are replayed. A change must therefore preserve the behaviour of earlier versions, byte for byte:
+//! - Gate a changed rule on the version: `if settings.ledger_version >= 3`. The same applies to the validation of [`settings`],
+//!   certificates and signatures.
+//! - Give a new field of the state, a task or a member `#[serde(default, skip_serializing_if = "...")]`, and leave it at its default in
 //!   lower versions.
-//! - Commands and replies get no new fields, except for `Bootstrap`: it fixes the version, so only nodes that know them apply it.
-//! - A new command names its version in [`Command::since`].
+//! - Add no fields to commands or replies. `Bootstrap` is the exception: it sets the version, so only nodes that know its fields apply it.
+//! - Declare the version of a new command in [`Command::since`].
+//! - Do not reword text that `apply` produces. Refusal messages are part of the replies, and failure reasons are part of the state.
 //!
-//! `testing/replay` compares this crate with that of each release.
+//! `testing/replay` compares this crate's replies and state digests with those of each release.
 //!
 //! # Not here
 //! Calls to plugins, chains and other nodes: `eigenshift-engine`.

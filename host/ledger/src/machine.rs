@@ -1,4 +1,4 @@
-//! The state machine: applies batches of log entries, takes and restores snapshots, and halts when it cannot go on.
+//! The state machine: applies batches of log entries, takes and restores snapshots, and halts when it cannot continue safely.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::apply;
 use crate::command::{Command, SignedCommand};
 use crate::reply::Reply;
 use crate::settings::Settings;
-use crate::state::{CHECKPOINT_EVERY, State};
+use crate::state::{CHECKPOINT_INTERVAL, State};
 
 /// An entry of the Raft log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub enum Payload {
     Voters(BTreeSet<NodeId>),
 }
 
-/// Why this node must stop working on the AVS. Its state would differ from that of the other nodes if it went on.
+/// Why this node must halt the AVS: continuing would make its state diverge from that of the other nodes.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Halt {
     /// The new cluster settings name a version that this software does not support.
@@ -42,7 +42,7 @@ pub enum Halt {
         "log entry {index} sets {what}, which this version of EigenShift does not support; upgrade this node and start it again"
     )]
     UnknownRules { index: u64, what: String },
-    /// This node's state differs from that of more than half of the voters.
+    /// This node's state differs from that of a majority of voters.
     #[error(
         "after log entry {index} this node's state has digest {ours}, but that of most voters has {theirs}; keep this node's data directory for analysis, and join again with an empty one"
     )]
@@ -64,8 +64,7 @@ pub enum RestoreError {
     UnknownRules(String),
 }
 
-/// Results of slow curve arithmetic. A node may drop them at any time, and compute them again from the state and the
-/// log entries.
+/// Results of expensive curve arithmetic. They can be dropped at any time and recomputed from the state and the log entries.
 #[derive(Default)]
 pub struct Cache {
     /// Decoded operator sets by digest.
@@ -87,7 +86,7 @@ impl Cache {
         Some(decoded)
     }
 
-    /// Checks a new operator set, whose keys must be of the given curve. Returns what is wrong, as text for people.
+    /// Validates a new operator set, whose keys must be on `curve`. The error text becomes part of the reply.
     pub(crate) fn check(&mut self, set: &OperatorSet, curve: Curve) -> Result<(), String> {
         // The cached set has the same content only if the new set's digest is correct.
         let known = self.operators.get(&set.digest).filter(|_| set.compute_digest() == set.digest);
@@ -102,7 +101,7 @@ impl Cache {
         Ok(())
     }
 
-    /// Checks a certificate for a task. Returns what is wrong, as text for people.
+    /// Verifies a certificate for a task. The error text becomes part of the reply.
     pub(crate) fn verify(&mut self, state: &State, spec: &TaskSpec, certificate: &Certificate) -> Result<(), String> {
         let id = certificate_id(spec, certificate);
         if self.verified.contains(&id) {
@@ -125,14 +124,14 @@ impl Cache {
     }
 }
 
-/// Above this size, the state forgets ended tasks until it has at most [`ROOMY`] bytes. A snapshot may have 64 MiB.
-const CROWDED: u64 = 48 << 20;
-const ROOMY: u64 = 32 << 20;
+/// Above this size, ended tasks are evicted until the state fits in [`LOW_WATERMARK_BYTES`]. The snapshot limit is 64 MiB.
+const HIGH_WATERMARK_BYTES: u64 = 48 << 20;
+const LOW_WATERMARK_BYTES: u64 = 32 << 20;
 
-fn make_room(state: &mut State) {
+fn shrink_state(state: &mut State) {
     loop {
         state.size = frame::canonical(state).len() as u64;
-        if state.size <= ROOMY || !apply::tasks::forget_quarter(state) {
+        if state.size <= LOW_WATERMARK_BYTES || !apply::tasks::forget_quarter(state) {
             return;
         }
     }
@@ -175,14 +174,14 @@ impl Machine {
         entries.iter().map(|entry| self.apply_one(entry)).collect()
     }
 
-    /// Keeps results that are needed later, such as that of [`Machine::vouch`].
+    /// Adds precomputed results to the cache, such as those of [`Machine::vouch`].
     pub fn learn(&mut self, results: Cache) {
         self.cache.operators.extend(results.operators);
         self.cache.verified.extend(results.verified);
     }
 
-    /// Checks all of a certificate but its signature. For the node that made the certificate: it has checked each operator's
-    /// signature already.
+    /// Checks a certificate without verifying its aggregate signature. Only for the node that built the certificate, which has already
+    /// verified each operator's signature.
     #[must_use]
     pub fn vouch(&self, certificate: &Certificate) -> Cache {
         let mut results = Cache::default();
@@ -204,10 +203,10 @@ impl Machine {
                 if let (Payload::Command(bytes), Reply::Accepted(_)) = (&entry.payload, &reply) {
                     self.state.size = self.state.size.saturating_add(bytes.len() as u64);
                 }
-                if self.state.size > CROWDED {
-                    make_room(&mut self.state);
+                if self.state.size > HIGH_WATERMARK_BYTES {
+                    shrink_state(&mut self.state);
                 }
-                if entry.index.is_multiple_of(CHECKPOINT_EVERY) {
+                if entry.index.is_multiple_of(CHECKPOINT_INTERVAL) {
                     let encoded = frame::canonical(&self.state);
                     self.state.size = encoded.len() as u64;
                     self.state.checkpoint = (entry.index, keccak256(encoded));
@@ -224,8 +223,7 @@ impl Machine {
         }
     }
 
-    /// Does the slow curve arithmetic for a batch of entries. It does not change the machine, so that others can read
-    /// the state at the same time.
+    /// Precomputes the expensive curve arithmetic for a batch of entries. Takes `&self`, so that readers of the state are not blocked.
     ///
     /// All certificates are verified with one product of pairings. A certificate that is invalid, or whose task is
     /// created in the same batch, is checked when its entry is applied.
@@ -272,7 +270,7 @@ impl Machine {
         self.state.snapshot()
     }
 
-    /// Replaces the state by that of a snapshot. Changes nothing if it fails.
+    /// Replaces the state with that of a snapshot. Changes nothing on failure.
     pub fn restore(&mut self, bytes: &[u8]) -> Result<(), RestoreError> {
         let state = State::restore(bytes)?;
         if let Some(what) = state.settings.as_ref().and_then(Settings::unknown_rules) {

@@ -1,6 +1,7 @@
-//! Which questions are open, from version 4 on. A question is a contract event that the plugin makes a task of.
+//! Tracks open questions, from version 4. A question is a contract event that the plugin turns into a task.
 //!
-//! The chain is the queue. The ledger holds only a cursor, a mark for each handled event after it, and the questions that wait aside.
+//! The chain is the queue. The ledger holds only a cursor, a mark for each handled event after it, and a waiting list of questions to
+//! retry.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -15,12 +16,12 @@ use crate::state::{State, Task, TriggerId};
 /// The deadline of a new cluster that sets neither `deadline` nor `expiry`: one day.
 pub const DEFAULT_DEADLINE_MS: u64 = 86_400_000;
 pub const MAX_DEADLINE_MS: u64 = 365 * DEFAULT_DEADLINE_MS;
-/// Changes in one [`QueueUpdate`].
+/// Maximum number of changes in one [`QueueUpdate`].
 pub const MAX_CHANGES: usize = 64;
-/// Bytes of the reason why a question waits.
+/// Maximum length of [`Waiting::reason`].
 pub const MAX_REASON_BYTES: usize = 256;
 
-/// A place in the order of a chain's events.
+/// A position in the chain's event order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Position {
     pub block: u64,
@@ -40,7 +41,7 @@ impl Position {
     }
 }
 
-/// Names an event. Ordered as on the chain.
+/// Identifies an event. Sorts in chain order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct QuestionId {
     pub position: Position,
@@ -54,7 +55,7 @@ impl QuestionId {
         Self { position: Position::of(event), block_hash: event.block.hash, tx: event.tx }
     }
 
-    /// None if the trigger is no event. `block` is the number of the event's block.
+    /// `None` if the trigger is not an event. `block` is the number of the event's block.
     #[must_use]
     pub const fn of_trigger(trigger: &TriggerId, block: u64) -> Option<Self> {
         let TriggerId::Event { block_hash, tx, log_index, .. } = *trigger else { return None };
@@ -84,7 +85,7 @@ impl QuestionId {
     }
 }
 
-/// The form in which people name a question: `BLOCK:LOG_INDEX`.
+/// The user-facing form: `BLOCK:LOG_INDEX`.
 impl fmt::Display for QuestionId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}", self.position.block, self.position.log_index)
@@ -99,28 +100,28 @@ pub type Mark = (u64, u32, u64);
 pub struct Waiting {
     /// Timestamp of the event's block, in seconds.
     pub time: u64,
-    /// None while no task could be created. The ledger keeps the task, and each later attempt reopens it.
+    /// `None` until a task has been created. The ledger then retains the task, and each later attempt reopens it.
     pub task: Option<TaskIndex>,
-    /// Failed attempts.
+    /// Number of failed attempts.
     pub attempts: u32,
-    /// Why the last one failed, as the leader or the aggregator says.
+    /// Why the last attempt failed, as reported by the leader or the aggregator.
     pub reason: String,
-    /// Voters whose operators want to give it up.
+    /// Voters whose operators voted to abandon the question.
     pub abandoned_by: BTreeSet<NodeId>,
 }
 
-/// Why a question ends without a result of this cluster.
+/// Why a question ends without a result from this cluster. `apply` stores the `Display` text in the state, so it must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Closing {
-    /// The contract has an answer from elsewhere.
+    /// Someone else has answered it on chain.
     Answered,
-    /// The chain does not have its event.
+    /// Its event is not on chain.
     Gone,
     Rejected,
     Deadline,
     Abandoned,
-    /// Too many questions wait, and it is the oldest.
+    /// The waiting list is full, and this is its oldest question.
     Overflow,
 }
 
@@ -170,16 +171,17 @@ pub struct Closed {
 /// - The task of a waiting question is in [`State::tasks`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Queue {
-    /// For how long after its block a question gets attempts. With 0, it gets one. Read it through [`State::deadline_ms`].
+    /// How long after its block a question is retried. With 0, it gets a single attempt. Read it through [`State::deadline_ms`].
     pub deadline_ms: u64,
-    /// Most voters have confirmed that each question before it is closed, has a task, or waits. None until they first do.
+    /// A majority of voters has confirmed that every question before this position is closed, has a task, or is waiting. `None` until the
+    /// first confirmation.
     pub cursor: Option<Position>,
     /// Events from the cursor on that have had a task, or are closed.
     pub marks: BTreeSet<Mark>,
     pub waiting: BTreeMap<QuestionId, Waiting>,
-    /// How often an event has lost its mark. Whoever has read past it must go back.
+    /// Counts how often an event was released. When it changes, event scanners must rewind.
     pub releases: u64,
-    /// The newest closed questions, and how many there have been.
+    /// The most recently closed questions. `closings` counts all of them.
     pub closed: VecDeque<Closed>,
     pub closings: u64,
 }
@@ -195,7 +197,7 @@ impl Queue {
         self.cursor.is_some_and(|cursor| id.position < cursor)
     }
 
-    /// The question that a task's next attempt would answer. None if the task has had no failed attempt, or will have no further one.
+    /// The waiting question that a task's next attempt would answer. `None` if no attempt has failed, or the task will not be retried.
     #[must_use]
     pub fn waiting_for(&self, task: &Task) -> Option<&Waiting> {
         self.waiting.get(&QuestionId::of_task(task)?).filter(|waiting| waiting.task == Some(task.spec.index))
@@ -204,7 +206,7 @@ impl Queue {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum QueueChange {
-    /// No task could be created for a question. It waits aside, so that the cursor can pass it.
+    /// No task could be created for a question. It moves to the waiting list, so that the cursor can pass it.
     Defer {
         id: QuestionId,
         time: u64,
@@ -218,15 +220,15 @@ pub enum QueueChange {
     Advance(Position),
 }
 
-/// Changes that each voter checks on its own chain. One that no longer applies is skipped.
+/// Changes that each voter verifies against its own chain endpoint. A change that no longer applies is skipped.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueUpdate {
-    /// [`Queue::releases`] as the voters saw it. With another value, the cursor stays.
+    /// [`Queue::releases`] as the voters saw it. If it has changed since, the cursor does not advance.
     pub releases: u64,
     pub changes: Vec<QueueChange>,
 }
 
-/// How far the cluster has come with an event.
+/// How far the cluster has processed an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Intake {
     /// The ledger knows nothing about it.
@@ -238,13 +240,14 @@ pub enum Intake {
 }
 
 impl Settings {
-    /// Questions that may wait aside.
+    /// Capacity of the waiting list.
     #[must_use]
     pub fn max_waiting(&self) -> usize {
         self.retention.clamp(16, 1024) as usize
     }
 
-    /// Handled events from the cursor on. By default, these are 35 a second on Ethereum, where the cursor is half an hour behind.
+    /// Maximum number of handled events at or after the cursor. The default allows 35 events per second on Ethereum, where the cursor lags
+    /// by half an hour.
     #[must_use]
     pub fn max_marks(&self) -> usize {
         self.max_waiting() * 64
@@ -252,7 +255,7 @@ impl Settings {
 }
 
 impl State {
-    /// For how long after its block a question gets attempts. None if it gets one.
+    /// How long after its block a question is retried. `None` if it gets a single attempt.
     #[must_use]
     pub fn deadline_ms(&self) -> Option<u64> {
         let is_timed = self.settings.as_ref().is_some_and(|settings| matches!(settings.expiry, Expiry::Ms(_)));
@@ -287,7 +290,7 @@ impl State {
         }
     }
 
-    /// The task of a question that waits, or whose task is unsettled.
+    /// The task of a question, if the question is waiting or the task is unsettled.
     #[must_use]
     pub fn task_of(&self, id: &QuestionId) -> Option<&Task> {
         match self.queue.waiting.get(id) {
@@ -297,7 +300,7 @@ impl State {
     }
 }
 
-/// Cuts a reason to [`MAX_REASON_BYTES`], and replaces control characters.
+/// Truncates a reason to [`MAX_REASON_BYTES`] and replaces control characters.
 #[must_use]
 pub fn short_reason(reason: &str) -> String {
     let fits = reason.char_indices().take_while(|(at, letter)| at + letter.len_utf8() <= MAX_REASON_BYTES);

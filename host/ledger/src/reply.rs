@@ -1,4 +1,6 @@
-//! The result of a command, as its sender gets it.
+//! The reply to a command.
+//!
+//! Refusal messages are encoded in the reply, and `testing/replay` compares replies across releases. Do not reword them.
 
 use eigenshift_types::{CommandId, NodeId, TaskIndex, frame};
 use serde::{Deserialize, Serialize};
@@ -7,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub enum Reply {
     /// The command changed the state.
     Accepted(Accepted),
-    /// The command was logged before, or the state already is as the command asks. Nothing changed.
+    /// The command is a duplicate, or the state already reflects it. Nothing changed.
     NoOp,
     /// The command breaks a rule and was not applied.
     Refused {
@@ -47,11 +49,11 @@ pub enum Refusal {
     /// A log entry could not be decoded, because the leader that logged it is faulty.
     #[error("the log entry holds no readable command: the leader that logged it is faulty; restart that node")]
     Malformed,
-    /// A member sent a command that the cluster's ledger version does not have. The member has newer software than the
-    /// cluster's settings allow for, or it is faulty.
+    /// A member sent a command that the cluster's ledger version does not support. Its software is newer than the cluster's settings allow,
+    /// or it is faulty.
     #[error("the cluster's ledger version does not have this command; upgrade all nodes before you use it")]
     UnknownCommand,
-    /// The cluster has no ledger yet, or somebody tried to start its ledger a second time.
+    /// The cluster has not been bootstrapped yet, or a second bootstrap was attempted.
     #[error(
         "a ledger begins with one bootstrap and accepts no second one; found it on one node, and let the others join"
     )]
@@ -59,17 +61,17 @@ pub enum Refusal {
     /// The node that signed the command is not a member. It was removed, or its operator has joined with another node.
     #[error("node {author} is not a member; join again")]
     UnknownAuthor { author: NodeId },
-    /// The signature of a command is not that of its author, or was made for another cluster or epoch.
+    /// The command was not signed by its author, or was signed for another cluster or epoch.
     #[error("the command's signature is not valid in this cluster; check the node's key file and data directory")]
     BadSignature,
-    /// A cluster without members could never take one again.
+    /// The last member cannot be removed, because an empty cluster could never admit a new one.
     #[error("the last member cannot be removed; stop its node, and delete its data, to end the cluster")]
     LastMember,
     /// The ledger remembers the last 1,024 command ids of each node. This id is older, so the ledger cannot know
     /// whether the command was applied before.
     #[error("command id {id} is more than 1,024 behind the author's highest; send the command with a new id")]
     StaleId { id: CommandId },
-    /// An earlier try of the same command was refused, and its answer was lost.
+    /// An earlier attempt of the same command was refused, and that reply was lost.
     #[error(
         "the command was refused when it was first logged, and that answer was lost; look at the state, and send it with a new id"
     )]
@@ -77,34 +79,33 @@ pub enum Refusal {
     /// Only the leader may log this command. Leadership may have moved since the command was sent.
     #[error("only the leader may log this command; send it to the current leader")]
     NotLeader,
-    /// Only the task's aggregator may log this command. The task may have been given to another aggregator.
+    /// Only the task's aggregator may log this command. The task may have been reassigned.
     #[error("only the task's aggregator may log this command; look up the current one")]
     NotAggregator,
-    /// The command belongs to an earlier assignment: the task has been given to another aggregator since.
+    /// The command belongs to an earlier assignment: the task has since been reassigned.
     #[error("the task was given to another aggregator (assignment epoch {current}); look up the current one")]
     StaleAssignment { current: u64 },
     /// The command names a node that is not a member of the cluster. For a task's new aggregator, the node may also be
     /// a member that is marked as down, or that is outbound-only.
     #[error("node {node} is not a live member; check the id in the list of members")]
     UnknownMember { node: NodeId },
-    /// A member tried to remove another one, or to mark it as up. The leader may do that to every member, and each
-    /// member to itself. This refusal also means that the leader tried to mark itself as down.
+    /// A member other than the leader tried to remove another member or mark it as up. Also returned if the leader tries to mark itself as
+    /// down, or a non-voter reports on another member's health.
     #[error("only the leader or the node itself may log this command; send it from one of them")]
     NotYours,
-    /// The message with which an operator joins does not fit this cluster, or its signature is wrong.
+    /// The operator's join authorization does not match this cluster, or its signature is invalid.
     #[error("the join is not valid: {why}")]
     InvalidJoin { why: &'static str },
-    /// An operator sent the same join twice. Each challenge of a member is valid for one join.
+    /// An operator sent the same join twice. Each challenge is valid for one join.
     #[error("the join's challenge was used before; join again with a new one")]
     ChallengeUsed,
     /// The new cluster settings are out of range, contradict each other, or change a value that is fixed.
     #[error("the cluster settings are not valid: {why}")]
     InvalidSettings { why: &'static str },
-    /// Too few members signed the new cluster settings, the new member or the removal. More than half of the voters must
-    /// approve each of them.
+    /// Too few voters signed the new cluster settings, the new member or the removal. Each requires a majority of voters.
     #[error("{have} voters approved the change, and {need} must; collect more approvals")]
     NotApproved { have: usize, need: usize },
-    /// The keys, stakes or digest of an operator set do not fit together.
+    /// The keys, stakes and digest of an operator set are inconsistent.
     #[error("the operator set is not valid: {why}")]
     InvalidOperatorSet { why: String },
     /// The command names an operator set that the ledger does not have.
@@ -113,17 +114,17 @@ pub enum Refusal {
     /// A timer slot, a contract event or an Idempotency-Key creates at most one task. This one has created its task.
     #[error("this trigger has created its task already; for another task use a new trigger or Idempotency-Key")]
     TriggerUsed,
-    /// The ledger has a task with this index, or had one that it no longer keeps.
+    /// The ledger has a task with this index, or had one that it has since evicted.
     #[error("task index {index} is used already; choose a higher one")]
     IndexUsed { index: TaskIndex },
-    /// A task, or a transaction that creates one, does not fit the cluster settings, or is not known.
+    /// A task, or a transaction that creates one, violates the cluster settings or is unknown.
     #[error("the task is not valid: {why}")]
     InvalidTask { why: &'static str },
-    /// The cluster has as many open tasks as its settings allow. Or 64 transactions wait to create tasks, or the open tasks
+    /// The cluster has reached its limit of open tasks. Also returned if 64 task-creating transactions are pending, or if the open tasks
     /// use 64 different operator sets.
     #[error("{open} tasks are open, which is the cluster's limit; wait until one ends")]
     TooManyTasks { open: u32 },
-    /// Leadership is about to move to another node. No task begins before that.
+    /// A leadership transfer is pending. No task starts until it completes.
     #[error("a hand-over is due; wait until the next leader creates the task")]
     HandOverDue,
     /// The cluster activated another bundle after the task was prepared.
@@ -132,26 +133,26 @@ pub enum Refusal {
     /// No operator with stake has a live node in the cluster, so nobody can collect the task's signatures.
     #[error("no live member can aggregate the task; start the nodes of registered operators")]
     NoAggregator,
-    /// The ledger never had this task, or the task ended long ago and is no longer kept.
+    /// The ledger never had this task, or the task ended long ago and was evicted.
     #[error("the ledger does not have task {index}; it may have ended long ago")]
     UnknownTask { index: TaskIndex },
-    /// The command came after the end of its task. A task ends once.
+    /// The command arrived after its task had ended. A task ends only once.
     #[error("task {index} has ended, and its outcome is final")]
     TaskEnded { index: TaskIndex },
-    /// The leader tried to take a task from an aggregator that still works on it.
+    /// The leader tried to reassign a task whose aggregator is still working on it.
     #[error("the task's aggregator is alive; wait until it is down or idle")]
     AggregatorLives,
-    /// The signatures in a certificate are wrong, or too little stake signed.
+    /// The certificate's signature is invalid, or too little stake signed.
     #[error("the certificate is not valid: {why}")]
     InvalidCertificate { why: String },
-    /// Enough stake signed two different answers to the same question. The first one counts, and the second is recorded
-    /// as a fault: operators signed both, or the cluster allows thresholds of 50 percent or less.
+    /// Enough stake signed two different results for the same response key. The first one counts, and the second is recorded as a fault:
+    /// operators signed both, or the cluster allows thresholds of 50 percent or less.
     #[error("another answer is certified for this response key; look for operators that signed both")]
     Conflict,
     /// The task is not in the phase that the command needs.
     #[error("the task is not in the right phase: {why}")]
     WrongPhase { why: &'static str },
-    /// An aggregator announced a transaction that the rules for a task's transactions do not allow.
+    /// A transaction intent violates the rules for a task's transactions.
     #[error("the announced transaction is not valid: {why}")]
     InvalidIntent { why: &'static str },
     /// A bundle cannot be proposed, reported on or activated now.

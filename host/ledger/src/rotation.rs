@@ -1,4 +1,4 @@
-//! Compute which operator is next. Every member computes it from the log, so that no leader can choose.
+//! Computes which operator is next. Every member derives this from the log, so that the leader cannot choose.
 
 use alloy_primitives::{B256, U256, keccak256};
 use eigenshift_types::{NodeId, OperatorId, OperatorSet};
@@ -13,8 +13,7 @@ pub struct Rotation {
     pub last: Option<OperatorId>,
     /// Number of tasks in the current turn.
     pub tasks: u32,
-    /// With rotating leadership: the member that must become leader next. Several reasons for a hand-over cause only
-    /// one hand-over.
+    /// With rotating leadership: the target of the pending leadership transfer. Several causes coalesce into one transfer.
     pub due: Option<NodeId>,
     /// With rotating aggregators: whether the next task gets the next operator.
     pub advance: bool,
@@ -25,7 +24,7 @@ pub struct Rotation {
 }
 
 impl Rotation {
-    /// Returns whether leadership is about to move. No task begins before that.
+    /// Returns whether a leadership transfer is pending. No task starts until it completes.
     #[must_use]
     pub const fn is_moving(&self) -> bool {
         self.due.is_some() || self.undecided.is_some()
@@ -58,25 +57,25 @@ pub struct RingMember {
     pub stake: U256,
 }
 
-/// Returns the members that can have a turn, ascending by operator id: those in the operator set that are fit. With rotating
-/// leadership they must also be voters. If nobody is fit to aggregate, those that are up and have a listener must try.
+/// Returns the members that can have a turn, ascending by operator id: the healthy members in the operator set. With rotating leadership
+/// they must also be voters. If no member is healthy enough to aggregate, falls back to those that are up and have a listener.
 #[must_use]
 pub fn ring(state: &State, set: &OperatorSet, mode: Mode) -> Vec<RingMember> {
-    let fit =
-        members(state, set, |node| state.is_fit(node) && (mode == Mode::Assignment || state.voters.contains(&node)));
-    if fit.is_empty() && mode == Mode::Assignment {
+    let healthy =
+        members(state, set, |node| state.is_healthy(node) && (mode == Mode::Assignment || state.voters.contains(&node)));
+    if healthy.is_empty() && mode == Mode::Assignment {
         members(state, set, |node| !state.is_outbound_only(node))
     } else {
-        fit
+        healthy
     }
 }
 
-/// Returns the members in the operator set that are up and that `may` accepts, ascending by operator id.
-fn members(state: &State, set: &OperatorSet, may: impl Fn(NodeId) -> bool) -> Vec<RingMember> {
+/// Returns the members in the operator set that are up and satisfy `is_eligible`, ascending by operator id.
+fn members(state: &State, set: &OperatorSet, is_eligible: impl Fn(NodeId) -> bool) -> Vec<RingMember> {
     let mut ring: Vec<RingMember> = state
         .members
         .iter()
-        .filter(|(node, member)| !member.down && may(**node))
+        .filter(|(node, member)| !member.down && is_eligible(**node))
         .filter_map(|(node, member)| {
             let record = set.by_address(member.operator())?;
             let stake = record.stakes.first().map_or(U256::ZERO, |stake| stake.get());

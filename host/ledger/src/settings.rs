@@ -26,7 +26,7 @@ pub enum Policy {
 pub enum Mode {
     /// Raft leadership. The leader aggregates, and one task is open at a time.
     Leadership,
-    /// The aggregator. Each new task gets its own, and leadership stays where it is. Many tasks can be open.
+    /// The aggregator. Each new task is assigned one, and leadership does not move. Many tasks can be open.
     Assignment,
 }
 
@@ -38,7 +38,7 @@ pub enum Order {
     RoundRobin,
     /// Drawn from the hash of the task's reference block.
     BlockHash,
-    /// Drawn from the hash of the task's reference block, with a chance in proportion to stake.
+    /// Drawn from the hash of the task's reference block, weighted by stake.
     Stake,
     /// The plugin chooses. Every member can repeat the choice and check it.
     Plugin,
@@ -57,23 +57,20 @@ pub struct RotationSettings {
 pub enum Expiry {
     /// This number of blocks after the task's reference block.
     Blocks(u64),
-    /// This number of milliseconds. The leader measures them from the moment when it applied the task, or became
-    /// leader.
+    /// This number of milliseconds, measured by the leader from when it applied the task or became leader.
     Ms(u64),
 }
 
-/// When the cluster returns to the former bundle because members' answers differ under the new one.
+/// When the cluster rolls back to the former bundle because members' responses differ under the new one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrialSettings {
-    /// Length of the trial, as the number of tasks after the bundle's activation. With 0, different answers never make
-    /// the cluster return to the former bundle.
+    /// Length of the trial, in tasks after the bundle's activation. With 0, differing responses never cause a rollback.
     pub tasks: u32,
-    /// Number of these tasks in which a member's answer must differ before the member's stake counts against the
-    /// bundle.
+    /// Number of these tasks in which a member must dissent before its stake counts against the bundle.
     pub disagreements: u32,
 }
 
-/// The settings of a cluster. A command with signatures of more than half the voters replaces them as a whole.
+/// The settings of a cluster. They are replaced as a whole, by a command that a majority of voters has signed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Settings {
@@ -83,31 +80,31 @@ pub struct Settings {
     pub curve: Curve,
     /// Quorums that must certify each task, and the lowest threshold that a task may set in each.
     pub quorums: Quorums,
-    /// Allows thresholds of 50 percent or less. Two different answers can reach them; then the first one logged counts.
+    /// Allows thresholds of 50 percent or less. Two different results can then both reach them; the first one logged counts.
     pub allow_minority_thresholds: bool,
     /// How long the aggregator waits for more signatures once the quorums are met, in milliseconds.
     pub window_ms: u64,
     /// The aggregator stops waiting when at most this many operators have not signed. Each of them costs gas on chain.
     pub window_non_signers: u32,
     pub expiry: Expiry,
-    /// Number of blocks that must follow an event or a receipt before it counts. With 0, it counts as soon as it is in a
-    /// block. With `None`, it counts when the chain has finalized its block.
+    /// Number of blocks that must follow an event or a receipt before it is confirmed. With 0, inclusion in a block is enough. With `None`,
+    /// the chain must have finalized the block.
     pub confirmations: Option<u64>,
     /// Distance of a task's reference block from the newest block, in blocks.
     pub reference_lag: u64,
     /// Number of blocks that a new aggregator waits for the former aggregator's transaction before it sends its own.
     pub reassign_grace: u64,
     pub rotation: RotationSettings,
-    /// Number of ended tasks that the ledger keeps.
+    /// Number of ended tasks that the ledger retains.
     pub retention: u32,
-    /// Largest number of members that vote in Raft. Further members are learners: they get the log but do not vote.
+    /// Maximum number of Raft voters. Further members are learners: they replicate the log but do not vote.
     pub max_voters: u32,
-    /// Largest number of tasks that are open at a time. Must be 1 when leadership rotates.
+    /// Maximum number of concurrently open tasks. Must be 1 when leadership rotates.
     pub max_open_tasks: u32,
     pub max_request_bytes: u32,
-    /// Largest size of a response's payload.
+    /// Maximum size of a response's payload.
     pub max_response_bytes: u32,
-    /// Largest number of response keys that one task may have.
+    /// Maximum number of response keys per task.
     pub keys_per_task: u32,
     /// Accounts that may sign proposals of new bundles.
     pub publishers: Vec<Address>,
@@ -118,13 +115,13 @@ pub struct Settings {
     pub registry: Registry,
 }
 
-/// Longest trial, in tasks. It limits how many disagreements the state holds.
-const MAX_TRIAL: u32 = 1024;
+/// Bounds the number of disagreements in the state.
+const MAX_TRIAL_TASKS: u32 = 1024;
 
 /// The ledger version of new clusters, unless their settings name an older one.
 pub const LEDGER_VERSION: u32 = 4;
 
-/// The ledger versions that this software knows. `docs/compatibility.md` says what each one adds.
+/// The ledger versions that this software supports. `docs/compatibility.md` says what each one adds.
 pub const LEDGER_VERSIONS: RangeInclusive<u32> = 2..=LEDGER_VERSION;
 
 /// The fuel costs of wasmtime 48, and 65,536 host calls of every kind per call.
@@ -171,7 +168,7 @@ impl Settings {
         }
     }
 
-    /// Returns what is wrong with the settings, as text for people. None if they are valid.
+    /// Returns the first validation error, or `None` if the settings are valid. The text becomes part of a reply, so it must not change.
     #[must_use]
     pub fn problem(&self) -> Option<&'static str> {
         let ascending = self.quorums.numbers.is_sorted_by(|a, b| a < b);
@@ -225,7 +222,7 @@ impl Settings {
                 "keys-per-task must be 1 to 256, and publishers at most 64",
             ),
             (
-                self.trial.tasks <= MAX_TRIAL && (1..=64).contains(&self.trial.disagreements),
+                self.trial.tasks <= MAX_TRIAL_TASKS && (1..=64).contains(&self.trial.disagreements),
                 "trial-tasks must be at most 1,024, and trial-disagreements 1 to 64",
             ),
         ];

@@ -9,7 +9,7 @@ use eigenshift_types::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::command::{ComplaintKind, Intent, Obstacle, PlanTask, Publication};
+use crate::command::{ComplaintKind, Intent, HealthIssue, PlanTask, Publication};
 use crate::queue::Queue;
 use crate::rotation::Rotation;
 use crate::settings::{LEDGER_VERSION, Settings};
@@ -21,7 +21,7 @@ pub enum TriggerId {
     Timer {
         /// Name of the timer in the configuration.
         name: String,
-        /// When the timer's slot began, in milliseconds since 1970. So a timer goes on when its period changes.
+        /// Start of the timer's slot, as Unix time in milliseconds. Unlike a slot number, this stays unique when the period changes.
         start: u64,
     },
     Event {
@@ -43,7 +43,7 @@ impl TriggerId {
         Self::Event { chain_id, block_hash: event.block.hash, tx: event.tx, log_index: event.index }
     }
 
-    /// Whether this is a timer's slot that begins after a time, in milliseconds since 1970.
+    /// Whether this is a timer slot that begins after the given Unix time, in milliseconds.
     #[must_use]
     pub fn begins_after(&self, after: u64) -> bool {
         matches!(self, Self::Timer { start, .. } if *start > after)
@@ -53,15 +53,15 @@ impl TriggerId {
 /// One node of one operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// The message with which the operator joined.
+    /// The operator's signed join authorization.
     pub join: SignedJoin,
-    /// The node signs only tasks that were created after this log index, because an earlier node of its operator may have signed the
-    /// others. It is the index of its join or, in a successor, the value of [`State::last_departure`] at that time.
+    /// The node signs only tasks created after this log index, because a previous node of its operator may have signed earlier ones. It is
+    /// the index of the join or, in a successor, the value of [`State::last_departure`] at that time.
     pub joined_at: u64,
     /// Whether the leader marked the member as down, because it did not respond.
     pub down: bool,
-    /// Why the member cannot lead or aggregate, as itself and the voters say.
-    pub obstacles: BTreeMap<NodeId, Obstacle>,
+    /// Health issues of this member, by reporter: the member itself or a voter.
+    pub obstacles: BTreeMap<NodeId, HealthIssue>,
     /// The command ids that the member has used.
     pub commands: Window,
 }
@@ -81,7 +81,7 @@ impl Member {
         &self.join.join.node_key
     }
 
-    /// Whether the operator signed this member's message at a later block than another one.
+    /// Whether this member's join authorization names a later block than `other`.
     #[must_use]
     pub const fn supersedes(&self, other: &Join) -> bool {
         self.join.join.block.number > other.block.number
@@ -92,7 +92,7 @@ impl Member {
 pub enum Phase {
     /// The aggregator collects responses.
     Open,
-    /// The aggregator has announced a transaction with the answer.
+    /// The aggregator has recorded the intent to submit the result.
     Submitting,
     /// The task has ended. No phase follows.
     Closed(Outcome),
@@ -104,21 +104,20 @@ pub struct Task {
     pub trigger: TriggerId,
     /// Log index of the entry that created the task, or began its latest attempt.
     pub created_at: u64,
-    /// Log index of the first creation. It is lower than `created_at` if a reorganisation moved the task's event to another
-    /// block, or if this is a later attempt.
+    /// Log index of the first creation. It is lower than `created_at` if a reorg moved the task's event to another block, or if this is a
+    /// retry.
     pub first_created_at: u64,
-    /// Whether the answer goes on chain.
+    /// Whether the result is submitted on chain.
     pub submits: bool,
     pub aggregator: NodeId,
-    /// How often the task was given to another aggregator.
+    /// How often the task was reassigned.
     pub assignment_epoch: u64,
     pub phase: Phase,
-    /// The certificates so far. They are dropped only if most voters find one of them false.
+    /// The certificates so far. They are dropped only if a majority of voters finds one of them invalid.
     pub certificates: BTreeMap<ResponseKey, Certificate>,
-    /// Announced transactions with the answer, oldest first.
+    /// Transaction intents for submitting the result, oldest first.
     pub intents: Vec<Intent>,
-    /// Whether more than half the members report that the task's receipt is not on their chain. The aggregator then has
-    /// to submit the answer again.
+    /// Whether a majority reports that the task's receipt is not on chain. The aggregator must then resubmit the result.
     pub disputed: bool,
 }
 
@@ -148,9 +147,9 @@ impl Task {
 /// A task that a transaction will create on chain. The event of that transaction then creates it in the ledger.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlannedTask {
-    /// The newest announced transaction.
+    /// The most recent transaction intent.
     pub latest: PlanTask,
-    /// Hashes of all announced transactions, oldest first. Each of them may be mined.
+    /// Hashes of all recorded transactions, oldest first. Any of them may be mined.
     pub txs: Vec<B256>,
 }
 
@@ -198,16 +197,16 @@ pub struct Proposal {
     pub publication: Publication,
 }
 
-/// Differences between the members' answers since the active bundle was activated.
+/// Differences between the members' responses since the active bundle was activated.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BundleTrial {
     /// Number of tasks created since the activation.
     pub tasks: u32,
-    /// For each member, the tasks in which its answer differed from the certified one. At most
+    /// For each member, the tasks in which its response differed from the certified result. At most
     /// [`TrialSettings::disagreements`](crate::settings::TrialSettings::disagreements) tasks per member are kept,
     /// because more have no effect.
     pub dissents: BTreeMap<NodeId, BTreeSet<TaskIndex>>,
-    /// For each response key that expired without a certificate, the digests of the members' answers.
+    /// For each response key that expired without a certificate, the digests of the members' responses.
     pub uncertified: BTreeMap<(TaskIndex, ResponseKey), BTreeMap<NodeId, B256>>,
 }
 
@@ -220,8 +219,8 @@ pub struct Cluster {
     pub start_block: u64,
 }
 
-/// The first task index and activation number of a cluster with this epoch. A successor never uses those of its predecessors, which
-/// operators may have signed. None if the epoch is too high.
+/// The first task index and activation number of a cluster with this epoch. A successor never reuses those of its predecessors, which
+/// operators may have signed. `None` if the epoch is too high.
 #[must_use]
 pub fn first_index(epoch: Epoch) -> Option<TaskIndex> {
     TaskIndex::try_from(epoch.0).ok()?.checked_mul(1 << 24)
@@ -231,11 +230,11 @@ pub fn first_index(epoch: Epoch) -> Option<TaskIndex> {
 ///
 /// Invariants:
 /// - A task is created only while fewer than `max_open_tasks` are live.
-/// - A closed task becomes live again only if its event gets a new task or, from version 4 on, if most voters find its certificate
-///   false or its question gets another attempt.
+/// - A closed task becomes live again only if its event gets a new task or, from version 4, if a majority of voters finds its certificate
+///   invalid or its question is retried.
 /// - `ended` holds the indices of the closed tasks: at most `retention`, and one more for each waiting question.
 /// - `unsettled` holds the indices of the unsettled tasks.
-/// - `sets` holds the operator set of every kept task.
+/// - `sets` holds the operator set of every retained task.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
     /// Index of the last applied entry.
@@ -258,25 +257,25 @@ pub struct State {
     pub sets: BTreeMap<B256, OperatorSet>,
     /// Digest of the operator set that was logged or used last. The set is kept for the next task.
     pub latest_set: Option<B256>,
-    /// All live tasks, and the ended ones that are still kept.
+    /// All live tasks, and the retained ended ones.
     pub tasks: BTreeMap<TaskIndex, Task>,
-    /// Ended tasks in the order of their ends. When a new receipt replaces a disputed one, the task moves to the back.
+    /// Ended tasks, in the order in which they ended. When a new receipt replaces a disputed one, the task moves to the back.
     pub ended: VecDeque<TaskIndex>,
     /// Number of task ends so far.
     pub ends: u64,
-    /// Tasks whose aggregator still has work to do. This index saves readers a search through all kept tasks. A
-    /// snapshot does not contain it, because [`State::restore`] computes it from `tasks`.
+    /// Index of the tasks whose aggregator still has work to do, which saves readers a scan of all retained tasks. Not part of a snapshot:
+    /// [`State::restore`] rebuilds it from `tasks`.
     #[serde(skip)]
     pub unsettled: BTreeSet<TaskIndex>,
-    /// From here on, the cluster looks for a free index when it numbers a task itself. A task moves this by at most
-    /// [`MAX_INDEX_STEP`], so that no leader can use up the indices.
+    /// Where the search for a free index starts when the cluster numbers a task itself. A task advances it by at most [`MAX_INDEX_STEP`],
+    /// so that a leader cannot exhaust the indices.
     pub next_index: TaskIndex,
-    /// The cluster gives no index below this one to a new task, because the index may belong to a forgotten task.
+    /// The cluster assigns no index below this one, because it may belong to an evicted task.
     pub index_floor: TaskIndex,
     /// Used triggers, oldest first, at most four times `retention`, or 1,024 if that is more. From version 4 on, events are in
     /// `queue` instead.
     pub triggers: VecDeque<TriggerId>,
-    /// Block of the last event that created a task. The search for new events starts there. Version 4 leaves it as it is.
+    /// Block of the last event that created a task. The scan for new events starts there. Not updated from version 4.
     pub event_block: u64,
     pub plans: BTreeMap<TriggerId, PlannedTask>,
     pub rotation: Rotation,
@@ -285,34 +284,31 @@ pub struct State {
     /// Digests of bundles that were active before, at most 16. If the active bundle fails, the leader activates the
     /// last bundle in this list.
     pub former_bundles: VecDeque<B256>,
-    /// The permissions with which the active bundle and the former ones became active. The cluster's first bundle has
-    /// none.
+    /// The publications that activated the current and former bundles. The cluster's first bundle has none.
     pub publications: BTreeMap<B256, Publication>,
     pub activations: u64,
     /// Bundles that publishers proposed for the next activation, by digest, at most 8.
     pub proposals: BTreeMap<B256, Proposal>,
     /// Members' reports on proposed, active and former bundles, by digest.
     pub bundle_reports: BTreeMap<B256, BundleReports>,
-    /// Members that got no answer from the active bundle, with the reason.
+    /// Members on which the active bundle produced no response, with the reason.
     pub no_answers: BTreeMap<NodeId, String>,
     pub trial: BundleTrial,
     /// The newest complaints: at most 64 combinations of term, kind and task. From version 4 on, 64 for each voter.
     pub complaints: VecDeque<Complaints>,
     /// The newest faults, at most 256.
     pub faults: VecDeque<Fault>,
-    /// The last checkpoint: first a log index, a multiple of [`CHECKPOINT_EVERY`]; then the digest of this state after
-    /// that entry.
+    /// The last checkpoint: its log index, a multiple of [`CHECKPOINT_INTERVAL`], and the digest of the state after that entry.
     pub checkpoint: (u64, B256),
     /// The digests that members have logged for the last checkpoint.
     pub digests: BTreeMap<NodeId, B256>,
-    /// Most bytes that the encoding of this state can have: its length when it was last measured, and the length of all
-    /// accepted commands since.
+    /// Upper bound on the encoded size of this state, in bytes: the last measured size plus the size of all commands accepted since.
     pub size: u64,
     /// Empty before version 4.
     #[serde(default, skip_serializing_if = "Queue::is_default")]
     pub queue: Queue,
-    /// Only in a successor: the log index at which a member last left or was replaced, or 0. Its first tasks may need the stake of
-    /// operators that join later, because survivors that signed a question in the predecessor cannot sign it again.
+    /// Only in a successor: the log index at which a member last left or was replaced, or 0. The successor's first tasks may need the stake
+    /// of operators that join later, because survivors that signed a question in the predecessor cannot sign it again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_departure: Option<u64>,
 }
@@ -320,11 +316,11 @@ pub struct State {
 /// How far an index may be above `next_index` if the cluster numbers the task.
 pub const MAX_INDEX_STEP: TaskIndex = 1024;
 
-/// Most announced transactions that a task or a plan holds.
+/// Maximum number of transaction intents per task or plan.
 pub const MAX_ANNOUNCED: usize = 64;
 
 /// Number of log entries between two checkpoints. At a checkpoint, members compare the digests of their states.
-pub const CHECKPOINT_EVERY: u64 = 256;
+pub const CHECKPOINT_INTERVAL: u64 = 256;
 
 const SNAPSHOT_VERSION: u8 = 1;
 
@@ -356,18 +352,18 @@ impl State {
         self.tasks.get(&id.0).filter(|task| task.id() == id && task.is_unsettled())
     }
 
-    /// Whether more than half of the voters are among `nodes`.
+    /// Whether `nodes` includes a majority of the voters.
     #[must_use]
     pub fn is_majority<'a>(&self, nodes: impl IntoIterator<Item = &'a NodeId>) -> bool {
         let voters: BTreeSet<&NodeId> = nodes.into_iter().filter(|node| self.voters.contains(node)).collect();
         voters.len() * 2 > self.voters.len()
     }
 
-    /// The fit voter after the leader.
+    /// The next healthy voter after the leader, wrapping around.
     #[must_use]
     pub fn next_voter(&self) -> Option<NodeId> {
-        let fit = || self.voters.iter().filter(|voter| self.is_fit(**voter) && **voter != self.leader);
-        fit().find(|voter| **voter > self.leader).or(fit().next()).copied()
+        let healthy = || self.voters.iter().filter(|voter| self.is_healthy(**voter) && **voter != self.leader);
+        healthy().find(|voter| **voter > self.leader).or(healthy().next()).copied()
     }
 
     #[must_use]
@@ -385,7 +381,7 @@ impl State {
         self.unsettled.iter().filter_map(|index| self.tasks.get(index))
     }
 
-    /// Returns the kept tasks that ended since [`State::ends`] had the value `ends`, newest end first.
+    /// Returns the retained tasks that ended since [`State::ends`] had the value `ends`, most recent first.
     pub fn ended_since(&self, ends: u64) -> impl Iterator<Item = &Task> {
         let count = usize::try_from(self.ends.saturating_sub(ends)).unwrap_or(usize::MAX);
         self.ended.iter().rev().take(count).filter_map(|index| self.tasks.get(index))
@@ -410,17 +406,24 @@ impl State {
             .any(|voter| *voter != node && self.members.contains_key(voter) && !self.is_outbound_only(*voter))
     }
 
-    /// Returns whether a member can lead and aggregate: it is up, it has a listener, and neither itself nor more than half of the
-    /// voters say that it cannot.
+    /// Returns whether a member can lead and aggregate: it is up, it has a listener, and neither the member itself nor a majority of voters
+    /// reports a health issue.
     #[must_use]
-    pub fn is_fit(&self, node: NodeId) -> bool {
+    pub fn is_healthy(&self, node: NodeId) -> bool {
         let Some(member) = self.members.get(&node) else { return false };
         let against = member.obstacles.keys().filter(|by| self.voters.contains(by)).count();
-        let is_healthy = !member.down && !member.obstacles.contains_key(&node) && against * 2 <= self.voters.len();
-        is_healthy && !self.is_outbound_only(node)
+        let has_no_issue = !member.down && !member.obstacles.contains_key(&node) && against * 2 <= self.voters.len();
+        has_no_issue && !self.is_outbound_only(node)
     }
 
-    /// Identifies all that one member cannot change alone: who belongs to the cluster, its settings and its bundle.
+    /// Former name of [`State::is_healthy`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_fit(&self, node: NodeId) -> bool {
+        self.is_healthy(node)
+    }
+
+    /// Digest of everything that a single member cannot change: the cluster's identity, members, settings and bundle.
     #[must_use]
     pub fn approved_digest(&self) -> B256 {
         let joins: BTreeMap<NodeId, &SignedJoin> =
@@ -435,8 +438,7 @@ impl State {
         proposed.or_else(|| self.publications.get(&digest))
     }
 
-    /// Returns a free index for a new task that the cluster numbers. `wanted` is above those of tasks that are not logged
-    /// yet.
+    /// Returns a free index for a new task that the cluster numbers. `wanted` is above the indices of tasks that are not logged yet.
     #[must_use]
     pub fn free_index(&self, wanted: TaskIndex) -> TaskIndex {
         let near = self.next_index..self.next_index.saturating_add(MAX_INDEX_STEP / 2);
@@ -458,10 +460,10 @@ impl State {
     }
 }
 
-/// Adds an item at the back, and removes items at the front until at most `most` are left.
-pub(crate) fn push_bounded<T>(queue: &mut VecDeque<T>, item: T, most: usize) {
+/// Appends an item, then drops the oldest items until at most `max` remain.
+pub(crate) fn push_bounded<T>(queue: &mut VecDeque<T>, item: T, max: usize) {
     queue.push_back(item);
-    while queue.len() > most {
+    while queue.len() > max {
         queue.pop_front();
     }
 }

@@ -1,4 +1,4 @@
-//! Remember which command ids an author has used, so that each command is applied once.
+//! Tracks which command ids an author has used, so that each command is applied at most once.
 
 use alloy_primitives::Uint;
 use eigenshift_types::CommandId;
@@ -19,7 +19,7 @@ pub enum Seen {
 
 /// The used command ids of one author: the highest, and two bits for each of the last 1,024.
 ///
-/// Invariant: bit `i % 64` of word `i / 64` is about the id `highest - i`. No id above `highest` is used.
+/// Invariant: bit `i % 64` of word `i / 64` represents the id `highest - i`. No id above `highest` is used.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Window {
     highest: u64,
@@ -40,7 +40,7 @@ impl Window {
             self.shift(id.0 - self.highest);
             self.highest = id.0;
         }
-        let Some((word, bit)) = self.place(id) else { return Seen::TooOld };
+        let Some((word, bit)) = self.locate(id) else { return Seen::TooOld };
         match (self.used.get_mut(word), self.refused.get(word)) {
             (Some(used), _) if *used & bit == 0 => {
                 *used |= bit;
@@ -53,20 +53,20 @@ impl Window {
 
     /// Remembers that the command with a used id was refused.
     pub fn refuse(&mut self, id: CommandId) {
-        if let Some((word, bit)) = self.place(id)
+        if let Some((word, bit)) = self.locate(id)
             && let Some(refused) = self.refused.get_mut(word)
         {
             *refused |= bit;
         }
     }
 
-    /// Word and bit of an id. None if it is too old.
-    fn place(&self, id: CommandId) -> Option<(usize, u64)> {
+    /// Word index and bit mask of an id, or `None` if it is outside the window.
+    fn locate(&self, id: CommandId) -> Option<(usize, u64)> {
         let behind = self.highest.checked_sub(id.0).filter(|behind| *behind < WIDTH)?;
         Some((usize::try_from(behind / 64).ok()?, 1 << (behind % 64)))
     }
 
-    /// Moves all bits up, to make room for higher ids.
+    /// Slides the window towards higher ids.
     fn shift(&mut self, by: u64) {
         for bits in [&mut self.used, &mut self.refused] {
             let shifted =

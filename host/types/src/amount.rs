@@ -1,4 +1,4 @@
-//! Amounts of the chain's own coin, as people write them: `0.5 ether`, `20 gwei`, `7 wei`.
+//! Amounts of the chain's native currency in human-readable form: `0.5 ether`, `20 gwei`, `7 wei`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -13,7 +13,7 @@ const UNITS: [(&str, usize); 3] = [("ether", 18), ("gwei", 9), ("wei", 0)];
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Amount(pub U256);
 
-/// The text is no amount.
+/// The text is not a valid amount.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("write a number and its unit, wei, gwei or ether, like \"0.5 ether\"")]
 pub struct InvalidAmount;
@@ -68,7 +68,7 @@ impl Serialize for Amount {
 impl<'de> Deserialize<'de> for Amount {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
-        text.parse().map_err(|error| de::Error::custom(format!("{text:?} is no amount: {error}")))
+        text.parse().map_err(|error| de::Error::custom(format!("{text:?} is not a valid amount: {error}")))
     }
 }
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::AvsId;
 
-/// Number and hash of a block. After a reorganisation, another block can have the same number, but not the same hash.
+/// Number and hash of a block. After a reorg, another block can have the same number, but not the same hash.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct BlockRef {
     /// Height of the block; the genesis block has 0.

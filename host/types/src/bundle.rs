@@ -20,8 +20,7 @@ pub fn sha256(bytes: &[u8]) -> B256 {
 }
 
 impl Bundle {
-    /// Makes a bundle of a WebAssembly binary and the text of its `avs.toml`. Does not check them: the plugin host does
-    /// that when it loads the bundle.
+    /// Creates a bundle from a WebAssembly binary and the text of its `avs.toml`. The plugin host validates both when it loads the bundle.
     #[must_use]
     pub fn new(component: impl Into<Bytes>, manifest: impl Into<String>) -> Self {
         let component = component.into();
@@ -45,8 +44,8 @@ impl Bundle {
         &self.manifest
     }
 
-    /// Whether the other bundle has the same component, and the same text but for a byte order mark, line ends, and empty lines at
-    /// the end. Editors change these.
+    /// Whether both bundles have the same component and the same manifest, ignoring what editors change: a byte order mark, line endings
+    /// and trailing blank lines.
     #[must_use]
     pub fn means_the_same_as(&self, other: &Self) -> bool {
         fn lines(text: &str) -> impl Iterator<Item = &str> {
@@ -64,7 +63,7 @@ impl Bundle {
         [length.to_be_bytes().as_slice(), manifest, &self.component].concat().into()
     }
 
-    /// Reads the encoding of [`Bundle::to_bytes`]. Returns none if bytes are missing or the manifest is not UTF-8.
+    /// Decodes the output of [`Bundle::to_bytes`]. Returns `None` if it is truncated or the manifest is not UTF-8.
     #[must_use]
     pub fn from_bytes(bytes: &Bytes) -> Option<Self> {
         let (length, rest) = bytes.split_first_chunk::<4>()?;

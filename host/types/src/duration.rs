@@ -1,6 +1,6 @@
-//! Durations as people write them in files: `90s`, `2h`.
+//! Durations in human-readable form: `90s`, `2h`.
 
-/// Returns the shortest text for so many milliseconds. It has no days: `avs.toml` and release 0.1 do not take them.
+/// Formats milliseconds in the largest exact unit. Never uses days, which `avs.toml` and release 0.1 do not accept.
 #[must_use]
 pub fn text(ms: u64) -> String {
     let units = [(3_600_000, "h"), (60_000, "m"), (1000, "s")];

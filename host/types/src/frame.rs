@@ -5,7 +5,7 @@
 //! bytes 1-4   CRC-32 of the content, big-endian
 //! bytes 5-    content: MessagePack with field names
 //! ```
-//! The checksum finds incomplete and damaged data. It does not prove who wrote the data.
+//! The checksum detects truncated and corrupt data. It does not authenticate the writer.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -16,9 +16,9 @@ pub enum FrameError {
     /// The frame is shorter than a header, or longer than the reader allows.
     #[error("the frame has {len} bytes, expected 5 to {max}")]
     Length {
-        /// Bytes of the frame.
+        /// Length of the frame, in bytes.
         len: usize,
-        /// Most bytes that the reader allows.
+        /// Maximum length that the reader accepts, in bytes.
         max: usize,
     },
     /// Another version of EigenShift wrote the frame.
@@ -31,7 +31,7 @@ pub enum FrameError {
         /// Format version that this software reads.
         expected: u8,
     },
-    /// The content does not match its checksum: it is incomplete or damaged.
+    /// The content does not match its checksum: it is truncated or corrupt.
     #[error("the checksum does not match: the data is incomplete or damaged")]
     Checksum,
     /// The content is not an encoding of the expected type.
@@ -39,12 +39,11 @@ pub enum FrameError {
     Content(#[from] rmp_serde::decode::Error),
 }
 
-const HEADER: usize = 5;
+const HEADER_BYTES: usize = 5;
 
 /// Encodes a value as MessagePack with field names. Equal values give equal bytes.
 ///
-/// Every type of this project can be serialised. If a type fails all the same, the result is the error's text, which no
-/// reader can decode.
+/// Every type in this project can be serialised. If serialisation fails anyway, the result is the error's text, which no reader can decode.
 #[must_use]
 pub fn canonical<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
     rmp_serde::to_vec_named(value).unwrap_or_else(|error| error.to_string().into_bytes())
@@ -54,14 +53,14 @@ pub fn canonical<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
 #[must_use]
 pub fn encode<T: Serialize + ?Sized>(version: u8, value: &T) -> Vec<u8> {
     let content = canonical(value);
-    let mut bytes = Vec::with_capacity(HEADER + content.len());
+    let mut bytes = Vec::with_capacity(HEADER_BYTES + content.len());
     bytes.push(version);
     bytes.extend_from_slice(&crc32fast::hash(&content).to_be_bytes());
     bytes.extend_from_slice(&content);
     bytes
 }
 
-/// Returns the version of a frame's content. Where several versions exist, the reader chooses the type by it.
+/// Returns the version of a frame's content, so that a reader of several versions can choose the type.
 #[must_use]
 pub fn version(bytes: &[u8]) -> Option<u8> {
     bytes.first().copied()
@@ -75,7 +74,7 @@ pub fn decode<T: DeserializeOwned>(version: u8, bytes: &[u8], max: usize) -> Res
     if bytes.len() > max {
         return Err(FrameError::Length { len: bytes.len(), max });
     }
-    let Some((header, content)) = bytes.split_first_chunk::<HEADER>() else {
+    let Some((header, content)) = bytes.split_first_chunk::<HEADER_BYTES>() else {
         return Err(FrameError::Length { len: bytes.len(), max });
     };
     let [found, checksum @ ..] = *header;

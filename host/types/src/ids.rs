@@ -35,8 +35,7 @@ number!(
     Epoch
 );
 number!(
-    /// Number that a node gives to a command. The ledger applies each number of a node only once, so a repeated command
-    /// has no second effect.
+    /// Number that a node assigns to a command. The ledger applies each number at most once per node, which makes retries idempotent.
     CommandId
 );
 
@@ -89,7 +88,7 @@ impl Stake {
         self.0
     }
 
-    /// Returns the sum, or none if the sum is 2^256 or more.
+    /// Returns the sum, or `None` on overflow.
     #[must_use]
     pub fn checked_add(self, other: Self) -> Option<Self> {
         self.0.checked_add(other.0).map(Self)
@@ -130,7 +129,7 @@ impl Serialize for Stake {
 impl<'de> Deserialize<'de> for Stake {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
-        // The parser of U256 also takes an empty text, and underscores.
+        // The `U256` parser would also accept an empty string, and underscores.
         if text.is_empty() || !text.bytes().all(|digit| digit.is_ascii_digit()) {
             return Err(serde::de::Error::custom("a stake is a decimal number"));
         }

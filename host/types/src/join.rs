@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{BlockRef, ClusterId, NodeId, NodePublicKey, Service};
 
-/// The Raft URL of a member without a listener. No host has this name (RFC 6761), and nobody dials it.
+/// The Raft URL of a member without a listener. The name is reserved (RFC 6761), and is never dialled.
 pub const OUTBOUND_RAFT_URL: &str = "https://outbound.invalid:1";
 /// The public URL of a member without a listener.
 pub const OUTBOUND_HTTP_URL: &str = "http://outbound.invalid:1";
@@ -30,7 +30,7 @@ mod typed {
     }
 }
 
-/// An operator's statement that a node, with its key and URLs, acts for the operator in a cluster.
+/// A join authorization: an operator declares that a node, with its key and URLs, acts for it in a cluster.
 ///
 /// The EIP-712 domain has the name `EigenShift`, the version `1`, and the AVS's chain id and service manager.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,7 +48,7 @@ pub struct Join {
     pub http_url: String,
     /// Public key of the node.
     pub node_key: NodePublicKey,
-    /// A recent block. Members refuse a message with an old block, so that nobody can use an old message.
+    /// A recent block. Members refuse an old one, which prevents replay.
     pub block: BlockRef,
     /// The node that issued the challenge; 0 at bootstrap.
     pub issuer: NodeId,
@@ -57,7 +57,7 @@ pub struct Join {
 }
 
 impl Join {
-    /// Whether the node accepts no connections. Only ledger version 4 and later give that a meaning.
+    /// Whether the node accepts no inbound connections. Meaningful only from ledger version 4.
     #[must_use]
     pub fn is_outbound_only(&self) -> bool {
         self.raft_url == OUTBOUND_RAFT_URL
@@ -115,8 +115,7 @@ pub struct SignedJoin {
 }
 
 impl SignedJoin {
-    /// Returns whether the signature is from the account [`Join::operator`]. Refuses a signature with a high s, because
-    /// that is a second valid encoding of the same signature.
+    /// Returns whether [`Join::operator`] signed the message. Rejects malleable signatures (high `s`).
     #[must_use]
     pub fn is_authentic(&self) -> bool {
         let Ok(signature) = Signature::from_raw(&self.signature) else { return false };

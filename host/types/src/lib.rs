@@ -1,10 +1,10 @@
-//! Define the types that all crates of the host share.
+//! Types shared by all crates of the host.
 //!
 //! Nothing here does IO, reads a clock or draws randomness.
 //!
 //! # Layout
-//! - [`ids`]: identifiers. Each is a type of its own, so that the compiler finds mix-ups.
-//! - [`amount`], [`duration`]: amounts of the chain's coin, and durations, as people write them.
+//! - [`ids`]: identifiers. Each is a newtype, so that the compiler catches mix-ups.
+//! - [`amount`], [`duration`]: amounts of native currency and durations, in human-readable form.
 //! - [`block`]: blocks, contract events, and the data that identifies an AVS.
 //! - [`bundle`]: a WebAssembly component with its `avs.toml`, and their digest.
 //! - [`operators`]: operator sets: keys and stakes of all operators at one block.

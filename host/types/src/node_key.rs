@@ -17,12 +17,12 @@ impl fmt::Debug for NodeKey {
     }
 }
 
-// The fixed head of a PKCS#8 v1 document for Ed25519 (RFC 8410, section 7).
+// The fixed prefix of a PKCS#8 v1 document for Ed25519 (RFC 8410, section 7).
 const PKCS8_HEAD: [u8; 16] =
     [0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20];
 
 impl NodeKey {
-    /// Makes the key that belongs to a seed.
+    /// Derives the key from a seed.
     #[must_use]
     pub fn from_seed(seed: &[u8; 32]) -> Self {
         Self(SigningKey::from_bytes(seed))
@@ -48,8 +48,8 @@ impl NodeKey {
         NodePublicKey(B256::from(self.0.verifying_key().to_bytes()))
     }
 
-    /// Signs a message. Each kind of message must begin with its own domain text, so that a signature of one kind never
-    /// serves for another.
+    /// Signs a message. Each kind of message must begin with its own domain separator, so that a signature cannot be reused as another
+    /// kind.
     #[must_use]
     pub fn sign(&self, message: &[u8]) -> NodeSignature {
         NodeSignature(FixedBytes::from(self.0.sign(message).to_bytes()))

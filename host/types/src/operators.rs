@@ -15,7 +15,7 @@ pub enum RegistryKind {
     OperatorRegistry,
     /// EigenLayer's middleware. The registry is its `SlashingRegistryCoordinator` (earlier: `RegistryCoordinator`).
     Middleware,
-    /// An operator set of EigenLayer's core. Its operator tables are brought to a `BN254CertificateVerifier`.
+    /// An operator set in EigenLayer's core contracts. Its operator tables are transported to a `BN254CertificateVerifier`.
     OperatorSet,
 }
 
@@ -30,7 +30,7 @@ pub enum Registry {
     },
     /// See [`RegistryKind::OperatorSet`].
     OperatorSet(TableRegistry),
-    /// See [`RegistryKind::OperatorRegistry`]. Its encoding is only the address, as it was before there were others.
+    /// See [`RegistryKind::OperatorRegistry`]. Encoded as the bare address, for compatibility with data that predates the other kinds.
     #[serde(untagged)]
     OperatorRegistry(Address),
 }
@@ -43,7 +43,7 @@ impl From<Address> for Registry {
 }
 
 impl Registry {
-    /// Returns which contracts they are.
+    /// Returns the kind of registry.
     #[must_use]
     pub const fn kind(&self) -> RegistryKind {
         match self {
@@ -53,7 +53,7 @@ impl Registry {
         }
     }
 
-    /// Returns the contract that knows the operators. That of an operator set may be on another chain than the AVS.
+    /// Returns the contract that lists the operators. For an operator set, it may be on a different chain than the AVS.
     #[must_use]
     pub const fn address(&self) -> Address {
         match self {

@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 use crate::node_key::{NodeKey, NodePublicKey, NodeSignature};
 use crate::{ClusterId, Epoch, NodeId, ResponseKey, TaskIndex, frame};
 
-/// An operator's signed response, in an envelope that says which node sends it.
+/// An operator's signed response, in an envelope that identifies the sending node.
 ///
-/// The sender's own connection or the envelope's signature proves that, so that the aggregator can limit each sender. The BLS
-/// signature inside proves the operator's answer.
+/// The connection or the envelope's signature authenticates the sender, so that the aggregator can limit each one. The BLS signature inside
+/// authenticates the operator's response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ResponseEnvelope {
@@ -21,20 +21,20 @@ pub struct ResponseEnvelope {
     pub node: NodeId,
     /// The task that the response answers.
     pub task: TaskIndex,
-    /// How often the task was given to another aggregator, as the sender knows it. The receiver compares it with its
-    /// own count: a response can arrive after its task was reassigned.
+    /// How often the task was reassigned, as far as the sender knows. The receiver compares it with its own count, because a response can
+    /// arrive after a reassignment.
     pub assignment_epoch: u64,
     /// Subject of the response.
     pub key: ResponseKey,
-    /// The operator's answer, in the AVS's own encoding.
+    /// The operator's response, in the AVS's own encoding.
     pub payload: Bytes,
     /// The digest that the operator signed.
     pub digest: B256,
-    /// More data from the plugin for the aggregator. The BLS signature does not cover it.
+    /// Extra data from the plugin for the aggregator. The BLS signature does not cover it.
     pub extension: Bytes,
     /// The operator's BLS signature over `digest`: an uncompressed point, in G1 over BN254 and in G2 over BLS12-381.
     pub signature: Bytes,
-    /// Signature of the sender's node key over all fields above. Zeros on the sender's own connection.
+    /// Signature of the sender's node key over all fields above. Zero if the connection already authenticates the sender.
     pub envelope_signature: NodeSignature,
 }
 

@@ -42,19 +42,19 @@ pub struct TaskSpec {
 /// Returns the digest that operators sign for a digest of the AVS's logic. `table_time` is that of the task, see
 /// [`TaskSpec::table_time`].
 ///
-/// EigenLayer's verifier of operator tables wants the table's time in the signed digest. Other contracts want the digest of
-/// the logic as it is.
+/// EigenLayer's verifier for operator tables expects the table's timestamp in the signed digest. Other contracts expect the logic's digest
+/// unchanged.
 #[must_use]
 pub fn signed_digest(table_time: Option<u32>, digest: B256) -> B256 {
     table_time.map_or(digest, |time| certificate_digest(time, digest))
 }
 
-/// How a task ended. The outcome changes only if most members do not find the transaction's receipt on their chain. The
-/// answer is then submitted again, and the outcome names the new transaction.
+/// How a task ended. The outcome changes only if a majority cannot find the transaction's receipt on chain. The result is then resubmitted,
+/// and the outcome names the new transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// A transaction with the answer is on chain.
+    /// A transaction with the result is confirmed on chain.
     Finalized {
         /// Hash of the transaction.
         tx: B256,
@@ -67,7 +67,7 @@ pub enum Outcome {
     Expired,
     /// The task cannot be finished.
     Failed {
-        /// The reason, as text for people.
+        /// Human-readable text.
         reason: String,
     },
 }
@@ -100,8 +100,8 @@ impl Bitmap {
         self.0.get(position / 8).is_some_and(|byte| byte & (1 << (position % 8)) != 0)
     }
 
-    /// Returns whether this is the canonical bitmap over `len` positions: it has no byte too many or too few, and no
-    /// bit beyond the end.
+    /// Returns whether this is a canonical bitmap over `len` positions: it has exactly the required bytes, and no bit is set beyond the
+    /// end.
     #[must_use]
     pub fn fits(&self, len: usize) -> bool {
         self.0.len() == len.div_ceil(8) && (len..self.0.len() * 8).all(|position| !self.contains(position))
@@ -123,7 +123,7 @@ pub struct Certificate {
     pub task: TaskIndex,
     /// What the responses are about, for example one price source.
     pub key: ResponseKey,
-    /// The certified answer, in the AVS's own encoding.
+    /// The certified result, in the AVS's own encoding.
     pub payload: Bytes,
     /// The digest that the operators signed.
     pub digest: B256,

@@ -1,10 +1,10 @@
-//! Ask the voters whether a node that claims to lead was elected, and stop following a leader that misbehaves.
+//! Verifies with the voters that a node claiming to lead was elected, and shuns a leader that misbehaves.
 //!
 //! A node follows the leader that it voted for. It follows another leader in two cases:
-//! - More than half of the voters have voted for that leader.
-//! - Not enough voters answer for that, but more answers name that leader than another one.
+//! - A majority of voters has voted for that leader.
+//! - Too few voters reply to form a majority, but more replies name that leader than another one.
 //!
-//! So a member that lies about its election cannot lead a node that reaches the other voters.
+//! So a member that falsely claims to be elected cannot lead a node that can reach the other voters.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::Pulse;
+use super::Heartbeater;
 use crate::network::GroupClient;
 use crate::peers::Peer;
 use crate::raft::{Member, Raft};
@@ -25,17 +25,17 @@ use crate::record::VoteRecord;
 use crate::transport::Lane;
 use crate::transport::rpc::{Call, CallReply};
 
-const ANSWER: Duration = Duration::from_secs(2);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct ElectionCheck {
     pub(crate) client: Arc<GroupClient>,
     pub(super) raft: Raft,
-    pub(crate) pulse: Arc<Pulse>,
+    pub(crate) heartbeater: Arc<Heartbeater>,
     pub(super) voters: watch::Receiver<Vec<NodeId>>,
     /// Term and node of the last leader that the voters confirmed.
     pub(super) confirmed: Mutex<Option<(u64, u64)>>,
-    /// The leaders that this node left, and until when (monotonic).
-    pub(super) left: Mutex<BTreeMap<NodeId, Duration>>,
+    /// The leaders that this node refuses to follow, and until when (monotonic).
+    pub(super) shunned: Mutex<BTreeMap<NodeId, Duration>>,
 }
 
 impl ElectionCheck {
@@ -44,14 +44,14 @@ impl ElectionCheck {
         self.raft.server_metrics().borrow_watched().vote.into()
     }
 
-    /// Whether this node leads, or has lately taken a message of a leader.
+    /// Whether this node leads, or has recently accepted a message from a leader.
     pub(crate) fn hears_leader(&self) -> bool {
         let leads = self.raft.metrics().borrow_watched().state.is_leader();
-        leads || self.pulse.has_heard_within(self.client.timing.election_max)
+        leads || self.heartbeater.has_heard_within(self.client.timing.election_max)
     }
 
-    /// The members that this node must be connected to if it has no listener: the voters and its leader. While it hears no leader, its
-    /// list of voters may be out of date, so these are all members with a listener.
+    /// The members that an outbound-only node must stay connected to: the voters and its leader. While it hears no leader, its list of
+    /// voters may be stale, so this returns all members with a listener.
     pub(crate) fn callers(&self) -> Vec<Member> {
         let book = &self.client.book;
         let voters = self.voters.borrow().clone();
@@ -68,23 +68,23 @@ impl ElectionCheck {
         peers.into_iter().map(member).filter(|member| !member.is_outbound_only()).collect()
     }
 
-    /// Stops following and electing this leader for some time. If more than half of the voters do the same, the time is enough to
-    /// elect another leader. Otherwise this node follows the same leader again.
+    /// Temporarily refuses to follow or vote for this leader. If a majority of voters does the same, there is enough time to elect another
+    /// leader. Otherwise this node follows the same leader again.
     pub(crate) fn stop_following(&self, leader: NodeId) {
         let now = self.client.env.clock.monotonic();
-        let mut left = self.left.lock();
-        left.retain(|_, until| now < *until);
-        left.insert(leader, now + self.client.timing.election_max * 4);
+        let mut shunned = self.shunned.lock();
+        shunned.retain(|_, until| now < *until);
+        shunned.insert(leader, now + self.client.timing.election_max * 4);
     }
 
-    /// Comes back to a node that leadership is handed to. Otherwise this node would follow nobody, and stop the next election.
-    pub(crate) fn come_back_to(&self, leader: NodeId) {
-        self.left.lock().remove(&leader);
+    /// Stops shunning the target of a leadership transfer. Otherwise this node would follow no leader, and block the next election.
+    pub(crate) fn stop_shunning(&self, leader: NodeId) {
+        self.shunned.lock().remove(&leader);
     }
 
-    pub(crate) fn has_left(&self, leader: NodeId) -> bool {
+    pub(crate) fn is_shunned(&self, leader: NodeId) -> bool {
         let now = self.client.env.clock.monotonic();
-        self.left.lock().get(&leader).is_some_and(|until| now < *until)
+        self.shunned.lock().get(&leader).is_some_and(|until| now < *until)
     }
 
     pub(crate) async fn is_elected(&self, claim: VoteRecord) -> bool {
@@ -110,7 +110,7 @@ impl ElectionCheck {
         is_elected
     }
 
-    /// Whether more than half of the voters answer this node, itself included. Only then can it be elected.
+    /// Whether this node reaches a majority of voters, counting itself. Only then can it be elected.
     pub(crate) async fn reaches_voters(&self) -> bool {
         let own = self.client.identity.node;
         let voters = self.voters.borrow().clone();
@@ -118,41 +118,41 @@ impl ElectionCheck {
         let others = members.filter(|peer| peer.node != own && voters.contains(&peer.node));
         let mut asked: FuturesUnordered<_> = others
             .map(|peer| async move {
-                let limit = self.client.timing.election_max;
-                self.client.call(peer.node, &peer.into(), Lane::Pulse, Call::LastVote, limit).await.is_ok()
+                let timeout = self.client.timing.election_max;
+                self.client.call(peer.node, &peer.into(), Lane::Control, Call::LastVote, timeout).await.is_ok()
             })
             .collect();
         let mut reached = usize::from(voters.contains(&own));
         while reached * 2 <= voters.len() {
             match asked.next().await {
-                Some(answers) => reached += usize::from(answers),
+                Some(has_replied) => reached += usize::from(has_replied),
                 None => return false,
             }
         }
         true
     }
 
-    /// Asks the voters whether what a leader says is true. `judge` says whether an answer confirms it, contradicts it, or
-    /// neither. The leader's own word counts as one.
+    /// Asks the voters to confirm a leader's claim. `judge` returns whether a reply confirms it, contradicts it, or neither. The leader
+    /// counts as one confirmation.
     pub(crate) async fn voters_confirm(
         &self,
         leader: NodeId,
-        question: &Call,
+        request: &Call,
         judge: impl Fn(CallReply) -> Option<bool>,
     ) -> bool {
         let own = self.client.identity.node;
         let voters = self.voters.borrow().clone();
         let members = self.client.book.members();
-        // A new node does not know who votes, and a node that was away for long knows nobody who still does.
+        // A new node does not know the voters, and after a long absence a node may know none of the current ones.
         let knows_voters = members.iter().any(|peer| voters.contains(&peer.node));
         let may_vote = |peer: &Peer| if knows_voters { voters.contains(&peer.node) } else { !peer.is_outbound_only() };
         let electorate: Vec<Peer> = members.into_iter().filter(may_vote).collect();
         let all = electorate.len();
-        let lane = if knows_voters { Lane::Pulse } else { Lane::Census };
+        let lane = if knows_voters { Lane::Control } else { Lane::Census };
         let mut votes = usize::from(!knows_voters || voters.contains(&leader));
         let others = electorate.into_iter().filter(|peer| peer.node != leader && peer.node != own);
         let mut asked: FuturesUnordered<_> = others
-            .map(|peer| async move { self.client.call(peer.node, &peer.into(), lane, question.clone(), ANSWER).await })
+            .map(|peer| async move { self.client.call(peer.node, &peer.into(), lane, request.clone(), REPLY_TIMEOUT).await })
             .collect();
         let mut against = 0;
         while votes * 2 <= all {
@@ -163,7 +163,7 @@ impl ElectionCheck {
                     None => {}
                 },
                 Some(Err(_)) => {}
-                // Those that do not answer may have left. If this node waited for them, it could never learn that.
+                // Voters that do not reply may have left. If this node waited for them, it could never learn that.
                 None => return votes > against,
             }
         }

@@ -27,7 +27,7 @@ pub struct Health {
     pub leader: Option<NodeId>,
     /// Index of the last entry in the log.
     pub last_log: Option<u64>,
-    /// The log no longer contains the entries up to this index. A snapshot has their result.
+    /// Entries up to this index have been compacted into a snapshot.
     pub purged: Option<u64>,
     /// All members, including this node.
     pub members: BTreeMap<NodeId, PeerHealth>,
@@ -37,7 +37,7 @@ pub struct Health {
 pub struct PeerHealth {
     /// False for a learner.
     pub voter: bool,
-    /// Time since the member last answered this leader. `None` if it never did, or if this node does not lead.
+    /// Time since the member last replied to this leader. `None` if it never did, or if this node does not lead.
     pub silent_for: Option<Duration>,
 }
 

@@ -1,4 +1,4 @@
-//! Follow who leads, and find out when this node can act as the leader.
+//! Tracks the current leader, and determines when this node is ready to act as leader.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -20,12 +20,11 @@ pub struct Leadership {
     pub term: u64,
     /// The leader of that term. `None` until this node knows it.
     pub leader: Option<NodeId>,
-    /// Whether this node leads, a quorum has confirmed it, and everything that was committed before is applied here.
-    /// The leader starts its work only then: earlier it could act on an old state.
+    /// Whether this node leads, a quorum has confirmed it, and everything committed earlier is applied here. The leader starts its work
+    /// only then, or it could act on stale state.
     ///
-    /// This can still be true for as long as [`Timing::election_max`](crate::Timing) after the others have stopped following.
-    /// So before an action that must not happen twice, add an entry to the log, or call
-    /// [`crate::Group::confirm_leadership`].
+    /// This can stay true for up to [`Timing::election_max`](crate::Timing) after the others have stopped following. So before an action
+    /// that must not happen twice, append a log entry or call [`crate::Group::confirm_leadership`].
     pub ready: bool,
 }
 
@@ -34,12 +33,12 @@ pub(super) async fn confirm(raft: &Raft) -> bool {
     raft.ensure_linearizable(ReadPolicy::ReadIndex).await.is_ok()
 }
 
-/// Ends this node's term as leader. openraft has no call for that: its leader follows only a vote of a higher term. Returns false if
+/// Ends this node's term as leader. openraft has no API for this: a leader steps down only on a vote with a higher term. Returns false if
 /// the group has stopped.
 pub(super) async fn step_down(raft: &Raft) -> bool {
     let metrics = raft.metrics().borrow_watched().clone();
     if !metrics.state.is_leader() {
-        // With a higher term than the next leader's, this node could not follow it.
+        // Raising the term above the next leader's would keep this node from following it.
         return true;
     }
     let own = LeaderId { term: metrics.current_term, node_id: metrics.id };
@@ -47,12 +46,12 @@ pub(super) async fn step_down(raft: &Raft) -> bool {
     // No node has the id 0.
     let vote = VoteRecord { term: metrics.current_term.saturating_add(1), node: 0, committed: false };
     let mut request = VoteRequest::new(vote.into(), last);
-    // This leader has given its lease up.
+    // Bypass this leader's own lease.
     request.leadership_transfer = true;
     raft.vote(request).await.is_ok()
 }
 
-/// Time since a quorum last answered this leader. `None` if none ever did. A leader that is the only voter needs no answer.
+/// Time since a quorum last acknowledged this leader, or `None` if none ever did. Zero for a sole voter.
 fn quorum_silence(metrics: &Metrics) -> Option<Duration> {
     if metrics.membership_config.voter_ids().all(|voter| voter == metrics.id) {
         return Some(Duration::ZERO);
@@ -67,11 +66,11 @@ pub(super) struct LeadershipWatcher {
     pub(super) raft: Raft,
     pub(super) env: Env,
     pub(super) node: NodeId,
-    /// Time between two attempts to confirm that this node leads.
-    pub(super) pause: Duration,
-    /// Time limit of one attempt.
-    pub(super) limit: Duration,
-    /// A leader that no quorum has answered for so long is not ready. After twice as much again, it does not lead any more.
+    /// Delay between two attempts to confirm that this node leads.
+    pub(super) retry_delay: Duration,
+    /// Timeout of one attempt.
+    pub(super) timeout: Duration,
+    /// A leader without a quorum acknowledgement for this long is no longer ready. After two more such periods, it steps down.
     pub(super) lease: Duration,
     pub(super) leadership: watch::Sender<Leadership>,
     /// Receives the reason if the group stops because of an error.
@@ -101,12 +100,13 @@ impl LeadershipWatcher {
         let mut changes = self.raft.server_metrics();
         let mut current = Leadership::default();
         let mut confirmation: Option<Confirmation> = None;
-        // When this node began to lead, or to wait for the others' answers again.
+        // When this node became leader, or last restarted its wait for a quorum.
         let mut since = self.env.clock.monotonic();
         loop {
             let seen = self.observe();
             if (seen.term, seen.leader) != (current.term, current.leader) {
-                (current, since) = (seen, self.env.clock.monotonic());
+                current = seen;
+                since = self.env.clock.monotonic();
                 self.leadership.send_replace(current);
                 confirmation = (current.leader == Some(self.node)).then(|| self.confirm());
             }
@@ -121,19 +121,20 @@ impl LeadershipWatcher {
                     std::future::pending::<()>().await;
                 }
                 // By then the others have elected another leader, if they can.
-                let patience = if current.ready { self.lease } else { self.lease * 2 };
-                self.until_silent(since, patience).await;
+                let max_silence = if current.ready { self.lease } else { self.lease * 2 };
+                self.until_silent(since, max_silence).await;
             };
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() { return },
                 () = alone => {
                     if current.ready {
-                        tracing::warn!("most voters do not answer this leader");
-                        (current.ready, since) = (false, self.env.clock.monotonic());
+                        tracing::warn!("this leader has lost contact with a majority of voters");
+                        current.ready = false;
+                        since = self.env.clock.monotonic();
                         self.leadership.send_replace(current);
                         confirmation = Some(self.confirm());
                     } else {
-                        tracing::warn!("this node does not lead any more: most voters do not follow it");
+                        tracing::warn!("this node steps down as leader: a majority of voters does not follow it");
                         if !step_down(&self.raft).await {
                             return;
                         }
@@ -141,8 +142,7 @@ impl LeadershipWatcher {
                     }
                 }
                 confirmed = confirmed => {
-                    // Another node may have taken over during the confirmation. The next round of the loop handles
-                    // that.
+                    // Another node may have taken over during the confirmation. The next iteration handles that.
                     let seen = self.observe();
                     let same = (seen.term, seen.leader) == (current.term, current.leader);
                     confirmation = (same && !confirmed).then(|| self.confirm());
@@ -155,7 +155,7 @@ impl LeadershipWatcher {
         }
     }
 
-    /// Returns when no quorum has answered this leader for `patience`, counted from `since` (monotonic) at the earliest.
+    /// Returns once no quorum has acknowledged this leader for `patience`, counted from `since` (monotonic) at the earliest.
     async fn until_silent(&self, since: Duration, patience: Duration) {
         loop {
             let waited = self.env.clock.monotonic().saturating_sub(since);
@@ -173,16 +173,16 @@ impl LeadershipWatcher {
         Leadership { term: metrics.vote.leader_id.term, leader: metrics.current_leader.map(NodeId), ready: false }
     }
 
-    /// Makes one attempt to confirm that this node leads. Pauses after a failure.
+    /// Makes one attempt to confirm that this node leads. Sleeps for `retry_delay` after a failure.
     fn confirm(&self) -> Confirmation {
         let raft = self.raft.clone();
         let env = self.env.clone();
-        let limit = self.limit;
-        let pause = self.pause;
+        let timeout = self.timeout;
+        let retry_delay = self.retry_delay;
         Box::pin(async move {
-            let confirmed = env.timeout(limit, confirm(&raft)).await.unwrap_or(false);
+            let confirmed = env.timeout(timeout, confirm(&raft)).await.unwrap_or(false);
             if !confirmed {
-                env.clock.sleep(pause).await;
+                env.clock.sleep(retry_delay).await;
             }
             confirmed
         })

@@ -1,8 +1,8 @@
-//! Check what a leader sends before this node logs it.
+//! Validates what a leader sends before this node logs it.
 //!
-//! Raft believes its leader. A leader that lies could contradict committed entries, make itself the only voter, or replace the
-//! whole state. So a node compares committed entries with its own log, a change of members with those that the members have
-//! approved, and what a snapshot says about that with the other voters.
+//! Raft trusts its leader. A Byzantine leader could contradict committed entries, make itself the only voter, or replace the whole state.
+//! So a node checks committed entries against its own log, membership changes against the approved members, and a snapshot's approved state
+//! against the other voters.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,10 +21,10 @@ use crate::record::{LogIdRecord, MembershipRecord, StoredMembershipRecord};
 use crate::transport::Lane;
 use crate::transport::rpc::{Call, CallReply, CallResult, Refusal, code};
 
-/// How long this node takes to apply what is committed, at most, before it checks a change of members.
-const APPLYING: Duration = Duration::from_secs(2);
-/// How long a voter has to show that it lives.
-const ANSWER: Duration = Duration::from_secs(1);
+/// How long this node waits for committed entries to be applied before it checks a membership change.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a voter has to reply to a liveness probe.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct LogCheck {
     pub(super) raft: Raft,
@@ -39,9 +39,9 @@ fn stopped(error: impl std::fmt::Display) -> Refusal {
     Refusal::new(code::STOPPED, error.to_string())
 }
 
-/// Finds what the members have not approved in a change from `before` to `next`. Returns the voters that lose their vote
-/// although they still belong to the group and have a listener: only dead ones may.
-fn lost_votes(
+/// Fails if the change from `before` to `next` contains something that the members have not approved. Otherwise returns the demoted voters
+/// that still belong to the group and have a listener: only dead ones may be demoted.
+fn demoted_voters(
     before: &MembershipRecord,
     next: &MembershipRecord,
     approved: &BTreeMap<u64, Member>,
@@ -49,7 +49,7 @@ fn lost_votes(
     let (Some(voters), Some(later)) = (before.configs.last(), next.configs.last()) else { return Ok(BTreeSet::new()) };
     // The first step of a change has the old and the new voters, the second one only the new ones.
     if next.configs.first() != Some(voters) {
-        return Err("it skips the step in which the old voters agree".to_owned());
+        return Err("it skips joint consensus with the old voters".to_owned());
     }
     let is_new = |(node, member): &(&u64, &Member)| before.nodes.get(node) != Some(member);
     if let Some((node, _)) = next.nodes.iter().filter(is_new).find(|(node, member)| approved.get(node) != Some(member))
@@ -57,7 +57,7 @@ fn lost_votes(
         return Err(format!("nobody approved node {node} with this address and key"));
     }
     if let Some(node) = before.nodes.keys().find(|node| !next.nodes.contains_key(node) && approved.contains_key(node)) {
-        return Err(format!("nobody approved that node {node} leaves"));
+        return Err(format!("nobody approved the removal of node {node}"));
     }
     let is_outbound_only = |node: u64| next.nodes.get(&node).is_some_and(Member::is_outbound_only);
     if let Some(node) = later.difference(voters).copied().find(|node| is_outbound_only(*node)) {
@@ -71,8 +71,8 @@ fn lost_votes(
 }
 
 impl LogCheck {
-    /// Returns the entry with this index in this node's log, if the log also has the later entry `shared` of the leader's log.
-    /// Then both logs are the same up to there. Otherwise this node's entry may be one that was never committed.
+    /// Returns this node's entry at `index`, provided that its log also contains `shared`, a later entry of the leader's log. Both logs
+    /// then match up to that point. Otherwise this node's entry may never have been committed.
     pub(crate) async fn entry_before(&self, index: u64, shared: LogIdRecord) -> Result<Option<LogIdRecord>, Refusal> {
         let entry = move |state: &openraft::RaftState<Types>| {
             let known = |index| state.log_ids.get(index).map(LogIdRecord::from);
@@ -91,7 +91,7 @@ impl LogCheck {
         }
         let contradiction = move |state: &openraft::RaftState<Types>| {
             let known = |id: &LogIdRecord| state.log_ids.get(id.index).map(LogIdRecord::from);
-            // Entries with lower indices are not of a later leader. This node may have deleted them already.
+            // An entry with a lower index cannot come from a later leader. This holds even if this node has purged it.
             let contradicts = |id: &LogIdRecord| *id > committed || known(id).is_some_and(|known| known != *id);
             claimed.into_iter().find(contradicts).map(|id| (id, known(&id).unwrap_or(committed)))
         };
@@ -104,7 +104,7 @@ impl LogCheck {
         }
     }
 
-    /// Checks the change of members in the log entry `id`. `commit` is the leader's last committed entry.
+    /// Checks the membership change in log entry `id`. `commit` is the leader's last committed entry.
     pub(crate) async fn check_members(
         &self,
         elections: &ElectionCheck,
@@ -118,7 +118,7 @@ impl LogCheck {
             let effective = state.membership_state.effective();
             let committed = state.membership_state.committed();
             let is_other = |at: LogId| at.index >= index && LogIdRecord::from(at) != id;
-            // The entry may take the place of another one, which was never committed.
+            // The entry may replace an uncommitted membership entry.
             let last = if effective.log_id().is_some_and(is_other) { committed } else { effective };
             StoredMembershipRecord::from(last.as_ref())
         });
@@ -129,14 +129,14 @@ impl LogCheck {
         // The leader changes members after it has applied their approval.
         let approval = commit.map(|commit| commit.index).min(index.checked_sub(1));
         let mut applied = self.applied.clone();
-        if !matches!(self.env.timeout(APPLYING, applied.wait_for(|applied| *applied >= approval)).await, Some(Ok(_))) {
-            return Err(Refusal::new(code::BEHIND, "this node has not applied the log up to the change of members"));
+        if !matches!(self.env.timeout(APPLY_TIMEOUT, applied.wait_for(|applied| *applied >= approval)).await, Some(Ok(_))) {
+            return Err(Refusal::new(code::BEHIND, "this node has not applied the log up to the membership change"));
         }
         let Some(approved) = self.machine.approved_members().await.map_err(stopped)? else { return Ok(()) };
         let approved = approved.into_iter().map(|peer| (peer.node.0, Member::from(peer))).collect();
-        let problem = match lost_votes(&before.membership, next, &approved) {
-            Ok(lost) => match self.living(elections, &lost, next).await {
-                Some(node) => format!("node {node} lives, and would lose its vote"),
+        let problem = match demoted_voters(&before.membership, next, &approved) {
+            Ok(lost) => match self.find_alive(elections, &lost, next).await {
+                Some(node) => format!("node {node} is alive, and would lose its vote"),
                 None => return Ok(()),
             },
             Err(problem) => problem,
@@ -149,10 +149,10 @@ impl LogCheck {
         if elections.voters_confirm(leader, &Call::Probe, has_applied).await {
             return Ok(());
         }
-        Err(Refusal::new(code::NOT_APPROVED, format!("the change of members is not approved: {problem}")))
+        Err(Refusal::new(code::NOT_APPROVED, format!("the membership change is not approved: {problem}")))
     }
 
-    /// What the members have approved, as this node knows it.
+    /// Reports this node's view of the approved state.
     pub(crate) async fn approved(&self) -> CallResult {
         let applied = *self.applied.borrow();
         let digest = self.machine.approved_digest().await.map_err(stopped)?;
@@ -161,8 +161,8 @@ impl LogCheck {
         Ok(CallReply::Approved { applied, digest, members })
     }
 
-    /// Checks a snapshot up to the log entry `last`. The other voters must have come as far, and know the same members and
-    /// approvals.
+    /// Checks a snapshot that ends at log entry `last`. The other voters must have applied at least that far, and have the same membership
+    /// and approved state.
     pub(crate) async fn check_snapshot(
         &self,
         elections: &ElectionCheck,
@@ -177,8 +177,8 @@ impl LogCheck {
         let claimed = claimed.map_err(|why| Refusal::new(code::MALFORMED, why))?;
         let is_same = |reply| match reply {
             CallReply::Approved { applied: Some(applied), digest, members } => {
-                let has_come_as_far = last.is_none_or(|last| applied >= last.index);
-                Some(has_come_as_far && digest == claimed && members == *claimed_members)
+                let is_caught_up = last.is_none_or(|last| applied >= last.index);
+                Some(is_caught_up && digest == claimed && members == *claimed_members)
             }
             // A member that has applied nothing yet is as new as this node.
             _ => None,
@@ -189,8 +189,8 @@ impl LogCheck {
         Err(Refusal::new(code::NOT_APPROVED, "the voters do not confirm the snapshot's members and settings"))
     }
 
-    /// Returns a node that answers.
-    async fn living(
+    /// Returns one of `nodes` that is alive, if any.
+    async fn find_alive(
         &self,
         elections: &ElectionCheck,
         nodes: &BTreeSet<u64>,
@@ -203,7 +203,7 @@ impl LogCheck {
         }
         let probes =
             nodes.iter().filter_map(|node| Some((*node, members.nodes.get(node)?))).map(|(node, member)| async move {
-                let reply = client.call(NodeId(node), member, Lane::Pulse, Call::Probe, ANSWER).await;
+                let reply = client.call(NodeId(node), member, Lane::Control, Call::Probe, PROBE_TIMEOUT).await;
                 // A node that refuses has stopped the group, or does not belong to it.
                 reply.is_ok().then_some(node)
             });
@@ -239,8 +239,8 @@ mod tests {
         };
         let learner = with_voters(&[&[1, 2]]);
         let voter = with_voters(&[&[1, 2, 3]]);
-        assert!(lost_votes(&learner, &with_voters(&[&[1, 2], &[1, 2, 3]]), &learner.nodes).is_err());
-        assert_eq!(lost_votes(&voter, &with_voters(&[&[1, 2, 3], &[1, 2]]), &voter.nodes), Ok(BTreeSet::new()));
+        assert!(demoted_voters(&learner, &with_voters(&[&[1, 2], &[1, 2, 3]]), &learner.nodes).is_err());
+        assert_eq!(demoted_voters(&voter, &with_voters(&[&[1, 2, 3], &[1, 2]]), &voter.nodes), Ok(BTreeSet::new()));
     }
 
     #[test]
@@ -248,12 +248,12 @@ mod tests {
         let all = members(&[&[1, 2, 3]], &[1, 2, 3, 4]);
         let approved = |nodes: &[u64]| nodes.iter().map(|node| (*node, member(*node))).collect::<BTreeMap<_, _>>();
         let lost =
-            |next: MembershipRecord, nodes: &[u64]| lost_votes(&all, &next, &approved(nodes)).map(Vec::from_iter);
+            |next: MembershipRecord, nodes: &[u64]| demoted_voters(&all, &next, &approved(nodes)).map(Vec::from_iter);
         let everybody = [1, 2, 3, 4, 5];
         assert_eq!(lost(members(&[&[1, 2, 3]], &everybody), &everybody), Ok(vec![]));
-        assert!(lost(members(&[&[1, 2, 3]], &everybody), &[1, 2, 3, 4]).is_err(), "a stranger comes");
+        assert!(lost(members(&[&[1, 2, 3]], &everybody), &[1, 2, 3, 4]).is_err(), "an unapproved node joins");
         assert_eq!(lost(members(&[&[1, 2, 3]], &[1, 2, 3]), &[1, 2, 3]), Ok(vec![]));
-        assert!(lost(members(&[&[1, 2, 3]], &[1, 2, 3]), &[1, 2, 3, 4]).is_err(), "a member is thrown out");
+        assert!(lost(members(&[&[1, 2, 3]], &[1, 2, 3]), &[1, 2, 3, 4]).is_err(), "a member is removed without approval");
         assert_eq!(lost(members(&[&[1, 2, 3], &[1, 2, 3, 4]], &[1, 2, 3, 4]), &[1, 2, 3, 4]), Ok(vec![]));
         assert_eq!(lost(members(&[&[1, 2, 3], &[1]], &[1, 2, 3, 4]), &[1, 2, 3, 4]), Ok(vec![2, 3]));
         assert_eq!(lost(members(&[&[1, 2, 3], &[1, 2]], &[1, 2, 3, 4]), &[1, 2, 4]), Ok(vec![]), "node 3 has left");

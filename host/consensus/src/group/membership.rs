@@ -1,4 +1,4 @@
-//! Change the members of the group. Only the leader can do this, one change at a time.
+//! Membership changes. Only the leader can make them, one at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,13 +19,13 @@ use crate::raft::{Member, Metrics, Types};
 use crate::transport::Lane;
 use crate::transport::rpc::{Call, CallReply};
 
-/// A learner that lacks at most this many entries can become a voter.
-const SMALL_LAG: u64 = 64;
-/// The least time that a member has to answer a probe.
-const PROBE_LIMIT: Duration = Duration::from_millis(200);
-const GOODBYE_LIMIT: Duration = Duration::from_secs(2);
+/// A learner can be promoted if it lags by at most this many entries.
+const MAX_PROMOTION_LAG: u64 = 64;
+/// Minimum timeout for a probe.
+const MIN_PROBE_TIMEOUT: Duration = Duration::from_millis(200);
+const GOODBYE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What becomes of a voter that a change of members removes.
+/// What happens to a voter that a membership change removes.
 enum RemovedVoter {
     StaysLearner,
     Leaves,
@@ -33,11 +33,11 @@ enum RemovedVoter {
 
 type ChangeResult = Result<ClientWriteResponse<Types>, RaftError<Types, ClientWriteError<Types>>>;
 
-/// How well a member follows this leader.
+/// A member's replication progress, as this leader sees it.
 pub(super) struct Progress {
-    /// How many entries of the log the member lacks.
+    /// How many log entries the member is missing.
     pub(super) behind: u64,
-    /// Time since the member last answered, or `None` if it never answered this leader.
+    /// Time since the member last replied, or `None` if it never replied to this leader.
     pub(super) silent_for: Option<Duration>,
 }
 
@@ -45,8 +45,8 @@ pub(super) fn progress(metrics: &Metrics, node: NodeId) -> Progress {
     let matched = metrics.replication.as_ref().and_then(|all| all.get(&node.0).copied().flatten());
     let length = |last: Option<u64>| last.map_or(0, |index| index.saturating_add(1));
     let behind = length(metrics.last_log_index).saturating_sub(length(matched.map(|id| id.index)));
-    let answered = metrics.heartbeat.as_ref().and_then(|all| all.get(&node.0).copied().flatten());
-    Progress { behind, silent_for: answered.map(|time| time.elapsed()) }
+    let replied = metrics.heartbeat.as_ref().and_then(|all| all.get(&node.0).copied().flatten());
+    Progress { behind, silent_for: replied.map(|time| time.elapsed()) }
 }
 
 impl Group {
@@ -61,7 +61,7 @@ impl Group {
         self.change(changes, RemovedVoter::StaysLearner, &metrics).await
     }
 
-    /// Makes a learner a voter. The learner must be alive, and have a listener and almost the whole log.
+    /// Promotes a learner to voter. It must be alive, have a listener, and be nearly caught up.
     pub async fn promote(&self, node: NodeId) -> Result<(), MembershipError> {
         let (_changing, metrics) = self.begin_change().await?;
         if metrics.membership_config.get_node(&node.0).is_none() {
@@ -76,13 +76,13 @@ impl Group {
         // A new voter that is down could cost the group its quorum.
         let is_alive = self.is_alive(node).await;
         let Progress { behind, silent_for } = progress(&self.metrics(), node);
-        if !is_alive || behind > SMALL_LAG {
+        if !is_alive || behind > MAX_PROMOTION_LAG {
             return Err(MembershipError::NotCaughtUp { node, behind, silent_for });
         }
         self.change(ChangeMembers::AddVoterIds(BTreeSet::from([node.0])), RemovedVoter::StaysLearner, &metrics).await
     }
 
-    /// Takes a voter's vote. It stays a learner.
+    /// Demotes a voter to learner.
     pub async fn demote(&self, node: NodeId) -> Result<(), MembershipError> {
         let (_changing, metrics) = self.begin_change().await?;
         let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
@@ -126,16 +126,16 @@ impl Group {
         let client = Arc::clone(&self.0.client);
         self.0.env.spawn(async move {
             // This fails if the node is down. It then learns of its removal when it calls a member.
-            let _ = client.call(node, &member, Lane::Host, Call::Goodbye, GOODBYE_LIMIT).await;
+            let _ = client.call(node, &member, Lane::Host, Call::Goodbye, GOODBYE_TIMEOUT).await;
         });
         Ok(())
     }
 
-    /// Returns the metrics, after a short wait if they still show a change of members in progress.
+    /// Returns the metrics, after a short wait if they still show a membership change in progress.
     async fn settled_metrics(&self) -> Metrics {
         let settled = |metrics: &Metrics| is_settled(metrics) || !metrics.state.is_leader();
-        let limit = self.0.timing.heartbeat * 2;
-        let waited = Box::pin(self.0.raft.wait(Some(limit)).metrics(settled, "no change of members")).await;
+        let timeout = self.0.timing.heartbeat * 2;
+        let waited = Box::pin(self.0.raft.wait(Some(timeout)).metrics(settled, "no change of members")).await;
         waited.unwrap_or_else(|_| self.metrics())
     }
 
@@ -174,36 +174,36 @@ impl Group {
         let unchanged =
             Precondition::LastMembershipLogId { last_membership_log_id: *metrics.membership_config.log_id() };
         let retain = matches!(removed, RemovedVoter::StaysLearner);
-        // In a box, as each AVS has three tasks that may change members and seldom do.
+        // Boxed, because each AVS has three tasks that can change the membership but rarely do.
         let change = Box::pin(self.0.raft.change_membership_if(changes, retain, [unchanged]));
-        match self.0.env.timeout(self.0.limit, change).await {
+        match self.0.env.timeout(self.0.timeout, change).await {
             Some(result) => change_result(result),
             None => Err(MembershipError::Uncertain),
         }
     }
 
-    /// Whether the other voters can go on without this node: more than half of them answer now.
+    /// Whether the other voters can continue without this node: a majority of them replies now.
     pub async fn is_dispensable(&self) -> bool {
         let this = self.node().0;
         let others: BTreeSet<u64> =
             self.metrics().membership_config.voter_ids().filter(|voter| *voter != this).collect();
-        let answers = join_all(others.iter().map(|voter| self.answers_probe(NodeId(*voter)))).await;
-        answers.into_iter().filter(|answers| *answers).count() * 2 > others.len()
+        let replies = join_all(others.iter().map(|voter| self.replies_to_probe(NodeId(*voter)))).await;
+        replies.into_iter().filter(|replies| *replies).count() * 2 > others.len()
     }
 
-    /// Whether a member answers now. Its last heartbeat may be from just before it died, so this also sends a probe.
+    /// Whether a member replies now. Its last heartbeat may date from just before it died, so this also sends a probe.
     pub(super) async fn is_alive(&self, node: NodeId) -> bool {
-        self.wait_heartbeat(node).await && self.answers_probe(node).await
+        self.wait_heartbeat(node).await && self.replies_to_probe(node).await
     }
 
-    async fn answers_probe(&self, node: NodeId) -> bool {
+    async fn replies_to_probe(&self, node: NodeId) -> bool {
         let Some(member) = self.member(node) else { return false };
-        let limit = (self.0.timing.heartbeat * 2).max(PROBE_LIMIT);
-        let reply = self.0.client.call(node, &member, Lane::Pulse, Call::Probe, limit).await;
+        let timeout = (self.0.timing.heartbeat * 2).max(MIN_PROBE_TIMEOUT);
+        let reply = self.0.client.call(node, &member, Lane::Control, Call::Probe, timeout).await;
         matches!(reply, Ok(CallReply::Probe { .. }))
     }
 
-    /// Waits briefly until the member's last answer is younger than two heartbeats.
+    /// Waits briefly until the member's last reply is less than two heartbeat intervals old.
     async fn wait_heartbeat(&self, node: NodeId) -> bool {
         let heartbeat = self.0.timing.heartbeat;
         let is_fresh = |metrics: &Metrics| progress(metrics, node).silent_for.is_some_and(|age| age < heartbeat * 2);
@@ -227,19 +227,19 @@ impl Group {
 
 fn check_url(peer: &Peer) -> Result<(), MembershipError> {
     if peer.raft_url.is_empty() || peer.raft_url.len() > MAX_URL_BYTES {
-        return Err(MembershipError::Invalid(format!("a URL has 1 to {MAX_URL_BYTES} bytes")));
+        return Err(MembershipError::Invalid(format!("a URL must have 1 to {MAX_URL_BYTES} bytes")));
     }
     Ok(())
 }
 
-/// Whether the current members are committed, and no change of voters is half done.
+/// Whether the current membership is committed and not in joint consensus.
 fn is_settled(metrics: &Metrics) -> bool {
     metrics.membership_config == metrics.committed_membership_config
         && metrics.membership_config.get_joint_config().len() <= 1
 }
 
-/// Whether an earlier leader failed between the two steps of a change of voters. Until a leader takes the second step,
-/// both the old and the new voters must agree to everything.
+/// Whether an earlier leader failed during joint consensus. Until a leader takes the second step, every decision needs a majority of both
+/// the old and the new voters.
 fn is_half_done(metrics: &Metrics) -> bool {
     metrics.state.is_leader()
         && metrics.membership_config == metrics.committed_membership_config

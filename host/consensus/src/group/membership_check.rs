@@ -1,11 +1,11 @@
-//! Ask the other members who belongs to the group, when this node's own list may be out of date.
+//! Asks the other members for the current membership when this node's own view may be stale.
 //!
-//! Three things can go wrong. A removed node may never receive the log entry that removes it. A node that was away while
-//! the members changed may not know the key of the new leader, and then refuses its calls. And a new member does not know
-//! who was removed before it joined, so it cannot tell them.
+//! Three things can go wrong. A removed node may never receive the log entry that removes it. A node that was offline during a membership
+//! change may not know the new leader's key, and then refuses its calls. And a new member does not know who was removed before it joined,
+//! so it cannot inform them.
 //!
-//! The answer of more than half of the other voters decides. No single member can make a node leave the cluster, or make
-//! it trust a stranger. Voters that have left the cluster themselves do not count.
+//! A majority of the other voters decides. No single member can make a node leave the cluster or trust an unknown peer. Voters that have
+//! themselves left the cluster do not count.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,10 +21,10 @@ use crate::peers::{Peer, PeerBook};
 use crate::transport::rpc::{Call, CallReply, code};
 use crate::transport::{CallError, Lane};
 
-const PROBE_LIMIT: Duration = Duration::from_secs(2);
-/// The most rounds of questions for one check. The node asks again while some members, but too few, say that it was
-/// removed: it takes a while until every member has applied a removal.
-const ATTEMPTS: u32 = 20;
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum number of polling rounds per check. The node polls again while a minority reports that it was removed, because it takes time for
+/// every member to apply a removal.
+const MAX_ROUNDS: u32 = 20;
 
 pub(super) struct MembershipCheck {
     pub(super) env: Env,
@@ -32,18 +32,18 @@ pub(super) struct MembershipCheck {
     pub(super) book: PeerBook,
     pub(super) voters: watch::Receiver<Vec<NodeId>>,
     pub(super) removed: Arc<watch::Sender<bool>>,
-    /// The least time between two rounds of questions. Strangers can cause checks as often as they like.
-    pub(super) pause: Duration,
+    /// Minimum time between two polling rounds. Unauthenticated clients can trigger checks at will.
+    pub(super) poll_interval: Duration,
 }
 
-/// The answers of one round.
+/// The replies of one round.
 #[derive(Default)]
 struct Poll {
-    /// How many members were asked, without those that have left.
+    /// How many members were asked, excluding those that have left.
     asked: usize,
     /// How many members say that this node was removed.
     removed: usize,
-    /// How many members gave each answer. An answer is a list of members with its log index.
+    /// How many members reported each membership, keyed by its log index and members.
     members: BTreeMap<(u64, Vec<Peer>), usize>,
     /// The removed nodes that the members remember.
     former: Vec<Peer>,
@@ -60,11 +60,11 @@ impl MembershipCheck {
     async fn check_when_asked(&self) {
         loop {
             self.client.recheck_members.notified().await;
-            for _ in 0..ATTEMPTS {
+            for _ in 0..MAX_ROUNDS {
                 let poll = self.ask_voters().await;
                 let nobody_says_removed = poll.removed == 0;
                 let decided = self.decide(poll);
-                self.env.clock.sleep(self.pause).await;
+                self.env.clock.sleep(self.poll_interval).await;
                 if decided || nobody_says_removed {
                     break;
                 }
@@ -83,7 +83,7 @@ impl MembershipCheck {
         let mut poll = Poll { asked: others.len(), ..Poll::default() };
         let lane = if voters.is_empty() { Lane::Census } else { Lane::Host };
         let replies = join_all(others.into_iter().map(|peer| async move {
-            self.client.call(peer.node, &peer.into(), lane, Call::Probe, PROBE_LIMIT).await
+            self.client.call(peer.node, &peer.into(), lane, Call::Probe, PROBE_TIMEOUT).await
         }));
         for reply in replies.await {
             match reply {
@@ -100,7 +100,7 @@ impl MembershipCheck {
         poll
     }
 
-    /// Acts on a majority of answers. Returns false if there is none.
+    /// Acts on the majority reply. Returns false if there is none.
     fn decide(&self, poll: Poll) -> bool {
         let is_majority = |votes: usize| votes * 2 > poll.asked;
         if is_majority(poll.removed) {

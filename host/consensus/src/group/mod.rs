@@ -1,14 +1,14 @@
 //! One AVS's Raft group on this host.
 
 mod election_check;
-mod handover;
+mod transfer;
 mod health;
 mod leadership;
 mod log_check;
 mod membership;
 mod membership_check;
 mod propose;
-mod pulse;
+mod heartbeater;
 #[cfg(test)]
 pub(crate) mod tests;
 
@@ -28,39 +28,39 @@ use crate::applier::Applier;
 use crate::endpoint::{AskHandler, Endpoint};
 use crate::error::{AskError, Error, ProposeError};
 use crate::machine::{Machine, StateMachine};
-use crate::network::{GroupClient, INSTALL_LIMIT, Network};
+use crate::network::{GroupClient, INSTALL_TIMEOUT, Network};
 use crate::peers::{MAX_URL_BYTES, Peer, PeerBook};
 use crate::raft::{Member, Metrics, Raft, StoredMembership};
 use crate::store::{Identity, Store};
 use crate::transport::rpc::{Call, CallReply, ProposeReply, Refusal, code};
 use crate::transport::{CallError, Lane, Transport};
 pub(crate) use election_check::ElectionCheck;
-pub(crate) use handover::{NO, REACHES_VOTERS, YES};
+pub(crate) use transfer::{NO, REACHES_VOTERS, YES};
 pub use health::{Health, PeerHealth, Role};
 pub use leadership::Leadership;
 use leadership::LeadershipWatcher;
 pub(crate) use log_check::LogCheck;
 use membership_check::MembershipCheck;
 pub(crate) use propose::Proposer;
-pub(crate) use pulse::Pulse;
+pub(crate) use heartbeater::Heartbeater;
 
-/// The most entries in one message to a follower. Groups that keep few entries behind a snapshot send fewer.
-const TRANSFER_ENTRIES: u64 = 256;
+/// Maximum number of entries per append. It is lower for groups that keep few entries behind a snapshot.
+const MAX_APPEND_ENTRIES: u64 = 256;
 
-/// How long members wait for each other. All members of a group need the same values.
+/// Raft timeouts. All members of a group must use the same values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
     /// Time between two heartbeats of the leader.
     pub heartbeat: Duration,
-    /// A follower that hears no leader for a random time between `election_min` and `election_max` asks for votes.
+    /// A follower that hears no leader for a random time between `election_min` and `election_max` starts an election.
     pub election_min: Duration,
-    /// This is also the leader's lease: a leader that no quorum has answered for so long takes no proposals.
+    /// Also the leader's lease: a leader without a quorum acknowledgement for this long accepts no proposals.
     pub election_max: Duration,
 }
 
 impl Default for Timing {
-    /// For operators on different continents: a failed leader is replaced within five seconds. An answer to a heartbeat
-    /// counts only if it comes before the next one, so a round trip may take nearly half a second.
+    /// Suits operators on different continents: a failed leader is replaced within five seconds. A heartbeat reply counts only if it
+    /// arrives before the next heartbeat, so the round trip may take almost half a second.
     fn default() -> Self {
         let ms = Duration::from_millis;
         Self { heartbeat: ms(500), election_min: ms(1500), election_max: ms(3000) }
@@ -80,9 +80,9 @@ pub struct GroupOptions {
     /// Whether the node may have voted before. The group then does not start without its log.
     pub has_voted: bool,
     pub timing: Timing,
-    /// The group makes a snapshot after this many entries.
+    /// The group takes a snapshot after this many entries.
     pub snapshot_every: u64,
-    /// How many entries before a snapshot stay in the log. Members that are a little behind need them.
+    /// How many entries before a snapshot stay in the log, for members that lag slightly.
     pub keep_logs: u64,
     /// The trusted members. A node that joins fills it from the reply to its join request.
     pub peers: PeerBook,
@@ -91,7 +91,7 @@ pub struct GroupOptions {
 /// A command that was committed and applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
-    /// The command's place in the log.
+    /// The command's log index.
     pub index: u64,
     /// The state machine's reply.
     pub reply: Bytes,
@@ -104,15 +104,15 @@ pub struct Group(Arc<GroupInner>);
 struct GroupInner {
     node: NodeId,
     timing: Timing,
-    /// The time limit of one proposal and of one change of members.
-    limit: Duration,
+    /// Timeout of one proposal or membership change.
+    timeout: Duration,
     env: Env,
     raft: Raft,
     endpoint: Arc<Endpoint>,
     client: Arc<GroupClient>,
     proposer: Proposer,
     paused: watch::Sender<bool>,
-    /// Locked during a change of members and during a hand-over.
+    /// Held during a membership change or a leadership transfer.
     changes: tokio::sync::Mutex<()>,
     write_ms: Arc<AtomicU64>,
     leadership: watch::Receiver<Leadership>,
@@ -150,29 +150,29 @@ fn raft_config(options: &GroupOptions) -> Result<Config, Error> {
     if options.snapshot_every == 0 {
         return Err(setting("snapshot_every", "at least 1"));
     }
-    let transfer = TRANSFER_ENTRIES.min(options.keep_logs / 2).max(1);
+    let max_entries = MAX_APPEND_ENTRIES.min(options.keep_logs / 2).max(1);
     let config = Config {
         cluster_name: options.avs.to_string(),
         heartbeat_interval: millis(options.timing.heartbeat).max(1),
         election_timeout_min: millis(options.timing.election_min),
         election_timeout_max: millis(options.timing.election_max),
-        // A node that comes back must not replace a leader that the others can reach.
+        // A rejoining node must not depose a leader that the others can reach.
         enable_pre_vote: Some(true),
         // Otherwise a restarted leader would report that it leads until another node corrects it.
         enable_leader_restore: Some(false),
-        max_payload_entries: transfer,
+        max_payload_entries: max_entries,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_every),
         replication_lag_threshold: options.snapshot_every.saturating_mul(2),
         // This is more than one message carries, so that a follower still finds its next entries after a snapshot.
         max_in_snapshot_log_to_keep: options.keep_logs,
         purge_batch_size: (options.snapshot_every / 4).clamp(1, 256),
-        install_snapshot_timeout: millis(INSTALL_LIMIT),
+        install_snapshot_timeout: millis(INSTALL_TIMEOUT),
         ..Config::default()
     };
     config.validate().map_err(|error| setting("timing", &format!("{error}; heartbeat < election_min < election_max")))
 }
 
-/// Takes a new snapshot when a member does not take the last one. Then it has all that the members have approved since.
+/// Takes a new snapshot when a member refuses the last one. The new one includes everything that the members have approved since.
 async fn renew_snapshots(raft: Raft, client: Arc<GroupClient>, mut stop: watch::Receiver<bool>) {
     loop {
         tokio::select! {
@@ -229,7 +229,7 @@ impl Group {
             timing,
             book: book.clone(),
             committed,
-            handed_over: watch::Sender::new(None),
+            transfer_target: watch::Sender::new(None),
             recheck_members: Arc::clone(&recheck_members),
             old_snapshot: Notify::new(),
             claims: parking_lot::Mutex::default(),
@@ -242,18 +242,18 @@ impl Group {
         // Nothing else sets it.
         let _ = client.metrics.set(raft.metrics());
 
-        let limit = (timing.election_max * 4).max(Duration::from_secs(2));
+        let timeout = (timing.election_max * 4).max(Duration::from_secs(2));
         let (paused, paused_receiver) = watch::channel(false);
         let proposer =
-            Proposer { raft: raft.clone(), env: env.clone(), limit, paused: paused_receiver, check: M::check };
-        let pulse = Arc::new(Pulse::new(raft.clone(), env.clone(), timing.heartbeat));
+            Proposer { raft: raft.clone(), env: env.clone(), timeout, paused: paused_receiver, check: M::check };
+        let heartbeater = Arc::new(Heartbeater::new(raft.clone(), env.clone(), timing.heartbeat));
         let elections = ElectionCheck {
             client: Arc::clone(&client),
             raft: raft.clone(),
-            pulse: Arc::clone(&pulse),
+            heartbeater: Arc::clone(&heartbeater),
             voters: voters.clone(),
             confirmed: parking_lot::Mutex::default(),
-            left: parking_lot::Mutex::default(),
+            shunned: parking_lot::Mutex::default(),
         };
         let log = LogCheck {
             raft: raft.clone(),
@@ -277,8 +277,8 @@ impl Group {
             raft: raft.clone(),
             env: env.clone(),
             node,
-            pause: timing.heartbeat,
-            limit,
+            retry_delay: timing.heartbeat,
+            timeout,
             lease: timing.election_max,
             leadership: leadership_sender,
             stopped: stopped_sender,
@@ -290,15 +290,15 @@ impl Group {
             book,
             voters,
             removed: removed_sender,
-            pause: timing.election_max,
+            poll_interval: timing.election_max,
         };
         env.spawn(check.run(stop_receiver.clone()));
-        env.spawn(pulse.run(stop_receiver.clone()));
+        env.spawn(heartbeater.run(stop_receiver.clone()));
         env.spawn(renew_snapshots(raft.clone(), Arc::clone(&client), stop_receiver));
         Ok(Self(Arc::new(GroupInner {
             node,
             timing,
-            limit,
+            timeout,
             env: env.clone(),
             raft,
             endpoint,
@@ -349,7 +349,7 @@ impl Group {
             other => return other,
         };
         match self.propose_at(leader, command.clone()).await {
-            // A node that no leader reaches, because its URL has changed, still knows the leader from before its restart.
+            // After a URL change no leader can reach this node, so it still remembers the leader from before its restart.
             Err(ProposeError::NotLeader { leader: Some(next) })
                 if next != leader && next != self.0.node && !self.hears_leader() =>
             {
@@ -359,8 +359,8 @@ impl Group {
         }
     }
 
-    /// Proposes a command through any member that answers. For a node that hears no leader, because it has moved to another
-    /// address and the leader does not know that yet.
+    /// Proposes a command through any member that replies. For a node that hears no leader, because the leader does not know its new
+    /// address yet.
     pub async fn propose_anywhere(&self, command: Bytes) -> Result<Applied, ProposeError> {
         let mut last = ProposeError::NotLeader { leader: None };
         for peer in self.peers().members().into_iter().filter(|peer| peer.node != self.0.node) {
@@ -378,7 +378,7 @@ impl Group {
     async fn propose_at(&self, leader: NodeId, command: Bytes) -> Result<Applied, ProposeError> {
         let member = self.member(leader).ok_or(ProposeError::NotLeader { leader: None })?;
         let call = Call::Propose(command.clone());
-        match self.0.client.call(leader, &member, Lane::Host, call, self.0.limit).await {
+        match self.0.client.call(leader, &member, Lane::Host, call, self.0.timeout).await {
             Ok(CallReply::Propose(ProposeReply::Applied { index, reply })) => Ok(Applied { index, reply }),
             Ok(CallReply::Propose(ProposeReply::NotLeader { leader })) => Err(ProposeError::NotLeader { leader }),
             Ok(CallReply::Propose(ProposeReply::Stopped)) => Err(ProposeError::Stopped),
@@ -396,15 +396,15 @@ impl Group {
         in_log.or_else(|| self.0.endpoint.book.get(node).map(Into::into))
     }
 
-    /// Sends a request to another member and returns the answer of its [`Group::on_ask`] handler.
-    pub async fn ask(&self, to: NodeId, kind: &str, body: Bytes, limit: Duration) -> Result<Bytes, AskError> {
+    /// Sends a request to another member and returns the reply of its [`Group::on_ask`] handler.
+    pub async fn ask(&self, to: NodeId, kind: &str, body: Bytes, timeout: Duration) -> Result<Bytes, AskError> {
         if body.len() > crate::MAX_ASK_BYTES {
             return Err(AskError::TooLarge { bytes: body.len() });
         }
         let member = self.member(to).ok_or(AskError::Unknown(to))?;
         let call = Call::Ask { kind: kind.to_owned(), body };
-        match self.0.client.call(to, &member, Lane::Host, call, limit).await {
-            Ok(CallReply::Ask(answer)) => Ok(answer),
+        match self.0.client.call(to, &member, Lane::Host, call, timeout).await {
+            Ok(CallReply::Ask(reply)) => Ok(reply),
             Ok(_) => Err(AskError::NoAnswer { node: to, why: "the reply does not belong to the request".into() }),
             Err(CallError::Unreachable(why)) => Err(AskError::Unreachable { node: to, why }),
             Err(CallError::Refused(Refusal { code, message })) => match code.as_str() {
@@ -417,7 +417,7 @@ impl Group {
         }
     }
 
-    /// Sets the handler that answers the requests of other members. It replaces an earlier handler.
+    /// Sets the handler for requests from other members, replacing any earlier one.
     pub fn on_ask(&self, handler: AskHandler) {
         *self.0.endpoint.ask_handler.write() = Some(handler);
     }
@@ -430,10 +430,10 @@ impl Group {
     /// Asks a quorum whether this node still leads. If this returns true, the node led when the call began, and
     /// everything that was committed by then is applied here.
     pub async fn confirm_leadership(&self) -> bool {
-        self.0.env.timeout(self.0.limit, leadership::confirm(&self.0.raft)).await.unwrap_or(false)
+        self.0.env.timeout(self.0.timeout, leadership::confirm(&self.0.raft)).await.unwrap_or(false)
     }
 
-    /// How long this node's disk needs for a log entry, of any group.
+    /// Moving average of the time to persist log entries on this node, across all groups.
     #[must_use]
     pub fn write_time(&self) -> Duration {
         Duration::from_millis(self.0.write_ms.load(Ordering::Relaxed))
@@ -445,8 +445,8 @@ impl Group {
         self.0.applied.clone()
     }
 
-    /// Whether this node was removed from the cluster. It becomes true when the log says so, or when more than half of
-    /// the other voters do, and never becomes false again. To come back, the host joins with a new node id.
+    /// Whether this node was removed from the cluster. Becomes true when the log or a majority of the other voters says so, and never
+    /// resets. To return, the host joins with a new node id.
     #[must_use]
     pub fn removed(&self) -> watch::Receiver<bool> {
         self.0.removed.clone()
@@ -459,21 +459,21 @@ impl Group {
         self.0.stopped.clone()
     }
 
-    /// Whether this node has lately taken a message of this leader.
+    /// Whether this node has recently accepted a message from this leader.
     #[must_use]
     pub fn follows(&self, leader: NodeId) -> bool {
-        let is_heard = self.0.endpoint.elections.pulse.has_heard_within(self.0.timing.election_max);
+        let is_heard = self.0.endpoint.elections.heartbeater.has_heard_within(self.0.timing.election_max);
         is_heard && self.0.leadership.borrow().leader == Some(leader)
     }
 
-    /// Whether this node leads, or has taken a message of any leader within `election_max`.
+    /// Whether this node leads, or has accepted a message from any leader within `election_max`.
     #[must_use]
     pub fn hears_leader(&self) -> bool {
         self.0.endpoint.elections.hears_leader()
     }
 
-    /// Follows and elects a node no more, for four times `election_max`. If more than half of the voters do the
-    /// same, they elect another one. Call this for a leader that does not do its duty.
+    /// Refuses to follow or vote for a node for four times `election_max`. If a majority of voters does the same, they elect another
+    /// leader. Use this against a leader that neglects its duties.
     pub fn stop_following(&self, leader: NodeId) {
         self.0.endpoint.elections.stop_following(leader);
     }
@@ -498,7 +498,7 @@ impl Group {
         self.0.raft.trigger().snapshot().await.map_err(|fatal| Error::Stopped(fatal.to_string()))
     }
 
-    /// Stops the group and waits for its end. Call [`Group::hand_on`] first, to spare the others an election timeout.
+    /// Stops the group and waits until it has stopped. Call [`Group::transfer_to_successor`] first, to spare the others an election timeout.
     pub async fn shutdown(&self) {
         self.0.cut_off();
         if let Err(error) = self.0.raft.shutdown().await {

@@ -16,8 +16,8 @@ use crate::raft::{Command, Raft};
 pub(crate) struct Proposer {
     pub(crate) raft: Raft,
     pub(crate) env: Env,
-    pub(super) limit: Duration,
-    /// True during a hand-over. Proposals wait then, so that the next leader can get the whole log.
+    pub(super) timeout: Duration,
+    /// True during a leadership transfer. Proposals wait meanwhile, so that the target can catch up.
     pub(super) paused: watch::Receiver<bool>,
     /// [`StateMachine::check`](crate::StateMachine::check) of the group's state machine.
     pub(super) check: fn(&[u8]) -> Result<(), String>,
@@ -30,12 +30,12 @@ impl Proposer {
         }
         (self.check)(&command).map_err(|why| ProposeError::Invalid { why })?;
         let mut paused = self.paused.clone();
-        match self.env.timeout(self.limit, paused.wait_for(|paused| !*paused)).await {
+        match self.env.timeout(self.timeout, paused.wait_for(|paused| !*paused)).await {
             None => return Err(ProposeError::NotLeader { leader: None }),
             Some(Err(_)) => return Err(ProposeError::Stopped),
             Some(Ok(_)) => {}
         }
-        match self.env.timeout(self.limit, self.raft.client_write(Command(command))).await {
+        match self.env.timeout(self.timeout, self.raft.client_write(Command(command))).await {
             None => Err(ProposeError::Uncertain),
             Some(Ok(written)) => Ok(Applied { index: written.log_id.index, reply: written.data.0 }),
             Some(Err(RaftError::Fatal(_))) => Err(ProposeError::Stopped),

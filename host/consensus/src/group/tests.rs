@@ -1,4 +1,4 @@
-//! Members and leaders that lie.
+//! Byzantine members and leaders.
 //!
 //! Most tests run in a simulated world with a paused clock. In real time, a stall would start an election.
 use std::path::Path;
@@ -34,7 +34,7 @@ const TIMING: Timing = Timing {
     election_min: Duration::from_millis(800),
     election_max: Duration::from_millis(1600),
 };
-const LIMIT: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a message or a thread's work takes. With zero, a retry loop could stop the paused clock.
 const LATENCY: Duration = Duration::from_millis(1);
 
@@ -145,11 +145,11 @@ async fn three(world: &World, told: &Told) -> [(Group, Peer); 3] {
 /// Waits until somebody else leads than node 1, as one of these groups sees it.
 async fn another_leads(group: &Group) -> Leadership {
     let others = |seen: &Leadership| seen.leader.is_some_and(|leader| leader != NodeId(1));
-    *tokio::time::timeout(LIMIT * 2, group.leadership().wait_for(others)).await.expect("node 1 still leads").unwrap()
+    *tokio::time::timeout(TIMEOUT * 2, group.leadership().wait_for(others)).await.expect("node 1 still leads").unwrap()
 }
 
 async fn refusal(from: &Group, to: &Peer, lane: Lane, call: Call) -> String {
-    match from.0.client.call(to.node, &to.clone().into(), lane, call, LIMIT).await {
+    match from.0.client.call(to.node, &to.clone().into(), lane, call, TIMEOUT).await {
         Err(CallError::Refused(refusal)) => refusal.code,
         other => panic!("not refused: {other:?}"),
     }
@@ -160,7 +160,7 @@ async fn a_term_that_no_election_reaches_changes_nothing() {
     let world = World::steady(LATENCY);
     let told = Told::default();
     let (leader, to) = start(1, &world, &told).await;
-    let (liar, peer) = start(2, &world, &told).await;
+    let (byzantine, peer) = start(2, &world, &told).await;
     leader.bootstrap(to.clone()).await.unwrap();
     let before = *leader.leadership().wait_for(|seen| seen.ready).await.unwrap();
     leader.add_learner(peer).await.unwrap();
@@ -173,7 +173,7 @@ async fn a_term_that_no_election_reaches_changes_nothing() {
         Call::Append(AppendCall { vote: vote(true), prev: None, entries: Vec::new(), commit: None }),
     ];
     for call in calls {
-        assert_eq!(refusal(&liar, &to, Lane::Pulse, call).await, code::MALFORMED);
+        assert_eq!(refusal(&byzantine, &to, Lane::Control, call).await, code::MALFORMED);
     }
     leader.propose(Bytes::from_static(b"unharmed")).await.unwrap();
     assert_eq!(*leader.leadership().borrow(), before);
@@ -182,20 +182,20 @@ async fn a_term_that_no_election_reaches_changes_nothing() {
 #[tokio::test(start_paused = true)]
 async fn a_member_that_was_not_elected_leads_nobody() {
     let world = World::steady(LATENCY);
-    let [(_leader, first), (follower, second), (liar, _)] = three(&world, &Told::default()).await;
+    let [(_leader, first), (follower, second), (byzantine, _)] = three(&world, &Told::default()).await;
     let vote = VoteRecord { term: 5, node: 3, committed: true };
     let calls = [
         Call::Append(AppendCall { vote, prev: None, entries: Vec::new(), commit: None }),
         Call::Transfer { from: vote, to: 3, last: None },
     ];
     for call in calls {
-        assert_eq!(refusal(&liar, &second, Lane::Log, call).await, code::NOT_ELECTED);
+        assert_eq!(refusal(&byzantine, &second, Lane::Log, call).await, code::NOT_ELECTED);
     }
-    // A vote with the flag of a hand-over counts only if the leader did hand over.
+    // A vote with the transfer flag counts only if the leader did transfer leadership.
     let vote = VoteRecord { term: 5, node: 3, committed: false };
     let last = Some(LogIdRecord { term: 5, node: 3, index: u64::MAX });
     let call = Call::Vote(VoteCall { vote, last, transfer: true });
-    let reply = liar.0.client.call(second.node, &second.clone().into(), Lane::Pulse, call, LIMIT).await;
+    let reply = byzantine.0.client.call(second.node, &second.clone().into(), Lane::Control, call, TIMEOUT).await;
     assert!(matches!(reply, Ok(CallReply::Vote { granted: false, .. })), "{reply:?}");
     assert_eq!(follower.leadership().borrow().leader, Some(first.node));
 }
@@ -215,7 +215,7 @@ async fn a_new_member_takes_many_changes_of_members_in_one_message() {
     };
     let entries = (0..8).map(change).collect();
     let call = Call::Append(AppendCall { vote, prev: None, entries, commit: None });
-    let reply = leader.0.client.call(to.node, &to.clone().into(), Lane::Log, call, LIMIT).await;
+    let reply = leader.0.client.call(to.node, &to.clone().into(), Lane::Log, call, TIMEOUT).await;
     assert!(matches!(reply, Ok(CallReply::Append(AppendReply::Success))), "{reply:?}");
 }
 
@@ -223,10 +223,10 @@ async fn a_new_member_takes_many_changes_of_members_in_one_message() {
 async fn a_leader_that_changes_members_without_their_approval_is_replaced() {
     let world = World::steady(LATENCY);
     let [(leader, _), (second, _), (third, _)] = three(&world, &Told::default()).await;
-    let (_stranger, peer) = start(4, &world, &Told::default()).await;
+    let (_outsider, peer) = start(4, &world, &Told::default()).await;
     let adding = leader.add_learner(peer.clone());
     let (added, _) = tokio::join!(adding, another_leads(&second));
-    assert!(added.is_err(), "the stranger was added");
+    assert!(added.is_err(), "the unapproved node was added");
     let known = |group: &Group| group.health().members.keys().map(|node| node.0).collect::<Vec<_>>();
     another_leads(&third).await;
     assert_eq!(known(&second), [1, 2, 3]);
@@ -257,12 +257,12 @@ async fn a_leader_can_neither_rewrite_committed_entries_nor_replace_the_state() 
     alone.membership.configs = vec![[first.node.0].into()];
     let digest = told.0.lock().digest;
     // The voters know another digest or other members, or have not come so far.
-    let lies = [
+    let forgeries = [
         (B256::repeat_byte(9), applied + 1, &members),
         (digest, applied + 1000, &members),
         (digest, applied + 1, &alone),
     ];
-    for (digest, index, members) in lies {
+    for (digest, index, members) in forgeries {
         let chunk = SnapshotChunk {
             vote,
             last: Some(id(index)),
@@ -308,22 +308,22 @@ async fn two_new_members_take_the_snapshot_of_the_only_voter() {
         checksum: crc32fast::hash(digest.as_slice()),
         bytes: Bytes::copy_from_slice(digest.as_slice()),
     };
-    let answer = leader.0.client.call(to.node, &to.into(), Lane::Snapshot, Call::Snapshot(chunk), LIMIT).await;
+    let answer = leader.0.client.call(to.node, &to.into(), Lane::Snapshot, Call::Snapshot(chunk), TIMEOUT).await;
     assert!(matches!(answer, Ok(CallReply::Snapshot(_))), "{answer:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_member_that_claims_a_higher_term_does_not_end_the_leaders_turn() {
     let world = World::steady(LATENCY);
-    let [(leader, first), (second, _), (liar, _)] = three(&world, &Told::default()).await;
+    let [(leader, first), (second, _), (byzantine, _)] = three(&world, &Told::default()).await;
     let before = *leader.leadership().borrow();
     let whole = *leader.applied_index().borrow();
-    liar.applied_index().wait_for(|applied| *applied >= whole).await.unwrap();
-    let last = liar.0.raft.with_raft_state(|state| state.log_ids.last().copied()).await.unwrap();
+    byzantine.applied_index().wait_for(|applied| *applied >= whole).await.unwrap();
+    let last = byzantine.0.raft.with_raft_state(|state| state.log_ids.last().copied()).await.unwrap();
     let vote = VoteRecord { term: before.term + 100, node: 3, committed: false };
     let mut request = VoteRequest::new(vote.into(), last);
     request.leadership_transfer = true;
-    assert!(liar.0.raft.vote(request).await.unwrap().vote_granted);
+    assert!(byzantine.0.raft.vote(request).await.unwrap().vote_granted);
     for _ in 0..20 {
         leader.propose(Bytes::from_static(b"unharmed")).await.unwrap();
         tokio::time::sleep(TIMING.heartbeat).await;
@@ -333,7 +333,7 @@ async fn a_member_that_claims_a_higher_term_does_not_end_the_leaders_turn() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_that_most_would_elect_is_elected_though_the_leader_comes_back() {
+async fn a_member_with_a_pre_vote_majority_is_elected_even_if_the_leader_returns() {
     let world = World::steady(LATENCY);
     let [(leader, _), (second, to), (third, _)] = three(&world, &Told::default()).await;
     let whole = *leader.applied_index().borrow();
@@ -343,7 +343,7 @@ async fn a_member_that_most_would_elect_is_elected_though_the_leader_comes_back(
     let last = third.0.raft.with_raft_state(|state| state.log_ids.last().copied()).await.unwrap().map(Into::into);
     let vote = VoteRecord { term: leader.leadership().borrow().term + 1, node: 3, committed: false };
     let member = Member::from(to.clone());
-    let ask = |call| third.0.client.call(to.node, &member, Lane::Pulse, call, LIMIT);
+    let ask = |call| third.0.client.call(to.node, &member, Lane::Control, call, TIMEOUT);
     let granted = |reply: Result<CallReply, CallError>| match reply {
         Ok(CallReply::Vote { granted, .. }) => granted,
         other => panic!("no answer to a request for votes: {other:?}"),
@@ -355,10 +355,10 @@ async fn a_member_that_most_would_elect_is_elected_though_the_leader_comes_back(
     while !granted(ask(Call::PreVote(call.clone())).await) {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    elections.left.lock().clear();
+    elections.shunned.lock().clear();
     let own = VoteRecord { committed: true, ..leader.0.endpoint.elections.vote() };
     let heartbeat = Call::Append(AppendCall { vote: own, prev: None, entries: Vec::new(), commit: None });
-    let heard = leader.0.client.call(to.node, &member, Lane::Pulse, heartbeat, LIMIT).await;
+    let heard = leader.0.client.call(to.node, &member, Lane::Control, heartbeat, TIMEOUT).await;
     assert!(matches!(heard, Ok(CallReply::Append(AppendReply::Success))), "{heard:?}");
     assert!(granted(ask(Call::Vote(call)).await), "the promise was broken");
 }
@@ -374,16 +374,16 @@ async fn voters_replace_a_leader_that_they_leave() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn all_follow_the_node_that_leadership_is_handed_to_though_they_left_it_before() {
+async fn all_follow_the_transfer_target_even_if_they_shunned_it_before() {
     let world = World::steady(LATENCY);
     let [(first, _), (second, _), (third, _)] = three(&world, &Told::default()).await;
     for group in [&first, &third] {
         group.0.endpoint.elections.stop_following(NodeId(2));
     }
-    first.hand_over(NodeId(2)).await.unwrap();
+    first.transfer_leadership(NodeId(2)).await.unwrap();
     for group in [&first, &second, &third] {
         let followed = group.leadership().wait_for(|seen| seen.leader == Some(NodeId(2))).await.is_ok();
-        assert!(followed && !group.0.endpoint.elections.has_left(NodeId(2)));
+        assert!(followed && !group.0.endpoint.elections.is_shunned(NodeId(2)));
     }
 }
 
@@ -392,7 +392,7 @@ async fn a_candidate_that_missed_an_election_can_follow_the_leader_of_that_term(
     let world = World::steady(LATENCY);
     let [(leader, first), _second, (third, _)] = three(&world, &Told::default()).await;
     let term = leader.leadership().borrow().term;
-    let option = RPCOption::new(LIMIT);
+    let option = RPCOption::new(TIMEOUT);
     for own in [term, term + 1] {
         // The answer names the leader, as the vote of a follower does.
         let vote = VoteRecord { term: own, node: 3, committed: false };
@@ -430,7 +430,7 @@ async fn a_member_without_a_vote_gets_an_entry_and_its_commit_in_one_message() {
     const COMMANDS: usize = 50;
     let directory = TempDir::new().unwrap();
     // Heartbeats are requests too, and an entry waits for its commit only until the next one. So they must be rare.
-    let timing = Timing { heartbeat: Duration::from_secs(2), election_min: LIMIT, election_max: LIMIT * 2 };
+    let timing = Timing { heartbeat: Duration::from_secs(2), election_min: TIMEOUT, election_max: TIMEOUT * 2 };
     let start_real = async |node: u8| {
         let [group] = start_groups(["oracle"], node, &Env::real(), directory.path(), timing, &Told::default()).await;
         group
@@ -458,8 +458,8 @@ async fn a_member_without_a_vote_gets_an_entry_and_its_commit_in_one_message() {
         let index = leader.propose(Bytes::from_static(b"command")).await.unwrap().index;
         learner.applied_index().wait_for(|applied| *applied >= Some(index)).await.unwrap();
     }
-    let most = connections.lock().iter().map(|requests| requests.load(Ordering::Relaxed)).max().unwrap();
-    assert!((COMMANDS..COMMANDS * 3 / 2).contains(&most), "{most} messages for {COMMANDS} commands");
+    let busiest = connections.lock().iter().map(|requests| requests.load(Ordering::Relaxed)).max().unwrap();
+    assert!((COMMANDS..COMMANDS * 3 / 2).contains(&busiest), "{busiest} messages for {COMMANDS} commands");
 }
 
 #[tokio::test(start_paused = true)]
@@ -485,7 +485,7 @@ async fn a_slow_group_does_not_delay_the_heartbeats_of_another() {
         let client = Arc::clone(&group.0.client);
         let to = to.clone();
         let heartbeat = heartbeat.clone();
-        async move { client.call(second.node, &to, Lane::Pulse, heartbeat, LIMIT).await }
+        async move { client.call(second.node, &to, Lane::Control, heartbeat, TIMEOUT).await }
     };
     tokio::select! {
         biased;

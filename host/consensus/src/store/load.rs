@@ -1,4 +1,4 @@
-//! Read a group's records when it starts, and check every one.
+//! Reads and validates a group's records at startup.
 
 use eigenshift_env::database::Journaled;
 use eigenshift_types::{AvsId, ClusterId, Epoch, NodeId, frame};
@@ -14,7 +14,7 @@ use crate::raft::{LogEntry, LogId};
 use crate::record::{DISK_VERSION, EntryRecord, LogIdRecord, VoteRecord};
 
 /// The largest record in the database: an entry with the largest command, or with a membership.
-pub(super) const MAX_RECORD: usize = crate::MAX_COMMAND_BYTES + (64 << 10);
+pub(super) const MAX_RECORD_BYTES: usize = crate::MAX_COMMAND_BYTES + (64 << 10);
 
 /// The node that a log belongs to. It is written when the log is created.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,7 +32,7 @@ impl std::fmt::Display for Identity {
 
 pub(super) fn decode_entry(bytes: &[u8], index: u64) -> Result<LogEntry, String> {
     let record: EntryRecord =
-        frame::decode(DISK_VERSION, bytes, MAX_RECORD).map_err(|error| format!("entry {index}: {error}"))?;
+        frame::decode(DISK_VERSION, bytes, MAX_RECORD_BYTES).map_err(|error| format!("entry {index}: {error}"))?;
     if record.id.index != index {
         return Err(format!("entry {index} contains the index {}", record.id.index));
     }
@@ -77,6 +77,6 @@ fn read_meta<T: DeserializeOwned>(
     key: &str,
 ) -> Result<Option<T>, Error> {
     let Some(bytes) = meta.get((group.as_str(), key)).map_err(redb::Error::from)? else { return Ok(None) };
-    let decoded = frame::decode(DISK_VERSION, bytes.value(), MAX_RECORD);
+    let decoded = frame::decode(DISK_VERSION, bytes.value(), MAX_RECORD_BYTES);
     decoded.map(Some).map_err(|error| Error::Corrupt { group: group.clone(), what: format!("{key}: {error}") })
 }

@@ -23,25 +23,25 @@ use crate::peers::Peer;
 use crate::raft::{LogEntry, LogId, Types, Vote};
 use crate::record::{DISK_VERSION, EntryRecord, LogIdRecord, VoteRecord};
 
-/// The most bytes of entries in one message to a follower.
-const TRANSFER_BYTES: usize = 4 << 20;
+/// Maximum size of the entries in one append to a follower.
+const MAX_APPEND_BYTES: usize = 4 << 20;
 /// How many bytes at the end of a log stay in memory after they are durable. The limit is low, because a host can have
 /// a hundred groups.
-const RECENT_BYTES: usize = 1 << 20;
+const MAX_RECENT_BYTES: usize = 1 << 20;
 
 pub(super) struct RecentEntry {
     entry: LogEntry,
     /// Length of the entry's record.
     bytes: usize,
-    /// The number of the append that added the entry.
+    /// Sequence number of the append that added the entry.
     append: u64,
 }
 
-/// The log as the group sees it. The database can lack the newest changes: the writer's thread writes them later.
+/// The log as the group sees it. The database may lag behind, because the writer thread persists changes asynchronously.
 ///
-/// Invariants: `recent` is the end of the log without gaps. It contains at least all entries that are not durable yet.
-/// An index in `recent` is never read from the database, and an index outside of `first..=last` is never read at all:
-/// the database can still have an old entry there.
+/// Invariants: `recent` is a contiguous tail of the log, and contains at least all entries that are not durable yet. An index in `recent`
+/// is never read from the database. An index outside `first..=last` is never read at all, because the database may still hold a stale entry
+/// there.
 #[derive(Default)]
 pub(super) struct LogView {
     pub(super) vote: Option<Vote>,
@@ -55,7 +55,7 @@ pub(super) struct LogView {
     pub(super) recent: BTreeMap<u64, RecentEntry>,
     /// The sum of all `bytes` in `recent`.
     pub(super) recent_bytes: usize,
-    /// How many appends there were.
+    /// Number of appends so far.
     pub(super) appends: u64,
     /// Appends up to this number are durable.
     pub(super) durable_appends: u64,
@@ -80,10 +80,10 @@ impl LogView {
         }
     }
 
-    /// Notes that an append is durable, and drops the oldest durable entries from memory.
+    /// Marks an append as durable, and drops the oldest durable entries from memory.
     fn set_durable(&mut self, append: u64) {
         self.durable_appends = self.durable_appends.max(append);
-        while self.recent_bytes > RECENT_BYTES
+        while self.recent_bytes > MAX_RECENT_BYTES
             && let Some(oldest) = self.recent.first_entry()
             && oldest.get().append <= self.durable_appends
         {
@@ -156,7 +156,7 @@ impl GroupStore {
         std::mem::take(&mut self.view.lock().former)
     }
 
-    /// Stores the removed members, with the next write that somebody waits for.
+    /// Stores the removed members. They are persisted with the next awaited write.
     pub(crate) async fn save_former_members(&self, former: &[Peer]) -> io::Result<()> {
         self.enqueue(set(key::FORMER, former), None).await
     }
@@ -186,7 +186,7 @@ impl GroupStore {
                 if older.is_empty() { None } else { Some(self.store.0.db.begin_read().map_err(io::Error::other)?) };
             (transaction, older, recent)
         };
-        let mut room = max_bytes;
+        let mut remaining = max_bytes;
         let mut entries = Vec::new();
         if let Some(transaction) = transaction {
             let name = Arc::clone(&self.name);
@@ -197,13 +197,13 @@ impl GroupStore {
             if (entries.len() as u64) < expected {
                 return Ok(entries);
             }
-            room = room.saturating_sub(bytes);
+            remaining = remaining.saturating_sub(bytes);
         }
         for (entry, bytes) in recent {
-            if bytes > room && !entries.is_empty() {
+            if bytes > remaining && !entries.is_empty() {
                 break;
             }
-            room = room.saturating_sub(bytes);
+            remaining = remaining.saturating_sub(bytes);
             entries.push(entry);
         }
         Ok(entries)
@@ -263,7 +263,7 @@ impl RaftLogReader<Types> for GroupStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<LogEntry>, io::Error> {
-        self.read(start, end, TRANSFER_BYTES).await
+        self.read(start, end, MAX_APPEND_BYTES).await
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
@@ -342,7 +342,7 @@ impl RaftLogStorage<Types> for GroupStore {
             // The end of the log never moves forward here, and never before the purged entries.
             view.last = view.last.min(last).max(view.purged);
         }
-        // Nobody needs to wait: later appends are written after this change.
+        // No need to wait: later appends are written after this change.
         self.enqueue(Change::Truncate(from), None).await
     }
 

@@ -45,19 +45,18 @@ pub(crate) mod key {
     pub(crate) const ALL: [&str; 5] = [VOTE, COMMITTED, PURGED, IDENTITY, FORMER];
 }
 
-/// Room in the writer's queue. If it is full, the groups' tasks wait; the runtime's threads do not.
-const QUEUE: usize = 1024;
-const READERS: usize = 2;
+/// Capacity of the writer's queue. When it is full, the groups' tasks wait without blocking the runtime's threads.
+const QUEUE_CAPACITY: usize = 1024;
+const READER_THREADS: usize = 2;
 /// Memory for database pages. Most reads do not need them: the groups keep the ends of their logs in memory.
 const CACHE_BYTES: usize = 16 << 20;
-/// Room for 256 commits.
+/// Enough for 256 commits.
 const JOURNAL_BYTES: usize = 1 << 20;
 
 /// `raft.redb` and the snapshots of all groups of a host. Clones share it.
 ///
-/// One thread writes. It collects the pending writes of all groups, makes them durable with one commit, and then
-/// reports to the groups. The caller holds the lock of the directory: a second store on the same directory would
-/// destroy the log.
+/// A single thread writes: it collects the pending writes of all groups, persists them in one group commit, and then notifies the groups.
+/// The caller must hold the directory lock, because a second store on the same directory would corrupt the log.
 #[derive(Clone)]
 pub struct Store(Arc<StoreInner>);
 
@@ -66,7 +65,7 @@ struct StoreInner {
     // dropped. It must then hold the last reference to the database, so that it closes the files.
     db: Arc<Journaled>,
     queue: mpsc::Sender<Write>,
-    /// How long log entries take until they are durable. Each new one counts a quarter.
+    /// Exponential moving average of the time until log entries are durable. Each new sample has a weight of one quarter.
     write_ms: Arc<AtomicU64>,
     env: Env,
     snapshots: PathBuf,
@@ -83,23 +82,23 @@ impl Store {
     pub fn open(env: &Env, directory: &Path) -> Result<Self, Error> {
         let snapshots = directory.join("snapshots");
         env.disk.create_dir_all(&snapshots)?;
-        // They may be what fills the disk, and the database may need room to open.
+        // Leftover temporary files may be what fills the disk, and the database may need space to open.
         [directory, &snapshots].into_iter().try_for_each(|directory| remove_temporary(env.disk.as_ref(), directory))?;
         let path = directory.join("raft.redb");
-        let db = Journaled::open(env, &path, CACHE_BYTES, JOURNAL_BYTES, writer::repeat)
+        let db = Journaled::open(env, &path, CACHE_BYTES, JOURNAL_BYTES, writer::replay)
             .and_then(|db| create_tables(&db).map(|()| db))
             .map_err(|source| match source {
                 redb::Error::Io(error) if !is_damage(&error) => Error::Io(error),
                 source => Error::Open { path, source },
             })?;
         let db = Arc::new(db);
-        let (queue, writes) = mpsc::channel(QUEUE);
+        let (queue, writes) = mpsc::channel(QUEUE_CAPACITY);
         let poisoned = watch::Sender::new(None);
         let (closed_sender, closed) = watch::channel(false);
         let writer_db = Arc::clone(&db);
         let writer = writer::run(writer_db, writes, poisoned.clone(), closed_sender);
         env.threads.serve("raft-writer", writer.boxed())?;
-        let pool = env.threads.pool("raft-reader", READERS, QUEUE)?;
+        let pool = env.threads.pool("raft-reader", READER_THREADS, QUEUE_CAPACITY)?;
         Ok(Self(Arc::new(StoreInner {
             db,
             queue,
@@ -114,8 +113,8 @@ impl Store {
         })))
     }
 
-    /// The reason, once the store can no longer be written. The host must then end the process: after a failed fsync,
-    /// only a restart shows what is on disk.
+    /// The reason, once the store can no longer be written. The host must then exit: after a failed fsync, only a restart reveals what is
+    /// on disk.
     #[must_use]
     pub fn poisoned(&self) -> watch::Receiver<Option<String>> {
         self.0.poisoned.subscribe()
@@ -132,9 +131,9 @@ impl Store {
         let _ = open.wait_for(|open| !open.contains(group)).await;
     }
 
-    /// Erases a group's log, vote and snapshots. The group must be closed. If the disk fails, a part may be left.
+    /// Erases a group's log, vote and snapshots. The group must be closed. A disk failure may leave some of the data behind.
     ///
-    /// The node then no longer knows what it agreed to. It must not come back to the cluster with the same node id.
+    /// The node then no longer knows what it acknowledged, so it must not rejoin the cluster with the same node id.
     pub async fn forget(&self, group: &AvsId) -> Result<(), Error> {
         let _lock = GroupLock::take(self, group)?;
         self.remove_snapshots(group).await?;
@@ -142,7 +141,7 @@ impl Store {
         Ok(())
     }
 
-    /// Drops this handle and waits until the files are closed. Stop all groups and drop the other handles before.
+    /// Drops this handle and waits until the files are closed. Stop all groups and drop the other handles first.
     pub async fn close(self) {
         let mut closed = self.0.closed.clone();
         drop(self);
@@ -150,7 +149,7 @@ impl Store {
         let _ = closed.wait_for(|closed| *closed).await;
     }
 
-    /// Hands a change to the writer. The writer calls `on_written` after the commit.
+    /// Queues a change for the writer, which calls `on_written` after the commit.
     async fn enqueue(&self, group: &Arc<str>, change: Change, on_written: Option<OnWritten>) -> io::Result<()> {
         self.0.queue.send(Write { group: Arc::clone(group), change, on_written }).await.map_err(writer_ended)
     }

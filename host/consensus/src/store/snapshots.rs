@@ -14,7 +14,7 @@ use crate::record::{DISK_VERSION, Invalid, LogIdRecord, StoredMembershipRecord};
 /// The largest snapshot of a state machine.
 pub const MAX_SNAPSHOT_BYTES: usize = 64 << 20;
 /// A file also contains the membership and the log id.
-const MAX_FILE: usize = MAX_SNAPSHOT_BYTES + (1 << 20);
+const MAX_FILE_BYTES: usize = MAX_SNAPSHOT_BYTES + (1 << 20);
 
 /// The content of a snapshot file.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -59,8 +59,8 @@ fn files(store: &Store, group: &AvsId) -> io::Result<Vec<(u64, PathBuf)>> {
 fn newest(store: &Store, group: &AvsId) -> io::Result<Option<SnapshotFile>> {
     while let Some((_, path)) = files(store, group)?.into_iter().next() {
         // If the file is gone, another thread has saved a newer one since. Then list again.
-        let Some(bytes) = store.0.env.disk.read(&path, MAX_FILE as u64)? else { continue };
-        let decoded = frame::decode(DISK_VERSION, &bytes, MAX_FILE);
+        let Some(bytes) = store.0.env.disk.read(&path, MAX_FILE_BYTES as u64)? else { continue };
+        let decoded = frame::decode(DISK_VERSION, &bytes, MAX_FILE_BYTES);
         return decoded
             .map(Some)
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, format!("{}: {error}", path.display())));

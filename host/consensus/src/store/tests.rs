@@ -370,7 +370,7 @@ async fn a_snapshot_that_is_replaced_while_it_is_read_gives_the_newer_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_goes_on_while_its_disk_has_no_room_for_a_snapshot_and_makes_one_later() {
+async fn a_group_continues_without_disk_space_for_a_snapshot_and_takes_one_later() {
     let machine = sim::Machine::new(&sim::World::default(), 1);
     let env = machine.env();
     let store = Store::open(&env, Path::new("/raft")).unwrap();

@@ -14,8 +14,8 @@ use tokio::sync::{mpsc, watch};
 
 use super::{LOG, META};
 
-/// When a group has this many bytes in a commit, its other changes wait for the next commit. So a busy group does not
-/// delay the others.
+/// Once a group has this many bytes in a commit, its remaining changes wait for the next one, so that a busy group does not delay the
+/// others.
 const GROUP_BYTES_PER_COMMIT: usize = 4 << 20;
 
 /// The writer calls this with the result of the commit that contains the write.
@@ -42,8 +42,7 @@ pub(super) enum Change {
 pub(super) struct Write {
     pub(super) group: Arc<str>,
     pub(super) change: Change,
-    /// `None` if nobody waits for the change. It is then written together with the next change that somebody waits for,
-    /// which saves an fsync.
+    /// `None` if no caller waits for the change. It is then written with the next awaited change, which saves an fsync.
     pub(super) on_written: Option<OnWritten>,
 }
 
@@ -159,8 +158,8 @@ fn commit(db: &Journaled, batch: &[Write]) -> Result<(), redb::Error> {
     })
 }
 
-/// Makes the changes of a commit again, after a crash.
-pub(super) fn repeat(transaction: &WriteTransaction, record: &[u8]) -> Result<(), redb::Error> {
+/// Replays a journaled commit after a crash.
+pub(super) fn replay(transaction: &WriteTransaction, record: &[u8]) -> Result<(), redb::Error> {
     let changes: Vec<(String, Change)> =
         frame::from_canonical(record).map_err(|error| redb::Error::Corrupted(error.to_string()))?;
     apply(transaction, changes.iter().map(|(group, change)| (group.as_str(), change)))

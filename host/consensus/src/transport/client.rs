@@ -1,6 +1,6 @@
-//! Connections to other hosts. They are opened when needed and shared by all groups.
+//! Connections to other hosts. They are opened on demand and shared by all groups.
 //!
-//! Pings check each connection, also while it is idle. One that answers none is closed, and the next call opens another.
+//! Pings check each connection, even when it is idle. An unresponsive connection is closed, and the next call opens a new one.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -25,29 +25,29 @@ use super::rpc::{CallReply, CallResult, HEARTBEATS_PATH, MAX_BODY_BYTES, PATH, R
 use super::tls::{self, Credentials};
 use crate::raft::Member;
 
-/// The time limit for TCP, TLS and HTTP/2 together. Most callers give up earlier. The client still finishes connecting,
-/// so that the next call over a slow network finds an open connection.
-pub(super) const CONNECT_LIMIT: Duration = Duration::from_secs(5);
-/// If the other host disappears without closing the connection, the connection ends after this time and [`PING_LIMIT`].
-pub(super) const PING_EVERY: Duration = Duration::from_secs(2);
-pub(super) const PING_LIMIT: Duration = Duration::from_secs(3);
+/// Timeout for the TCP, TLS and HTTP/2 handshakes together. Most callers give up earlier. The client still finishes connecting, so that the
+/// next call over a slow network finds an open connection.
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// If the other host disappears without closing the connection, the connection ends after this interval plus [`PING_TIMEOUT`].
+pub(super) const PING_INTERVAL: Duration = Duration::from_secs(2);
+pub(super) const PING_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a connection for [`Lane::Census`] stays open.
-const CENSUS: Duration = Duration::from_secs(5);
+const CENSUS_CONNECTION_TTL: Duration = Duration::from_secs(5);
 /// How long a heartbeat waits for those of other groups to the same host.
-const GATHER: Duration = Duration::from_millis(2);
+const HEARTBEAT_BATCH_DELAY: Duration = Duration::from_millis(2);
 /// With this many connections, the client removes the closed ones before it opens another.
 const MAX_CONNECTIONS: usize = 256;
 
-/// Each purpose has its own connection, so that a snapshot or a long batch of entries does not delay a heartbeat.
+/// Each lane has its own connection, so that a snapshot or a large append does not delay a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Lane {
-    /// Heartbeats, votes, hand-overs and probes.
-    Pulse,
+    /// Heartbeats, votes, leadership transfers and probes.
+    Control,
     Log,
     Snapshot,
     /// Proposals, and requests of [`crate::Group::ask`].
     Host,
-    /// Questions of a new node to all members. Else each member of a large group would keep a connection to every other.
+    /// Short-lived connections for a new node's queries to all members. Otherwise a large group would keep a full mesh open.
     Census,
 }
 
@@ -57,7 +57,7 @@ pub(crate) enum CallError {
     /// The other host has not seen the request.
     #[error("unreachable: {0}")]
     Unreachable(String),
-    #[error("no answer within {0:?}")]
+    #[error("no reply within {0:?}")]
     Timeout(Duration),
     /// The other host may have seen the request.
     #[error("the connection broke: {0}")]
@@ -83,13 +83,13 @@ impl Destination {
     }
 }
 
-/// The groups' answers to heartbeats that left together.
-type Answers = Result<Arc<BTreeMap<AvsId, CallResult>>, CallError>;
+/// The replies to a batch of heartbeats, by group.
+type Replies = Result<Arc<BTreeMap<AvsId, CallResult>>, CallError>;
 
-/// Heartbeats of several groups that leave together.
+/// Heartbeats of several groups that are sent in one request.
 struct Batch {
     heartbeats: BTreeMap<AvsId, Request>,
-    answers: Shared<BoxFuture<'static, Answers>>,
+    replies: Shared<BoxFuture<'static, Replies>>,
 }
 
 #[derive(Clone)]
@@ -113,66 +113,66 @@ impl Client {
         to: &Member,
         lane: Lane,
         request: &Request,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<CallReply, CallError> {
-        // In a box, as all that may send a request would hold these 2 KB also while they wait for something else.
-        let answer = Box::pin(async {
-            if lane == Lane::Pulse
+        // Boxed, because otherwise every future that may send a request would hold these 2 KB while it waits for something else.
+        let reply = Box::pin(async {
+            if lane == Lane::Control
                 && request.call.is_heartbeat()
-                && let Some(answer) = self.send_with_others(to, request, limit).await?
+                && let Some(reply) = self.send_batched(to, request, timeout).await?
             {
-                return Ok(answer);
+                return Ok(reply);
             }
             self.post::<_, CallResult>(to, lane, PATH, request).await
         });
-        self.env.timeout(limit, answer).await.ok_or(CallError::Timeout(limit))??.map_err(CallError::Refused)
+        self.env.timeout(timeout, reply).await.ok_or(CallError::Timeout(timeout))??.map_err(CallError::Refused)
     }
 
-    /// Sends a heartbeat together with those of other groups. Returns `None` if it must go alone.
-    async fn send_with_others(
+    /// Sends a heartbeat in a batch with those of other groups. Returns `None` if it must be sent separately.
+    async fn send_batched(
         &self,
         to: &Member,
         heartbeat: &Request,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Option<CallResult>, CallError> {
-        let answers = {
+        let replies = {
             let mut batches = self.batches.lock();
-            let batch = batches.entry(Destination::new(to, Lane::Pulse)).or_insert_with(|| self.gather(to, limit));
+            let batch = batches.entry(Destination::new(to, Lane::Control)).or_insert_with(|| self.start_batch(to, timeout));
             if batch.heartbeats.contains_key(&heartbeat.group) {
                 return Ok(None);
             }
             batch.heartbeats.insert(heartbeat.group.clone(), heartbeat.clone());
-            batch.answers.clone()
+            batch.replies.clone()
         };
-        match answers.await {
-            Ok(answers) => Ok(answers.get(&heartbeat.group).cloned()),
-            // A host with an earlier version takes no heartbeats together.
+        match replies.await {
+            Ok(replies) => Ok(replies.get(&heartbeat.group).cloned()),
+            // Hosts of earlier versions do not accept batches.
             Err(CallError::Broken(_)) => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    /// Begins a batch, and sends it after a moment.
-    fn gather(&self, to: &Member, limit: Duration) -> Batch {
+    /// Starts a batch, and sends it after [`HEARTBEAT_BATCH_DELAY`].
+    fn start_batch(&self, to: &Member, timeout: Duration) -> Batch {
         let client = self.clone();
         let to = to.clone();
         let task = self.env.spawn(async move {
-            client.env.clock.sleep(GATHER).await;
-            let batch = client.batches.lock().remove(&Destination::new(&to, Lane::Pulse));
+            client.env.clock.sleep(HEARTBEAT_BATCH_DELAY).await;
+            let batch = client.batches.lock().remove(&Destination::new(&to, Lane::Control));
             let heartbeats: Vec<Request> = batch.into_iter().flat_map(|batch| batch.heartbeats.into_values()).collect();
-            let post = client.post(&to, Lane::Pulse, HEARTBEATS_PATH, &heartbeats);
-            client.env.timeout(limit, post).await.ok_or(CallError::Timeout(limit))?.map(Arc::new)
+            let post = client.post(&to, Lane::Control, HEARTBEATS_PATH, &heartbeats);
+            client.env.timeout(timeout, post).await.ok_or(CallError::Timeout(timeout))?.map(Arc::new)
         });
-        let answers = async move { task.await.unwrap_or_else(|error| Err(CallError::Broken(error.to_string()))) };
-        Batch { heartbeats: BTreeMap::new(), answers: answers.boxed().shared() }
+        let replies = async move { task.await.unwrap_or_else(|error| Err(CallError::Broken(error.to_string()))) };
+        Batch { heartbeats: BTreeMap::new(), replies: replies.boxed().shared() }
     }
 
-    async fn post<Q, A>(&self, to: &Member, lane: Lane, path: &str, question: &Q) -> Result<A, CallError>
+    async fn post<Q, A>(&self, to: &Member, lane: Lane, path: &str, message: &Q) -> Result<A, CallError>
     where
         Q: Serialize,
         A: DeserializeOwned,
     {
-        let body = Bytes::from(frame::encode(WIRE_VERSION, question));
+        let body = Bytes::from(frame::encode(WIRE_VERSION, message));
         if body.len() > MAX_BODY_BYTES {
             return Err(CallError::Unreachable(format!("a request of {} bytes is too large to send", body.len())));
         }
@@ -192,9 +192,9 @@ impl Client {
             .map_err(|error| CallError::Broken(format!("the reply does not decode: {error}")))
     }
 
-    /// Returns a connection that takes requests.
+    /// Returns a connection that is ready for requests.
     async fn ready_connection(&self, to: &Member, lane: Lane) -> Result<Sender, CallError> {
-        // Whatever the URL: a host that has just given up its listener must be reached to log that.
+        // Regardless of the URL: a host that has just become outbound-only must be reachable to log that change.
         if let Some(sender) = self.reversed.sender(&to.key) {
             return Ok(sender);
         }
@@ -236,10 +236,10 @@ impl Client {
         }
     }
 
-    /// Closes a connection after a while. Requests that are under way keep it open.
+    /// Closes a connection after [`CENSUS_CONNECTION_TTL`]. Requests in flight keep it open.
     fn close_soon(&self, destination: Destination) {
         let connections = Arc::downgrade(&self.connections);
-        let closing = self.env.clock.sleep(CENSUS);
+        let closing = self.env.clock.sleep(CENSUS_CONNECTION_TTL);
         self.env.spawn(async move {
             closing.await;
             if let Some(connections) = connections.upgrade() {
@@ -252,8 +252,8 @@ impl Client {
         let env = self.env.clone();
         let credentials = self.credentials.clone();
         let task = self.env.spawn(async move {
-            let connected = env.timeout(CONNECT_LIMIT, connect(&env, credentials.as_deref(), &to)).await;
-            connected.unwrap_or_else(|| Err(format!("no connection within {CONNECT_LIMIT:?}")))
+            let connected = env.timeout(CONNECT_TIMEOUT, connect(&env, credentials.as_deref(), &to)).await;
+            connected.unwrap_or_else(|| Err(format!("no connection within {CONNECT_TIMEOUT:?}")))
         });
         async move { task.await.unwrap_or_else(|error| Err(error.to_string())) }.boxed().shared()
     }
@@ -304,8 +304,8 @@ type Driver = BoxFuture<'static, Result<(), String>>;
 pub(super) async fn handshake(stream: Box<dyn Stream>) -> Result<(Sender, Driver), String> {
     let (sender, connection) = http2::Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
-        .keep_alive_interval(PING_EVERY)
-        .keep_alive_timeout(PING_LIMIT)
+        .keep_alive_interval(PING_INTERVAL)
+        .keep_alive_timeout(PING_TIMEOUT)
         .keep_alive_while_idle(true)
         .handshake(TokioIo::new(stream))
         .await
@@ -366,11 +366,11 @@ mod tests {
         let listener = Env::simulated(&world, 2).net.listen("127.0.0.1:7002".parse().unwrap()).await.unwrap();
         let to = Member { url: "http://127.0.0.1:7002".into(), key: NodeKey::from_seed(&[2; 32]).public() };
         let client = Client::new(Env::simulated(&world, 1), None);
-        let limit = PING_EVERY + PING_LIMIT + Duration::from_secs(1);
+        let timeout = PING_INTERVAL + PING_TIMEOUT + Duration::from_secs(1);
         for _ in 0..2 {
             client.ready_connection(&to, Lane::Host).await.unwrap();
-            let (mut stalled, _) = tokio::time::timeout(limit, listener.accept()).await.unwrap().unwrap();
-            let closed = tokio::time::timeout(limit, stalled.read_to_end(&mut Vec::new())).await.is_ok();
+            let (mut stalled, _) = tokio::time::timeout(timeout, listener.accept()).await.unwrap().unwrap();
+            let closed = tokio::time::timeout(timeout, stalled.read_to_end(&mut Vec::new())).await.is_ok();
             assert!(closed, "a connection that answers no ping stays open");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
@@ -391,7 +391,7 @@ mod tests {
         };
         let one = heartbeat("one");
         let two = heartbeat("two");
-        let send = |request| client.call(&to, Lane::Pulse, request, CONNECT_LIMIT);
+        let send = |request| client.call(&to, Lane::Control, request, CONNECT_TIMEOUT);
         let (first, second) = tokio::join!(send(&one), send(&two));
         assert_eq!(first.unwrap(), CallReply::Append(AppendReply::Success));
         assert_eq!(second.unwrap(), CallReply::Append(AppendReply::Success));

@@ -29,11 +29,11 @@ use rpc::{CallReply, Refusal, Request, code};
 use server::Server;
 use tls::Credentials;
 
-/// How hosts recognise each other.
+/// How hosts authenticate each other.
 pub enum Security<'a> {
     /// Mutual TLS 1.3 with this node key. Only keys in the groups' [`crate::PeerBook`]s are accepted.
     Tls(&'a NodeKey),
-    /// Plain text on loopback, for development. Nobody checks who a sender is.
+    /// Plain text on loopback, for development. Senders are not authenticated.
     InsecureLoopback,
 }
 
@@ -77,7 +77,7 @@ impl Routes {
         let groups = self.groups.read();
         let is_known = groups.values().any(|endpoint| endpoint.book.may_connect(key));
         if !is_known {
-            // The host may be a member that joined while this one was away. The groups ask the members they know.
+            // The peer may be a member that joined while this host was offline. The groups ask the members they know.
             for endpoint in groups.values() {
                 endpoint.recheck_members.notify_one();
             }
@@ -91,7 +91,7 @@ impl Routes {
         for endpoint in self.groups.read().values() {
             let elections = &endpoint.elections;
             if !elections.hears_leader() {
-                // The leader may have joined while this host was away. It cannot make itself known by a call.
+                // The leader may have joined while this host was offline, and has no way to call it.
                 endpoint.recheck_members.notify_one();
             }
             for member in elections.callers() {
@@ -191,7 +191,7 @@ impl Transport {
         self.stop();
         let listening = self.0.listening.lock().take();
         if let Some(listening) = listening {
-            // An error means that the loop has ended already, in another way.
+            // An error means that the loop has already ended abnormally.
             let _ = listening.await;
         }
     }
@@ -217,11 +217,11 @@ impl Transport {
         to: &Member,
         lane: Lane,
         request: &Request,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<CallReply, CallError> {
         if *self.0.stop.borrow() {
             return Err(CallError::Unreachable("the transport is stopped".into()));
         }
-        self.0.client.call(to, lane, request, limit).await
+        self.0.client.call(to, lane, request, timeout).await
     }
 }

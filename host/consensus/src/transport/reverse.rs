@@ -15,13 +15,13 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tracing::Instrument;
 
-use super::client::{self, CONNECT_LIMIT, Sender};
+use super::client::{self, CONNECT_TIMEOUT, Sender};
 use super::server::{self, Server};
 use super::tls::Credentials;
 use super::{Routes, tls};
 use crate::raft::Member;
 
-/// How often a host without a listener opens the connections that it lacks.
+/// How often a host without a listener dials its missing connections.
 const DIAL_INTERVAL: Duration = Duration::from_millis(500);
 
 struct Accepted {
@@ -98,7 +98,7 @@ impl Dialer {
         }
     }
 
-    /// Groups may know a host under different URLs. It keeps only one connection of this host, so they are tried in turn.
+    /// Groups may know a host under different URLs. That host keeps only one connection from this one, so the URLs are tried in turn.
     async fn serve(self: Arc<Self>, key: NodePublicKey, urls: BTreeSet<Arc<str>>) {
         for url in urls {
             let member = Member { url, key };
@@ -109,8 +109,8 @@ impl Dialer {
     }
 
     async fn serve_at(&self, member: &Member) -> Result<(), String> {
-        let opened = self.env.timeout(CONNECT_LIMIT, self.open(member)).await;
-        let stream = opened.ok_or_else(|| format!("no connection within {CONNECT_LIMIT:?}"))??;
+        let opened = self.env.timeout(CONNECT_TIMEOUT, self.open(member)).await;
+        let stream = opened.ok_or_else(|| format!("no connection within {CONNECT_TIMEOUT:?}"))??;
         self.server.serve_http(stream, Some(member.key), server::REVERSED).await
     }
 

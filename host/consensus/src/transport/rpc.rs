@@ -10,9 +10,9 @@ use crate::record::{EntryRecord, LogIdRecord, StoredMembershipRecord, VoteRecord
 /// Version of the wire format. [`PATH`] contains it too.
 pub(crate) const WIRE_VERSION: u8 = 1;
 pub(crate) const PATH: &str = "/raft/1";
-/// Takes a list of [`Request`]s: heartbeats of several groups. The reply has the [`CallResult`]s of those that were quick.
+/// Accepts a batch of [`Request`]s: heartbeats of several groups. The reply has the [`CallResult`]s of those that finished in time.
 pub(crate) const HEARTBEATS_PATH: &str = "/raft/1/heartbeats";
-/// The largest body of a request and of a reply.
+/// Maximum body size of a request or reply.
 pub(crate) const MAX_BODY_BYTES: usize = 8 << 20;
 /// How much of a snapshot one request carries.
 pub(crate) const CHUNK_BYTES: usize = 1 << 20;
@@ -70,9 +70,9 @@ pub(crate) enum Call {
     Probe,
     /// The leader tells a node that it was removed. The node may not receive the log entry that says so.
     Goodbye,
-    /// Asks for whom the receiver voted last.
+    /// Asks for the receiver's last vote.
     LastVote,
-    /// Asks what the members have approved, as the receiver knows it.
+    /// Asks for the receiver's view of the approved state.
     Approved,
 }
 
@@ -97,13 +97,13 @@ pub(crate) struct VoteCall {
     pub(crate) transfer: bool,
 }
 
-/// A part of a snapshot. The parts arrive in order.
+/// A chunk of a snapshot. Chunks are sent in order.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct SnapshotChunk {
     pub(crate) vote: VoteRecord,
     pub(crate) last: Option<LogIdRecord>,
     pub(crate) membership: StoredMembershipRecord,
-    /// Where in the snapshot this part begins.
+    /// Byte offset of this chunk in the snapshot.
     pub(crate) offset: u64,
     /// Length of the whole snapshot.
     pub(crate) total: u64,
@@ -123,7 +123,7 @@ pub(crate) enum CallReply {
         last: Option<LogIdRecord>,
     },
     Transfer(TransferReply),
-    /// The receiver has stored a part of a snapshot and waits for the next one.
+    /// The receiver has buffered a snapshot chunk and expects the next one.
     More,
     /// The receiver has installed the whole snapshot.
     Snapshot(VoteRecord),
@@ -175,9 +175,9 @@ pub(crate) enum ProposeReply {
 /// Why a node refuses a request. The sender receives both texts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Refusal {
-    /// For programs.
+    /// Machine-readable.
     pub code: String,
-    /// For people.
+    /// Human-readable.
     pub message: String,
 }
 

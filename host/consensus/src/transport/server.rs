@@ -25,18 +25,17 @@ use super::reverse::Reversed;
 use super::rpc::{CallResult, HEARTBEATS_PATH, MAX_BODY_BYTES, PATH, Refusal, Request, WIRE_VERSION, code};
 use super::{Routes, client, tls};
 
-/// The most connections of hosts that have proved their keys. Strangers cannot take these places. A member usually takes up
-/// to three.
+/// Maximum number of authenticated connections. Unauthenticated clients do not count against it. A member usually opens up to three.
 const MAX_CONNECTIONS: usize = 1024;
-/// The most connections of hosts that have not finished the TLS handshake.
+/// Maximum number of connections that have not finished the TLS handshake.
 const MAX_HANDSHAKES: usize = 128;
 const MAX_HEADERS_BYTES: u32 = 16 << 10;
-const HANDSHAKE_LIMIT: Duration = Duration::from_secs(5);
-const BODY_LIMIT: Duration = Duration::from_secs(10);
-/// This is longer than callers wait: the longest call, with the last part of a snapshot, has 55 seconds.
-const HANDLER_LIMIT: Duration = Duration::from_secs(60);
-/// How long the heartbeats of other groups wait for one of them.
-const QUICK: Duration = Duration::from_millis(20);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Longer than any caller waits: the longest call, the last chunk of a snapshot, times out after 55 seconds.
+const HANDLER_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a batch of heartbeats waits for its slowest group.
+const BATCHED_HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// The HTTP/2 settings of one kind of connection.
 #[derive(Clone, Copy)]
@@ -50,7 +49,7 @@ const DIRECT: Limits =
     Limits { streams: 64, ping_interval: Duration::from_secs(5), ping_timeout: Duration::from_secs(5) };
 /// One connection carries all lanes. Only this side can replace it, so it must notice a stall as soon as a caller does.
 pub(super) const REVERSED: Limits =
-    Limits { streams: 256, ping_interval: client::PING_EVERY, ping_timeout: client::PING_LIMIT };
+    Limits { streams: 256, ping_interval: client::PING_INTERVAL, ping_timeout: client::PING_TIMEOUT };
 
 pub(super) struct Server {
     env: Env,
@@ -79,10 +78,10 @@ impl Server {
     pub(super) async fn run(self: Arc<Self>, listener: Box<dyn Listener>) {
         let mut stop = self.stop.clone();
         let stopped = stop.wait_for(|stop| *stop).map(drop);
-        connections::accept(&self.env, listener, MAX_HANDSHAKES, stopped, |stream, peer, stranger| {
+        connections::accept(&self.env, listener, MAX_HANDSHAKES, stopped, |stream, peer, handshake_permit| {
             let server = Arc::clone(&self);
             async move {
-                if let Err(why) = server.serve_connection(stream, stranger).await {
+                if let Err(why) = server.serve_connection(stream, handshake_permit).await {
                     tracing::debug!(%peer, %why, "a connection ended");
                 }
             }
@@ -93,12 +92,12 @@ impl Server {
     async fn serve_connection(
         self: &Arc<Self>,
         stream: Box<dyn Stream>,
-        stranger: Place<Origin>,
+        handshake_permit: Place<Origin>,
     ) -> Result<(), String> {
         let (stream, key, is_reversed) = match &self.tls {
             None => (stream, None, false),
             Some(acceptor) => {
-                let handshake = self.env.timeout(HANDSHAKE_LIMIT, acceptor.accept(stream)).await;
+                let handshake = self.env.timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await;
                 let stream = handshake.ok_or("the handshake took too long")?.map_err(|error| error.to_string())?;
                 let key = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).and_then(tls::key_of);
                 let is_reversed = stream.get_ref().1.alpn_protocol() == Some(tls::REVERSED);
@@ -106,7 +105,7 @@ impl Server {
             }
         };
         let host = self.hosts.take(key).ok_or("there are too many connections")?;
-        drop(stranger);
+        drop(handshake_permit);
         let serving = async move {
             match key {
                 Some(key) if is_reversed => self.reversed.keep(key, stream).await,
@@ -114,7 +113,7 @@ impl Server {
             }
         };
         tokio::select! {
-            () = host.closed() => Err("another host needs the place".into()),
+            () = host.closed() => Err("evicted to admit another host".into()),
             ended = serving => ended,
         }
     }
@@ -157,8 +156,8 @@ impl Server {
         response
     }
 
-    /// Carries out the request or the heartbeats in a body, and returns the body of the response. The error is an HTTP status
-    /// and a text, for a body that has another content.
+    /// Handles the request or heartbeat batch in a body, and returns the response body. For an invalid request, returns an HTTP status and
+    /// a message.
     async fn handle(
         &self,
         key: Option<NodePublicKey>,
@@ -173,7 +172,7 @@ impl Server {
             return Err((StatusCode::METHOD_NOT_ALLOWED, "only POST is served".into()));
         }
         let body = Limited::new(request.into_body(), MAX_BODY_BYTES).collect();
-        let body = match self.env.timeout(BODY_LIMIT, body).await {
+        let body = match self.env.timeout(BODY_TIMEOUT, body).await {
             None => return Err((StatusCode::REQUEST_TIMEOUT, "the body took too long".into())),
             Some(Err(error)) if error.is::<LengthLimitError>() => {
                 return Err((StatusCode::PAYLOAD_TOO_LARGE, format!("at most {MAX_BODY_BYTES} bytes are allowed")));
@@ -184,33 +183,33 @@ impl Server {
         let unreadable = |error: FrameError| (StatusCode::BAD_REQUEST, error.to_string());
         if are_heartbeats {
             let heartbeats: Vec<Request> = frame::decode(WIRE_VERSION, &body, MAX_BODY_BYTES).map_err(unreadable)?;
-            return Ok(frame::encode(WIRE_VERSION, &self.answer_heartbeats(key.as_ref(), heartbeats).await));
+            return Ok(frame::encode(WIRE_VERSION, &self.dispatch_heartbeats(key.as_ref(), heartbeats).await));
         }
         let request: Request = frame::decode(WIRE_VERSION, &body, MAX_BODY_BYTES).map_err(unreadable)?;
         drop(body);
-        Ok(frame::encode(WIRE_VERSION, &self.answer(key.as_ref(), request).await))
+        Ok(frame::encode(WIRE_VERSION, &self.dispatch(key.as_ref(), request).await))
     }
 
-    /// Answers one heartbeat of each group. Leaves out the groups that take longer, so that nobody waits for them.
-    async fn answer_heartbeats(
+    /// Handles one heartbeat per group. Omits slow groups from the reply, so that they do not delay the others.
+    async fn dispatch_heartbeats(
         &self,
         key: Option<&NodePublicKey>,
         heartbeats: Vec<Request>,
     ) -> BTreeMap<AvsId, CallResult> {
         let heartbeats = heartbeats.into_iter().filter(|request| request.call.is_heartbeat());
         let by_group: BTreeMap<AvsId, Request> = heartbeats.map(|request| (request.group.clone(), request)).collect();
-        let answers = by_group.into_iter().map(|(group, request)| async {
-            let answer = self.env.timeout(QUICK, self.answer(key, request)).await?;
-            Some((group, answer))
+        let replies = by_group.into_iter().map(|(group, request)| async {
+            let reply = self.env.timeout(BATCHED_HEARTBEAT_TIMEOUT, self.dispatch(key, request)).await?;
+            Some((group, reply))
         });
-        join_all(answers).await.into_iter().flatten().collect()
+        join_all(replies).await.into_iter().flatten().collect()
     }
 
-    async fn answer(&self, key: Option<&NodePublicKey>, request: Request) -> CallResult {
+    async fn dispatch(&self, key: Option<&NodePublicKey>, request: Request) -> CallResult {
         let endpoint = self.routes.route(key, &request).inspect_err(|refusal| {
             tracing::debug!(from = %request.from, code = refusal.code, "request refused");
         })?;
-        let result = self.env.timeout(HANDLER_LIMIT, endpoint.handle(request.from, request.call)).await;
-        result.unwrap_or_else(|| Err(Refusal::new(code::STOPPED, "the group did not answer in time")))
+        let result = self.env.timeout(HANDLER_TIMEOUT, endpoint.handle(request.from, request.call)).await;
+        result.unwrap_or_else(|| Err(Refusal::new(code::STOPPED, "the group did not reply in time")))
     }
 }

@@ -118,7 +118,7 @@ impl KeyVerifier {
     }
 }
 
-/// The methods that a verifier of servers and a verifier of clients have in common.
+/// The methods that the server and client verifiers share.
 macro_rules! check_signatures {
     () => {
         fn verify_tls12_signature(

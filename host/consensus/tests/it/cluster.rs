@@ -19,7 +19,7 @@ use tempfile::TempDir;
 use tokio::sync::watch;
 
 /// A time limit that no step reaches, even on a loaded machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub const TIMING: Timing = Timing {
     heartbeat: Duration::from_millis(100),
@@ -48,7 +48,7 @@ pub const INVALID: &[u8] = b"invalid";
 
 /// Waits for `work`. Fails the test if it does not end in time.
 pub async fn soon<T>(what: &str, work: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, work).await.unwrap_or_else(|_| panic!("{what} did not happen"))
+    tokio::time::timeout(WAIT_TIMEOUT, work).await.unwrap_or_else(|_| panic!("{what} did not happen"))
 }
 
 /// What a node's state machine has applied and restored.
@@ -339,7 +339,7 @@ impl Cluster {
         self.first_at(None).await
     }
 
-    /// Founds the cluster. The others believe that the first node is at `url`.
+    /// Bootstraps the cluster. The first node advertises `url`.
     pub async fn first_at(&self, url: Option<&str>) -> Node {
         let node =
             Node::start(&self.options, 1, 1, loopback(), &self.directory.path().join("1"), PeerBook::default()).await;

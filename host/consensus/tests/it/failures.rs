@@ -1,7 +1,7 @@
 //! Crashes, restarts and catching up.
 
 use bytes::Bytes;
-use eigenshift_consensus::{Error, HandOverError, MAX_COMMAND_BYTES, ProposeError, Role};
+use eigenshift_consensus::{Error, TransferError, MAX_COMMAND_BYTES, ProposeError, Role};
 use eigenshift_types::NodeId;
 
 use crate::cluster::{Cluster, ClusterOptions, INVALID, NO_ELECTIONS, Node, soon};
@@ -54,7 +54,7 @@ async fn a_group_runs_in_a_simulation() {
     for number in 0..12 {
         third.propose(&number.to_string()).await;
     }
-    first.group.hand_over(NodeId(2)).await.unwrap();
+    first.group.transfer_leadership(NodeId(2)).await.unwrap();
     second.leads().await;
     let last = first.propose("last").await;
     third.applied(last).await;
@@ -69,7 +69,7 @@ async fn a_leader_whose_successor_cannot_win_leads_again() {
     let first = cluster.first_at(Some("https://127.0.0.1:1")).await;
     let second = cluster.voter(2, &first).await;
     first.propose("before").await;
-    assert_eq!(first.group.hand_over(NodeId(2)).await, Err(HandOverError::TimedOut(NodeId(2))));
+    assert_eq!(first.group.transfer_leadership(NodeId(2)).await, Err(TransferError::TimedOut(NodeId(2))));
     first.leads().await;
     let last = first.propose("after").await;
     second.applied(last).await;

@@ -14,4 +14,4 @@ mod cluster;
 mod failures;
 mod members;
 mod outbound_only;
-mod strangers;
+mod authentication;

@@ -1,16 +1,16 @@
-//! Joining, leaving and handing over.
+//! Joining, leaving and leadership transfer.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use eigenshift_consensus::{AskError, HandOverError, MembershipError};
+use eigenshift_consensus::{AskError, TransferError, MembershipError};
 use eigenshift_types::NodeId;
 use futures::FutureExt;
 
 use crate::cluster::{Cluster, ClusterOptions, TIMING, is_true, soon};
 
-const LIMIT: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[tokio::test(start_paused = true)]
 async fn a_node_joins_as_learner_and_becomes_a_voter() {
@@ -52,14 +52,14 @@ async fn a_learner_that_is_down_is_not_promoted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn leadership_is_handed_to_the_chosen_voter_and_back() {
+async fn leadership_is_transferred_to_the_chosen_voter_and_back() {
     let cluster = Cluster::new(ClusterOptions::simulated());
     let [first, second, third] = cluster.three().await;
     for round in 0..3 {
-        first.group.hand_over(NodeId(3)).await.unwrap();
+        first.group.transfer_leadership(NodeId(3)).await.unwrap();
         third.leads().await;
         third.group.propose(Bytes::from(format!("third {round}"))).await.unwrap();
-        third.group.hand_over(NodeId(1)).await.unwrap();
+        third.group.transfer_leadership(NodeId(1)).await.unwrap();
         first.leads().await;
         first.group.propose(Bytes::from(format!("first {round}"))).await.unwrap();
     }
@@ -69,19 +69,19 @@ async fn leadership_is_handed_to_the_chosen_voter_and_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn leadership_is_handed_only_to_live_voters() {
+async fn leadership_is_transferred_only_to_live_voters() {
     let cluster = Cluster::new(ClusterOptions::simulated());
     let [first, second, third] = cluster.three().await;
     let learner = cluster.learner(4, &first).await;
-    assert_eq!(first.group.hand_over(learner.id).await, Err(HandOverError::NotVoter(NodeId(4))));
-    assert_eq!(first.group.hand_over(NodeId(1)).await, Err(HandOverError::NotVoter(NodeId(1))));
-    assert_eq!(first.group.hand_over(NodeId(77)).await, Err(HandOverError::NotVoter(NodeId(77))));
-    assert_eq!(second.group.hand_over(NodeId(3)).await, Err(HandOverError::NotLeader));
+    assert_eq!(first.group.transfer_leadership(learner.id).await, Err(TransferError::NotVoter(NodeId(4))));
+    assert_eq!(first.group.transfer_leadership(NodeId(1)).await, Err(TransferError::NotVoter(NodeId(1))));
+    assert_eq!(first.group.transfer_leadership(NodeId(77)).await, Err(TransferError::NotVoter(NodeId(77))));
+    assert_eq!(second.group.transfer_leadership(NodeId(3)).await, Err(TransferError::NotLeader));
 
     let term = first.group.health().term;
     let _stopped = third.crash().await;
-    let refused = first.group.hand_over(NodeId(3)).await;
-    assert!(matches!(refused, Err(HandOverError::Unreachable { node: NodeId(3), .. })), "{refused:?}");
+    let refused = first.group.transfer_leadership(NodeId(3)).await;
+    assert!(matches!(refused, Err(TransferError::Unreachable { node: NodeId(3), .. })), "{refused:?}");
     // Nothing was tried: the first node still leads in the same term and takes proposals.
     first.group.propose(Bytes::from_static(b"still here")).await.unwrap();
     assert_eq!(first.group.health().term, term);
@@ -95,11 +95,11 @@ async fn a_removed_node_is_told_and_refused() {
     first.group.on_ask(Arc::new(|from, kind, body| {
         async move { Ok(Bytes::from(format!("{from} {kind} {}", body.len()))) }.boxed()
     }));
-    let answer = learner.group.ask(NodeId(1), "hello", Bytes::from_static(b"abc"), LIMIT).await.unwrap();
+    let answer = learner.group.ask(NodeId(1), "hello", Bytes::from_static(b"abc"), TIMEOUT).await.unwrap();
     assert_eq!(answer, "4 hello 3");
 
     first.group.remove(NodeId(4)).await.unwrap();
-    let refused = learner.group.ask(NodeId(1), "hello", Bytes::new(), LIMIT).await;
+    let refused = learner.group.ask(NodeId(1), "hello", Bytes::new(), TIMEOUT).await;
     assert!(matches!(&refused, Err(AskError::Refused { code, .. }) if code == "removed"), "{refused:?}");
     is_true("telling the learner", learner.group.removed()).await;
 
@@ -178,7 +178,7 @@ async fn a_node_that_was_away_accepts_a_leader_that_joined_since() {
     let [first, second, third] = cluster.three().await;
     let stopped = third.crash().await;
     let fourth = cluster.voter(4, &first).await;
-    first.group.hand_over(NodeId(4)).await.unwrap();
+    first.group.transfer_leadership(NodeId(4)).await.unwrap();
     fourth.leads().await;
     let last = second.propose("while away").await;
     let third = stopped.restart().await;

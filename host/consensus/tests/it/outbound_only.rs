@@ -9,7 +9,7 @@ use futures::FutureExt;
 
 use crate::cluster::{Cluster, ClusterOptions, NO_LISTENER, Node, is_true};
 
-const LIMIT: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[tokio::test(start_paused = true)]
 async fn an_outbound_only_member_follows_the_next_leader_and_gets_no_vote() {
@@ -30,9 +30,9 @@ async fn voters_can_ask_an_outbound_only_member_and_learners_are_told_that_they_
     let hidden = cluster.outbound_only(5, &first).await;
     hidden.group.on_ask(Arc::new(|_, _, body| async move { Ok(body) }.boxed()));
     // Time to drop the connections that it has opened before it knew the voters.
-    tokio::time::sleep(LIMIT).await;
-    assert_eq!(second.group.ask(hidden.id, "echo", Bytes::from_static(b"hello"), LIMIT).await.unwrap(), "hello");
-    let refused = learner.group.ask(hidden.id, "echo", Bytes::new(), LIMIT).await;
+    tokio::time::sleep(TIMEOUT).await;
+    assert_eq!(second.group.ask(hidden.id, "echo", Bytes::from_static(b"hello"), TIMEOUT).await.unwrap(), "hello");
+    let refused = learner.group.ask(hidden.id, "echo", Bytes::new(), TIMEOUT).await;
     assert!(matches!(&refused, Err(AskError::Unreachable { why, .. }) if why.contains("outbound-only")), "{refused:?}");
 }
 
@@ -45,7 +45,7 @@ async fn an_outbound_only_member_that_was_away_finds_a_leader_that_has_joined_si
     for number in 0..40 {
         first.propose(&format!("command {number}")).await;
     }
-    first.group.hand_over(newcomer.id).await.unwrap();
+    first.group.transfer_leadership(newcomer.id).await.unwrap();
     newcomer.leads().await;
     let last = newcomer.propose("last").await;
     let hidden = away.restart().await;
@@ -67,15 +67,15 @@ async fn an_outbound_only_member_learns_that_it_was_removed_while_it_was_away() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stranger_that_dials_in_the_name_of_an_outbound_only_member_gets_nothing() {
+async fn an_intruder_that_impersonates_an_outbound_only_member_gets_nothing() {
     let cluster = Cluster::new(ClusterOptions::simulated());
     let first = cluster.first().await;
     let _away = cluster.outbound_only(2, &first).await.crash().await;
     let book = PeerBook::default();
     book.set(0, vec![first.peer()]);
-    let stranger =
+    let intruder =
         Node::start(&cluster.options, 2, 99, NO_LISTENER, &cluster.directory.path().join("stranger"), book).await;
     first.propose("for members only").await;
-    tokio::time::sleep(LIMIT).await;
-    assert!(!stranger.group.hears_leader() && stranger.commands().is_empty());
+    tokio::time::sleep(TIMEOUT).await;
+    assert!(!intruder.group.hears_leader() && intruder.commands().is_empty());
 }

@@ -1,4 +1,4 @@
-//! Rules for bundles: proposals, members' reports, and which bundle is active.
+//! Rules for bundles: proposals, readiness reports, activation and rollback.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,18 +13,18 @@ use crate::reply::{Refusal, Reply};
 use crate::state::{BundleTrial, Phase, Proposal, State, push_bounded};
 
 const MAX_PROPOSALS: usize = 8;
-const MAX_FORMER: usize = 16;
+const MAX_FORMER_BUNDLES: usize = 16;
 const MAX_UNCERTIFIED: usize = 1024;
-const MAX_SHADOW: u32 = 10_000;
+const MAX_SHADOW_TASKS: u32 = 10_000;
 
 /// Largest component of a proposed bundle, in bytes. Every member fetches and stores it.
 pub const MAX_COMPONENT_BYTES: u32 = 64 << 20;
 /// Largest manifest of a proposed bundle, in bytes.
 pub const MAX_MANIFEST_BYTES: u32 = 256 << 10;
 
-/// A proposed bundle becomes active only if enough stake has it ready: in each quorum the threshold plus this many
-/// percentage points, at most 100 percent.
-const MARGIN: u8 = 10;
+/// Percentage points added to each quorum's threshold, capped at 100, to get the stake that must be ready before a proposed bundle is
+/// activated.
+const READY_MARGIN_PERCENT: u8 = 10;
 
 fn invalid(why: &'static str) -> Refusal {
     Refusal::InvalidBundle { why }
@@ -43,7 +43,7 @@ pub(super) fn propose(state: &mut State, context: Context, bundle: ProposeBundle
     if sequence != state.activations {
         return Err(invalid("another bundle was activated since the publisher signed; sign the proposal again"));
     }
-    if shadow.is_some_and(|shadow| !(1..=MAX_SHADOW).contains(&shadow.tasks) || shadow.differences > shadow.tasks) {
+    if shadow.is_some_and(|shadow| !(1..=MAX_SHADOW_TASKS).contains(&shadow.tasks) || shadow.differences > shadow.tasks) {
         return Err(invalid("a shadow test needs 1 to 10,000 tasks, and at most as many differences"));
     }
     let publisher = publication.publisher(&cluster.service, digest);
@@ -67,7 +67,7 @@ pub(super) fn propose(state: &mut State, context: Context, bundle: ProposeBundle
     Ok(ACCEPTED)
 }
 
-/// Drops what belongs to bundles that can no longer become active.
+/// Drops the reports and publications of bundles that can no longer be activated.
 fn forget_unused(state: &mut State) {
     let State { bundle_reports, proposals, publications, former_bundles, bundle, .. } = state;
     let was_active = |digest: &B256| digest == bundle || former_bundles.contains(digest);
@@ -98,8 +98,7 @@ pub(super) fn report(
     Ok(ACCEPTED)
 }
 
-/// Checks whether a bundle may become active, by the stakes in `set`. Each voter asks this with the stakes that it reads on
-/// chain.
+/// Checks whether a bundle may be activated, given the stakes in `set`. Each voter calls this with the stakes it reads on chain.
 pub fn check_activation(state: &State, digest: B256, set: &OperatorSet) -> Result<(), Refusal> {
     check_candidate(state, digest)?;
     if state.proposals.contains_key(&digest) {
@@ -137,14 +136,14 @@ pub(super) fn activate(
     state.former_bundles.retain(|known| *known != digest);
     if let Some(publication) = proposal {
         state.publications.insert(digest, publication);
-        push_bounded(&mut state.former_bundles, former, MAX_FORMER);
+        push_bounded(&mut state.former_bundles, former, MAX_FORMER_BUNDLES);
     } else {
-        // The leader tries former bundles from the back of the list, so the failed one goes to the front. There is room
-        // for it, because `digest` was removed.
+        // Rollbacks pick from the back of the list, so the failed bundle goes to the front. The list stays within its limit, because
+        // `digest` was just removed.
         state.former_bundles.push_front(former);
     }
     state.activations += 1;
-    // The publishers signed the proposals for this activation, so none is valid for the next one.
+    // Proposals are signed for one activation number, so none is valid for the next activation.
     state.proposals.clear();
     state.no_answers.clear();
     state.trial = BundleTrial::default();
@@ -192,29 +191,29 @@ pub(super) fn disagreement(
             }
         }
         (Phase::Closed(Outcome::Expired), None) => {
-            let answered = (index, key);
-            if trial.uncertified.len() >= MAX_UNCERTIFIED && !trial.uncertified.contains_key(&answered) {
+            let entry_key = (index, key);
+            if trial.uncertified.len() >= MAX_UNCERTIFIED && !trial.uncertified.contains_key(&entry_key) {
                 return Err(Refusal::TooLarge { what: "the number of response keys without a certificate" });
             }
-            trial.uncertified.entry(answered).or_default().entry(context.author).or_insert(digest);
+            trial.uncertified.entry(entry_key).or_default().entry(context.author).or_insert(digest);
         }
         _ => return Err(Refusal::WrongPhase { why: "it has not ended, or ended without this response key" }),
     }
     Ok(ACCEPTED)
 }
 
-/// Returns for each member the tasks of the active bundle in which its answer differed from the certified one. If no
-/// answer was certified, the answer with the most weight counts instead. `weigh` returns a member's weight.
+/// Returns, for each member, the tasks of the active bundle in which its response differed from the certified result. If nothing was
+/// certified, the response with the most weight is the reference. `weigh` returns a member's weight.
 pub fn dissents(state: &State, weigh: impl Fn(&NodeId) -> U256) -> BTreeMap<NodeId, BTreeSet<TaskIndex>> {
     let mut dissents = state.trial.dissents.clone();
-    for ((task, _), answers) in &state.trial.uncertified {
+    for ((task, _), responses) in &state.trial.uncertified {
         let mut weights: BTreeMap<B256, U256> = BTreeMap::new();
-        for (node, digest) in answers {
+        for (node, digest) in responses {
             let weight = weights.entry(*digest).or_default();
             *weight = weight.saturating_add(weigh(node));
         }
-        let most = weights.iter().max_by_key(|(_, weight)| **weight).map(|(digest, _)| *digest);
-        for (node, _) in answers.iter().filter(|(_, digest)| Some(**digest) != most) {
+        let heaviest = weights.iter().max_by_key(|(_, weight)| **weight).map(|(digest, _)| *digest);
+        for (node, _) in responses.iter().filter(|(_, digest)| Some(**digest) != heaviest) {
             dissents.entry(*node).or_default().insert(*task);
         }
     }
@@ -229,7 +228,7 @@ struct QuorumStakes {
 }
 
 impl QuorumStakes {
-    /// Returns the stakes in each quorum of the settings. None if the operator set lacks one.
+    /// Returns the stakes in each configured quorum, or `None` if the operator set lacks one of the quorums.
     fn of(state: &State, settings: &Settings, set: &OperatorSet) -> Option<Vec<Self>> {
         let quorums = settings.quorums.numbers.iter().zip(&settings.quorums.thresholds);
         let of_quorum = |(number, threshold): (&u8, &u8)| {
@@ -261,14 +260,13 @@ pub fn is_ready(state: &State, digest: B256, set: &OperatorSet) -> bool {
     let reports = state.bundle_reports.get(&digest);
     let enough = |stakes: QuorumStakes| {
         let ready = stakes.sum(reports.iter().flat_map(|reports| &reports.ready));
-        Stake::from(ready).reaches(stakes.total, stakes.threshold.saturating_add(MARGIN).min(100))
+        Stake::from(ready).reaches(stakes.total, stakes.threshold.saturating_add(READY_MARGIN_PERCENT).min(100))
     };
     QuorumStakes::of(state, settings, set).is_some_and(|stakes| stakes.into_iter().all(enough))
 }
 
-/// Returns whether the active bundle fails for at least a third of the stake in some quorum. It fails for a member that
-/// gets no answer, or whose answers differ in at least [`disagreements`](crate::settings::TrialSettings::disagreements)
-/// tasks.
+/// Returns whether the active bundle fails for at least a third of the stake in some quorum. It fails for a member if it produces no
+/// response there, or if that member dissents in at least [`disagreements`](crate::settings::TrialSettings::disagreements) tasks.
 #[must_use]
 pub fn active_fails(state: &State, set: &OperatorSet) -> bool {
     let Some(settings) = &state.settings else { return false };

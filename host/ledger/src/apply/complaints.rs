@@ -1,4 +1,4 @@
-//! Rules for complaints: what happens when most members report the same fault.
+//! Rules for complaints: what happens when a majority reports the same fault.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,10 +10,10 @@ use crate::command::ComplaintKind;
 use crate::reply::{Refusal, Reply};
 use crate::state::{Complaints, Phase, State, Task};
 
-/// Entries of the whole cluster. From version 4 on, entries of each voter.
+/// Limit for the whole cluster up to version 3, and per voter from version 4.
 const MAX_COMPLAINTS: usize = 64;
-/// Complaints of one member that nobody else supports, up to version 3.
-const MAX_ALONE: usize = 8;
+/// Limit on one member's complaints that no other member supports. Applies up to version 3.
+const MAX_UNSUPPORTED_COMPLAINTS: usize = 8;
 
 pub(super) fn complain(
     state: &mut State,
@@ -44,13 +44,13 @@ pub(super) fn complain(
     let Some(complaints) = state.complaints.iter_mut().find(|known| same(known)) else { return Ok(ACCEPTED) };
     complaints.by.insert(context.author, evidence);
     let by: Vec<NodeId> = complaints.by.keys().copied().collect();
-    let most_agree = state.is_majority(&by);
+    let majority_agrees = state.is_majority(&by);
     if has_quotas {
         enforce_quota(state, context.author);
     }
     match (kind, task) {
         (ComplaintKind::Receipt, Some(index)) if is_upheld(state, kind, index) => {
-            // Without a certificate there is nothing to submit again.
+            // Without a certificate there is nothing to resubmit.
             if has_quotas && state.tasks.get(&index).is_some_and(is_finalized_without_certificate) {
                 state.complaints.retain(|known| known.task != task);
                 reopen(state, index);
@@ -58,7 +58,7 @@ pub(super) fn complain(
                 dispute(state, context, index);
             }
         }
-        (ComplaintKind::OperatorSet, Some(index)) if most_agree => {
+        (ComplaintKind::OperatorSet, Some(index)) if majority_agrees => {
             reject(state, index, "most voters read other stakes on the chain");
         }
         (ComplaintKind::InvalidTask, Some(index)) if is_upheld(state, kind, index) => {
@@ -73,17 +73,17 @@ pub(super) fn complain(
         _ => {}
     }
     let accuses_leader = matches!(kind, ComplaintKind::Withholding | ComplaintKind::OperatorSet);
-    if accuses_leader && most_agree && term == context.term {
+    if accuses_leader && majority_agrees && term == context.term {
         replace_leader(state);
     }
     Ok(ACCEPTED)
 }
 
-/// Up to version 3, all members share the list. One member cannot push out the others' complaints, but two can.
+/// Up to version 3, all members share one list. A single member cannot evict the others' complaints, but two colluding members can.
 fn evict_for_new_entry(state: &mut State, author: NodeId) {
-    let is_alone = |known: &Complaints| known.by.len() == 1 && known.by.contains_key(&author);
-    if state.complaints.iter().filter(|known| is_alone(known)).count() >= MAX_ALONE {
-        let oldest = state.complaints.iter().position(is_alone);
+    let is_unsupported = |known: &Complaints| known.by.len() == 1 && known.by.contains_key(&author);
+    if state.complaints.iter().filter(|known| is_unsupported(known)).count() >= MAX_UNSUPPORTED_COMPLAINTS {
+        let oldest = state.complaints.iter().position(is_unsupported);
         oldest.and_then(|oldest| state.complaints.remove(oldest));
     }
     if state.complaints.len() >= MAX_COMPLAINTS {
@@ -91,7 +91,7 @@ fn evict_for_new_entry(state: &mut State, author: NodeId) {
     }
 }
 
-/// From version 4 on, a voter's complaint pushes out only its own oldest one, and those of former voters.
+/// From version 4, a voter's complaint evicts only its own oldest complaint and those of former voters.
 fn enforce_quota(state: &mut State, author: NodeId) {
     let State { complaints, voters, .. } = state;
     let own = complaints.iter().filter(|known| known.by.contains_key(&author)).count();
@@ -104,7 +104,7 @@ fn enforce_quota(state: &mut State, author: NodeId) {
     });
 }
 
-/// Whether most voters have made this complaint about a task, in any terms. Up to version 3, most members.
+/// Whether a majority of voters (of members, up to version 3) has made this complaint about a task, across all terms.
 fn is_upheld(state: &State, kind: ComplaintKind, index: TaskIndex) -> bool {
     let about = |known: &&Complaints| known.kind == kind && known.task == Some(index);
     let by: BTreeSet<&NodeId> = state.complaints.iter().filter(about).flat_map(|known| known.by.keys()).collect();
@@ -114,13 +114,13 @@ fn is_upheld(state: &State, kind: ComplaintKind, index: TaskIndex) -> bool {
     by.into_iter().filter(|node| state.members.contains_key(node)).count() * 2 > state.members.len()
 }
 
-/// A task that was reopened or created again keeps its announced transactions, and its aggregator may name one of them.
+/// This is possible because a reopened or recreated task keeps its intents, and its aggregator may close it with one of them.
 fn is_finalized_without_certificate(task: &Task) -> bool {
     matches!(task.phase, Phase::Closed(Outcome::Finalized { .. })) && task.certificates.is_empty()
 }
 
-/// Marks a finalized task as disputed. The member whose complaint completes the majority becomes the aggregator and submits again.
-/// This member is known to be up, and it does not see the receipt either.
+/// Marks a finalized task as disputed. The member whose complaint completes the majority becomes the aggregator and resubmits: it is known
+/// to be up, and it cannot see the receipt either.
 fn dispute(state: &mut State, context: Context, index: TaskIndex) {
     let Some(task) = state.tasks.get_mut(&index) else { return };
     if matches!(task.phase, Phase::Closed(Outcome::Finalized { .. })) && !task.disputed {

@@ -4,7 +4,7 @@ use alloy_primitives::B256;
 use eigenshift_types::{NodeId, NodeSignature, OperatorId, SignedJoin};
 
 use super::{ACCEPTED, Context, agreed, check_text, end_turn, operator_of};
-use crate::command::{Bootstrap, Claim, Obstacle, SignedCommand};
+use crate::command::{Bootstrap, Claim, HealthIssue, SignedCommand};
 use crate::machine::Halt;
 use crate::reply::{Accepted, Refusal, Reply};
 use crate::rotation::{self, Choice};
@@ -13,18 +13,18 @@ use crate::state::{Cluster, Member, State, first_index, push_bounded};
 use crate::window::Window;
 
 const MAX_CHALLENGES: usize = 4096;
-const MAX_URL: usize = 512;
+const MAX_URL_BYTES: usize = 512;
 const MAX_MEMBERS: usize = 1024;
 
-/// Id of the first member. Every later id is a log index above it.
-const FIRST: NodeId = NodeId(1);
+/// Id of the bootstrap node. Later members use their log index, which is always higher.
+const BOOTSTRAP_NODE: NodeId = NodeId(1);
 
-/// Whether a URL has nothing but scheme, host and port. With more, other members would send what its author chooses.
+/// Whether a URL consists only of scheme, host and port. A path or query would let its author control other members' requests.
 fn is_origin(url: &str) -> bool {
     let host = url.strip_prefix("https://").or_else(|| url.strip_prefix("http://")).unwrap_or_default();
     let host = host.strip_suffix('/').unwrap_or(host);
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte);
-    url.len() <= MAX_URL && !host.is_empty() && host.bytes().all(allowed)
+    url.len() <= MAX_URL_BYTES && !host.is_empty() && host.bytes().all(allowed)
 }
 
 fn check_join(join: &SignedJoin) -> Result<(), Refusal> {
@@ -38,7 +38,7 @@ fn check_join(join: &SignedJoin) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Refuses a message that takes the listener from `node`, if nobody else could lead then.
+/// Refuses a join that makes `node` outbound-only if no other voter could then lead.
 fn check_voter_remains(state: &State, node: NodeId, join: &SignedJoin) -> Result<(), Refusal> {
     if state.version() >= 4 && join.join.is_outbound_only() && !state.has_reachable_voter_besides(node) {
         return Err(Refusal::InvalidJoin { why: "the last voter with a listener cannot become outbound-only" });
@@ -84,7 +84,7 @@ pub(super) fn bootstrap(
     let mut commands = Window::default();
     commands.take(signed.id);
     let member = Member::new(bootstrap.join.clone(), context.index, commands);
-    state.members.insert(FIRST, member);
+    state.members.insert(BOOTSTRAP_NODE, member);
     state.challenges.push_back(message.challenge_hash());
     state.cluster = Some(Cluster {
         id: message.cluster_id,
@@ -95,13 +95,13 @@ pub(super) fn bootstrap(
     state.settings = Some(bootstrap.settings.clone());
     state.bundle = bootstrap.bundle_digest;
     state.event_block = bootstrap.start_block;
-    Ok(Ok(Reply::Accepted(Accepted::Member(FIRST))))
+    Ok(Ok(Reply::Accepted(Accepted::Member(BOOTSTRAP_NODE))))
 }
 
 fn check_bootstrap(context: Context, signed: &SignedCommand, bootstrap: &Bootstrap) -> Result<(), Refusal> {
     context.leader_only()?;
     let message = &bootstrap.join.join;
-    if context.author != FIRST || !signed.is_signed_by(&message.node_key, message.cluster_id, bootstrap.epoch) {
+    if context.author != BOOTSTRAP_NODE || !signed.is_signed_by(&message.node_key, message.cluster_id, bootstrap.epoch) {
         return Err(Refusal::BadSignature);
     }
     if message.service != bootstrap.service {
@@ -132,7 +132,7 @@ pub(super) fn add(
     }
     // An operator has one member. If it joins again, the new node replaces the old one.
     let replaced = state.member_of(message.operator).map(|(node, _)| node);
-    // Approvals do not expire. A leader could keep those of an abandoned join, and use them to remove the operator's present node.
+    // Approvals do not expire. A leader could replay those of an abandoned join to evict the operator's current node.
     if state.version() >= 4 && state.member_of(message.operator).is_some_and(|(_, present)| present.supersedes(message))
     {
         return Err(Refusal::InvalidJoin { why: "the operator's present node has joined at a later block" });
@@ -156,7 +156,7 @@ pub(super) fn add(
     Ok(Reply::Accepted(Accepted::Member(node)))
 }
 
-/// Takes over the URLs that a member's operator has signed. Everything else about the member stays.
+/// Replaces a member's URLs with newly signed ones. Its identity and other state are unchanged.
 pub(super) fn change_urls(state: &mut State, context: Context, join: SignedJoin) -> Result<Reply, Refusal> {
     check_join(&join)?;
     let node = context.author;
@@ -223,19 +223,19 @@ pub(super) fn up(state: &mut State, context: Context, node: NodeId) -> Result<Re
     Ok(ACCEPTED)
 }
 
-pub(super) fn fitness(
+pub(super) fn report_health(
     state: &mut State,
     context: Context,
     node: NodeId,
-    obstacle: Option<Obstacle>,
+    issue: Option<HealthIssue>,
 ) -> Result<Reply, Refusal> {
-    // What others say counts only if they vote. So the state holds few reports about each member.
+    // Only voters may report on other members, which bounds the number of reports per member.
     if context.author != node && !state.voters.contains(&context.author) {
         return Err(Refusal::NotYours);
     }
     let obstacles = &mut state.members.get_mut(&node).ok_or(Refusal::UnknownMember { node })?.obstacles;
-    match obstacle {
-        Some(obstacle) => drop(obstacles.insert(context.author, obstacle)),
+    match issue {
+        Some(issue) => drop(obstacles.insert(context.author, issue)),
         None => drop(obstacles.remove(&context.author)),
     }
     Ok(ACCEPTED)
@@ -315,8 +315,8 @@ fn check_replacement(
     check_approvals(state, Claim::settings(settings, deadline_ms, revision), approvals)
 }
 
-/// Checks that more than half of the voters signed a claim. Only the first signature of each voter counts, so that nobody
-/// can make all nodes check thousands of them.
+/// Checks that a majority of voters signed a claim. Only the first signature per voter is verified, so that a command cannot force every
+/// node to verify thousands.
 pub(super) fn check_approvals(
     state: &State,
     claim: Claim,

@@ -1,8 +1,7 @@
 //! The rules of the ledger: who may log a command, and when it is accepted. `docs/protocol.md`, "Commands", lists them.
 //!
-//! Each entry first updates the index, the term and the leader in the state. A command must then pass these checks, in
-//! this order: its bytes can be decoded, its author is a member, the signature is right, the id is new, the author may
-//! log this command, and the command's conditions hold.
+//! Each entry first updates the index, term and leader in the state. A command must then pass these checks, in order: it decodes, its
+//! author is a member, its signature is valid, its id is new, the author is authorized, and the command's preconditions hold.
 //!
 //! A refused command changes only the author's used ids, with one exception: a certificate that contradicts an earlier one
 //! is recorded as a fault.
@@ -27,22 +26,23 @@ use crate::window::Seen;
 /// The reply to a command that creates nothing with an id.
 const ACCEPTED: Reply = Reply::Accepted(Accepted::Plain);
 
-/// Largest size of a text for people, such as a reason, in bytes.
-const MAX_TEXT: usize = 1024;
+/// Limit for human-readable text, such as a reason.
+const MAX_TEXT_BYTES: usize = 1024;
 
-/// A state of this size takes only small commands that begin nothing, such as those that end tasks. Snapshots may have 64 MiB.
-const FULL: u64 = 56 << 20;
-const SMALL: usize = 4096;
+/// Above this size, the ledger accepts only small commands that start no new work, such as those that end tasks. The snapshot limit is 64
+/// MiB.
+const FULL_STATE_BYTES: u64 = 56 << 20;
+const SMALL_COMMAND_BYTES: usize = 4096;
 
-/// Whether a command may need room for long.
-const fn begins_something(command: &Command) -> bool {
+/// Whether a command adds long-lived data to the state.
+const fn starts_new_work(command: &Command) -> bool {
     matches!(
         command,
         Command::CreateTask(_) | Command::PlanTask(_) | Command::OperatorSet(_) | Command::ProposeBundle(_)
     )
 }
 
-/// The part of a log entry that rules may read besides the command.
+/// The metadata of a log entry that the rules may read.
 #[derive(Clone, Copy)]
 struct Context {
     index: u64,
@@ -62,10 +62,10 @@ impl Context {
     }
 }
 
-/// Applies one entry. Fails if this node must stop working on the AVS.
+/// Applies one entry. Fails if this node must halt the AVS.
 pub fn entry(state: &mut State, cache: &mut Cache, entry: &LedgerEntry) -> Result<Reply, Halt> {
     let reply = payload(state, cache, entry)?;
-    pass_over_unfit(state);
+    avoid_unhealthy_leader(state);
     Ok(reply)
 }
 
@@ -111,11 +111,11 @@ fn signed_command(
     if !signed.is_signed_by(author.key(), id, epoch) {
         return Ok(Refusal::BadSignature.into());
     }
-    // The ledger version says which commands exist. So every node refuses this one, also a node with newer software.
+    // The ledger version determines which commands exist, so even a node whose software knows this command must refuse it.
     let command = signed.command().ok().filter(|command| command.since() <= version);
     let Some(command) = command else { return Ok(Refusal::UnknownCommand.into()) };
     match author.commands.take(signed.id) {
-        Seen::New if state.size > FULL && (signed.body.len() > SMALL || begins_something(&command)) => {
+        Seen::New if state.size > FULL_STATE_BYTES && (signed.body.len() > SMALL_COMMAND_BYTES || starts_new_work(&command)) => {
             author.commands.refuse(signed.id);
             Ok(Refusal::TooLarge { what: "the ledger's state with this command" }.into())
         }
@@ -155,7 +155,7 @@ fn apply(
         }
         Command::Down { node } => members::down(state, context, node),
         Command::Up { node } => members::up(state, context, node),
-        Command::Fitness { node, obstacle } => members::fitness(state, context, node, obstacle),
+        Command::Fitness { node, obstacle } => members::report_health(state, context, node, obstacle),
         Command::Rotate => members::rotate(state, context),
         Command::Turn { seed, operator } => members::turn(state, context, seed, operator),
         Command::Complaint { term, kind, task, evidence } => {
@@ -191,8 +191,7 @@ fn to_reply(result: Result<Reply, Refusal>) -> Reply {
     result.unwrap_or_else(Reply::from)
 }
 
-/// Stores a member's digest of the last checkpoint. Halts this node if more than half of the voters have logged the same
-/// digest, and this node has another one.
+/// Records a member's digest for the last checkpoint. Halts this node if a majority of voters agrees on a different digest.
 fn state_digest(state: &mut State, context: Context, index: u64, digest: B256) -> Result<Reply, Halt> {
     let (checkpoint, ours) = state.checkpoint;
     if index != checkpoint {
@@ -207,7 +206,7 @@ fn state_digest(state: &mut State, context: Context, index: u64, digest: B256) -
 }
 
 fn check_text(text: &str, what: &'static str) -> Result<(), Refusal> {
-    if text.len() <= MAX_TEXT { Ok(()) } else { Err(Refusal::TooLarge { what }) }
+    if text.len() <= MAX_TEXT_BYTES { Ok(()) } else { Err(Refusal::TooLarge { what }) }
 }
 
 /// Returns the settings and the cluster. The bootstrap creates both, and all other commands are refused before it.
@@ -215,8 +214,7 @@ fn agreed(state: &State) -> Result<(&Settings, &Cluster), Refusal> {
     state.settings.as_ref().zip(state.cluster.as_ref()).ok_or(Refusal::Bootstrapped)
 }
 
-/// Starts the new leader's turn. No hand-over is due any more, even if an election chose another leader than the due
-/// one.
+/// Starts the new leader's turn. Any pending leadership transfer is cancelled, even if the election did not pick its target.
 fn leader_changed(state: &mut State) {
     state.rotation.due = None;
     state.rotation.undecided = None;
@@ -233,20 +231,20 @@ fn leadership_rotates(state: &State) -> bool {
     state.settings.as_ref().is_some_and(|settings| settings.rotation.mode == Mode::Leadership)
 }
 
-/// Keeps leadership with a member that is fit. If none of the voters is, it stays where it is.
-fn pass_over_unfit(state: &mut State) {
-    if state.rotation.due.is_some_and(|due| !state.is_fit(due)) {
+/// Schedules a leadership transfer away from an unhealthy leader or transfer target. If no voter is healthy, the leader stays.
+fn avoid_unhealthy_leader(state: &mut State) {
+    if state.rotation.due.is_some_and(|due| !state.is_healthy(due)) {
         state.rotation.due = None;
         if leadership_rotates(state) {
             end_turn(state, B256::ZERO);
         }
     }
-    if !state.rotation.is_moving() && !state.is_fit(state.leader) {
+    if !state.rotation.is_moving() && !state.is_healthy(state.leader) {
         state.rotation.due = state.next_voter();
     }
 }
 
-/// Ends the turn of a leader that most voters accuse.
+/// Ends the turn of a leader accused by a majority of voters.
 fn replace_leader(state: &mut State) {
     if state.rotation.is_moving() {
         return;
@@ -264,11 +262,10 @@ fn operator_of(state: &State, node: NodeId) -> Option<OperatorId> {
     Some(set.by_address(state.members.get(&node)?.operator())?.id)
 }
 
-/// Ends the current turn. The next turn goes to the operator that follows the leader. `seed` is an input of the draw or of
-/// the plugin's choice.
+/// Ends the current turn. The next turn goes to the operator after the leader. `seed` feeds the random draw or the plugin's choice.
 ///
-/// With rotating aggregators, the next task's creation chooses the operator. With the plugin's order, the leader asks
-/// the plugin and logs its choice.
+/// When aggregators rotate, the operator is chosen when the next task is created. With `Order::Plugin`, the leader calls the plugin and
+/// logs its choice.
 fn end_turn(state: &mut State, seed: B256) {
     let Some(settings) = &state.settings else { return };
     let policy = settings.rotation;

@@ -1,4 +1,4 @@
-//! Rules for the [queue](crate::queue) of questions. Before version 4, they leave it empty.
+//! Rules for the [queue](crate::queue) of questions. Before version 4, the queue stays empty.
 
 use std::collections::BTreeSet;
 
@@ -14,16 +14,17 @@ use crate::reply::{Refusal, Reply};
 use crate::settings::Settings;
 use crate::state::{Phase, State, Task, push_bounded};
 
-/// What the tasks of waiting questions may hold: half of the operator sets, and a quarter of a snapshot.
-const MAX_SETS: usize = 32;
-const MAX_BYTES: usize = 16 << 20;
+/// Limits on what the tasks of waiting questions may retain: half of the operator sets, and a quarter of a snapshot.
+const MAX_WAITING_SETS: usize = 32;
+const MAX_WAITING_BYTES: usize = 16 << 20;
 const MAX_CLOSED: usize = 256;
 
 fn question_of(state: &State, index: TaskIndex) -> Option<QuestionId> {
     QuestionId::of_task(state.tasks.get(&index)?).filter(|_| state.version() >= 4)
 }
 
-/// Refuses a new task while the cursor must first catch up. An earlier event is never refused, or false marks could stop the cursor.
+/// Refuses a new task while the marks are at their limit, until the cursor catches up. An event before the last mark is never refused, or
+/// forged marks could stall the cursor.
 pub(super) fn check_capacity(state: &State, settings: &Settings, id: &QuestionId) -> Result<(), Refusal> {
     let Queue { marks, waiting, .. } = &state.queue;
     if marks.len() >= settings.max_marks() && !waiting.contains_key(id) && marks.last() < Some(&id.mark()) {
@@ -33,14 +34,14 @@ pub(super) fn check_capacity(state: &State, settings: &Settings, id: &QuestionId
 }
 
 fn mark(state: &mut State, id: &QuestionId) {
-    let most = state.settings.as_ref().map_or(0, Settings::max_marks);
+    let max = state.settings.as_ref().map_or(0, Settings::max_marks);
     let queue = &mut state.queue;
-    if !queue.has_passed(id) && queue.marks.insert(id.mark()) && queue.marks.len() > most {
+    if !queue.has_passed(id) && queue.marks.insert(id.mark()) && queue.marks.len() > max {
         queue.marks.pop_last();
     }
 }
 
-/// An event has got a task, or else the transaction that it asks for.
+/// Marks an event as handled. `task` is its task, if it got one rather than a transaction or a closing.
 pub(super) fn take(state: &mut State, id: &QuestionId, task: Option<TaskIndex>) {
     mark(state, id);
     match state.queue.waiting.get_mut(id) {
@@ -49,14 +50,15 @@ pub(super) fn take(state: &mut State, id: &QuestionId, task: Option<TaskIndex>) 
     }
 }
 
-/// An event may get a task again, unless the cursor has passed it.
+/// Allows an event to get a task again, unless the cursor has passed it.
 pub(super) fn release(state: &mut State, id: &QuestionId) {
     state.queue.waiting.remove(id);
     state.queue.marks.remove(&id.mark());
     state.queue.releases = state.queue.releases.saturating_add(1);
 }
 
-/// Frees the question of a task that the voters have rejected. No reader returns to an event before the cursor, so such a one waits aside.
+/// Releases the question of a task that the voters rejected. Events before the cursor are never rescanned, so such a question moves to the
+/// waiting list.
 pub(super) fn rejected(state: &mut State, index: TaskIndex, reason: &str) {
     let Some(id) = question_of(state, index) else { return };
     let time = state.tasks.get(&index).map_or(0, |task| task.spec.reference_time);
@@ -64,15 +66,15 @@ pub(super) fn rejected(state: &mut State, index: TaskIndex, reason: &str) {
     if !state.queue.has_passed(&id) {
         return;
     }
-    // The event may be invented. It must not push out a real one.
+    // The event may be forged, so it must not evict a real one.
     if state.queue.waiting.len() < state.settings.as_ref().map_or(0, Settings::max_waiting) {
-        set_aside(state, id, time, None, reason);
+        add_waiting(state, id, time, None, reason);
     } else {
         record(state, id, None, Closing::Overflow);
     }
 }
 
-/// Notes how a task's attempt has ended.
+/// Updates the queue after an attempt has ended.
 pub(super) fn attempt_ended(state: &mut State, index: TaskIndex) {
     let (Some(id), Some(task)) = (question_of(state, index), state.tasks.get(&index)) else { return };
     let reason = match &task.phase {
@@ -86,10 +88,10 @@ pub(super) fn attempt_ended(state: &mut State, index: TaskIndex) {
     if is_abandoned(state, &id) {
         return close(state, id, Some(index), Closing::Abandoned);
     }
-    set_aside(state, id, task.spec.reference_time, Some(index), &reason);
+    add_waiting(state, id, task.spec.reference_time, Some(index), &reason);
 }
 
-fn set_aside(state: &mut State, id: QuestionId, time: u64, task: Option<TaskIndex>, reason: &str) {
+fn add_waiting(state: &mut State, id: QuestionId, time: u64, task: Option<TaskIndex>, reason: &str) {
     let waiting = state.queue.waiting.entry(id).or_insert_with(|| Waiting { time, ..Waiting::default() });
     waiting.task = task;
     waiting.attempts = waiting.attempts.saturating_add(1);
@@ -110,15 +112,15 @@ fn is_full(state: &State) -> bool {
         task.spec.request.len() + certificates.sum::<usize>() + task.intents.len() * 256
     };
     state.queue.waiting.len() > state.settings.as_ref().map_or(0, Settings::max_waiting)
-        || tasks().map(bytes).sum::<usize>() > MAX_BYTES
-        || tasks().map(|task| task.spec.set_digest).collect::<BTreeSet<_>>().len() > MAX_SETS
+        || tasks().map(bytes).sum::<usize>() > MAX_WAITING_BYTES
+        || tasks().map(|task| task.spec.set_digest).collect::<BTreeSet<_>>().len() > MAX_WAITING_SETS
 }
 
 fn close(state: &mut State, id: QuestionId, task: Option<TaskIndex>, why: Closing) {
     if why.gives_up() {
         take(state, &id, None);
     } else {
-        // A reorganisation can bring the event back, or drop the answer.
+        // A reorg can restore the event, or drop the answer.
         release(state, &id);
     }
     record(state, id, task, why);
@@ -129,7 +131,7 @@ fn record(state: &mut State, id: QuestionId, task: Option<TaskIndex>, why: Closi
     state.queue.closings = state.queue.closings.saturating_add(1);
 }
 
-/// Closes an open question, and ends its attempt. Does nothing while a transaction with its result may be mined.
+/// Closes an open question and ends its attempt. Does nothing while a transaction with its result may still be mined.
 fn close_open(state: &mut State, id: QuestionId, why: Closing) {
     let task = state.task_of(&id);
     let index = task.map(|task| task.spec.index);
@@ -139,7 +141,7 @@ fn close_open(state: &mut State, id: QuestionId, why: Closing) {
                 if why == Closing::Deadline { Outcome::Expired } else { Outcome::Failed { reason: why.to_string() } };
             let index = task.spec.index;
             close(state, id, Some(index), why);
-            super::tasks::end_for_good(state, index, outcome);
+            super::tasks::end_without_retry(state, index, outcome);
         }
         Some(task) if task.is_unsettled() => {}
         None if state.intake(&id) == Intake::Taken => {}
@@ -161,7 +163,7 @@ pub(super) fn update(
     for change in update.changes {
         match change {
             QueueChange::Defer { id, time, reason } if state.intake(&id) != Intake::Taken => {
-                set_aside(state, id, time, None, &reason);
+                add_waiting(state, id, time, None, &reason);
             }
             QueueChange::Close { id, why } => close_open(state, id, why),
             QueueChange::Advance(to) if update.releases == state.queue.releases && Some(to) > state.queue.cursor => {
@@ -175,7 +177,7 @@ pub(super) fn update(
     Ok(ACCEPTED)
 }
 
-/// Counts a voter's wish to give a question up. No member can do that alone.
+/// Records a voter's vote to abandon a question. A majority is required.
 pub(super) fn abandon(state: &mut State, context: Context, id: QuestionId) -> Result<Reply, Refusal> {
     let State { voters, queue, .. } = state;
     if !voters.contains(&context.author) {
@@ -196,7 +198,7 @@ fn is_abandoned(state: &State, id: &QuestionId) -> bool {
     state.queue.waiting.get(id).is_some_and(|waiting| state.is_majority(&waiting.abandoned_by))
 }
 
-/// Takes over the open questions of a cluster that has lost its majority.
+/// Inherits the open questions of a predecessor cluster that lost its majority.
 pub(super) fn inherit(state: &mut State, settings: &Settings, queue: &Queue) {
     let marks = queue.marks.iter().take(settings.max_marks()).copied().collect();
     let entry = |(id, waiting): (&QuestionId, &Waiting)| {

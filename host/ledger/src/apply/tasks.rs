@@ -1,4 +1,4 @@
-//! Rules for operator sets and for tasks, from the trigger to the end.
+//! Rules for operator sets and for the task lifecycle.
 
 use alloy_primitives::B256;
 use eigenshift_types::logic::Trigger;
@@ -20,9 +20,9 @@ use crate::state::{
 
 const MAX_PLANS: usize = 64;
 const MAX_FAULTS: usize = 256;
-const MAX_TRIGGER_NAME: usize = 128;
+const MAX_TRIGGER_NAME_BYTES: usize = 128;
 
-/// Largest number of operator sets in the state. A set of 1,024 operators has less than 600 KiB.
+/// Maximum number of operator sets in the state. A set of 1,024 operators takes less than 600 KiB.
 const MAX_SETS: usize = 64;
 
 pub(super) fn operator_set(
@@ -37,8 +37,7 @@ pub(super) fn operator_set(
     context.leader_only()?;
     let (settings, _) = agreed(state)?;
     cache.check(&set, settings.curve).map_err(|why| Refusal::InvalidOperatorSet { why })?;
-    // Each change of stakes on chain gives a new set, and each ended task keeps its set. So forget the oldest ended
-    // tasks to make room for new sets.
+    // Every stake change on chain yields a new set, and every retained task pins its set. Evict the oldest ended tasks to free a slot.
     while state.sets.len() >= MAX_SETS && forget_oldest_task(state) {}
     if state.sets.len() >= MAX_SETS {
         return Err(Refusal::TooManyTasks { open: u32::try_from(state.tasks.len()).unwrap_or(u32::MAX) });
@@ -56,7 +55,7 @@ fn drop_unused_set(state: &mut State, digest: Option<B256>) {
     }
 }
 
-/// The question behind a trigger, if the queue keeps track of it. `block` is the number of the task's reference block.
+/// The question for a trigger, if the queue tracks it. `block` is the number of the task's reference block.
 fn question(state: &State, trigger: &TriggerId, block: u64) -> Option<QuestionId> {
     QuestionId::of_trigger(trigger, block).filter(|_| state.version() >= 4)
 }
@@ -74,7 +73,7 @@ fn check_trigger(state: &State, trigger: &TriggerId, block: u64) -> Result<(), R
         questions::check_capacity(state, settings, &id)?;
     }
     match trigger {
-        TriggerId::Timer { name: key, .. } | TriggerId::Request { key } if key.len() > MAX_TRIGGER_NAME => {
+        TriggerId::Timer { name: key, .. } | TriggerId::Request { key } if key.len() > MAX_TRIGGER_NAME_BYTES => {
             Err(Refusal::TooLarge { what: "the trigger's name" })
         }
         TriggerId::Event { chain_id: other, .. } if *other != chain_id => {
@@ -85,10 +84,10 @@ fn check_trigger(state: &State, trigger: &TriggerId, block: u64) -> Result<(), R
 }
 
 fn use_trigger(state: &mut State, trigger: TriggerId, block: u64, task: Option<TaskIndex>) {
-    let most = state.max_triggers();
+    let max = state.max_triggers();
     match question(state, &trigger, block) {
         Some(id) => questions::take(state, &id, task),
-        None => push_bounded(&mut state.triggers, trigger, most),
+        None => push_bounded(&mut state.triggers, trigger, max),
     }
 }
 
@@ -103,7 +102,7 @@ pub(super) fn plan(state: &mut State, context: Context, plan: PlanTask) -> Resul
     if size > settings.max_request_bytes as usize {
         return Err(Refusal::TooLarge { what: "the trigger" });
     }
-    // A known plan gets another transaction: one with higher fees, or that of a new leader.
+    // An existing plan may get another transaction: a fee bump, or one from a new leader.
     let known = state.plans.get(&plan.cause.id);
     if known.is_none() {
         check_trigger(state, &plan.cause.id, plan.cause.block.number)?;
@@ -149,7 +148,7 @@ pub(super) fn close_plan(
     Ok(ACCEPTED)
 }
 
-/// The ledger has no clock, so it believes the leader. A leader that lies can only make timers fire twice.
+/// The ledger has no clock, so it trusts the leader's time. At worst, a malicious leader makes timers fire twice.
 pub(super) fn free_timers(state: &mut State, context: Context, after: u64) -> Result<Reply, Refusal> {
     context.leader_only()?;
     state.triggers.retain(|trigger| !trigger.begins_after(after));
@@ -192,7 +191,7 @@ pub(super) fn create(state: &mut State, context: Context, create: CreateTask) ->
     if is_forgotten || (moved.is_none() && state.tasks.contains_key(&index)) {
         return Err(Refusal::IndexUsed { index });
     }
-    // The contract numbers the tasks of its events. It may have had many before the cluster began.
+    // The contract assigns the indices of event tasks, and may have used many before the cluster was bootstrapped.
     if !is_event && index > state.next_index.saturating_add(MAX_INDEX_STEP) {
         return Err(Refusal::InvalidTask { why: "its index is more than 1,024 above the last one" });
     }
@@ -207,9 +206,9 @@ pub(super) fn create(state: &mut State, context: Context, create: CreateTask) ->
         return Err(Refusal::WrongBundle);
     }
     let first_created_at = moved.map_or(context.index, |moved| moved.first_created_at);
-    // A transaction that answered the task in a dropped block can be mined again.
-    let (assignment_epoch, intents) =
-        moved.map_or_else(Default::default, |moved| (moved.assignment_epoch.saturating_add(1), moved.intents.clone()));
+    // Keep the intents: a transaction from a reorged block can be mined again.
+    let intents = moved.map(|moved| moved.intents.clone()).unwrap_or_default();
+    let assignment_epoch = moved.map_or(0, |moved| moved.assignment_epoch.saturating_add(1));
     let aggregator = begin_attempt(state, context, &spec)?;
     let former_set = state.latest_set.replace(spec.set_digest);
     forget_task(state, index);
@@ -238,7 +237,7 @@ pub(super) fn create(state: &mut State, context: Context, create: CreateTask) ->
     Ok(Reply::Accepted(Accepted::Task { index, aggregator }))
 }
 
-/// Takes a place among the open tasks, and a turn of the rotation. Returns the aggregator.
+/// Checks the limit on open tasks and advances the aggregator rotation. Returns the aggregator.
 fn begin_attempt(state: &mut State, context: Context, spec: &TaskSpec) -> Result<NodeId, Refusal> {
     let (settings, _) = agreed(state)?;
     let set = state.sets.get(&spec.set_digest).ok_or(Refusal::UnknownOperatorSet)?;
@@ -258,7 +257,7 @@ fn begin_attempt(state: &mut State, context: Context, spec: &TaskSpec) -> Result
     Ok(next.node)
 }
 
-/// Reopens the task of a waiting question. It keeps its request, bundle, certificates and announced transactions.
+/// Reopens the task of a waiting question. It keeps its request, bundle, certificates and intents.
 pub(super) fn retry(state: &mut State, context: Context, id: TaskId) -> Result<Reply, Refusal> {
     context.leader_only()?;
     let (index, _) = id;
@@ -270,7 +269,7 @@ pub(super) fn retry(state: &mut State, context: Context, id: TaskId) -> Result<R
     let spec = task.ok_or(Refusal::InvalidQuestion { why: "its task gets no attempt now" })?.spec.clone();
     let aggregator = begin_attempt(state, context, &spec)?;
     let task = state.tasks.get_mut(&index).ok_or(Refusal::UnknownTask { index })?;
-    // The aggregator must not pay while a transaction of an earlier attempt may still be mined.
+    // The aggregator must not pay for a new transaction while one from an earlier attempt may still be mined.
     let was_submitted = !task.intents.is_empty() && !task.certificates.is_empty();
     task.phase = if was_submitted { Phase::Submitting } else { Phase::Open };
     task.created_at = context.index;
@@ -282,15 +281,15 @@ pub(super) fn retry(state: &mut State, context: Context, id: TaskId) -> Result<R
     Ok(Reply::Accepted(Accepted::Task { index, aggregator }))
 }
 
-/// Returns the task with this index if the new one takes its place.
+/// Returns the existing task with this index, if the new task may replace it.
 ///
-/// A reorganisation moves an event to another block, or replaces it by one with the same index. The ledger cannot see
-/// which blocks the chain has dropped. So it believes the leader, and each operator checks it before it signs.
+/// A reorg can move an event to another block, or replace it with another event for the same index. The ledger cannot see the chain, so it
+/// trusts the leader. Each operator verifies the event before signing.
 fn moved_task<'a>(state: &'a State, index: TaskIndex, trigger: &TriggerId) -> Option<&'a Task> {
     let known = state.tasks.get(&index)?;
     if let Some(id) = QuestionId::of_task(known).filter(|_| state.version() >= 4) {
         let TriggerId::Event { block_hash, .. } = trigger else { return None };
-        // No reorganisation reaches the cursor.
+        // Events before the cursor are beyond the reach of reorgs.
         let has_moved = *block_hash != id.block_hash && !state.queue.has_passed(&id);
         let is_over = matches!(known.phase, Phase::Closed(Outcome::Expired | Outcome::Failed { .. }))
             && state.queue.waiting_for(known).is_none();
@@ -304,8 +303,8 @@ fn moved_task<'a>(state: &'a State, index: TaskIndex, trigger: &TriggerId) -> Op
         (before, now) if before == now => {
             Some(known).filter(|known| matches!(known.phase, Phase::Closed(Outcome::Failed { .. })))
         }
-        // The contract numbers the tasks of its events, and the cluster gave the same index to another task. From version 4 on, not even a
-        // certificate holds the index: a leader can copy one from any task.
+        // The contract assigned its event an index that the cluster already gave to another task. From version 4, even a certificate does
+        // not protect that index, because a leader can copy one from any task.
         (TriggerId::Timer { .. } | TriggerId::Request { .. }, TriggerId::Event { .. }) => {
             Some(known).filter(|known| !known.is_live() && (known.certificates.is_empty() || state.version() >= 4))
         }
@@ -313,13 +312,13 @@ fn moved_task<'a>(state: &'a State, index: TaskIndex, trigger: &TriggerId) -> Op
     }
 }
 
-/// Removes a task whose event is in another block now, with all that refers to it.
+/// Removes a task that is being replaced, and all references to it.
 fn forget_task(state: &mut State, index: TaskIndex) {
     let Some(forgotten) = state.tasks.remove(&index) else { return };
     state.unsettled.remove(&index);
     state.ended.retain(|known| *known != index);
     state.complaints.retain(|known| known.task != Some(index));
-    // The chain may return to the former block.
+    // Another reorg may restore the original block.
     state.triggers.retain(|known| *known != forgotten.trigger);
     let is_unfinished = forgotten.is_unsettled() || state.queue.waiting_for(&forgotten).is_some();
     let is_answered = matches!(forgotten.phase, Phase::Closed(Outcome::Done | Outcome::Finalized { .. }));
@@ -361,7 +360,7 @@ pub(super) fn assign(
         return Err(Refusal::StaleAssignment { current: task.assignment_epoch });
     }
     let current = task.aggregator;
-    if state.is_fit(current) && !idle {
+    if state.is_healthy(current) && !idle {
         return Err(Refusal::AggregatorLives);
     }
     if state.members.get(&aggregator).is_none_or(|member| member.down) || state.is_outbound_only(aggregator) {
@@ -452,7 +451,7 @@ pub(super) fn intent(state: &mut State, context: Context, intent: Intent) -> Res
         });
     }
     if task.intents.len() >= MAX_ANNOUNCED {
-        // From version 4 on, a former aggregator cannot use up the limit of the next one.
+        // From version 4, a previous aggregator cannot exhaust the limit for the next one.
         let former = task.intents.iter().position(|known| known.assignment_epoch != intent.assignment_epoch);
         let why = "64 transactions were announced for this task, which is the limit";
         task.intents.remove(former.filter(|_| version >= 4).ok_or(Refusal::InvalidIntent { why })?);
@@ -464,7 +463,7 @@ pub(super) fn intent(state: &mut State, context: Context, intent: Intent) -> Res
     Ok(ACCEPTED)
 }
 
-fn check_announced(task: &Task, tx: B256) -> Result<(), Refusal> {
+fn check_has_intent(task: &Task, tx: B256) -> Result<(), Refusal> {
     if task.intents.iter().any(|intent| intent.tx == tx) {
         Ok(())
     } else {
@@ -480,7 +479,7 @@ pub(super) fn end_task(state: &mut State, context: Context, end: EndTask) -> Res
     close(state, context, index, outcome, at, &approvals)
 }
 
-/// From version 4 on, a task ends without an answer only if most voters approve.
+/// From version 4, a task expires or fails only with the approval of a majority of voters.
 fn check_end(
     state: &State,
     index: TaskIndex,
@@ -512,7 +511,7 @@ pub(super) fn close(
     match &outcome {
         Outcome::Finalized { tx, .. } => {
             aggregator_only(task, context)?;
-            check_announced(task, *tx)?;
+            check_has_intent(task, *tx)?;
         }
         Outcome::Done => return Err(Refusal::WrongPhase { why: "only its last certificate ends a task as done" }),
         Outcome::Expired => {
@@ -546,7 +545,7 @@ fn end(state: &mut State, index: TaskIndex, outcome: Outcome) {
 }
 
 /// Ends a task whose question is closed.
-pub(super) fn end_for_good(state: &mut State, index: TaskIndex, outcome: Outcome) {
+pub(super) fn end_without_retry(state: &mut State, index: TaskIndex, outcome: Outcome) {
     record_end(state, index, outcome);
     after_end(state, index);
 }
@@ -557,13 +556,13 @@ fn after_end(state: &mut State, index: TaskIndex) {
     rotate_after_task(state, seed);
 }
 
-/// Ends the dispute about a task's receipt. If the aggregator has found the same receipt, the members look for it again.
+/// Resolves a receipt dispute. If the aggregator reports the same receipt, the members check it again.
 fn settle(state: &mut State, context: Context, index: TaskIndex, outcome: Outcome) -> Result<Reply, Refusal> {
     let task = unsettled_mut(state, index)?;
     aggregator_only(task, context)?;
     match &outcome {
-        Outcome::Finalized { tx, .. } => check_announced(task, *tx)?,
-        // Nobody can answer the task again: somebody else has, or its event is gone.
+        Outcome::Finalized { tx, .. } => check_has_intent(task, *tx)?,
+        // The task can no longer be answered: someone else answered it, or its event is gone.
         Outcome::Failed { reason } => check_text(reason, "the reason")?,
         Outcome::Done | Outcome::Expired => return Err(Refusal::TaskEnded { index }),
     }
@@ -575,8 +574,8 @@ fn settle(state: &mut State, context: Context, index: TaskIndex, outcome: Outcom
     Ok(ACCEPTED)
 }
 
-/// Fails a task that most voters find invalid. Its certificates prove nothing. Its trigger may fire again, so that the next leader makes a
-/// valid task. Up to version 3, that holds only for a live task, and a finalized one stays as it is.
+/// Fails a task that a majority of voters finds invalid, even if it has certificates. Its trigger is released, so that the next leader can
+/// create a valid task. Up to version 3, only a live task releases its trigger, and a finalized task is left unchanged.
 pub(super) fn reject(state: &mut State, index: TaskIndex, reason: &str) {
     let version = state.version();
     let waits = state.tasks.get(&index).is_some_and(|task| state.queue.waiting_for(task).is_some());
@@ -608,7 +607,7 @@ pub(super) fn reject(state: &mut State, index: TaskIndex, reason: &str) {
     }
 }
 
-/// Opens a task again without its certificates, because most voters find its result false. The next operator collects the responses.
+/// Reopens a task and drops its certificates, because a majority of voters finds its result wrong. The next operator aggregates.
 pub(super) fn reopen(state: &mut State, index: TaskIndex) {
     let Some(task) = state.tasks.get(&index) else { return };
     if matches!(task.phase, Phase::Closed(Outcome::Expired | Outcome::Failed { .. })) {
@@ -644,14 +643,14 @@ pub(super) fn forget_old_tasks(state: &mut State) {
     while state.ended.len() > retention + state.queue.waiting.len() && forget_oldest_task(state) {}
 }
 
-/// Forgets a quarter of the ended tasks, the oldest first. Returns false if there is none.
+/// Evicts the oldest quarter of the ended tasks. Returns false if none could be evicted.
 pub(crate) fn forget_quarter(state: &mut State) -> bool {
     let count = state.ended.len().div_ceil(4);
     (0..count).fold(false, |any, _| forget_oldest_task(state) || any)
 }
 
-/// Forgets the task that ended first. Returns false if there is none. A disputed task stays as long as others can go: its
-/// aggregator must answer it again. The task of a waiting question always stays.
+/// Evicts the oldest ended task. Returns false if none can be evicted. Disputed tasks go last, because their aggregator must resubmit. The
+/// task of a waiting question is never evicted.
 fn forget_oldest_task(state: &mut State) -> bool {
     let may_go = |index: &TaskIndex| state.tasks.get(index).is_none_or(|task| state.queue.waiting_for(task).is_none());
     let is_settled = |index: &TaskIndex| state.tasks.get(index).is_none_or(|task| !task.disputed);

@@ -200,7 +200,7 @@ fn settings(sim: &Sim, approvals: usize, change: fn(&mut eigenshift_ledger::Sett
     change(&mut settings);
     let mut signed = sim.approvals(Claim::Settings { revision: 1, digest: settings.digest() });
     signed.truncate(approvals);
-    // These do not count: a second signature of a voter, one of a stranger, and a wrong one.
+    // These do not count: a second signature of a voter, one of a non-member, and a wrong one.
     signed.extend([signed[0], (NodeId(999), signed[0].1), (sim.operators[3].node, signed[0].1)]);
     Command::ClusterSettings { settings: Box::new(settings), revision: 1, approvals: signed }
 }
@@ -242,7 +242,7 @@ fn tasks_under_leadership() {
                 "too-many-open-tasks",
             ),
             (
-                "a task while a hand-over is due",
+                "a task while a leadership transfer is pending",
                 |sim| {
                     must(sim, 0, &Command::Rotate);
                     (0, sim.create(0, true))
@@ -387,7 +387,7 @@ fn event(chain_id: u64) -> TriggerId {
     TriggerId::Event { chain_id, block_hash: B256::repeat_byte(1), tx: B256::repeat_byte(2), log_index: 0 }
 }
 
-/// So many voters have found the plan's transaction on the chain.
+/// This many voters have found the plan's transaction on the chain.
 fn end_plan(sim: &Sim, voters: usize) -> Command {
     let trigger = event(31_337);
     let mut approvals = sim.approvals(Claim::Mined(&trigger));

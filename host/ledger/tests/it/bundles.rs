@@ -344,13 +344,13 @@ fn against(reports: &[Report], certified: u32) -> [usize; 4] {
         let said: Vec<Option<u8>> = (0..4).map(|operator| first(operator, task)).collect();
         let votes = |answer: u8| said.iter().filter(|said| **said == Some(answer)).count();
         // If several answers are equally frequent, the highest one counts.
-        let most = (1..4).max_by_key(|answer| votes(*answer)).unwrap();
+        let most_frequent = (1..4).max_by_key(|answer| votes(*answer)).unwrap();
         for operator in 0..4 {
             let mine = |report: &&Report| (report.operator, report.task) == (operator, task);
             let differs = if task < certified {
                 reports.iter().filter(mine).any(|report| report.answer != 1)
             } else {
-                said[operator].is_some_and(|answer| answer != most)
+                said[operator].is_some_and(|answer| answer != most_frequent)
             };
             counts[operator] += usize::from(differs);
         }

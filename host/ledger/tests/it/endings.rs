@@ -1,4 +1,4 @@
-//! Who may log certificates, announced transactions and ends of tasks, and when they are accepted.
+//! Who may log certificates, transaction intents and ends of tasks, and when they are accepted.
 
 use alloy_primitives::{B256, Bytes};
 use eigenshift_ledger::command::ComplaintKind;
@@ -172,7 +172,7 @@ fn certificates_intents_and_ends() {
                 "accepted",
             ),
             (
-                "finalized by a transaction that was not announced",
+                "finalized by a transaction without an intent",
                 |sim| {
                     submitting(sim);
                     (0, finalized(0xcc))
@@ -236,7 +236,7 @@ fn certificates_intents_and_ends() {
                 "not-leader",
             ),
             (
-                "expired with a transaction announced",
+                "expired with a recorded intent",
                 |sim| {
                     submitting(sim);
                     (0, close(Outcome::Expired))
@@ -408,7 +408,7 @@ fn disputed_receipts() {
         Mode::Leadership,
         &[
             (
-                "the member that completed the majority announces another transaction",
+                "the member that completed the majority records another intent",
                 |sim| {
                     disputed(sim);
                     (3, sim.intent(0, 9, 0xbb))
@@ -416,7 +416,7 @@ fn disputed_receipts() {
                 "accepted",
             ),
             (
-                "the old aggregator announces another transaction",
+                "the old aggregator records another intent",
                 |sim| {
                     disputed(sim);
                     (0, sim.intent(0, 9, 0xbb))
@@ -448,7 +448,7 @@ fn disputed_receipts() {
                 "accepted",
             ),
             (
-                "a transaction that was not announced",
+                "a transaction without an intent",
                 |sim| {
                     disputed(sim);
                     (3, finalized(0xbb))

@@ -5,7 +5,7 @@
 
 use alloy_primitives::{Address, B256, Bytes, hex, keccak256};
 use eigenshift_ledger::command::{
-    Cause, ComplaintKind, Obstacle, PlanTask, ProposeBundle, Publication, Shadow, activation_hash,
+    Cause, ComplaintKind, HealthIssue, PlanTask, ProposeBundle, Publication, Shadow, activation_hash,
 };
 use eigenshift_ledger::settings::{Expiry, Mode, Order, Policy};
 use eigenshift_ledger::{Accepted, Command, Reply, Settings, State, TriggerId};
@@ -128,12 +128,12 @@ fn every_command() {
             "4cc88a06a4e4e8f4",
         ),
         ("Fitness, none", Command::Fitness { node, obstacle: None }, "391f6ad32835b15e"),
-        ("Fitness, stopping", Command::Fitness { node, obstacle: Some(Obstacle::Stopping) }, "d039db9e78ff121b"),
-        ("Fitness, chain silent", Command::Fitness { node, obstacle: Some(Obstacle::ChainSilent) }, "39d4fa14f71f16a8"),
-        ("Fitness, chain behind", Command::Fitness { node, obstacle: Some(Obstacle::ChainBehind) }, "0999744ac02cd406"),
-        ("Fitness, no funds", Command::Fitness { node, obstacle: Some(Obstacle::NoFunds) }, "558abc80b217339c"),
-        ("Fitness, no bundle", Command::Fitness { node, obstacle: Some(Obstacle::NoBundle) }, "823229a49264da8c"),
-        ("Fitness, unreachable", Command::Fitness { node, obstacle: Some(Obstacle::Unreachable) }, "1a2a0eea9b1280aa"),
+        ("Fitness, stopping", Command::Fitness { node, obstacle: Some(HealthIssue::Stopping) }, "d039db9e78ff121b"),
+        ("Fitness, chain silent", Command::Fitness { node, obstacle: Some(HealthIssue::ChainSilent) }, "39d4fa14f71f16a8"),
+        ("Fitness, chain behind", Command::Fitness { node, obstacle: Some(HealthIssue::ChainBehind) }, "0999744ac02cd406"),
+        ("Fitness, no funds", Command::Fitness { node, obstacle: Some(HealthIssue::NoFunds) }, "558abc80b217339c"),
+        ("Fitness, no bundle", Command::Fitness { node, obstacle: Some(HealthIssue::NoBundle) }, "823229a49264da8c"),
+        ("Fitness, unreachable", Command::Fitness { node, obstacle: Some(HealthIssue::Unreachable) }, "1a2a0eea9b1280aa"),
         ("Rotate", Command::Rotate, "36ba9beeb3ecb0d4"),
         ("Complaint, withholding", complaint(ComplaintKind::Withholding, None), "deda5b6d01767a71"),
         ("Complaint, operator set", complaint(ComplaintKind::OperatorSet, Some(1)), "f910054d85f85983"),
@@ -235,7 +235,7 @@ fn full_state() -> State {
     log(&mut sim, 2, Command::BundleRefused { digest: new, why: "fuel".into() });
     let node = sim.operators[3].node;
     log(&mut sim, 0, Command::Down { node });
-    log(&mut sim, 2, Command::Fitness { node, obstacle: Some(Obstacle::Unreachable) });
+    log(&mut sim, 2, Command::Fitness { node, obstacle: Some(HealthIssue::Unreachable) });
     let mut state = sim.state().clone();
     state.former_bundles.push_back(old);
     let publication = state.publication(new).unwrap().clone();

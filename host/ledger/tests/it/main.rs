@@ -10,9 +10,9 @@
 mod authors;
 mod bundles;
 mod endings;
-mod fitness;
+mod health;
 mod golden;
-mod lives;
+mod lifecycle;
 mod outbound_only;
 mod properties;
 mod queue;

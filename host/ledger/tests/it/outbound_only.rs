@@ -1,7 +1,7 @@
 //! Members without a listener. Before ledger version 4, their reserved URL is one like any other.
 
 use alloy_primitives::B256;
-use eigenshift_ledger::command::Obstacle;
+use eigenshift_ledger::command::HealthIssue;
 use eigenshift_ledger::settings::Mode;
 use eigenshift_ledger::{Command, Payload, Settings, rotation};
 use eigenshift_testing::ledger::{Sim, outcome, sign_hash};
@@ -35,14 +35,14 @@ fn has_turn(sim: &Sim, operator: usize, mode: Mode) -> bool {
 }
 
 #[test]
-fn an_outbound_only_member_has_no_turn_even_if_nobody_else_is_fit() {
+fn an_outbound_only_member_has_no_turn_even_if_nobody_else_is_healthy() {
     for (version, expected) in [(2, true), (3, true), (4, false)] {
         let mut sim = on(version);
         assert_eq!(close_ports(&mut sim, 1), "accepted");
         assert_eq!([Mode::Assignment, Mode::Leadership].map(|mode| has_turn(&sim, 1, mode)), [expected; 2]);
         for operator in 0..4 {
-            let unfit = Command::Fitness { node: sim.operators[operator].node, obstacle: Some(Obstacle::NoFunds) };
-            must(&mut sim, operator, &unfit);
+            let unhealthy = Command::Fitness { node: sim.operators[operator].node, obstacle: Some(HealthIssue::NoFunds) };
+            must(&mut sim, operator, &unhealthy);
         }
         assert_eq!([0, 1].map(|operator| has_turn(&sim, operator, Mode::Assignment)), [true, expected]);
     }
@@ -65,7 +65,7 @@ fn a_task_is_assigned_to_an_outbound_only_member_only_when_it_has_a_listener_aga
 }
 
 #[test]
-fn a_leader_that_becomes_outbound_only_is_due_to_hand_over() {
+fn a_leader_that_becomes_outbound_only_must_transfer_leadership() {
     let mut sim = on(4);
     close_ports(&mut sim, 0);
     assert_eq!(sim.state().rotation.due, Some(sim.operators[1].node));

@@ -133,8 +133,8 @@ fn check_finality(state: &State, seen: &mut Seen) -> Result<(), TestCaseError> {
         }
         prop_assert!(state.sets.contains_key(&task.spec.set_digest), "a kept task's set is kept");
     }
-    let most = state.settings.as_ref().map_or(0, |settings| settings.max_open_tasks as usize);
-    prop_assert!(state.live_tasks().count() <= most);
+    let max = state.settings.as_ref().map_or(0, |settings| settings.max_open_tasks as usize);
+    prop_assert!(state.live_tasks().count() <= max);
     Ok(())
 }
 

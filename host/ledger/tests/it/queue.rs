@@ -105,7 +105,7 @@ fn waiting_tasks_outlast_the_retention_and_the_oldest_is_given_up_when_too_many_
 }
 
 #[test]
-fn only_most_voters_change_the_queue_or_abandon_a_question() {
+fn only_a_majority_changes_the_queue_or_abandons_a_question() {
     let mut sim = cluster();
     let defer = QueueChange::Defer { id: question(0), time: 0, reason: "line\nbreak".repeat(100) };
     for change in [QueueChange::Close { id: question(1), why: Closing::Rejected }, defer, PAST_BLOCK_10] {

@@ -73,7 +73,7 @@ fn only_another_block_of_the_event_begins_a_task_again() {
 }
 
 #[test]
-fn a_moved_task_needs_no_room_of_its_own() {
+fn a_moved_task_needs_no_extra_capacity() {
     let mut sim = Sim::new(Mode::Leadership);
     let command = create(&sim, FIRST);
     must(&mut sim, 0, &command);

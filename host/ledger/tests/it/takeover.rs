@@ -1,7 +1,7 @@
 //! A leader may log any command that it can sign. The next leader still finishes a task.
 
 use alloy_primitives::{Address, B256, Bytes};
-use eigenshift_ledger::command::{Cause, ComplaintKind, CreateTask, Obstacle, PlanTask};
+use eigenshift_ledger::command::{Cause, ComplaintKind, CreateTask, HealthIssue, PlanTask};
 use eigenshift_ledger::settings::Mode;
 use eigenshift_ledger::{Command, Payload, TriggerId};
 use eigenshift_testing::ledger::{Sim, outcome, service};
@@ -10,13 +10,13 @@ use eigenshift_types::{BlockRef, NodeId, OperatorSet, Outcome, Stake};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
-/// A number that a liar would choose.
+/// A number that a malicious leader would choose.
 fn number() -> impl Strategy<Value = u64> {
     prop_oneof![0..40_u64, Just(u64::from(u32::MAX) - 1), Just(u64::from(u32::MAX)), Just(u64::MAX), any::<u64>()]
 }
 
 #[derive(Clone, Debug)]
-enum Lie {
+enum Attack {
     Create { kind: u8, index: u64, place: u64, block: u64, submits: bool },
     Plan { kind: u8, place: u64, nonce: u64 },
     Certify { index: u64 },
@@ -25,27 +25,27 @@ enum Lie {
     Stakes { stake: u128 },
     Digest { index: u64 },
     Down { member: usize },
-    Unfit { member: usize },
+    Unhealthy { member: usize },
     Complain { index: u64, term: u64 },
     Rotate,
     Bytes(Vec<u8>),
 }
 
-fn lie() -> impl Strategy<Value = Lie> {
+fn attack() -> impl Strategy<Value = Attack> {
     prop_oneof![
         6 => (0..3_u8, number(), number(), number(), any::<bool>())
-            .prop_map(|(kind, index, place, block, submits)| Lie::Create { kind, index, place, block, submits }),
-        3 => (0..3_u8, number(), number()).prop_map(|(kind, place, nonce)| Lie::Plan { kind, place, nonce }),
-        2 => number().prop_map(|index| Lie::Certify { index }),
-        4 => (number(), 0..4_u8, number()).prop_map(|(index, outcome, block)| Lie::Close { index, outcome, block }),
-        1 => (number(), 0..9_u64).prop_map(|(index, node)| Lie::Assign { index, node }),
-        3 => (1..u128::MAX / 8).prop_map(|stake| Lie::Stakes { stake }),
-        1 => number().prop_map(|index| Lie::Digest { index }),
-        2 => (0..4_usize).prop_map(|member| Lie::Down { member }),
-        2 => (0..4_usize).prop_map(|member| Lie::Unfit { member }),
-        1 => (number(), number()).prop_map(|(index, term)| Lie::Complain { index, term }),
-        1 => Just(Lie::Rotate),
-        1 => proptest::collection::vec(any::<u8>(), 0..40).prop_map(Lie::Bytes),
+            .prop_map(|(kind, index, place, block, submits)| Attack::Create { kind, index, place, block, submits }),
+        3 => (0..3_u8, number(), number()).prop_map(|(kind, place, nonce)| Attack::Plan { kind, place, nonce }),
+        2 => number().prop_map(|index| Attack::Certify { index }),
+        4 => (number(), 0..4_u8, number()).prop_map(|(index, outcome, block)| Attack::Close { index, outcome, block }),
+        1 => (number(), 0..9_u64).prop_map(|(index, node)| Attack::Assign { index, node }),
+        3 => (1..u128::MAX / 8).prop_map(|stake| Attack::Stakes { stake }),
+        1 => number().prop_map(|index| Attack::Digest { index }),
+        2 => (0..4_usize).prop_map(|member| Attack::Down { member }),
+        2 => (0..4_usize).prop_map(|member| Attack::Unhealthy { member }),
+        1 => (number(), number()).prop_map(|(index, term)| Attack::Complain { index, term }),
+        1 => Just(Attack::Rotate),
+        1 => proptest::collection::vec(any::<u8>(), 0..40).prop_map(Attack::Bytes),
     ]
 }
 
@@ -66,27 +66,27 @@ fn block(number: u64) -> BlockRef {
     BlockRef { number, hash: B256::left_padding_from(&number.to_be_bytes()) }
 }
 
-fn command(sim: &Sim, lie: Lie) -> Command {
-    // Most lies are about a task that exists.
+fn command(sim: &Sim, attack: Attack) -> Command {
+    // Most attacks target a task that exists.
     let known = |index: u64| {
         let tasks: Vec<u32> = sim.state().tasks.keys().copied().collect();
         tasks.get((index % 7) as usize).copied().unwrap_or(index as u32)
     };
-    match lie {
-        Lie::Create { kind, index, place, block: number, submits } => {
+    match attack {
+        Attack::Create { kind, index, place, block: number, submits } => {
             let mut spec = sim.spec(index as u32);
             spec.reference_block = block(number);
             spec.set_digest = sim.state().latest_set.unwrap();
             Command::CreateTask(Box::new(CreateTask { trigger: trigger(kind, place), spec, submits }))
         }
-        Lie::Plan { kind, place, nonce } => Command::PlanTask(Box::new(PlanTask {
+        Attack::Plan { kind, place, nonce } => Command::PlanTask(Box::new(PlanTask {
             cause: Cause { id: trigger(kind, place), trigger: Trigger::Request(Bytes::new()), block: block(place) },
             sender: Address::ZERO,
             nonce,
             tx: B256::left_padding_from(&nonce.to_be_bytes()),
         })),
-        Lie::Certify { index } => sim.certify(known(index), "k", &[0], 1),
-        Lie::Close { index, outcome, block: number } => Command::Close {
+        Attack::Certify { index } => sim.certify(known(index), "k", &[0], 1),
+        Attack::Close { index, outcome, block: number } => Command::Close {
             task: known(index),
             outcome: match outcome {
                 0 => Outcome::Done,
@@ -96,28 +96,28 @@ fn command(sim: &Sim, lie: Lie) -> Command {
             },
             at: Some(block(number)),
         },
-        Lie::Assign { index, node } => {
+        Attack::Assign { index, node } => {
             let task = known(index);
             let epoch = sim.state().tasks.get(&task).map_or(1, |task| task.assignment_epoch + 1);
             Command::Assign { task, aggregator: NodeId(node), assignment_epoch: epoch, idle: true }
         }
-        Lie::Stakes { stake } => {
+        Attack::Stakes { stake } => {
             let mut set: OperatorSet = sim.set.clone();
             set.operators[0].stakes = vec![Stake::from(stake)];
             set.quorums[0].total_stake = Stake::from(stake + 300);
             set.digest = set.compute_digest();
             Command::OperatorSet(Box::new(set))
         }
-        Lie::Digest { index } => Command::StateDigest { index, digest: B256::ZERO },
-        Lie::Down { member } => Command::Down { node: sim.operators[member].node },
-        Lie::Complain { index, term } => {
+        Attack::Digest { index } => Command::StateDigest { index, digest: B256::ZERO },
+        Attack::Down { member } => Command::Down { node: sim.operators[member].node },
+        Attack::Complain { index, term } => {
             Command::Complaint { term, kind: ComplaintKind::Receipt, task: Some(known(index)), evidence: String::new() }
         }
-        Lie::Unfit { member } => {
-            let obstacle = Some(Obstacle::Unreachable);
+        Attack::Unhealthy { member } => {
+            let obstacle = Some(HealthIssue::Unreachable);
             Command::Fitness { node: sim.operators[member].node, obstacle }
         }
-        Lie::Rotate | Lie::Bytes(_) => Command::Rotate,
+        Attack::Rotate | Attack::Bytes(_) => Command::Rotate,
     }
 }
 
@@ -175,15 +175,15 @@ proptest! {
     #[test]
     fn after_any_commands_of_one_leader_the_next_one_finishes_tasks(
         leadership in any::<bool>(),
-        lies in proptest::collection::vec(lie(), 1..200),
+        attacks in proptest::collection::vec(attack(), 1..200),
     ) {
         let mut sim = Sim::new(if leadership { Mode::Leadership } else { Mode::Assignment });
-        for lie in lies {
-            if let Lie::Bytes(bytes) = lie {
+        for attack in attacks {
+            if let Attack::Bytes(bytes) = attack {
                 sim.append(Payload::Command(bytes.into()));
                 continue;
             }
-            let command = command(&sim, lie);
+            let command = command(&sim, attack);
             sim.log_as(0, &command);
             // Its own turn never ends.
             if sim.state().rotation.due.is_some() {

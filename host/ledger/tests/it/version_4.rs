@@ -1,7 +1,7 @@
 //! What one member cannot do alone on ledger version 4, beside what version 3 does with the same commands.
 
 use alloy_primitives::B256;
-use eigenshift_ledger::command::{Claim, ComplaintKind, CreateTask, Obstacle};
+use eigenshift_ledger::command::{Claim, ComplaintKind, CreateTask, HealthIssue};
 use eigenshift_ledger::settings::Mode;
 use eigenshift_ledger::{Command, Phase, TriggerId};
 use eigenshift_testing::ledger::{Sim, block, outcome, sign_hash};
@@ -50,7 +50,7 @@ fn event(sim: &Sim, block_hash: B256, log_index: u32) -> Command {
 }
 
 #[test]
-fn a_task_fails_or_expires_only_with_the_approval_of_most_voters() {
+fn a_task_fails_or_expires_only_with_majority_approval() {
     for end in [Outcome::Expired, Outcome::Failed { reason: "because".into() }] {
         let alone = |sim: &mut Sim| {
             open(sim, true);
@@ -66,7 +66,7 @@ fn a_task_fails_or_expires_only_with_the_approval_of_most_voters() {
 }
 
 #[test]
-fn a_disputed_task_fails_only_with_the_approval_of_most_voters() {
+fn a_disputed_task_fails_only_with_majority_approval() {
     let mut sim = on(4);
     submitting(&mut sim);
     must(&mut sim, 0, &finalized(0xaa));
@@ -132,7 +132,7 @@ fn a_certified_request_does_not_hold_the_number_of_a_contracts_task() {
 }
 
 #[test]
-fn a_certificate_that_most_voters_find_false_reopens_its_task_at_the_next_aggregator() {
+fn a_certificate_that_a_majority_finds_invalid_reopens_its_task_at_the_next_aggregator() {
     for (version, submits) in [(3, true), (4, true), (4, false)] {
         let mut sim = on(version);
         certified(&mut sim, submits);
@@ -207,7 +207,7 @@ fn the_approvals_of_an_abandoned_join_do_not_replace_a_later_node() {
 fn older_versions_do_not_know_the_new_commands() {
     let mut newer = on(4);
     open(&mut newer, true);
-    let suspension = Command::Fitness { node: newer.operators[1].node, obstacle: Some(Obstacle::Obstructive) };
+    let suspension = Command::Fitness { node: newer.operators[1].node, obstacle: Some(HealthIssue::Obstructive) };
     for command in [approved(&newer, Outcome::Expired, 4), complaint(ComplaintKind::InvalidTask, 0), suspension] {
         let new = |sim: &mut Sim| {
             open(sim, true);

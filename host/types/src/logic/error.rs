@@ -1,60 +1,58 @@
-//! Why a callback gave no result, and who is to blame.
+//! Why a callback returned no result, and what caused it.
 
 use std::time::Duration;
 
 use crate::Amount;
 
-/// Why a call of the AVS's logic has no result. Texts from a plugin have at most 1 KiB, with control characters
-/// escaped.
+/// Why a call into the AVS's logic returned no result. Text from a plugin is limited to 1 KiB, with control characters escaped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// The plugin cannot answer now. Call it again after this time.
+    /// The plugin cannot respond yet. Retry after this delay.
     #[error("the plugin asks to be called again in {0:?}")]
     RetryAfter(Duration),
-    /// This operator has no answer to the task. Do not call again.
-    #[error("the plugin has nothing to say on this task: {0}")]
+    /// This operator has no response to the task. Do not retry.
+    #[error("the plugin has no response to this task: {0}")]
     NotApplicable(String),
-    /// The task itself is wrong. Do not call again.
+    /// The task itself is invalid. Do not retry.
     #[error("the plugin refuses the task: {0}")]
     InvalidTask(String),
     /// The trigger is unusable. Drop it.
     #[error("the plugin refuses the trigger: {0}")]
     InvalidTrigger(String),
-    /// The plugin could not read the chain. Try again later.
+    /// The plugin could not read the chain. Retry later.
     #[error("the plugin could not read the chain: {0}")]
     Unavailable(String),
-    /// Any other error that the plugin returned. Try again with back-off.
+    /// Any other error that the plugin returned. Retry with backoff.
     #[error("the plugin failed: {0}")]
     Guest(String),
-    /// The call used up its fuel. It does so on every operator.
-    #[error("the call used up its fuel; raise limits.fuel in avs.toml or do less")]
+    /// The call ran out of fuel. This is deterministic: it happens on every operator.
+    #[error("the call ran out of fuel; raise limits.fuel in avs.toml or do less work")]
     OutOfFuel,
-    /// The call took longer than this host allows. Other operators may have an answer.
+    /// The call exceeded this host's timeout. It may succeed on other operators.
     #[error("the call took longer than this host allows")]
     Deadline,
-    /// The plugin needed more memory than its limit allows. It does so on every operator.
+    /// The plugin exceeded its memory limit. This is deterministic: it happens on every operator.
     #[error("the call needed more memory than its limit; raise limits.memory-bytes in avs.toml or use less")]
     Memory,
-    /// The plugin called the host's functions too often in one call. It does so on every operator.
+    /// The plugin made too many host calls in one call. This is deterministic: it happens on every operator.
     #[error("the plugin called the host more than {max} times in one call; do more with each host call")]
     HostCalls {
-        /// Most host calls in one call of the plugin.
+        /// Maximum number of host calls per plugin call.
         max: u32,
     },
     /// The plugin trapped, or native logic panicked.
     #[error("the plugin trapped: {0}")]
     Trap(String),
     /// The plugin returned something that its interface does not allow.
-    #[error("the plugin returned something unusable: {0}")]
+    #[error("the plugin returned invalid output: {0}")]
     BadOutput(String),
-    /// The call waited too long for a free call slot, or for its memory. Try again.
+    /// The call timed out waiting for a free call slot or for memory. Retry.
     #[error("the host is busy with other calls; try again")]
     Busy,
     /// The call needs an optional interface that the plugin does not have.
     #[error("the plugin does not export this interface")]
     Unsupported,
-    /// The host is shutting down, one of its threads died, or the machine has no memory left. Other operators may have
-    /// an answer.
+    /// The host is shutting down, one of its threads died, or the machine is out of memory. The call may succeed on other operators.
     #[error("the host could not finish the call: {0}; try again")]
     Internal(String),
 }
@@ -93,10 +91,18 @@ impl CallError {
         }
     }
 
-    /// Whether the same call may succeed later. An error that the plugin itself returns stays.
+    /// Whether the failure is transient, so that the same call may succeed later. A generic error returned by the plugin
+    /// ([`CallError::Guest`]) counts as permanent.
+    #[must_use]
+    pub const fn is_transient(&self) -> bool {
+        matches!(self.blame(), Blame::Node) && !matches!(self, Self::Guest(_))
+    }
+
+    /// Former name of [`CallError::is_transient`].
+    #[doc(hidden)]
     #[must_use]
     pub const fn may_pass(&self) -> bool {
-        matches!(self.blame(), Blame::Node) && !matches!(self, Self::Guest(_))
+        self.is_transient()
     }
 
     /// Who caused the error.
@@ -128,10 +134,10 @@ pub enum ProcessError {
     Rejected {
         /// Kebab-case, 1 to 64 bytes. It is `rejected` if the plugin's own code has another form.
         code: String,
-        /// For people: at most 1 KiB.
+        /// Human-readable, at most 1 KiB.
         message: String,
     },
-    /// The call failed. The response may still be right.
+    /// The call failed. The response may still be valid.
     #[error(transparent)]
     Call(#[from] CallError),
 }
@@ -147,41 +153,41 @@ impl ProcessError {
     }
 }
 
-/// Why the host does not sign a transaction that the plugin gave.
+/// Why the host refuses to sign a transaction that the plugin returned.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransactionError {
     /// The plugin may call only the contracts and functions that its `avs.toml` lists. Without a list, these are the
     /// functions of the service manager.
-    #[error("the plugin gave a transaction to {call}; `[[transactions]]` in its avs.toml does not list that")]
+    #[error("the plugin returned a transaction to {call}; `[[transactions]]` in its avs.toml does not list that")]
     NotListed {
         /// The contract and the function.
         call: String,
     },
     /// The operator must allow every contract but the service manager.
     #[error(
-        "the plugin gave a transaction to {call}; `[[avs.transactions]]` in the operator's configuration does not allow it"
+        "the plugin returned a transaction to {call}; `[[avs.transactions]]` in the operator's configuration does not allow it"
     )]
     NotGranted {
         /// The contract and the function.
         call: String,
     },
-    /// The function would let another account act for the operator, also when the plugin is gone. `avs.toml` and the
-    /// operator's configuration must both name it.
+    /// The function would let another account act for the operator, even after the plugin is removed. Both `avs.toml` and the operator's
+    /// configuration must name it.
     #[error(
-        "the plugin gave a transaction to {call}, which gives the operator's rights to another account; to allow it, name the function under `functions`, in `[[transactions]]` of avs.toml and in `[[avs.transactions]]` of the operator's configuration"
+        "the plugin returned a transaction to {call}, which gives the operator's rights to another account; to allow it, name the function under `functions`, in `[[transactions]]` of avs.toml and in `[[avs.transactions]]` of the operator's configuration"
     )]
     GivesRights {
         /// The contract and the function.
         call: String,
     },
     /// A transaction carries no value, unless `avs.toml` and the operator allow it.
-    #[error("the plugin gave a transaction of {value} to {call}; `max-value` in `[[{table}]]` allows {most}")]
+    #[error("the plugin returned a transaction of {value} to {call}; `max-value` in `[[{table}]]` allows {most}")]
     Value {
         /// The contract and the function.
         call: String,
         /// What the transaction would transfer.
         value: Amount,
-        /// The most that it may transfer.
+        /// The maximum that it may transfer.
         most: Amount,
         /// The table with the limit: `transactions` in `avs.toml`, or `avs.transactions` in the configuration.
         table: &'static str,
@@ -200,13 +206,20 @@ impl TransactionError {
         }
     }
 
-    /// Whether only this node's operator does not allow the transaction. Another member may send it.
+    /// Whether only this operator's configuration forbids the transaction. Another member may still send it.
     #[must_use]
-    pub fn is_operators(&self) -> bool {
+    pub fn is_operator_policy(&self) -> bool {
         match self {
             Self::NotListed { .. } | Self::GivesRights { .. } => false,
             Self::NotGranted { .. } => true,
             Self::Value { table, .. } => *table == "avs.transactions",
         }
+    }
+
+    /// Former name of [`TransactionError::is_operator_policy`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_operators(&self) -> bool {
+        self.is_operator_policy()
     }
 }

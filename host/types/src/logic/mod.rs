@@ -1,9 +1,9 @@
-//! What the host gives an AVS's logic, and what the logic gives back.
+//! The values that the host and an AVS's logic exchange.
 //!
 //! The logic is a WebAssembly plugin or native Rust callbacks. Both use these types, so the engine does not know which
 //! one it runs. `wit/` has the same records for plugins.
 //!
-//! Requests and answers are bytes in the AVS's own encoding. The host does not decode them.
+//! Requests and responses are bytes in the AVS's own encoding. The host does not decode them.
 
 mod error;
 mod usage;
@@ -16,14 +16,14 @@ pub use usage::{Usage, UsageTotals};
 
 use crate::{Address, B256, BlockRef, Bytes, EventLog, OperatorId, ResponseKey, Service, TaskIndex, U256};
 
-/// One task, equal on every operator.
+/// One task, identical on every operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Task {
-    /// Number of the task.
+    /// Unique within the AVS.
     pub index: TaskIndex,
     /// The request, in the AVS's own encoding.
     pub request: Bytes,
-    /// The AVS.
+    /// Identifies the AVS, its chain and its service manager.
     pub service: Service,
     /// Chain reads for the task see the state after this block.
     pub reference_block: BlockRef,
@@ -36,7 +36,7 @@ pub struct Task {
 pub struct Question {
     /// The request, in the AVS's own encoding.
     pub request: Bytes,
-    /// The AVS.
+    /// Identifies the AVS, its chain and its service manager.
     pub service: Service,
     /// Chain reads see the state after this block.
     pub reference_block: BlockRef,
@@ -44,23 +44,23 @@ pub struct Question {
     pub reference_time: u64,
 }
 
-/// What one operator saw. The host has verified operator and stakes.
+/// The value that one operator observed. The host has verified the operator and its stakes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observation {
     /// The operator that signed the value.
     pub operator_id: OperatorId,
     /// Its stake in each of the AVS's quorums.
     pub stakes: Vec<U256>,
-    /// In the AVS's own encoding. The bytes can be hostile.
+    /// In the AVS's own encoding. Untrusted input.
     pub value: Bytes,
 }
 
 /// How the leader collects observations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ObserveSettings {
-    /// Longest value of one operator: 1 to 4,096 bytes. Default: 256.
+    /// Maximum size of one operator's value: 1 to 4,096 bytes. Default: 256.
     pub max_bytes: u32,
-    /// How long the leader waits for more observations when their stake is enough: 0 to 10 s. Default: 300 ms.
+    /// How long the leader waits for more observations once it has enough stake: 0 to 10 s. Default: 300 ms.
     pub wait: Duration,
 }
 
@@ -70,47 +70,47 @@ impl Default for ObserveSettings {
     }
 }
 
-/// What a plugin says about itself, for people. Each text has at most 1 KiB, with control characters escaped.
+/// Human-readable metadata of a plugin. Each text is limited to 1 KiB, with control characters escaped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Descriptor {
     /// Name of the AVS's logic.
     pub name: String,
     /// Version of the AVS's logic.
     pub version: String,
-    /// The encoding of requests and answers: Solidity types or a JSON schema.
+    /// The encoding of requests and responses: Solidity types or a JSON schema.
     pub schema: String,
 }
 
-/// One answer that the operator is to sign.
+/// A response for the operator to sign.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Signable {
-    /// What the answer is about, for example a price source.
+    /// The subject of the response, for example a price source.
     pub key: ResponseKey,
-    /// The answer, in the AVS's own encoding: at most 16 KiB.
+    /// The response, in the AVS's own encoding: at most 16 KiB.
     pub payload: Bytes,
     /// The contract checks the aggregated signature against this digest.
     pub digest: B256,
-    /// More data from the logic for the aggregator: at most 1 KiB. The signature does not cover it.
+    /// Extra data for the aggregator: at most 1 KiB. The signature does not cover it.
     pub extension: Bytes,
 }
 
-/// One operator's answer as the aggregator received it. The host has verified the sender. The bytes can be hostile.
+/// An operator's response as the aggregator received it. The host has verified the sender, but the bytes are untrusted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerResponse {
     /// The operator that sent it.
     pub operator_id: OperatorId,
-    /// The answer, in the AVS's own encoding.
+    /// The response, in the AVS's own encoding.
     pub payload: Bytes,
-    /// More data from the operator's logic, see [`Signable::extension`].
+    /// Extra data from the operator's logic, see [`Signable::extension`].
     pub extension: Bytes,
 }
 
-/// The aggregator adds up the signatures of all answers that have the same values here.
+/// The aggregator combines the signatures of all responses with the same aggregate key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AggregateKey {
-    /// The task that the logic found in the answer. The caller compares it with the task it asked about.
+    /// The task that the logic found in the response. The caller compares it with the expected task.
     pub task_index: TaskIndex,
-    /// What the answer is about.
+    /// The subject of the response.
     pub key: ResponseKey,
     /// The digest that operators sign.
     pub digest: B256,
@@ -119,7 +119,7 @@ pub struct AggregateKey {
 /// A transaction that the host sends from the operator's own account.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transaction {
-    /// Receiver.
+    /// The contract or account to call.
     pub to: Address,
     /// Calldata: at most 1 MiB.
     pub data: Bytes,
@@ -130,20 +130,20 @@ pub struct Transaction {
 /// Contract events that create tasks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EventFilter {
-    /// The contract.
+    /// The contract that emits the events.
     pub address: Address,
-    /// First topics: at most 64. Empty for all events.
+    /// Accepted values of the first topic: at most 64. Empty matches all events.
     pub topics0: Vec<B256>,
 }
 
-/// An occasion for the leader to create a task.
+/// What prompts the leader to create a task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Trigger {
     /// A timer fired.
     Timer {
         /// Its name in the configuration or in `avs.toml`.
         name: String,
-        /// Seconds since 1970 divided by the period.
+        /// Unix time in seconds, divided by the period.
         slot: u64,
     },
     /// A contract emitted an event that one of the filters matches.
@@ -152,7 +152,7 @@ pub enum Trigger {
     Request(Bytes),
 }
 
-/// A task that the leader is to log.
+/// A task for the leader to log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewTask {
     /// The contract's number for the task. If there is none, the cluster chooses the next number.
@@ -180,7 +180,7 @@ pub enum TriggerPlan {
 pub struct SubmissionCertificate {
     /// What the response is about.
     pub key: ResponseKey,
-    /// The answer, in the AVS's own encoding.
+    /// The result, in the AVS's own encoding.
     pub payload: Bytes,
     /// The digest that the operators signed.
     pub digest: B256,
@@ -193,18 +193,18 @@ pub struct SubmissionCertificate {
 /// What the aggregator does with the certificates that a task has so far.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SubmissionDecision {
-    /// The certificates answer the task: send this transaction.
+    /// The result is complete: send this transaction.
     Submit(Transaction),
     /// Wait for more certificates.
     NotYet,
-    /// No further certificate can complete the answer, for this reason.
+    /// No further certificate can complete the result, for this reason.
     Fail(String),
 }
 
 /// An operator that may become the next leader or aggregator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
-    /// The operator.
+    /// The hash of the operator's BLS key, see [`OperatorId`].
     pub operator_id: OperatorId,
     /// Its stake in each of the AVS's quorums.
     pub stakes: Vec<U256>,

@@ -1,4 +1,4 @@
-//! What an AVS's plugins have used: all versions together, also those that are no longer loaded.
+//! Resource usage of an AVS's plugins, summed over all versions, including unloaded ones.
 
 use std::collections::BTreeMap;
 use std::ops::AddAssign;
@@ -11,9 +11,9 @@ pub struct Usage {
     pub totals: UsageTotals,
     /// Failed calls by [`CallError::code`](super::CallError::code), without errors that the plugin itself returned.
     pub failures: BTreeMap<&'static str, u64>,
-    /// Calls that run now.
+    /// Calls currently running.
     pub calls_running: usize,
-    /// Bytes of memory reserved for the calls that run now.
+    /// Bytes of memory reserved for the running calls.
     pub memory_reserved: u64,
 }
 
@@ -24,9 +24,9 @@ pub struct UsageTotals {
     pub calls: u64,
     /// Calls that ran in an instance kept from an earlier call.
     pub reused: u64,
-    /// Calls that the host ended: out of fuel, trap, deadline, and so on. Errors that the plugin returns do not count.
+    /// Calls that the host aborted: out of fuel, trap, deadline, and so on. Errors that the plugin returns do not count.
     pub failed: u64,
-    /// Fuel. Calls that the deadline ended are not included.
+    /// Fuel consumed, excluding calls aborted at their deadline.
     pub fuel: u64,
     /// Reads of the chain.
     pub chain_reads: u64,
@@ -42,9 +42,9 @@ pub struct UsageTotals {
     pub log_lines: u64,
     /// Log lines dropped: over the call's limit, or in a callback that may not log.
     pub log_lines_dropped: u64,
-    /// Processor time of the calls, with creating and dropping their instances.
+    /// CPU time of the calls, including instantiation and teardown.
     pub cpu: Duration,
-    /// Processor time of the plugin threads between calls: waking up, taking a call, handing over its result.
+    /// CPU time of the plugin threads between calls: waking up, dequeuing a call, returning its result.
     pub cpu_around: Duration,
 }
 

@@ -15,7 +15,7 @@ use tempfile::TempDir;
 
 use crate::cluster::{Cluster, ClusterOptions, Node, key_of, loopback, soon};
 
-const LIMIT: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Makes a node answer every request, and counts them.
 fn count_requests(node: &Node) -> Arc<AtomicUsize> {
@@ -45,14 +45,14 @@ fn code(result: Result<Bytes, AskError>) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stranger_fails_in_the_tls_handshake() {
+async fn an_unknown_key_fails_the_tls_handshake() {
     let cluster = Cluster::new(ClusterOptions::default());
     let first = cluster.first().await;
     let _second = cluster.learner(2, &first).await;
     let asked = count_requests(&first);
-    // The stranger claims the id of a member.
-    let stranger = outsider(&cluster.options, 2, 99, &first, &cluster.directory).await;
-    let answer = stranger.group.ask(NodeId(1), "hello", Bytes::new(), LIMIT).await;
+    // The intruder claims the id of a member.
+    let intruder = outsider(&cluster.options, 2, 99, &first, &cluster.directory).await;
+    let answer = intruder.group.ask(NodeId(1), "hello", Bytes::new(), TIMEOUT).await;
     assert!(matches!(answer, Err(AskError::Unreachable { .. } | AskError::NoAnswer { .. })), "{answer:?}");
     assert_eq!(asked.load(Ordering::SeqCst), 0);
 }
@@ -67,7 +67,7 @@ async fn a_node_sends_nothing_to_a_host_with_another_key() {
     let lost =
         Node::start(&cluster.options, 3, 3, loopback(), &cluster.directory.path().join("3"), PeerBook::default()).await;
     lost.group.peers().set(0, vec![impostor]);
-    let answer = lost.group.ask(NodeId(2), "hello", Bytes::new(), LIMIT).await;
+    let answer = lost.group.ask(NodeId(2), "hello", Bytes::new(), TIMEOUT).await;
     assert!(matches!(answer, Err(AskError::Unreachable { .. })), "{answer:?}");
     assert_eq!(asked.load(Ordering::SeqCst), 0);
 }
@@ -79,7 +79,7 @@ async fn a_members_key_is_valid_only_for_its_own_node_cluster_epoch_and_group() 
     let second = cluster.learner(2, &first).await;
     let _third = cluster.learner(3, &first).await;
     let asked = count_requests(&first);
-    assert_eq!(second.group.ask(NodeId(1), "hello", Bytes::new(), LIMIT).await.unwrap(), "");
+    assert_eq!(second.group.ask(NodeId(1), "hello", Bytes::new(), TIMEOUT).await.unwrap(), "");
     assert_eq!(asked.load(Ordering::SeqCst), 1);
 
     let directory = TempDir::new().unwrap();
@@ -89,7 +89,7 @@ async fn a_members_key_is_valid_only_for_its_own_node_cluster_epoch_and_group() 
         let directory = &directory;
         async move {
             let node = outsider(&options, id, 2, first, directory).await;
-            code(node.group.ask(NodeId(1), "hello", Bytes::new(), LIMIT).await)
+            code(node.group.ask(NodeId(1), "hello", Bytes::new(), TIMEOUT).await)
         }
     };
     assert_eq!(other(options.clone(), 3).await, "wrong-sender");
@@ -105,7 +105,7 @@ async fn a_members_key_is_valid_only_for_its_own_node_cluster_epoch_and_group() 
     // The request names another receiver.
     let node = outsider(options, 2, 2, &first, &TempDir::new().unwrap()).await;
     node.group.peers().set(1, vec![Peer { node: NodeId(8), ..first.peer() }]);
-    assert_eq!(code(node.group.ask(NodeId(8), "hello", Bytes::new(), LIMIT).await), "wrong-receiver");
+    assert_eq!(code(node.group.ask(NodeId(8), "hello", Bytes::new(), TIMEOUT).await), "wrong-receiver");
     assert_eq!(asked.load(Ordering::SeqCst), 1);
 }
 
@@ -128,7 +128,7 @@ async fn plain_text_works_only_on_loopback() {
             Peer { node: NodeId(5), raft_url: "http://192.0.2.1:1".into(), key: key_of(5).public() },
         ],
     );
-    let answer = first.group.ask(NodeId(5), "hello", Bytes::new(), LIMIT).await;
+    let answer = first.group.ask(NodeId(5), "hello", Bytes::new(), TIMEOUT).await;
     assert!(matches!(&answer, Err(AskError::Unreachable { why, .. }) if why.contains("loopback")), "{answer:?}");
 }
 
@@ -168,5 +168,5 @@ async fn strangers_that_connect_and_say_nothing_keep_no_member_out() {
     // The member connects for the first time from here.
     let member = outsider(&cluster.options, 2, 2, &first, &cluster.directory).await;
     count_requests(&first);
-    assert_eq!(member.group.ask(NodeId(1), "hello", Bytes::new(), LIMIT).await.unwrap(), "");
+    assert_eq!(member.group.ask(NodeId(1), "hello", Bytes::new(), TIMEOUT).await.unwrap(), "");
 }

@@ -1,6 +1,6 @@
-//! Send the leader's heartbeats, and let openraft's timer rest while nobody needs an election.
+//! Sends the leader's heartbeats, and suspends openraft's timer while no election is needed.
 //!
-//! That timer wakes ten times a second in every group. A host with a hundred quiet groups would do little else.
+//! That timer fires ten times a second in every group. A host with a hundred idle groups would do little else.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,21 +12,21 @@ use tokio::sync::watch;
 
 use crate::raft::Raft;
 
-pub(crate) struct Pulse {
+pub(crate) struct Heartbeater {
     raft: Raft,
     env: Env,
     /// Time between two heartbeats.
-    every: Duration,
-    /// When this node last took a message of its leader (monotonic).
+    interval: Duration,
+    /// When this node last accepted a message from its leader (monotonic).
     heard: Mutex<Option<Duration>>,
 }
 
-impl Pulse {
-    pub(super) fn new(raft: Raft, env: Env, every: Duration) -> Self {
-        Self { raft, env, every, heard: Mutex::default() }
+impl Heartbeater {
+    pub(super) fn new(raft: Raft, env: Env, interval: Duration) -> Self {
+        Self { raft, env, interval, heard: Mutex::default() }
     }
 
-    /// Notes that the leader lives.
+    /// Records that the leader is alive.
     pub(crate) fn heard(&self) {
         *self.heard.lock() = Some(self.env.clock.monotonic());
     }
@@ -42,13 +42,13 @@ impl Pulse {
         }
     }
 
-    /// Returns when openraft takes no heartbeat any more, because it has stopped.
+    /// Returns once openraft has stopped.
     async fn beat(&self) {
         loop {
-            self.env.clock.sleep(until_next(self.env.clock.monotonic(), self.every)).await;
+            self.env.clock.sleep(until_next(self.env.clock.monotonic(), self.interval)).await;
             let leads = self.raft.metrics().borrow_watched().state.is_leader();
-            // With the default times, the timer runs again before an election can be due.
-            let follows = self.has_heard_within(self.every * 2);
+            // With the default timing, the timer resumes before an election can be due.
+            let follows = self.has_heard_within(self.interval * 2);
             self.raft.runtime_config().tick(!leads && !follows);
             if leads && self.raft.trigger().heartbeat().await.is_err() {
                 return;
@@ -57,10 +57,9 @@ impl Pulse {
     }
 }
 
-/// Time until the next multiple of `every`. All groups of a host beat at the same moments, so that their heartbeats can travel
-/// together.
-fn until_next(now: Duration, every: Duration) -> Duration {
-    let every = every.as_nanos().max(1);
-    let rest = every - now.as_nanos() % every;
+/// Time until the next multiple of `interval`. This aligns the heartbeats of all groups on a host, so that they can be batched.
+fn until_next(now: Duration, interval: Duration) -> Duration {
+    let interval = interval.as_nanos().max(1);
+    let rest = interval - now.as_nanos() % interval;
     Duration::from_nanos(u64::try_from(rest).unwrap_or(u64::MAX))
 }

@@ -27,10 +27,10 @@ fn leadership_goes_round_after_each_task() {
     let mut led = Vec::new();
     for index in 0..8 {
         led.push(whole_task(&mut sim, index));
-        let due = sim.state().rotation.due.expect("a hand-over is due");
+        let due = sim.state().rotation.due.expect("a leadership transfer is pending");
         let next = sim.operators.iter().position(|operator| operator.node == due).unwrap();
         sim.elect(next);
-        assert_eq!(sim.state().rotation.due, None, "the new leader's first entry settles the hand-over");
+        assert_eq!(sim.state().rotation.due, None, "the new leader's first entry completes the transfer");
     }
     // The operators are sorted by id, as the ring is.
     let ring: Vec<NodeId> = sim.operators.iter().map(|operator| operator.node).collect();
@@ -122,8 +122,8 @@ fn the_leader_logs_the_plugins_choice_once_and_members_can_check_it() {
     assert_eq!(outcome(&sim.log_as(1, &third)), "not-leader");
     let other = Command::Turn { seed: B256::repeat_byte(9), operator: sim.operators[2].bls.operator_id() };
     assert_eq!(outcome(&sim.log_as(0, &other)), "invalid-turn");
-    let stranger = Command::Turn { seed, operator: Default::default() };
-    assert_eq!(outcome(&sim.log_as(0, &stranger)), "invalid-turn");
+    let non_member = Command::Turn { seed, operator: Default::default() };
+    assert_eq!(outcome(&sim.log_as(0, &non_member)), "invalid-turn");
     assert_eq!(outcome(&sim.log_as(0, &third)), "accepted");
     assert_eq!(sim.state().rotation.due, Some(sim.operators[2].node));
     assert_eq!(outcome(&sim.log_as(0, &third)), "invalid-turn", "once");
@@ -136,7 +136,7 @@ fn the_leader_logs_the_plugins_choice_once_and_members_can_check_it() {
 }
 
 #[test]
-fn several_reasons_for_a_hand_over_cause_one() {
+fn several_reasons_for_a_leadership_transfer_cause_only_one() {
     let mut sim = Sim::new(Mode::Leadership);
     for _ in 0..3 {
         sim.log_as(0, &Command::Rotate);
@@ -244,9 +244,9 @@ fn a_command_counts_once_and_only_for_its_cluster_and_epoch() {
         &Command::Rotate,
     );
     assert_eq!(outcome(&sim.append(Payload::Command(other.encode().into()))), "bad-signature");
-    let mut stranger = signed;
-    stranger.author = NodeId(777);
-    assert_eq!(outcome(&sim.append(Payload::Command(stranger.encode().into()))), "unknown-author");
+    let mut non_member = signed;
+    non_member.author = NodeId(777);
+    assert_eq!(outcome(&sim.append(Payload::Command(non_member.encode().into()))), "unknown-author");
     assert_eq!(outcome(&sim.append(Payload::Command(b"\x01garbage".to_vec().into()))), "malformed");
     // An id far above the last one, then one far below.
     sim.next_id = 1_000_000;
@@ -282,7 +282,7 @@ fn only_a_digest_of_more_than_half_the_voters_halts_the_machine() {
     let (index, digest) = sim.state().checkpoint;
     let wrong = Command::StateDigest { index, digest: B256::ZERO };
     assert_eq!(outcome(&sim.log_as(0, &Command::StateDigest { index: index - 1, digest: B256::ZERO })), "no-op");
-    assert_eq!(outcome(&sim.log_as(0, &wrong)), "accepted", "a leader that lies stops nobody");
+    assert_eq!(outcome(&sim.log_as(0, &wrong)), "accepted", "a malicious leader cannot halt the others");
     assert_eq!(outcome(&sim.log_as(1, &Command::StateDigest { index, digest })), "accepted");
     assert_eq!(outcome(&sim.log_as(2, &wrong)), "accepted", "two of four are not more than half");
     assert_eq!(sim.machine.halted(), None);
@@ -294,7 +294,7 @@ fn only_a_digest_of_more_than_half_the_voters_halts_the_machine() {
 }
 
 #[test]
-fn complaints_of_more_than_half_the_voters_start_a_hand_over() {
+fn complaints_of_a_majority_start_a_leadership_transfer() {
     let mut sim = Sim::new(Mode::Leadership);
     let complaint =
         Command::Complaint { term: sim.term, kind: ComplaintKind::Withholding, task: None, evidence: "silence".into() };
@@ -326,7 +326,7 @@ fn one_member_cannot_push_out_the_complaints_of_others() {
 }
 
 #[test]
-fn a_task_with_invented_stakes_fails_when_most_voters_read_others() {
+fn a_task_with_forged_stakes_fails_when_a_majority_reads_different_ones() {
     let mut sim = Sim::new(Mode::Leadership);
     whole_task(&mut sim, 0);
     let complaint = Command::Complaint {
@@ -432,7 +432,7 @@ fn the_registry_can_change_from_version_three_on_which_a_cluster_never_leaves() 
 }
 
 #[test]
-fn tasks_that_ended_make_room_when_the_stakes_change_again_and_again() {
+fn ended_tasks_are_evicted_when_the_stakes_keep_changing() {
     let mut sim = Sim::with(|settings| {
         settings.rotation.mode = Mode::Assignment;
         settings.max_open_tasks = 8;

@@ -1,6 +1,6 @@
 //! Who leads and aggregates when members cannot do the work.
 
-use eigenshift_ledger::command::Obstacle;
+use eigenshift_ledger::command::HealthIssue;
 use eigenshift_ledger::settings::Mode;
 use eigenshift_ledger::{Command, Payload};
 use eigenshift_testing::ledger::{Sim, outcome};
@@ -8,7 +8,7 @@ use eigenshift_types::NodeId;
 
 use crate::table::{must, open};
 
-fn report(sim: &mut Sim, author: usize, about: usize, obstacle: Option<Obstacle>) {
+fn report(sim: &mut Sim, author: usize, about: usize, obstacle: Option<HealthIssue>) {
     let node = sim.operators[about].node;
     must(sim, author, &Command::Fitness { node, obstacle });
 }
@@ -19,27 +19,27 @@ fn due(sim: &Sim) -> Option<usize> {
 }
 
 #[test]
-fn an_unfit_leader_hands_over_to_the_next_fit_voter_whatever_rotates() {
+fn an_unhealthy_leader_yields_to_the_next_healthy_voter_in_every_rotation_mode() {
     for mode in [Mode::Leadership, Mode::Assignment] {
         let mut sim = Sim::new(mode);
-        report(&mut sim, 1, 1, Some(Obstacle::ChainBehind));
-        assert_eq!(due(&sim), None, "a follower that is unfit changes nothing");
-        report(&mut sim, 0, 0, Some(Obstacle::ChainSilent));
+        report(&mut sim, 1, 1, Some(HealthIssue::ChainBehind));
+        assert_eq!(due(&sim), None, "a follower that is unhealthy changes nothing");
+        report(&mut sim, 0, 0, Some(HealthIssue::ChainSilent));
         assert_eq!(due(&sim), Some(2));
         let create = sim.create(0, false);
         assert_eq!(outcome(&sim.log_as(0, &create)), "hand-over-due");
-        report(&mut sim, 2, 2, Some(Obstacle::NoFunds));
-        assert_eq!(due(&sim), Some(3), "the next leader became unfit before the hand-over");
+        report(&mut sim, 2, 2, Some(HealthIssue::NoFunds));
+        assert_eq!(due(&sim), Some(3), "the next leader became unhealthy before the transfer");
         sim.elect(3);
         assert_eq!(due(&sim), None);
     }
 }
 
 #[test]
-fn leadership_stays_while_nobody_is_fit_and_moves_to_the_first_that_is() {
+fn leadership_stays_while_nobody_is_healthy_and_moves_to_the_first_that_recovers() {
     let mut sim = Sim::new(Mode::Leadership);
     for operator in [1, 2, 3, 0] {
-        report(&mut sim, operator, operator, Some(Obstacle::ChainSilent));
+        report(&mut sim, operator, operator, Some(HealthIssue::ChainSilent));
     }
     assert_eq!(due(&sim), None);
     open(&mut sim, false);
@@ -48,7 +48,7 @@ fn leadership_stays_while_nobody_is_fit_and_moves_to_the_first_that_is() {
 }
 
 #[test]
-fn a_task_leaves_an_aggregator_that_is_up_but_unfit() {
+fn a_task_leaves_an_aggregator_that_is_up_but_unhealthy() {
     let mut sim = Sim::new(Mode::Assignment);
     open(&mut sim, false);
     let aggregator = sim.state().tasks[&0].aggregator;
@@ -56,21 +56,21 @@ fn a_task_leaves_an_aggregator_that_is_up_but_unfit() {
     let next = sim.operators[(at + 1) % 4].node;
     let assign = Command::Assign { task: 0, aggregator: next, assignment_epoch: 1, idle: false };
     assert_eq!(outcome(&sim.log_as(0, &assign)), "aggregator-lives");
-    report(&mut sim, at, at, Some(Obstacle::NoFunds));
+    report(&mut sim, at, at, Some(HealthIssue::NoFunds));
     must(&mut sim, 0, &assign);
 }
 
 #[test]
-fn aggregators_take_turns_without_the_unfit_unless_all_are() {
+fn aggregator_rotation_skips_unhealthy_members_unless_all_are_unhealthy() {
     let mut sim = Sim::new(Mode::Assignment);
     for operator in 0..3 {
-        report(&mut sim, operator, operator, Some(Obstacle::NoFunds));
+        report(&mut sim, operator, operator, Some(HealthIssue::NoFunds));
     }
     sim.elect(3);
     let mut aggregators = Vec::new();
     for task in 0..4 {
         if task == 2 {
-            report(&mut sim, 3, 3, Some(Obstacle::NoFunds));
+            report(&mut sim, 3, 3, Some(HealthIssue::NoFunds));
         }
         let create = sim.create(task, false);
         must(&mut sim, 3, &create);
@@ -82,18 +82,18 @@ fn aggregators_take_turns_without_the_unfit_unless_all_are() {
 }
 
 #[test]
-fn others_make_a_member_unfit_only_as_a_majority_of_the_voters() {
+fn others_make_a_member_unhealthy_only_as_a_majority_of_the_voters() {
     let mut sim = Sim::new(Mode::Leadership);
     let about = sim.operators[1].node;
-    report(&mut sim, 2, 1, Some(Obstacle::Unreachable));
-    report(&mut sim, 3, 1, Some(Obstacle::Unreachable));
-    assert!(sim.state().is_fit(about), "two of four");
-    report(&mut sim, 0, 1, Some(Obstacle::Unreachable));
-    assert!(!sim.state().is_fit(about));
+    report(&mut sim, 2, 1, Some(HealthIssue::Unreachable));
+    report(&mut sim, 3, 1, Some(HealthIssue::Unreachable));
+    assert!(sim.state().is_healthy(about), "two of four");
+    report(&mut sim, 0, 1, Some(HealthIssue::Unreachable));
+    assert!(!sim.state().is_healthy(about));
     must(&mut sim, 0, &Command::Up { node: about });
-    assert!(!sim.state().is_fit(about), "a heartbeat says nothing about fitness");
+    assert!(!sim.state().is_healthy(about), "a heartbeat says nothing about health");
     report(&mut sim, 3, 1, None);
-    assert!(sim.state().is_fit(about));
+    assert!(sim.state().is_healthy(about));
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn what_a_learner_says_about_others_is_refused() {
     let mut sim = Sim::new(Mode::Leadership);
     let voters = sim.operators[..3].iter().map(|operator| operator.node).collect();
     sim.append(Payload::Voters(voters));
-    let about = |node: NodeId| Command::Fitness { node, obstacle: Some(Obstacle::Unreachable) };
+    let about = |node: NodeId| Command::Fitness { node, obstacle: Some(HealthIssue::Unreachable) };
     let own = sim.operators[3].node;
     let other = sim.operators[1].node;
     assert_eq!(outcome(&sim.log_as(3, &about(other))), "not-yours");
