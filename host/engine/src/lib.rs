@@ -1,35 +1,37 @@
-//! Run one AVS on a node: answer its tasks, certify and submit the answers, lead its cluster, replace its plugin.
+//! Runs one AVS on a node: responds to its tasks, certifies and submits the results, leads its cluster and upgrades its plugin.
 //!
-//! For `eigenshift-node`, which calls [`avs::start`] once per AVS, and for the listeners in `eigenshift-api`.
+//! Used by `eigenshift-node`, which calls [`avs::start`] once per AVS, and by the listeners in `eigenshift-api`.
 //!
 //! # Layout
-//! - [`avs`]: starts and stops an AVS; its handle, and how operators join.
-//! - [`logic`]: the AVS's logic: a WebAssembly plugin or native callbacks.
-//! - `tasks`: this node's duties, their runner, and a task's life in one module per step. `tasks/mod.rs` lists them.
-//! - [`observed`]: the operators' signed observations in a task, and their rules.
-//! - `outbox`: all transactions: nonce, signature, cost, announcement in the ledger, sending. [`spending`]: the operator's limit on their
-//!   cost. `blocks`: which blocks count as confirmed or final.
-//! - `leader`: what the leader logs, the Raft group's members, rotation. `approvals`: what most voters must confirm to it.
-//! - `health`: finds out who cannot lead or aggregate, and when to leave a leader.
+//! - [`avs`]: starts and stops an AVS, admits operators and plans recoveries. [`AvsHandle`] is the entry point.
+//! - [`logic`]: the interface to a WebAssembly plugin or native callbacks. Includes signed observations ([`observed`]).
+//! - `tasks`: the task lifecycle, by role: `create`, `respond`, `aggregate`, `submit` and `verify`. `queue` retries open questions,
+//!   `common` holds shared rules, and `runner` keeps one worker per duty.
+//! - `outbox`: sends all transactions: nonce, signature, cost check, intent in the ledger, broadcast. Includes the operator's [`spending`]
+//!   limit.
+//! - `leader`: the commands that a leader proposes, Raft membership changes, rotation, and the collection of voter approvals.
+//! - `health`: detects members that cannot lead or aggregate, and decides when to abandon a leader.
 //! - `bundles`: proposes, fetches, activates and rolls back bundles while tasks run.
-//! - [`settings`]: proposals and approvals of other settings, and the members' releases.
-//! - [`guard`]: keeps this operator from signing two digests for one task and response key. [`evidence`]: proofs
-//!   against operators that signed two.
-//! - [`replica`], [`ledger`]: this node's copy of the ledger, and commands to the leader.
-//! - [`status`], [`counters`], [`answers`], [`times`]: what an operator sees.
-//! - `ctx`: what all of these work with. Small tools: [`http`], `bls_key`, `event_log`, `note_file`, `operator_sets`,
-//!   `refusals`, `requests`, `since`.
+//! - [`settings`]: proposals and approvals of settings changes, and the release that each member runs.
+//! - `signing`: the operator's [`BlsKey`], the signing [`guard`] (slashing protection), and [`evidence`] of equivocation.
+//! - `replication`: this node's [`replica`] of the ledger, and the [`ledger`] client that proposes commands.
+//! - `rpc`: requests to other nodes, over [`http`] and over the Raft transport.
+//! - `chain`: cached reads of contract events and operator sets.
+//! - [`status`]: the JSON types that operators see.
+//! - `telemetry`: event [`counters`], task latencies ([`times`]) and per-task response records ([`answers`]).
+//! - `context`: `AvsContext`, which all parts share, its [`Timeouts`], and the rules for confirmed and final blocks.
+//! - `util`: helpers that depend on no other part of the engine.
 //!
-//! No two of these modules use each other, also not through others. A test checks that.
+//! The top-level modules have no dependency cycles. A test enforces this.
 //!
 //! # Guarantees
-//! - Loops and workers read from the ledger what is still undone. So the work continues
-//!   after a restart, and under a new leader.
-//! - A response leaves this node only after the guard has stored it durably.
-//! - The node announces each transaction in the ledger before it sends it. Only empty ones, which fill a gap between nonces, are not announced.
-//! - The node signs a call of a plugin only if the plugin's manifest and the operator allow it, and if its cost is within the
-//!   operator's limits.
-//! - Everything that others send is checked, cheap checks first. Every refusal has a code.
+//! - Loops and workers derive their pending work from the ledger, so work resumes after a restart or a leader change.
+//! - A response leaves this node only after the signing guard has persisted it.
+//! - The node records a transaction intent in the ledger before it sends the transaction. The only exception is an empty transaction that
+//!   fills a nonce gap.
+//! - The node signs a plugin's contract call only if both the manifest and the operator allow it, and its cost is within the operator's
+//!   limits.
+//! - All input from other parties is validated, cheapest checks first. Every rejection has an error code.
 //!
 //! # Not here
 //! The ledger's rules (`eigenshift-ledger`), replication (`eigenshift-consensus`), listeners (`eigenshift-api`), files

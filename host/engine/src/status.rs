@@ -1,4 +1,4 @@
-//! What an operator sees of an AVS. Served as JSON.
+//! The status of an AVS as operators see it. Served as JSON.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,39 +31,39 @@ pub struct MemberStatus {
     pub voter: bool,
     /// Whether the leader has marked it as down.
     pub down: bool,
-    /// Whether it can lead and aggregate.
+    /// Whether it is healthy, and so eligible to lead and aggregate.
     pub fit: bool,
-    /// Why it cannot, as itself and the voters say.
+    /// Its health issues, by reporter: the member itself, or a voter.
     pub obstacles: BTreeMap<NodeId, Obstacle>,
-    /// Its part of the stake in the first quorum. None if the operator has no stake.
+    /// Its share of the stake in the first quorum. None if the operator has no stake.
     #[serde(default)]
     pub stake_percent: Option<u8>,
-    /// What is wrong with it, in words. None if nothing is.
+    /// A human-readable description of its problem, if it has one.
     #[serde(default)]
     pub trouble: Option<String>,
-    /// For how long it has not answered this node. None for this node itself, and on a learner for outbound-only members.
+    /// Time since its last reply to this node. None for this node itself, and on a learner for outbound-only members.
     #[serde(default)]
     pub silent_ms: Option<u64>,
-    /// The release that it runs, as it says. None until it has answered this node.
+    /// The release that it reports. None until it has replied to this node.
     #[serde(default)]
     pub release: Option<String>,
 }
 
 impl MemberStatus {
-    /// Whether it has no listener. Then it is not `fit`, although nothing is wrong with it.
+    /// Whether it has no listener. Such a member is never `fit`, even when it is healthy.
     #[must_use]
     pub fn is_outbound_only(&self) -> bool {
         self.http_url == OUTBOUND_HTTP_URL
     }
 }
 
-/// What is wrong with a member.
+/// Describes a member's problem, if it has one.
 fn trouble(node: NodeId, member: &Member, is_fit: bool, contacts: &Contacts) -> Option<String> {
     if member.down {
         return Some("down: the leader does not hear from it, or it cannot be elected".to_owned());
     }
-    if !contacts.answers(node) {
-        return Some("it does not answer this node".to_owned());
+    if !contacts.is_responsive(node) {
+        return Some("it does not reply to this node".to_owned());
     }
     let mut reasons: Vec<String> = member.obstacles.values().map(ToString::to_string).collect();
     reasons.dedup();
@@ -71,10 +71,10 @@ fn trouble(node: NodeId, member: &Member, is_fit: bool, contacts: &Contacts) -> 
         return contacts.slowness(node);
     }
     let reasons = reasons.join("; ");
-    Some(if is_fit { format!("some say: {reasons}") } else { format!("it does not lead: {reasons}") })
+    Some(if is_fit { format!("some members report: {reasons}") } else { format!("it cannot lead: {reasons}") })
 }
 
-/// The members of a state, and how well they answer.
+/// The status of each member, including how responsive it is.
 pub(crate) fn members(
     state: &State,
     contacts: &Contacts,
@@ -103,15 +103,15 @@ pub(crate) fn members(
     state.members.iter().map(status).collect()
 }
 
-/// The operators of a task, and who signed its answer. A task has a certificate for each response key: the one with the fewest signers
-/// counts.
+/// The operators of a task, and which of them signed its result. A task has one certificate per response key; this uses the one with the
+/// fewest signers.
 pub(crate) struct Signers<'a> {
     certificate: Option<&'a Certificate>,
     pub set: &'a OperatorSet,
 }
 
 impl<'a> Signers<'a> {
-    /// None if the ledger has no operator set for the task any more.
+    /// None if the ledger no longer has the task's operator set.
     pub fn of(state: &'a State, task: &'a Task) -> Option<Self> {
         let set = state.sets.get(&task.spec.set_digest)?;
         let count = |certificate: &&Certificate| {
@@ -125,7 +125,7 @@ impl<'a> Signers<'a> {
         self.certificate.is_some_and(|certificate| certificate.signers.contains(position))
     }
 
-    /// The accounts of those that have signed.
+    /// The signers' accounts.
     pub fn accounts(&self) -> impl Iterator<Item = Address> {
         let operators = self.set.operators.iter().enumerate();
         operators.filter(|(position, _)| self.has_signed(*position)).map(|(_, operator)| operator.address)
@@ -138,13 +138,13 @@ pub struct TaskStatus {
     /// `open`, `submitting`, `finalized`, `done`, `expired` or `failed`.
     pub phase: String,
     pub aggregator: NodeId,
-    /// How often the task was given to another aggregator.
+    /// How often the task was reassigned to another aggregator.
     pub assignment_epoch: u64,
     /// Index of the log entry that created the task.
     pub created_at: u64,
     /// Chain reads for the task see the state after this block.
     pub reference_block: BlockRef,
-    /// The quorums and thresholds that the cluster had when the task began. None from nodes of release 0.1.
+    /// The cluster's quorums and thresholds when the task was created. None from nodes of release 0.1.
     #[serde(default)]
     pub quorums: Option<Quorums>,
     /// How many response keys must be certified.
@@ -154,19 +154,19 @@ pub struct TaskStatus {
     pub outcome: Option<Outcome>,
     /// Whether more than half of the members cannot find the receipt of the task's transaction.
     pub disputed: bool,
-    /// Number of operators that could sign.
+    /// Number of operators that were eligible to sign.
     #[serde(default)]
     pub operators: usize,
-    /// Number of operators whose signatures are in the certificate. With several response keys, the one with the fewest counts.
+    /// Number of signers in the certificate. With several response keys, the lowest number.
     #[serde(default)]
     pub signed: usize,
-    /// Accounts of these operators. Empty in a list of tasks.
+    /// The signers' accounts. Empty in task lists.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub signers: Vec<Address>,
-    /// The transaction whose event made the task. None if no event did.
+    /// The transaction whose event created the task. None for other triggers.
     #[serde(default)]
     pub event_tx: Option<B256>,
-    /// How long the steps took, as this node saw them. None for a task that is older than the node's start.
+    /// Step latencies as this node measured them. None for a task that predates the node's start.
     #[serde(default)]
     pub times: Option<TaskTimes>,
 }
@@ -212,7 +212,7 @@ impl TaskStatus {
     }
 }
 
-/// What one operator observed for a task, as the leader has logged it. The task's certificate shows that operators have checked it.
+/// One operator's observation for a task, as the leader logged it. The task's certificate attests that operators verified it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObservationStatus {
     pub node: NodeId,
@@ -232,20 +232,20 @@ pub struct ProposedStatus {
     pub by: NodeId,
     /// Members that have it loaded.
     pub ready: Vec<NodeId>,
-    /// Members that will not run it, with their reasons.
+    /// Members that refuse to run it, with their reasons.
     pub refused: BTreeMap<NodeId, String>,
 }
 
-/// How far the comparison of a proposed bundle with the active one is.
+/// Progress of a shadow run, which compares a proposed bundle with the active one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShadowStatus {
-    /// Tasks on which this node must compare the two.
+    /// Number of tasks on which this node must compare the two.
     pub tasks: u32,
-    /// Largest number of tasks in which the answers may differ.
+    /// Maximum number of tasks whose responses may differ.
     pub differences: u32,
     /// Tasks compared so far.
     pub compared: u32,
-    /// Tasks in which the answers differed so far.
+    /// Tasks whose responses have differed so far.
     pub different: u32,
     /// The first difference.
     pub example: Option<String>,
@@ -253,49 +253,48 @@ pub struct ShadowStatus {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BundlesStatus {
-    /// The bundle of new tasks.
+    /// The bundle that runs new tasks.
     pub active: B256,
     /// How long ago this node saw it become active. None if that was before the node's start.
     #[serde(default)]
     pub active_ms: Option<u64>,
-    /// Who or what made it active.
+    /// Who or what activated it.
     #[serde(default)]
     pub active_why: Option<String>,
-    /// How many tasks it has had since then. During the cluster's first `trial-tasks`, members compare their answers.
+    /// Number of tasks since its activation. Members compare their responses during the first `trial-tasks`.
     #[serde(default)]
     pub active_tasks: u32,
     /// Name and version of the bundles that are loaded on this node.
     #[serde(default)]
     pub names: BTreeMap<B256, String>,
-    /// How the active bundle encodes requests and answers, as its plugin says.
+    /// The plugin's description of how the active bundle encodes requests and results.
     #[serde(default)]
     pub schema: Option<String>,
-    /// Whether its plugin makes tasks of what people send. Otherwise they send a task's request.
+    /// Whether the plugin turns user input into tasks. Otherwise users send the task's request directly.
     #[serde(default)]
     pub reads_input: bool,
-    /// How many bundles have become active. The next publisher's signature must name this number.
+    /// Number of activations so far. The next publisher signature must include this number.
     pub activations: u64,
-    /// Bundles that were active before, the newest last.
+    /// Previously active bundles, newest last.
     pub former: Vec<B256>,
     /// Bundles that are loaded on this node.
     pub loaded: Vec<B256>,
     pub proposed: Vec<ProposedStatus>,
-    /// Bundles that wait for the approval of this node's operator. Nothing of them runs on this node, not even if the
-    /// cluster has made one the active bundle.
+    /// Bundles that await approval by this node's operator. This node runs none of their code, even if the cluster has activated one.
     pub unapproved: Vec<B256>,
-    /// What each of them asks for.
+    /// The permissions and limits that each unapproved bundle requests.
     #[serde(default)]
     pub asks: BTreeMap<B256, Asks>,
-    /// Proposed bundles that run beside the active one on this node.
+    /// Proposed bundles that are in a shadow run on this node.
     pub shadows: BTreeMap<B256, ShadowStatus>,
-    /// Members for which the active bundle gave no answer, with the reasons.
+    /// Members for which the active bundle produced no response, with the reasons.
     pub no_answers: BTreeMap<NodeId, String>,
-    /// Members whose answers differed from the others' since the last activation, with the number of tasks.
+    /// Members whose responses differed from the others' since the last activation, with the number of tasks.
     pub disagreements: BTreeMap<NodeId, usize>,
 }
 
 impl BundlesStatus {
-    /// Adds what the ledger knows to what only this node knows.
+    /// Adds the replicated state to this node's local view.
     pub(crate) fn with(self, state: &State) -> Self {
         let proposed = |(digest, proposal): (&B256, &eigenshift_ledger::state::Proposal)| {
             let reports = state.bundle_reports.get(digest).cloned().unwrap_or_default();
@@ -319,21 +318,21 @@ impl BundlesStatus {
     }
 }
 
-/// Other settings that members approve. The cluster takes them when more than half of its voters do.
+/// A proposed settings change. The cluster adopts it when a majority of voters approves.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProposedSettings {
-    /// Names the proposal in `eigenshift cluster approve`.
+    /// Identifies the proposal in `eigenshift cluster approve`.
     pub digest: B256,
-    /// The differences to today's settings, for people.
+    /// Human-readable differences from the current settings.
     pub changes: Vec<String>,
     pub approved_by: Vec<NodeId>,
     /// How many more voters must approve.
     pub voters_missing: usize,
-    /// Why this node does not sign yet, if there is a reason besides its operator's approval.
+    /// Why this node does not sign yet, for reasons other than a missing operator approval.
     pub waits: Option<String>,
 }
 
-/// A question that has a task, or waits aside.
+/// A question that has a task, or is waiting for a retry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuestionStatus {
     /// `BLOCK:LOG_INDEX` of its event.
@@ -346,11 +345,11 @@ pub struct QuestionStatus {
     pub age_seconds: u64,
     /// Failed attempts.
     pub attempts: u32,
-    /// Whether an attempt is under way.
+    /// Whether an attempt is in progress.
     pub is_running: bool,
-    /// Why it has no result yet. Another member may have written this.
+    /// Why it has no result yet. The text may come from another member.
     pub reason: String,
-    /// Voters whose operators want to give it up.
+    /// Voters whose operators want to abandon it.
     pub abandoned_by: Vec<NodeId>,
 }
 
@@ -363,35 +362,35 @@ pub struct ClosedQuestion {
     pub why: Closing,
 }
 
-/// Both lists begin with the oldest.
+/// Both lists are sorted oldest first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Questions {
     pub open: Vec<QuestionStatus>,
-    /// The last 256 that ended without a result of this cluster.
+    /// The last 256 that were closed without a result from this cluster.
     pub closed: Vec<ClosedQuestion>,
 }
 
-/// The contract events that the plugin makes tasks of, and that have no result yet.
+/// Summary of the open questions: contract events that the plugin turns into tasks, and that have no result yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuestionsStatus {
-    /// All of them, including `waiting` and `backlog`.
+    /// Total number, including `waiting` and `backlog`.
     pub open: usize,
-    /// Those with a failed attempt.
+    /// Number of questions with a failed attempt.
     pub waiting: usize,
-    /// About how many are on chain only. It may be half a minute old, and may include events that the plugin ignores.
+    /// Estimated number that exist only on chain so far. It may be 30 seconds old, and may include events that the plugin ignores.
     pub backlog: usize,
     pub oldest_age_seconds: Option<u64>,
     /// Why the oldest one has no result.
     pub reason: Option<String>,
-    /// The ten oldest that the ledger knows.
+    /// The ten oldest in the ledger.
     pub oldest: Vec<QuestionStatus>,
-    /// For how long after its block a question gets attempts. None if it gets one.
+    /// How long after its block a question is retried. None if it gets a single attempt.
     pub deadline_ms: Option<u64>,
-    /// The block of a waiting question whose state this node's endpoints do not have.
+    /// The block of a waiting question, if none of this node's endpoints has that block's state.
     pub unreadable_block: Option<u64>,
 }
 
-/// What to tell an operator whose endpoints lack the state of a question's block.
+/// Advice for an operator whose endpoints lack the state of a question's block.
 #[must_use]
 pub fn archive_advice(block: u64) -> String {
     format!(
@@ -408,7 +407,7 @@ pub struct AvsStatus {
     pub epoch: Epoch,
     /// Raft term.
     pub term: u64,
-    /// None if nobody leads, if the leader does not answer this node, or if this node reaches too few voters to know.
+    /// None if there is no leader, if the leader does not reply to this node, or if this node reaches too few voters to know.
     pub leader: Option<NodeId>,
     /// Whether this node leads and a majority has confirmed it.
     pub leads: bool,
@@ -423,10 +422,10 @@ pub struct AvsStatus {
     #[serde(default)]
     pub proposed_settings: Vec<ProposedSettings>,
     pub bundles: BundlesStatus,
-    /// The member that leadership goes to next, while a hand-over is due.
+    /// The target of the pending leadership transfer, if there is one.
     pub hand_over_due: Option<NodeId>,
     pub live_tasks: usize,
-    /// Ended tasks that the ledger still has.
+    /// Ended tasks that the ledger still retains.
     pub ended_tasks: usize,
     #[serde(default)]
     pub questions: QuestionsStatus,
@@ -434,22 +433,22 @@ pub struct AvsStatus {
     pub counters: BTreeMap<String, u64>,
     /// Why this node stopped applying entries, if it did.
     pub halted: Option<String>,
-    /// Nodes of earlier versions do not say it.
+    /// Earlier releases do not report this.
     #[serde(default)]
     pub spending: SpendingStatus,
     /// The newest block of the AVS's chain that this node knows.
     #[serde(default)]
     pub head: BlockRef,
-    /// How long the chain has had no newer one.
+    /// Time since this node last saw a new block.
     #[serde(default)]
     pub head_age_ms: u64,
     /// The endpoints of the AVS's chain.
     #[serde(default)]
     pub endpoints: Vec<EndpointStatus>,
-    /// By how much this node's clock is ahead of most members' clocks; less than zero if it is behind. None if it is right.
+    /// Offset of this node's clock from the majority's: positive if ahead, negative if behind. None if it is within tolerance.
     #[serde(default)]
     pub clock_error_ms: Option<i64>,
-    /// The signers outside this process (`sender`, `bls`), each with what is wrong with it.
+    /// The remote signers (`sender`, `bls`), each with its current error, if any.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub signers: BTreeMap<String, Option<String>>,
 }

@@ -1,4 +1,4 @@
-//! What the AVSs of one host share.
+//! Resources that all AVSs on one host share.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -11,8 +11,8 @@ use crate::health::PeerHeads;
 use crate::outbox::Nonces;
 use crate::rpc::http::HttpClient;
 
-/// What the AVSs of one host share: connections to other operators, what these know of the chains, and the nonces of each account.
-/// Cheap to clone.
+/// Resources that all AVSs on one host share: connections to other operators, their reported chain heads, and each account's nonces. Cheap
+/// to clone.
 #[derive(Clone)]
 pub struct HostServices {
     pub(crate) http: HttpClient,
@@ -20,7 +20,7 @@ pub struct HostServices {
     nonces: Arc<Mutex<NoncesByAccount>>,
 }
 
-/// By chain id and account. An entry is dropped when no AVS sends from the account any more.
+/// Keyed by chain id and account. An entry is dropped once no AVS sends from the account.
 type NoncesByAccount = BTreeMap<(u64, Address), Weak<Nonces>>;
 
 impl HostServices {

@@ -1,7 +1,7 @@
 //! How an operator becomes a member of the cluster.
 //!
-//! The operator asks any member for a challenge, signs it with the data of its node, and sends the message back. The
-//! member checks the message. The leader checks it again and logs it. See `docs/protocol.md`, "Membership".
+//! The operator asks any member for a challenge, signs it together with its node's details, and sends the message back. The member verifies
+//! the message; the leader verifies it again and commits it. See `docs/protocol.md`, "Membership".
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -16,8 +16,8 @@ use eigenshift_types::{B256, BlockRef, ClusterId, Epoch, Join, NodeId, NodeSigna
 use http::Uri;
 use serde::{Deserialize, Serialize};
 
+use super::join_limits::{Challenges, Lookups};
 use super::statement::Admitted;
-use super::strangers::{Challenges, Lookups};
 use crate::context::AvsContext;
 use crate::leader::approvals;
 use crate::logic::caught;
@@ -28,7 +28,7 @@ use crate::rpc::requests;
 /// A node's request for a challenge. Nodes of release 0.1 send `null` instead.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct ChallengeRequest {
-    /// The highest ledger version that the node knows.
+    /// The highest ledger version that the node supports.
     pub ledger: u32,
 }
 
@@ -39,7 +39,7 @@ pub struct Challenge {
     pub service: Service,
     pub cluster_id: ClusterId,
     pub epoch: Epoch,
-    /// The member that issued the challenge. Only this member accepts the answer.
+    /// The member that issued the challenge. Only this member accepts a join for it.
     pub issuer: NodeId,
     /// Valid for a minute and for one join.
     pub challenge: B256,
@@ -53,7 +53,7 @@ pub struct MemberRecord {
     pub join: SignedJoin,
 }
 
-/// The cluster's answer to an operator that has joined.
+/// The cluster's reply to a successful join.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Joined {
@@ -66,17 +66,17 @@ pub struct Joined {
 /// Why an operator did not become a member.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JoinError {
-    /// The configurations of the operator and of the member name different AVSs, chains or service managers.
+    /// The operator and the member are configured for different AVSs, chains or service managers.
     #[error("the join is for another AVS, chain or service manager")]
     WrongService,
     /// The operator signed a challenge of another cluster of this AVS.
     #[error("the join is for another cluster")]
     WrongCluster,
-    /// The cluster has been upgraded beyond the release of the node that wants to join.
-    #[error("the cluster has ledger version {0}, which your release of EigenShift does not know; upgrade your node")]
+    /// The cluster's ledger version is too new for the joining node's release.
+    #[error("the cluster has ledger version {0}, which your release of EigenShift does not support; upgrade your node")]
     TooOld(u32),
     /// A challenge is valid for one join, for one minute, and only at the member that issued it.
-    #[error("this node did not issue the challenge, or it was used, or it is older than a minute; ask for a new one")]
+    #[error("this node did not issue the challenge, or it was already used, or it is older than a minute; request a new one")]
     UnknownChallenge,
     /// The message was changed after the operator signed it, or another account signed it.
     #[error("the operator's signature does not match the message")]
@@ -84,60 +84,60 @@ pub enum JoinError {
     /// The chain endpoints of the operator and of the member are on different forks, or one of them is behind.
     #[error("block {0} is not among the newest blocks that this node sees; sign again with the current head")]
     StaleBlock(BlockRef),
-    /// The request does not come from the node that the operator's statement names.
-    #[error("the node key in the statement did not sign the proof; make the statement on the node that joins")]
+    /// The request does not come from the node that the operator's join authorization names.
+    #[error("the proof was not signed by the node key in the join authorization; create the authorization on the joining node")]
     BadProof,
-    /// A statement is good for one join and for seven days, and only until the operator joins with a newer one.
-    #[error("the statement does not count any more: {0}")]
+    /// A join authorization is valid for one join, for seven days, and only until the operator joins with a newer one.
+    #[error("the join authorization is no longer valid: {0}")]
     OldStatement(&'static str),
-    /// Nodes of release 0.1 take only joins that the operator's key has just signed.
+    /// Nodes of release 0.1 accept only joins that the operator key has just signed.
     #[error(
-        "to take a statement, the leader and more than half of the voters need release 0.2; ask the operators to upgrade node {0}"
+        "to accept a join authorization, the leader and a majority of voters need release 0.2; ask the operators to upgrade node {0}"
     )]
     OldMembers(String),
     /// The operator registry, or the AVS's plugin, does not know the account as an operator.
-    #[error("the account is not registered as operator of the AVS at this node's head")]
+    #[error("the account is not registered as an operator of the AVS at this node's head")]
     NotRegistered,
-    /// The URL has a wrong scheme, no host or port, more than these three parts, or more than 256 bytes.
+    /// The URL has the wrong scheme, lacks a host or port, has other components, or is longer than 256 bytes.
     #[error(
         "{0:?} cannot be used: give raft-url as https:// (http:// in development) and http-url as http://, each with host and port and nothing else"
     )]
     BadUrl(String),
-    /// The member tried to connect to the operator's node. A firewall may be in the way, or the URL is wrong.
+    /// The member could not connect to the operator's node. A firewall may block the port, or the URL is wrong.
     #[error("{url} cannot be reached from here: {why}; correct the URL, or open the port")]
     Unreachable { url: String, why: String },
-    /// Leaders of release 0.2 cannot reach a member without a listener, and only the ledger version keeps them from leading.
+    /// Leaders of release 0.2 cannot reach a member without a listener, and only the ledger version prevents them from leading.
     #[error(
         "outbound-only needs ledger version 4, and the cluster has version {0}; ask its operators to run `eigenshift cluster upgrade`, or open both ports and set raft-url and http-url instead"
     )]
     OutboundOnlyTooEarly(u32),
-    /// The node is the only voter with a listener, so nobody else could lead.
+    /// The node is the only voter with a listener, so no other node could lead.
     #[error(
         "this node is the last voter with a listener, and cannot become outbound-only; set raft-url and http-url instead, until another operator with open ports votes"
     )]
     LastReachableVoter,
-    /// The AVS keeps a list of its operators' URLs, and has another one for this operator.
+    /// The AVS keeps a list of its operators' URLs, and has a different one for this operator.
     #[error("the AVS publishes {0:?} for this operator; join with that URL, or publish the new one")]
     OtherUrl(String),
     /// A removal names a node that is not in the cluster.
     #[error("node {0} is not a member")]
     UnknownMember(NodeId),
-    /// The others can remove only a member whose operator has left the AVS.
+    /// A member can be removed by others only after its operator has left the AVS.
     #[error("the operator of node {0} is still registered with the AVS; it can leave with `eigenshift avs remove`")]
     StillRegistered(NodeId),
-    /// The member knows no stake of the account, and has just looked up several accounts that are not registered. A node
-    /// whose operator has stake in the cluster's quorums gets in when it tries again.
+    /// The member knows of no stake for the account, and is rate-limiting lookups after several unregistered accounts. A node whose
+    /// operator has stake in the cluster's quorums is admitted when it retries.
     #[error(
-        "too many accounts that are not registered ask to join; register the account and its stake with the AVS, and try again"
+        "too many join requests from unregistered accounts; register the account and its stake with the AVS, and try again"
     )]
     Busy,
-    /// The member's chain endpoint or the cluster's leader does not answer.
+    /// The member's chain endpoint or the cluster's leader is unavailable.
     #[error("{0}; try again")]
     NotNow(String),
-    /// The ledger refuses the new member. The code is the ledger's.
+    /// The ledger rejects the new member, with its own error code.
     #[error("{message}")]
     Ledger { code: String, message: String },
-    /// The leader or another voter refuses the new member. The code is theirs.
+    /// The leader or another voter rejects the new member, with its own error code.
     #[error("{message}")]
     Leader { code: String, message: String },
 }
@@ -208,14 +208,14 @@ impl From<AskError> for JoinError {
     }
 }
 
-/// Largest distance in blocks between the head that the operator signed and the head that this node sees. Some chains have
-/// ten blocks a second, and the message reaches the last voter after three steps.
-const HEAD_DISTANCE: u64 = 16;
+/// Maximum distance in blocks between the head that the operator signed and this node's head. Some chains produce ten blocks a second, and
+/// the message takes three hops to reach the last voter.
+const MAX_HEAD_DISTANCE: u64 = 16;
 
-/// How long an operator's node may take to answer a member that tries its URLs.
-const PROBE: Duration = Duration::from_secs(3);
+/// Applies to each of a joining node's URLs.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
-const MAX_URL: usize = 256;
+const MAX_URL_BYTES: usize = 256;
 
 /// Issues challenges and admits operators.
 pub(crate) struct Joins {
@@ -248,7 +248,7 @@ impl Joins {
         }
     }
 
-    /// Checks a message that answers one of this node's challenges. The challenge cannot be used again.
+    /// Verifies a join for one of this node's challenges. A challenge is valid for one join only.
     pub async fn check(&self, signed: &SignedJoin) -> Result<(), JoinError> {
         let join = &signed.join;
         self.check_cluster(join)?;
@@ -270,9 +270,9 @@ impl Joins {
         self.ctx.ledger.read(|state| state.challenges.contains(&join.challenge_hash()))
     }
 
-    /// Checks signature, URLs, registration and block, and that the node can be reached. Cheap checks come first: anybody
-    /// can send a join. The member that issued the challenge calls this first, then each voter. `recent` is the
-    /// signed block that shows that the request is new.
+    /// Verifies the signature, URLs, registration and block, and that the node is reachable. Cheap checks come first because joins are
+    /// unauthenticated. The challenge's issuer calls this first, then each voter. `recent` is the signed block that proves that the request
+    /// is fresh.
     pub(super) async fn check_message(&self, signed: &SignedJoin, recent: BlockRef) -> Result<(), JoinError> {
         if !signed.is_authentic() {
             return Err(JoinError::BadSignature);
@@ -288,7 +288,7 @@ impl Joins {
         let lookup = self.lookups.allow(&self.ctx, join.operator).await.ok_or(JoinError::Busy)?;
         let chain = &self.ctx.chain;
         let head = chain.head().await.map_err(JoinError::not_now)?.block;
-        if head.number.abs_diff(recent.number) > HEAD_DISTANCE {
+        if head.number.abs_diff(recent.number) > MAX_HEAD_DISTANCE {
             return Err(JoinError::StaleBlock(recent));
         }
         self.check_registration(join, head).await?;
@@ -303,7 +303,7 @@ impl Joins {
         probe(&self.ctx.env, &self.http, &join.raft_url, &join.http_url).await
     }
 
-    /// Asks the AVS's own operator directory. If the AVS has none, asks the registry contract.
+    /// Queries the AVS's own operator directory, or the registry contract if the AVS has none.
     async fn check_registration(&self, join: &Join, head: BlockRef) -> Result<(), JoinError> {
         let logic = self.ctx.active_logic();
         let logic = logic.ok_or_else(|| JoinError::not_now("the active bundle is not loaded here yet"))?;
@@ -326,7 +326,7 @@ impl Joins {
         if is_registered { Ok(()) } else { Err(JoinError::NotRegistered) }
     }
 
-    /// Approves a new member as a voter.
+    /// Runs at a voter: approves a new member.
     pub async fn approve(&self, signed: &SignedJoin) -> Result<NodeSignature, JoinError> {
         if self.ctx.ledger.read(|state| is_replayed(state, &signed.join)) {
             return Err(JoinError::UnknownChallenge);
@@ -335,7 +335,7 @@ impl Joins {
         Ok(approvals::sign(&self.ctx, Claim::Join(signed)))
     }
 
-    /// Approves as a voter that a member is removed: its operator is not registered any more.
+    /// Runs at a voter: approves the removal of a member whose operator is no longer registered.
     pub async fn approve_removal(&self, node: NodeId) -> Result<NodeSignature, JoinError> {
         let member = self.ctx.ledger.read(|state| state.members.get(&node).map(|member| member.join.join.clone()));
         let member = member.ok_or(JoinError::UnknownMember(node))?;
@@ -348,7 +348,7 @@ impl Joins {
         Ok(approvals::sign(&self.ctx, Claim::Removal(node)))
     }
 
-    /// Runs at the leader: removes a member if most voters find that its operator is not registered any more.
+    /// Runs at the leader: removes a member if a majority of voters confirms that its operator is no longer registered.
     pub async fn remove(&self, node: NodeId) -> Result<(), JoinError> {
         let approvals = approvals::collect(
             &self.ctx,
@@ -366,7 +366,7 @@ impl Joins {
         }
     }
 
-    /// Runs at the leader: logs the new member when most voters have checked the message.
+    /// Runs at the leader: commits the new member once a majority of voters has verified the message.
     pub async fn admit(&self, signed: SignedJoin) -> Result<Joined, JoinError> {
         let approvals =
             approvals::collect(&self.ctx, Claim::Join(&signed), requests::APPROVE_JOIN, &signed, self.approve(&signed))
@@ -397,12 +397,13 @@ impl Joins {
     }
 }
 
-/// Whether the operator did not sign this to replace its present node. Only the issuer can check a challenge, so a member could pass off
-/// the message with which that node changed its URLs, or an earlier join. The operator would get a node id that no process has.
+/// Whether this is a replayed message, rather than one that the operator signed to replace its current node. Only the issuer can verify a
+/// challenge, so a malicious member could replay that node's URL change, or an earlier join. The operator would then be assigned a node id
+/// that no process uses.
 fn is_replayed(state: &State, join: &Join) -> bool {
-    state.member_of(join.operator).is_some_and(|(node, present)| {
-        let changes_urls = join.issuer == node && join.node_key == *present.key();
-        changes_urls || present.join.join == *join || present.supersedes(join)
+    state.member_of(join.operator).is_some_and(|(node, current)| {
+        let changes_urls = join.issuer == node && join.node_key == *current.key();
+        changes_urls || current.join.join == *join || current.supersedes(join)
     })
 }
 
@@ -412,13 +413,13 @@ pub(super) async fn probe(env: &Env, http: &HttpClient, raft_url: &str, http_url
         |url: &str, why: &dyn Display| JoinError::Unreachable { url: url.to_owned(), why: why.to_string() };
     let authority = raft_url.parse::<Uri>().ok().and_then(|uri| Some(uri.authority()?.to_string()));
     let authority = authority.ok_or_else(|| JoinError::BadUrl(raft_url.to_owned()))?;
-    match env.timeout(PROBE, env.net.connect(&authority)).await {
+    match env.timeout(PROBE_TIMEOUT, env.net.connect(&authority)).await {
         Some(Ok(_)) => {}
         Some(Err(error)) => return Err(unreachable(raft_url, &error)),
-        None => return Err(unreachable(raft_url, &"no answer")),
+        None => return Err(unreachable(raft_url, &"timed out")),
     }
-    // Not `/readyz`: for that, the node asks the members of all its AVSs.
-    match http.get::<serde_json::Value>(http_url, "/eigen/node", PROBE).await {
+    // Not `/readyz`, which makes the node poll the members of all its AVSs.
+    match http.get::<serde_json::Value>(http_url, "/eigen/node", PROBE_TIMEOUT).await {
         Ok(_) | Err(PostError::Refused { .. }) => Ok(()),
         Err(error) => Err(unreachable(http_url, &error)),
     }
@@ -449,8 +450,8 @@ fn check_url(url: &str, schemes: &[&str]) -> Result<(), JoinError> {
             && uri.query().is_none()
             && !url.contains('@')
     };
-    if url.len() > MAX_URL || !url.parse().is_ok_and(is_usable) {
-        return Err(JoinError::BadUrl(url.chars().take(MAX_URL).collect()));
+    if url.len() > MAX_URL_BYTES || !url.parse().is_ok_and(is_usable) {
+        return Err(JoinError::BadUrl(url.chars().take(MAX_URL_BYTES).collect()));
     }
     Ok(())
 }
@@ -464,11 +465,11 @@ mod tests {
     #[test]
     fn only_a_new_join_replaces_the_node_of_an_operator() {
         let sim = Sim::with(|_| {});
-        let present = sim.state().members[&sim.operators[1].node].join.join.clone();
-        let new = Join { challenge: B256::repeat_byte(0x77), ..present.clone() };
+        let current = sim.state().members[&sim.operators[1].node].join.join.clone();
+        let new = Join { challenge: B256::repeat_byte(0x77), ..current.clone() };
         let url_change = Join { issuer: sim.operators[1].node, block: block(9), ..new.clone() };
         let older = Join { block: block(4), ..new.clone() };
-        let replayed = [new, url_change, older, present].map(|join| is_replayed(sim.state(), &join));
+        let replayed = [new, url_change, older, current].map(|join| is_replayed(sim.state(), &join));
         assert_eq!(replayed, [false, true, true, true]);
     }
 }

@@ -28,20 +28,20 @@ use crate::tasks::create::{TriggerError, Triggered};
 use crate::telemetry::answers::Answer;
 use crate::telemetry::times::millis;
 
-/// How long a member waits for the leader's answer. The leader may wait 30 seconds until it can open another task.
-const ANSWER: Duration = Duration::from_secs(35);
+/// How long a member waits for the leader's reply. The leader itself may wait 30 seconds for capacity to open another task.
+const LEADER_REPLY_TIMEOUT: Duration = Duration::from_secs(35);
 
-/// How long a member may take to say what its operator did with a task.
-const LOOK: Duration = Duration::from_secs(2);
+/// How long a member may take to report what its operator did with a task.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Largest response, in bytes. The cluster's settings allow payloads of up to 64 KiB.
-const MAX_RESPONSE: usize = 80 * 1024;
+/// The cluster settings allow payloads of up to 64 KiB.
+const MAX_RESPONSE_BYTES: usize = 80 * 1024;
 
-/// How long a member looks for a leader that takes a request.
-const NO_LEADER: Duration = Duration::from_secs(30);
+/// How long a member keeps retrying to find a leader that accepts a request.
+const FIND_LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Least time between two hand-overs that one member asks of this node.
-const ROTATE_INTERVAL: Duration = Duration::from_secs(5);
+/// Minimum time between two leadership transfers that one member requests from this node.
+const MIN_ROTATE_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Serialize, Deserialize)]
 struct TaskRequest {
@@ -56,20 +56,19 @@ impl From<TriggerError> for RequestError {
 }
 
 impl AvsHandle {
-    /// Creates a task from a request, here or at the leader. A second request with the same `key` creates none.
+    /// Creates a task from a request, forwarding it to the leader if necessary. A repeated `key` creates no second task.
     pub async fn request_task(&self, key: String, payload: Bytes) -> Result<Triggered, RequestError> {
         let request = TaskRequest { key, payload };
-        let here = || self.creator.request(request.key.clone(), request.payload.clone());
-        self.at_leader(requests::CREATE_TASK, &request, here).instrument(self.span.clone()).await
+        let local = || self.creator.request(request.key.clone(), request.payload.clone());
+        self.at_leader(requests::CREATE_TASK, &request, local).instrument(self.span.clone()).await
     }
 
-    /// Hands leadership to the next member. In the rotation mode `assignment`, the next task gets the next aggregator
-    /// instead.
+    /// Transfers leadership to the next member. In the rotation mode `assignment`, the next task goes to the next aggregator instead.
     pub async fn rotate(&self) -> Result<(), RequestError> {
-        self.at_leader(requests::ROTATE, &(), || self.rotate_here()).await
+        self.at_leader(requests::ROTATE, &(), || self.rotate_locally()).await
     }
 
-    async fn rotate_here(&self) -> Result<(), TriggerError> {
+    async fn rotate_locally(&self) -> Result<(), TriggerError> {
         if !self.ctx.leads() {
             return Err(TriggerError::NotLeader);
         }
@@ -77,74 +76,74 @@ impl AvsHandle {
         logged.map(drop).map_err(|error| TriggerError::NotNow(error.to_string()))
     }
 
-    /// No task begins during a hand-over, so a member must not be able to ask for one after the other. Its node asks again after this
-    /// refusal.
+    /// Rate-limits a member's rotation requests, because no task starts during a leadership transfer. The member's node retries after this
+    /// rejection.
     async fn rotate_for(&self, member: NodeId) -> Result<(), TriggerError> {
         if self.ctx.leads() && self.ctx.setting(|settings| settings.rotation.mode == Mode::Leadership) {
             let now = self.ctx.now();
             let mut rotations = self.rotations.lock();
-            rotations.retain(|_, at| now.saturating_sub(*at) < ROTATE_INTERVAL);
+            rotations.retain(|_, at| now.saturating_sub(*at) < MIN_ROTATE_INTERVAL);
             if rotations.contains_key(&member) {
                 return Err(TriggerError::NotLeader);
             }
             rotations.insert(member, now);
         }
-        self.rotate_here().await
+        self.rotate_locally().await
     }
 
-    /// Calls `here` when this node leads, else sends the request to the leader. Tries again while leadership moves.
+    /// Calls `local` if this node is the leader, and otherwise forwards the request. Retries while leadership changes.
     pub(super) async fn at_leader<T: DeserializeOwned, E, F: Future<Output = Result<T, E>>>(
         &self,
         kind: &str,
         request: &impl Serialize,
-        here: impl Fn() -> F,
+        local: impl Fn() -> F,
     ) -> Result<T, RequestError>
     where
         RequestError: From<E>,
     {
         let not_leader = |message: &str| RequestError::new(TriggerError::NotLeader.code(), message);
-        let deadline = self.ctx.now() + NO_LEADER;
+        let deadline = self.ctx.now() + FIND_LEADER_TIMEOUT;
         loop {
             let leader = self.ctx.group.leadership().borrow().leader;
-            let answer = match leader {
-                Some(leader) if leader == self.ctx.identity.node => here().await.map_err(RequestError::from),
+            let reply = match leader {
+                Some(leader) if leader == self.ctx.identity.node => local().await.map_err(RequestError::from),
                 Some(leader) => match self.ask(leader, kind, request).await {
                     Err(AskError::Refused { code, message, .. }) => Err(RequestError { code, message }),
-                    answer => answer.map_err(|error| {
+                    reply => reply.map_err(|error| {
                         self.health.suspect_leader();
                         not_leader(&error.to_string())
                     }),
                 },
-                None => Err(not_leader("nobody leads at the moment")),
+                None => Err(not_leader("there is currently no leader")),
             };
-            match answer {
+            match reply {
                 Err(error) if error.code == TriggerError::NotLeader.code() => {}
-                answer => return answer,
+                reply => return reply,
             }
             if self.ctx.now() >= deadline {
-                let message = format!("no leader answered within {NO_LEADER:?}; try again");
+                let message = format!("no leader replied within {FIND_LEADER_TIMEOUT:?}; try again");
                 return Err(RequestError::new("no-leader", message));
             }
             self.ctx.env.clock.sleep(self.ctx.timeouts.tick).await;
         }
     }
 
-    /// Sends a request to another member and reads its JSON answer.
+    /// Sends a request to another member and decodes its JSON reply.
     async fn ask<T: DeserializeOwned>(&self, node: NodeId, kind: &str, body: &impl Serialize) -> Result<T, AskError> {
         let internal = |refusal: Refusal| AskError::Refused { node, code: refusal.code, message: refusal.message };
-        let answer = self.ctx.group.ask(node, kind, json(body).map_err(internal)?, ANSWER).await?;
-        serde_json::from_slice(&answer).map_err(|error| internal(refusal("internal", error)))
+        let reply = self.ctx.group.ask(node, kind, json(body).map_err(internal)?, LEADER_REPLY_TIMEOUT).await?;
+        serde_json::from_slice(&reply).map_err(|error| internal(refusal("internal", error)))
     }
 
-    /// Removes another member, whose operator is not registered with the AVS any more.
+    /// Removes another member whose operator is no longer registered with the AVS.
     pub async fn remove_member(&self, node: NodeId) -> Result<(), RequestError> {
-        let here = || async {
+        let local = || async {
             if !self.ctx.leads() {
                 return Err(RequestError::from(TriggerError::NotLeader));
             }
             self.joins.remove(node).await.map_err(|error| RequestError::new(error.code(), &error))
         };
-        self.at_leader(requests::REMOVE, &node, here).instrument(self.span.clone()).await
+        self.at_leader(requests::REMOVE, &node, local).instrument(self.span.clone()).await
     }
 
     /// Issues a challenge to an operator that wants to join.
@@ -153,19 +152,18 @@ impl AvsHandle {
         self.joins.challenge()
     }
 
-    /// Refuses a node that would stop at once as a member. `newest` is the highest ledger version that it knows.
+    /// Rejects a node that would halt immediately as a member. `newest` is the highest ledger version that it supports.
     pub fn check_newcomer(&self, newest: u32) -> Result<(), JoinError> {
         let version = self.ctx.setting(|settings| settings.ledger_version);
         if newest < version { Err(JoinError::TooOld(version)) } else { Ok(()) }
     }
 
-    /// Adds an operator to the cluster. This node checks the operator's message. The leader checks it again and logs
-    /// it.
+    /// Adds an operator to the cluster. This node verifies the operator's message; the leader verifies it again and commits it.
     pub async fn join(&self, signed: SignedJoin) -> Result<Joined, JoinError> {
         self.counted(self.check_and_admit(signed).instrument(self.span.clone()).await)
     }
 
-    /// Adds an operator as [`AvsHandle::join`] does, with a statement that the operator signed in a wallet.
+    /// Like [`AvsHandle::join`], but with a join authorization that the operator signed in a wallet.
     pub async fn join_with_statement(&self, proven: ProvenJoin) -> Result<Joined, JoinError> {
         self.counted(self.check_and_admit_statement(proven).instrument(self.span.clone()).await)
     }
@@ -191,7 +189,7 @@ impl AvsHandle {
     }
 
     fn admitting_leader(&self) -> Result<NodeId, JoinError> {
-        self.ctx.group.leadership().borrow().leader.ok_or_else(|| JoinError::not_now("nobody leads at the moment; if that lasts, this cluster has no majority, and its survivors must run `eigenshift cluster recover`"))
+        self.ctx.group.leadership().borrow().leader.ok_or_else(|| JoinError::not_now("there is currently no leader; if this persists, the cluster has lost its majority, and its survivors must run `eigenshift cluster recover`"))
     }
 
     async fn check_and_admit_statement(&self, proven: ProvenJoin) -> Result<Joined, JoinError> {
@@ -203,7 +201,7 @@ impl AvsHandle {
         }
         let leader = self.admitting_leader()?;
         if let Err(error) = self.joins.check_statement(&proven).await {
-            // The leader may have logged this attempt, and its answer to this node may have been lost.
+            // The leader may have committed this attempt, and its reply to this node may have been lost.
             let may_repeat = matches!(error, JoinError::OldStatement(_))
                 && self.read(|state| state.members.values().any(|member| member.join == proven.statement));
             if !may_repeat {
@@ -231,7 +229,7 @@ impl AvsHandle {
         Ok(joined)
     }
 
-    /// Asks all members at the same time what their operators did with a task.
+    /// Asks all members concurrently what their operators did with a task.
     pub async fn answers(&self, task: TaskIndex) -> BTreeMap<NodeId, Answer> {
         let members =
             self.read(|state| state.members.iter().map(|(node, member)| (*node, member.down)).collect::<Vec<_>>());
@@ -248,7 +246,7 @@ impl AvsHandle {
         join_all(asked).await.into_iter().collect()
     }
 
-    /// What this operator did with a task. While the task is open, the answer itself stays secret: others could copy it.
+    /// What this operator did with a task. The responses are withheld while the task is live, because others could copy them.
     fn own_answer(&self, task: TaskIndex) -> Answer {
         let has_ended = self.read(|state| state.tasks.get(&task).is_some_and(|task| !task.is_live()));
         match self.answers.get(task) {
@@ -259,23 +257,23 @@ impl AvsHandle {
 
     async fn answer_of(&self, node: NodeId, task: TaskIndex) -> Answer {
         let body = json(&task).unwrap_or_default();
-        match self.ctx.group.ask(node, requests::ANSWER, body, LOOK).await {
+        match self.ctx.group.ask(node, requests::ANSWER, body, REPORT_TIMEOUT).await {
             Ok(answer) => serde_json::from_slice(&answer).map_or_else(Answer::unknown, Answer::bounded),
             Err(error) => Answer::unknown(error),
         }
     }
 
-    /// Answers the other members' requests.
+    /// Serves the other members' requests.
     pub(super) fn request_handler(&self) -> AskHandler {
         let handle = self.clone();
         Arc::new(move |from: NodeId, kind: String, body: bytes::Bytes| {
             let handle = handle.clone();
             let span = handle.span.clone();
-            async move { handle.answer(from, &kind, &body).await }.instrument(span).boxed()
+            async move { handle.serve(from, &kind, &body).await }.instrument(span).boxed()
         })
     }
 
-    async fn answer(&self, from: NodeId, kind: &str, body: &[u8]) -> Result<bytes::Bytes, Refusal> {
+    async fn serve(&self, from: NodeId, kind: &str, body: &[u8]) -> Result<bytes::Bytes, Refusal> {
         let refused = |error: JoinError| refusal(error.code(), &error);
         match kind {
             requests::CREATE_TASK => {
@@ -294,10 +292,10 @@ impl AvsHandle {
             requests::APPROVE_END => json(&self.endings.approve(from, read(body)?).await?),
             requests::APPROVE_QUEUE => json(&self.queue.approve(from, &read(body)?).await?),
             requests::REJECTS => json(&(self.ctx.refusals.get(&read(body)?) == Some(refusals::Refusal::Invalid))),
-            requests::RETRY => json(&self.retry_here(read(body)?)?),
+            requests::RETRY => json(&self.retry_locally(read(body)?)?),
             requests::OPPOSES => json(&self.health.opposes(from, read(body)?)),
             requests::CAUSE => json(&self.creator.causes.trigger(&read(body)?)),
-            requests::RESPONSE if body.len() > MAX_RESPONSE => Err(refusal("too-large", "the response is too large")),
+            requests::RESPONSE if body.len() > MAX_RESPONSE_BYTES => Err(refusal("too-large", "the response is too large")),
             requests::RESPONSE => {
                 let envelope = frame::from_canonical(body).map_err(|error| refusal("malformed", error))?;
                 let ack = self.collector.receive(envelope, Some(from)).await;
@@ -319,9 +317,9 @@ impl AvsHandle {
                 }
                 json(&reaches)
             }
-            requests::STANCE => {
-                self.ballot.hear(from, body);
-                json(&self.ballot.stance())
+            requests::SETTINGS_APPROVAL => {
+                self.ballot.receive(from, body);
+                json(&self.ballot.approval())
             }
             requests::DISK => json(&millis(self.ctx.group.write_time())),
             other => Err(refusal("unknown-question", other)),

@@ -1,22 +1,23 @@
 //! One AVS on this node: start it, use it, stop it.
 //!
 //! # Layout
-//! - this file: [`AvsHandle`]. `start`: makes the parts, and gives each what it needs. `host`: what the AVSs of a host share.
-//! - [`leader_requests`]: requests that only the leader can serve, and the other members' requests to this node.
-//! - [`join`]: how an operator becomes a member. `strangers`: what those that ask may cost this node.
-//! - [`statement`]: joins that the operator has signed in a wallet. `urls`: a member tells its new URLs.
-//! - `view`: what an operator sees of the AVS. [`questions`]: its open questions.
+//! - this file: [`AvsHandle`].
+//! - `start`: constructs and wires up the parts. `host`: resources that all AVSs on a host share.
+//! - `leader_requests`: requests that only the leader can serve, and other members' requests to this node.
+//! - [`join`]: how an operator becomes a member. `join_limits`: bounds the cost of unauthenticated join requests.
+//! - [`statement`]: joins with an authorization that the operator signed in a wallet. `urls`: publishes a member's new URLs.
+//! - `view`: the status that operators see. [`questions`]: the open questions.
 //! - [`succession`]: plans the recovery from a lost majority.
-//! - `retire`: what a node finishes before it stops an AVS.
+//! - `retire`: graceful shutdown.
 
 mod host;
 pub mod join;
+mod join_limits;
 mod leader_requests;
 pub mod questions;
 mod retire;
 mod start;
 pub mod statement;
-mod strangers;
 pub mod succession;
 mod urls;
 mod view;
@@ -57,7 +58,7 @@ pub use host::HostServices;
 use join::Joins;
 pub use start::{AvsOptions, StartError, start};
 
-/// A running AVS. Cheap to clone; [`AvsHandle::stop`] ends the AVS for all clones.
+/// A running AVS. Cheap to clone; [`AvsHandle::stop`] stops the AVS for all clones.
 #[derive(Clone)]
 pub struct AvsHandle {
     ctx: Arc<AvsContext>,
@@ -76,9 +77,9 @@ pub struct AvsHandle {
     endings: Arc<Endings>,
     queue: Arc<Queue>,
     backlog: Arc<Backlog>,
-    /// When each member last had this node hand over (monotonic).
+    /// When each member last requested a leadership transfer from this node (monotonic).
     rotations: Arc<Mutex<BTreeMap<NodeId, Duration>>>,
-    /// The span in which the AVS was started. Log lines of later calls belong to it, too.
+    /// The span in which the AVS was started. Later calls log within it too.
     span: Span,
 }
 
@@ -93,9 +94,9 @@ impl AvsHandle {
         self.ctx.identity
     }
 
-    /// Reads the ledger's state. `look` must be short: the node applies no entry while it runs.
-    pub fn read<R>(&self, look: impl FnOnce(&State) -> R) -> R {
-        self.replica.read(look)
+    /// Reads the ledger's state. Keep `read` short: it blocks the node from applying entries.
+    pub fn read<R>(&self, read: impl FnOnce(&State) -> R) -> R {
+        self.replica.read(read)
     }
 
     /// Index of the last entry that this node has applied. The receiver wakes after each batch of entries.
@@ -115,18 +116,18 @@ impl AvsHandle {
         self.ctx.leads()
     }
 
-    /// Takes another operator's response to a task that this node aggregates.
+    /// Receives another operator's response to a task that this node aggregates.
     pub async fn receive(&self, envelope: ResponseEnvelope) -> Result<Ack, Rejection> {
         self.collector.receive(envelope, None).instrument(self.span.clone()).await
     }
 
-    /// Signs a command and logs it without a check of its own. The ledger of each member checks it.
+    /// Signs and proposes a command without validating it. Each member's ledger validates it on apply.
     pub async fn propose(&self, command: &Command) -> Result<Option<Accepted>, CommandError> {
         self.ctx.ledger.propose(command).await
     }
 
-    /// Records a transaction that the AVS team sent itself to answer a task. The task is finalized when the transaction
-    /// is confirmed. Only the task's aggregator can record it.
+    /// Records a transaction that the AVS team sent itself to submit a task's result. The task ends as `finalized` when the transaction is
+    /// confirmed. Only the task's aggregator can record it.
     pub async fn report_submitted(&self, task: TaskIndex, tx: B256) -> Result<(), CommandError> {
         let assignment_epoch = self.read(|state| state.tasks.get(&task).map_or(0, |task| task.assignment_epoch));
         let sender = self.funds.account;
@@ -141,38 +142,38 @@ impl AvsHandle {
         propose::propose(&self.bundles, bundle, publication).await
     }
 
-    /// Proposes a bundle that was active before. Members keep the bytes of such bundles.
+    /// Proposes a previously active bundle. Members still store its bytes.
     pub async fn propose_former(&self, digest: B256, publication: Publication) -> Result<(), RequestError> {
         propose::propose_former(&self.ctx.ledger, digest, publication).await
     }
 
-    /// Stores this operator's approval of a bundle that waits for it. The node then loads the bundle.
+    /// Persists this operator's approval of a pending bundle. The node then loads the bundle.
     pub async fn approve_bundle(&self, digest: B256) -> Result<(), RequestError> {
         propose::approve(&self.bundles, digest).await
     }
 
-    /// Proposes other settings, with the approval of this node's operator. Returns the digest by which other operators approve them.
+    /// Proposes a settings change, with the approval of this node's operator. Returns the digest that other operators use to approve it.
     pub async fn propose_settings(&self, proposal: Proposal) -> Result<B256, SettingsError> {
         self.ballot.propose(proposal).instrument(self.span.clone()).await
     }
 
-    /// Stores this operator's approval of settings that another member proposes.
+    /// Persists this operator's approval of settings that another member proposed.
     pub async fn approve_settings(&self, digest: B256) -> Result<(), SettingsError> {
         self.ballot.approve(digest).instrument(self.span.clone()).await
     }
 
-    /// Takes back this operator's approval of other settings.
+    /// Withdraws this operator's approval of a settings change.
     pub async fn withdraw_settings(&self) -> Result<(), SettingsError> {
         self.ballot.withdraw().instrument(self.span.clone()).await
     }
 
-    /// Holds the reason once the disk of the signing guard has failed, as [`Guard::failure`](crate::signing::guard::Guard::failure).
+    /// Holds the error once the signing guard's storage has failed. See [`Guard::failure`](crate::signing::guard::Guard::failure).
     #[must_use]
     pub fn guard_failure(&self) -> watch::Receiver<Option<String>> {
         self.ctx.guard.failure()
     }
 
-    /// Evidence that this node has against operators that signed two answers, the oldest first.
+    /// This node's evidence against operators that signed conflicting responses, oldest first.
     #[must_use]
     pub fn evidence(&self) -> Vec<Evidence> {
         self.evidence.all()
@@ -183,15 +184,14 @@ impl AvsHandle {
     pub async fn shutdown(&self) {
         self.stop();
         let guard = self.ctx.guard.clone();
-        // An error means that the pool has ended, and with it all uses of the guard.
+        // An error means that the pool has shut down, so nothing uses the guard any more.
         let _ = self.ctx.io_pool.run(move || guard.close()).await;
     }
 
-    /// Ends the AVS's loops and workers. The caller stops the Raft group.
+    /// Stops the AVS's loops and workers. The caller stops the Raft group.
     pub fn stop(&self) {
         self.ctx.stop.cancel();
-        // Breaks a circle of references: the request handler holds this handle, which holds the group, which holds the
-        // request handler.
+        // Break a reference cycle: the request handler holds this handle, which holds the group, which holds the request handler.
         self.ctx
             .group
             .on_ask(Arc::new(|_, _, _| async { Err(refusal("stopping", "the AVS is stopping here")) }.boxed()));

@@ -1,4 +1,4 @@
-//! Open questions as an operator sees them, and what an operator can do about one.
+//! The status of open questions, and the operator's commands to retry or abandon them.
 
 use eigenshift_ledger::queue::{Closed, QuestionId};
 use eigenshift_ledger::{Command, Phase, State, Task};
@@ -13,13 +13,13 @@ use crate::tasks::create::{TriggerError, lacks_funds, lacks_stake};
 /// Questions in [`QuestionsStatus::oldest`].
 const MAX_LISTED: usize = 10;
 
-/// Names a waiting question.
+/// Identifies a waiting question.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum QuestionName {
     /// The index of its task.
     Task(u32),
-    /// The number of its event's block, and the event's index in it.
+    /// The event's block number and log index.
     Event(u64, u32),
 }
 
@@ -31,12 +31,12 @@ fn waiting(state: &State, name: QuestionName) -> Result<QuestionId, RequestError
     let why = if state.version() < 4 {
         "questions wait only on ledger version 4: run `eigenshift cluster upgrade`"
     } else {
-        "no such question waits; `eigenshift task questions` lists those that do. A closed question gets no further attempt"
+        "no such question is waiting; `eigenshift task questions` lists those that are. A closed question is never retried"
     };
     found.map(|(id, _)| *id).ok_or_else(|| RequestError::new("unknown-question", why))
 }
 
-/// The questions that the ledger has as open, oldest first. `now` is the chain's time.
+/// The ledger's open questions, oldest first. `now` is the chain's time.
 fn open(state: &State, now: u64) -> Vec<QuestionStatus> {
     let status = |id: &QuestionId, asked: u64| QuestionStatus {
         id: id.to_string(),
@@ -77,8 +77,8 @@ fn open(state: &State, now: u64) -> Vec<QuestionStatus> {
     all.into_iter().map(|(_, status)| status).collect()
 }
 
-/// Why no question gets an attempt, as far as the ledger shows it.
-fn obstacle(state: &State) -> Option<String> {
+/// A cause that blocks all questions, if the ledger shows one.
+fn common_blocker(state: &State) -> Option<String> {
     let up = state.members.values().filter(|member| !member.down).map(|member| member.operator());
     lacks_funds(state).or_else(|| lacks_stake(state, state.sets.get(&state.latest_set?)?, &up.collect()))
 }
@@ -97,7 +97,7 @@ impl AvsHandle {
             let mut oldest = open(state, now);
             let (backlog, asked) = self.backlog.size(state);
             let queued =
-                asked.map(|asked| (now.saturating_sub(asked), "it waits on chain for a free place".to_owned()));
+                asked.map(|asked| (now.saturating_sub(asked), "it waits on chain for task capacity".to_owned()));
             let first = oldest.first().map(|first| (first.age_seconds, first.reason.clone())).max(queued);
             let open = oldest.len() + backlog;
             let oldest_age_seconds = first.as_ref().map(|(age, _)| *age);
@@ -107,7 +107,7 @@ impl AvsHandle {
                 waiting: state.queue.waiting.len(),
                 backlog,
                 oldest_age_seconds,
-                reason: first.map(|(_, reason)| obstacle(state).unwrap_or(reason)),
+                reason: first.map(|(_, reason)| common_blocker(state).unwrap_or(reason)),
                 oldest,
                 deadline_ms: state.deadline_ms(),
                 unreadable_block,
@@ -115,7 +115,7 @@ impl AvsHandle {
         })
     }
 
-    /// The questions that have a task or wait aside, and the newest ones that were closed without a result.
+    /// The questions that have a task or are waiting for a retry, and the most recent ones that were closed without a result.
     #[must_use]
     pub fn questions(&self) -> Questions {
         let now = self.chain_time();
@@ -123,17 +123,17 @@ impl AvsHandle {
         self.read(|state| Questions { open: open(state, now), closed: state.queue.closed.iter().map(closed).collect() })
     }
 
-    /// Has the leader skip the backoff of a waiting question, or of all. Returns how many there are.
+    /// Makes the leader skip the backoff of one waiting question, or of all. Returns their number.
     pub async fn retry_questions(&self, name: Option<QuestionName>) -> Result<usize, RequestError> {
         let id = name.map(|name| self.read(|state| waiting(state, name))).transpose()?;
-        self.at_leader(requests::RETRY, &id, || async { self.retry_here(id) }).await
+        self.at_leader(requests::RETRY, &id, || async { self.retry_locally(id) }).await
     }
 
-    pub(super) fn retry_here(&self, id: Option<QuestionId>) -> Result<usize, RequestError> {
+    pub(super) fn retry_locally(&self, id: Option<QuestionId>) -> Result<usize, RequestError> {
         if self.ctx.leads() { Ok(self.queue.hurry(id)) } else { Err(TriggerError::NotLeader.into()) }
     }
 
-    /// Logs that this node's operator wants to give a question up. Returns how many more voters must.
+    /// Records that this node's operator wants to abandon a question. Returns how many more voters must agree.
     pub async fn abandon_question(&self, name: QuestionName) -> Result<usize, RequestError> {
         let id = self.read(|state| waiting(state, name))?;
         self.propose(&Command::Abandon(id)).await.map_err(|error| match error {

@@ -1,25 +1,25 @@
-//! What a node finishes before it stops an AVS.
+//! Graceful shutdown of an AVS.
 
 use std::time::Duration;
 
 use super::AvsHandle;
 
 impl AvsHandle {
-    /// Hands leadership to another voter, if one is fit, and waits until the tasks that this node aggregates have ended.
-    /// Gives up after `limit`, also in the middle of a transfer. The leader then marks this node as down and gives its
-    /// tasks, with their transactions, to another member.
+    /// Transfers leadership to a healthy voter, if there is one, and drains the tasks that this node aggregates. Gives up after `limit`,
+    /// even in the middle of a transfer. The leader then marks this node as down and reassigns its tasks, with their transactions, to
+    /// another member.
     pub async fn retire(&self, limit: Duration) {
         self.health.stop();
-        self.ctx.env.timeout(limit, self.hand_over_duties()).await;
+        self.ctx.env.timeout(limit, self.drain()).await;
     }
 
-    /// Has no time limit of its own: each unreachable successor costs several election timeouts.
-    async fn hand_over_duties(&self) {
+    /// Has no timeout of its own: each unreachable successor costs several election timeouts.
+    async fn drain(&self) {
         let ctx = &self.ctx;
         let mut changes = self.changes();
         loop {
             changes.borrow_and_update();
-            // True if no other voter can take over. This node then stops as leader.
+            // True if no other voter can take over. This node then shuts down while it is still the leader.
             let must_lead = self.leads() && !ctx.group.hand_on().await && ctx.group.successors().is_empty();
             let node = ctx.identity.node;
             let is_busy = self.read(|state| state.live_tasks().any(|task| task.aggregator == node));

@@ -1,4 +1,4 @@
-//! Makes the parts of one AVS, gives each what it needs, and starts their loops.
+//! Constructs the parts of one AVS, wires them up, and starts their loops.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -55,9 +55,9 @@ use crate::telemetry::answers::Answers;
 use crate::telemetry::counters::Counters;
 use crate::util::json_file::NoteFile;
 
-/// How long an aggregator leaves responses unchecked until there are enough for a certificate. Then one check does for all, which
-/// saves a small cluster a tenth of its processor time.
-const PATIENCE: Duration = Duration::from_millis(5);
+/// How long an aggregator defers signature verification while it waits for enough responses for a certificate. One check then covers them
+/// all, which saves a small cluster a tenth of its CPU time.
+const VERIFY_DELAY: Duration = Duration::from_millis(5);
 
 /// What [`start`] needs.
 pub struct AvsOptions {
@@ -80,7 +80,7 @@ pub struct AvsOptions {
     pub publishers: Vec<Address>,
     /// How other members reach this node.
     pub urls: Urls,
-    /// What the operator has signed in a wallet. It counts here if it has new URLs.
+    /// A join authorization that the operator signed in a wallet. Used here only to publish new URLs.
     pub statement: Option<SignedJoin>,
     /// The running Raft group.
     pub group: Group,
@@ -88,27 +88,27 @@ pub struct AvsOptions {
     pub replica: Replica,
     /// File of the signing guard.
     pub guard: PathBuf,
-    /// File for the evidence against operators that signed two answers.
+    /// File for the evidence against operators that signed conflicting responses.
     pub evidence: PathBuf,
     /// Whether this node has just become a member. If it has not, a missing guard is an error.
     pub fresh: bool,
-    /// File for what the AVS's transactions cost each day.
+    /// File that records the daily cost of the AVS's transactions.
     pub spending: PathBuf,
-    /// The most that they may cost in a day.
+    /// The daily limit on that cost.
     pub max_spending: Amount,
-    /// Folder for the AVS's other small files.
+    /// Directory for the AVS's other small files.
     pub directory: PathBuf,
-    /// After a change of the cluster's settings, this node signs no other one for this long.
+    /// Cooldown: after a change of the cluster settings, this node signs no further change for this long.
     pub settings_pause: Duration,
-    /// Timers of this node's own configuration.
+    /// Timers from this node's own configuration.
     pub timers: Vec<Timer>,
-    /// Whether only contract events create tasks. The node then signs no other tasks, and takes no requests as leader.
+    /// Whether only contract events create tasks. The node then signs no other tasks, and rejects task requests as leader.
     pub events_only: bool,
     pub timeouts: Timeouts,
     pub host: HostServices,
     /// Threads for curve arithmetic.
     pub bls_pool: Pool,
-    /// Threads for calls that wait for the disk.
+    /// Threads for blocking disk I/O.
     pub io_pool: Pool,
 }
 
@@ -119,7 +119,7 @@ pub enum StartError {
     Guard(#[from] GuardError),
     #[error(transparent)]
     Evidence(#[from] EvidenceError),
-    #[error("the threads for curve arithmetic have ended: the host is shutting down")]
+    #[error("the BLS thread pool has stopped: the host is shutting down")]
     Closed,
 }
 
@@ -179,7 +179,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         failure: Mutex::default(),
     });
     let aggregating =
-        eigenshift_aggregation::Options { concurrency: env.threads.cores(), patience: PATIENCE, ..Default::default() };
+        eigenshift_aggregation::Options { concurrency: env.threads.cores(), patience: VERIFY_DELAY, ..Default::default() };
     let (aggregation, events) = eigenshift_aggregation::Service::start(aggregating, env, ctx.bls_pool.clone());
     let collector = Collector::new(ctx.clone(), aggregation);
     let observing = Arc::new(Observing::new(ctx.clone(), health.clone()));
@@ -252,7 +252,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     ctx.drive(observing, Observing::run);
     ctx.drive(ctx.clone(), prune::run);
     ctx.drive((outbox, replaced.clone()), |(outbox, replaced)| reorgs::run(outbox, replaced));
-    // Leading. These loops remember things between terms, so they are no workers.
+    // Leadership. These loops keep state across terms, so they do not run as workers.
     let sources = triggers::Sources {
         ctx: ctx.clone(),
         health: health.clone(),
@@ -268,7 +268,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     ctx.drive(ctx.clone(), stake::run);
     ctx.drive(ctx.clone(), work::run);
     ctx.drive(ctx.clone(), membership::run);
-    // This member in its cluster.
+    // Health, membership and settings.
     ctx.drive((health.clone(), handle.funds.clone()), |(health, funds)| judge::run(health, funds));
     ctx.drive(audit, Audit::run);
     ctx.drive(backlog, Backlog::run);
@@ -281,7 +281,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     let new = NewUrls { urls: options.urls, statement: options.statement, wallet };
     ctx.drive((ctx.clone(), health, host.http, new), |(ctx, health, http, new)| urls::publish(ctx, health, http, new));
     ctx.drive(handle.ballot.clone(), Ballot::run);
-    // Versions of the plugin. Native logic has only one.
+    // Plugin versions. Native logic has only one.
     if bundles.store.is_some() {
         let history = file(options.directory.join("versions.json"));
         ctx.drive((bundles.clone(), history), |(bundles, history)| activate::run(bundles, history));

@@ -1,7 +1,8 @@
-//! Joins of operators whose key is not on the node.
+//! Joins with a join authorization (`statement`), for operators whose key is not on the node.
 //!
-//! The operator signs the usual message in a wallet, up to a week before. The node key, which the message names, signs a challenge and a
-//! recent block. The ledger gets only the message, so members of release 0.1 apply the join. See `docs/protocol.md`, "Membership".
+//! The operator signs the usual join message in a wallet, up to a week in advance. The node key that the message names then signs a
+//! challenge and a recent block. Only the message goes into the ledger, so members of release 0.1 can apply the join. See
+//! `docs/protocol.md`, "Membership".
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,22 +18,22 @@ use super::join::{JoinError, Joined, Joins};
 use crate::leader::approvals;
 use crate::rpc::requests;
 
-/// How long a statement is good, in seconds of the chain's time.
-const LIFETIME: u64 = 7 * 24 * 3600;
-/// Joins whose answers a member can repeat.
-const REPEATABLE: usize = 64;
+/// How long a join authorization is valid, in chain time.
+const LIFETIME_SECS: u64 = 7 * 24 * 3600;
+/// Number of recent joins for which a member can repeat its reply.
+const MAX_REPEATABLE: usize = 64;
 
-/// An operator's statement, and its node's proof that it wants to join now.
+/// An operator's join authorization, and its node's proof that it wants to join now.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProvenJoin {
     pub statement: SignedJoin,
-    /// Of the member that gets the request.
+    /// Issued by the member that receives the request.
     pub challenge: B256,
     /// The newest block that the node knows.
     pub block: BlockRef,
-    /// Random. The node keeps it in memory only, and only until it has an answer. So a node that still knows it has never voted.
+    /// A random id. The node keeps it only in memory, and only until it has a reply, so a node that still knows it has never voted.
     pub attempt: B256,
-    /// By the node key, over all other fields.
+    /// The node key's signature over all other fields.
     pub proof: NodeSignature,
 }
 
@@ -54,45 +55,45 @@ impl ProvenJoin {
     }
 }
 
-/// The attempts that have made members through this node, the newest first.
+/// The attempts that succeeded through this node, newest first.
 #[derive(Default)]
 pub(super) struct Admitted(Mutex<VecDeque<(B256, NodeId)>>);
 
 impl Admitted {
     pub fn note(&self, attempt: B256, node: NodeId) {
         let mut all = self.0.lock();
-        all.truncate(REPEATABLE - 1);
+        all.truncate(MAX_REPEATABLE - 1);
         all.push_front((attempt, node));
     }
 }
 
-/// Checks that a statement's block is on this chain, and at most seven days old.
+/// Checks that the block in a join authorization is canonical, and at most seven days old.
 pub async fn check_age(chain: &dyn Chain, join: &Join) -> Result<(), JoinError> {
     let head = chain.head().await.map_err(JoinError::not_now)?;
     let signed = chain.header_by_number(join.block.number).await.map_err(JoinError::not_now)?;
-    let signed = signed.ok_or_else(|| JoinError::not_now("the endpoint does not have the statement's block"))?;
+    let signed = signed.ok_or_else(|| JoinError::not_now("the endpoint does not have the join authorization's block"))?;
     if signed.block != join.block {
         return Err(JoinError::OldStatement("its block is not on the chain"));
     }
-    if head.timestamp.saturating_sub(signed.timestamp) > LIFETIME {
+    if head.timestamp.saturating_sub(signed.timestamp) > LIFETIME_SECS {
         return Err(JoinError::OldStatement("it is older than seven days"));
     }
     Ok(())
 }
 
-/// Says what has happened in the cluster that makes a statement void.
-fn overtaken(state: &State, join: &Join) -> Option<&'static str> {
-    if state.member_of(join.operator).is_some_and(|(_, present)| present.join.join.block.number >= join.block.number) {
-        return Some("the operator's present node has a newer one");
+/// Returns the change in the cluster that has invalidated a join authorization, if any.
+fn invalidation_reason(state: &State, join: &Join) -> Option<&'static str> {
+    if state.member_of(join.operator).is_some_and(|(_, current)| current.join.join.block.number >= join.block.number) {
+        return Some("the operator's current node has a newer one");
     }
-    // A node's id is the index of the entry that added it. This node may lack that entry yet.
+    // A node's id is the index of the entry that added it. This node may not have applied that entry yet.
     (join.issuer.0 <= state.applied && !state.members.contains_key(&join.issuer))
         .then_some("the member that it names has left")
 }
 
 impl Joins {
-    /// Returns the answer again that an attempt has had. A node that has lost its disk makes another attempt, and must not get its old
-    /// id: it would vote twice.
+    /// Repeats the reply to an attempt that has already succeeded. A node that has lost its disk makes a new attempt, and must not get its
+    /// old id back: it could vote twice.
     pub(super) fn repeat(&self, proven: &ProvenJoin) -> Option<Joined> {
         let member = |state: &State| {
             state.members.iter().find(|(_, member)| member.join == proven.statement).map(|(node, _)| *node)
@@ -102,42 +103,42 @@ impl Joins {
         is_same_attempt.then(|| self.joined(node))
     }
 
-    /// Checks all but the challenge, which only its issuer knows.
+    /// Verifies everything except the challenge, which only its issuer can verify.
     pub(super) async fn check_statement(&self, proven: &ProvenJoin) -> Result<(), JoinError> {
         let join = &proven.statement.join;
         self.check_cluster(join)?;
         if !join.node_key.verifies(&proven.signed(), &proven.proof) {
             return Err(JoinError::BadProof);
         }
-        let used = self.is_used(join).then_some("a node has joined with it already");
-        if let Some(why) = used.or_else(|| self.ctx.ledger.read(|state| overtaken(state, join))) {
+        let used = self.is_used(join).then_some("a node has already joined with it");
+        if let Some(why) = used.or_else(|| self.ctx.ledger.read(|state| invalidation_reason(state, join))) {
             return Err(JoinError::OldStatement(why));
         }
         self.check_message(&proven.statement, proven.block).await?;
         check_age(self.ctx.chain.as_ref(), join).await
     }
 
-    /// Approves a new member as a voter.
+    /// Runs at a voter: approves a new member.
     pub(super) async fn approve_statement(&self, proven: &ProvenJoin) -> Result<NodeSignature, JoinError> {
         self.check_statement(proven).await?;
         Ok(approvals::sign(&self.ctx, Claim::Join(&proven.statement)))
     }
 
-    /// Runs at the leader: logs the new member when most voters have checked statement and proof. Goes on if the caller hangs up, so that
-    /// it can repeat the answer.
+    /// Runs at the leader: commits the new member once a majority of voters has verified the authorization and the proof. Continues if the
+    /// caller disconnects, so that the reply can be repeated.
     pub(super) async fn admit_statement(self: &Arc<Self>, proven: ProvenJoin) -> Result<Joined, JoinError> {
         if let Some(joined) = self.repeat(&proven) {
             return Ok(joined);
         }
         let joins = Arc::clone(self);
         let admitting = self.ctx.spawn(async move {
-            let here = joins.approve_statement(&proven);
+            let local = joins.approve_statement(&proven);
             let approvals = approvals::collect(
                 &joins.ctx,
                 Claim::Join(&proven.statement),
                 requests::APPROVE_STATEMENT,
                 &proven,
-                here,
+                local,
             )
             .await?;
             joins

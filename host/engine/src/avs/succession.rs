@@ -17,17 +17,18 @@ use crate::logic::{Callbacks, caught};
 use crate::rpc::requests::{self, RequestError};
 use crate::tasks::common::assess::{Assessment, assess, filters, find_event, first_open, is_answered};
 
-/// Questions in each list of a report.
+/// Maximum number of questions in each list of a report.
 const MAX_LISTED: usize = 1000;
-/// What fits into the successor's first log entry. Beyond that, `is-answered` alone keeps it from taking up answered questions.
+/// These two limits keep the successor's first log entry small enough. Beyond them, only `is-answered` prevents the successor from
+/// reopening answered questions.
 const MAX_MARKS: usize = 16_384;
 const MAX_WAITING: usize = 2048;
-/// Tasks on which a recovery tries `is-answered`.
+/// Maximum number of tasks on which a recovery tests `is-answered`.
 const MAX_SAMPLES: usize = 16;
-/// This node may lag behind the lost members by so many task indices.
+/// How many task indices this node may lag behind the lost members.
 const INDEX_MARGIN: TaskIndex = 1 << 23;
 
-/// What a successor begins with.
+/// The initial state of a successor cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Succession {
     pub epoch: Epoch,
@@ -41,7 +42,7 @@ pub struct Succession {
 /// The questions that had no result when the majority was lost, as this node knows them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenAtLoss {
-    /// Whether the successor answers them. It does not if the plugin cannot say which ones the contract has an answer to.
+    /// Whether the successor will answer them. False if the plugin cannot tell which ones are already answered on chain.
     pub are_answered: bool,
     pub count: usize,
     /// The oldest ones, each as `BLOCK:LOG_INDEX` with its transaction.
@@ -52,7 +53,7 @@ fn refused(why: impl std::fmt::Display) -> RequestError {
     RequestError::new("no-recovery", why)
 }
 
-/// The ledger's queue, with each unsettled task as a question that waits for a new one.
+/// The ledger's queue, with each unsettled task turned into a question that waits for a new task.
 fn inherited(state: &State, from: Position) -> Queue {
     let mut queue = Queue { cursor: Some(from), closed: Default::default(), ..state.queue.clone() };
     for task in state.tasks.values() {
@@ -78,7 +79,7 @@ fn inherited(state: &State, from: Position) -> Queue {
 }
 
 impl AvsHandle {
-    /// Fails unless the cluster has lost its majority, as far as this node can tell. Returns how far the other survivors have come.
+    /// Returns the applied index of each other survivor. Fails unless the cluster has lost its majority, as far as this node can tell.
     async fn survivors(&self) -> Result<Vec<(NodeId, u64)>, RequestError> {
         let ctx = &self.ctx;
         let own = self.ctx.identity.node;
@@ -116,7 +117,7 @@ impl AvsHandle {
         Ok(())
     }
 
-    /// Plans a successor. Changes nothing.
+    /// Plans a successor, without side effects.
     pub async fn plan_successor(&self) -> Result<(Succession, OpenAtLoss), RequestError> {
         let ctx = &self.ctx;
         let applied = self.read(|state| state.applied);
@@ -171,7 +172,7 @@ impl AvsHandle {
         if logic.submission().is_none() || open.is_none() {
             return Ok(logic.submission().is_some());
         }
-        // The contract may have answered a task whose end this node has missed.
+        // The contract may have an answer for a task that this node did not see end.
         let samples: Vec<(QuestionId, TaskSpec)> = self.read(|state| {
             let questions = || state.tasks.values().filter_map(|task| Some((QuestionId::of_task(task)?, task)));
             let answered =
@@ -203,8 +204,8 @@ impl AvsHandle {
         )))
     }
 
-    /// Lists the waiting questions, and the events up to the block `to` that have no task. The plugin is asked only about the first ones.
-    /// Returns the last of those.
+    /// Lists the waiting questions, and the events up to block `to` that have no task. The plugin is consulted only for the first
+    /// [`MAX_LISTED`]. Returns the last of those.
     async fn list_open(&self, queue: &Queue, to: u64, open: &mut OpenAtLoss) -> Result<Option<QuestionId>, String> {
         let ctx = &self.ctx;
         let mut last = None;

@@ -1,4 +1,4 @@
-//! A member whose URLs have changed tells them to the cluster, with its operator's signature.
+//! Publishes a member's changed URLs to the cluster, with its operator's signature.
 
 use std::sync::Arc;
 
@@ -12,10 +12,10 @@ use crate::context::{AvsContext, Backoff, text};
 use crate::health::Health;
 use crate::rpc::http::HttpClient;
 
-pub(super) const UNSIGNED: &str = "the cluster has other URLs of this node: sign the new ones with `eigenshift operator statement`, \
-    and start the node again";
+pub(super) const UNSIGNED_URLS_WARNING: &str = "the cluster has outdated URLs for this node: sign the new ones with `eigenshift operator statement`, \
+    and restart the node";
 
-/// This node's URLs, and what may sign for them.
+/// This node's URLs, and the means to authorize them.
 #[derive(Clone)]
 pub(super) struct NewUrls {
     pub urls: Urls,
@@ -24,7 +24,7 @@ pub(super) struct NewUrls {
     pub wallet: Arc<dyn Signer>,
 }
 
-/// Tells the cluster this node's URLs if the operator has changed them since the node joined.
+/// Publishes this node's URLs if the operator has changed them since the node joined.
 pub(super) async fn publish(ctx: Arc<AvsContext>, health: Arc<Health>, http: HttpClient, new: NewUrls) {
     let NewUrls { urls, statement, wallet } = new;
     ctx.catch_up().await;
@@ -34,14 +34,14 @@ pub(super) async fn publish(ctx: Arc<AvsContext>, health: Arc<Health>, http: Htt
         let own = state.members.get(&node).map(|member| &member.join.join);
         (state.members.len() == 1, own.is_some_and(|own| (&own.raft_url, &own.http_url) == (&urls.raft, &urls.http)))
     });
-    // Members try the URLs of a node that joins. Nobody has tried these.
+    // Members probe the URLs of a joining node, but nobody has probed these.
     if (is_alone || !is_known)
         && !urls.is_outbound_only()
         && let Err(error) = probe(&ctx.env, &http, &urls.raft, &urls.http).await
     {
         tracing::warn!(
             code = error.code(),
-            "other operators may not reach this node: {error}; if your router does not lead back to its own public address, try from outside"
+            "other operators may not reach this node: {error}; if your router does not support hairpin NAT, test from outside"
         );
     }
     loop {
@@ -50,24 +50,24 @@ pub(super) async fn publish(ctx: Arc<AvsContext>, health: Arc<Health>, http: Htt
             return;
         };
         let refusal = ctx.ledger.read(|state| outbound_only_refusal(state, node)).filter(|_| urls.is_outbound_only());
-        let told =
+        let previous =
             std::mem::replace(&mut *health.outbound_only_error.lock(), refusal.as_ref().map(JoinError::to_string));
         if let Some(refusal) = refusal {
-            if told.is_none() {
+            if previous.is_none() {
                 tracing::warn!(code = refusal.code(), "{refusal}");
             }
             ctx.env.clock.sleep(backoff.next()).await;
             continue;
         }
         let wanted = Join { raft_url: urls.raft.clone(), http_url: urls.http.clone(), issuer: node, ..known };
-        // An older statement would make those valid again that a newer one has revoked.
+        // An older authorization would revive those that a newer one has revoked.
         let statement = statement.as_ref().filter(|SignedJoin { join, .. }| {
             *join == Join { block: join.block, challenge: join.challenge, ..wanted.clone() }
                 && join.block.number >= wanted.block.number
         });
         if statement.is_none() && wallet.is_elsewhere() {
             health.own.lock().lacks_statement = true;
-            return tracing::warn!("{UNSIGNED}");
+            return tracing::warn!("{UNSIGNED_URLS_WARNING}");
         }
         let published = async {
             let join = match statement {
@@ -78,16 +78,16 @@ pub(super) async fn publish(ctx: Arc<AvsContext>, health: Arc<Health>, http: Htt
         };
         match published.await {
             Ok(_) => {
-                tracing::info!("the cluster knows this node's new URLs: {} and {}", urls.raft, urls.http);
+                tracing::info!("published this node's new URLs: {} and {}", urls.raft, urls.http);
                 return;
             }
-            Err(why) => tracing::debug!("the cluster does not know this node's new URLs yet: {why}"),
+            Err(why) => tracing::debug!("this node's new URLs are not published yet: {why}"),
         }
         ctx.env.clock.sleep(backoff.next()).await;
     }
 }
 
-/// Why a member cannot give up its listener now.
+/// Why a member cannot become outbound-only now.
 fn outbound_only_refusal(state: &State, node: NodeId) -> Option<JoinError> {
     if state.version() < 4 {
         return Some(JoinError::OutboundOnlyTooEarly(state.version()));

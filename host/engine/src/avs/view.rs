@@ -1,4 +1,4 @@
-//! What an operator sees of a running AVS.
+//! The status of a running AVS, as operators see it.
 
 use eigenshift_chain::RequestTotals;
 use eigenshift_ledger::{State, Task};
@@ -14,20 +14,20 @@ use crate::telemetry::counters::Counters;
 use crate::telemetry::times::{Histogram, millis};
 
 impl AvsHandle {
-    /// How long each of the tasks' steps took: one histogram for each of [`Step::ALL`](crate::telemetry::times::Step::ALL).
+    /// Task latencies: one histogram for each of [`Step::ALL`](crate::telemetry::times::Step::ALL).
     #[must_use]
     pub fn steps(&self) -> [Histogram; 3] {
         self.times.steps()
     }
 
-    /// What requests to the endpoint of the AVS's chain have taken.
+    /// Totals of the requests to the AVS's chain endpoint.
     #[must_use]
     pub fn request_totals(&self) -> RequestTotals {
         self.ctx.chain.request_totals()
     }
 
-    /// What keeps this node from its duty in the AVS. Asks all members, so it takes up to a second. [`AvsHandle::status`]
-    /// then knows who answers.
+    /// The problems that prevent this node from doing its work in the AVS. Polls all members, which takes up to a second and refreshes
+    /// their reachability in [`AvsHandle::status`].
     pub async fn problems(&self) -> Vec<String> {
         let halted = self.replica.halted().borrow().as_ref().map(ToString::to_string);
         if let Some(why) = halted {
@@ -35,22 +35,22 @@ impl AvsHandle {
         }
         let pays = !self.read(|state| state.is_outbound_only(self.ctx.identity.node));
         let lacks_funds = async { pays && self.funds.is_empty().await };
-        let looking = join3(self.health.problems(), lacks_funds, self.ballot.survey());
-        let (mut problems, is_empty, _) = looking.instrument(self.span.clone()).await;
+        let checks = join3(self.health.problems(), lacks_funds, self.ballot.survey());
+        let (mut problems, is_empty, _) = checks.instrument(self.span.clone()).await;
         if is_empty {
             problems
-                .push(format!("account {} has nothing to pay for transactions: send ether to it", self.funds.account));
+                .push(format!("account {} has no funds to pay for transactions: send ether to it", self.funds.account));
         }
         problems
     }
 
-    /// What the operator should look at, although the node can do its duty.
+    /// Issues that need the operator's attention, but do not prevent the node from working.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         let endpoints = self.ctx.chain.endpoints().into_iter();
         endpoints
             .filter_map(|endpoint| Some(format!("the endpoint at {}: {}", endpoint.url, endpoint.trouble()?)))
-            .chain(self.health.own.lock().lacks_statement.then(|| super::urls::UNSIGNED.to_owned()))
+            .chain(self.health.own.lock().lacks_statement.then(|| super::urls::UNSIGNED_URLS_WARNING.to_owned()))
             .chain(self.queue.unreadable_block().map(archive_advice))
             .collect()
     }
@@ -109,7 +109,7 @@ impl AvsHandle {
             term: leadership.term,
             leader: leadership.leader.filter(|leader| {
                 let has_majority = contacts.reached(own, &state.voters) * 2 > state.voters.len();
-                has_majority && (*leader == own || contacts.answers(*leader))
+                has_majority && (*leader == own || contacts.is_responsive(*leader))
             }),
             leads: ctx.leads(),
             applied: state.applied,
@@ -133,12 +133,12 @@ impl AvsHandle {
         })
     }
 
-    /// At most `most` tasks, the newest first. With `before`, only those with a lower index.
+    /// At most `limit` tasks, newest first. With `before`, only those with a lower index.
     #[must_use]
-    pub fn tasks(&self, before: Option<TaskIndex>, most: usize) -> Vec<TaskStatus> {
+    pub fn tasks(&self, before: Option<TaskIndex>, limit: usize) -> Vec<TaskStatus> {
         self.read(|state| {
             let below = state.tasks.range(..before.unwrap_or(TaskIndex::MAX));
-            below.rev().take(most).map(|(_, task)| self.task_status(state, task)).collect()
+            below.rev().take(limit).map(|(_, task)| self.task_status(state, task)).collect()
         })
     }
 

@@ -1,8 +1,7 @@
 //! Loads the bundles that this node needs, and reports on them to the cluster. The leader also activates bundles here.
 //!
-//! A node needs the active bundle, those of open tasks, the proposed ones, and the newest former ones in case of a
-//! roll-back. The ledger's state names them all. [`next`] compares them with the bundles that the node has loaded, and
-//! returns actions. The driver performs the actions.
+//! A node needs the active bundle, those of open tasks, the proposed ones, and the most recent former ones in case of a rollback. The
+//! ledger's state lists them all. [`next`] compares them with the loaded bundles and returns actions, which the driver performs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,7 +15,7 @@ use eigenshift_types::{B256, NodeId, NodeSignature, OperatorSet};
 use super::clean_up::{CleanUp, References};
 use super::load::{Loaded, Loads};
 use super::shadow::{Shadows, Verdict};
-use super::trial::{History, last_good, reason};
+use super::trial::{History, rollback_target, reason};
 use super::{Bundles, is_revoked, last_approved, proposed, wanted};
 use crate::context::{AvsContext, Backoff};
 use crate::leader::approvals;
@@ -25,19 +24,19 @@ use crate::rpc::requests;
 use crate::rpc::requests::RequestError;
 use crate::util::json_file::NoteFile;
 
-/// What this node knows about bundles and the ledger does not.
-struct Local {
+/// This node's bundle state that is not in the ledger.
+struct LocalState {
     node: NodeId,
     leads: bool,
-    /// Whether this node's state is up to date. An old state does not name the bundles that are needed now.
+    /// Whether this node's state is up to date. A stale state may not list the bundles that are needed now.
     caught_up: bool,
     loaded: BTreeSet<B256>,
     loading: BTreeSet<B256>,
     /// Bundles that this node will never run, with the reason.
     refused: BTreeMap<B256, String>,
-    /// Bundles that wait for this node's operator.
+    /// Bundles that await approval by this node's operator.
     unapproved: BTreeSet<B256>,
-    /// Proposed bundles that run beside the active one, so that their answers can be compared.
+    /// Proposed bundles that are in a shadow run.
     shadowing: BTreeSet<B256>,
     /// Results of the comparisons that have finished.
     verdicts: BTreeMap<B256, Verdict>,
@@ -45,31 +44,30 @@ struct Local {
     left: BTreeSet<B256>,
 }
 
-impl Local {
-    /// Whether this node does not load a bundle as things are.
+impl LocalState {
+    /// Whether a bundle is refused or unapproved on this node.
     fn will_not_load(&self, digest: &B256) -> bool {
         self.refused.contains_key(digest) || self.unapproved.contains(digest)
     }
 }
 
-/// One thing to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Action {
     Load(B256),
-    /// Run a loaded bundle beside the active one.
+    /// Start a shadow run of a loaded bundle.
     Shadow(B256, Shadow),
     Drop(B256),
     ReportReady(B256),
     ReportRefused(B256, String),
     Activate(B256),
-    /// Hand leadership to a member that has loaded a bundle which this leader lacks.
-    HandOver(NodeId),
+    /// Transfer leadership to a member that has loaded a bundle that this leader lacks.
+    TransferLeadership(NodeId),
     /// Log an operator set. The ledger has none before the first task, and needs one to weigh the members' reports.
     LogOperatorSet,
 }
 
 /// What this node must do now.
-fn next(state: &State, local: &Local) -> Vec<Action> {
+fn next(state: &State, local: &LocalState) -> Vec<Action> {
     let wanted = wanted(state);
     let is_known =
         |digest: &B256| local.loaded.contains(digest) || local.loading.contains(digest) || local.will_not_load(digest);
@@ -83,17 +81,17 @@ fn next(state: &State, local: &Local) -> Vec<Action> {
 }
 
 /// The reports that this member must still log, and the comparisons that must come before a report.
-fn reports(state: &State, local: &Local) -> Vec<Action> {
+fn reports(state: &State, local: &LocalState) -> Vec<Action> {
     if !state.members.contains_key(&local.node) {
         return Vec::new();
     }
-    // Reports from an earlier trial do not count: each one begins anew.
+    // Reports from an earlier shadow run do not count: each run starts from scratch.
     let trials = state.proposals.iter().filter_map(|(digest, proposal)| Some((digest, proposal.publication.shadow?)));
-    let can_begin = |digest: &B256| {
+    let can_start = |digest: &B256| {
         local.loaded.contains(digest) && !local.shadowing.contains(digest) && !is_revoked(state, *digest)
     };
-    let shadows = trials.filter(|(digest, _)| can_begin(digest)).map(|(digest, terms)| Action::Shadow(*digest, terms));
-    // A node that loads the active bundle late still reports it: the leader hands over only to members that have it.
+    let shadows = trials.filter(|(digest, _)| can_start(digest)).map(|(digest, terms)| Action::Shadow(*digest, terms));
+    // A node that loads the active bundle late still reports it, because leadership is transferred only to members that have it.
     let active = state.bundle_reports.contains_key(&state.bundle).then_some((&state.bundle, None));
     let proposed = state.proposals.iter().map(|(digest, proposal)| (digest, proposal.publication.shadow));
     let has_reported =
@@ -116,13 +114,13 @@ fn reports(state: &State, local: &Local) -> Vec<Action> {
     shadows.chain(owed.filter_map(action)).collect()
 }
 
-/// What the leader does about the active bundle: activate another one, or hand leadership over. A leader that has not
-/// loaded the active bundle cannot create tasks.
-fn leaders_action(state: &State, local: &Local) -> Option<Action> {
+/// The leader's next action: activate another bundle, or transfer leadership. A leader that has not loaded the active bundle cannot create
+/// tasks.
+fn leaders_action(state: &State, local: &LocalState) -> Option<Action> {
     if !local.leads {
         return None;
     }
-    // The voters decide by the stakes on chain. These only say when to ask them.
+    // Voters decide by the on-chain stakes. The ledger's stakes only determine when to ask them.
     let needed = || state.settings.iter().flat_map(|settings| &settings.quorums.numbers);
     let mut sets = state.latest_set.and_then(|digest| state.sets.get(&digest)).into_iter().chain(state.sets.values());
     let Some(set) = sets.find(|set| needed().all(|number| set.quorums.iter().any(|has| has.number == *number))) else {
@@ -136,35 +134,34 @@ fn leaders_action(state: &State, local: &Local) -> Option<Action> {
     let is_ready =
         |digest: &B256| rules::is_ready(state, *digest, set) && !is_on_trial(digest) && !is_revoked(state, *digest);
     let ready = proposed(state).into_iter().find(is_ready);
-    // Whether this node has reported the bundle as ready, but is loading it again, for example after a restart. If so,
-    // it waits instead of handing over.
-    let returns = |digest: &B256| {
+    // Whether this node has reported the bundle as ready but is reloading it, for example after a restart. If so, it waits instead of
+    // transferring leadership.
+    let is_reloading = |digest: &B256| {
         let had = state.bundle_reports.get(digest).is_some_and(|reports| reports.ready.contains(&local.node));
         had && !local.loaded.contains(digest) && !local.will_not_load(digest)
     };
-    if ready.as_ref().is_some_and(returns) {
+    if ready.as_ref().is_some_and(is_reloading) {
         return None;
     }
-    // Prefer a proposed bundle to a roll-back: it may contain the repair.
-    // The search for the last good one reads all kept tasks, so it comes last.
+    // Prefer a proposed bundle to a rollback: it may contain the fix. `rollback_target` scans all retained tasks, so it runs last.
     let fails = || !state.former_bundles.is_empty() && rules::active_fails(state, set);
-    let roll_back = || fails().then(|| last_good(state, &local.left)).flatten();
+    let roll_back = || fails().then(|| rollback_target(state, &local.left)).flatten();
     match ready.or_else(roll_back) {
         Some(digest) if local.loaded.contains(&digest) => Some(Action::Activate(digest)),
-        Some(digest) => holder(state, local, digest).map(Action::HandOver),
+        Some(digest) => holder(state, local, digest).map(Action::TransferLeadership),
         None if local.loaded.contains(&state.bundle) => None,
-        None => holder(state, local, state.bundle).map(Action::HandOver),
+        None => holder(state, local, state.bundle).map(Action::TransferLeadership),
     }
 }
 
-/// Says why a voter refuses a bundle that the ledger would take. `has_passed`: its shadow run on this node. `was_left`: see
-/// [`History::left`].
+/// Returns the reason why a voter rejects a bundle that the ledger would accept. `has_passed`: whether it passed its shadow run on this
+/// node. `was_left`: see [`History::left`].
 fn objection(state: &State, digest: B256, voter: NodeId, has_passed: bool, was_left: bool) -> Option<&'static str> {
     if is_revoked(state, digest) {
-        return Some("its publisher is not in the cluster's settings any more");
+        return Some("its publisher is no longer in the cluster settings");
     }
     let Some(proposal) = state.proposals.get(&digest) else {
-        return was_left.then_some("the cluster has left it for an older one, and only its publisher brings it back");
+        return was_left.then_some("the cluster has rolled it back, and only its publisher can restore it");
     };
     // The ledger keeps this voter's report from an earlier trial.
     let counts_as_ready = state.bundle_reports.get(&digest).is_some_and(|reports| reports.ready.contains(&voter));
@@ -172,8 +169,8 @@ fn objection(state: &State, digest: B256, voter: NodeId, has_passed: bool, was_l
         .then_some("it has not passed this shadow run here")
 }
 
-/// A fit voter that has reported a bundle as ready.
-fn holder(state: &State, local: &Local, digest: B256) -> Option<NodeId> {
+/// A healthy voter that has reported a bundle as ready.
+fn holder(state: &State, local: &LocalState, digest: B256) -> Option<NodeId> {
     let ready = &state.bundle_reports.get(&digest)?.ready;
     ready
         .iter()
@@ -191,7 +188,7 @@ struct Driver {
     clean_up: CleanUp,
     /// The state at the last clean-up.
     cleaned_at: Option<CleanedAt>,
-    /// Number of activations, as the audit trail has it.
+    /// The activation count at the last audit trail entry.
     audited: Option<u64>,
 }
 
@@ -200,7 +197,7 @@ struct Driver {
 struct CleanedAt {
     activations: u64,
     proposed: Vec<B256>,
-    /// Index up to which the log is deleted.
+    /// Index up to which the log has been purged.
     purged: Option<u64>,
 }
 
@@ -257,17 +254,17 @@ pub(crate) async fn run(bundles: Arc<Bundles>, file: NoteFile) {
 /// Adds the active bundle to this node's history.
 async fn remember(ctx: &AvsContext, history: &mut History, file: &NoteFile) {
     let before = history.clone();
-    ctx.ledger.read(|state| history.see(state));
+    ctx.ledger.read(|state| history.update(state));
     ctx.versions.left.lock().clone_from(&history.left);
     if *history != before
         && let Err(why) = file.write(history).await
     {
-        tracing::warn!("the order of the plugin's versions is not stored: {why}");
+        tracing::warn!("cannot persist the plugin's version history: {why}");
     }
 }
 
 impl Driver {
-    /// Writes the active bundle, and why it is active, to the log and the audit trail: at the start, and when another one becomes active.
+    /// Writes the active bundle and the reason to the log and the audit trail, at startup and after each activation.
     fn audit_active(&mut self) {
         let ledger = &self.ctx.ledger;
         let activations = ledger.read(|state| state.activations);
@@ -281,12 +278,12 @@ impl Driver {
         ledger.read(|state| self.bundles.note_failure(state));
     }
 
-    /// Does what [`next`] says. Returns whether all of it worked.
+    /// Performs the actions from [`next`]. Returns whether all succeeded.
     async fn act(&mut self, caught_up: bool) -> bool {
         let unapproved = self.forget_unwanted();
         let ctx = &self.ctx;
         ctx.ledger.read(|state| self.bundles.shadows.retain(state));
-        let local = Local {
+        let local = LocalState {
             node: ctx.identity.node,
             leads: ctx.leads(),
             caught_up,
@@ -319,15 +316,14 @@ impl Driver {
                     log(ctx, Command::BundleRefused { digest, why }, "bundle-refused").await
                 }
                 Action::Activate(digest) => activate(&self.bundles, digest).await,
-                Action::HandOver(node) => hand_over(ctx, node).await,
+                Action::TransferLeadership(node) => transfer_leadership(ctx, node).await,
                 Action::LogOperatorSet => log_operator_set(ctx).await,
             };
         }
         all_done
     }
 
-    /// Forgets the refusals of bundles that nobody needs any more, and which bundles wait for the operator without need.
-    /// Returns those that still wait.
+    /// Drops refusals and pending approvals that are obsolete. Returns the bundles that still await approval.
     fn forget_unwanted(&mut self) -> BTreeSet<B256> {
         let ctx = &self.ctx;
         let store = self.store.as_ref();
@@ -336,7 +332,7 @@ impl Driver {
         self.refused.retain(|digest, _| wanted.contains(digest));
         let mut unapproved = self.bundles.unapproved.lock();
         unapproved.retain(|digest, asks| {
-            // A bundle that was compared with another one may ask for nothing new now: load it again.
+            // If the baseline bundle has changed, this one may no longer request anything new, so load it again.
             wanted.contains(digest) && asks.before == before && !store.is_approved(*digest)
         });
         unapproved.keys().copied().collect()
@@ -355,7 +351,7 @@ impl Driver {
         }
     }
 
-    /// Deletes bundles from disk that nothing refers to. After a failure, tries again at the next change.
+    /// Deletes unreferenced bundles from disk. After a failure, retries at the next change.
     async fn clean_up(&mut self) {
         let purged = self.ctx.group.health().purged;
         let due = self.ctx.ledger.read(|state| {
@@ -383,7 +379,7 @@ impl Driver {
     }
 }
 
-/// Starts to run a loaded bundle beside the active one. Returns whether that worked.
+/// Starts the shadow run of a loaded bundle. Returns whether it started.
 async fn start_shadow(
     ctx: &AvsContext,
     store: &dyn BundleStore,
@@ -393,13 +389,13 @@ async fn start_shadow(
 ) -> bool {
     match store.load_shadow(digest, true).await {
         Ok(logic) => {
-            tracing::info!(bundle = %digest, tasks = terms.tasks, "bundle runs in the shadow of the active one");
+            tracing::info!(bundle = %digest, tasks = terms.tasks, "started the bundle's shadow run");
             ctx.ledger.read(|state| shadows.start(digest, logic, terms, state));
             true
         }
         Err(why) => {
             ctx.counters.count("shadow", "not-loaded");
-            tracing::warn!(bundle = %digest, "bundle does not run in the shadow yet: {why}");
+            tracing::warn!(bundle = %digest, "cannot start the bundle's shadow run yet: {why}");
             false
         }
     }
@@ -420,12 +416,12 @@ async fn log(ctx: &AvsContext, command: Command, event: &'static str) -> bool {
     }
 }
 
-/// Makes a bundle active, if the voters agree.
+/// Activates a bundle if the voters agree.
 async fn activate(bundles: &Bundles, digest: B256) -> bool {
     let ctx = &bundles.ctx;
-    let here = approve(bundles, digest);
+    let own_approval = approve(bundles, digest);
     let claim = Claim::Activation { digest, sequence: ctx.ledger.read(|state| state.activations) };
-    match approvals::collect(ctx, claim, requests::APPROVE_ACTIVATION, &digest, here).await {
+    match approvals::collect(ctx, claim, requests::APPROVE_ACTIVATION, &digest, own_approval).await {
         Ok(approvals) => {
             tracing::info!(bundle = %digest, "activating the bundle");
             log(ctx, Command::Activate { digest, approvals }, "bundle-activation").await
@@ -438,7 +434,7 @@ async fn activate(bundles: &Bundles, digest: B256) -> bool {
     }
 }
 
-/// Approves as a voter that a bundle becomes active, by the stakes at the head of this node's chain.
+/// Runs at a voter: approves a bundle's activation, based on the stakes at this node's chain head.
 pub(crate) async fn approve(bundles: &Bundles, digest: B256) -> Result<NodeSignature, RequestError> {
     let Bundles { ctx, shadows, .. } = bundles;
     let set = operator_set(ctx).await.map_err(RequestError::not_now)?;
@@ -473,7 +469,7 @@ async fn log_operator_set(ctx: &AvsContext) -> bool {
     }
 }
 
-async fn hand_over(ctx: &AvsContext, to: NodeId) -> bool {
+async fn transfer_leadership(ctx: &AvsContext, to: NodeId) -> bool {
     match ctx.group.hand_over(to).await {
         Ok(()) => {
             ctx.counters.count("bundle-hand-over", "completed");

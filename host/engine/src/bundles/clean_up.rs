@@ -1,4 +1,4 @@
-//! Says which bundles a node may delete from its disk.
+//! Decides which bundles a node may delete from its disk.
 //!
 //! A bundle may be needed although the current state does not name it. A node that restarts loads its newest snapshot
 //! and applies the log after it. A member that was offline receives both from the leader. The tasks in the snapshot and
@@ -53,8 +53,7 @@ impl CleanUp {
                 return false;
             }
             let since = *self.unreferenced.entry(**digest).or_insert(references.applied);
-            // A bundle that no task ran can go at once. The others can go when the log no longer reaches back to their
-            // tasks.
+            // A bundle that no task ran can be deleted immediately. Others must wait until their tasks are purged from the log.
             !run.contains(*digest) || purged.is_some_and(|purged| purged >= since)
         };
         on_disk.iter().filter(gone).copied().collect()

@@ -1,8 +1,8 @@
-//! Reports this operator's answers that differ from the certified ones, while a new bundle is on trial, and if they differ more often
-//! than before.
+//! Reports this operator's responses that differ from the certified ones, if a new bundle is on trial and they differ more often than
+//! before.
 //!
-//! An operator also reports its answer when the task expired without a certificate for the response key. The ledger
-//! then compares the answers of all members. When the bundle fails for a third of the stake, the leader rolls it back.
+//! An operator also reports its response if the task expired without a certificate for the response key. The ledger then compares the
+//! responses of all members. When the bundle fails for a third of the stake, the leader rolls it back.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,11 +10,10 @@ use std::sync::Arc;
 use eigenshift_ledger::{Command, Phase, State, Task};
 use eigenshift_types::{B256, Outcome, ResponseKey, TaskIndex};
 
-use super::trial::{HISTORY, Record};
+use super::trial::{BASELINE_TASKS, DisagreementRate};
 use crate::context::AvsContext;
 use crate::signing::guard::{GuardedTask, SignedResponse};
 
-/// A task that has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct EndedTask {
     task: GuardedTask,
@@ -31,8 +30,8 @@ impl EndedTask {
     }
 }
 
-/// The tasks of the active bundle that ended since `State::ends` had the value `ends`. Empty when the bundle's trial is
-/// over, or when there is no former bundle to go back to.
+/// The tasks of the active bundle that ended since `State::ends` had the value `ends`. Empty if the bundle's trial is over, or if there is
+/// no former bundle to roll back to.
 fn ended_on_trial(state: &State, ends: u64, compared: &BTreeSet<TaskIndex>) -> Vec<EndedTask> {
     let on_trial = state.settings.as_ref().is_some_and(|settings| state.trial.tasks <= settings.trial.tasks);
     if !on_trial || state.former_bundles.is_empty() {
@@ -42,7 +41,7 @@ fn ended_on_trial(state: &State, ends: u64, compared: &BTreeSet<TaskIndex>) -> V
     ended.filter(|task| !compared.contains(&task.spec.index)).filter_map(EndedTask::of).collect()
 }
 
-/// The commands that report this operator's different answers.
+/// The commands that report this operator's differing responses.
 fn differing(task: &EndedTask, signed: &[SignedResponse]) -> Vec<Command> {
     let differs = |signed: &&SignedResponse| match task.certified.get(&signed.key) {
         Some(certified) => *certified != signed.digest,
@@ -56,15 +55,15 @@ fn differing(task: &EndedTask, signed: &[SignedResponse]) -> Vec<Command> {
     signed.iter().filter(differs).map(report).collect()
 }
 
-/// What this operator knows about the active bundle.
+/// This operator's statistics for the active bundle.
 struct Trial {
     /// Number of activations before it.
     activation: u64,
-    /// This operator's answers with the bundle before it. `None` until one differs.
-    before: Option<Record>,
-    now: Record,
-    /// Different answers that may be chance.
-    kept: Vec<Command>,
+    /// The baseline from earlier bundles. `None` until a response differs.
+    before: Option<DisagreementRate>,
+    now: DisagreementRate,
+    /// Disagreements that are held back because they may be due to chance.
+    held_back: Vec<Command>,
 }
 
 /// Compares each task once, until the AVS stops.
@@ -73,7 +72,7 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
     // Remember the compared tasks: a task ends more than once if its receipt is disputed.
     let mut compared = BTreeSet::new();
     let mut ends = 0;
-    let mut trial = Trial { activation: 0, before: None, now: Record::default(), kept: Vec::new() };
+    let mut trial = Trial { activation: 0, before: None, now: DisagreementRate::default(), held_back: Vec::new() };
     loop {
         changes.borrow_and_update();
         let (activation, ended) = ctx.ledger.read(|state| {
@@ -84,7 +83,7 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
             (state.activations, ended)
         });
         if activation != trial.activation {
-            trial = Trial { activation, before: None, now: Record::default(), kept: Vec::new() };
+            trial = Trial { activation, before: None, now: DisagreementRate::default(), held_back: Vec::new() };
         }
         for task in ended {
             compared.insert(task.task.index);
@@ -96,7 +95,7 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
     }
 }
 
-/// Returns the answers of this operator that differ, or none if it has not answered.
+/// Returns the reports of this operator's differing responses, or `None` if it has not responded.
 async fn own_differences(ctx: &AvsContext, task: &EndedTask) -> Option<Vec<Command>> {
     let guard = ctx.guard.clone();
     let guarded = task.task;
@@ -111,7 +110,7 @@ async fn compare(ctx: &Arc<AvsContext>, trial: &mut Trial, task: &EndedTask) {
     if commands.is_empty() {
         return;
     }
-    trial.kept.extend(commands);
+    trial.held_back.extend(commands);
     let before = match trial.before {
         Some(before) => before,
         None => *trial.before.insert(history(ctx).await),
@@ -120,7 +119,7 @@ async fn compare(ctx: &Arc<AvsContext>, trial: &mut Trial, task: &EndedTask) {
         ctx.counters.count("disagreement", "chance");
         return;
     }
-    for command in trial.kept.drain(..) {
+    for command in trial.held_back.drain(..) {
         ctx.counters.count("disagreement", "reported");
         let ctx = Arc::clone(ctx);
         ctx.clone().spawn(async move {
@@ -131,13 +130,13 @@ async fn compare(ctx: &Arc<AvsContext>, trial: &mut Trial, task: &EndedTask) {
     }
 }
 
-/// How often this operator's answers differed with the bundles before the active one.
-async fn history(ctx: &AvsContext) -> Record {
+/// How often this operator's responses differed under the bundles before the active one.
+async fn history(ctx: &AvsContext) -> DisagreementRate {
     let tasks: Vec<EndedTask> = ctx.ledger.read(|state| {
         let ended = state.ended_since(0).filter(|task| task.spec.bundle_digest != state.bundle);
-        ended.take(HISTORY).filter_map(EndedTask::of).collect()
+        ended.take(BASELINE_TASKS).filter_map(EndedTask::of).collect()
     });
-    let mut record = Record::default();
+    let mut record = DisagreementRate::default();
     for task in tasks {
         if let Some(differing) = own_differences(ctx, &task).await {
             record.add(!differing.is_empty());

@@ -1,4 +1,4 @@
-//! Reports that the active bundle gives this operator no answer to a task.
+//! Reports that the active bundle produced no response to a task on this node.
 
 use std::sync::Arc;
 
@@ -6,12 +6,12 @@ use eigenshift_ledger::Command;
 use eigenshift_types::TaskSpec;
 use eigenshift_types::logic::Blame;
 
-use super::trial::last_good;
-use super::{Bundles, MAX_REASON};
+use super::trial::rollback_target;
+use super::{Bundles, MAX_REASON_CHARS};
 use crate::logic::signer::SignError;
 
-/// Reports a failure of the plugin to the cluster, unless the version before it fails at the task, too. When a third of the stake has
-/// reported the active bundle, the leader rolls it back.
+/// Reports a plugin failure to the cluster, unless the previous version also fails on the task. When a third of the stake has reported the
+/// active bundle, the leader rolls it back.
 pub(crate) fn report(bundles: &Arc<Bundles>, spec: &TaskSpec, error: &SignError) {
     let ctx = &bundles.ctx;
     let plugin_failed = match error {
@@ -21,11 +21,11 @@ pub(crate) fn report(bundles: &Arc<Bundles>, spec: &TaskSpec, error: &SignError)
     };
     let node = ctx.identity.node;
     let digest = spec.bundle_digest;
-    let is_news = ctx.ledger.read(|state| state.bundle == digest && !state.no_answers.contains_key(&node));
-    if !plugin_failed || !is_news {
+    let is_new = ctx.ledger.read(|state| state.bundle == digest && !state.no_answers.contains_key(&node));
+    if !plugin_failed || !is_new {
         return;
     }
-    let reason: String = error.to_string().chars().take(MAX_REASON).collect();
+    let reason: String = error.to_string().chars().take(MAX_REASON_CHARS).collect();
     let bundles = Arc::clone(bundles);
     let index = spec.index;
     let spec = spec.clone();
@@ -42,21 +42,21 @@ pub(crate) fn report(bundles: &Arc<Bundles>, spec: &TaskSpec, error: &SignError)
     });
 }
 
-/// Whether the version before the active one has an answer to a task. Without such a version, nothing speaks for the active one.
+/// Whether the previous version produces a response to a task. True if there is no such version, so that the failure is reported.
 async fn former_answers(bundles: &Bundles, spec: &TaskSpec) -> bool {
     let ctx = &bundles.ctx;
     let left = ctx.versions.left.lock().clone();
-    let (Some(store), Some(former)) = (&bundles.store, ctx.ledger.read(|state| last_good(state, &left))) else {
+    let (Some(store), Some(former)) = (&bundles.store, ctx.ledger.read(|state| rollback_target(state, &left))) else {
         return true;
     };
-    // Tasks that make the plugin fail may come from anybody, and each comparison loads a plugin.
+    // Rate-limit comparisons: anyone can create tasks that make the plugin fail, and each comparison loads a plugin.
     if !ctx.versions.may_compare(ctx.now()) {
         return false;
     }
     match store.load_shadow(former, false).await {
         Ok(logic) => logic.answers_to_observed(&ctx.task(spec), &ctx.seen(spec)).await.is_ok(),
         Err(why) => {
-            tracing::debug!(bundle = %former, "not asked: {why}");
+            tracing::debug!(bundle = %former, "cannot load the previous version for comparison: {why}");
             true
         }
     }

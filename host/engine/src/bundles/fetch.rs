@@ -1,4 +1,4 @@
-//! Fetches bundles from other members, part by part, and gives parts to them.
+//! Fetches bundles from other members in parts, and serves parts to them.
 
 use bytes::{BufMut, BytesMut};
 use eigenshift_consensus::Refusal;
@@ -16,20 +16,19 @@ struct PartRequest {
     offset: u64,
 }
 
-/// Size of the number at the start of each answer, in bytes. The number is the length of the whole bundle, big-endian.
-/// The requested part of the bundle follows.
-const LENGTH: usize = 8;
+/// Each reply starts with the length of the whole bundle, big-endian. The requested part follows.
+const LENGTH_BYTES: usize = 8;
 
-/// Answers another member's request for a part of a bundle.
+/// Serves another member's request for a part of a bundle.
 pub(crate) async fn serve(store: Option<&dyn BundleStore>, body: &[u8]) -> Result<bytes::Bytes, Refusal> {
     let PartRequest { digest, offset } = requests::read(body)?;
     let store = store.ok_or_else(|| refusal("no-bundles", "this AVS has native logic"))?;
     let part = store.part(digest, offset).await;
     let (length, part) = part.ok_or_else(|| refusal("unknown-bundle", "this node does not have the bundle"))?;
-    let mut answer = BytesMut::with_capacity(LENGTH + part.len());
-    answer.put_u64(length);
-    answer.put_slice(&part);
-    Ok(answer.freeze())
+    let mut reply = BytesMut::with_capacity(LENGTH_BYTES + part.len());
+    reply.put_u64(length);
+    reply.put_slice(&part);
+    Ok(reply.freeze())
 }
 
 /// Fetches a bundle from the member that proposed it, or else from any other that has it.
@@ -54,18 +53,18 @@ pub(super) async fn fetch(ctx: &AvsContext, digest: B256) -> Result<Bytes, LoadF
 }
 
 async fn fetch_from(ctx: &AvsContext, node: NodeId, digest: B256) -> Result<Bytes, String> {
-    let most = u64::from(MAX_COMPONENT_BYTES) + u64::from(MAX_MANIFEST_BYTES) + LENGTH as u64;
+    let max_length = u64::from(MAX_COMPONENT_BYTES) + u64::from(MAX_MANIFEST_BYTES) + LENGTH_BYTES as u64;
     let mut bytes = BytesMut::new();
     loop {
         let request = PartRequest { digest, offset: bytes.len() as u64 };
         let request = serde_json::to_vec(&request).map_err(|error| error.to_string())?;
-        let answer = ctx.group.ask(node, requests::BUNDLE_PART, request.into(), ctx.timeouts.request).await;
-        let answer = answer.map_err(|error| error.to_string())?;
-        let (length, part) = answer.split_first_chunk::<LENGTH>().ok_or("an answer without a length")?;
+        let reply = ctx.group.ask(node, requests::BUNDLE_PART, request.into(), ctx.timeouts.request).await;
+        let reply = reply.map_err(|error| error.to_string())?;
+        let (length, part) = reply.split_first_chunk::<LENGTH_BYTES>().ok_or("invalid reply: missing length prefix")?;
         let length = u64::from_be_bytes(*length);
         let received = bytes.len() as u64 + part.len() as u64;
-        if length > most || part.len() > PART_BYTES || part.is_empty() || received > length {
-            return Err("an answer that is no part of a bundle".to_owned());
+        if length > max_length || part.len() > PART_BYTES || part.is_empty() || received > length {
+            return Err("invalid reply: not a valid bundle part".to_owned());
         }
         bytes.put_slice(part);
         if received == length {

@@ -10,7 +10,7 @@ use futures::stream::FuturesUnordered;
 use tokio::sync::Semaphore;
 
 use super::fetch::fetch;
-use super::{Bundles, MAX_REASON, last_approved, wanted};
+use super::{Bundles, MAX_REASON_CHARS, last_approved, wanted};
 use crate::context::Backoff;
 use crate::logic::Callbacks;
 use crate::logic::versions::{Asks, BundleStore, LoadFailure};
@@ -21,9 +21,9 @@ pub(super) enum Loaded {
     Logic(Arc<dyn Callbacks>),
     /// This node will never run the bundle, for this reason.
     Refused(String),
-    /// This node's operator must approve the bundle first. Nothing of it has run.
+    /// This node's operator must approve the bundle first. None of its code has run.
     Unapproved(Asks),
-    /// Nobody needs the bundle any more, or loading it panicked.
+    /// The bundle is no longer needed, or loading it panicked.
     NotWanted,
 }
 
@@ -52,7 +52,7 @@ impl Loads {
         self.running.push(Box::pin(async move { (digest, loading.await.ok().flatten().unwrap_or(Loaded::NotWanted)) }));
     }
 
-    /// Waits until the loading of a bundle ends, and returns the result. None when no bundle is being loaded.
+    /// Waits for the next load to finish, and returns its result. `None` if no bundle is loading.
     pub async fn next(&mut self) -> Option<(B256, Loaded)> {
         let (digest, loaded) = self.running.next().await?;
         self.digests.remove(&digest);
@@ -60,9 +60,9 @@ impl Loads {
     }
 }
 
-/// Checks that the operator configured the bundle, or that a publisher signed it whom the operator trusts. What the ledger
-/// says about publishers does not count: other members wrote it. Returns false for the cluster's first bundle, which nobody signed:
-/// then it must be the configured one.
+/// Checks that the operator configured the bundle, or that a publisher trusted by the operator signed it. The ledger's list of publishers
+/// is ignored, because other members wrote it. Returns false for the cluster's first bundle, which is unsigned and must therefore match the
+/// configured one.
 fn check_publisher(bundles: &Bundles, digest: B256) -> Result<bool, String> {
     let ctx = &bundles.ctx;
     if digest == bundles.configured {
@@ -79,9 +79,9 @@ fn check_publisher(bundles: &Bundles, digest: B256) -> Result<bool, String> {
     }
 }
 
-const OTHER_FIRST: &str = "no publisher signed it: it is the cluster's first bundle, and this node has another one; configure the cluster's here";
+const FIRST_BUNDLE_MISMATCH: &str = "no publisher signed it: it is the cluster's first bundle, and this node is configured with a different one; configure the cluster's bundle";
 
-/// Tries until the bundle is loaded or refused, until it waits for the operator, or until nobody needs it any more.
+/// Retries until the bundle is loaded, is refused, awaits approval, or is no longer needed.
 async fn load(bundles: &Bundles, store: &dyn BundleStore, one_at_a_time: &Semaphore, digest: B256) -> Loaded {
     let ctx = &bundles.ctx;
     let untrusted = |why: String| {
@@ -102,9 +102,9 @@ async fn load(bundles: &Bundles, store: &dyn BundleStore, one_at_a_time: &Semaph
             }
             if !is_trusted {
                 if !store.is_configured(digest).await? {
-                    return Ok(untrusted(OTHER_FIRST.to_owned()));
+                    return Ok(untrusted(FIRST_BUNDLE_MISMATCH.to_owned()));
                 }
-                tracing::info!(bundle = %digest, "avs.toml differs from the cluster's in line ends only: this node runs the cluster's");
+                tracing::info!(bundle = %digest, "avs.toml differs from the cluster's only in line endings: this node runs the cluster's");
                 store.approve(digest).await?;
             }
             if !store.is_approved(digest)
@@ -120,7 +120,7 @@ async fn load(bundles: &Bundles, store: &dyn BundleStore, one_at_a_time: &Semaph
                 ctx.counters.count("bundle-load", "unapproved");
                 tracing::warn!(
                     bundle = %digest,
-                    "this node runs nothing of the bundle until you approve it: `eigenshift plugin approve {digest}`; {asks}"
+                    "this node will not run the bundle until you approve it: `eigenshift plugin approve {digest}`; {asks}"
                 );
                 return Loaded::Unapproved(asks);
             }
@@ -137,7 +137,7 @@ async fn load(bundles: &Bundles, store: &dyn BundleStore, one_at_a_time: &Semaph
             Err(LoadFailure::Refused(why)) => {
                 ctx.counters.count("bundle-load", "refused");
                 tracing::error!(bundle = %digest, "bundle refused: {why}");
-                return Loaded::Refused(why.chars().take(MAX_REASON).collect());
+                return Loaded::Refused(why.chars().take(MAX_REASON_CHARS).collect());
             }
         }
     }

@@ -1,14 +1,12 @@
 //! Replaces an AVS's plugin while tasks run.
 //!
 //! # Layout
-//! - [`propose`]: an operator proposes a bundle, brings a former one back, or approves one.
-//! - [`fetch`], `load`: a member gets a bundle's bytes from another member, and loads the plugin in it.
-//! - [`shadow`]: a proposed bundle runs beside the active one for some tasks.
-//! - [`activate`]: members report which bundles they have loaded. The leader activates a bundle, or rolls the active
-//!   one back.
-//! - [`disagreements`]: members report when a new bundle gives them other answers than the rest.
-//!   [`failures`]: they report when it gives them none.
-//! - [`trial`]: whether a new bundle does worse than the one before it, and why the active one is active.
+//! - [`propose`]: an operator proposes a bundle, restores a former one, or approves one.
+//! - [`fetch`], `load`: a member fetches a bundle from another member, and loads its plugin.
+//! - [`shadow`]: a proposed bundle runs alongside the active one for some tasks.
+//! - [`activate`]: members report which bundles they have loaded. The leader activates a bundle, or rolls the active one back.
+//! - [`disagreements`], [`failures`]: members report when a new bundle's response differs from the others', or when it has none.
+//! - [`trial`]: whether a new bundle performs worse than its predecessor, and why the active one is active.
 //! - `clean_up`: finds the bundles that may be deleted from disk.
 
 pub(crate) mod activate;
@@ -32,7 +30,7 @@ use crate::context::AvsContext;
 use crate::logic::versions::{Asks, BundleStore};
 use shadow::Shadows;
 
-/// What this node knows of the AVS's bundles, besides those that it has loaded.
+/// This node's bundle state, apart from the loaded versions.
 pub(crate) struct Bundles {
     pub ctx: Arc<AvsContext>,
     /// None for native logic, which cannot be replaced while the node runs.
@@ -41,12 +39,12 @@ pub(crate) struct Bundles {
     pub configured: B256,
     /// Accounts whose bundles this node runs.
     pub publishers: Vec<Address>,
-    /// Bundles that wait for the approval of this node's operator. Nothing of them runs here.
+    /// Bundles that await approval by this node's operator. None of their code runs on this node.
     pub unapproved: Mutex<BTreeMap<B256, Asks>>,
     pub shadows: Shadows,
     /// Why the active bundle is active.
     pub reason: Mutex<Option<String>>,
-    /// What was wrong with it last. The ledger forgets that when another one becomes active.
+    /// The active bundle's latest failure. The ledger forgets it when another bundle is activated.
     pub failure: Mutex<Option<String>>,
 }
 
@@ -58,15 +56,15 @@ impl Bundles {
     }
 }
 
-/// Longest reason in characters: the ledger takes 1 KiB, and a character has up to four bytes.
-const MAX_REASON: usize = 256;
+/// The ledger accepts 1 KiB, and a character takes up to four bytes.
+const MAX_REASON_CHARS: usize = 256;
 
-/// Former bundles that stay loaded, so that a roll-back does not wait for the compiler.
-const KEPT_LOADED: usize = 3;
+/// Former bundles that stay loaded, so that a rollback does not wait for compilation.
+const MAX_FORMER_LOADED: usize = 3;
 
 /// Bundles that must be loaded, the most urgent first.
 fn wanted(state: &State) -> Vec<B256> {
-    let former = state.former_bundles.iter().rev().take(KEPT_LOADED);
+    let former = state.former_bundles.iter().rev().take(MAX_FORMER_LOADED);
     let mut wanted = Vec::new();
     let all = std::iter::once(state.bundle)
         .chain(state.unsettled_tasks().map(|task| task.spec.bundle_digest))
@@ -81,8 +79,8 @@ fn wanted(state: &State) -> Vec<B256> {
     wanted
 }
 
-/// The last bundle that this node's operator approved: the newest one that is or was active. A new bundle that asks for
-/// more needs the operator's approval.
+/// The most recent active or former bundle that this node's operator approved. A new bundle that requests more than this one needs the
+/// operator's approval.
 fn last_approved(bundles: &Bundles, store: &dyn BundleStore) -> B256 {
     bundles.ctx.ledger.read(|state| {
         let newest_first = std::iter::once(&state.bundle).chain(state.former_bundles.iter().rev());
@@ -90,8 +88,8 @@ fn last_approved(bundles: &Bundles, store: &dyn BundleStore) -> B256 {
     })
 }
 
-/// Whether the settings have lost the publisher of a bundle since it signed: its key may be stolen. The ledger looks at the publisher
-/// only when a bundle is proposed.
+/// Whether a bundle's publisher has been removed from the settings since it signed; its key may be compromised. The ledger checks the
+/// publisher only when a bundle is proposed.
 fn is_revoked(state: &State, digest: B256) -> bool {
     let publisher = || state.publication(digest)?.publisher(&state.cluster.as_ref()?.service, digest);
     let is_listed = |account| state.settings.as_ref().is_some_and(|settings| settings.publishers.contains(&account));

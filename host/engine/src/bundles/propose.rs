@@ -1,4 +1,4 @@
-//! What an operator does with bundles: propose a new one, bring back a former one, approve one.
+//! Operator commands for bundles: propose a new one, restore a former one, approve one.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::replication::ledger::{CommandError, LedgerClient};
 use crate::rpc::requests::RequestError;
 
 fn store(bundles: &Bundles) -> Result<&Arc<dyn BundleStore>, RequestError> {
-    let native = || RequestError::new("native", "this AVS has native logic, which is not swapped");
+    let native = || RequestError::new("native", "this AVS has native logic, which cannot be replaced at runtime");
     bundles.store.as_ref().ok_or_else(native)
 }
 
@@ -34,7 +34,7 @@ async fn log(ledger: &LedgerClient, proposal: ProposeBundle) -> Result<(), Reque
 /// digest.
 pub(crate) async fn propose(bundles: &Bundles, bytes: Bytes, publication: Publication) -> Result<B256, RequestError> {
     let bundle = Bundle::from_bytes(&bytes).ok_or_else(|| {
-        RequestError::new("no-bundle", "the bytes are no bundle: length of the manifest, manifest, component")
+        RequestError::new("no-bundle", "invalid bundle: expected a 4-byte manifest length, the manifest, then the component")
     })?;
     let store = store(bundles)?;
     let digest = bundle.digest();
@@ -45,29 +45,29 @@ pub(crate) async fn propose(bundles: &Bundles, bytes: Bytes, publication: Public
         manifest_bytes: size(bundle.manifest().len()),
         publication,
     };
-    // Log the proposal first: `clean_up` deletes stored bundles that nobody proposed. A member that asks for the bytes
-    // before they are stored asks again.
+    // Log the proposal first: `clean_up` deletes stored bundles that nobody proposed. A member that requests the bytes before they are
+    // stored retries.
     log(&bundles.ctx.ledger, proposal).await?;
     store.keep(digest, bytes).await.map_err(RequestError::not_now)?;
     Ok(digest)
 }
 
-/// Proposes a bundle that was active before. Members keep the bytes of such bundles.
+/// Proposes a previously active bundle. Members still store its bytes.
 pub(crate) async fn propose_former(
     ledger: &LedgerClient,
     digest: B256,
     publication: Publication,
 ) -> Result<(), RequestError> {
     if !ledger.read(|state| state.former_bundles.contains(&digest)) {
-        let message = format!("bundle {digest} was not active among the last 16: deploy it");
+        let message = format!("bundle {digest} is not among the last 16 active bundles: deploy it");
         return Err(RequestError::new("unknown-bundle", message));
     }
     let proposal = ProposeBundle { digest, component_bytes: 0, manifest_bytes: 0, publication };
     log(ledger, proposal).await
 }
 
-/// Stores this operator's approval of a bundle. Refuses it before the node has the bundle: the operator could not know
-/// what it asks for.
+/// Persists this operator's approval of a bundle. Fails until the node has fetched the bundle, because the operator cannot know what it
+/// requests before then.
 pub(crate) async fn approve(bundles: &Bundles, digest: B256) -> Result<(), RequestError> {
     let ctx = &bundles.ctx;
     let store = store(bundles)?;

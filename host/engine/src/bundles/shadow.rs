@@ -1,8 +1,8 @@
-//! Runs proposed bundles beside the active one, and compares what they would sign.
+//! Runs proposed bundles alongside the active one, and compares what they would sign.
 //!
-//! A proposed bundle that runs in this way is called a shadow. It gets one task at a time, after the operator has
-//! signed its real response. It takes only idle processor time. What it writes to the AVS's key-value store is in a copy, which is thrown
-//! away. The node never signs or sends what a shadow returns.
+//! A proposed bundle that runs this way is called a shadow. It gets one task at a time, after the operator has signed its real response,
+//! and uses only idle CPU time. Its writes go to a disposable copy of the AVS's key-value store. The node never signs or sends what a
+//! shadow returns.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,10 +20,10 @@ use crate::logic::versions::ShadowLogic;
 use crate::signing::guard::SignedResponse;
 use crate::status::ShadowStatus;
 
-/// Largest number of tasks that wait for a comparison. Further tasks are not compared.
-const QUEUE: usize = 64;
+/// Tasks that may wait for a comparison. Further tasks are skipped.
+const MAX_QUEUED_SAMPLES: usize = 64;
 
-/// A task with the answers that the active bundle gave.
+/// A task with the active bundle's responses.
 struct Sample {
     task: Task,
     seen: Vec<Observation>,
@@ -33,7 +33,7 @@ struct Sample {
 }
 
 struct RunningShadow {
-    /// Number of activations before the proposal. A bundle that is proposed again has a new trial.
+    /// Number of activations before the proposal. A bundle that is proposed again gets a new shadow run.
     sequence: u64,
     logic: Arc<dyn ShadowLogic>,
     status: ShadowStatus,
@@ -43,7 +43,7 @@ struct RunningShadow {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Passed,
-    /// Says how many answers differed, and describes the first difference.
+    /// States how many responses differed, and describes the first difference.
     Failed(String),
 }
 
@@ -51,13 +51,13 @@ pub(crate) enum Verdict {
 pub(crate) struct Shadows {
     running: Mutex<BTreeMap<B256, RunningShadow>>,
     samples: mpsc::Sender<Sample>,
-    /// For [`run`].
+    /// Consumed by [`run`].
     queue: tokio::sync::Mutex<mpsc::Receiver<Sample>>,
 }
 
 impl Shadows {
     pub fn new() -> Self {
-        let (samples, queue) = mpsc::channel(QUEUE);
+        let (samples, queue) = mpsc::channel(MAX_QUEUED_SAMPLES);
         Self { running: Mutex::default(), samples, queue: queue.into() }
     }
 
@@ -67,7 +67,7 @@ impl Shadows {
         self.running.lock().insert(digest, RunningShadow { sequence: state.activations, logic, status });
     }
 
-    /// Ends the shadows that nobody proposes any more.
+    /// Stops the shadows that are no longer proposed.
     pub fn retain(&self, state: &State) {
         let is_proposed =
             |digest: &B256, sequence: u64| state.activations == sequence && state.proposals.contains_key(digest);
@@ -128,14 +128,14 @@ fn verdict(status: &ShadowStatus) -> Option<Verdict> {
     let ShadowStatus { tasks, differences, compared, different, example } = status;
     if different > differences {
         let example = example.as_deref().unwrap_or_default();
-        let why = format!("in the shadow its answers to {different} of {compared} tasks differ; {example}");
+        let why = format!("in the shadow run, its responses to {different} of {compared} tasks differ; {example}");
         return Some(Verdict::Failed(why));
     }
     (compared >= tasks).then_some(Verdict::Passed)
 }
 
-/// Describes the first difference between a shadow's answers and the real ones. Returns an error if this node could not
-/// run the shadow properly, for example because the node is busy. That says nothing about the bundle.
+/// Describes the first difference between a shadow's responses and the real ones. Returns an error if this node could not run the shadow
+/// properly, for example because it is busy. Such an error says nothing about the bundle.
 fn difference(sample: &Sample, answers: Result<Vec<Signable>, CallError>) -> Result<Option<String>, CallError> {
     let index = sample.task.index;
     let answers: BTreeSet<(ResponseKey, B256)> = match answers {
@@ -146,7 +146,7 @@ fn difference(sample: &Sample, answers: Result<Vec<Signable>, CallError>) -> Res
         Err(error @ (CallError::Busy | CallError::Deadline | CallError::Internal(_) | CallError::RetryAfter(_))) => {
             return Err(error);
         }
-        Err(error) => return Ok(Some(format!("it has no answer to task {index}: {error}"))),
+        Err(error) => return Ok(Some(format!("it has no response to task {index}: {error}"))),
     };
     let first = answers.symmetric_difference(&sample.answers).next();
     Ok(first.map(|(key, _)| format!("first to task {index}, under key {key}")))
@@ -157,7 +157,7 @@ pub(crate) async fn run(bundles: Arc<Bundles>) {
     let Bundles { ctx, shadows, .. } = &*bundles;
     let mut samples = shadows.queue.lock().await;
     while let Some(sample) = samples.recv().await {
-        // Skip the sample if another bundle has become active since. The sample has only the answers of the old one.
+        // Skip the sample if another bundle has been activated since: it holds only the old bundle's responses.
         if ctx.ledger.read(|state| state.bundle != sample.bundle) {
             continue;
         }

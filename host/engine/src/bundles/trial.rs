@@ -1,7 +1,7 @@
-//! Judges whether the active version of the plugin does worse than the one before it.
+//! Decides whether the active plugin version performs worse than its predecessor.
 //!
-//! Web services give different operators different values now and then, and this says nothing about the version. Each operator counts how
-//! often its own answers differed before the change, and complains only when they differ clearly more often since then.
+//! Web services occasionally give operators different values, regardless of the version. So each operator measures how often its own
+//! responses differed before the upgrade, and reports only a significantly higher rate afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,47 +10,47 @@ use eigenshift_ledger::state::first_index;
 use eigenshift_types::B256;
 use serde::{Deserialize, Serialize};
 
-/// How many tasks before the change count.
-pub(super) const HISTORY: usize = 128;
+/// Number of tasks before the upgrade that form the baseline.
+pub(super) const BASELINE_TASKS: usize = 128;
 
-/// What an operator knows of its answers to the tasks of a version.
+/// An operator's disagreement statistics for one version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Record {
+pub(super) struct DisagreementRate {
     pub tasks: u64,
-    /// Tasks in which its answer differed from the others'.
+    /// Tasks in which its response differed from the others'.
     pub differing: u64,
 }
 
-impl Record {
+impl DisagreementRate {
     pub fn add(&mut self, differs: bool) {
         self.tasks += 1;
         self.differing += u64::from(differs);
     }
 
-    /// Whether more answers differ than chance explains, if they differed as often as `before`.
+    /// Whether more responses differ than chance explains, given the rate in `before`.
     pub fn is_worse_than(self, before: Self) -> bool {
-        // Two differences in 60 tasks stand for what a few tasks cannot show.
+        // A prior of two differences in 60 tasks compensates for a small baseline.
         let seen = before.tasks + 60;
         let usual = before.differing + 2;
-        // Expected are tasks * usual / seen. More by one and by five times the expected deviation, its root, is no chance. All sides
-        // are multiplied with `seen`.
+        // The expected count is tasks * usual / seen, and its standard deviation is the square root of that. An excess of more than one
+        // plus five deviations is significant. All terms are scaled by `seen`.
         let expected = self.tasks * usual;
         let beyond = (self.differing * seen).saturating_sub(expected + seen);
         beyond.saturating_mul(beyond) > 25 * expected * seen
     }
 }
 
-/// In which order this node saw versions become active. The ledger forgets that when a publisher brings one back.
+/// The order in which this node saw versions become active. The ledger loses that order when a publisher restores a version.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct History {
-    /// The active version, and before it those that it has replaced.
+    /// The active version, preceded by those that it replaced.
     line: Vec<B256>,
-    /// Versions that the cluster has left for an older one.
+    /// Versions that the cluster has rolled back.
     pub left: BTreeSet<B256>,
 }
 
 impl History {
-    pub fn see(&mut self, state: &State) {
+    pub fn update(&mut self, state: &State) {
         let is_known = |digest: &B256| *digest == state.bundle || state.former_bundles.contains(digest);
         self.line.retain(is_known);
         self.left.retain(|digest| state.former_bundles.contains(digest));
@@ -64,15 +64,15 @@ impl History {
     }
 }
 
-/// The version to go back to when the active one fails: the newest former one that the cluster has not left for an older one. `left` are
-/// those of this node's [`History`]. For the time before it, the kept tasks show in which order versions were active.
-pub(crate) fn last_good(state: &State, left: &BTreeSet<B256>) -> Option<B256> {
+/// The rollback target if the active version fails: the most recent former version that was not itself rolled back. `left` comes from this
+/// node's [`History`]. For the time before that history, the retained tasks show the order of activations.
+pub(crate) fn rollback_target(state: &State, left: &BTreeSet<B256>) -> Option<B256> {
     let mut runs: BTreeMap<B256, BTreeSet<u64>> = BTreeMap::new();
     for task in state.tasks.values() {
         runs.entry(task.spec.bundle_digest).or_default().insert(task.first_created_at);
     }
     let span = |digest: &B256| runs.get(digest).and_then(|run| Some((*run.first()?, *run.last()?)));
-    // The cluster's first version has no number, which is less than any.
+    // The cluster's first version has no number, and `None` sorts before all numbers.
     let number = |digest: &B256| state.publications.get(digest).map(|publication| publication.sequence);
     let is_between = |(first, last)| runs.keys().filter_map(span).any(|(older, newer)| older < first && newer > last);
     let was_left = |digest: &B256| {
@@ -81,7 +81,7 @@ pub(crate) fn last_good(state: &State, left: &BTreeSet<B256>) -> Option<B256> {
     state.former_bundles.iter().rev().find(|digest| !was_left(digest) && !super::is_revoked(state, **digest)).copied()
 }
 
-/// Says who or what made the active version active. `failure`: what was wrong with the version before it, if this node saw it.
+/// Describes who or what activated the active version. `failure` is the previous version's failure, if this node saw it.
 pub(super) fn reason(state: &State, failure: Option<&str>) -> String {
     let publication = state.publications.get(&state.bundle);
     let publication = publication.filter(|publication| publication.sequence + 1 == state.activations);
@@ -89,11 +89,11 @@ pub(super) fn reason(state: &State, failure: Option<&str>) -> String {
     match (publication, service) {
         (Some(publication), Some(service)) => {
             let who = publication.publisher(service, state.bundle).unwrap_or_default();
-            format!("its publisher {who} made it the newest")
+            format!("its publisher {who} activated it")
         }
         _ if Some(state.activations) == first_activation(state) => "the cluster began with it".to_owned(),
         _ => {
-            format!("the version after it was taken back: {}", failure.unwrap_or("it failed for a third of the stake"))
+            format!("the version after it was rolled back: {}", failure.unwrap_or("it failed for a third of the stake"))
         }
     }
 }
@@ -102,14 +102,14 @@ fn first_activation(state: &State) -> Option<u64> {
     state.cluster.as_ref().map_or(Some(0), |cluster| first_index(cluster.epoch).map(u64::from))
 }
 
-/// Says for which members the active version fails.
+/// Describes the members for which the active version fails.
 pub(super) fn failure(state: &State) -> Option<String> {
     let silent = state.no_answers.iter().map(|(node, why)| format!("no answer on node {node}: {why}"));
     let tasks = state.trial.tasks;
     let differing = eigenshift_ledger::apply::bundles::dissents(state, |_| eigenshift_types::U256::from(1));
     let differing = differing
         .iter()
-        .map(|(node, differs)| format!("other answers on node {node} in {} of {tasks} tasks", differs.len()));
+        .map(|(node, differs)| format!("differing responses on node {node} in {} of {tasks} tasks", differs.len()));
     let all: Vec<String> = silent.chain(differing).collect();
     (!all.is_empty()).then(|| all.join("; "))
 }
@@ -122,7 +122,7 @@ mod tests {
     use eigenshift_testing::ledger::Sim;
 
     #[test]
-    fn a_version_that_the_cluster_has_left_for_an_older_one_never_comes_back_by_itself() {
+    fn a_rolled_back_version_is_never_reactivated_automatically() {
         let mut sim = Sim::with(|settings| (settings.rotation.mode, settings.max_open_tasks) = (Mode::Assignment, 8));
         for index in 0..4 {
             sim.log_as(0, &sim.create(index, false));
@@ -135,7 +135,7 @@ mod tests {
                 task.spec.bundle_digest = *bundle;
             }
             state.former_bundles = former.iter().copied().collect();
-            last_good(&state, &BTreeSet::new())
+            rollback_target(&state, &BTreeSet::new())
         };
         assert_eq!(after(&[old, bad], &[old]), Some(old));
         assert_eq!(after(&[old, bad, old], &[bad]), None);
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_knows_the_last_good_version_when_the_ledger_has_forgotten_all_tasks() {
+    fn a_node_knows_the_rollback_target_when_the_ledger_has_forgotten_all_tasks() {
         let after = |order: &[u8]| {
             let mut state = State::default();
             let mut history = History::default();
@@ -153,9 +153,9 @@ mod tests {
                 state
                     .publications
                     .insert(version, crate::Publication { sequence, shadow: None, signature: Default::default() });
-                history.see(&state);
+                history.update(&state);
             }
-            last_good(&state, &history.left).map(|digest| digest[0])
+            rollback_target(&state, &history.left).map(|digest| digest[0])
         };
         assert_eq!(
             [&[1, 2][..], &[1, 2, 1], &[1, 2, 1, 3], &[1, 2, 1, 2, 3], &[1, 0]].map(after),
@@ -164,7 +164,7 @@ mod tests {
     }
 
     fn is_worse(differing: u64, tasks: u64, before: (u64, u64)) -> bool {
-        Record { tasks, differing }.is_worse_than(Record { tasks: before.1, differing: before.0 })
+        DisagreementRate { tasks, differing }.is_worse_than(DisagreementRate { tasks: before.1, differing: before.0 })
     }
 
     #[test]

@@ -1,23 +1,23 @@
-//! Which leaders this node accuses, and which ones the voters have suspended. These rules are pure. Times are monotonic.
+//! Tracks which leaders this node accuses, and which ones the voters have suspended. These rules are pure. Times are monotonic.
 //!
-//! An accusation names a member, not a term, and nothing in the ledger ends it. So a leader escapes it neither by a new election, nor by
-//! marking its successors down, nor by dropping complaints. It ends when the member lets others lead.
+//! An accusation names a member, not a term, and nothing in the ledger clears it. So a leader cannot escape it by winning a new election,
+//! marking its successors as down, or dropping complaints. It is cleared when the member lets others lead.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use eigenshift_types::NodeId;
 
-/// Looks for which the leader is remembered.
-const MAX_LOOKS: usize = 128;
+/// Length of the leader history, which gets one sample per check.
+const MAX_SAMPLES: usize = 128;
 
 struct Accusation {
     why: String,
-    /// When the newest evidence came.
+    /// When the latest evidence arrived.
     raised: Duration,
-    /// For how long the member has led since the first evidence.
+    /// How long the member has led since the first evidence.
     led: Duration,
-    /// For how long members that are not accused have led since the newest evidence.
+    /// How long unaccused members have led since the latest evidence.
     others_led: Duration,
 }
 
@@ -25,14 +25,14 @@ pub(crate) struct Accusations {
     own: NodeId,
     /// [`Timeouts::overdue`](crate::Timeouts::overdue). All times here are multiples of it.
     unit: Duration,
-    /// Members that can be accused at a time: fewer than half of the voters, so that another one can be elected.
+    /// How many members can be accused at once: fewer than half of the voters, so that another one can be elected.
     capacity: usize,
-    /// Who led at the last looks, oldest first.
+    /// The leader at each recent check, oldest first.
     leaders: VecDeque<(Duration, Option<NodeId>)>,
     open: BTreeMap<NodeId, Accusation>,
-    /// Since when members are suspended.
+    /// When each member was suspended.
     suspended: BTreeMap<NodeId, Duration>,
-    /// The leader that each other voter has last proposed to leave, and when.
+    /// The leader that each other voter last proposed to abandon, and when.
     opposed: BTreeMap<NodeId, (NodeId, Duration)>,
 }
 
@@ -49,12 +49,12 @@ impl Accusations {
         }
     }
 
-    /// Notes who leads now.
-    pub(super) fn see(&mut self, leader: Option<NodeId>, voters: usize, now: Duration) {
-        let (last_look, former) = self.leaders.back().copied().unwrap_or((now, None));
-        let elapsed = now.saturating_sub(last_look);
+    /// Records the current leader.
+    pub(super) fn record_leader(&mut self, leader: Option<NodeId>, voters: usize, now: Duration) {
+        let (last_check, former) = self.leaders.back().copied().unwrap_or((now, None));
+        let elapsed = now.saturating_sub(last_check);
         self.capacity = (voters.saturating_sub(1) / 2).max(1);
-        if self.leaders.len() >= MAX_LOOKS {
+        if self.leaders.len() >= MAX_SAMPLES {
             self.leaders.pop_front();
         }
         self.leaders.push_back((now, leader));
@@ -86,15 +86,15 @@ impl Accusations {
         self.open.insert(node, Accusation { why: why.to_owned(), raised: now, led, others_led: Duration::ZERO });
     }
 
-    /// Accuses each member that has led for a third of the last `span`. So a leader that has just taken over gets no blame, and two that
-    /// take turns both do.
+    /// Accuses each member that has led for at least a third of the last `span`. This spares a leader that has just taken over, and catches
+    /// two that take turns.
     pub fn accuse_recent(&mut self, span: Duration, why: &str, now: Duration) {
         let recent = self.leaders.iter().filter(|(at, _)| now.saturating_sub(*at) <= span);
         let leaders: Vec<Option<NodeId>> = recent.map(|(_, leader)| *leader).collect();
         let share = |node: &NodeId| leaders.iter().filter(|leader| **leader == Some(*node)).count();
         let mut blamed: Vec<NodeId> = leaders.iter().flatten().copied().collect::<BTreeSet<_>>().into_iter().collect();
         blamed.retain(|node| share(node) * 3 >= leaders.len());
-        // If not all fit, the one that has led last stays.
+        // If capacity is exceeded, the most recent leader stays accused.
         blamed.sort_by_key(|node| leaders.iter().rposition(|leader| *leader == Some(*node)));
         for node in blamed {
             self.accuse(node, why, now);
@@ -106,7 +106,7 @@ impl Accusations {
         self.open.get(&node).map(|accusation| accusation.why.as_str())
     }
 
-    /// Whether a member has led on for so long that it cannot be trying to hand over.
+    /// Whether an accused member has kept leading for longer than a leadership transfer could take.
     pub(super) fn is_defiant(&self, node: NodeId) -> bool {
         self.open.get(&node).is_some_and(|accusation| accusation.led >= self.unit / 3)
     }
@@ -115,12 +115,12 @@ impl Accusations {
         self.opposed.insert(voter, (leader, now));
     }
 
-    /// Whether a voter has lately proposed to leave this leader.
+    /// Whether a voter has recently proposed to abandon this leader.
     pub(super) fn has_opposed(&self, voter: NodeId, leader: NodeId) -> bool {
         self.opposed.get(&voter).is_some_and(|(opposed, _)| *opposed == leader)
     }
 
-    /// This node leaves a leader, and reports it as unfit for some minutes.
+    /// Abandons a leader. This node then reports it as unhealthy for a few minutes.
     pub(super) fn suspend(&mut self, node: NodeId, now: Duration) {
         if node == self.own {
             return;
@@ -137,7 +137,8 @@ impl Accusations {
         self.suspended.keys().copied().collect()
     }
 
-    /// The members that this node neither follows nor elects now: all suspended ones, until the successor of the last one is elected.
+    /// The members that this node currently neither follows nor votes for: all suspended ones, while the last one's successor is being
+    /// elected.
     pub(super) fn shunned(&self, now: Duration) -> BTreeSet<NodeId> {
         let is_electing = self.suspended.values().any(|since| now.saturating_sub(*since) < self.unit / 4);
         if is_electing { self.suspended() } else { BTreeSet::new() }
@@ -162,7 +163,7 @@ mod tests {
         fn follow(&mut self, leader: u64, seconds: u64) {
             for _ in 0..seconds {
                 self.now += Duration::from_secs(1);
-                self.accusations.see(Some(NodeId(leader)), 7, self.now);
+                self.accusations.record_leader(Some(NodeId(leader)), 7, self.now);
             }
         }
 
@@ -180,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_hands_over_is_forgiven_and_one_that_stays_for_20_seconds_is_defiant() {
+    fn a_leader_that_transfers_leadership_is_forgiven_and_one_that_stays_for_20_seconds_is_defiant() {
         let mut voter = Voter::new();
         voter.follow(2, 30);
         voter.accuse_recent();

@@ -1,4 +1,4 @@
-//! When this node last heard the other members. It asks them when its operator wants to know.
+//! Tracks when this node last heard from each member. Members are polled on demand, when the operator asks.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -6,84 +6,83 @@ use std::time::Duration;
 use eigenshift_types::NodeId;
 use parking_lot::Mutex;
 
-/// A member that needs longer for an answer, or its disk for a log entry, is slow. A message around the world and back takes
-/// up to 0.3 s.
-const SLOW: Duration = Duration::from_millis(350);
-/// A lost message is sent again after at least 0.2 s.
-const RESENT: Duration = Duration::from_millis(150);
-/// How many answers of a member count.
-const RECENT: usize = 16;
-/// A member whose answers came late so often has a bad connection.
-const OFTEN: usize = 3;
+/// A member is slow if a reply, or a log write to its disk, takes this long. A round trip around the world takes up to 0.3 s.
+const SLOW_THRESHOLD: Duration = Duration::from_millis(350);
+/// A reply this much slower than the fastest one counts as late: a retransmission takes at least 0.2 s.
+const LATE_MARGIN: Duration = Duration::from_millis(150);
+/// Number of recent replies that are tracked per member.
+const MAX_SAMPLES: usize = 16;
+/// This many late replies indicate a bad connection.
+const LATE_REPLIES_THRESHOLD: usize = 3;
 
-/// How fast a member is.
 #[derive(Clone, Copy)]
-pub(crate) struct Pace {
-    /// How long it took to answer a question.
-    pub answer: Duration,
-    /// How long its disk needs for a log entry, as the member says.
+pub(crate) struct Latency {
+    /// Round-trip time of a request.
+    pub round_trip: Duration,
+    /// How long its disk takes to write a log entry, as the member reports it.
     pub disk: Duration,
 }
 
 struct Contact {
-    /// When the member last answered, or was first asked if it never answered (monotonic).
+    /// When the member last replied, or when it was first polled if it never has (monotonic).
     since: Duration,
-    /// Whether it answered the last question.
-    answers: bool,
-    /// How long its last answers took.
-    took: VecDeque<Duration>,
+    /// Whether it replied to the last poll.
+    is_responsive: bool,
+    /// Recent round-trip times.
+    round_trips: VecDeque<Duration>,
     disk: Duration,
 }
 
-/// The answers of the other members since the AVS started here.
+/// The responsiveness of the other members since the AVS started on this node.
 #[derive(Default)]
 pub(crate) struct Contacts(Mutex<BTreeMap<NodeId, Contact>>);
 
 impl Contacts {
-    /// Notes which members have answered a question. Forgets all that were not asked.
-    pub fn note(&self, answers: &BTreeMap<NodeId, Option<Pace>>, now: Duration) {
+    /// Records the results of a poll. Forgets members that were not polled.
+    pub fn note(&self, results: &BTreeMap<NodeId, Option<Latency>>, now: Duration) {
         let mut contacts = self.0.lock();
-        contacts.retain(|node, _| answers.contains_key(node));
-        for (node, pace) in answers {
-            let new = Contact { since: now, answers: false, took: VecDeque::new(), disk: Duration::ZERO };
+        contacts.retain(|node, _| results.contains_key(node));
+        for (node, latency) in results {
+            let new = Contact { since: now, is_responsive: false, round_trips: VecDeque::new(), disk: Duration::ZERO };
             let contact = contacts.entry(*node).or_insert(new);
-            // The first answer also includes the time to open the connection.
-            let had_answered = std::mem::replace(&mut contact.answers, pace.is_some());
-            let Some(Pace { answer, disk }) = *pace else { continue };
-            (contact.since, contact.disk) = (now, disk);
-            if had_answered {
-                contact.took.truncate(RECENT - 1);
-                contact.took.push_front(answer);
+            // The first reply also includes the connection setup time.
+            let was_responsive = std::mem::replace(&mut contact.is_responsive, latency.is_some());
+            let Some(Latency { round_trip, disk }) = *latency else { continue };
+            contact.since = now;
+            contact.disk = disk;
+            if was_responsive {
+                contact.round_trips.truncate(MAX_SAMPLES - 1);
+                contact.round_trips.push_front(round_trip);
             }
         }
     }
 
     /// How many of the voters this node reaches, itself included.
     pub fn reached(&self, own: NodeId, voters: &BTreeSet<NodeId>) -> usize {
-        voters.iter().filter(|voter| **voter == own || self.answers(**voter)).count()
+        voters.iter().filter(|voter| **voter == own || self.is_responsive(**voter)).count()
     }
 
-    /// Whether a member answered the last question. True if it was never asked.
-    pub fn answers(&self, node: NodeId) -> bool {
-        self.0.lock().get(&node).is_none_or(|contact| contact.answers)
+    /// Whether a member replied to the last poll. True if it was never polled.
+    pub fn is_responsive(&self, node: NodeId) -> bool {
+        self.0.lock().get(&node).is_none_or(|contact| contact.is_responsive)
     }
 
-    /// Says why a member is slow, if it is.
+    /// Describes why a member is slow, if it is.
     pub fn slowness(&self, node: NodeId) -> Option<String> {
         let contacts = self.0.lock();
-        let Contact { took, disk, .. } = contacts.get(&node)?;
-        if *disk >= SLOW {
+        let Contact { round_trips, disk, .. } = contacts.get(&node)?;
+        if *disk >= SLOW_THRESHOLD {
             return Some(format!("slow: its disk needs {:.1} s for a log entry", disk.as_secs_f64()));
         }
-        let fastest = took.iter().min()?;
-        if *fastest >= SLOW {
-            return Some(format!("slow: it needs {:.1} s to answer", fastest.as_secs_f64()));
+        let fastest = round_trips.iter().min()?;
+        if *fastest >= SLOW_THRESHOLD {
+            return Some(format!("slow: it needs {:.1} s to reply", fastest.as_secs_f64()));
         }
-        let late = took.iter().filter(|answer| **answer >= *fastest + RESENT).count();
-        (late >= OFTEN).then(|| format!("slow: {late} of its last {} answers came late", took.len()))
+        let late = round_trips.iter().filter(|time| **time >= *fastest + LATE_MARGIN).count();
+        (late >= LATE_REPLIES_THRESHOLD).then(|| format!("slow: {late} of its last {} replies were late", round_trips.len()))
     }
 
-    /// For how long a member has not answered. None if it was never asked.
+    /// Time since a member's last reply. None if it was never polled.
     pub fn silence(&self, node: NodeId, now: Duration) -> Option<Duration> {
         Some(now.saturating_sub(self.0.lock().get(&node)?.since))
     }
@@ -94,34 +93,35 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_that_is_dead_since_the_start_is_silent_since_the_first_question() {
-        let (contacts, [dead, well]) = (Contacts::default(), [1, 2].map(NodeId));
+    fn a_member_that_never_replied_is_silent_since_the_first_poll() {
+        let contacts = Contacts::default();
+        let [dead, live] = [1, 2].map(NodeId);
         let silence = |node, now| contacts.silence(node, Duration::from_secs(now)).map(|silence| silence.as_secs());
         assert_eq!(silence(dead, 10), None);
         for now in [10, 70] {
-            contacts.note(&[(dead, None), (well, Some(pace(1, 1)))].into(), Duration::from_secs(now));
+            contacts.note(&[(dead, None), (live, Some(latency(1, 1)))].into(), Duration::from_secs(now));
         }
-        assert_eq!((silence(dead, 75), silence(well, 75)), (Some(65), Some(5)));
+        assert_eq!((silence(dead, 75), silence(live, 75)), (Some(65), Some(5)));
     }
 
-    fn pace(answer: u64, disk: u64) -> Pace {
-        Pace { answer: Duration::from_millis(answer), disk: Duration::from_millis(disk) }
+    fn latency(round_trip: u64, disk: u64) -> Latency {
+        Latency { round_trip: Duration::from_millis(round_trip), disk: Duration::from_millis(disk) }
     }
 
     #[test]
-    fn a_member_is_slow_if_its_disk_is_or_its_answers_are_late() {
+    fn a_member_is_slow_if_its_disk_is_slow_or_its_replies_are_late() {
         let contacts = Contacts::default();
         let node = NodeId(1);
-        let after = |answer, disk| {
-            contacts.note(&[(node, Some(pace(answer, disk)))].into(), Duration::ZERO);
+        let after = |round_trip, disk| {
+            contacts.note(&[(node, Some(latency(round_trip, disk)))].into(), Duration::ZERO);
             contacts.slowness(node).unwrap_or_default()
         };
-        assert_eq!(after(900, 1), "", "this answer includes the time to open the connection");
-        assert_eq!(after(400, 1), "slow: it needs 0.4 s to answer");
+        assert_eq!(after(900, 1), "", "this reply includes the time to open the connection");
+        assert_eq!(after(400, 1), "slow: it needs 0.4 s to reply");
         assert_eq!((after(20, 1), after(220, 1)), (String::new(), String::new()));
-        assert_eq!(after(220, 1), "slow: 3 of its last 4 answers came late");
+        assert_eq!(after(220, 1), "slow: 3 of its last 4 replies were late");
         assert_eq!(after(20, 1_000), "slow: its disk needs 1.0 s for a log entry");
-        for _ in 0..RECENT {
+        for _ in 0..MAX_SAMPLES {
             after(20, 1);
         }
         assert_eq!(after(20, 1), "");

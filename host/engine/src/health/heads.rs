@@ -1,4 +1,4 @@
-//! Compares this node's chain with those of the other voters.
+//! Compares this node's chain head with those of the other voters.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,53 +7,53 @@ use eigenshift_types::NodePublicKey;
 use futures::future::join_all;
 use parking_lot::Mutex;
 
-use super::{ANSWER, Health};
+use super::{REPLY_TIMEOUT, Health};
 use crate::rpc::requests;
 
-/// An endpoint that lacks so many blocks is behind.
-const BEHIND: u64 = 3;
+/// An endpoint that lags by this many blocks is behind.
+const LAG_THRESHOLD_BLOCKS: u64 = 3;
 
-/// The newest blocks that other hosts knew when an AVS of this host last asked them. So it does not matter how many AVSs two
+/// Caches the chain heads that other hosts reported to any AVS on this host, so that polling does not grow with the number of AVSs that two
 /// hosts share.
 #[derive(Default)]
 pub(crate) struct PeerHeads(Mutex<BTreeMap<(u64, NodePublicKey), PeerHead>>);
 
 struct PeerHead {
     number: u64,
-    /// When the host said it (monotonic).
+    /// When the host reported it (monotonic).
     at: Duration,
 }
 
 impl PeerHeads {
-    const FRESH: Duration = Duration::from_secs(1);
+    const TTL: Duration = Duration::from_secs(1);
 
-    /// Notes the number of the newest block that a host knows.
+    /// Records a host's head block number.
     pub fn note(&self, chain_id: u64, host: NodePublicKey, number: u64, now: Duration) {
         let mut known = self.0.lock();
-        known.retain(|_, head| now.saturating_sub(head.at) < Self::FRESH);
+        known.retain(|_, head| now.saturating_sub(head.at) < Self::TTL);
         known.insert((chain_id, host), PeerHead { number, at: now });
     }
 
-    /// Returns what a host has said within the last second.
+    /// Returns the head that a host has reported within the last second.
     pub fn get(&self, chain_id: u64, host: NodePublicKey, now: Duration) -> Option<u64> {
         let known = self.0.lock();
-        known.get(&(chain_id, host)).filter(|head| now.saturating_sub(head.at) < Self::FRESH).map(|head| head.number)
+        known.get(&(chain_id, host)).filter(|head| now.saturating_sub(head.at) < Self::TTL).map(|head| head.number)
     }
 }
 
-/// Whether an endpoint with the head `own` lacks blocks that most voters know.
+/// Whether an endpoint with the head `own` lags behind the majority of voters.
 pub(super) const fn lacks_blocks(own: u64, common: u64) -> bool {
-    own.saturating_add(BEHIND) <= common
+    own.saturating_add(LAG_THRESHOLD_BLOCKS) <= common
 }
 
-/// The newest block number that more than half of the voters have reached. There is one head for each voter, none if it is silent.
-fn reached_by_most(mut heads: Vec<Option<u64>>) -> Option<u64> {
+/// The highest block number that a majority of voters has reached. `heads` has one entry per voter, `None` if it did not reply.
+fn majority_head(mut heads: Vec<Option<u64>>) -> Option<u64> {
     heads.sort_unstable_by(|a, b| b.cmp(a));
     *heads.get(heads.len() / 2)?
 }
 
 impl Health {
-    /// The newest block number that more than half of the voters have reached. None if too few of them answer.
+    /// The highest block number that a majority of voters has reached. None if too few of them reply.
     pub(super) async fn common_head(&self) -> Option<u64> {
         let ctx = &self.ctx;
         let voters = ctx.ledger.read(|state| state.voters.clone());
@@ -66,15 +66,15 @@ impl Health {
             if let Some(head) = self.peer_heads.get(chain, host, ctx.now()) {
                 return Some(head);
             }
-            let answer = ctx.group.ask(*voter, requests::HEAD, bytes::Bytes::new(), ANSWER).await.ok()?;
-            let head = serde_json::from_slice(&answer).ok()?;
+            let reply = ctx.group.ask(*voter, requests::HEAD, bytes::Bytes::new(), REPLY_TIMEOUT).await.ok()?;
+            let head = serde_json::from_slice(&reply).ok()?;
             self.peer_heads.note(chain, host, head, ctx.now());
             Some(head)
         });
-        reached_by_most(join_all(heads).await)
+        majority_head(join_all(heads).await)
     }
 
-    /// Whether this node's chain lacks blocks that most voters know. Then it cannot say what is not on the chain.
+    /// Whether this node's chain lags behind the majority of voters. If so, it cannot conclude that something is not on chain.
     pub async fn is_behind(&self) -> bool {
         let common = self.common_head().await;
         let own = self.ctx.chain.head().await;
@@ -90,9 +90,9 @@ mod tests {
 
     #[test]
     fn an_endpoint_is_behind_when_it_lacks_three_blocks_that_most_voters_have() {
-        assert_eq!(reached_by_most(vec![Some(7), Some(u64::MAX), Some(9)]), Some(9), "one liar moves nothing");
-        assert_eq!(reached_by_most(vec![Some(7), None, Some(9), Some(8)]), Some(7));
-        assert_eq!(reached_by_most(vec![Some(7), None, Some(9), None]), None);
+        assert_eq!(majority_head(vec![Some(7), Some(u64::MAX), Some(9)]), Some(9), "one Byzantine voter cannot move it");
+        assert_eq!(majority_head(vec![Some(7), None, Some(9), Some(8)]), Some(7));
+        assert_eq!(majority_head(vec![Some(7), None, Some(9), None]), None);
         assert_eq!([6, 7].map(|own| lacks_blocks(own, 9)), [true, false]);
     }
 

@@ -1,5 +1,5 @@
-//! Acts on this node's [accusations](super::accusations): asks the leader to hand over, and leaves it together with most voters if it
-//! does not.
+//! Acts on this node's [accusations](super::accusations): asks the leader to transfer leadership and, if it does not, abandons it together
+//! with a majority of voters.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,10 +12,10 @@ use eigenshift_types::NodeId;
 use futures::future::join_all;
 
 use super::standstill::Standstill;
-use super::{ANSWER, Health};
+use super::{REPLY_TIMEOUT, Health};
 use crate::rpc::requests;
 
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Time between two complaints to an accused leader, and between two polls of the voters.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(4);
 
@@ -28,8 +28,8 @@ pub(crate) async fn run(health: Arc<Health>) {
     loop {
         let leadership = *ctx.group.leadership().borrow();
         let voters = ctx.ledger.read(|state| state.voters.clone());
-        health.accusations.lock().see(leadership.leader, voters.len(), ctx.now());
-        standstill.look(&health);
+        health.accusations.lock().record_leader(leadership.leader, voters.len(), ctx.now());
+        standstill.check(&health);
         let turn = Some((leadership.leader, leadership.term));
         if let Some(leader) = leadership.leader.filter(|_| voters.contains(&ctx.identity.node))
             && (repeat.0 != turn || ctx.now() >= repeat.1)
@@ -37,19 +37,19 @@ pub(crate) async fn run(health: Arc<Health>) {
         {
             repeat = (turn, ctx.now() + REPEAT_INTERVAL);
             complain(&health, leader, why.clone());
-            if health.may_leave(leader) && most_agree(&health, &voters, leader).await {
+            if health.may_leave(leader) && majority_agrees(&health, &voters, leader).await {
                 ctx.counters.count("leader", "left");
-                tracing::warn!("this node leaves its leader, node {leader}, and suspends it for some minutes: {why}");
+                tracing::warn!("this node abandons its leader, node {leader}, and suspends it for a few minutes: {why}");
                 health.accusations.lock().suspend(leader, ctx.now());
             }
         }
         let shunned = health.accusations.lock().shunned(ctx.now());
         shunned.into_iter().for_each(|node| ctx.group.stop_following(node));
-        ctx.env.clock.sleep(LOOK_INTERVAL).await;
+        ctx.env.clock.sleep(CHECK_INTERVAL).await;
     }
 }
 
-/// Asks for another leader, unless the ledger has this node's request. An honest leader hands over when most voters have asked.
+/// Requests a new leader, unless the ledger already has this node's complaint. An honest leader steps aside when a majority complains.
 fn complain(health: &Health, leader: NodeId, evidence: String) {
     let ctx = &health.ctx;
     let kind = ComplaintKind::Withholding;
@@ -69,15 +69,15 @@ fn complain(health: &Health, leader: NodeId, evidence: String) {
     });
 }
 
-/// Whether more than half of the voters are ready to leave the leader, this node included. The ledger cannot say: the leader writes it.
-async fn most_agree(health: &Health, voters: &BTreeSet<NodeId>, leader: NodeId) -> bool {
+/// Whether a majority of voters, including this node, is ready to abandon the leader. The ledger cannot tell, because the leader writes it.
+async fn majority_agrees(health: &Health, voters: &BTreeSet<NodeId>, leader: NodeId) -> bool {
     let ctx = &health.ctx;
     let others = voters.iter().filter(|voter| ![ctx.identity.node, leader].contains(*voter));
-    let question = requests::json(&leader).unwrap_or_default();
+    let request = requests::json(&leader).unwrap_or_default();
     let asking = others.map(async |voter| {
-        match ctx.group.ask(*voter, requests::OPPOSES, question.clone(), ANSWER).await {
-            Ok(answer) => serde_json::from_slice(&answer).unwrap_or_default(),
-            // A voter with a new URL is out of reach until the leader passes that on, but its own questions arrive.
+        match ctx.group.ask(*voter, requests::OPPOSES, request.clone(), REPLY_TIMEOUT).await {
+            Ok(reply) => serde_json::from_slice(&reply).unwrap_or_default(),
+            // A voter with a new URL is unreachable until the leader replicates the change, but its own requests still arrive.
             Err(_) => health.accusations.lock().has_opposed(*voter, leader),
         }
     });

@@ -1,4 +1,4 @@
-//! Finds out when the leader's messages do not arrive. Such a node learns of no task and signs nothing, although its own calls work.
+//! Detects when the leader's messages do not arrive. Such a node learns of no tasks and signs nothing, although its outbound calls work.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,9 +11,9 @@ use crate::context::AvsContext;
 use crate::rpc::requests;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// Checks in a row without a leader's message until that is a health issue. An election takes less time.
+/// Consecutive checks without a message from a leader that make a health issue. An election takes less time.
 const MAX_MISSED: u32 = 3;
-/// The member that is asked tries this node for two seconds.
+/// The polled member itself spends up to two seconds probing this node.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_ASKED: usize = 5;
 
@@ -51,7 +51,7 @@ pub(crate) async fn run(health: Arc<Health>, is_outbound_only: bool) {
     }
 }
 
-/// A member that this node reaches, and that says that it cannot reach this node.
+/// A member that this node can reach, but that reports that it cannot reach this node.
 async fn cut_off_member(ctx: &AvsContext) -> Option<NodeId> {
     let own = ctx.identity.node;
     let voters = ctx.ledger.read(|state| state.voters.clone());
@@ -62,8 +62,8 @@ async fn cut_off_member(ctx: &AvsContext) -> Option<NodeId> {
     });
     let asked: Vec<NodeId> = peers.iter().take(MAX_ASKED).map(|peer| peer.node).collect();
     let asking = asked.into_iter().map(async |node: NodeId| {
-        let question = requests::json(&own).ok()?;
-        let reply = ctx.group.ask(node, requests::REACHES, question, REPLY_TIMEOUT).await.ok()?;
+        let request = requests::json(&own).ok()?;
+        let reply = ctx.group.ask(node, requests::REACHES, request, REPLY_TIMEOUT).await.ok()?;
         (reply.as_ref() == b"false").then_some(node)
     });
     join_all(asking).await.into_iter().flatten().next()

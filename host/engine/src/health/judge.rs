@@ -1,4 +1,4 @@
-//! Looks at this node and at the others once a second, and logs their obstacles.
+//! Checks the health of this node and of the others once a second, and records their health issues in the ledger.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,23 +10,22 @@ use eigenshift_ledger::{Command, State};
 use eigenshift_types::NodeId;
 
 use super::heads::lacks_blocks;
-use super::{ANSWER, Health};
+use super::{REPLY_TIMEOUT, Health};
 use crate::context::AvsContext;
 use crate::outbox::Funds;
 use crate::replication::ledger::CommandError;
 use crate::rpc::requests;
 use crate::signing::bls_key::BlsSigner;
 
-/// Time between two looks.
-const LOOK: Duration = Duration::from_secs(1);
-/// A node compares its chain with those of the others at every second look.
-const COMPARE_EVERY: u32 = 2;
-/// Time between two looks at signers outside this process, and the most that one may take.
-const SIGNERS: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A node compares its chain head with the others' at every second check.
+const CHECKS_PER_COMPARISON: u32 = 2;
+/// Time between two health checks of remote signers. Also the timeout of the BLS signer's check.
+const SIGNER_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 struct Judge {
-    looks: u32,
+    checks: u32,
     /// What [`Health::common_head`] returned at the last comparison.
     common_head: Option<u64>,
     is_behind: bool,
@@ -38,44 +37,44 @@ pub(crate) async fn run(health: Arc<Health>, funds: Arc<Funds>) {
     let mut judge = Judge::default();
     loop {
         let head = *ctx.chain.heads().borrow();
-        if health.own.lock().see_head(head.block, ctx.now()) {
-            health.clocks.see_block(&head, ctx.env.clock.as_ref());
+        if health.own.lock().record_head(head.block, ctx.now()) {
+            health.clocks.record_block(&head, ctx.env.clock.as_ref());
         }
         health.compare_clocks().await;
-        let obstacle = judge.own_obstacle(&health, &funds).await;
+        let obstacle = judge.own_issue(&health, &funds).await;
         health.own.lock().obstacle = obstacle;
         report(ctx, ctx.identity.node, obstacle).await;
         judge_others(&health).await;
         tokio::select! {
-            () = ctx.env.clock.sleep(LOOK) => {}
+            () = ctx.env.clock.sleep(CHECK_INTERVAL) => {}
             () = health.changed.notified() => {}
             () = funds.refused.notified() => {}
         }
     }
 }
 
-/// Finds out whether the signers outside this process work. Ends at once if there are none.
+/// Monitors the remote signers. Returns immediately if there are none.
 pub(crate) async fn watch_signers(health: Arc<Health>, sender: Arc<dyn Signer>, bls: Option<Arc<dyn BlsSigner>>) {
     let env = &health.ctx.env;
     loop {
         let bls = async {
-            Some(env.timeout(SIGNERS, bls.as_ref()?.health()).await.unwrap_or(Err("it does not answer".to_owned())))
+            Some(env.timeout(SIGNER_CHECK_INTERVAL, bls.as_ref()?.health()).await.unwrap_or(Err("it does not reply".to_owned())))
         };
         let (sender, bls) = futures::join!(sender.health(), bls);
         if sender.is_none() && bls.is_none() {
             return;
         }
         let signers = [("sender", sender), ("bls", bls)].into_iter();
-        health.own.lock().signers = signers.filter_map(|(name, well)| Some((name.to_owned(), well?.err()))).collect();
-        env.clock.sleep(SIGNERS).await;
+        health.own.lock().signers = signers.filter_map(|(name, result)| Some((name.to_owned(), result?.err()))).collect();
+        env.clock.sleep(SIGNER_CHECK_INTERVAL).await;
     }
 }
 
 impl Judge {
-    /// The obstacles that need a question to the endpoint come last: a silent endpoint would delay the report.
-    async fn own_obstacle(&mut self, health: &Health, funds: &Funds) -> Option<Obstacle> {
+    /// Checks that query the endpoint come last, because an unresponsive endpoint would delay the report.
+    async fn own_issue(&mut self, health: &Health, funds: &Funds) -> Option<Obstacle> {
         let ctx = &health.ctx;
-        self.looks = self.looks.wrapping_add(1);
+        self.checks = self.checks.wrapping_add(1);
         let has_bundle = ctx.active_logic().is_some();
         let known = health.own.lock().next(has_bundle, ctx.chain.silent_for(), ctx.now());
         if known.is_some() {
@@ -84,16 +83,15 @@ impl Judge {
         if !funds.can_pay().await {
             return Some(Obstacle::NoFunds);
         }
-        if self.looks.is_multiple_of(COMPARE_EVERY) {
+        if self.checks.is_multiple_of(CHECKS_PER_COMPARISON) {
             self.compare_chains(health).await;
         }
-        // Members of release 0.1 know no better word for a wrong clock.
+        // Members of release 0.1 have no separate variant for a wrong clock.
         let is_wrong = health.clocks.error(ctx.env.clock.as_ref()).is_some();
         (self.is_behind || is_wrong).then_some(Obstacle::ChainBehind)
     }
 
-    /// Compares this node's chain with what the others knew at the last comparison. So it does not matter who asks its
-    /// endpoint more often.
+    /// Compares this node's head with the others' heads at the previous comparison, so that differences in polling frequency do not matter.
     async fn compare_chains(&mut self, health: &Health) {
         let ctx = &health.ctx;
         let node = health.ctx.identity.node;
@@ -112,7 +110,7 @@ impl Judge {
     }
 }
 
-/// Reports the members that this node cannot reach or has suspended, and withdraws the reports that do not hold any more.
+/// Reports the members that this node cannot reach or has suspended, and withdraws reports that no longer hold.
 async fn judge_others(health: &Health) {
     let ctx = &health.ctx;
     let own = health.ctx.identity.node;
@@ -124,13 +122,13 @@ async fn judge_others(health: &Health) {
     });
     suspects.extend(health.own.lock().unreachable(now));
     let suspended = health.accusations.lock().suspended();
-    // Older ledger versions know no better reason.
+    // Older ledger versions have no more accurate variant.
     let obstacle = if ctx.ledger.read(State::version) >= 4 { Obstacle::Obstructive } else { Obstacle::Unreachable };
     for node in suspended.iter().filter(|_| is_voter) {
         report(ctx, *node, Some(obstacle)).await;
     }
     for node in suspects.difference(&suspended).copied() {
-        let reached = ctx.group.ask(node, requests::HEAD, bytes::Bytes::new(), ANSWER).await.is_ok();
+        let reached = ctx.group.ask(node, requests::HEAD, bytes::Bytes::new(), REPLY_TIMEOUT).await.is_ok();
         if reached {
             health.own.lock().see_delivery(node, true, now);
         }
@@ -140,7 +138,7 @@ async fn judge_others(health: &Health) {
     }
 }
 
-/// Logs what this node says about a member, unless the ledger has it already.
+/// Records this node's report about a member, unless the ledger already has it.
 async fn report(ctx: &AvsContext, node: NodeId, obstacle: Option<Obstacle>) {
     let own = ctx.identity.node;
     let known = ctx.ledger.read(|state| Some(state.members.get(&node)?.obstacles.get(&own).copied()));
@@ -151,12 +149,12 @@ async fn report(ctx: &AvsContext, node: NodeId, obstacle: Option<Obstacle>) {
     trace_report(node, obstacle, proposed.map(drop));
 }
 
-/// Tells the operator of a report only when the ledger has it. Until then it has no effect, and is proposed again.
+/// Tells the operator about a report only once it is committed. Until then it has no effect, and is retried.
 fn trace_report(node: NodeId, obstacle: Option<Obstacle>, proposed: Result<(), CommandError>) {
     match (proposed, obstacle) {
         (Ok(()), Some(obstacle)) => tracing::warn!("node {node} can neither lead nor aggregate: {obstacle}"),
         (Ok(()), None) => tracing::info!("node {node} can lead and aggregate again"),
-        (Err(error), _) => tracing::debug!(?obstacle, "the fitness of node {node} is not logged yet: {error}"),
+        (Err(error), _) => tracing::debug!(?obstacle, "the health of node {node} is not logged yet: {error}"),
     }
 }
 
@@ -194,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn the_operator_hears_of_a_change_of_fitness_only_when_the_ledger_has_it() {
+    fn a_health_change_is_reported_to_the_operator_only_once_it_is_committed() {
         let levels = |proposed: Result<(), CommandError>| {
             let seen = Arc::new(Mutex::new(Vec::new()));
             tracing::subscriber::with_default(Levels(Arc::clone(&seen)), || {
@@ -204,7 +202,7 @@ mod tests {
             });
             seen.lock().clone()
         };
-        assert_eq!(levels(Err(CommandError::NoLeader(LOOK))), [Level::DEBUG, Level::DEBUG]);
+        assert_eq!(levels(Err(CommandError::NoLeader(CHECK_INTERVAL))), [Level::DEBUG, Level::DEBUG]);
         assert_eq!(levels(Ok(())), [Level::WARN, Level::INFO]);
     }
 }

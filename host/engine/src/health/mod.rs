@@ -1,14 +1,14 @@
-//! Finds out who cannot lead or aggregate, and reports it to the cluster. The ledger then says who is fit.
+//! Detects members that cannot lead or aggregate, and reports them to the cluster. The ledger then decides who is healthy.
 //!
-//! Leadership and tasks pass over a member that is not fit. Each node judges itself. It also reports members that it cannot
-//! reach; that counts when more than half of the voters do.
+//! Leadership and task assignment skip unhealthy members. Each node assesses itself. It also reports members that it cannot reach, which
+//! takes effect when a majority of voters does the same.
 //!
 //! # Layout
-//! - this file: what the other parts tell and ask.
-//! - `own`: what this node has noticed, and its obstacles. [`judge`]: reports them once a second.
-//! - `heads`, `clocks`: whether this node's endpoint is behind, or its clock wrong. `contacts`: who answers, and how fast.
-//! - `accusations`: which leaders this node holds responsible for a fault. [`impeach`]: has them replaced.
-//! - `standstill`, `reach`: leaders that do nothing, or that nobody reaches. [`inbound`]: whether the leader reaches this node.
+//! - this file: the interface to the other parts of the engine.
+//! - `own`: this node's observations and health issues. [`judge`]: reports them once a second.
+//! - `heads`, `clocks`: whether this node's endpoint lags, or its clock is wrong. `contacts`: which members reply, and how fast.
+//! - `accusations`: which leaders this node holds responsible for a fault. [`impeach`]: gets them replaced.
+//! - `standstill`, [`reach`]: stalled or unreachable leaders. [`inbound`]: whether the leader reaches this node.
 
 mod accusations;
 mod clocks;
@@ -37,34 +37,34 @@ use accusations::Accusations;
 use clocks::Clocks;
 pub use clocks::clock_complaint;
 pub(crate) use contacts::Contacts;
-use contacts::Pace;
+use contacts::Latency;
 pub(crate) use heads::PeerHeads;
 use inbound::Silence;
-use own::Own;
+use own::OwnHealth;
 pub(crate) use own::Reading;
 pub(crate) use reach::reaches;
 
-/// How long a member may take to answer a simple question.
-const ANSWER: Duration = Duration::from_secs(1);
-/// An endpoint without a new block for so long has stopped, if others have newer ones.
-const STALE: Duration = Duration::from_secs(120);
+/// How long a member may take to reply to a simple request.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
+/// An endpoint without a new block for this long has stalled, if other voters have newer blocks.
+const STALE_HEAD_AGE: Duration = Duration::from_secs(120);
 
-/// Whether `own` can call a member. One without a listener connects to the voters only.
+/// Whether `own` can call a member. An outbound-only member connects only to voters.
 fn can_call(state: &State, own: NodeId, node: NodeId) -> bool {
     node != own && (!state.is_outbound_only(node) || state.voters.contains(&own))
 }
 
 pub(crate) struct Health {
     ctx: Arc<AvsContext>,
-    /// Never read the ledger while this is locked.
-    pub own: Mutex<Own>,
+    /// Never read the ledger while holding this lock.
+    pub own: Mutex<OwnHealth>,
     accusations: Mutex<Accusations>,
     /// Wakes the judge.
     changed: Notify,
     pub contacts: Contacts,
     pub clocks: Clocks,
     silence: Mutex<Option<Silence>>,
-    /// Why the cluster cannot take this node as the outbound-only member that it is configured to be.
+    /// Why the cluster cannot accept this node as outbound-only, although it is configured that way.
     pub outbound_only_error: Mutex<Option<String>>,
     /// All AVSs of this host share it.
     peer_heads: Arc<PeerHeads>,
@@ -72,48 +72,47 @@ pub(crate) struct Health {
 
 impl Health {
     pub fn new(ctx: Arc<AvsContext>, peer_heads: Arc<PeerHeads>) -> Self {
-        let (own, contacts, clocks) = Default::default();
         let accusations = Mutex::new(Accusations::new(ctx.identity.node, ctx.timeouts.overdue));
         Self {
             ctx,
-            own,
+            own: Mutex::default(),
             accusations,
             changed: Notify::new(),
-            contacts,
-            clocks,
+            contacts: Contacts::default(),
+            clocks: Clocks::default(),
             silence: Mutex::default(),
             outbound_only_error: Mutex::default(),
             peer_heads,
         }
     }
 
-    /// The operator stops the AVS on this node.
+    /// Records that the operator is stopping the AVS on this node.
     pub fn stop(&self) {
         self.own.lock().is_stopping = true;
         self.changed.notify_one();
     }
 
-    /// A request did not reach the leader.
+    /// Records that a request did not reach the leader.
     pub fn suspect_leader(&self) {
         self.own.lock().leader_is_suspect = true;
         self.changed.notify_one();
     }
 
-    /// Asks for another leader in place of this member, which has logged something false.
+    /// Requests a new leader in place of a member that has logged something false.
     pub fn accuse(&self, node: NodeId, why: &str) {
         self.ctx.counters.count("leader", "accused");
         self.accusations.lock().accuse(node, why, self.ctx.now());
     }
 
-    /// Asks for another leader in place of those that have left some work undone for `span`.
+    /// Requests a new leader in place of those that have neglected work for `span`.
     pub fn accuse_recent(&self, span: Duration, why: &str) {
         self.ctx.counters.count("leader", "accused");
         tracing::warn!("this node asks for another leader: {why}");
         self.accusations.lock().accuse_recent(span, why, self.ctx.now());
     }
 
-    /// Whether this node is ready to leave a leader, or does not follow it anyway. A leader could send nothing to some voters, so that the
-    /// others never find a majority against it.
+    /// Whether this node is ready to abandon a leader, or does not follow it anyway. The latter counts because a leader could cut off some
+    /// voters, so that the others never reach a majority against it.
     pub fn opposes(&self, asker: NodeId, leader: NodeId) -> bool {
         self.accusations.lock().note_opposition(asker, leader, self.ctx.now());
         let is_suspended = self.accusations.lock().suspended().contains(&leader);
@@ -129,7 +128,7 @@ impl Health {
         self.accusations.lock().reason(node).is_some()
     }
 
-    /// Never while this node could not lead itself: the leader may have no successor.
+    /// False while this node is unhealthy itself, because the leader may have no successor.
     fn may_leave(&self, leader: NodeId) -> bool {
         self.is_fit() && self.accusations.lock().is_defiant(leader)
     }
@@ -138,25 +137,25 @@ impl Health {
         self.accusations.lock().reason(node).map(str::to_owned)
     }
 
-    /// Notes how a reading ended. A node that fails at one for some seconds leaves leadership to others.
+    /// Records the outcome of a chain read. A node whose reads fail for several seconds reports itself as unhealthy.
     pub fn see_reading(&self, reading: Reading, failure: Option<&str>) {
         if self.own.lock().see_reading(reading, failure, self.ctx.now()) {
-            tracing::warn!("this node cannot read what tasks need: {}", failure.unwrap_or_default());
+            tracing::warn!("this node cannot read the chain data that tasks need: {}", failure.unwrap_or_default());
             self.changed.notify_one();
         }
     }
 
-    /// The time of most members' clocks, in milliseconds since 1970. None while nobody can say which clock is right.
+    /// The majority's Unix time in milliseconds. None while the clocks are in dispute.
     pub fn agreed_time(&self) -> Option<u64> {
         self.clocks.unix_ms(self.ctx.env.clock.as_ref())
     }
 
-    /// Finds out whether this node's clock is wrong.
+    /// Checks whether this node's clock is wrong.
     pub async fn compare_clocks(&self) {
         let ctx = &self.ctx;
         let (up, down) = ctx.ledger.read(|state| {
             let is_up = |voter: &&NodeId| state.members.get(voter).is_some_and(|member| !member.down);
-            // Members of a new cluster get their votes only after they have joined. Until then, one wrong clock would have the majority.
+            // Members of a new cluster become voters only some time after joining. Until then, one wrong clock would be the majority.
             let lacks_voters = state
                 .settings
                 .as_ref()
@@ -165,14 +164,14 @@ impl Health {
                 can_call(state, ctx.identity.node, **node) && (lacks_voters || state.voters.contains(node))
             };
             let others = state.members.keys().filter(is_asked);
-            // If all are marked as down and this node leads, some of them answer. Its own clock must not count alone then.
+            // If all are marked as down and this node leads, some of them must be replying. Do not rely on the local clock alone then.
             let any_up = others.clone().any(|voter| is_up(&voter));
             others.partition::<Vec<NodeId>, _>(|voter| !any_up || is_up(voter))
         });
         self.clocks.compare(ctx.env.clock.as_ref(), &ctx.group, up, down).await;
     }
 
-    /// What keeps this node from its duty. Asks all members, so it takes up to a second.
+    /// The problems that prevent this node from doing its work. Polls all members, which takes up to a second.
     pub async fn problems(&self) -> Vec<String> {
         self.ask_members().await;
         let ctx = &self.ctx;
@@ -186,16 +185,16 @@ impl Health {
         if let Some(why @ Silence::Unreachable(_)) = silence {
             problems.push(why.to_string());
         } else if reached * 2 <= voters.len() {
-            let cure = "start the others, or give their addresses in `raft-urls` if they have new ones. If their disks are lost, \
-                        the cluster has no majority for good: see `eigenshift cluster recover --help`";
+            let remedy = "start the others, or give their addresses in `raft-urls` if they have new ones. If their disks are lost, \
+                        the cluster has permanently lost its majority: see `eigenshift cluster recover --help`";
             problems.push(format!(
-                "it reaches {reached} of {} voters, and more than half must agree: {cure}",
+                "it reaches {reached} of {} voters, and more than half must agree: {remedy}",
                 voters.len()
             ));
         } else if leadership.leader.is_none() {
-            problems.push("nobody leads the cluster at the moment".to_owned());
+            problems.push("the cluster currently has no leader".to_owned());
         } else if leadership.leader == Some(own) && !leadership.ready {
-            problems.push("it was elected to lead, but more than half of the voters do not follow it".to_owned());
+            problems.push("it was elected to lead, but a majority of voters has not confirmed it".to_owned());
         } else {
             problems.extend(silence.map(|why| why.to_string()));
         }
@@ -205,10 +204,10 @@ impl Health {
         let is_named = |obstacle: &Obstacle| *obstacle == Obstacle::ChainBehind && complaint.is_some();
         problems.extend(obstacle.filter(|obstacle| !is_named(obstacle)).map(|obstacle| obstacle.to_string()));
         problems.extend(complaint);
-        // On some chains, blocks come only on demand. So an old block is a fault only if others know newer ones.
+        // Some chains produce blocks only on demand, so an old head is a fault only if others have newer blocks.
         let head = ctx.chain.heads().borrow().block.number;
         let age = self.own.lock().head_age(now);
-        let is_stale = age >= STALE && self.common_head().await.is_some_and(|common| common > head);
+        let is_stale = age >= STALE_HEAD_AGE && self.common_head().await.is_some_and(|common| common > head);
         // A member that is down is not this node's problem, nor is one that has left.
         let up = ctx
             .ledger
@@ -217,7 +216,7 @@ impl Health {
         problems
     }
 
-    /// Asks all other members that it can call for a sign of life.
+    /// Pings all other members that this node can call.
     async fn ask_members(&self) {
         let ctx = &self.ctx;
         let members: Vec<NodeId> = ctx.ledger.read(|state| {
@@ -225,15 +224,15 @@ impl Health {
         });
         let asking = members.into_iter().map(async |node| {
             let start = ctx.now();
-            let ask = |question| ctx.group.ask(node, question, bytes::Bytes::new(), ANSWER);
-            let answer = async { ask(requests::APPLIED).await.ok().map(|_| ctx.now().saturating_sub(start)) };
-            // A node of an earlier version does not know the second question.
+            let ask = |kind| ctx.group.ask(node, kind, bytes::Bytes::new(), REPLY_TIMEOUT);
+            let round_trip = async { ask(requests::APPLIED).await.ok().map(|_| ctx.now().saturating_sub(start)) };
+            // Earlier releases do not support the second request.
             let disk =
                 async { serde_json::from_slice(&ask(requests::DISK).await.ok()?).ok().map(Duration::from_millis) };
-            let (answer, disk) = futures::join!(answer, disk);
-            (node, answer.map(|answer| Pace { answer, disk: disk.unwrap_or_default() }))
+            let (round_trip, disk) = futures::join!(round_trip, disk);
+            (node, round_trip.map(|round_trip| Latency { round_trip, disk: disk.unwrap_or_default() }))
         });
-        let answers = join_all(asking).await.into_iter().collect();
-        self.contacts.note(&answers, ctx.now());
+        let results = join_all(asking).await.into_iter().collect();
+        self.contacts.note(&results, ctx.now());
     }
 }

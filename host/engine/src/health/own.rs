@@ -1,4 +1,4 @@
-//! What this node has noticed, and what follows from it. These rules are pure. Times are monotonic.
+//! This node's observations of its own health, and the issues that follow from them. These rules are pure. Times are monotonic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -6,11 +6,11 @@ use std::time::Duration;
 use eigenshift_ledger::command::Obstacle;
 use eigenshift_types::{BlockRef, NodeId};
 
-/// How long an obstacle must last before a node reports it.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// How long the leader may be unable to read what tasks need until it leaves leadership to others, and for how long it does so.
-const BLIND: Duration = Duration::from_secs(5);
-const LEFT_TO_OTHERS: Duration = Duration::from_secs(60);
+/// How long a health issue must last before a node reports it.
+const GRACE_PERIOD: Duration = Duration::from_secs(2);
+/// How long a leader's chain reads may fail before it reports itself as unhealthy, and how long it then stays unhealthy.
+const READ_FAILURE_GRACE_PERIOD: Duration = Duration::from_secs(5);
+const READ_FAILURE_COOLDOWN: Duration = Duration::from_secs(60);
 
 /// What a leader reads on the chain to create tasks.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,57 +20,57 @@ pub(crate) enum Reading {
 }
 
 #[derive(Default)]
-pub(crate) struct Own {
-    /// Whether the operator stops the AVS on this node.
+pub(crate) struct OwnHealth {
+    /// Whether the operator is stopping the AVS on this node.
     pub is_stopping: bool,
     /// Why this node can neither lead nor aggregate, as it last reported.
     pub obstacle: Option<Obstacle>,
     /// Whether a request of this node or of another member did not reach the leader.
     pub leader_is_suspect: bool,
-    /// The signers outside this process, each with what is wrong with it.
+    /// The remote signers, each with its current error, if any.
     pub signers: BTreeMap<String, Option<String>>,
-    /// Whether the cluster has old URLs of this node, and the operator has not signed the new ones.
+    /// Whether the cluster has outdated URLs for this node, and the operator has not signed the new ones.
     pub lacks_statement: bool,
     no_bundle_since: Option<Duration>,
-    /// The readings that fail: since when, and when last.
+    /// The reads that are failing, with the times of their first and latest failure.
     failing: BTreeMap<Reading, (Duration, Duration)>,
-    /// Why a reading has failed for long, and when this node tried last.
-    unread: Option<(String, Duration)>,
-    /// Members that did not take this node's responses, and since when.
+    /// The error of a persistently failing read, and the time of the last attempt.
+    read_failure: Option<(String, Duration)>,
+    /// Members to which this node could not deliver responses, and since when.
     unreachable: BTreeMap<NodeId, Duration>,
     /// The newest block of the AVS's chain, and when this node first saw it.
     head: Option<(BlockRef, Duration)>,
 }
 
-impl Own {
-    /// The first obstacle that this node knows without a question. The endpoint has not answered for `chain_silent_for`.
+impl OwnHealth {
+    /// The first health issue that is known without a request. The endpoint has been unresponsive for `chain_silent_for`.
     pub(super) fn next(&mut self, has_bundle: bool, chain_silent_for: Duration, now: Duration) -> Option<Obstacle> {
         self.no_bundle_since = (!has_bundle).then(|| self.no_bundle_since.unwrap_or(now));
-        self.unread.take_if(|(_, tried)| now.saturating_sub(*tried) >= LEFT_TO_OTHERS);
-        let obstacles = [
+        self.read_failure.take_if(|(_, tried)| now.saturating_sub(*tried) >= READ_FAILURE_COOLDOWN);
+        let issues = [
             (self.is_stopping, Obstacle::Stopping),
-            (chain_silent_for >= PATIENCE, Obstacle::ChainSilent),
-            (self.no_bundle_since.is_some_and(|since| now.saturating_sub(since) >= PATIENCE), Obstacle::NoBundle),
-            (self.unread.is_some(), Obstacle::ChainSilent),
+            (chain_silent_for >= GRACE_PERIOD, Obstacle::ChainSilent),
+            (self.no_bundle_since.is_some_and(|since| now.saturating_sub(since) >= GRACE_PERIOD), Obstacle::NoBundle),
+            (self.read_failure.is_some(), Obstacle::ChainSilent),
         ];
-        obstacles.into_iter().find_map(|(holds, obstacle)| holds.then_some(obstacle))
+        issues.into_iter().find_map(|(holds, obstacle)| holds.then_some(obstacle))
     }
 
-    /// Notes how a reading ended. Returns whether that is a new obstacle.
+    /// Records the outcome of a chain read. Returns whether it caused a new health issue.
     pub(super) fn see_reading(&mut self, reading: Reading, failure: Option<&str>, now: Duration) -> bool {
         let Some(why) = failure else {
             self.failing.remove(&reading);
             return false;
         };
         // Two failures that are hours apart say nothing about the time between them.
-        let recent = self.failing.get(&reading).filter(|(_, last)| now.saturating_sub(*last) <= LEFT_TO_OTHERS);
+        let recent = self.failing.get(&reading).filter(|(_, last)| now.saturating_sub(*last) <= READ_FAILURE_COOLDOWN);
         let since = recent.map_or(now, |(since, _)| *since);
         self.failing.insert(reading, (since, now));
-        now.saturating_sub(since) >= BLIND && self.unread.replace((why.to_owned(), now)).is_none()
+        now.saturating_sub(since) >= READ_FAILURE_GRACE_PERIOD && self.read_failure.replace((why.to_owned(), now)).is_none()
     }
 
     /// Returns whether the block is new.
-    pub(super) fn see_head(&mut self, head: BlockRef, now: Duration) -> bool {
+    pub(super) fn record_head(&mut self, head: BlockRef, now: Duration) -> bool {
         let is_new = self.head.is_none_or(|(block, _)| block != head);
         if is_new {
             self.head = Some((head, now));
@@ -78,12 +78,12 @@ impl Own {
         is_new
     }
 
-    /// How long the chain has had no new block.
+    /// Time since this node last saw a new block.
     pub fn head_age(&self, now: Duration) -> Duration {
         self.head.map_or(Duration::ZERO, |(_, since)| now.saturating_sub(since))
     }
 
-    /// Notes whether this node's response, or a question, has reached a member.
+    /// Records whether a response or a probe from this node reached a member.
     pub fn see_delivery(&mut self, to: NodeId, reached: bool, now: Duration) {
         if reached {
             self.unreachable.remove(&to);
@@ -92,22 +92,23 @@ impl Own {
         }
     }
 
-    /// The members that have not taken this node's responses for some time.
+    /// The members to which deliveries have been failing for longer than the grace period.
     pub(super) fn unreachable(&self, now: Duration) -> impl Iterator<Item = NodeId> {
-        self.unreachable.iter().filter(move |(_, since)| now.saturating_sub(**since) >= PATIENCE).map(|(node, _)| *node)
+        self.unreachable.iter().filter(move |(_, since)| now.saturating_sub(**since) >= GRACE_PERIOD).map(|(node, _)| *node)
     }
 
-    /// What the operator should mend. The members in `up` are not down. `is_stale`: the newest block is old, and others have newer ones.
+    /// Problems for the operator to fix. `up` holds the members that are not down. `is_stale`: the head is old, and others have newer
+    /// blocks.
     pub(super) fn problems(&self, up: &BTreeSet<NodeId>, is_stale: bool, now: Duration) -> Vec<String> {
         let age = self.head_age(now).as_secs();
         let stale =
             is_stale.then(|| format!("the endpoint has had no new block for {age} s, and others have: check `rpc`"));
-        let unread = self.unread.iter().map(|(why, _)| format!("this node cannot read what tasks need: {why}"));
+        let read_failure = self.read_failure.iter().map(|(why, _)| format!("this node cannot read the chain data that tasks need: {why}"));
         let signers = self.signers.iter();
         let signers = signers.filter_map(|(name, why)| Some(format!("the {name} signer fails: {}", why.as_ref()?)));
         let unreachable = self.unreachable(now).filter(|node| up.contains(node));
-        let unreachable = unreachable.map(|node| format!("it cannot bring its responses to node {node}"));
-        unread.chain(signers).chain(stale).chain(unreachable).collect()
+        let unreachable = unreachable.map(|node| format!("it cannot deliver its responses to node {node}"));
+        read_failure.chain(signers).chain(stale).chain(unreachable).collect()
     }
 }
 
@@ -121,8 +122,8 @@ mod tests {
     }
 
     #[test]
-    fn a_node_reports_the_first_of_its_obstacles_that_has_lasted() {
-        let mut own = Own::default();
+    fn a_node_reports_its_first_health_issue_that_outlasts_the_grace_period() {
+        let mut own = OwnHealth::default();
         assert_eq!(own.next(false, at(1999), at(10_000)), None);
         assert_eq!(own.next(false, at(0), at(11_999)), None);
         assert_eq!(own.next(false, at(0), at(12_000)), Some(Obstacle::NoBundle));
@@ -135,30 +136,30 @@ mod tests {
 
     #[test]
     fn a_leader_that_cannot_read_for_five_seconds_leaves_tasks_to_others_for_a_minute() {
-        let mut own = Own::default();
+        let mut own = OwnHealth::default();
         let mut see = |reading, failure, ms| own.see_reading(reading, failure, at(ms));
         assert!(!see(Reading::Events, Some("no logs"), 0) && !see(Reading::Events, None, 1000));
         assert!(!see(Reading::Events, Some("no logs"), 2000) && !see(Reading::Events, Some("no logs"), 6999));
         assert!(!see(Reading::Operators, None, 6999), "that says nothing about events");
         assert!(see(Reading::Events, Some("no logs"), 7000) && !see(Reading::Events, Some("no logs"), 8000));
-        assert_eq!(own.problems(&BTreeSet::new(), false, at(8000)), ["this node cannot read what tasks need: no logs"]);
+        assert_eq!(own.problems(&BTreeSet::new(), false, at(8000)), ["this node cannot read the chain data that tasks need: no logs"]);
         assert_eq!([67_999, 68_000].map(|ms| own.next(true, at(0), at(ms))), [Some(Obstacle::ChainSilent), None]);
     }
 
     #[test]
-    fn two_failed_readings_are_an_obstacle_only_if_at_most_a_minute_lies_between_them() {
-        let obstacle_after = |ms| {
-            let mut own = Own::default();
+    fn two_failed_reads_are_a_health_issue_only_if_at_most_a_minute_apart() {
+        let issue_after = |ms| {
+            let mut own = OwnHealth::default();
             own.see_reading(Reading::Operators, Some("no state"), at(0));
             own.see_reading(Reading::Operators, Some("no state"), at(ms));
             own.next(true, at(0), at(ms))
         };
-        assert_eq!([60_000, 60_001, 7_200_000].map(obstacle_after), [Some(Obstacle::ChainSilent), None, None]);
+        assert_eq!([60_000, 60_001, 7_200_000].map(issue_after), [Some(Obstacle::ChainSilent), None, None]);
     }
 
     #[test]
     fn undelivered_responses_are_a_problem_only_when_they_last_and_the_member_is_up() {
-        let mut own = Own::default();
+        let mut own = OwnHealth::default();
         let up = [NodeId(2), NodeId(3)].into();
         for (node, reached, ms) in
             [(2, false, 1000), (3, false, 1000), (4, false, 1000), (2, false, 2000), (3, true, 2000)]
@@ -166,14 +167,14 @@ mod tests {
             own.see_delivery(NodeId(node), reached, at(ms));
         }
         assert!(own.problems(&up, false, at(2999)).is_empty());
-        assert_eq!(own.problems(&up, false, at(3000)), ["it cannot bring its responses to node 2"]);
+        assert_eq!(own.problems(&up, false, at(3000)), ["it cannot deliver its responses to node 2"]);
         assert_eq!(own.unreachable(at(3000)).collect::<Vec<_>>(), [NodeId(2), NodeId(4)]);
     }
 
     #[test]
     fn the_head_is_as_old_as_this_node_has_known_it() {
-        let mut own = Own::default();
-        assert_eq!([10_000, 20_000].map(|ms| own.see_head(block(1), at(ms))), [true, false]);
+        let mut own = OwnHealth::default();
+        assert_eq!([10_000, 20_000].map(|ms| own.record_head(block(1), at(ms))), [true, false]);
         let problems = own.problems(&BTreeSet::new(), true, at(130_000));
         assert_eq!(problems, ["the endpoint has had no new block for 120 s, and others have: check `rpc`"]);
     }

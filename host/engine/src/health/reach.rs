@@ -1,5 +1,5 @@
-//! Leaves a leader that most voters cannot reach. Its heartbeats still arrive, so nobody would miss it. But it gets no requests,
-//! unless somebody makes them on its own node.
+//! Abandons a leader that a majority of voters cannot reach. In such an asymmetric partition its heartbeats still arrive, so no election
+//! starts, but it receives only the requests that are made on its own node.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,44 +13,43 @@ use super::Health;
 use crate::context::AvsContext;
 use crate::rpc::requests;
 
-/// Time between two questions to a leader that answers.
-const EVERY: Duration = Duration::from_secs(30);
-/// Time until the next question to one that does not.
-const AGAIN: Duration = Duration::from_secs(3);
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long the leader may take to answer.
-const ANSWER: Duration = Duration::from_secs(2);
+/// Time between two probes of a responsive leader.
+const PROBE_INTERVAL: Duration = Duration::from_secs(30);
+/// Time until the next probe after a failure.
+const RETRY_DELAY: Duration = Duration::from_secs(3);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// When this node asks its leader (monotonic).
+/// The schedule on which this node probes its leader. Times are monotonic.
 #[derive(Default)]
-struct Reach {
+struct LeaderProbe {
     /// The leader, and its term.
     of: Option<(NodeId, u64)>,
     next: Duration,
-    /// It does not ask before this moment, even if others suspect the leader. Each question to the others makes them ask, too.
+    /// No probe before this time, even if others suspect the leader: each poll of the other voters makes them probe too.
     earliest: Duration,
-    /// How often in a row there was no answer.
+    /// Consecutive probes without a reply.
     failures: u32,
 }
 
-/// Whether a member answers this node.
+/// Whether a member replies to this node.
 pub(crate) async fn reaches(group: &Group, node: NodeId) -> bool {
-    let asked = group.ask(node, requests::APPLIED, bytes::Bytes::new(), ANSWER).await;
+    let asked = group.ask(node, requests::APPLIED, bytes::Bytes::new(), REPLY_TIMEOUT).await;
     !matches!(asked, Err(AskError::Unreachable { .. } | AskError::NoAnswer { .. }))
 }
 
-/// This has a task of its own: whatever proposes a command waits for the very leader that is in question.
+/// Runs as a separate task, because any task that proposes a command would block on the unreachable leader.
 pub(crate) async fn run(health: Arc<Health>) {
     health.ctx.catch_up().await;
-    let mut reach = Reach::default();
+    let mut reach = LeaderProbe::default();
     loop {
-        reach.look(&health).await;
-        health.ctx.env.clock.sleep(LOOK_INTERVAL).await;
+        reach.check(&health).await;
+        health.ctx.env.clock.sleep(CHECK_INTERVAL).await;
     }
 }
 
-impl Reach {
-    async fn look(&mut self, health: &Health) {
+impl LeaderProbe {
+    async fn check(&mut self, health: &Health) {
         let ctx = &health.ctx;
         let own = health.ctx.identity.node;
         let was_slow = ctx.ledger.take_was_slow();
@@ -59,7 +58,7 @@ impl Reach {
         let now = ctx.now();
         let of = Some((leader, leadership.term));
         if self.of != of {
-            *self = Self { of, next: now + EVERY, ..Self::default() };
+            *self = Self { of, next: now + PROBE_INTERVAL, ..Self::default() };
         } else if was_slow {
             health.suspect_leader();
         }
@@ -69,37 +68,38 @@ impl Reach {
         }
         health.own.lock().leader_is_suspect = false;
         if reaches(&ctx.group, leader).await {
-            (self.next, self.failures) = (now + EVERY, 0);
+            self.next = now + PROBE_INTERVAL;
+            self.failures = 0;
             return;
         }
-        // A suspicion counts as a failure: it comes from a request that had no answer.
+        // A suspicion counts as a failure, because it comes from a request that got no reply.
         self.failures = self.failures.saturating_add(1 + u32::from(is_suspect));
-        self.next = now + AGAIN;
+        self.next = now + RETRY_DELAY;
         if self.failures <= 1 {
             return;
         }
         self.earliest = self.next;
-        if most_agree(ctx, leader).await {
+        if majority_agrees(ctx, leader).await {
             ctx.counters.count("leader", "left");
-            tracing::warn!("this node leaves its leader, node {leader}: most voters cannot reach it");
-            // Until another one leads, this node looks again, and stays away from a leader that nobody reaches.
+            tracing::warn!("this node abandons its leader, node {leader}: a majority of voters cannot reach it");
+            // Until another node leads, this node keeps probing, and keeps refusing to follow the unreachable leader.
             ctx.group.stop_following(leader);
         } else {
-            self.next = now + EVERY;
+            self.next = now + PROBE_INTERVAL;
         }
     }
 }
 
-/// Whether more than half of the voters cannot reach the leader, this node included. Each voter that is asked tries the leader, too, and
-/// then makes its own decision.
-async fn most_agree(ctx: &AvsContext, leader: NodeId) -> bool {
+/// Whether a majority of voters, including this node, cannot reach the leader. Each polled voter also probes the leader, and then makes its
+/// own decision.
+async fn majority_agrees(ctx: &AvsContext, leader: NodeId) -> bool {
     let own = ctx.identity.node;
     let voters: BTreeSet<NodeId> = ctx.ledger.read(|state| state.voters.clone());
-    let Ok(question) = serde_json::to_vec(&leader) else { return false };
-    let question = bytes::Bytes::from(question);
+    let Ok(request) = serde_json::to_vec(&leader) else { return false };
+    let request = bytes::Bytes::from(request);
     let asking = voters.iter().filter(|voter| ![own, leader].contains(*voter)).map(async |voter| {
-        let answer = ctx.group.ask(*voter, requests::REACHES, question.clone(), ANSWER * 2).await;
-        answer.is_ok_and(|answer| answer.as_ref() == b"false")
+        let reply = ctx.group.ask(*voter, requests::REACHES, request.clone(), REPLY_TIMEOUT * 2).await;
+        reply.is_ok_and(|reply| reply.as_ref() == b"false")
     });
     let agree =
         join_all(asking).await.into_iter().filter(|agrees| *agrees).count() + usize::from(voters.contains(&own));

@@ -1,4 +1,4 @@
-//! Ends the turn of a leader that does nothing: neither tasks nor the hand-over that is due.
+//! Ends the turn of a stalled leader: one that neither creates tasks nor performs a pending leadership transfer.
 
 use std::time::Duration;
 
@@ -9,11 +9,11 @@ use super::Health;
 use crate::context::Timeouts;
 use crate::util::since::Since;
 
-/// What changes when the leader works, if tasks move leadership.
+/// The values that change when the leader makes progress. Tasks count only if they rotate leadership.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Progress {
     term: u64,
-    /// Whether the leader has to hand over.
+    /// Whether a leadership transfer is pending.
     is_due: bool,
     ends: u64,
     unsettled: usize,
@@ -27,14 +27,14 @@ impl Progress {
     }
 }
 
-/// How far the leader has come, and since when (monotonic).
+/// The leader's latest progress, and when it was made (monotonic).
 #[derive(Default)]
 pub(crate) struct Standstill(Since<Progress>);
 
 impl Standstill {
-    /// Accuses a leader that creates no tasks for long: it may withhold them. Where tasks do not move leadership, does so after the same
-    /// time anyway: this one may withhold only some. Leaves a leader whose hand-over stays due.
-    pub fn look(&mut self, health: &Health) {
+    /// Accuses a leader that has created no tasks for a long time, because it may be withholding them. If tasks do not rotate leadership,
+    /// accuses it after the same time regardless, because it may be withholding only some. Abandons a leader whose transfer is overdue.
+    pub fn check(&mut self, health: &Health) {
         let ctx = &health.ctx;
         let now = ctx.now();
         let (progress, leader) = ctx.ledger.read(|state| (Progress::of(state), state.leader));
@@ -46,10 +46,10 @@ impl Standstill {
         *self = Self::default();
         if progress.is_due {
             ctx.counters.count("leader", "left");
-            tracing::warn!("this node leaves its leader, which does not hand over, and suspends it for some minutes");
+            tracing::warn!("this node abandons its leader, whose leadership transfer is overdue, and suspends it for a few minutes");
             health.accusations.lock().suspend(leader, now);
         } else {
-            let why = format!("it has led for {} s, or no task began or ended for so long", lasts.as_secs());
+            let why = format!("it has led for {} s, or no task has started or ended for that long", lasts.as_secs());
             health.accusations.lock().accuse(leader, &why, now);
         }
     }
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_has_a_minute_for_a_hand_over_and_ten_or_two_intervals_for_a_task() {
+    fn a_leader_has_a_minute_for_a_transfer_and_ten_minutes_or_two_intervals_for_a_task() {
         let minutes = |is_due, policy| Some(limit(is_due, policy, &Timeouts::default())?.as_secs() / 60);
         assert_eq!(minutes(true, Some(Policy::Sticky)), Some(1));
         assert_eq!(minutes(false, Some(Policy::AfterTask)), Some(10));

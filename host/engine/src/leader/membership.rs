@@ -1,4 +1,4 @@
-//! Changes the members of the Raft group, one at a time, until they are the members in the ledger.
+//! Reconciles the Raft group's membership with the ledger's, one change at a time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,13 +15,13 @@ use crate::replication::replica::peer;
 pub(super) enum Change {
     Add(Peer),
     Promote(NodeId),
-    /// Takes the vote of a member that has become outbound-only, or of one that is down, so that a learner can get it.
+    /// Demotes a voter that has become outbound-only, or that is down, so that a learner can replace it.
     Demote(NodeId),
     Move(Peer),
     Remove(NodeId),
 }
 
-/// Since when members are down, as this node knows (monotonic). Followers watch it too, because leadership may move often.
+/// When this node first saw each member as down (monotonic). Followers track this too, because leadership may change often.
 #[derive(Default)]
 struct Absences(BTreeMap<NodeId, Duration>);
 
@@ -42,7 +42,7 @@ impl Absences {
         }
     }
 
-    /// The voter that has been down for at least `limit`, and longest.
+    /// The voter that has been down the longest, if that is at least `limit`.
     fn longest(&self, limit: Duration, now: Duration, votes: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let long = self.0.iter().filter(|(node, since)| votes(**node) && now.saturating_sub(**since) >= limit);
         long.min_by_key(|(_, since)| **since).map(|(node, _)| *node)
@@ -61,7 +61,7 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
         let book = ctx.group.peers();
         book.anticipate(&ctx.ledger.read(|state| moved(state, book.as_of(), &book.members())));
         if !ctx.leads() {
-            // The ledger changes often, and who is down seldom does: one look in a tick is enough.
+            // Throttle to one check per tick: the ledger changes often, but the set of down members rarely does.
             let change = async {
                 let changed = changes.changed().await;
                 ctx.env.clock.sleep(ctx.timeouts.tick).await;
@@ -80,8 +80,8 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
         let votes = |node| group.members.get(&node).is_some_and(|peer| peer.voter);
         let absent = absences.longest(ctx.timeouts.replace_after, ctx.now(), votes);
         let missing = ctx.ledger.read(|state| missing_changes(state, &group, absent));
-        // Raft's own view of its members may be older than the ledger's: look again even when nothing is missing.
-        let pause = if missing.is_empty() { ctx.timeouts.down_after } else { ctx.timeouts.tick };
+        // Raft's view of its members may lag behind the ledger's, so check again even when nothing is missing.
+        let delay = if missing.is_empty() { ctx.timeouts.down_after } else { ctx.timeouts.tick };
         for change in missing {
             let result = match change {
                 Change::Add(peer) => ctx.group.add_learner(peer).await,
@@ -97,13 +97,13 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
                 ) => {}
                 Err(error) => {
                     ctx.counters.count("membership", "refused");
-                    tracing::warn!("members not changed: {error}");
+                    tracing::warn!("membership change failed: {error}");
                 }
             }
         }
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
-            () = ctx.env.clock.sleep(pause) => {}
+            () = ctx.env.clock.sleep(delay) => {}
         }
     }
 }
@@ -127,8 +127,8 @@ pub(super) struct Group {
     pub peers: Vec<Peer>,
 }
 
-/// A voter that has given up its listener, if the other voters can do without it. Followers let it lose its vote only when the Raft group
-/// has its reserved URL. A leader hands over first.
+/// A voter that has become outbound-only, if the other voters keep a majority without it. Followers accept its demotion only once the Raft
+/// group has its reserved URL. A leader transfers leadership first.
 fn outbound_only_voter(state: &State, group: &Group) -> Option<NodeId> {
     let voters: Vec<NodeId> = group.members.iter().filter(|(_, peer)| peer.voter).map(|(node, _)| *node).collect();
     let marked = group.peers.iter().filter(|peer| peer.is_outbound_only()).map(|peer| peer.node);
@@ -140,8 +140,8 @@ fn outbound_only_voter(state: &State, group: &Group) -> Option<NodeId> {
     (up * 2 > voters.len().saturating_sub(1)).then_some(leaving)
 }
 
-/// The changes that the Raft group still needs: add nodes that joined, follow those with a new URL, make a learner a voter
-/// if there is room, and remove nodes that left. Without room, a learner takes the place of `absent`, a voter that is down for long.
+/// The changes that the Raft group still needs: add nodes that joined, update changed URLs, promote a learner if there is a free voter
+/// seat, and remove nodes that left. If there is no free seat, a learner replaces `absent`, a voter that has long been down.
 pub(super) fn missing_changes(state: &State, group: &Group, absent: Option<NodeId>) -> Vec<Change> {
     // Before the first entry is applied, the ledger has no members.
     if state.members.is_empty() {
@@ -158,14 +158,14 @@ pub(super) fn missing_changes(state: &State, group: &Group, absent: Option<NodeI
             changes.push(Change::Move(peer));
         }
     }
-    let most = state.settings.as_ref().map_or(1, |settings| settings.max_voters as usize);
-    let lives = |node: &NodeId| state.members.get(node).is_some_and(|member| !member.down);
+    let max_voters = state.settings.as_ref().map_or(1, |settings| settings.max_voters as usize);
+    let is_up = |node: &NodeId| state.members.get(node).is_some_and(|member| !member.down);
     // On any ledger version: followers refuse such a voter.
     let listens = |node: &NodeId| state.members.get(node).is_some_and(|member| !member.join.join.is_outbound_only());
     if let Some(voter) = outbound_only_voter(state, group) {
         changes.push(Change::Demote(voter));
-    } else if let Some((learner, _)) = raft.iter().find(|(node, peer)| !peer.voter && lives(node) && listens(node)) {
-        if raft.values().filter(|peer| peer.voter).count() < most {
+    } else if let Some((learner, _)) = raft.iter().find(|(node, peer)| !peer.voter && is_up(node) && listens(node)) {
+        if raft.values().filter(|peer| peer.voter).count() < max_voters {
             changes.push(Change::Promote(*learner));
         } else {
             changes.extend(absent.map(Change::Demote));

@@ -1,4 +1,4 @@
-//! What a leader must log now. These rules are pure: they know the ledger, what the leader sees, and what it remembers.
+//! Decides which commands a leader must propose now. These rules are pure functions of the ledger and the leader's view and state.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,30 +15,30 @@ use crate::context::Timeouts;
 use crate::context::blocks::MOST_BEHIND;
 use crate::util::since::Since;
 
-/// What the leader sees besides the ledger.
-pub(super) struct Seen {
+/// The leader's inputs other than the ledger.
+pub(super) struct LeaderView {
     pub node: NodeId,
-    /// The members of the Raft group, and when each last answered.
+    /// The members of the Raft group, and when each last replied.
     pub peers: BTreeMap<NodeId, PeerHealth>,
     /// The chain's newest block.
     pub head: BlockRef,
-    /// When this node first saw each unsettled task, also before it led.
+    /// When this node first saw each unsettled task, even if that was before it led.
     pub first_seen: Since<TaskId>,
     /// Monotonic.
     pub now: Duration,
 }
 
-/// What a leader remembers during one term. Times are monotonic.
+/// The state that a leader keeps during one term. Times are monotonic.
 #[derive(Default)]
-pub(super) struct Memory {
+pub(super) struct LeaderState {
     term: u64,
     /// When the leader first knew each member.
     members: Since<NodeId>,
     /// When it first saw each open task.
     open: Since<TaskId>,
-    /// The open tasks, with what changes when an aggregator makes progress.
+    /// The open tasks, keyed by the values that change when an aggregator makes progress.
     progress: Since<(TaskIndex, u64, usize)>,
-    /// The same for tasks with a transaction. This outlasts a term, which may be shorter than the wait for a transaction.
+    /// The same for tasks with a transaction. Kept across terms, because a term may be shorter than the wait for a transaction.
     submitting: Since<(TaskIndex, u64, usize)>,
     /// When the leader last rotated because of an interval.
     rotated: Duration,
@@ -46,8 +46,8 @@ pub(super) struct Memory {
     digest_index: u64,
 }
 
-impl Memory {
-    /// This node leads in `term`. Returns whether the term is new: then it forgets nearly all, because others have led meanwhile.
+impl LeaderState {
+    /// Records that this node leads in `term`. Returns whether the term is new. If so, resets most state, because others may have led.
     pub fn lead(&mut self, term: u64, now: Duration) -> bool {
         let is_new = self.term != term;
         if is_new {
@@ -57,30 +57,30 @@ impl Memory {
     }
 }
 
-/// The commands that the leader must log now, in this order. `rests` says whether a member is passed over because it could not be
+/// The commands that the leader must propose now, in order. `in_cooldown` tells whether a member is skipped because it could not be
 /// elected.
 pub(super) fn next(
     state: &State,
-    seen: &Seen,
-    memory: &mut Memory,
+    view: &LeaderView,
+    local: &mut LeaderState,
     timeouts: &Timeouts,
-    rests: impl Fn(NodeId) -> bool,
+    in_cooldown: impl Fn(NodeId) -> bool,
 ) -> Vec<Command> {
-    memory.members.see(state.members.keys().copied(), seen.now);
-    let mut commands: Vec<Command> = mark(state, seen, memory, timeouts, rests).into_iter().collect();
-    commands.extend(reassign_orphans(state, seen.node));
-    commands.extend(reassign_idle(state, seen, memory, timeouts));
-    commands.extend(expire(state, seen, memory, timeouts));
+    local.members.see(state.members.keys().copied(), view.now);
+    let mut commands: Vec<Command> = mark(state, view, local, timeouts, in_cooldown).into_iter().collect();
+    commands.extend(reassign_orphans(state, view.node));
+    commands.extend(reassign_idle(state, view, local, timeouts));
+    commands.extend(expire(state, view, local, timeouts));
     if let Some(Policy::IntervalMs(ms)) = state.settings.as_ref().map(|settings| settings.rotation.policy)
-        && seen.now.saturating_sub(memory.rotated) >= Duration::from_millis(ms)
+        && view.now.saturating_sub(local.rotated) >= Duration::from_millis(ms)
     {
-        memory.rotated = seen.now;
+        local.rotated = view.now;
         commands.push(Command::Rotate);
     }
-    // Members compare this digest with their own. If theirs differ, they log them.
+    // Members compare this digest with their own, and log theirs if it differs.
     let (index, digest) = state.checkpoint;
-    if index > memory.digest_index {
-        memory.digest_index = index;
+    if index > local.digest_index {
+        local.digest_index = index;
         commands.push(Command::StateDigest { index, digest });
     }
     commands
@@ -88,19 +88,19 @@ pub(super) fn next(
 
 /// How long the leader may sleep if the state does not change. While there is work, this is one tick. Otherwise it is the time until
 /// the next member could be marked as down, or until the next rotation.
-pub(super) fn next_look(state: &State, seen: &Seen, memory: &Memory, timeouts: &Timeouts) -> Duration {
+pub(super) fn next_check_delay(state: &State, view: &LeaderView, local: &LeaderState, timeouts: &Timeouts) -> Duration {
     let is_busy = state.rotation.is_moving()
-        || state.checkpoint.0 > memory.digest_index
+        || state.checkpoint.0 > local.digest_index
         || state.members.keys().any(|node| !state.is_fit(*node) && !state.is_outbound_only(*node))
         || state.unsettled_tasks().next().is_some();
     if is_busy {
         return timeouts.tick;
     }
-    let others = state.members.keys().filter(|node| **node != seen.node);
-    let marks = others.map(|node| timeouts.down_after.saturating_sub(silence(seen, memory, *node)));
+    let others = state.members.keys().filter(|node| **node != view.node);
+    let marks = others.map(|node| timeouts.down_after.saturating_sub(silence(view, local, *node)));
     let rotation = match state.settings.as_ref().map(|settings| settings.rotation.policy) {
         Some(Policy::IntervalMs(ms)) => {
-            Some(Duration::from_millis(ms).saturating_sub(seen.now.saturating_sub(memory.rotated)))
+            Some(Duration::from_millis(ms).saturating_sub(view.now.saturating_sub(local.rotated)))
         }
         _ => None,
     };
@@ -108,65 +108,65 @@ pub(super) fn next_look(state: &State, seen: &Seen, memory: &Memory, timeouts: &
 }
 
 /// How long the leader has not heard from a member. If the member has never answered: how long the leader has known it.
-fn silence(seen: &Seen, memory: &Memory, node: NodeId) -> Duration {
-    let known = seen.now.saturating_sub(memory.members.get(&node).unwrap_or(seen.now));
-    seen.peers.get(&node).and_then(|peer| peer.silent_for).unwrap_or(known)
+fn silence(view: &LeaderView, local: &LeaderState, node: NodeId) -> Duration {
+    let known = view.now.saturating_sub(local.members.get(&node).unwrap_or(view.now));
+    view.peers.get(&node).and_then(|peer| peer.silent_for).unwrap_or(known)
 }
 
-/// Marks a member that does not answer as down, or one that answers again as up. Only one at a time: others may answer while it is
-/// logged.
+/// Marks an unresponsive member as down, or a recovered one as up. Only one at a time, because others may reply while it commits.
 fn mark(
     state: &State,
-    seen: &Seen,
-    memory: &Memory,
+    view: &LeaderView,
+    local: &LeaderState,
     timeouts: &Timeouts,
-    rests: impl Fn(NodeId) -> bool,
+    in_cooldown: impl Fn(NodeId) -> bool,
 ) -> Option<Command> {
     let mark = |(node, member): (&NodeId, &Member)| {
-        if *node == seen.node {
+        if *node == view.node {
             return member.down.then_some(Command::Up { node: *node });
         }
-        if rests(*node) || silence(seen, memory, *node) >= timeouts.down_after {
+        if in_cooldown(*node) || silence(view, local, *node) >= timeouts.down_after {
             (!member.down).then_some(Command::Down { node: *node })
         } else {
-            let heard = seen.peers.get(node).is_some_and(|peer| peer.silent_for.is_some());
+            let heard = view.peers.get(node).is_some_and(|peer| peer.silent_for.is_some());
             (member.down && heard).then_some(Command::Up { node: *node })
         }
     };
     state.members.iter().find_map(mark)
 }
 
-/// Gives tasks to another aggregator when the current one makes no progress. An announced transaction may never be sent, so it counts
-/// only for as long as one replacement takes.
-fn reassign_idle(state: &State, seen: &Seen, memory: &mut Memory, timeouts: &Timeouts) -> Vec<Command> {
+/// Reassigns tasks whose aggregator makes no progress. A recorded transaction intent may never be sent, so it counts as progress only for
+/// as long as one replacement takes.
+fn reassign_idle(state: &State, view: &LeaderView, local: &mut LeaderState, timeouts: &Timeouts) -> Vec<Command> {
     let is_open = |task: &Task| task.phase == Phase::Open;
     let fact = |task: &Task| (task.spec.index, task.assignment_epoch, task.certificates.len());
-    memory.progress.see(state.unsettled_tasks().filter(|task| is_open(task)).map(fact), seen.now);
-    memory.submitting.see(state.unsettled_tasks().filter(|task| !is_open(task)).map(fact), seen.now);
+    local.progress.see(state.unsettled_tasks().filter(|task| is_open(task)).map(fact), view.now);
+    local.submitting.see(state.unsettled_tasks().filter(|task| !is_open(task)).map(fact), view.now);
     let is_idle = |task: &&Task| {
         if is_open(task) {
-            task.aggregator != seen.node && memory.progress.age(&fact(task), seen.now) >= timeouts.idle_after
+            task.aggregator != view.node && local.progress.age(&fact(task), view.now) >= timeouts.idle_after
         } else {
-            memory.submitting.age(&fact(task), seen.now) >= timeouts.stuck_after.saturating_add(timeouts.idle_after * 2)
+            local.submitting.age(&fact(task), view.now) >= timeouts.stuck_after.saturating_add(timeouts.idle_after * 2)
         }
     };
     let moves = state.unsettled_tasks().filter(is_idle).filter_map(|task| {
-        let next = next_aggregator(state, seen.node, task, true);
+        let next = next_aggregator(state, view.node, task, true);
         (next != task.aggregator && state.is_fit(next)).then(|| assign(task, next, true))
     });
     moves.collect()
 }
 
-/// Closes open tasks whose time has run out.
-fn expire(state: &State, seen: &Seen, memory: &mut Memory, timeouts: &Timeouts) -> Vec<Command> {
+/// Closes open tasks that have expired.
+fn expire(state: &State, view: &LeaderView, local: &mut LeaderState, timeouts: &Timeouts) -> Vec<Command> {
     let open = || state.live_tasks().filter(|task| task.phase == Phase::Open);
-    memory.open.see(open().map(Task::id), seen.now);
+    local.open.see(open().map(Task::id), view.now);
     let Some(expiry) = state.settings.as_ref().map(|settings| settings.expiry) else { return Vec::new() };
     let close = |task: &Task| {
-        let lasted = memory.open.age(&task.id(), seen.now);
-        // Each leader gives a task its whole time, because the cluster may have had no leader. Changes of leader must not keep it for ever.
+        let lasted = local.open.age(&task.id(), view.now);
+        // Each leader restarts the expiry timer, because the cluster may have been leaderless. But leader changes must not keep a task open
+        // forever.
         let is_old =
-            |life: Duration| seen.first_seen.age(&task.id(), seen.now) / 2 >= life && lasted >= timeouts.idle_after;
+            |life: Duration| view.first_seen.age(&task.id(), view.now) / 2 >= life && lasted >= timeouts.idle_after;
         let (outcome, at) = match expiry {
             Expiry::Ms(ms) if lasted >= Duration::from_millis(ms) || is_old(Duration::from_millis(ms)) => {
                 (Outcome::Expired, None)
@@ -174,14 +174,14 @@ fn expire(state: &State, seen: &Seen, memory: &mut Memory, timeouts: &Timeouts) 
             Expiry::Ms(_) => return None,
             Expiry::Blocks(blocks) => {
                 let reference = task.spec.reference_block.number;
-                let head = seen.head.number;
+                let head = view.head.number;
                 // A faulty leader may have named a block that the chain reaches in a thousand years.
                 let is_far = reference > head.saturating_add(MOST_BEHIND);
                 if head >= reference.saturating_add(blocks) {
-                    (Outcome::Expired, Some(seen.head))
+                    (Outcome::Expired, Some(view.head))
                 } else if is_far && lasted >= timeouts.idle_after {
                     let reason = "the chain does not have the task's reference block".to_owned();
-                    (Outcome::Failed { reason }, Some(seen.head))
+                    (Outcome::Failed { reason }, Some(view.head))
                 } else {
                     return None;
                 }
@@ -192,20 +192,20 @@ fn expire(state: &State, seen: &Seen, memory: &mut Memory, timeouts: &Timeouts) 
     open().filter_map(close).collect()
 }
 
-/// Finds the tasks whose aggregator is down, unfit or no member any more, and gives them to another aggregator.
+/// Reassigns tasks whose aggregator is down, unhealthy or no longer a member.
 fn reassign_orphans(state: &State, leader: NodeId) -> Vec<Command> {
     let orphans = state.unsettled_tasks().filter(|task| !state.is_fit(task.aggregator));
     let moves = orphans.filter_map(|task| {
         let aggregator = state.members.get(&task.aggregator);
         let is_gone = aggregator.is_none_or(|member| member.down);
-        // A node that stops first brings its tasks to an end.
+        // A node that is shutting down drains its own tasks.
         let is_ending =
             aggregator.is_some_and(|member| member.obstacles.get(&task.aggregator) == Some(&Obstacle::Stopping));
         if is_ending && !is_gone {
             return None;
         }
         let next = next_aggregator(state, leader, task, false);
-        // An unfit aggregator keeps the task if nobody else is fit.
+        // An unhealthy aggregator keeps the task if no other member is healthy.
         (is_gone || state.is_fit(next)).then(|| assign(task, next, false))
     });
     moves.collect()
@@ -231,8 +231,8 @@ fn next_aggregator(state: &State, leader: NodeId, task: &Task, idle: bool) -> No
     next().map_or(leader, |candidate| candidate.node)
 }
 
-/// The member that is to lead next. A leader that most voters accuse hands over even if the ledger names nobody: it drops a hand-over
-/// that has failed.
+/// The member that should lead next. A leader that a majority accuses transfers leadership even if the ledger names no target, because the
+/// ledger drops a failed transfer.
 pub(super) fn successor(state: &State) -> Option<NodeId> {
     let accuses = |known: &&Complaints| known.term == state.term && known.kind == ComplaintKind::Withholding;
     let is_accused = state.complaints.iter().filter(accuses).any(|known| state.is_majority(known.by.keys()));

@@ -1,4 +1,4 @@
-//! Chooses the next leader or aggregator by the AVS's own rotation.
+//! Chooses the next leader or aggregator with the AVS's own rotation callback.
 
 use eigenshift_ledger::command::Command;
 use eigenshift_ledger::rotation::{self, Choice};
@@ -9,7 +9,7 @@ use eigenshift_types::{OperatorId, OperatorSet};
 use crate::context::AvsContext;
 use crate::logic::{Rotation, caught};
 
-/// The operators with their stakes, without those that `set` does not have.
+/// The operators with their stakes, omitting those that are not in `set`.
 fn candidates(operators: &[OperatorId], set: &OperatorSet) -> Vec<Candidate> {
     let candidate = |operator: &OperatorId| {
         let record = set.operators.get(set.position(*operator)?)?;
@@ -26,8 +26,8 @@ pub(crate) async fn agrees(rotation: &dyn Rotation, choice: &Choice, set: &Opera
     Ok(candidates.get(at).is_some_and(|candidate| candidate.operator_id == choice.chosen))
 }
 
-/// Logs the next leader when the ledger leaves the choice to the AVS. If the AVS's logic has no rotation, or it fails,
-/// the operators take turns.
+/// Proposes the next leader when the ledger leaves the choice to the AVS. Falls back to round robin if the logic has no rotation callback,
+/// or if the callback fails permanently.
 pub(super) async fn choose_next(ctx: &AvsContext) {
     let undecided = ctx.ledger.read(|state| {
         let seed = state.rotation.undecided?;
@@ -47,7 +47,7 @@ pub(super) async fn choose_next(ctx: &AvsContext) {
             Ok(at) => candidates.get(at).map_or(next_in_turn, |candidate| candidate.operator_id),
             Err(error) => {
                 ctx.counters.count("rotation", error.code());
-                tracing::warn!("the plugin names no next leader: {error}");
+                tracing::warn!("the plugin did not choose the next leader: {error}");
                 if error.may_pass() {
                     return;
                 }

@@ -1,4 +1,4 @@
-//! Hands leadership to a voter that reaches enough stake, if this leader does not.
+//! Transfers leadership to a voter that can reach enough stake, if this leader cannot.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::rpc::requests;
 
 /// A voter waits two seconds for each member that it is asked about.
 const POLL_TIMEOUT: Duration = Duration::from_secs(4);
-/// Members about which the voters are asked, those with the most stake.
+/// Voters are asked about this many members at most, those with the most stake.
 const MAX_ASKED: usize = 16;
 
 pub(crate) async fn run(ctx: Arc<AvsContext>) {
@@ -21,15 +21,15 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
         if ctx.leads()
             && let Some(voter) = better_voter(&ctx).await
         {
-            tracing::warn!("this leader reaches too little stake, and hands over to node {voter}");
+            tracing::warn!("this leader reaches too little stake, and transfers leadership to node {voter}");
             if let Err(error) = ctx.group.hand_over(voter).await {
-                tracing::debug!("hand-over failed: {error}");
+                tracing::debug!("leadership transfer failed: {error}");
             }
         }
     }
 }
 
-/// A fit voter that says that it reaches the members whose stake this leader lacks.
+/// A healthy voter that reports that it can reach the members whose stake this leader lacks.
 async fn better_voter(ctx: &AvsContext) -> Option<NodeId> {
     let reached = ctx.reachable_operators();
     let (set, quorums, mut missing, voters) = ctx.ledger.read(|state| {

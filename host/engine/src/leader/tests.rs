@@ -13,7 +13,7 @@ use eigenshift_types::join::OUTBOUND_RAFT_URL;
 use eigenshift_types::{B256, NodeId, Outcome};
 
 use super::membership::{Change, Group, missing_changes};
-use super::next::{Memory, Seen, next, next_look, successor};
+use super::next::{LeaderState, LeaderView, next, next_check_delay, successor};
 use crate::context::Timeouts;
 use crate::replication::replica::peer;
 use crate::util::since::Since;
@@ -36,20 +36,20 @@ const TIMEOUTS: Timeouts = Timeouts {
 /// A leader, which runs operator 0's node, at second 100.
 struct Leader {
     sim: Sim,
-    memory: Memory,
-    seen: Seen,
+    local: LeaderState,
+    view: LeaderView,
 }
 
 impl Leader {
-    /// All members have just answered.
+    /// All members have just replied.
     fn of(sim: Sim) -> Self {
         let answered = PeerHealth { voter: true, silent_for: Some(Duration::ZERO) };
         let peers = sim.operators.iter().map(|operator| (operator.node, answered.clone())).collect();
         let now = Duration::from_secs(100);
-        let seen = Seen { node: sim.operators[0].node, peers, head: block(10), first_seen: Since::default(), now };
-        let mut memory = Memory::default();
-        memory.lead(1, now);
-        Self { sim, memory, seen }
+        let view = LeaderView { node: sim.operators[0].node, peers, head: block(10), first_seen: Since::default(), now };
+        let mut local = LeaderState::default();
+        local.lead(1, now);
+        Self { sim, local, view }
     }
 
     fn with(change: impl FnOnce(&mut Settings)) -> Self {
@@ -66,7 +66,7 @@ impl Leader {
 
     fn hears(&mut self, operator: usize, silent_for: Option<u64>) {
         let node = self.node(operator);
-        self.seen.peers.get_mut(&node).unwrap().silent_for = silent_for.map(Duration::from_secs);
+        self.view.peers.get_mut(&node).unwrap().silent_for = silent_for.map(Duration::from_secs);
     }
 
     /// Creates a task, and returns the operator that aggregates it.
@@ -88,8 +88,8 @@ impl Leader {
 
     /// What the leader logs after so many more seconds. Digests of the state are left out.
     fn after(&mut self, seconds: u64) -> Vec<Command> {
-        self.seen.now += Duration::from_secs(seconds);
-        let commands = next(self.sim.state(), &self.seen, &mut self.memory, &TIMEOUTS, |_| false);
+        self.view.now += Duration::from_secs(seconds);
+        let commands = next(self.sim.state(), &self.view, &mut self.local, &TIMEOUTS, |_| false);
         commands.into_iter().filter(|command| !matches!(command, Command::StateDigest { .. })).collect()
     }
 
@@ -100,7 +100,7 @@ impl Leader {
     }
 
     fn sleeps(&self) -> Duration {
-        next_look(self.sim.state(), &self.seen, &self.memory, &TIMEOUTS)
+        next_check_delay(self.sim.state(), &self.view, &self.local, &TIMEOUTS)
     }
 }
 
@@ -119,10 +119,10 @@ fn a_silent_member_is_marked_as_down_and_one_at_a_time() {
     assert_eq!(leader.after(1), std::slice::from_ref(&third));
     leader.log(&[third]);
     assert_eq!(leader.after(9), [], "nobody has heard them since");
-    leader.memory.lead(2, leader.seen.now);
+    leader.local.lead(2, leader.view.now);
     assert_eq!(leader.after(0), [], "a new leader waits for a sign of life, too");
     let unknown = leader.node(2);
-    leader.seen.peers.remove(&unknown);
+    leader.view.peers.remove(&unknown);
     assert_eq!(leader.after(0), []);
     leader.hears(1, Some(0));
     assert_eq!(leader.after(0), [Command::Up { node: leader.node(1) }]);
@@ -141,18 +141,18 @@ fn a_leader_is_up_though_it_does_not_hear_itself() {
 }
 
 #[test]
-fn a_member_that_could_not_be_elected_stays_down_while_it_rests() {
+fn a_member_that_could_not_be_elected_stays_down_during_its_cooldown() {
     let mut leader = Leader::with(|_| {});
     let node = leader.node(3);
     let mut marks =
-        |rests: bool| next(leader.sim.state(), &leader.seen, &mut leader.memory, &TIMEOUTS, |_| rests)[0].clone();
+        |in_cooldown: bool| next(leader.sim.state(), &leader.view, &mut leader.local, &TIMEOUTS, |_| in_cooldown)[0].clone();
     assert!(matches!(marks(true), Command::Down { .. }));
     leader.log(&[Command::Down { node }]);
     assert_eq!(leader.after(0), [Command::Up { node }]);
 }
 
 #[test]
-fn tasks_leave_an_aggregator_that_is_gone_or_unfit_but_not_one_that_stops() {
+fn tasks_are_reassigned_from_a_missing_or_unhealthy_aggregator_but_not_a_stopping_one() {
     let mut leader = Leader::with(|_| {});
     let (index, aggregator) = leader.create_for_another();
     let node = leader.node(aggregator);
@@ -163,10 +163,10 @@ fn tasks_leave_an_aggregator_that_is_gone_or_unfit_but_not_one_that_stops() {
         };
         commands.iter().any(moves)
     };
-    let unfit = |obstacle| Command::Fitness { node, obstacle: Some(obstacle) };
-    leader.sim.log_as(aggregator, &unfit(Obstacle::Stopping));
+    let unhealthy = |obstacle| Command::Fitness { node, obstacle: Some(obstacle) };
+    leader.sim.log_as(aggregator, &unhealthy(Obstacle::Stopping));
     assert_eq!(leader.after(0), []);
-    leader.sim.log_as(aggregator, &unfit(Obstacle::NoFunds));
+    leader.sim.log_as(aggregator, &unhealthy(Obstacle::NoFunds));
     assert!(moves(leader.after(0)));
     // If nobody is fit, it keeps the task.
     for other in 0..4 {
@@ -174,13 +174,13 @@ fn tasks_leave_an_aggregator_that_is_gone_or_unfit_but_not_one_that_stops() {
         leader.sim.log_as(other, &fitness);
     }
     assert_eq!((leader.after(0), leader.after(20)), (vec![], vec![]));
-    leader.sim.log_as(aggregator, &unfit(Obstacle::Stopping));
+    leader.sim.log_as(aggregator, &unhealthy(Obstacle::Stopping));
     leader.log(&[Command::Down { node }]);
     leader.hears(aggregator, Some(9));
     assert!(moves(leader.after(0)));
     let mut state = leader.sim.state().clone();
     state.members.remove(&node);
-    assert!(moves(next(&state, &leader.seen, &mut leader.memory, &TIMEOUTS, |_| false)), "it is no member any more");
+    assert!(moves(next(&state, &leader.view, &mut leader.local, &TIMEOUTS, |_| false)), "it is no member any more");
 }
 
 #[test]
@@ -194,26 +194,27 @@ fn a_task_without_progress_moves_on_after_a_while() {
     };
     assert!(!moved(leader.after(0)));
     assert!(!moved(leader.after(14)));
-    assert!(!leader.memory.lead(1, leader.seen.now));
+    assert!(!leader.local.lead(1, leader.view.now));
     let assign = leader.after(1);
     let next = leader.node((operator + 1) % 4);
     assert_eq!(assign, [Command::Assign { task: index, aggregator: next, assignment_epoch: 1, idle: true }]);
     leader.log(&assign);
     assert!(!moved(leader.after(0)), "the next aggregator has as much time");
-    assert_eq!([1, 2].map(|term| leader.memory.lead(term, leader.seen.now)), [false, true]);
+    assert_eq!([1, 2].map(|term| leader.local.lead(term, leader.view.now)), [false, true]);
     assert!(!moved(leader.after(15)), "so it has under a new leader");
 }
 
 #[test]
 fn an_idle_task_goes_to_the_next_in_the_ring_and_an_orphan_by_the_clusters_order() {
     let mut leader = Leader::with(|settings| {
-        (settings.expiry, settings.rotation.order) = (Expiry::Ms(600_000), Order::BlockHash);
+        settings.expiry = Expiry::Ms(600_000);
+        settings.rotation.order = Order::BlockHash;
     });
     let (index, operator) = leader.create_for_another();
     let mut state = leader.sim.state().clone();
     let mut goes_to = |state: &State, seconds| {
-        leader.seen.now += Duration::from_secs(seconds);
-        next(state, &leader.seen, &mut leader.memory, &TIMEOUTS, |_| false).into_iter().find_map(
+        leader.view.now += Duration::from_secs(seconds);
+        next(state, &leader.view, &mut leader.local, &TIMEOUTS, |_| false).into_iter().find_map(
             |command| match command {
                 Command::Assign { task, aggregator, .. } if task == index => Some(aggregator),
                 _ => None,
@@ -234,7 +235,7 @@ fn an_idle_task_goes_to_the_next_in_the_ring_and_an_orphan_by_the_clusters_order
 }
 
 #[test]
-fn an_announced_transaction_holds_its_task_for_90_seconds_however_often_it_or_the_leader_is_replaced() {
+fn a_transaction_intent_holds_its_task_for_90_seconds_however_often_it_or_the_leader_is_replaced() {
     let mut leader = Leader::with(|settings| settings.expiry = Expiry::Ms(600_000));
     let (index, operator) = leader.create_for_another();
     for command in [leader.sim.certify(index, "k", &[0, 1, 2], 1), leader.sim.intent(index, 1, 1)] {
@@ -242,7 +243,7 @@ fn an_announced_transaction_holds_its_task_for_90_seconds_however_often_it_or_th
     }
     assert_eq!((leader.after(0), leader.after(60)), (vec![], vec![]));
     leader.sim.log_as(operator, &leader.sim.intent(index, 1, 2));
-    leader.memory.lead(2, leader.seen.now);
+    leader.local.lead(2, leader.view.now);
     assert_eq!(leader.after(29), []);
     assert!(matches!(leader.after(1)[..], [Command::Assign { task, idle: true, .. }] if task == index));
 }
@@ -260,9 +261,9 @@ fn an_aggregator_that_claims_to_stop_keeps_its_task_no_longer_than_an_idle_one()
 fn changes_of_leader_keep_a_task_open_for_about_twice_its_time() {
     let mut leader = Leader::with(|settings| settings.ledger_version = 4);
     leader.create(0);
-    leader.seen.first_seen.see([leader.sim.state().tasks[&0].id()], leader.seen.now);
+    leader.view.first_seen.see([leader.sim.state().tasks[&0].id()], leader.view.now);
     let expires_in = |term| {
-        leader.memory.lead(term, leader.seen.now);
+        leader.local.lead(term, leader.view.now);
         leader.after(0);
         leader
             .after(50)
@@ -291,8 +292,8 @@ fn the_digest_of_each_checkpoint_is_logged_once() {
     let mut leader = Leader::with(|_| {});
     let mut state = leader.sim.state().clone();
     state.checkpoint = (64, B256::repeat_byte(1));
-    assert_eq!(next_look(&state, &leader.seen, &leader.memory, &TIMEOUTS), TIMEOUTS.tick);
-    let mut logged = || next(&state, &leader.seen, &mut leader.memory, &TIMEOUTS, |_| false);
+    assert_eq!(next_check_delay(&state, &leader.view, &leader.local, &TIMEOUTS), TIMEOUTS.tick);
+    let mut logged = || next(&state, &leader.view, &mut leader.local, &TIMEOUTS, |_| false);
     assert_eq!(logged(), [Command::StateDigest { index: 64, digest: B256::repeat_byte(1) }]);
     assert_eq!(logged(), []);
 }
@@ -305,14 +306,14 @@ fn a_task_expires_after_its_time_or_blocks() {
     assert_eq!((leader.after(0), leader.after(4)), (vec![], vec![]));
     assert_eq!(leader.after(1), [expired(None)]);
     // A new leader does not know since when the task is open.
-    assert!(leader.memory.lead(2, leader.seen.now));
+    assert!(leader.local.lead(2, leader.view.now));
     assert_eq!((leader.after(0), leader.after(4)), (vec![], vec![]));
 
     let mut leader = Leader::with(|settings| settings.expiry = Expiry::Blocks(5));
     leader.create(0);
-    leader.seen.head = block(14);
+    leader.view.head = block(14);
     assert_eq!(leader.after(0), []);
-    leader.seen.head = block(15);
+    leader.view.head = block(15);
     assert_eq!(leader.after(0), [expired(Some(block(15)))]);
 }
 
@@ -321,14 +322,14 @@ fn a_task_whose_reference_block_is_far_in_the_future_fails() {
     let mut leader = Leader::with(|settings| settings.expiry = Expiry::Blocks(5));
     // Its reference block is 110.
     leader.create(100);
-    leader.seen.head = block(46);
+    leader.view.head = block(46);
     let is_failed = |commands: Vec<Command>| {
         commands.iter().any(|command| matches!(command, Command::Close { outcome: Outcome::Failed { .. }, .. }))
     };
     assert!(!is_failed(leader.after(0)) && !is_failed(leader.after(20)), "an endpoint may be 64 blocks behind");
-    leader.seen.head = block(45);
+    leader.view.head = block(45);
     assert!(is_failed(leader.after(0)));
-    leader.memory.lead(2, leader.seen.now);
+    leader.local.lead(2, leader.view.now);
     assert_eq!([0, 14, 1].map(|seconds| is_failed(leader.after(seconds))), [false, false, true]);
 }
 
@@ -352,10 +353,10 @@ fn what_frees_tasks_is_logged_before_what_moves_leadership() {
         ),
         "{commands:?}"
     );
-    assert_ne!(leader.after(1).last(), Some(&Command::Rotate), "the interval begins anew");
+    assert_ne!(leader.after(1).last(), Some(&Command::Rotate), "the interval restarts");
     let state = State { checkpoint: (64, B256::ZERO), ..leader.sim.state().clone() };
-    leader.seen.now += Duration::from_secs(2);
-    let commands = next(&state, &leader.seen, &mut leader.memory, &TIMEOUTS, |_| false);
+    leader.view.now += Duration::from_secs(2);
+    let commands = next(&state, &leader.view, &mut leader.local, &TIMEOUTS, |_| false);
     assert!(matches!(&commands[..], [.., Command::Rotate, Command::StateDigest { .. }]), "{commands:?}");
 }
 
@@ -366,16 +367,16 @@ fn a_leader_without_work_sleeps_until_the_next_member_can_be_down_or_the_next_ro
     assert_eq!(leader.sleeps(), Duration::from_secs(3));
     leader.hears(2, Some(1));
     assert_eq!(leader.sleeps(), Duration::from_secs(2));
-    leader.seen.now += Duration::from_secs(59);
+    leader.view.now += Duration::from_secs(59);
     assert_eq!(leader.sleeps(), Duration::from_secs(1));
-    let unfit = Command::Fitness { node: leader.node(1), obstacle: Some(Obstacle::NoFunds) };
-    leader.sim.log_as(1, &unfit);
+    let unhealthy = Command::Fitness { node: leader.node(1), obstacle: Some(Obstacle::NoFunds) };
+    leader.sim.log_as(1, &unhealthy);
     assert_eq!(leader.sleeps(), TIMEOUTS.tick);
     leader.sim.log_as(1, &Command::Fitness { node: leader.node(1), obstacle: None });
     assert_eq!(leader.sleeps(), Duration::from_secs(1));
     let mut moving = leader.sim.state().clone();
     moving.rotation.due = Some(leader.node(1));
-    assert_eq!(next_look(&moving, &leader.seen, &leader.memory, &TIMEOUTS), TIMEOUTS.tick);
+    assert_eq!(next_check_delay(&moving, &leader.view, &leader.local, &TIMEOUTS), TIMEOUTS.tick);
     leader.create(0);
     assert_eq!(leader.sleeps(), TIMEOUTS.tick);
 }

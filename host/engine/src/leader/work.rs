@@ -1,4 +1,4 @@
-//! The leader's work: log what is due, and hand over leadership.
+//! The leader's main loop: proposes the commands that are due, and transfers leadership.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,45 +10,45 @@ use eigenshift_ledger::state::TaskId;
 use eigenshift_types::NodeId;
 use tokio::task::JoinHandle;
 
-use super::next::{Memory, Seen, next, next_look, successor};
+use super::next::{LeaderState, LeaderView, next, next_check_delay, successor};
 use super::rotation::choose_next;
 use crate::context::AvsContext;
 use crate::leader::approvals;
 
-/// Tasks for whose end the leader collects approvals at a time, and the pause after the voters have refused one.
+/// Tasks for which the leader collects end approvals concurrently, and the retry delay after the voters have refused one.
 const MAX_ENDINGS: usize = 32;
 const ENDING_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Failed hand-overs to one member before the leader marks it as down.
-const TRIES: u32 = 3;
+/// Failed leadership transfers to one member before the leader marks it as down.
+const MAX_TRANSFER_ATTEMPTS: u32 = 3;
 
-/// How long a member stays marked as down that cannot be elected, because it does not reach enough voters. After each further
-/// failure, twice as long.
-const FIRST_REST: Duration = Duration::from_secs(60);
-const LONGEST_REST: Duration = Duration::from_secs(3600);
+/// How long a member stays marked as down after it could not be elected, because it reaches too few voters. The time doubles with each
+/// further failure.
+const INITIAL_COOLDOWN: Duration = Duration::from_secs(60);
+const MAX_COOLDOWN: Duration = Duration::from_secs(3600);
 
-/// How long the leader trusts a member that reached enough voters. Leadership may move many times in a second.
-const TRUST: Duration = Duration::from_secs(10);
+/// How long a successful check that a member can win an election is cached. Leadership may change many times a second.
+const ELECTABILITY_TTL: Duration = Duration::from_secs(10);
 
-/// What this node knows of the members that were to lead next. It remembers that when it leads again. Times are monotonic.
+/// This node's record of leadership transfer targets. It is kept across terms. Times are monotonic.
 #[derive(Default)]
 struct Successors {
-    /// Failed hand-overs in this term.
+    /// Failed transfers in this term.
     failed: BTreeMap<NodeId, u32>,
     /// Members that could not be elected.
-    unelected: BTreeMap<NodeId, Rest>,
+    unelected: BTreeMap<NodeId, Cooldown>,
     /// When each member last reached enough voters.
-    able: BTreeMap<NodeId, Duration>,
+    electable_at: BTreeMap<NodeId, Duration>,
 }
 
-/// For how long a member gets no hand-over.
-struct Rest {
+/// A period during which a member is not a transfer target.
+struct Cooldown {
     length: Duration,
     end: Duration,
 }
 
-fn look(ctx: &AvsContext) -> Seen {
-    Seen {
+fn leader_view(ctx: &AvsContext) -> LeaderView {
+    LeaderView {
         node: ctx.identity.node,
         peers: ctx.group.health().members,
         head: ctx.chain.heads().borrow().block,
@@ -60,17 +60,17 @@ fn look(ctx: &AvsContext) -> Seen {
 pub(crate) async fn run(ctx: Arc<AvsContext>) {
     let mut changes = ctx.ledger.changes();
     let mut successors = Successors::default();
-    let mut memory = Memory::default();
+    let mut local = LeaderState::default();
     let mut endings = Endings::default();
     loop {
         let Some(term) = ctx.wait_to_lead().await else { return };
-        let seen = look(&ctx);
-        if memory.lead(term, seen.now) {
+        let view = leader_view(&ctx);
+        if local.lead(term, view.now) {
             successors.failed.clear();
         }
         changes.borrow_and_update();
-        let rests = |node| successors.rests(node, seen.now);
-        let commands = ctx.ledger.read(|state| next(state, &seen, &mut memory, &ctx.timeouts, rests));
+        let in_cooldown = |node| successors.in_cooldown(node, view.now);
+        let commands = ctx.ledger.read(|state| next(state, &view, &mut local, &ctx.timeouts, in_cooldown));
         let mut all_logged = true;
         for command in commands {
             if let Command::EndTask(end) = &command {
@@ -82,17 +82,17 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
             }
         }
         choose_next(&ctx).await;
-        successors.hand_over(&ctx).await;
-        let seen = look(&ctx);
-        let pause = ctx.ledger.read(|state| next_look(state, &seen, &memory, &ctx.timeouts));
+        successors.transfer_leadership(&ctx).await;
+        let view = leader_view(&ctx);
+        let delay = ctx.ledger.read(|state| next_check_delay(state, &view, &local, &ctx.timeouts));
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
-            () = ctx.env.clock.sleep(if all_logged { pause } else { ctx.timeouts.tick }) => {}
+            () = ctx.env.clock.sleep(if all_logged { delay } else { ctx.timeouts.tick }) => {}
         }
     }
 }
 
-/// Ends that wait for the voters. They run apart, so that a slow voter holds up no other work.
+/// Task endings that await voter approval. They run in the background, so that a slow voter blocks no other work.
 #[derive(Default)]
 struct Endings(BTreeMap<TaskId, JoinHandle<Option<()>>>);
 
@@ -114,8 +114,8 @@ impl Endings {
     }
 }
 
-fn outcome(handed: &Result<(), HandOverError>) -> &'static str {
-    match handed {
+fn outcome(result: &Result<(), HandOverError>) -> &'static str {
+    match result {
         Ok(()) => "completed",
         Err(
             HandOverError::InFlight | HandOverError::NotLeader | HandOverError::Stopped | HandOverError::Elsewhere(_),
@@ -125,41 +125,41 @@ fn outcome(handed: &Result<(), HandOverError>) -> &'static str {
 }
 
 impl Successors {
-    fn rests(&self, node: NodeId, now: Duration) -> bool {
-        self.unelected.get(&node).is_some_and(|rest| now < rest.end)
+    fn in_cooldown(&self, node: NodeId, now: Duration) -> bool {
+        self.unelected.get(&node).is_some_and(|cooldown| now < cooldown.end)
     }
 
-    /// Hands leadership to the member that the ledger names. If the hand-over fails [`TRIES`] times, marks that member
-    /// as down. The ledger then names another one.
-    async fn hand_over(&mut self, ctx: &AvsContext) {
+    /// Transfers leadership to the member that the ledger names. After [`MAX_TRANSFER_ATTEMPTS`] failures, marks that member as down, and
+    /// the ledger names another one.
+    async fn transfer_leadership(&mut self, ctx: &AvsContext) {
         let next = ctx.ledger.read(|state| successor(state).filter(|next| *next != ctx.identity.node));
         let Some(next) = next else { return };
         if !self.can_win(ctx, next).await {
             ctx.counters.count("hand-over", "failed");
-            return self.pass_over(next, &"it does not reach more than half of the voters", ctx.now());
+            return self.start_cooldown(next, &"it does not reach more than half of the voters", ctx.now());
         }
-        let handed = ctx.group.hand_over(next).await;
-        ctx.counters.count("hand-over", outcome(&handed));
-        if let Some(command) = self.note(next, &handed, ctx.now())
+        let result = ctx.group.hand_over(next).await;
+        ctx.counters.count("hand-over", outcome(&result));
+        if let Some(command) = self.note(next, &result, ctx.now())
             && let Err(error) = ctx.ledger.propose(&command).await
         {
             tracing::debug!("{next} not marked as down: {error}");
         }
     }
 
-    /// Remembers how a hand-over ended. After [`TRIES`] failures, the member is down.
-    fn note(&mut self, next: NodeId, handed: &Result<(), HandOverError>, now: Duration) -> Option<Command> {
-        match handed {
+    /// Records the outcome of a transfer. Returns the command that marks the member as down after [`MAX_TRANSFER_ATTEMPTS`] failures.
+    fn note(&mut self, next: NodeId, result: &Result<(), HandOverError>, now: Duration) -> Option<Command> {
+        match result {
             Ok(()) => {
                 self.failed.clear();
                 self.unelected.remove(&next);
             }
-            Err(error @ HandOverError::TimedOut(_)) => self.pass_over(next, error, now),
-            Err(error) if outcome(handed) == "failed" => {
-                tracing::warn!("hand-over failed: {error}");
+            Err(error @ HandOverError::TimedOut(_)) => self.start_cooldown(next, error, now),
+            Err(error) if outcome(result) == "failed" => {
+                tracing::warn!("leadership transfer failed: {error}");
                 let failed = self.failed.entry(next).or_default();
                 *failed += 1;
-                if *failed >= TRIES {
+                if *failed >= MAX_TRANSFER_ATTEMPTS {
                     self.failed.remove(&next);
                     return Some(Command::Down { node: next });
                 }
@@ -172,22 +172,22 @@ impl Successors {
     /// Whether a member reaches enough voters to be elected, or did a moment ago.
     async fn can_win(&mut self, ctx: &AvsContext, next: NodeId) -> bool {
         let clock = &ctx.env.clock;
-        if self.able.get(&next).is_some_and(|since| clock.monotonic().saturating_sub(*since) < TRUST) {
+        if self.electable_at.get(&next).is_some_and(|since| clock.monotonic().saturating_sub(*since) < ELECTABILITY_TTL) {
             return true;
         }
         let can_win = ctx.group.can_win(next).await;
         if can_win {
-            self.able.insert(next, clock.monotonic());
+            self.electable_at.insert(next, clock.monotonic());
         }
         can_win
     }
 
-    /// Gives a member no hand-over for a while.
-    fn pass_over(&mut self, next: NodeId, why: &dyn std::fmt::Display, now: Duration) {
-        self.able.remove(&next);
-        let length = self.unelected.get(&next).map_or(FIRST_REST, |rest| (rest.length * 2).min(LONGEST_REST));
-        tracing::warn!("node {next} is not to lead for {} s: {why}; check its connections", length.as_secs());
-        self.unelected.insert(next, Rest { length, end: now + length });
+    /// Starts a member's cooldown.
+    fn start_cooldown(&mut self, next: NodeId, why: &dyn std::fmt::Display, now: Duration) {
+        self.electable_at.remove(&next);
+        let length = self.unelected.get(&next).map_or(INITIAL_COOLDOWN, |cooldown| (cooldown.length * 2).min(MAX_COOLDOWN));
+        tracing::warn!("node {next} is excluded from leadership for {} s: {why}; check its connections", length.as_secs());
+        self.unelected.insert(next, Cooldown { length, end: now + length });
     }
 }
 
@@ -208,10 +208,10 @@ mod tests {
         assert_eq!(note(&silent, 3), None, "it counts from the beginning");
 
         assert_eq!(note(&Err(HandOverError::TimedOut(node)), 10), None);
-        assert_eq!([69, 70].map(|now| successors.rests(node, at(now))), [true, false]);
+        assert_eq!([69, 70].map(|now| successors.in_cooldown(node, at(now))), [true, false]);
         successors.note(node, &Err(HandOverError::TimedOut(node)), at(100));
-        assert_eq!([219, 220].map(|now| successors.rests(node, at(now))), [true, false]);
+        assert_eq!([219, 220].map(|now| successors.in_cooldown(node, at(now))), [true, false]);
         successors.note(node, &Ok(()), at(200));
-        assert!(!successors.rests(node, at(201)));
+        assert!(!successors.in_cooldown(node, at(201)));
     }
 }

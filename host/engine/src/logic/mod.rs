@@ -2,9 +2,11 @@
 //!
 //! # Layout
 //! - this file: [`Callbacks`], and the optional parts of an AVS's logic.
-//! - [`signer`]: how a callback asks for a signature.
-//! - [`versions`]: the versions that are loaded, and where others come from.
-//! - [`wasm`]: a plugin as callbacks.
+//! - [`signer`]: how a callback requests a signature.
+//! - [`versions`]: the loaded versions, and the store that provides others.
+//! - [`observed`]: signed observations and their validation.
+//! - `refusals`: remembers why the plugin produced no result for a trigger.
+//! - `wasm`: implements the callbacks with a plugin. Needs the feature `wasm`.
 
 pub mod observed;
 pub(crate) mod refusals;
@@ -28,29 +30,29 @@ use futures::FutureExt;
 
 use signer::Signer;
 
-/// The AVS's logic. The engine may make many calls at once.
+/// The AVS's logic. The engine may make many calls concurrently.
 #[async_trait]
 pub trait Callbacks: Send + Sync + 'static {
-    /// sha256 of the bundle. Each task names the logic that must run it by this digest.
+    /// SHA-256 of the bundle. Each task uses this digest to identify the logic that must run it.
     fn bundle_digest(&self) -> B256;
 
-    /// Name and version, for people. None for native logic.
+    /// Human-readable name and version. None for native logic.
     fn name(&self) -> Option<String> {
         None
     }
 
-    /// How requests and answers are encoded, as the plugin describes it to people. None for native logic.
+    /// The plugin's human-readable description of how requests and results are encoded. None for native logic.
     fn schema(&self) -> Option<String> {
         None
     }
 
-    /// Largest number of response keys that a task may have.
+    /// Maximum number of response keys per task.
     fn max_keys(&self) -> usize;
 
-    /// Does the AVS's work for a task. Returns the operator's answers, each encoded by the AVS (`K`).
+    /// Does the AVS's work for a task. Returns the operator's responses, each encoded by the AVS (`K`).
     async fn on_task_request(&self, task: &Task) -> Result<Vec<Bytes>, CallError>;
 
-    /// Returns what the operator must sign for its answers. Must depend on nothing but its arguments.
+    /// Returns what the operator must sign for its responses. Must be a pure function of its arguments.
     ///
     /// The engine signs what this callback returns. Logic that needs a signature itself gets it from `signer`, under
     /// the same rules.
@@ -61,22 +63,22 @@ pub trait Callbacks: Send + Sync + 'static {
         signer: &dyn Signer,
     ) -> Result<Vec<Signable>, CallError>;
 
-    /// Checks an answer, and returns the response key and the digest for which it counts. Must depend on nothing but
-    /// its arguments: every node has to come to the same result. The aggregator sends a [`ProcessError::Rejected`] to
-    /// the operator as the HTTP reply.
+    /// Validates a response, and returns the response key and digest under which it is aggregated. Must be a pure function of its
+    /// arguments, so that every node gets the same result. The aggregator sends a [`ProcessError::Rejected`] to the operator as the HTTP
+    /// reply.
     async fn on_leader_process_task_response(
         &self,
         task: &Task,
         response: &PeerResponse,
     ) -> Result<AggregateKey, ProcessError>;
 
-    /// Refuses a transaction that this node must not sign, although the logic gave it. Native logic may send everything: it
-    /// is the operator's own program.
+    /// Rejects a transaction from the logic that this node must not sign. Native logic may send anything, because it is the operator's own
+    /// program.
     fn check_transaction(&self, _: &Transaction) -> Result<(), TransactionError> {
         Ok(())
     }
 
-    /// The part that makes one answer of values that differ, if the AVS has one. The engine then never calls
+    /// The part that combines differing observations into one result, if the AVS has one. The engine then never calls
     /// [`Callbacks::on_task_request`].
     fn observer(&self) -> Option<&dyn Observer> {
         None
@@ -87,13 +89,13 @@ pub trait Callbacks: Send + Sync + 'static {
         None
     }
 
-    /// The part that puts answers on chain, if the AVS has one.
+    /// The part that submits results on chain, if the AVS has one.
     fn submission(&self) -> Option<&dyn TaskSubmission> {
         None
     }
 
-    /// Whether a task ends with a transaction. [`Callbacks::submission`] makes the transaction. If there is no such
-    /// part, the AVS team sends the transaction and reports it.
+    /// Whether a task ends with a transaction. [`Callbacks::submission`] builds the transaction. Without that part, the AVS team sends the
+    /// transaction and reports it.
     fn submits(&self) -> bool {
         self.submission().is_some()
     }
@@ -114,7 +116,7 @@ pub trait Callbacks: Send + Sync + 'static {
     }
 }
 
-/// Answers tasks whose operators see different values.
+/// Handles tasks for which operators observe different values.
 #[async_trait]
 pub trait Observer: Send + Sync {
     /// Must be the same on all nodes.
@@ -122,11 +124,11 @@ pub trait Observer: Send + Sync {
         ObserveSettings::default()
     }
 
-    /// Returns what this operator sees.
+    /// Returns this operator's observation.
     async fn observe(&self, question: &Question) -> Result<Bytes, CallError>;
 
-    /// Returns the answers, as [`Callbacks::on_task_request`] would. Must depend on nothing but its arguments, and must not fail because
-    /// of one value: its observer may lie. `seen` is sorted by operator id.
+    /// Returns the responses, as [`Callbacks::on_task_request`] would. Must be a pure function of its arguments, and must not fail because
+    /// of a single value, whose observer may be malicious. `seen` is sorted by operator id.
     async fn combine(&self, task: &Task, seen: &[Observation]) -> Result<Vec<Bytes>, CallError>;
 }
 
@@ -158,11 +160,11 @@ pub trait TaskSource: Send + Sync {
     async fn on_trigger(&self, block: BlockRef, trigger: &Trigger) -> Result<TriggerPlan, CallError>;
 }
 
-/// Puts answers on chain. Called at a task's aggregator.
+/// Submits results on chain. Called at a task's aggregator.
 #[async_trait]
 pub trait TaskSubmission: Send + Sync {
-    /// Decides what to do with the certificates so far. `is_final` means that waiting for more certificates is useless:
-    /// the task expires soon, or has had a transaction before.
+    /// Decides what to do with the certificates so far. `is_final` means that there is no point in waiting for more: the task is about to
+    /// expire, or has already had a transaction.
     async fn submit(
         &self,
         task: &Task,
@@ -178,11 +180,11 @@ pub trait TaskSubmission: Send + Sync {
 /// Chooses the next leader or aggregator.
 #[async_trait]
 pub trait Rotation: Send + Sync {
-    /// Returns a position in `candidates`, which is never empty. Must depend on nothing but its arguments.
+    /// Returns an index into `candidates`, which is never empty. Must be a pure function of its arguments.
     async fn next(&self, candidates: &[Candidate], last: Option<OperatorId>, seed: B256) -> Result<usize, CallError>;
 }
 
-/// Knows the AVS's operators.
+/// The AVS's own directory of operators.
 #[async_trait]
 pub trait OperatorDirectory: Send + Sync {
     /// Whether an account is a registered operator at `block`.
@@ -212,7 +214,7 @@ pub(crate) async fn of_certified(
     task: &Task,
     payload: &Bytes,
 ) -> Result<AggregateKey, ProcessError> {
-    // Several operators gave this payload. Only an aggregator knows which, and their extensions.
+    // Several operators sent this payload. Only the aggregator knows their ids and extensions.
     let operator_id = OperatorId::default();
     let payload = payload.clone();
     let response = PeerResponse { operator_id, payload, extension: Bytes::new() };
@@ -221,7 +223,7 @@ pub(crate) async fn of_certified(
 
 /// Awaits a callback and turns a panic of native logic into [`CallError::Trap`].
 ///
-/// The engine's own state stays sound when a callback unwinds: the callback owns all that it changes.
+/// The engine's own state stays consistent when a callback unwinds, because the callback owns everything that it mutates.
 pub(crate) async fn caught<T, E: From<CallError>>(call: impl Future<Output = Result<T, E>>) -> Result<T, E> {
     let panicked = |_| Err(E::from(CallError::Trap("the logic panicked".to_owned())));
     AssertUnwindSafe(call).catch_unwind().await.unwrap_or_else(panicked)

@@ -1,6 +1,6 @@
 //! Signed observations, as members exchange them and as a task's request holds them.
 //!
-//! The ledger treats a request as bytes. So tasks with observations need no other ledger, certificate or contract. See
+//! The ledger treats a request as opaque bytes, so observations need no changes to the ledger, certificates or contracts. See
 //! `docs/protocol.md`, "Observations".
 
 use std::cmp::Reverse;
@@ -17,22 +17,22 @@ use serde::{Deserialize, Serialize};
 use crate::chain::operator_sets::missing_stake;
 use crate::replication::ledger::Identity;
 
-/// How long a node repeats its value for a trigger. So a leader cannot ask until it likes the value.
+/// How long a node repeats its value for a trigger, so that a leader cannot ask again until it gets a value that it likes.
 pub(crate) const KEPT: Duration = Duration::from_secs(60);
-/// The oldest value that the leader takes. Clocks differ a little.
+/// Maximum age of a value that the leader accepts. Allows for some clock skew.
 pub(crate) const OLDEST_GATHERED: Duration = Duration::from_secs(75);
-/// The oldest value in a task that operators answer. It is well above the leader's limit: no observer can choose a time that the leader
-/// takes and the others refuse.
+/// Maximum age of a value in a task to which operators respond. It is well above the leader's limit, so that no observer can choose a
+/// timestamp that the leader accepts and the others reject.
 pub(crate) const OLDEST_LOGGED: Duration = Duration::from_secs(120);
 
-/// A request with observations begins with this.
-const MARK: &[u8] = b"eigenshift observed v1";
-/// The most that an observation takes in a request besides its value: node, position, time, signature, and MessagePack's marks.
-const AROUND_VALUE: usize = 9 + 3 + 9 + 66 + 4;
-/// The same around the plugin's request.
-const AROUND_REQUEST: usize = MARK.len() + 9;
+/// Marks a request that contains observations.
+const PREFIX: &[u8] = b"eigenshift observed v1";
+/// Maximum encoded size of an observation without its value: node, position, time, signature, and MessagePack's markers.
+const VALUE_OVERHEAD_BYTES: usize = 9 + 3 + 9 + 66 + 4;
+/// The same for the encoding around the plugin's request.
+const REQUEST_OVERHEAD_BYTES: usize = PREFIX.len() + 9;
 
-/// What the leader asks all members.
+/// The observation request that the leader sends to all members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Asked {
     pub trigger: TriggerId,
@@ -49,19 +49,19 @@ impl Asked {
         Self { trigger: trigger.clone(), request, reference_block, reference_time, bundle }
     }
 
-    /// Stands for the question, in one cluster, in the observers' signatures.
+    /// Identifies this request, within one cluster, in the observers' signatures.
     pub(crate) fn digest(&self, identity: Identity) -> B256 {
         keccak256(frame::canonical(&(identity.cluster, identity.epoch, self)))
     }
 }
 
-/// A member's answer to [`Asked`].
+/// A member's reply to [`Asked`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Given {
-    /// When the member observed it, in milliseconds since 1970.
+    /// When the member observed the value, in Unix milliseconds.
     pub at: u64,
     pub value: Bytes,
-    /// By the node key.
+    /// Made with the node key.
     pub signature: NodeSignature,
 }
 
@@ -74,7 +74,7 @@ pub(crate) fn signed(question: B256, node: NodeId, at: u64, value: &Bytes) -> Ve
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     pub node: NodeId,
-    /// Of the node's operator in the task's operator set.
+    /// Index of the node's operator in the task's operator set.
     pub position: usize,
     pub given: Given,
 }
@@ -88,10 +88,10 @@ pub struct Observed {
     pub entries: Vec<Entry>,
 }
 
-/// An entry without the names of its fields, which would take half as much room again.
+/// An entry without its field names, which would add 50% to its size.
 type Packed = (NodeId, usize, u64, Bytes, NodeSignature);
 
-/// Returns the plugin's own request of a task, for people. The engine asks the task's logic whether the task has observations.
+/// Returns the plugin's own request of a task, for display. The engine itself asks the task's logic whether the task has observations.
 #[must_use]
 pub fn request(spec: &TaskSpec) -> Bytes {
     Observed::decode(&spec.request).map_or_else(|| spec.request.clone(), |observed| observed.request)
@@ -104,19 +104,19 @@ impl Observed {
             (*node, *position, given.at, given.value.clone(), given.signature)
         };
         let entries: Vec<Packed> = self.entries.iter().map(pack).collect();
-        [MARK, &frame::canonical(&(&self.request, entries))].concat().into()
+        [PREFIX, &frame::canonical(&(&self.request, entries))].concat().into()
     }
 
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let (request, entries): (Bytes, Vec<Packed>) = frame::from_canonical(bytes.strip_prefix(MARK)?).ok()?;
+        let (request, entries): (Bytes, Vec<Packed>) = frame::from_canonical(bytes.strip_prefix(PREFIX)?).ok()?;
         let unpack =
             |(node, position, at, value, signature)| Entry { node, position, given: Given { at, value, signature } };
         Some(Self { request, entries: entries.into_iter().map(unpack).collect() })
     }
 
-    /// Takes the observations that fit into a request of `room` bytes, those with the most stake first.
-    pub(crate) fn fitting(request: Bytes, mut entries: Vec<Entry>, set: &OperatorSet, room: usize) -> Self {
+    /// Selects the observations that fit into a request of `capacity` bytes, those with the most stake first.
+    pub(crate) fn fitting(request: Bytes, mut entries: Vec<Entry>, set: &OperatorSet, capacity: usize) -> Self {
         let share = |record: &OperatorRecord| {
             let shares = record.stakes.iter().zip(&set.quorums).map(|(stake, quorum)| {
                 stake.get().saturating_mul(U256::from(u32::MAX)).checked_div(quorum.total_stake.get())
@@ -124,9 +124,9 @@ impl Observed {
             shares.max()
         };
         entries.sort_by_cached_key(|entry| Reverse(set.operators.get(entry.position).map(share)));
-        let mut room = room.saturating_sub(AROUND_REQUEST + request.len());
+        let mut capacity = capacity.saturating_sub(REQUEST_OVERHEAD_BYTES + request.len());
         entries
-            .retain(|entry| room.checked_sub(AROUND_VALUE + entry.given.value.len()).map(|left| room = left).is_some());
+            .retain(|entry| capacity.checked_sub(VALUE_OVERHEAD_BYTES + entry.given.value.len()).map(|left| capacity = left).is_some());
         entries.sort_by_key(|entry| entry.position);
         Self { request, entries }
     }
@@ -150,24 +150,24 @@ impl Entry {
 /// A member's account and node key.
 pub(crate) type Author = (Address, NodePublicKey);
 
-/// What the observations of one task must meet.
+/// The validation rules for the observations of one task.
 pub(crate) struct Rules<'a> {
     /// See [`Asked::digest`].
     pub question: B256,
     pub set: &'a OperatorSet,
     pub quorums: &'a Quorums,
     pub max_bytes: u32,
-    /// In milliseconds since 1970.
+    /// In Unix milliseconds.
     pub now: u64,
     pub oldest: Duration,
 }
 
 impl Rules<'_> {
-    /// Checks one observation, and says what is wrong with it.
+    /// Validates one observation.
     pub fn check_one(&self, entry: &Entry, (operator, key): Author) -> Result<(), &'static str> {
         let Given { at, value, signature } = &entry.given;
         if self.set.operators.get(entry.position).is_none_or(|record| record.address != operator) {
-            return Err("it has the place of another operator");
+            return Err("it has the position of another operator");
         }
         if value.len() > self.max_bytes as usize {
             return Err("its value is longer than max-bytes");
@@ -176,27 +176,27 @@ impl Rules<'_> {
             return Err("its value is too old, or a clock is wrong");
         }
         if !key.verifies(&signed(self.question, entry.node, *at, value), signature) {
-            return Err("its signature does not fit the task");
+            return Err("its signature does not match the task");
         }
         Ok(())
     }
 
-    /// Says in which quorum the observers have too little stake.
+    /// Describes the quorum in which the observers have too little stake, if any.
     pub fn missing(&self, entries: &[Entry]) -> Option<String> {
         let operators = entries.iter().filter_map(|entry| Some(self.set.operators.get(entry.position)?.address));
         missing_stake(self.set, self.quorums, operators)
     }
 
-    /// Checks all observations of a task.
+    /// Validates all observations of a task.
     pub fn check(&self, entries: &[Entry], author: impl Fn(NodeId) -> Option<Author>) -> Result<(), String> {
         if !entries.is_sorted_by(|one, next| one.position < next.position) {
-            return Err("an operator is there twice, or out of order".to_owned());
+            return Err("an operator is listed twice, or out of order".to_owned());
         }
         if let Some(missing) = self.missing(entries) {
             return Err(format!("there are too few observers: {missing}"));
         }
         entries.iter().try_for_each(|entry| {
-            let checked = author(entry.node).ok_or("it is no member").and_then(|author| self.check_one(entry, author));
+            let checked = author(entry.node).ok_or("it is not a member").and_then(|author| self.check_one(entry, author));
             checked.map_err(|why| format!("node {}: {why}", entry.node))
         })
     }
@@ -227,24 +227,24 @@ mod tests {
         let quorums = &sim.spec(0).quorums;
         let rules = Rules { question: B256::ZERO, set, quorums, max_bytes: 8, now: NOW, oldest: OLDEST_LOGGED };
         let author = |node| sim.state().members.get(&node).map(|member| (member.operator(), *member.key()));
-        let good = |position| entry(&sim, position, 0, 120_000, 8);
-        let changed = |given| Entry { given, ..good(2) };
-        assert_eq!(rules.check(&[good(0), good(1), good(2)], author), Ok(()));
+        let valid = |position| entry(&sim, position, 0, 120_000, 8);
+        let changed = |given| Entry { given, ..valid(2) };
+        assert_eq!(rules.check(&[valid(0), valid(1), valid(2)], author), Ok(()));
         for (third, why) in [
             (vec![], "too few observers"),
-            (vec![good(2), entry(&sim, 2, 0, 0, 1)], "twice"),
-            (vec![good(3), good(2)], "out of order"),
-            (vec![Entry { position: 2, ..good(1) }], "place of another"),
-            (vec![good(2), Entry { position: 9, ..good(3) }], "place of another"),
-            (vec![Entry { node: NodeId(999), ..good(2) }], "no member"),
+            (vec![valid(2), entry(&sim, 2, 0, 0, 1)], "twice"),
+            (vec![valid(3), valid(2)], "out of order"),
+            (vec![Entry { position: 2, ..valid(1) }], "position of another"),
+            (vec![valid(2), Entry { position: 9, ..valid(3) }], "position of another"),
+            (vec![Entry { node: NodeId(999), ..valid(2) }], "not a member"),
             (vec![entry(&sim, 2, 0, 0, 9)], "longer"),
             (vec![entry(&sim, 2, 0, 120_001, 8)], "too old"),
             (vec![entry(&sim, 2, 1, 0, 8)], "signature"),
-            (vec![changed(Given { at: NOW, ..good(2).given })], "signature"),
-            (vec![changed(Given { value: Bytes::new(), ..good(2).given })], "signature"),
+            (vec![changed(Given { at: NOW, ..valid(2).given })], "signature"),
+            (vec![changed(Given { value: Bytes::new(), ..valid(2).given })], "signature"),
         ] {
-            let said = rules.check(&[vec![good(0), good(1)], third].concat(), author).unwrap_err();
-            assert!(said.contains(why), "{why}: {said}");
+            let error = rules.check(&[vec![valid(0), valid(1)], third].concat(), author).unwrap_err();
+            assert!(error.contains(why), "{why}: {error}");
         }
     }
 

@@ -1,4 +1,4 @@
-//! Remembers why this node's plugin gave nothing for a trigger. Attempts come and go, but a requested delay or a rejection outlasts them.
+//! Remembers why this node's plugin produced no result for a trigger. A requested delay or a rejection must outlast individual attempts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,9 +7,9 @@ use eigenshift_ledger::TriggerId;
 use eigenshift_types::logic::CallError;
 use parking_lot::Mutex;
 
-/// More than can wait aside and be open at a time, with the default settings.
+/// More than the number of questions that can be waiting or open at once with the default settings.
 const MAX_TRIGGERS: usize = 4096;
-/// A longer delay counts as this one.
+/// Longer delays are clamped to this.
 const MAX_DELAY: Duration = Duration::from_secs(86_400);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,12 +20,12 @@ pub(crate) enum Refusal {
     Other,
 }
 
-/// Each refusal with the time at which it came (monotonic).
+/// Each refusal with the time at which it occurred (monotonic).
 #[derive(Default)]
 pub(crate) struct Refusals(Mutex<BTreeMap<TriggerId, (Duration, Refusal)>>);
 
 impl Refusals {
-    /// Notes how a call of `observe` or `on-task-request` has ended.
+    /// Records the outcome of a call to `observe` or `on-task-request`.
     pub fn note(&self, trigger: &TriggerId, error: Option<&CallError>, now: Duration) {
         let mut all = self.0.lock();
         let refusal = match error {
@@ -55,7 +55,7 @@ impl Refusals {
         until.checked_sub(now).filter(|left| !left.is_zero())
     }
 
-    /// Whether the plugin has called the trigger invalid within the last `span`.
+    /// Whether the plugin has rejected the trigger as invalid within the last `span`.
     pub fn is_invalid(&self, trigger: &TriggerId, span: Duration, now: Duration) -> bool {
         self.0
             .lock()

@@ -1,4 +1,4 @@
-//! How a callback asks for a signature.
+//! How a callback requests a signature.
 
 use async_trait::async_trait;
 use eigenshift_types::Bytes;
@@ -14,7 +14,7 @@ pub trait Signer: Send + Sync {
     async fn sign(&self, response: &Signable) -> Result<Bytes, SignError>;
 }
 
-/// Signs nothing: for calls that only find out what the logic would sign.
+/// Signs nothing. Used for dry runs that only determine what the logic would sign.
 pub(crate) struct Rehearsal;
 
 #[async_trait]
@@ -29,10 +29,10 @@ impl Signer for Rehearsal {
 pub enum SignError {
     #[error("the logic returned {found} responses, but a task has 1 to {most}")]
     Count { found: usize, most: usize },
-    /// The logic's callback for the aggregator refuses the response that the logic itself made.
+    /// The logic's aggregator callback rejects the response that the logic itself produced.
     #[error("the logic rejects its own response ({code}): {message}")]
     Rejected { code: String, message: String },
-    /// The logic's callback for the aggregator finds another task, key or digest in the response.
+    /// The logic's aggregator callback derives a different task, key or digest from the response.
     #[error("the logic asks to sign a digest that `on-leader-process-task-response` does not derive from the response")]
     Derivation,
     #[error(transparent)]

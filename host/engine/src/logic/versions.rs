@@ -1,4 +1,4 @@
-//! Versions of the AVS's logic: those that are loaded, and where others come from.
+//! Versions of the AVS's logic: those that are loaded, and the store that provides others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -17,14 +17,14 @@ use super::Callbacks;
 #[derive(Default)]
 pub(crate) struct LoadedVersions {
     loaded: RwLock<BTreeMap<B256, Arc<dyn Callbacks>>>,
-    /// When a failure of the active version was last compared with the one before it (monotonic).
+    /// When a failure of the active version was last compared with the previous version (monotonic).
     compared: Mutex<Option<Duration>>,
-    /// Former versions that the cluster has left for an older one.
+    /// Former versions that the cluster has rolled back.
     pub left: Mutex<BTreeSet<B256>>,
 }
 
-/// Pause between two comparisons.
-const COMPARE_EVERY: Duration = Duration::from_secs(30);
+/// Minimum time between two comparisons.
+const MIN_COMPARE_INTERVAL: Duration = Duration::from_secs(30);
 
 impl LoadedVersions {
     pub fn new(first: Arc<dyn Callbacks>) -> Self {
@@ -36,7 +36,7 @@ impl LoadedVersions {
     /// Whether a comparison may begin now.
     pub fn may_compare(&self, now: Duration) -> bool {
         let mut last = self.compared.lock();
-        let is_due = last.is_none_or(|last| now.saturating_sub(last) >= COMPARE_EVERY);
+        let is_due = last.is_none_or(|last| now.saturating_sub(last) >= MIN_COMPARE_INTERVAL);
         if is_due {
             *last = Some(now);
         }
@@ -51,12 +51,12 @@ impl LoadedVersions {
         self.loaded.write().insert(logic.bundle_digest(), logic);
     }
 
-    /// Calls that run at this moment still finish.
+    /// Calls in progress still finish.
     pub fn remove(&self, digest: B256) {
         self.loaded.write().remove(&digest);
     }
 
-    /// The names of those that have one.
+    /// The names of the versions that have one.
     pub fn names(&self) -> BTreeMap<B256, String> {
         self.loaded.read().iter().filter_map(|(digest, logic)| Some((*digest, logic.name()?))).collect()
     }
@@ -69,7 +69,7 @@ impl LoadedVersions {
 /// Why a bundle was not loaded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LoadFailure {
-    /// Another try may succeed.
+    /// Transient: a retry may succeed.
     #[error("{0}")]
     NotNow(String),
     /// This node will never run the bundle.
@@ -77,12 +77,12 @@ pub enum LoadFailure {
     Refused(String),
 }
 
-/// What a bundle asks for, in words. The operator reads it before approving the bundle.
+/// The permissions and limits that a bundle requests, as text. The operator reviews them before approving the bundle.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Asks {
-    /// What the plugin may reach, and how much it may use up.
+    /// What the plugin may access, and the resources that it may use.
     pub all: Vec<String>,
-    /// The part of `all` that the bundle `before` does not ask for, or asks less of.
+    /// The entries of `all` that go beyond what the bundle `before` requests.
     pub new: Vec<String>,
     /// The last bundle that the operator approved.
     pub before: B256,
@@ -97,7 +97,7 @@ impl fmt::Display for Asks {
     }
 }
 
-/// A version that runs beside the active one. It says what it would sign, and signs nothing.
+/// A version that runs alongside the active one. It reports what it would sign, but signs nothing.
 #[async_trait]
 pub trait ShadowLogic: Send + Sync + 'static {
     async fn answers(&self, task: &Task) -> Result<Vec<Signable>, CallError>;
@@ -108,10 +108,10 @@ pub trait ShadowLogic: Send + Sync + 'static {
     }
 }
 
-/// Largest part of a bundle that one answer between nodes carries, in bytes.
+/// Maximum size of the bundle part in one reply between nodes.
 pub const PART_BYTES: usize = 1 << 20;
 
-/// Bundles on this node's disk, and the logic that is made from them.
+/// The bundles on this node's disk, and the logic that is built from them.
 #[async_trait]
 pub trait BundleStore: Send + Sync + 'static {
     async fn has(&self, digest: B256) -> bool;
@@ -119,30 +119,29 @@ pub trait BundleStore: Send + Sync + 'static {
     /// Reads at most [`PART_BYTES`] of a bundle from `offset` on. Returns the bundle's whole length and the part.
     async fn part(&self, digest: B256, offset: u64) -> Option<(u64, Bytes)>;
 
-    /// Stores a bundle durably. Refuses bytes that do not have the digest.
+    /// Persists a bundle. Rejects bytes that do not match the digest.
     async fn keep(&self, digest: B256, bytes: Bytes) -> Result<(), LoadFailure>;
 
-    /// Whether a stored bundle is the configured one, but for line ends in its `avs.toml`.
+    /// Whether a stored bundle equals the configured one, apart from line endings in its `avs.toml`.
     async fn is_configured(&self, _digest: B256) -> Result<bool, LoadFailure> {
         Ok(false)
     }
 
-    /// Checks a stored bundle without running any of its code. Returns what it asks for if it must wait for this node's
-    /// operator. If the operator leaves new versions to the publishers, a bundle that asks for no more than the bundle
-    /// `before` does not wait: this call approves it.
+    /// Inspects a stored bundle without running any of its code. Returns its requests if it needs approval by this node's operator. If the
+    /// operator delegates upgrades to the publishers, this call approves a bundle that requests no more than the bundle `before`.
     async fn review(&self, digest: B256, before: B256) -> Result<Option<Asks>, LoadFailure>;
 
-    /// Checks, compiles and tries out an approved bundle. The node reports [`LoadFailure::Refused`] to the cluster.
+    /// Validates, compiles and test-runs an approved bundle. The node reports [`LoadFailure::Refused`] to the cluster.
     async fn load(&self, digest: B256) -> Result<Arc<dyn Callbacks>, LoadFailure>;
 
-    /// Loads a stored bundle to run beside the active one. It has a copy of the AVS's key-value store, which is thrown away. If `is_new`, it
-    /// sends only HTTP requests that change nothing.
+    /// Loads a stored bundle as a shadow, with a disposable copy of the AVS's key-value store. If `is_new`, it may send only HTTP requests
+    /// without side effects.
     async fn load_shadow(&self, digest: B256, is_new: bool) -> Result<Arc<dyn ShadowLogic>, LoadFailure>;
 
     /// Whether this node may run a bundle. The bundle that the operator configured is always approved.
     fn is_approved(&self, digest: B256) -> bool;
 
-    /// Stores the operator's approval durably.
+    /// Persists the operator's approval.
     async fn approve(&self, digest: B256) -> Result<(), LoadFailure>;
 
     /// The digests of all stored bundles.

@@ -1,4 +1,4 @@
-//! A WebAssembly plugin as callbacks.
+//! Implements the callbacks with a WebAssembly plugin.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ pub struct WasmCallbacks {
     plugin: Plugin,
     service: Service,
     reader: Arc<dyn ChainReader>,
-    /// Calls of `observe` may wait for a slow service. They leave half of an AVS's usual slots and memory to the other callbacks.
+    /// Calls to `observe` may wait for a slow service, so they are limited to half of an AVS's default slots and memory.
     observing: Semaphore,
 }
 
@@ -113,8 +113,8 @@ impl ShadowLogic for WasmCallbacks {
         self.answers_to_observed(task, &[]).await
     }
 
-    /// Values differ from call to call, so versions are compared on the logged ones. `observe` runs only to show that `combine` can read
-    /// its value, unless the active version does not observe.
+    /// Observed values differ between calls, so versions are compared on the logged ones. `observe` runs only to show that `combine` can
+    /// read its value, unless the active version does not observe.
     async fn answers_to_observed(&self, task: &Task, seen: &[Observation]) -> Result<Vec<Signable>, CallError> {
         let mut own = Vec::new();
         if let Some(observer) = self.observer() {

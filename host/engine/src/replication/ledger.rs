@@ -28,10 +28,10 @@ pub enum CommandError {
     /// The ledger's rules forbid the command. `code` is that of [`eigenshift_ledger::Refusal::code`].
     #[error("refused ({code}): {message}")]
     Refused { code: String, message: String },
-    /// The command may still be logged. Read the state before you propose it again.
-    #[error("no leader took the command within {0:?}; it may still be logged")]
+    /// The outcome is unknown: the command may still be committed. Read the state before proposing it again.
+    #[error("no leader accepted the command within {0:?}; it may still be committed")]
     NoLeader(Duration),
-    #[error("the command is larger than an entry may be")]
+    #[error("the command exceeds the maximum log entry size")]
     TooLarge,
     #[error("the group has stopped on this node")]
     Stopped,
@@ -46,7 +46,7 @@ pub struct LedgerClient {
     key: Arc<NodeKey>,
     identity: Identity,
     ids: Arc<CommandIds>,
-    /// Set when a command has waited for [`SLOW_PROPOSAL`].
+    /// Set when a proposal has taken longer than [`SLOW_PROPOSAL_THRESHOLD`].
     was_slow: Arc<AtomicBool>,
 }
 
@@ -54,24 +54,24 @@ pub struct LedgerClient {
 struct CommandIds(AtomicU64);
 
 impl CommandIds {
-    /// The state may not have the last used id yet, so begin with the time: no node proposes 1,024 commands in a millisecond.
+    /// The state may not have the last used id yet, so start from the time: no node proposes 1,024 commands per millisecond.
     const fn new(unix_ms: u64) -> Self {
         Self(AtomicU64::new(unix_ms << 10))
     }
 
-    /// `used` is the highest id in the state. It counts if the clock was set back.
+    /// `used` is the highest id in the state. It matters if the clock was set back.
     fn next(&self, used: u64) -> CommandId {
         self.0.fetch_max(used, Ordering::SeqCst);
         CommandId(self.0.fetch_add(1, Ordering::SeqCst) + 1)
     }
 }
 
-/// How long the client looks for a leader that takes a command.
-const PATIENCE: Duration = Duration::from_secs(10);
-const SLOW_PROPOSAL: Duration = Duration::from_secs(1);
-const PAUSE: Duration = Duration::from_millis(25);
-/// Pause between two tries of a node that asks all members, because it has heard no leader for half of [`PATIENCE`].
-const LOST_PAUSE: Duration = Duration::from_secs(1);
+/// How long the client keeps retrying to find a leader that accepts a command.
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
+const SLOW_PROPOSAL_THRESHOLD: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_millis(25);
+/// Retry delay of a node that tries all members, because it hears no leader and half of [`PROPOSE_TIMEOUT`] has passed.
+const NO_LEADER_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 impl LedgerClient {
     /// `key` signs the commands of the member `identity`.
@@ -86,9 +86,9 @@ impl LedgerClient {
         &self.key
     }
 
-    /// Reads the state, as [`Replica::read`].
-    pub fn read<R>(&self, look: impl FnOnce(&State) -> R) -> R {
-        self.replica.read(look)
+    /// Reads the state. See [`Replica::read`].
+    pub fn read<R>(&self, read: impl FnOnce(&State) -> R) -> R {
+        self.replica.read(read)
     }
 
     /// Index of the last entry that this node has applied.
@@ -97,27 +97,27 @@ impl LedgerClient {
         self.replica.changes()
     }
 
-    /// Wakes all that wait for changes, as [`Replica::nudge`].
+    /// Wakes all subscribers. See [`Replica::nudge`].
     pub fn nudge(&self) {
         self.replica.nudge();
     }
 
-    /// Remembers that a certificate's signature is valid, as [`Replica::vouch`].
+    /// Caches that a certificate's signature is valid. See [`Replica::vouch`].
     pub fn vouch(&self, certificate: &Certificate) {
         self.replica.vouch(certificate);
     }
 
     /// Proposes a command and waits until this node has applied it.
     ///
-    /// Returns none when the command changed nothing. Either the state was already as wanted, or an earlier try was
-    /// logged and its answer was lost. Read the state to find out which.
+    /// Returns `None` if the command changed nothing: either the state already matched, or an earlier attempt was committed and its reply
+    /// was lost. Read the state to find out which.
     pub async fn propose(&self, command: &Command) -> Result<Option<Accepted>, CommandError> {
         let Identity { node, cluster, epoch } = self.identity;
         let used = self.read(|state| state.members.get(&node).map_or(0, |member| member.commands.highest().0));
         let signed = SignedCommand::new(&self.key, cluster, epoch, node, self.ids.next(used), command);
-        // In a box, because a dozen tasks of each AVS call this: they would all hold these 4 KB while they sleep.
+        // Boxed, because a dozen tasks per AVS call this, and each would otherwise hold these 4 KB while it sleeps.
         let mut logging = Box::pin(self.log(signed.encode().into()));
-        if let Some(outcome) = self.env.timeout(SLOW_PROPOSAL, &mut logging).await {
+        if let Some(outcome) = self.env.timeout(SLOW_PROPOSAL_THRESHOLD, &mut logging).await {
             return outcome;
         }
         self.was_slow.store(true, Ordering::Relaxed);
@@ -129,12 +129,12 @@ impl LedgerClient {
         self.was_slow.swap(false, Ordering::Relaxed)
     }
 
-    /// Proposes the same bytes until they are logged.
+    /// Proposes the same bytes until they are committed.
     async fn log(&self, bytes: Bytes) -> Result<Option<Accepted>, CommandError> {
-        let deadline = self.env.clock.monotonic() + PATIENCE;
+        let deadline = self.env.clock.monotonic() + PROPOSE_TIMEOUT;
         loop {
             let hears_nobody = self.group.leadership().borrow().leader.is_none() || !self.group.hears_leader();
-            let is_lost = hears_nobody && self.env.clock.monotonic() + PATIENCE / 2 >= deadline;
+            let is_lost = hears_nobody && self.env.clock.monotonic() + PROPOSE_TIMEOUT / 2 >= deadline;
             let proposed = if is_lost {
                 self.group.propose_anywhere(bytes.clone()).await
             } else {
@@ -157,13 +157,13 @@ impl LedgerClient {
                     let code = Refusal::UnknownCommand.code().to_owned();
                     return Err(CommandError::Refused { code, message: why });
                 }
-                // Propose the same bytes again. If the first try was logged, the second changes nothing.
+                // Retry with the same bytes. If the first attempt was committed, the second is a no-op.
                 Err(ProposeError::NotLeader { .. } | ProposeError::Unreachable { .. } | ProposeError::Uncertain) => {}
             }
             if self.env.clock.monotonic() >= deadline {
-                return Err(CommandError::NoLeader(PATIENCE));
+                return Err(CommandError::NoLeader(PROPOSE_TIMEOUT));
             }
-            self.env.clock.sleep(if is_lost { LOST_PAUSE } else { PAUSE }).await;
+            self.env.clock.sleep(if is_lost { NO_LEADER_RETRY_DELAY } else { RETRY_DELAY }).await;
         }
     }
 }

@@ -18,9 +18,9 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// Reads the state. `look` must be short: the node applies no entry while it runs.
-    pub fn read<R>(&self, look: impl FnOnce(&State) -> R) -> R {
-        look(self.machine.read().state())
+    /// Reads the state. Keep `read` short: it blocks the node from applying entries.
+    pub fn read<R>(&self, read: impl FnOnce(&State) -> R) -> R {
+        read(self.machine.read().state())
     }
 
     /// Index of the last entry that this node has applied. The receiver wakes after each batch of entries.
@@ -35,15 +35,14 @@ impl Replica {
         self.halted.subscribe()
     }
 
-    /// Remembers that a certificate's signature is valid, because this node has made it. So it is not checked again when it
-    /// is applied.
+    /// Caches that a certificate's signature is valid, because this node created it. It is then not verified again on apply.
     pub fn vouch(&self, certificate: &Certificate) {
         let results = self.machine.read().vouch(certificate);
         self.machine.write().learn(results);
     }
 
-    /// Wakes all that wait for [`Replica::changes`], although the ledger has not changed. Call this when something else
-    /// has changed, such as the loaded bundles.
+    /// Wakes all subscribers of [`Replica::changes`] although the ledger has not changed. Call this when other state has changed, such as
+    /// the loaded bundles.
     pub fn nudge(&self) {
         self.applied.send_modify(|_| ());
     }
@@ -57,7 +56,7 @@ impl StateMachine for Replica {
 
     fn apply(&mut self, entries: Vec<eigenshift_consensus::CommittedEntry>) -> Vec<Bytes> {
         let entries: Vec<LedgerEntry> = entries.into_iter().map(ledger_entry).collect();
-        // Verify signatures without the write lock, so that readers go on. Only this thread changes the state.
+        // Verify signatures without the write lock, so that readers are not blocked. Only this thread changes the state.
         let prepared = self.machine.read().prepare(&entries);
         let (replies, halted, applied) = {
             let mut machine = self.machine.write();

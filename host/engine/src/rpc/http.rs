@@ -10,21 +10,21 @@ use http::{Method, Request, Uri, header};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Why a request has no answer.
+/// Why a request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum PostError {
     /// The URL has no host, or is not `http://`.
-    #[error("{0:?} is no http:// URL with a host; the operator's published URL is wrong")]
+    #[error("{0:?} is not an http:// URL with a host; the operator's published URL is wrong")]
     Url(String),
     #[error("{url}: {why}")]
     Unreachable { url: String, why: String },
-    #[error("{url} did not answer within {timeout:?}")]
+    #[error("{url} did not reply within {timeout:?}")]
     Timeout { url: String, timeout: Duration },
-    /// The node refused the request. Code and message are from the answer's body.
+    /// The node rejected the request. The code and message come from the reply body.
     #[error("{status} {code}: {message}")]
     Refused { status: u16, code: String, message: String },
-    /// The answer is not the JSON that belongs to the request.
-    #[error("{url} answered with something else than was asked for")]
+    /// The reply is not the expected JSON.
+    #[error("{url} sent an unexpected reply")]
     Answer { url: String },
 }
 
@@ -34,12 +34,12 @@ struct ErrorBody {
     message: String,
 }
 
-const MAX_ANSWER: usize = 4 * 1024 * 1024;
-/// Longest code and longest message of a refusal, in bytes. Longer ones are cut.
-const MAX_TEXT: usize = 512;
+const MAX_REPLY_BYTES: usize = 4 * 1024 * 1024;
+/// Longer error codes and messages are truncated.
+const MAX_TEXT_BYTES: usize = 512;
 
 fn shortened(mut text: String) -> String {
-    let mut end = text.len().min(MAX_TEXT);
+    let mut end = text.len().min(MAX_TEXT_BYTES);
     while !text.is_char_boundary(end) {
         end -= 1;
     }
@@ -61,7 +61,7 @@ impl HttpClient {
         Self { env: env.clone(), client: Client::new(env, None, Proxies::default()) }
     }
 
-    /// Posts `body` as JSON to `base` + `path`, and reads an answer of at most 4 MiB. Does not follow redirects.
+    /// Posts `body` as JSON to `base` + `path`, and reads a reply of at most 4 MiB. Does not follow redirects.
     pub async fn post<A: DeserializeOwned>(
         &self,
         base: &str,
@@ -72,7 +72,7 @@ impl HttpClient {
         self.post_with(base, path, &[], body, timeout).await
     }
 
-    /// Posts as [`HttpClient::post`] does, with more headers.
+    /// Like [`HttpClient::post`], with extra headers.
     pub async fn post_with<A: DeserializeOwned>(
         &self,
         base: &str,
@@ -104,7 +104,7 @@ impl HttpClient {
         self.get_with(base, path, &[], timeout).await
     }
 
-    /// Gets as [`HttpClient::get`] does, with more headers.
+    /// Like [`HttpClient::get`], with extra headers.
     pub async fn get_with<A: DeserializeOwned>(
         &self,
         base: &str,
@@ -124,29 +124,29 @@ impl HttpClient {
         request: Request<Bytes>,
     ) -> Result<A, PostError> {
         tokio::select! {
-            answer = self.exchange(&url, request) => answer,
+            reply = self.exchange(&url, request) => reply,
             () = self.env.clock.sleep(timeout) => Err(PostError::Timeout { url: url.clone(), timeout }),
         }
     }
 
     async fn exchange<A: DeserializeOwned>(&self, url: &str, request: Request<Bytes>) -> Result<A, PostError> {
-        let reply = self.client.send(request, MAX_ANSWER).await;
+        let reply = self.client.send(request, MAX_REPLY_BYTES).await;
         let reply = reply.map_err(|error| PostError::Unreachable { url: url.to_owned(), why: error.to_string() })?;
         let status = reply.status();
         let bytes = reply.into_body();
         if !status.is_success() {
-            let said = serde_json::from_slice::<ErrorBody>(&bytes);
-            // `/readyz` answers 503 with what was asked for.
-            if said.is_err()
-                && let Ok(answer) = serde_json::from_slice(&bytes)
+            let error_body = serde_json::from_slice::<ErrorBody>(&bytes);
+            // `/readyz` returns its regular body with status 503.
+            if error_body.is_err()
+                && let Ok(value) = serde_json::from_slice(&bytes)
             {
-                return Ok(answer);
+                return Ok(value);
             }
-            let said = said.unwrap_or_else(|_| ErrorBody {
+            let error_body = error_body.unwrap_or_else(|_| ErrorBody {
                 code: "unknown".to_owned(),
-                message: "the answer holds no reason".to_owned(),
+                message: "the reply contains no reason".to_owned(),
             });
-            let ErrorBody { code, message } = said;
+            let ErrorBody { code, message } = error_body;
             return Err(PostError::Refused {
                 status: status.as_u16(),
                 code: shortened(code),

@@ -15,54 +15,54 @@ pub(crate) const ROTATE: &str = "rotate";
 pub(crate) const JOIN: &str = "join";
 /// Asks for the index of the last log entry that a member has applied.
 pub(crate) const APPLIED: &str = "applied";
-/// Asks how long a member's disk needs for a log entry, in milliseconds.
+/// Asks how long a member's disk takes to write a log entry, in milliseconds.
 pub(crate) const DISK: &str = "disk";
-/// Asks whether a member reaches the leader that the request names. Nodes of release 0.1 do not know the question.
+/// Asks whether a member can reach the node that the request names. Not supported by release 0.1.
 pub(crate) const REACHES: &str = "reaches";
 /// Asks for the number of the newest block that a member knows.
 pub(crate) const HEAD: &str = "head";
-/// Asks for the time of a member's clock, in milliseconds since 1970. Nodes of release 0.1 do not know the question.
+/// Asks for a member's Unix time in milliseconds. Not supported by release 0.1.
 pub(crate) const TIME: &str = "time";
-/// Brings a response to the task's aggregator.
+/// Delivers a response to the task's aggregator.
 pub(crate) const RESPONSE: &str = "response";
 /// Asks a voter to approve a new member.
 pub(crate) const APPROVE_JOIN: &str = "approve-join";
 /// Asks the leader to remove a member.
 pub(crate) const REMOVE: &str = "remove";
-/// Asks a voter to approve that a member is removed.
+/// Asks a voter to approve a member's removal.
 pub(crate) const APPROVE_REMOVAL: &str = "approve-removal";
-/// Asks a voter to approve that a bundle becomes active.
+/// Asks a voter to approve a bundle's activation.
 pub(crate) const APPROVE_ACTIVATION: &str = "approve-activation";
-/// Asks a voter to confirm that a transaction which creates a task is mined.
+/// Asks a voter to confirm that a task creation transaction is mined.
 pub(crate) const APPROVE_MINED: &str = "approve-mined";
 /// Asks what a member's operator did with a task.
 pub(crate) const ANSWER: &str = "answer";
 /// Asks for a part of a bundle.
 pub(crate) const BUNDLE_PART: &str = "bundle";
-/// Tells a member this node's release and which settings it approves, and asks for the member's. Release 0.1 does not know it.
-pub(crate) const STANCE: &str = "stance";
-/// Asks for a member's observation. Release 0.1 does not know it.
+/// Sends this node's release and approved settings to a member, and asks for the member's. Not supported by release 0.1.
+pub(crate) const SETTINGS_APPROVAL: &str = "stance";
+/// Asks for a member's observation. Not supported by release 0.1.
 pub(crate) const OBSERVE: &str = "observe";
-/// The same as [`JOIN`] and [`APPROVE_JOIN`], for a statement with its proof. Release 0.1 does not know them.
+/// Like [`JOIN`] and [`APPROVE_JOIN`], for a join authorization with its proof. Not supported by release 0.1.
 pub(crate) const JOIN_STATEMENT: &str = "join-statement";
 pub(crate) const APPROVE_STATEMENT: &str = "approve-statement";
-/// Asks a voter to approve that a task ends without an answer. Only on ledger version 4.
+/// Asks a voter to approve that a task ends without a result. Ledger version 4 only.
 pub(crate) const APPROVE_END: &str = "approve-end";
-/// Asks a voter whether it is ready to leave the leader that the request names. Releases before 0.3 do not know it.
+/// Asks a voter whether it is ready to abandon the leader that the request names. Not supported before release 0.3.
 pub(crate) const OPPOSES: &str = "opposes";
-/// Asks a leader for the timer slot or the payload of which it made a task. Releases before 0.3 do not know it.
+/// Asks a leader for the timer slot or payload from which it created a task. Not supported before release 0.3.
 pub(crate) const CAUSE: &str = "cause";
-/// Asks a voter to approve changes of the queue of questions. This and the next two are only for ledger version 4.
+/// Asks a voter to approve changes to the question queue. This and the next two need ledger version 4.
 pub(crate) const APPROVE_QUEUE: &str = "approve-queue";
-/// Asks whether a member's plugin calls a trigger invalid.
+/// Asks whether a member's plugin rejects a trigger as invalid.
 pub(crate) const REJECTS: &str = "rejects";
 /// Asks the leader to skip the backoff of waiting questions.
 pub(crate) const RETRY: &str = "retry";
 
-/// The code with which a member refuses a question of a later release.
+/// The error code with which a member rejects a request kind from a later release.
 pub(crate) const UNKNOWN: &str = "unknown-question";
 
-/// Why a request of an operator had no effect: the refusal of this node or of the leader.
+/// Why this node or the leader rejected an operator's request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct RequestError {

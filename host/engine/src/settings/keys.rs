@@ -1,4 +1,4 @@
-//! The cluster's settings as people write them in `[avs.cluster]`.
+//! The cluster settings in the form in which they are written in `[avs.cluster]`.
 
 use eigenshift_ledger::Settings;
 use eigenshift_ledger::settings::{Expiry, Policy};
@@ -10,7 +10,7 @@ fn duration(ms: u64) -> Value {
     json!(eigenshift_types::duration::text(ms))
 }
 
-/// Returns the keys of `[avs.cluster]` with their values. A value's JSON text is TOML, too.
+/// Returns the keys of `[avs.cluster]` with their values. The JSON text of each value is also valid TOML.
 #[must_use]
 pub fn keys(settings: &Settings) -> Vec<(&'static str, Value)> {
     let (rotation, length) = match settings.rotation.policy {

@@ -1,11 +1,11 @@
-//! Change a cluster's settings, and raise its ledger version.
+//! Changes a cluster's settings, and raises its ledger version.
 //!
-//! Each operator approves at most one proposal; to propose is to approve first. Members tell each other their [`Stance`]: release, approved
-//! proposal, signature. Each approving member logs the change when it has the signatures of more than half of the voters. So the member
-//! that proposed it need not stay up.
+//! Each operator approves at most one proposal; the proposer is simply the first to approve. Members exchange a [`SettingsApproval`]: their
+//! release, the proposal that they approve, and their signature. Any approving member commits the change once it has signatures from a
+//! majority of voters, so the proposer need not stay online.
 //!
 //! # Layout
-//! - this file: what members have said, and the driver that acts on it.
+//! - this file: the members' approvals, and the driver that acts on them.
 //! - `rules`: which changes a node approves.
 //! - `keys`: settings as text.
 
@@ -37,71 +37,71 @@ use keys::differences;
 pub use keys::{deadline_key, keys};
 pub use rules::{Proposal, SettingsError, deadline_problem};
 
-/// After a change of the settings, a node signs no other one for this long, unless its operator sets another time.
+/// Default cooldown: after a settings change, a node signs no further change for this long.
 pub const PAUSE: Duration = Duration::from_secs(600);
 
-/// The release of a member that does not know the question for its [`Stance`].
+/// The release that is assumed for a member that does not support the [`SettingsApproval`] request.
 pub const FIRST_RELEASE: &str = "0.1.0";
 
-/// How often a node repeats its stance while a proposal is open.
-const REPEAT: Duration = Duration::from_secs(10);
-/// How long a member may take to answer. Also the least time between two rounds, so that a member cannot keep the others busy.
-const ANSWER: Duration = Duration::from_secs(1);
-/// Longer than a stance with 64 publishers.
-const MAX_STANCE: usize = 8 * 1024;
-/// Lines that one member may cause in log and audit trail between two changes of the settings.
-const MOST_LINES: u32 = 32;
+/// How often a node resends its approval while a proposal is open.
+const RESEND_INTERVAL: Duration = Duration::from_secs(10);
+/// Also the minimum time between two rounds, so that one member cannot keep the others busy.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
+/// Enough for an approval that lists 64 publishers.
+const MAX_APPROVAL_BYTES: usize = 8 * 1024;
+/// Log and audit trail lines that one member may cause between two settings changes.
+const MAX_LOG_LINES: u32 = 32;
 
-/// What a member says of itself.
+/// A member's release, and the settings proposal that it approves, if any.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stance {
     pub release: String,
-    /// The ledger versions that its release knows.
+    /// The ledger versions that the release supports.
     pub ledger: RangeInclusive<u32>,
     pub approves: Option<Proposal>,
-    /// Over [`Claim::Settings`]. None during the pause after a change.
+    /// Signature over [`Claim::Settings`]. None during the cooldown after a change.
     pub signature: Option<NodeSignature>,
 }
 
-/// What this node keeps on disk.
+/// The state that this node persists.
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct Own {
-    /// The operator may join another cluster with the same directory.
+struct PersistedState {
+    /// Needed because the operator may reuse the directory for another cluster.
     cluster: ClusterId,
     approves: Option<Proposal>,
-    /// The newest revision whose pause is over. A restart during a pause begins the pause anew, so no clock can shorten it.
+    /// The latest revision whose cooldown has elapsed. A node restart also restarts the cooldown, so a clock change cannot shorten it.
     settled: u64,
-    /// The revision for which the operator has withdrawn. The node approves no upgrade for it without the operator.
+    /// The revision for which the operator withdrew its approval. The node does not approve an upgrade to it automatically.
     declined: u64,
 }
 
 #[derive(Default)]
-struct Known {
-    own: Own,
-    /// The last stance of each member, also of this node. Signatures in it are valid.
-    stances: BTreeMap<NodeId, Stance>,
+struct BallotState {
+    own: PersistedState,
+    /// The latest approval of each member, including this node. The signatures have been verified.
+    by_member: BTreeMap<NodeId, Stance>,
     lines: BTreeMap<NodeId, u32>,
-    /// The newest revision, and when this process first saw it (monotonic).
+    /// The latest revision, and when this process first saw it (monotonic).
     seen: (u64, Duration),
-    /// Why this node does not approve a proposed upgrade without its operator.
+    /// Why this node does not approve a proposed upgrade automatically.
     upgrade_waits: Option<String>,
 }
 
-/// The members' approvals of other settings.
+/// Tracks the members' approvals of settings changes.
 pub(crate) struct Ballot {
     ctx: Arc<AvsContext>,
     file: tokio::sync::Mutex<NoteFile>,
-    pause: Duration,
-    /// Never read the ledger while this is locked.
-    known: Mutex<Known>,
-    news: Notify,
+    cooldown: Duration,
+    /// Never read the ledger while holding this lock.
+    known: Mutex<BallotState>,
+    updated: Notify,
 }
 
 fn claim(proposal: &Proposal) -> Claim<'static> {
     Claim::settings(&proposal.settings, proposal.deadline_ms, proposal.revision)
 }
 
-/// The cluster's present settings, with the deadline.
+/// The cluster's current settings, including the deadline.
 fn with_deadline(state: &State, settings: &Settings) -> Proposal {
     Proposal {
         revision: state.settings_revision,
@@ -111,14 +111,14 @@ fn with_deadline(state: &State, settings: &Settings) -> Proposal {
 }
 
 impl Ballot {
-    pub async fn open(ctx: Arc<AvsContext>, file: NoteFile, pause: Duration) -> Self {
+    pub async fn open(ctx: Arc<AvsContext>, file: NoteFile, cooldown: Duration) -> Self {
         let cluster = ctx.identity.cluster;
-        let own = file.read::<Own>().await.filter(|own| own.cluster == cluster);
-        let known = Known { own: own.unwrap_or(Own { cluster, ..Own::default() }), ..Known::default() };
-        Self { ctx, file: file.into(), pause, known: known.into(), news: Notify::new() }
+        let own = file.read::<PersistedState>().await.filter(|own| own.cluster == cluster);
+        let known = BallotState { own: own.unwrap_or(PersistedState { cluster, ..PersistedState::default() }), ..BallotState::default() };
+        Self { ctx, file: file.into(), cooldown, known: known.into(), updated: Notify::new() }
     }
 
-    async fn store(&self, change: impl FnOnce(&mut Own) + Send) -> Result<(), SettingsError> {
+    async fn store(&self, change: impl FnOnce(&mut PersistedState) + Send) -> Result<(), SettingsError> {
         let file = self.file.lock().await;
         let mut own = self.known.lock().own.clone();
         change(&mut own);
@@ -127,8 +127,8 @@ impl Ballot {
         Ok(())
     }
 
-    /// For how long this node still signs no settings.
-    fn pause_left(&self, revision: u64) -> Duration {
+    /// How much longer this node refuses to sign settings.
+    fn cooldown_left(&self, revision: u64) -> Duration {
         let mut known = self.known.lock();
         let now = self.ctx.now();
         if revision <= known.own.settled {
@@ -137,71 +137,71 @@ impl Ballot {
         if revision > known.seen.0 {
             known.seen = (revision, now);
         }
-        self.pause.saturating_sub(now.saturating_sub(known.seen.1))
+        self.cooldown.saturating_sub(now.saturating_sub(known.seen.1))
     }
 
-    pub fn stance(&self) -> Stance {
+    pub fn approval(&self) -> Stance {
         let approves = self.known.lock().own.approves.clone();
         let approves = approves.filter(|proposal| self.ctx.ledger.read(|state| proposal.check(state).is_ok()));
-        let signable = approves.as_ref().filter(|proposal| self.pause_left(proposal.revision - 1).is_zero());
+        let signable = approves.as_ref().filter(|proposal| self.cooldown_left(proposal.revision - 1).is_zero());
         let signature = signable.map(|proposal| approvals::sign(&self.ctx, claim(proposal)));
         Stance { release: env!("CARGO_PKG_VERSION").to_owned(), ledger: LEDGER_VERSIONS, approves, signature }
     }
 
-    /// Takes what another member says of itself. Returns none if that is no stance.
-    pub fn hear(&self, from: NodeId, body: &[u8]) -> Option<()> {
-        let mut stance: Stance = serde_json::from_slice(Some(body).filter(|body| body.len() <= MAX_STANCE)?).ok()?;
-        stance.release = stance.release.chars().filter(char::is_ascii_graphic).take(32).collect();
+    /// Records the approval that another member sent. Returns `None` if the body is invalid or the sender is not a member.
+    pub fn receive(&self, from: NodeId, body: &[u8]) -> Option<()> {
+        let mut approval: Stance = serde_json::from_slice(Some(body).filter(|body| body.len() <= MAX_APPROVAL_BYTES)?).ok()?;
+        approval.release = approval.release.chars().filter(char::is_ascii_graphic).take(32).collect();
         let key = self.ctx.ledger.read(|state| state.members.get(&from).map(|member| *member.key()))?;
         let identity = self.ctx.identity;
         let signed =
-            stance.approves.as_ref().map(|proposal| claim(proposal).approval(identity.cluster, identity.epoch));
-        stance.signature.take_if(|signature| !signed.is_some_and(|signed| key.verifies(&signed, signature)));
-        self.note(from, stance);
+            approval.approves.as_ref().map(|proposal| claim(proposal).approval(identity.cluster, identity.epoch));
+        approval.signature.take_if(|signature| !signed.is_some_and(|signed| key.verifies(&signed, signature)));
+        self.record(from, approval);
         Some(())
     }
 
-    fn note(&self, node: NodeId, stance: Stance) {
-        let (before, is_told) = self.ctx.ledger.read(|state| {
+    fn record(&self, node: NodeId, approval: Stance) {
+        let (before, should_log) = self.ctx.ledger.read(|state| {
             let mut known = self.known.lock();
-            if !known.stances.contains_key(&node) {
-                known.stances.retain(|node, _| state.members.contains_key(node));
+            if !known.by_member.contains_key(&node) {
+                known.by_member.retain(|node, _| state.members.contains_key(node));
             }
-            let before = known.stances.insert(node, stance.clone());
+            let before = known.by_member.insert(node, approval.clone());
             let lines = known.lines.entry(node).or_default();
-            *lines = lines.saturating_add(u32::from(before.as_ref() != Some(&stance)));
-            (before, *lines <= MOST_LINES)
+            *lines = lines.saturating_add(u32::from(before.as_ref() != Some(&approval)));
+            (before, *lines <= MAX_LOG_LINES)
         });
-        if before.as_ref() != Some(&stance) {
-            self.news.notify_one();
+        if before.as_ref() != Some(&approval) {
+            self.updated.notify_one();
         }
         let (release, approves) = before.map(|before| (before.release, before.approves)).unwrap_or_default();
-        if is_told && release != stance.release {
-            tracing::info!(target: "eigenshift::audit", event = "member-release", node = node.0, release = stance.release);
+        if should_log && release != approval.release {
+            tracing::info!(target: "eigenshift::audit", event = "member-release", node = node.0, release = approval.release);
         }
-        if let Some(proposal) = stance.approves.filter(|proposal| is_told && approves.as_ref() != Some(proposal))
+        if let Some(proposal) = approval.approves.filter(|proposal| should_log && approves.as_ref() != Some(proposal))
             && let Ok(now) = self.ctx.ledger.read(|state| proposal.check(state).map(|now| with_deadline(state, now)))
         {
             let digest = proposal.digest();
             let changes = differences(&now, &proposal).join("; ");
             tracing::info!(target: "eigenshift::audit", event = "settings-approval", node = node.0, %digest, changes);
-            tracing::info!("node {node} approves other settings ({changes}): `eigenshift cluster settings` shows more");
+            tracing::info!("node {node} approves a settings change ({changes}): `eigenshift cluster settings` shows more");
         }
     }
 
-    /// Exchanges stances with all members. Takes up to a second. Returns those that answered, and this node.
+    /// Exchanges approvals with all members, which takes up to a second. Returns the members that replied, and this node.
     pub async fn survey(&self) -> BTreeSet<NodeId> {
         let own = self.ctx.identity.node;
-        let stance = self.stance();
-        let body = requests::json(&stance).unwrap_or_default();
-        self.note(own, stance);
+        let approval = self.approval();
+        let body = requests::json(&approval).unwrap_or_default();
+        self.record(own, approval);
         let members: Vec<NodeId> = self.ctx.ledger.read(|state| state.members.keys().copied().collect());
         let ask = async |node: NodeId| {
-            match self.ctx.group.ask(node, requests::STANCE, body.clone(), ANSWER).await {
-                Ok(answer) => self.hear(node, &answer)?,
+            match self.ctx.group.ask(node, requests::SETTINGS_APPROVAL, body.clone(), REPLY_TIMEOUT).await {
+                Ok(reply) => self.receive(node, &reply)?,
                 Err(AskError::Refused { code, .. }) if code == requests::UNKNOWN => {
                     let release = FIRST_RELEASE.to_owned();
-                    self.note(node, Stance { release, ledger: 2..=2, approves: None, signature: None });
+                    self.record(node, Stance { release, ledger: 2..=2, approves: None, signature: None });
                 }
                 Err(_) => return None,
             }
@@ -211,27 +211,27 @@ impl Ballot {
         join_all(others.into_iter().map(ask)).await.into_iter().flatten().chain([own]).collect()
     }
 
-    /// The release of a member, as it said last.
+    /// The release that a member last reported.
     pub fn release(&self, node: NodeId) -> Option<String> {
-        Some(self.known.lock().stances.get(&node)?.release.clone())
+        Some(self.known.lock().by_member.get(&node)?.release.clone())
     }
 
-    /// The proposals that can become the next settings, with who approves them.
+    /// The proposals that are valid as the next settings, with their approvers.
     pub fn proposed(&self, state: &State) -> Vec<ProposedSettings> {
-        let pause = self.pause_left(state.settings_revision);
-        let pause =
-            (!pause.is_zero()).then(|| format!("the pause after the last change has {} s left", pause.as_secs() + 1));
+        let cooldown = self.cooldown_left(state.settings_revision);
+        let cooldown =
+            (!cooldown.is_zero()).then(|| format!("the cooldown after the last change has {} s left", cooldown.as_secs() + 1));
         let known = self.known.lock();
         let mut all = BTreeMap::new();
-        for (node, stance) in known.stances.iter().filter(|(node, _)| state.members.contains_key(node)) {
-            let Some(proposal) = &stance.approves else { continue };
+        for (node, approval) in known.by_member.iter().filter(|(node, _)| state.members.contains_key(node)) {
+            let Some(proposal) = &approval.approves else { continue };
             let Ok(now) = proposal.check(state) else { continue };
             let proposed = all.entry(proposal.digest()).or_insert_with_key(|digest| ProposedSettings {
                 digest: *digest,
                 changes: differences(&with_deadline(state, now), proposal),
                 approved_by: Vec::new(),
                 voters_missing: state.voters.len() / 2 + 1,
-                waits: known.upgrade_waits.clone().filter(|_| proposal.is_upgrade_of(now)).or_else(|| pause.clone()),
+                waits: known.upgrade_waits.clone().filter(|_| proposal.is_upgrade_of(now)).or_else(|| cooldown.clone()),
             });
             proposed.approved_by.push(*node);
             proposed.voters_missing = proposed.voters_missing.saturating_sub(usize::from(state.voters.contains(node)));
@@ -239,7 +239,7 @@ impl Ballot {
         all.into_values().collect()
     }
 
-    /// Approves a proposal for this node's operator, in place of an earlier one.
+    /// Approves a proposal on behalf of this node's operator, replacing any earlier approval.
     pub async fn propose(&self, proposal: Proposal) -> Result<B256, SettingsError> {
         let AvsContext { ledger, operator_sets, .. } = &*self.ctx;
         let next = &proposal.settings;
@@ -259,7 +259,7 @@ impl Ballot {
         }
         self.store(|own| own.approves = Some(proposal)).await?;
         self.known.lock().upgrade_waits = None;
-        self.news.notify_one();
+        self.updated.notify_one();
         self.survey().await;
         Ok(digest)
     }
@@ -267,12 +267,12 @@ impl Ballot {
     fn find(&self, is_wanted: impl Fn(&Proposal) -> bool) -> Option<Proposal> {
         self.ctx.ledger.read(|state| {
             let known = self.known.lock();
-            let mut all = state.members.keys().filter_map(|node| known.stances.get(node)?.approves.as_ref());
+            let mut all = state.members.keys().filter_map(|node| known.by_member.get(node)?.approves.as_ref());
             all.find(|known| is_wanted(known)).cloned()
         })
     }
 
-    /// Approves the proposal of another member. Does nothing if the cluster has just taken it.
+    /// Approves another member's proposal. Does nothing if the cluster has just adopted it.
     pub async fn approve(&self, digest: B256) -> Result<(), SettingsError> {
         self.survey().await;
         if self.active().is_some_and(|active| active.was(digest)) {
@@ -282,10 +282,14 @@ impl Ballot {
         self.propose(proposal).await.map(drop)
     }
 
-    /// Takes this operator's approval back. A member that lies, or is out of reach, can use its signature until the next change.
+    /// Withdraws this operator's approval. A malicious or unreachable member can still use the signature until the next change.
     pub async fn withdraw(&self) -> Result<(), SettingsError> {
         let next = self.ctx.ledger.read(|state| state.settings_revision + 1);
-        self.store(|own| (own.approves, own.declined) = (None, next)).await?;
+        let decline = |own: &mut PersistedState| {
+            own.approves = None;
+            own.declined = next;
+        };
+        self.store(decline).await?;
         self.survey().await;
         Ok(())
     }
@@ -302,75 +306,75 @@ impl Ballot {
         let mut before = self.active();
         loop {
             let active = self.active();
-            let mut next_look = None;
+            let mut next_check = None;
             if let Some(active) = &active {
                 if let Some(before) = before.replace(active.clone()).filter(|before| before != active) {
-                    self.tell_change(&before, active);
+                    self.log_change(&before, active);
                 }
-                next_look = self.act(active).await;
+                next_check = self.act(active).await;
             }
             let revision = active.map(|active| active.revision);
             let replaced = async {
                 while ledger.read(|state| state.settings.as_ref().map(|_| state.settings_revision)) == revision {
                     changes.changed().await.ok()?;
-                    // The ledger changes often, and its settings seldom do.
+                    // Throttle: the ledger changes often, but its settings rarely do.
                     env.clock.sleep(self.ctx.timeouts.tick).await;
                 }
                 Some(())
             };
             tokio::select! {
                 replaced = replaced => if replaced.is_none() { return },
-                _ = futures::future::join(self.news.notified(), env.clock.sleep(ANSWER)) => {}
-                () = env.clock.sleep(next_look.unwrap_or_default()), if next_look.is_some() => {}
+                _ = futures::future::join(self.updated.notified(), env.clock.sleep(REPLY_TIMEOUT)) => {}
+                () = env.clock.sleep(next_check.unwrap_or_default()), if next_check.is_some() => {}
             }
         }
     }
 
-    fn tell_change(&self, before: &Proposal, active: &Proposal) {
+    fn log_change(&self, before: &Proposal, active: &Proposal) {
         self.known.lock().lines.clear();
         let digest = active.as_change_of(before).digest();
         let changes = differences(before, active).join("; ");
         tracing::info!(target: "eigenshift::audit", event = "settings-active", revision = active.revision, %digest, changes);
-        tracing::info!("the cluster has other settings: {changes}");
+        tracing::info!("the cluster settings changed: {changes}");
     }
 
-    /// Does what the open proposals need. Returns when to look again without news.
+    /// Advances the open proposals. Returns the delay until the next check, if one is needed without a notification.
     async fn act(&self, active: &Proposal) -> Option<Duration> {
-        let pause = self.pause_left(active.revision);
-        let Own { settled, declined, .. } = self.known.lock().own;
-        if pause.is_zero()
+        let cooldown = self.cooldown_left(active.revision);
+        let PersistedState { settled, declined, .. } = self.known.lock().own;
+        if cooldown.is_zero()
             && settled < active.revision
             && let Err(error) = self.store(|own| own.settled = active.revision).await
         {
-            tracing::debug!("the end of the pause is not stored: {error}");
+            tracing::debug!("cannot persist the end of the settings cooldown: {error}");
         }
         let is_upgrade = |next: &Proposal| next.revision == active.revision + 1 && next.is_upgrade_of(&active.settings);
-        if let Some(own) = self.stance().approves {
+        if let Some(own) = self.approval().approves {
             self.survey().await;
             self.log(own).await;
-        } else if let Some(upgrade) = self.find(is_upgrade).filter(|next| pause.is_zero() && next.revision != declined)
+        } else if let Some(upgrade) = self.find(is_upgrade).filter(|next| cooldown.is_zero() && next.revision != declined)
         {
             let waits = self.approve_upgrade(upgrade).await.err();
             self.known.lock().upgrade_waits =
-                waits.map(|why| format!("this node waits for its operator, because {why}"));
+                waits.map(|why| format!("this node needs its operator's approval, because {why}"));
         } else {
-            return Some(pause).filter(|pause| !pause.is_zero());
+            return Some(cooldown).filter(|cooldown| !cooldown.is_zero());
         }
-        Some(if pause.is_zero() { REPEAT } else { pause.min(REPEAT) })
+        Some(if cooldown.is_zero() { RESEND_INTERVAL } else { cooldown.min(RESEND_INTERVAL) })
     }
 
-    /// Approves the next ledger version if that stops nobody who is up. To install a release is the operator's consent.
+    /// Approves the next ledger version if that would halt no live member. Installing a release counts as the operator's consent.
     async fn approve_upgrade(&self, upgrade: Proposal) -> Result<(), String> {
-        let answered = self.survey().await.into_iter();
-        let knows = |stance: &Stance| stance.ledger.contains(&upgrade.settings.ledger_version);
-        let knowing = answered.map(|node| (node, self.known.lock().stances.get(&node).is_some_and(knows))).collect();
+        let replied = self.survey().await.into_iter();
+        let knows = |approval: &Stance| approval.ledger.contains(&upgrade.settings.ledger_version);
+        let knowing = replied.map(|node| (node, self.known.lock().by_member.get(&node).is_some_and(knows))).collect();
         let set = self.ctx.operator_sets.newest(&upgrade.settings).await.map_err(|error| error.to_string())?;
-        if let Some(why) = self.ctx.ledger.read(|state| rules::upgrade_obstacle(state, &set, &knowing)) {
+        if let Some(why) = self.ctx.ledger.read(|state| rules::auto_upgrade_blocker(state, &set, &knowing)) {
             return Err(why);
         }
-        // Meanwhile the upgrade may have been withdrawn, or this node's operator may have decided otherwise.
+        // In the meantime the upgrade may have been withdrawn, or this node's operator may have made another decision.
         let Some(upgrade) = self.find(|known| *known == upgrade) else { return Ok(()) };
-        let approve = |own: &mut Own| {
+        let approve = |own: &mut PersistedState| {
             if own.approves.as_ref().map_or(0, |other| other.revision).max(own.declined) < upgrade.revision {
                 own.approves = Some(upgrade);
             }
@@ -380,13 +384,13 @@ impl Ballot {
         Ok(())
     }
 
-    /// Logs a proposal if more than half of the voters have signed it.
+    /// Commits a proposal if a majority of voters has signed it.
     async fn log(&self, proposal: Proposal) {
         let voters = self.ctx.ledger.read(|state| state.voters.clone());
         let signature = |voter: &NodeId| {
             let known = self.known.lock();
-            let stance = known.stances.get(voter).filter(|stance| stance.approves.as_ref() == Some(&proposal))?;
-            Some((*voter, stance.signature?))
+            let approval = known.by_member.get(voter).filter(|approval| approval.approves.as_ref() == Some(&proposal))?;
+            Some((*voter, approval.signature?))
         };
         let approvals: Vec<_> = voters.iter().filter_map(signature).collect();
         if approvals.len() * 2 <= voters.len() {
@@ -399,7 +403,7 @@ impl Ballot {
             None => Command::ClusterSettings { settings, revision, approvals },
         };
         if let Err(error) = self.ctx.ledger.propose(&command).await {
-            tracing::debug!("the new settings are not logged, or another member was faster: {error}");
+            tracing::debug!("the new settings were not committed, or another member committed them first: {error}");
         }
     }
 }

@@ -1,7 +1,7 @@
-//! Which changes of the settings a node approves.
+//! Decides which settings changes a node approves.
 //!
-//! The ledger takes all settings that more than half of the voters signed. The limits here hold because honest voters sign nothing
-//! else, so they hold in clusters of release 0.1, too.
+//! The ledger accepts any settings that a majority of voters signed. The limits here hold because honest voters sign nothing else, so they
+//! also apply to clusters of release 0.1.
 
 use std::collections::BTreeMap;
 
@@ -14,39 +14,39 @@ use serde::{Deserialize, Serialize};
 use crate::chain::operator_sets::missing_stake;
 
 /// How far a threshold may fall in one change, in percentage points.
-const STEP: u8 = 10;
-/// The members that know a new ledger version must have so many percentage points more than a task needs.
-const MARGIN: u8 = 10;
+const MAX_THRESHOLD_DROP: u8 = 10;
+/// For an automatic upgrade, the stake that supports the new ledger version must exceed the threshold by this many percentage points.
+const UPGRADE_STAKE_MARGIN: u8 = 10;
 
-/// Why a node does not approve other settings for its cluster.
+/// Why a node does not approve a settings change.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SettingsError {
-    /// A proposal and its approvals count only until the next change.
+    /// A proposal and its approvals are valid only until the next settings change.
     #[error(
-        "the settings have changed meanwhile: look at `eigenshift cluster settings`, and propose your change again"
+        "the settings have changed in the meantime: check `eigenshift cluster settings` and propose your change again"
     )]
     Outdated,
     /// The digest is mistyped, its proposal was withdrawn, or the settings have changed since.
-    #[error("no member that this node reaches proposes {0}: `eigenshift cluster settings` shows the proposals")]
+    #[error("no reachable member proposes {0}: `eigenshift cluster settings` shows the proposals")]
     Unknown(B256),
-    /// The proposal has the values of today.
+    /// The proposal equals the current settings.
     #[error("the cluster has these settings already")]
     Unchanged,
-    /// No cluster may have these values.
+    /// These values are not valid for any cluster.
     #[error("{0}")]
     Invalid(&'static str),
     /// Members' keys, open tasks or contracts depend on this setting.
-    #[error("{0} cannot change: that takes a new cluster")]
+    #[error("{0} cannot change: that requires a new cluster")]
     Fixed(&'static str),
-    /// Thresholds fall slowly, so that operators and the AVS's users have time to notice.
+    /// Thresholds can only be lowered gradually, so that operators and the AVS's users have time to notice.
     #[error(
         "the threshold of quorum {quorum} must be at least {least}: it falls by at most 10 points at a time, and never to 50"
     )]
     TooFar { quorum: u8, least: u8 },
-    /// With the new quorums and thresholds, the members could certify no task.
-    #[error("the members could answer no task: {0}; let more operators join first")]
+    /// With the new quorums and thresholds, the members could not certify any task.
+    #[error("the members could not certify any task: {0}; let more operators join first")]
     TooLittleStake(String),
-    /// The chain's endpoint or the disk failed.
+    /// The chain endpoint or the disk failed.
     #[error("{0}; try again")]
     NotNow(String),
 }
@@ -85,12 +85,12 @@ pub struct Proposal {
     /// One more than the number of changes so far.
     pub revision: u64,
     pub settings: Settings,
-    /// A new deadline for questions; 0 gives each one attempt. None keeps the present one.
+    /// A new deadline for questions; 0 allows one attempt each. None keeps the current deadline.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline_ms: Option<u64>,
 }
 
-/// Says why a cluster with these settings cannot have a deadline.
+/// Returns the reason why this deadline is invalid with these settings, if it is.
 #[must_use]
 pub fn deadline_problem(settings: &Settings, deadline_ms: u64) -> Option<&'static str> {
     match settings.expiry {
@@ -109,25 +109,25 @@ impl Proposal {
         Self { revision, settings, deadline_ms: None }
     }
 
-    /// Names the proposal for operators. After another change, the same settings have another digest.
+    /// Identifies the proposal to operators. It covers the revision, so the same settings have a new digest after another change.
     #[must_use]
     pub fn digest(&self) -> B256 {
         keccak256(frame::canonical(self))
     }
 
-    /// Whether the cluster got these settings and this deadline from the proposal with `digest`.
+    /// Whether these settings and this deadline came from the proposal with `digest`.
     #[must_use]
     pub fn was(&self, digest: B256) -> bool {
         self.digest() == digest || Self { deadline_ms: None, ..self.clone() }.digest() == digest
     }
 
-    /// The proposal that names the deadline only if it differs from that of `before`.
+    /// Returns this proposal, with the deadline omitted if it equals that of `before`.
     #[must_use]
     pub fn as_change_of(&self, before: &Self) -> Self {
         Self { deadline_ms: self.deadline_ms.filter(|_| self.deadline_ms != before.deadline_ms), ..self.clone() }
     }
 
-    /// Checks that this may be the cluster's next change. Returns the settings of today.
+    /// Checks that this is valid as the cluster's next change. Returns the current settings.
     pub(super) fn check<'a>(&self, state: &'a State) -> Result<&'a Settings, SettingsError> {
         let now = state.settings.as_ref().filter(|_| self.revision == state.settings_revision + 1);
         let now = now.ok_or(SettingsError::Outdated)?;
@@ -136,7 +136,7 @@ impl Proposal {
         if now == next && deadline_ms == state.queue.deadline_ms {
             return Err(SettingsError::Unchanged);
         }
-        // Operators see all other values in the list of differences.
+        // All other values appear in the diff that operators see.
         let fixed = [
             ("rotation-mode", now.rotation.mode == next.rotation.mode),
             ("curve", now.curve == next.curve),
@@ -149,7 +149,7 @@ impl Proposal {
             return Err(SettingsError::Fixed(name));
         }
         if now.ledger_version != next.ledger_version && !self.is_upgrade_of(now) {
-            return Err(SettingsError::Invalid("the ledger version rises by one, with no other change"));
+            return Err(SettingsError::Invalid("the ledger version can only increase by one, with no other change"));
         }
         if self.deadline_ms.is_some() && now.ledger_version < 4 {
             return Err(SettingsError::Invalid(
@@ -171,13 +171,13 @@ impl Proposal {
 }
 
 fn check_thresholds(now: &Settings, next: &Settings) -> Result<(), SettingsError> {
-    let today = || now.quorums.numbers.iter().zip(&now.quorums.thresholds);
+    let current = || now.quorums.numbers.iter().zip(&now.quorums.thresholds);
     let strictest = next.quorums.numbers.iter().zip(&next.quorums.thresholds).max_by_key(|(_, threshold)| **threshold);
     for (quorum, threshold) in next.quorums.numbers.iter().zip(&next.quorums.thresholds) {
-        // New quorums and the strictest one are compared with today's strictest. Otherwise two changes of quorums could set any threshold.
-        let same = today().find(|(number, _)| *number == quorum).filter(|_| strictest != Some((quorum, threshold)));
-        let before = same.or_else(|| today().max_by_key(|(_, was)| **was));
-        let least = before.map_or(0, |(_, was)| was.saturating_sub(STEP).max(51).min(*was));
+        // Compare new quorums, and the strictest one, with the currently strictest. Otherwise two quorum changes could reach any threshold.
+        let same = current().find(|(number, _)| *number == quorum).filter(|_| strictest != Some((quorum, threshold)));
+        let before = same.or_else(|| current().max_by_key(|(_, was)| **was));
+        let least = before.map_or(0, |(_, was)| was.saturating_sub(MAX_THRESHOLD_DROP).max(51).min(*was));
         if *threshold < least {
             return Err(SettingsError::TooFar { quorum: *quorum, least });
         }
@@ -185,16 +185,16 @@ fn check_thresholds(now: &Settings, next: &Settings) -> Result<(), SettingsError
     Ok(())
 }
 
-/// Says why a voter's node leaves the approval of the next ledger version to its operator. `knows` has the members that have just
-/// answered, and whether they know the version. They are up, even if the leader has logged that they are down.
-pub(super) fn upgrade_obstacle(state: &State, set: &OperatorSet, knows: &BTreeMap<NodeId, bool>) -> Option<String> {
+/// Returns the reason why a voter does not approve the next ledger version automatically. `knows` maps the members that have just replied
+/// to whether they support the version. They count as up, even if the leader has marked them as down.
+pub(super) fn auto_upgrade_blocker(state: &State, set: &OperatorSet, knows: &BTreeMap<NodeId, bool>) -> Option<String> {
     if let Some((node, _)) = state.members.iter().find(|(node, member)| !knows.get(node).unwrap_or(&member.down)) {
-        return Some(format!("node {node} does not say that it knows the version"));
+        return Some(format!("node {node} has not reported that it supports the version"));
     }
     let mut quorums = state.settings.as_ref()?.quorums.clone();
-    quorums.thresholds.iter_mut().for_each(|threshold| *threshold = threshold.saturating_add(MARGIN).min(100));
+    quorums.thresholds.iter_mut().for_each(|threshold| *threshold = threshold.saturating_add(UPGRADE_STAKE_MARGIN).min(100));
     let operators = knows.keys().filter_map(|node| Some(state.members.get(node)?.operator()));
-    missing_stake(set, &quorums, operators).map(|missing| format!("too few members know the version: {missing}"))
+    missing_stake(set, &quorums, operators).map(|missing| format!("too few members support the version: {missing}"))
 }
 
 #[cfg(test)]
@@ -216,7 +216,8 @@ mod tests {
     fn a_threshold_falls_by_ten_points_at_most_and_never_to_half_also_through_another_quorum() {
         for (before, quorum, least) in [(90, 0, 80), (90, 1, 80), (55, 0, 51), (51, 0, 51), (40, 0, 40)] {
             let sim = Sim::with(|settings| {
-                (settings.quorums.thresholds, settings.allow_minority_thresholds) = (vec![before], true);
+                settings.quorums.thresholds = vec![before];
+                settings.allow_minority_thresholds = true;
             });
             let to = |threshold| {
                 let quorums = Quorums { numbers: vec![quorum], thresholds: vec![threshold] };
@@ -230,9 +231,9 @@ mod tests {
     fn the_strictest_quorum_goes_only_when_another_is_nearly_as_strict() {
         let settings = Sim::with(|_| {}).state().settings.clone().unwrap();
         let with = |numbers, thresholds| Settings { quorums: Quorums { numbers, thresholds }, ..settings.clone() };
-        let is_good = |next| check_thresholds(&with(vec![0, 1], vec![90, 51]), &next).is_ok();
+        let is_valid = |next| check_thresholds(&with(vec![0, 1], vec![90, 51]), &next).is_ok();
         let changes = [with(vec![1], vec![51]), with(vec![1], vec![80]), with(vec![0, 1], vec![80, 51])];
-        assert_eq!(changes.map(is_good), [false, true, true]);
+        assert_eq!(changes.map(is_valid), [false, true, true]);
     }
 
     #[test]
@@ -265,13 +266,13 @@ mod tests {
             let mut sim = Sim::with(|settings| settings.quorums.thresholds = vec![threshold]);
             let agrees = |sim: &Sim, count| {
                 let knowing = sim.operators.iter().take(count).map(|operator| (operator.node, true)).collect();
-                upgrade_obstacle(sim.state(), &sim.set, &knowing).is_none()
+                auto_upgrade_blocker(sim.state(), &sim.set, &knowing).is_none()
             };
             assert!(agrees(&sim, 4) && !agrees(&sim, 3));
             sim.log_as(0, &Command::Down { node: sim.operators[3].node });
             assert_eq!(agrees(&sim, 3), is_enough);
             let answers = sim.operators.iter().map(|operator| operator.node).zip([true, true, true, false]).collect();
-            assert!(upgrade_obstacle(sim.state(), &sim.set, &answers).is_some(), "it is up, and the leader lies");
+            assert!(auto_upgrade_blocker(sim.state(), &sim.set, &answers).is_some(), "it is up, although a malicious leader marked it as down");
         }
     }
 }

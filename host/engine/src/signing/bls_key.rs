@@ -1,4 +1,4 @@
-//! The operator's BLS key, wherever it is.
+//! The operator's BLS key, local or remote.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,33 +8,48 @@ use eigenshift_bls::any::{ContractKey, PublicKey};
 use eigenshift_bls::{Curve, SecretKey, Signature};
 use eigenshift_types::{B256, OperatorId};
 
-/// Signs with a BLS key that is outside this process.
+/// A remote signer: signs with a BLS key that is outside this process.
 ///
-/// The signing guard stores each digest before the node asks for its signature. The node may ask for a digest again, waits three seconds for
-/// an answer, and verifies it.
+/// The signing guard persists each digest before the node requests its signature. The node may request the same digest again. It waits
+/// three seconds for the signature, and verifies it.
 #[async_trait]
 pub trait BlsSigner: fmt::Debug + Send + Sync + 'static {
-    /// The key as the registry contract has it.
+    /// The public key in the registry contract's format.
     fn contract_key(&self) -> ContractKey;
 
     /// The key that verifies signatures.
     fn public_key(&self) -> PublicKey;
 
-    /// Signs as [`SecretKey::sign`] does. The error is public: it must hold no secret.
+    /// Signs like [`SecretKey::sign`]. The error text is public, so it must not contain secrets.
     async fn sign(&self, digest: B256) -> Result<Signature, String>;
 
-    /// Checks that the signer answers and has the key. The node calls this every ten seconds.
+    /// Checks that the signer is reachable and has the key. The node calls this every ten seconds.
     async fn health(&self) -> Result<(), String>;
 }
 
+/// The operator's BLS key. Create one with [`BlsKey::local`] or [`BlsKey::remote`].
 #[derive(Clone, Debug)]
 pub enum BlsKey {
+    #[doc(hidden)]
     Here(Arc<SecretKey>),
+    #[doc(hidden)]
     Elsewhere(Arc<dyn BlsSigner>),
 }
 
 impl BlsKey {
-    /// Multiplies on the curve: run it on the BLS pool.
+    /// A key that this process holds in memory.
+    #[must_use]
+    pub const fn local(key: Arc<SecretKey>) -> Self {
+        Self::Here(key)
+    }
+
+    /// A key that a remote signer holds.
+    #[must_use]
+    pub const fn remote(signer: Arc<dyn BlsSigner>) -> Self {
+        Self::Elsewhere(signer)
+    }
+
+    /// Performs a scalar multiplication, so run it on the BLS pool.
     #[must_use]
     pub fn operator_id(&self) -> OperatorId {
         match self {

@@ -6,36 +6,34 @@ pub use eigenshift_aggregation::Evidence;
 use eigenshift_env::Env;
 use parking_lot::Mutex;
 
-/// Pieces of evidence kept per operator. More would prove nothing new, and would take the room for evidence against
-/// others.
-const PER_OPERATOR: usize = 4;
+/// More evidence against one operator would prove nothing new, and would crowd out evidence against others.
+const MAX_PER_OPERATOR: usize = 4;
 
-/// Pieces of evidence kept in all. Further ones are only counted.
-const MOST: usize = 256;
+/// Further evidence is only counted.
+const MAX_TOTAL: usize = 256;
 
-/// Room for [`MOST`] pieces, each with two payloads and two extensions of the largest size, in hexadecimal.
-const MAX_FILE: u64 = 160 << 20;
+/// Enough for [`MAX_TOTAL`] entries, each with two payloads and two extensions of maximum size, in hexadecimal.
+const MAX_FILE_BYTES: u64 = 160 << 20;
 
 /// Why the node cannot store or read evidence.
 #[derive(Debug, thiserror::Error)]
 pub enum EvidenceError {
     /// The file cannot be read or written.
-    #[error("{}: {source}; the evidence is in memory only until the disk is mended", path.display())]
+    #[error("{}: {source}; the evidence is in memory only until the disk is fixed", path.display())]
     Disk { path: PathBuf, source: std::io::Error },
-    /// The file holds something else, for example because somebody edited it.
-    #[error("{}: no list of evidence: {source}; move the file away", path.display())]
+    /// The file's content is invalid, for example because it was edited.
+    #[error("{}: invalid evidence file: {source}; move the file away", path.display())]
     Content { path: PathBuf, source: serde_json::Error },
 }
 
-/// Evidence that this node found as an aggregator, in one JSON file. Calls wait for the disk: run them on the disk
-/// pool.
+/// Evidence that this node found as an aggregator, in one JSON file. Calls block on disk I/O, so run them on the I/O pool.
 pub struct EvidenceStore {
     env: Env,
     path: PathBuf,
-    kept: Mutex<Kept>,
+    stored: Mutex<Stored>,
 }
 
-struct Kept {
+struct Stored {
     /// The oldest first.
     list: Vec<Evidence>,
     /// Whether the file has the whole list. False after a failed write.
@@ -45,42 +43,41 @@ struct Kept {
 impl EvidenceStore {
     pub fn open(env: &Env, path: &Path) -> Result<Self, EvidenceError> {
         let disk = |source| EvidenceError::Disk { path: path.to_owned(), source };
-        let list = match env.disk.read(path, MAX_FILE).map_err(disk)? {
+        let list = match env.disk.read(path, MAX_FILE_BYTES).map_err(disk)? {
             Some(bytes) => serde_json::from_slice(&bytes)
                 .map_err(|source| EvidenceError::Content { path: path.to_owned(), source })?,
             None => Vec::new(),
         };
-        Ok(Self { env: env.clone(), path: path.to_owned(), kept: Mutex::new(Kept { list, is_written: true }) })
+        Ok(Self { env: env.clone(), path: path.to_owned(), stored: Mutex::new(Stored { list, is_written: true }) })
     }
 
-    /// Stores a piece of evidence. Returns false when there is no room for it. After a failed write, the next call
-    /// writes the whole list again.
+    /// Stores a piece of evidence. Returns false if a limit is reached. After a failed write, the next call rewrites the whole list.
     pub fn keep(&self, evidence: Evidence) -> Result<bool, EvidenceError> {
-        let mut kept = self.kept.lock();
-        if !kept.list.contains(&evidence) {
-            let own = kept.list.iter().filter(|known| known.operator == evidence.operator).count();
-            if own >= PER_OPERATOR || kept.list.len() >= MOST {
+        let mut stored = self.stored.lock();
+        if !stored.list.contains(&evidence) {
+            let own = stored.list.iter().filter(|known| known.operator == evidence.operator).count();
+            if own >= MAX_PER_OPERATOR || stored.list.len() >= MAX_TOTAL {
                 return Ok(false);
             }
-            kept.list.push(evidence);
-            kept.is_written = false;
+            stored.list.push(evidence);
+            stored.is_written = false;
         }
-        if kept.is_written {
+        if stored.is_written {
             return Ok(true);
         }
-        let bytes = serde_json::to_vec_pretty(&kept.list)
+        let bytes = serde_json::to_vec_pretty(&stored.list)
             .map_err(|source| EvidenceError::Content { path: self.path.clone(), source })?;
         // Keep the lock while writing: a concurrent call would overwrite the file with an older list.
         let written = self.env.disk.write_atomic(&self.path, &bytes);
         written.map_err(|source| EvidenceError::Disk { path: self.path.clone(), source })?;
-        kept.is_written = true;
+        stored.is_written = true;
         Ok(true)
     }
 
     /// All evidence, the oldest first.
     #[must_use]
     pub fn all(&self) -> Vec<Evidence> {
-        self.kept.lock().list.clone()
+        self.stored.lock().list.clone()
     }
 }
 

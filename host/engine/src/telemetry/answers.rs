@@ -1,4 +1,4 @@
-//! What operators did with tasks: which responses they signed, or why they have none.
+//! Per-task records of what each operator signed, or why it has no response.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,18 +9,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::signing::guard::SignedResponse;
 
-/// What one operator did with one task, as its own node says.
+/// What one operator did with one task, as its own node reports it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Answer {
     Signed {
         responses: Vec<SignedAnswer>,
-        /// Who refuses the last of them, and why.
+        /// Who rejects the last of the responses, and why.
         refused: Option<String>,
     },
     /// The operator has no response, or none yet.
     Missing { why: String },
-    /// The operator's node does not say what it did.
+    /// The operator's node gave no report.
     Unknown { why: String },
 }
 
@@ -35,26 +35,25 @@ pub struct SignedAnswer {
     pub size: usize,
 }
 
-/// Most bytes of a payload that are kept.
-const MAX_PAYLOAD: usize = 256;
-/// Most responses of one operator to one task that are kept.
+/// Longer payloads are truncated.
+const MAX_PAYLOAD_BYTES: usize = 256;
+/// Responses retained per operator and task.
 const MAX_RESPONSES: usize = 64;
-/// Longest reason, in characters.
-const MAX_REASON: usize = 1024;
+const MAX_REASON_CHARS: usize = 1024;
 
-fn start(payload: &Bytes) -> Bytes {
-    Bytes::copy_from_slice(payload.get(..MAX_PAYLOAD).unwrap_or(payload))
+fn truncate_payload(payload: &Bytes) -> Bytes {
+    Bytes::copy_from_slice(payload.get(..MAX_PAYLOAD_BYTES).unwrap_or(payload))
 }
 
-fn cut(text: &str) -> String {
-    text.chars().map(|letter| if letter.is_control() { ' ' } else { letter }).take(MAX_REASON).collect()
+fn sanitize(text: &str) -> String {
+    text.chars().map(|letter| if letter.is_control() { ' ' } else { letter }).take(MAX_REASON_CHARS).collect()
 }
 
 impl fmt::Display for SignedAnswer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { key, digest, payload, size } = self;
         write!(f, "{key} = {payload}")?;
-        // Without the digest, answers that differ in their ends look the same.
+        // Without the digest, payloads that differ only in the truncated part would look the same.
         if payload.len() < *size { write!(f, "... ({size} bytes, digest {digest})") } else { Ok(()) }
     }
 }
@@ -71,12 +70,12 @@ impl fmt::Display for Answer {
                 refused.as_ref().map_or(Ok(()), |refused| write!(f, "; {refused}"))
             }
             Self::Missing { why } => write!(f, "has no answer: {why}"),
-            Self::Unknown { why } => write!(f, "does not say what it did: {why}"),
+            Self::Unknown { why } => write!(f, "gave no report: {why}"),
         }
     }
 }
 
-/// One line for each thing that operators did, the most frequent first. `name` names the operator of a node.
+/// Groups operators by report and returns one line per group, largest first. `name` returns the name of a node's operator.
 pub fn reasons(answers: &BTreeMap<NodeId, Answer>, name: impl Fn(NodeId) -> String) -> Vec<String> {
     let mut groups: Vec<(&Answer, Vec<String>)> = Vec::new();
     for (node, answer) in answers {
@@ -91,32 +90,32 @@ pub fn reasons(answers: &BTreeMap<NodeId, Answer>, name: impl Fn(NodeId) -> Stri
 
 impl Answer {
     pub(crate) fn missing(why: impl fmt::Display) -> Self {
-        Self::Missing { why: cut(&why.to_string()) }
+        Self::Missing { why: sanitize(&why.to_string()) }
     }
 
     pub(crate) fn unknown(why: impl fmt::Display) -> Self {
-        Self::Unknown { why: cut(&why.to_string()) }
+        Self::Unknown { why: sanitize(&why.to_string()) }
     }
 
     fn signed(responses: &[SignedResponse]) -> Self {
         let kept = responses.iter().take(MAX_RESPONSES).map(|response| SignedAnswer {
             key: response.key.clone(),
             digest: response.digest,
-            payload: start(&response.payload),
+            payload: truncate_payload(&response.payload),
             size: response.payload.len(),
         });
         Self::Signed { responses: kept.collect(), refused: None }
     }
 
-    /// Shortens what another member sent.
+    /// Applies the size limits to a report from another member.
     pub(crate) fn bounded(self) -> Self {
         match self {
             Self::Signed { mut responses, refused } => {
                 responses.truncate(MAX_RESPONSES);
                 for response in &mut responses {
-                    response.payload = start(&response.payload);
+                    response.payload = truncate_payload(&response.payload);
                 }
-                Self::Signed { responses, refused: refused.as_deref().map(cut) }
+                Self::Signed { responses, refused: refused.as_deref().map(sanitize) }
             }
             Self::Missing { why } => Self::missing(why),
             Self::Unknown { why } => Self::unknown(why),
@@ -124,25 +123,25 @@ impl Answer {
     }
 }
 
-/// Most tasks whose answers are kept.
+/// Tasks whose records are retained.
 const MAX_TASKS: usize = 256;
 
 /// What this operator did with one task.
-struct Known {
+struct TaskRecord {
     answer: Answer,
-    /// Why the contract refuses the certified answer. Only the aggregator learns that.
+    /// Why the contract rejects the certified result. Only the aggregator learns this.
     revert: Option<String>,
 }
 
-/// What this operator did with the newest tasks.
+/// What this operator did with the most recent tasks.
 #[derive(Default)]
-pub(crate) struct Answers(Mutex<BTreeMap<TaskIndex, Known>>);
+pub(crate) struct Answers(Mutex<BTreeMap<TaskIndex, TaskRecord>>);
 
 impl Answers {
     fn set(&self, task: TaskIndex, answer: Answer) {
         let mut answers = self.0.lock();
-        let revert = answers.remove(&task).and_then(|known| known.revert);
-        answers.insert(task, Known { answer, revert });
+        let revert = answers.remove(&task).and_then(|record| record.revert);
+        answers.insert(task, TaskRecord { answer, revert });
         while answers.len() > MAX_TASKS {
             answers.pop_first();
         }
@@ -156,30 +155,30 @@ impl Answers {
         self.set(task, Answer::missing(why));
     }
 
-    /// Notes why the aggregator refuses a signed response, or that it has taken one.
+    /// Records why the aggregator rejected a signed response, or (`None`) that it accepted one.
     pub fn delivered(&self, task: TaskIndex, refusal: Option<&str>) {
-        if let Some(Known { answer: Answer::Signed { refused, .. }, .. }) = self.0.lock().get_mut(&task) {
-            *refused = refusal.map(|why| cut(&format!("the aggregator refuses it: {why}")));
+        if let Some(TaskRecord { answer: Answer::Signed { refused, .. }, .. }) = self.0.lock().get_mut(&task) {
+            *refused = refusal.map(|why| sanitize(&format!("the aggregator rejects it: {why}")));
         }
     }
 
-    /// Notes why the contract refuses the certified answer, or that it takes the answer.
+    /// Records why the contract rejected the certified result, or (`None`) that it accepted it.
     pub fn submitted(&self, task: TaskIndex, revert: Option<&str>) {
-        if let Some(known) = self.0.lock().get_mut(&task) {
-            known.revert = revert.map(|why| cut(&format!("the contract refuses the answer: {why}")));
+        if let Some(record) = self.0.lock().get_mut(&task) {
+            record.revert = revert.map(|why| sanitize(&format!("the contract refuses the answer: {why}")));
         }
     }
 
     pub fn get(&self, task: TaskIndex) -> Answer {
         let answers = self.0.lock();
-        let Some(Known { answer, revert }) = answers.get(&task) else {
-            return Answer::unknown("it remembers only the newest tasks since its start");
+        let Some(TaskRecord { answer, revert }) = answers.get(&task) else {
+            return Answer::unknown("it keeps records only of recent tasks since its last start");
         };
         match (answer, revert) {
             (Answer::Signed { responses, .. }, Some(_)) => {
                 Answer::Signed { responses: responses.clone(), refused: revert.clone() }
             }
-            // The others certified an answer, and this operator aggregates the task.
+            // The others certified a result, and this operator is the task's aggregator.
             (Answer::Missing { why }, Some(revert)) => Answer::missing(format_args!("{why}; {revert}")),
             _ => answer.clone(),
         }
@@ -202,14 +201,14 @@ mod tests {
 
     #[test]
     fn payloads_that_differ_in_their_last_byte_never_look_the_same() {
-        for size in [65, MAX_PAYLOAD, MAX_PAYLOAD + 1] {
+        for size in [65, MAX_PAYLOAD_BYTES, MAX_PAYLOAD_BYTES + 1] {
             let shown = |last: u8| {
                 let mut payload = vec![0; size - 1];
                 payload.push(last);
                 Answer::signed(&[response(payload)]).bounded().to_string()
             };
             assert_ne!(shown(1), shown(2), "{size} bytes");
-            assert_eq!(shown(1).contains("... (257 bytes, digest 0x0101"), size > MAX_PAYLOAD, "{}", shown(1));
+            assert_eq!(shown(1).contains("... (257 bytes, digest 0x0101"), size > MAX_PAYLOAD_BYTES, "{}", shown(1));
         }
     }
 

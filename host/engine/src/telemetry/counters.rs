@@ -10,21 +10,21 @@ type Counts = BTreeMap<(&'static str, String), u64>;
 
 /// Counters by event and code. Cheap to clone.
 ///
-/// The host has few codes of its own. Plugins and other nodes can send any number of foreign codes. The first
-/// [`MAX_FOREIGN`] get their own counters, the others share [`OTHER`]. So they cannot fill the memory or the metrics.
+/// The host has few codes of its own, but plugins and other nodes can send any number of foreign codes. The first [`MAX_FOREIGN`] get their
+/// own counters and the rest share [`OTHER`], which bounds memory use and metric cardinality.
 #[derive(Clone, Default)]
-pub struct Counters(Arc<Mutex<All>>);
+pub struct Counters(Arc<Mutex<CounterMaps>>);
 
 #[derive(Default)]
-struct All {
+struct CounterMaps {
     own: Counts,
     foreign: Counts,
 }
 
-/// Largest number of counters for the host's own codes. Further codes are not counted.
+/// Maximum number of counters for the host's own codes. Further codes are not counted.
 const MAX_OWN: usize = 1024;
 
-/// Largest number of counters for foreign codes, not counting those for [`OTHER`].
+/// Maximum number of counters for foreign codes, excluding those for [`OTHER`].
 pub const MAX_FOREIGN: usize = 64;
 
 /// The code that replaces a foreign code without its own counter.
@@ -34,20 +34,20 @@ impl Counters {
     /// Counts an event with one of the host's own codes.
     pub fn count(&self, event: &'static str, code: &str) {
         let mut all = self.0.lock();
-        let room = all.own.len() < MAX_OWN;
-        add(&mut all.own, event, code, room);
+        let has_capacity = all.own.len() < MAX_OWN;
+        add(&mut all.own, event, code, has_capacity);
     }
 
     /// Counts an event with the code of a plugin or of another node.
     pub fn count_foreign(&self, event: &'static str, code: &str) {
         let mut all = self.0.lock();
-        let room = all.foreign.len() < MAX_FOREIGN;
-        if !add(&mut all.foreign, event, code, room) {
+        let has_capacity = all.foreign.len() < MAX_FOREIGN;
+        if !add(&mut all.foreign, event, code, has_capacity) {
             add(&mut all.foreign, event, OTHER, true);
         }
     }
 
-    /// Returns all counters, also those for foreign codes.
+    /// Returns all counters, including those for foreign codes.
     #[must_use]
     pub fn all(&self) -> BTreeMap<(&'static str, String), u64> {
         let all = self.0.lock();
@@ -77,16 +77,16 @@ impl Counters {
     }
 }
 
-/// Adds 1 to a counter. Creates a missing counter only if there is `room`. Returns whether the event was counted.
-fn add(counts: &mut Counts, event: &'static str, code: &str, room: bool) -> bool {
+/// Increments a counter. Creates a missing counter only if `has_capacity`. Returns whether the event was counted.
+fn add(counts: &mut Counts, event: &'static str, code: &str, has_capacity: bool) -> bool {
     if let Some(counter) = counts.get_mut(&(event, code.to_owned())) {
         *counter += 1;
         return true;
     }
-    if room {
+    if has_capacity {
         counts.insert((event, code.to_owned()), 1);
     }
-    room
+    has_capacity
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! How long the steps of tasks take, and when the plugin changed, as this node sees it.
+//! Task latencies and the time of the last plugin change, as this node measures them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,20 +12,20 @@ pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Most tasks whose times are kept, unless more are live.
+/// Tasks whose times are retained. Live tasks are never evicted.
 const MAX_TASKS: usize = 256;
 
 /// The upper bounds of a histogram's buckets, in seconds.
 pub const BOUNDS: [f64; 12] = [0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 300.0];
 
-/// When the steps of one task ended, in milliseconds since this node knew the task.
+/// When the steps of one task completed, in milliseconds since this node first saw the task.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskTimes {
     /// How long this node has known the task.
     pub age_ms: u64,
     /// The last certificate was logged.
     pub certified_ms: Option<u64>,
-    /// The transaction with the answer was announced.
+    /// The intent of the result's transaction was recorded.
     pub sent_ms: Option<u64>,
     /// The task ended.
     pub ended_ms: Option<u64>,
@@ -34,11 +34,11 @@ pub struct TaskTimes {
 /// A step of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// From the task to its last certificate.
+    /// From task creation to the last certificate.
     Answer,
-    /// From there to the announced transaction.
+    /// From the last certificate to the recorded transaction intent.
     Send,
-    /// From there to the confirmed transaction.
+    /// From the intent to the transaction's confirmation.
     Confirm,
 }
 
@@ -56,12 +56,12 @@ impl Step {
     }
 }
 
-/// How often a step took how long.
+/// The latency distribution of one step.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Histogram {
-    /// The number of steps within each bound, and beyond the last one. A step counts in one bucket only.
+    /// Sample counts for each bound, plus an overflow bucket. The buckets are not cumulative.
     pub buckets: [u64; BOUNDS.len() + 1],
-    /// The sum of all steps, in seconds.
+    /// The sum of all samples, in seconds.
     pub sum: f64,
 }
 
@@ -77,7 +77,7 @@ impl Histogram {
 }
 
 /// Times are monotonic.
-struct Known {
+struct Timestamps {
     created: Duration,
     certified: Option<Duration>,
     sent: Option<Duration>,
@@ -86,8 +86,8 @@ struct Known {
 
 #[derive(Default)]
 struct Inner {
-    tasks: BTreeMap<TaskIndex, Known>,
-    /// The active bundle, and when it became active. None if this node did not see that.
+    tasks: BTreeMap<TaskIndex, Timestamps>,
+    /// The active bundle, and when it became active. The time is None if this node did not see the activation.
     bundle: B256,
     swapped: Option<Duration>,
     steps: [Histogram; 3],
@@ -97,28 +97,28 @@ struct Inner {
 pub(crate) struct Times(Mutex<Inner>);
 
 impl Inner {
-    fn look(&mut self, task: &Task, now: Duration) {
-        let known = self.tasks.entry(task.spec.index).or_insert(Known {
+    fn update(&mut self, task: &Task, now: Duration) {
+        let timestamps = self.tasks.entry(task.spec.index).or_insert(Timestamps {
             created: now,
             certified: None,
             sent: None,
             ended: None,
         });
         let [answer, send, confirm] = &mut self.steps;
-        if known.certified.is_none() && task.certificates.len() >= task.spec.keys_expected as usize {
-            known.certified = Some(now);
-            answer.add(now.saturating_sub(known.created));
+        if timestamps.certified.is_none() && task.certificates.len() >= task.spec.keys_expected as usize {
+            timestamps.certified = Some(now);
+            answer.add(now.saturating_sub(timestamps.created));
         }
         let is_sent = matches!(task.phase, Phase::Submitting | Phase::Closed(Outcome::Finalized { .. }));
-        if is_sent && known.sent.is_none() {
-            known.sent = Some(now);
-            send.add(now.saturating_sub(known.certified.unwrap_or(now)));
+        if is_sent && timestamps.sent.is_none() {
+            timestamps.sent = Some(now);
+            send.add(now.saturating_sub(timestamps.certified.unwrap_or(now)));
         }
         if task.is_live() {
-            known.ended = None;
-        } else if known.ended.is_none() {
-            known.ended = Some(now);
-            if let (Some(sent), Phase::Closed(Outcome::Finalized { .. })) = (known.sent, &task.phase) {
+            timestamps.ended = None;
+        } else if timestamps.ended.is_none() {
+            timestamps.ended = Some(now);
+            if let (Some(sent), Phase::Closed(Outcome::Finalized { .. })) = (timestamps.sent, &task.phase) {
                 confirm.add(now.saturating_sub(sent));
             }
         }
@@ -126,24 +126,24 @@ impl Inner {
 }
 
 impl Times {
-    /// Looks at all live tasks, and at those that have ended since the last look.
-    pub fn look<'a>(&self, state: &'a State, ended: impl Iterator<Item = &'a Task>, now: Duration) {
+    /// Updates the times of all live tasks, and of those that have ended since the last call.
+    pub fn update<'a>(&self, state: &'a State, ended: impl Iterator<Item = &'a Task>, now: Duration) {
         let mut inner = self.0.lock();
         if inner.bundle != state.bundle {
             inner.swapped = (!inner.bundle.is_zero()).then_some(now);
             inner.bundle = state.bundle;
         }
         for task in state.live_tasks().chain(ended) {
-            inner.look(task, now);
+            inner.update(task, now);
         }
-        // A live task would come back as a new one, and its steps would count again.
+        // An evicted live task would reappear as new, and its steps would be counted twice.
         let excess = inner.tasks.len().saturating_sub(MAX_TASKS);
         inner.tasks.extract_if(.., |index, _| state.live_task(*index).is_none()).take(excess).for_each(drop);
     }
 
     pub fn of(&self, task: TaskIndex, now: Duration) -> Option<TaskTimes> {
         let inner = self.0.lock();
-        let Known { created, certified, sent, ended } = inner.tasks.get(&task)?;
+        let Timestamps { created, certified, sent, ended } = inner.tasks.get(&task)?;
         let since = |at: Duration| millis(at.saturating_sub(*created));
         Some(TaskTimes {
             age_ms: since(now),
@@ -180,7 +180,7 @@ mod tests {
         other.certificates.clear();
         for index in 1..300 {
             other.spec.index = index;
-            times.look(state, [&other].into_iter(), Duration::ZERO);
+            times.update(state, [&other].into_iter(), Duration::ZERO);
         }
         assert_eq!(times.steps()[0].buckets.iter().sum::<u64>(), 1);
         assert_eq!([0, 44, 45].map(|index| times.of(index, Duration::ZERO).is_some()), [true, false, true]);

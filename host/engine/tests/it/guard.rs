@@ -11,14 +11,14 @@ use tempfile::TempDir;
 
 const TASK: u32 = 7;
 
-struct Place {
+struct Fixture {
     env: Env,
     directory: TempDir,
     service: Service,
     owner: Owner,
 }
 
-impl Place {
+impl Fixture {
     fn new() -> Self {
         let service =
             Service { avs: "avs".parse().unwrap(), chain_id: 31337, service_manager: Address::repeat_byte(0x11) };
@@ -60,20 +60,20 @@ fn bytes(path: &Path) -> Vec<u8> {
 
 #[test]
 fn what_was_signed_is_there_after_reopening() {
-    let place = Place::new();
-    let guard = place.open(true);
+    let fixture = Fixture::new();
+    let guard = fixture.open(true);
     guard.record(TASK, &[signed("a", 1), signed("b", 2)], &[]).unwrap();
     guard.record(TASK + 1, &[signed("a", 3)], &[]).unwrap();
     drop(guard);
-    let guard = place.open(false);
+    let guard = fixture.open(false);
     assert_eq!(guard.signed(TASK).unwrap(), [signed("a", 1), signed("b", 2)]);
     assert_eq!(guard.signed(TASK + 1).unwrap(), [signed("a", 3)]);
     assert_eq!(guard.signed(TASK - 1).unwrap(), []);
 }
 
 #[test]
-fn a_fault_that_can_pass_is_no_damage() {
-    let Place { env, directory, service, owner } = Place::new();
+fn a_transient_fault_is_not_reported_as_corruption() {
+    let Fixture { env, directory, service, owner } = Fixture::new();
     // A directory that cannot be read. The tests may run as root, who can read all others.
     let file = directory.path().join("file");
     std::fs::write(&file, b"").unwrap();
@@ -91,23 +91,23 @@ fn a_fault_that_can_pass_is_no_damage() {
 
 #[test]
 fn what_was_signed_is_durable_before_recording_returns() {
-    let place = Place::new();
-    let guard = place.open(true);
+    let fixture = Fixture::new();
+    let guard = fixture.open(true);
     guard.record(TASK, &[signed("a", 1)], &[]).unwrap();
     // A crash at this point would leave the files as they are on disk now. So open a copy of them.
-    let copy = place.directory.path().join("crashed").join("guard.redb");
+    let copy = fixture.directory.path().join("crashed").join("guard.redb");
     std::fs::create_dir(copy.parent().unwrap()).unwrap();
     for ending in ["redb", "journal"] {
-        std::fs::copy(place.path().with_extension(ending), copy.with_extension(ending)).unwrap();
+        std::fs::copy(fixture.path().with_extension(ending), copy.with_extension(ending)).unwrap();
     }
-    let after = Guard::open(&place.env, &copy, place.owner, place.service.clone(), false).unwrap();
+    let after = Guard::open(&fixture.env, &copy, fixture.owner, fixture.service.clone(), false).unwrap();
     assert_eq!(after.signed(TASK).unwrap(), [signed("a", 1)]);
 }
 
 #[test]
 fn a_second_digest_for_a_key_is_refused_and_the_first_stays() {
-    let place = Place::new();
-    let guard = place.open(true);
+    let fixture = Fixture::new();
+    let guard = fixture.open(true);
     guard.record(TASK, &[signed("a", 1)], &[]).unwrap();
     let error = guard.record(TASK, &[signed("a", 2)], &[]).unwrap_err();
     let first = B256::repeat_byte(1);
@@ -117,15 +117,15 @@ fn a_second_digest_for_a_key_is_refused_and_the_first_stays() {
         "{error}"
     );
     drop(guard);
-    let guard = place.open(false);
+    let guard = fixture.open(false);
     assert!(matches!(guard.record(TASK, &[signed("a", 2)], &[]), Err(GuardError::Equivocation { .. })));
     assert_eq!(guard.signed(TASK).unwrap(), [signed("a", 1)]);
 }
 
 #[test]
 fn one_refused_response_keeps_out_all_that_came_with_it() {
-    let place = Place::new();
-    let guard = place.open(true);
+    let fixture = Fixture::new();
+    let guard = fixture.open(true);
     guard.record(TASK, &[signed("b", 1)], &[]).unwrap();
     assert!(guard.record(TASK, &[signed("a", 5), signed("b", 2), signed("c", 6)], &[]).is_err());
     assert_eq!(guard.signed(TASK).unwrap(), [signed("b", 1)]);
@@ -133,8 +133,8 @@ fn one_refused_response_keeps_out_all_that_came_with_it() {
 
 #[test]
 fn the_same_again_is_fine_and_other_keys_and_tasks_are_free() {
-    let place = Place::new();
-    let guard = place.open(true);
+    let fixture = Fixture::new();
+    let guard = fixture.open(true);
     for _ in 0..2 {
         guard.record(TASK, &[signed("a", 1)], &[]).unwrap();
     }
@@ -150,8 +150,8 @@ fn the_same_again_is_fine_and_other_keys_and_tasks_are_free() {
 
 #[test]
 fn a_task_of_another_block_may_have_another_digest_and_both_blocks_are_known() {
-    let place = Place::new();
-    let guard = place.open(true);
+    let fixture = Fixture::new();
+    let guard = fixture.open(true);
     let in_block = |number: u64| BlockRef { number, hash: B256::repeat_byte(9) };
     let task = |number| GuardedTask { index: TASK, event_block: Some(in_block(number)), trigger: None };
     guard.record(task(3), &[signed("a", 1), signed("b", 1)], &[]).unwrap();
@@ -174,8 +174,8 @@ fn an_index_of_the_cluster_and_of_a_contract_has_one_digest() {
         event_block: Some(BlockRef { number: 3, hash: B256::repeat_byte(3) }),
         trigger: None,
     };
-    let place = Place::new();
-    let guard = place.open(true);
+    let fixture = Fixture::new();
+    let guard = fixture.open(true);
     guard.record(1, &[signed("a", 1)], &[]).unwrap();
     let refused = guard.record(event(1), &[signed("a", 2)], &[]);
     assert!(matches!(refused, Err(GuardError::Equivocation { .. })), "{refused:?}");
@@ -189,12 +189,12 @@ fn an_index_of_the_cluster_and_of_a_contract_has_one_digest() {
 fn an_event_is_answered_under_one_index_also_after_a_restart() {
     let event_block = Some(BlockRef { number: 3, hash: B256::repeat_byte(3) });
     let event = |index| GuardedTask { index, event_block, trigger: Some(B256::repeat_byte(9)) };
-    let place = Place::new();
-    let guard = place.open(true);
+    let fixture = Fixture::new();
+    let guard = fixture.open(true);
     guard.record(event(1), &[signed("a", 1)], &[]).unwrap();
     guard.record(event(1), &[signed("b", 2)], &[]).unwrap();
     guard.close();
-    let guard = place.open(false);
+    let guard = fixture.open(false);
     assert_eq!([1, 2].map(|index| guard.other_task(event(index)).unwrap()), [None, Some(1)]);
     let refused = guard.record(event(2), &[signed("a", 3)], &[]);
     assert!(matches!(refused, Err(GuardError::Equivocation { .. })), "{refused:?}");
@@ -203,101 +203,101 @@ fn an_event_is_answered_under_one_index_also_after_a_restart() {
 
 #[test]
 fn two_digests_in_one_call_for_one_key_are_refused() {
-    let place = Place::new();
-    let guard = place.open(true);
+    let fixture = Fixture::new();
+    let guard = fixture.open(true);
     assert!(matches!(guard.record(TASK, &[signed("a", 1), signed("a", 2)], &[]), Err(GuardError::Equivocation { .. })));
     assert_eq!(guard.signed(TASK).unwrap(), []);
 }
 
 #[test]
 fn a_member_without_its_guard_file_cannot_open_one_and_none_is_created() {
-    let place = Place::new();
-    assert!(matches!(refused(place.open_as(place.owner, false)), GuardError::Missing));
-    assert!(!place.path().exists());
+    let fixture = Fixture::new();
+    assert!(matches!(refused(fixture.open_as(fixture.owner, false)), GuardError::Missing));
+    assert!(!fixture.path().exists());
 }
 
 #[test]
 fn an_emptied_guard_on_a_member_refuses() {
-    let place = Place::new();
-    let guard = place.open(true);
+    let fixture = Fixture::new();
+    let guard = fixture.open(true);
     guard.record(TASK, &[signed("a", 1)], &[]).unwrap();
     drop(guard);
-    std::fs::write(place.path(), []).unwrap();
-    assert!(matches!(refused(place.open_as(place.owner, false)), GuardError::Missing));
+    std::fs::write(fixture.path(), []).unwrap();
+    assert!(matches!(refused(fixture.open_as(fixture.owner, false)), GuardError::Missing));
 }
 
 #[test]
 fn the_guard_of_another_node_or_key_refuses() {
-    let place = Place::new();
-    place.open(true).record(TASK, &[signed("a", 1)], &[]).unwrap();
-    let other_node = Owner { node: NodeId(5), ..place.owner };
-    let other_key = Owner { key: NodeKey::from_seed(&[5; 32]).public(), ..place.owner };
+    let fixture = Fixture::new();
+    fixture.open(true).record(TASK, &[signed("a", 1)], &[]).unwrap();
+    let other_node = Owner { node: NodeId(5), ..fixture.owner };
+    let other_key = Owner { key: NodeKey::from_seed(&[5; 32]).public(), ..fixture.owner };
     for owner in [other_node, other_key] {
         for fresh in [false, true] {
-            assert!(matches!(refused(place.open_as(owner, fresh)), GuardError::OtherNode { found: NodeId(4), .. }));
+            assert!(matches!(refused(fixture.open_as(owner, fresh)), GuardError::OtherNode { found: NodeId(4), .. }));
         }
     }
-    assert_eq!(place.open(false).signed(TASK).unwrap(), [signed("a", 1)]);
+    assert_eq!(fixture.open(false).signed(TASK).unwrap(), [signed("a", 1)]);
 }
 
 #[test]
 fn a_corrupt_guard_refuses_and_is_not_overwritten() {
-    let place = Place::new();
-    place.open(true).record(TASK, &[signed("a", 1)], &[]).unwrap();
-    let sound = bytes(&place.path());
-    let garbage = vec![0xa5; sound.len()];
-    let mut wrong_head = sound.clone();
+    let fixture = Fixture::new();
+    fixture.open(true).record(TASK, &[signed("a", 1)], &[]).unwrap();
+    let intact = bytes(&fixture.path());
+    let garbage = vec![0xa5; intact.len()];
+    let mut wrong_head = intact.clone();
     wrong_head[..8].fill(0);
-    let cut = sound[..sound.len() / 2].to_vec();
+    let cut = intact[..intact.len() / 2].to_vec();
     for (what, corrupt) in [("garbage", garbage), ("another head", wrong_head), ("cut", cut)] {
-        std::fs::write(place.path(), &corrupt).unwrap();
+        std::fs::write(fixture.path(), &corrupt).unwrap();
         for fresh in [false, true] {
-            let error = refused(place.open_as(place.owner, fresh));
+            let error = refused(fixture.open_as(fixture.owner, fresh));
             assert!(matches!(error, GuardError::Open(_) | GuardError::Storage(_)), "{what}: {error}");
-            assert!(bytes(&place.path()) == corrupt, "{what}: the file was overwritten");
+            assert!(bytes(&fixture.path()) == corrupt, "{what}: the file was overwritten");
         }
     }
-    std::fs::write(place.path(), &sound).unwrap();
-    assert_eq!(place.open(false).signed(TASK).unwrap(), [signed("a", 1)]);
+    std::fs::write(fixture.path(), &intact).unwrap();
+    assert_eq!(fixture.open(false).signed(TASK).unwrap(), [signed("a", 1)]);
 }
 
 #[test]
 fn a_closed_guard_signs_nothing_and_can_be_opened_again() {
-    let place = Place::new();
-    let guard = place.open(true);
+    let fixture = Fixture::new();
+    let guard = fixture.open(true);
     let clone = guard.clone();
     guard.record(TASK, &[signed("a", 1)], &[]).unwrap();
     guard.close();
     assert!(matches!(clone.record(TASK, &[signed("b", 2)], &[]), Err(GuardError::Closed)));
     assert!(matches!(clone.signed(TASK), Err(GuardError::Closed)));
-    let again = place.open(false);
+    let again = fixture.open(false);
     assert_eq!(again.signed(TASK).unwrap(), [signed("a", 1)]);
 }
 
 #[test]
 fn an_operators_next_node_is_bound_by_what_its_removed_node_signed() {
-    let place = Place::new();
-    let next_node = Owner { node: NodeId(9), ..place.owner };
-    let pass = |from: Owner, to: Owner| Guard::pass_on(&place.env, &place.path(), from, to);
-    assert!(matches!(pass(place.owner, next_node), Err(GuardError::Missing)), "there is none yet, and none is made");
-    let guard = place.open(true);
+    let fixture = Fixture::new();
+    let next_node = Owner { node: NodeId(9), ..fixture.owner };
+    let pass = |from: Owner, to: Owner| Guard::pass_on(&fixture.env, &fixture.path(), from, to);
+    assert!(matches!(pass(fixture.owner, next_node), Err(GuardError::Missing)), "there is none yet, and none is made");
+    let guard = fixture.open(true);
     guard.record(TASK, &[signed("a", 1)], &[]).unwrap();
     guard.close();
     // Only the guard's owner can pass it on. A second call changes nothing.
-    let stranger = Owner { node: NodeId(5), ..place.owner };
-    assert!(matches!(pass(stranger, next_node), Err(GuardError::OtherNode { .. })));
-    pass(place.owner, next_node).unwrap();
-    pass(place.owner, next_node).unwrap();
-    assert!(matches!(place.open_as(place.owner, false), Err(GuardError::OtherNode { .. })));
-    let guard = place.open_as(next_node, true).unwrap();
+    let other_owner = Owner { node: NodeId(5), ..fixture.owner };
+    assert!(matches!(pass(other_owner, next_node), Err(GuardError::OtherNode { .. })));
+    pass(fixture.owner, next_node).unwrap();
+    pass(fixture.owner, next_node).unwrap();
+    assert!(matches!(fixture.open_as(fixture.owner, false), Err(GuardError::OtherNode { .. })));
+    let guard = fixture.open_as(next_node, true).unwrap();
     assert_eq!(guard.signed(TASK).unwrap(), [signed("a", 1)]);
     assert!(matches!(guard.record(TASK, &[signed("a", 2)], &[]), Err(GuardError::Equivocation { .. })));
 }
 
 #[test]
 fn pruning_leaves_a_durable_floor_under_which_nothing_is_signed_and_spares_the_rest() {
-    let place = Place::new();
-    let guard = place.open(true);
+    let fixture = Fixture::new();
+    let guard = fixture.open(true);
     let of_event = |index, number: u8| GuardedTask {
         index,
         event_block: Some(BlockRef { number: number.into(), hash: B256::repeat_byte(number) }),
@@ -311,7 +311,7 @@ fn pruning_leaves_a_durable_floor_under_which_nothing_is_signed_and_spares_the_r
     let floor = Floor { index: 2, block: 20 };
     assert_eq!([guard.prune(floor).unwrap(), guard.prune(floor).unwrap()], [2, 0]);
     drop(guard);
-    let guard = place.open(false);
+    let guard = fixture.open(false);
     for task in old {
         assert_eq!(guard.signed(task).unwrap(), []);
         assert!(matches!(guard.record(task, &[signed("a", 2)], &[]), Err(GuardError::Pruned)));

@@ -68,7 +68,7 @@ fn checks(kind: &str) -> [Check; 2] {
         requests::OBSERVE => [canonical::<Asked>, canonical::<Given>],
         requests::ANSWER => [json::<TaskIndex>, json::<Answer>],
         requests::REACHES => [json::<NodeId>, json::<bool>],
-        requests::STANCE => [json::<Stance>, json::<Stance>],
+        requests::SETTINGS_APPROVAL => [json::<Stance>, json::<Stance>],
         requests::APPLIED | requests::DISK | requests::HEAD | requests::TIME => [ignored, json::<u64>],
         // The consensus crate answers this one itself.
         "reaches-voters" => [ignored, json::<bool>],
@@ -80,7 +80,7 @@ fn decode<T: DeserializeOwned>(digits: &str) -> T {
     frame::decode(1, &hex::decode(digits).unwrap(), usize::MAX).unwrap()
 }
 
-/// Checks all recorded requests of a release. Each of `expected` must be among them, with a reply that is no refusal.
+/// Checks all recorded requests of a release. Each kind in `expected` must occur with a successful reply.
 fn check_bodies(release: Release, expected: &[&str]) {
     let unpacked = Command::new("gzip").arg("-dc").arg(release.frozen().join("messages.gz")).output().unwrap();
     let text = String::from_utf8(unpacked.stdout).unwrap();

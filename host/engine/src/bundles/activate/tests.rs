@@ -20,8 +20,8 @@ fn proposed(at: u64) -> Proposal {
     }
 }
 
-fn local(loaded: &[B256]) -> Local {
-    Local {
+fn local(loaded: &[B256]) -> LocalState {
+    LocalState {
         node: ME,
         leads: false,
         caught_up: true,
@@ -35,7 +35,7 @@ fn local(loaded: &[B256]) -> Local {
     }
 }
 
-/// [`next`] looks only whether there is a member, so nothing here is signed.
+/// [`next`] only checks whether the member exists, so nothing here is signed.
 fn member() -> Member {
     let join = Join {
         service: Service { avs: "probe".parse().unwrap(), chain_id: 1, service_manager: Address::ZERO },
@@ -88,15 +88,15 @@ fn a_bundle_that_is_loading_or_waits_for_the_operator_is_not_loaded() {
     let mut state = State { bundle: OLD, ..State::default() };
     state.proposals.insert(NEW, proposed(1));
     assert_eq!(next(&state, &local(&[OLD])), [Action::Load(NEW)]);
-    assert_eq!(next(&state, &Local { loading: [NEW].into(), ..local(&[OLD]) }), []);
-    assert_eq!(next(&state, &Local { unapproved: [NEW].into(), ..local(&[OLD]) }), []);
+    assert_eq!(next(&state, &LocalState { loading: [NEW].into(), ..local(&[OLD]) }), []);
+    assert_eq!(next(&state, &LocalState { unapproved: [NEW].into(), ..local(&[OLD]) }), []);
 }
 
 /// The log that the node does not have yet may activate the bundle.
 #[test]
 fn no_bundle_is_dropped_before_the_node_has_caught_up() {
     let state = State { bundle: OLD, ..State::default() };
-    let behind = Local { caught_up: false, ..local(&[OLD, NEW]) };
+    let behind = LocalState { caught_up: false, ..local(&[OLD, NEW]) };
     assert_eq!(next(&state, &behind), []);
     assert_eq!(next(&state, &local(&[OLD, NEW])), [Action::Drop(NEW)]);
 }
@@ -106,7 +106,7 @@ fn a_node_reports_on_a_bundle_only_as_a_member_and_only_once() {
     let mut state = State { bundle: OLD, ..State::default() };
     state.proposals.insert(NEW, proposed(1));
     let loaded = local(&[OLD, NEW]);
-    let refusing = Local { refused: [(NEW, "too large".to_owned())].into(), ..local(&[OLD]) };
+    let refusing = LocalState { refused: [(NEW, "too large".to_owned())].into(), ..local(&[OLD]) };
     assert_eq!((next(&state, &loaded), next(&state, &refusing)), (vec![], vec![]), "not a member yet");
 
     state.members.insert(ME, member());
@@ -125,7 +125,7 @@ fn a_node_reports_on_a_bundle_only_as_a_member_and_only_once() {
 #[test]
 fn a_leader_logs_an_operator_set_when_a_proposal_has_none_whose_stakes_count() {
     let mut state = State { bundle: OLD, ..State::default() };
-    let leading = Local { leads: true, ..local(&[OLD, NEW]) };
+    let leading = LocalState { leads: true, ..local(&[OLD, NEW]) };
     assert_eq!(next(&state, &leading), [Action::Drop(NEW)]);
     state.proposals.insert(NEW, proposed(1));
     assert_eq!(next(&state, &leading), [Action::LogOperatorSet]);
@@ -145,13 +145,13 @@ fn a_leader_logs_an_operator_set_when_a_proposal_has_none_whose_stakes_count() {
 }
 
 #[test]
-fn a_voter_refuses_a_version_that_was_left_and_one_whose_new_trial_it_has_not_passed() {
+fn a_voter_rejects_a_rolled_back_version_and_one_that_has_not_passed_its_new_shadow_run() {
     let mut state = State { bundle: OLD, ..State::default() };
     let refuses = |state: &State, has_passed, was_left| objection(state, NEW, ME, has_passed, was_left).is_some();
     assert!(refuses(&state, true, true) && !refuses(&state, false, false));
     state.proposals.insert(NEW, proposed(9));
     state.bundle_reports.entry(NEW).or_default().ready.insert(ME);
-    assert!(!refuses(&state, false, true), "its publisher brings it back");
+    assert!(!refuses(&state, false, true), "its publisher restores it");
     state.proposals.get_mut(&NEW).unwrap().publication.shadow = Some(Shadow { tasks: 1, differences: 0 });
     assert!(refuses(&state, false, false) && !refuses(&state, true, false));
     state.bundle_reports.clear();
@@ -168,8 +168,8 @@ fn ready() -> State {
     state
 }
 
-fn leading(loaded: &[B256]) -> Local {
-    Local { leads: true, ..local(loaded) }
+fn leading(loaded: &[B256]) -> LocalState {
+    LocalState { leads: true, ..local(loaded) }
 }
 
 const TERMS: Shadow = Shadow { tasks: 1, differences: 0 };
@@ -180,35 +180,35 @@ fn the_leader_activates_a_bundle_when_enough_stake_has_it_and_its_own_trial_has_
     assert_eq!(leaders_action(&state, &leading(&[OLD, NEW])), Some(Action::Activate(NEW)));
     state.proposals.get_mut(&NEW).unwrap().publication.shadow = Some(TERMS);
     assert_eq!(leaders_action(&state, &leading(&[OLD, NEW])), None);
-    let passed = Local { verdicts: [(NEW, Verdict::Passed)].into(), ..leading(&[OLD, NEW]) };
+    let passed = LocalState { verdicts: [(NEW, Verdict::Passed)].into(), ..leading(&[OLD, NEW]) };
     assert_eq!(leaders_action(&state, &passed), Some(Action::Activate(NEW)));
-    let unapproved = Local { unapproved: [NEW].into(), ..leading(&[OLD]) };
-    assert!(matches!(leaders_action(&state, &unapproved), Some(Action::HandOver(_))), "it has no trial to wait for");
+    let unapproved = LocalState { unapproved: [NEW].into(), ..leading(&[OLD]) };
+    assert!(matches!(leaders_action(&state, &unapproved), Some(Action::TransferLeadership(_))), "it has no trial to wait for");
     state.bundle_reports.get_mut(&NEW).unwrap().ready = [ME].into();
     assert_eq!(leaders_action(&state, &passed), None);
 }
 
 #[test]
-fn a_leader_without_the_bundle_hands_over_to_a_fit_voter_with_it_unless_it_loads_it_again() {
+fn a_leader_without_the_bundle_transfers_leadership_to_a_healthy_holder_unless_it_is_reloading() {
     let mut state = ready();
     let others: Vec<NodeId> = state.voters.iter().copied().filter(|node| *node != ME).collect();
-    let hand_over = |to: usize| others.get(to).copied().map(Action::HandOver);
+    let transfer_to = |to: usize| others.get(to).copied().map(Action::TransferLeadership);
     assert_eq!(leaders_action(&state, &leading(&[OLD])), None, "it has restarted");
-    assert_eq!(leaders_action(&state, &Local { unapproved: [NEW].into(), ..leading(&[OLD]) }), hand_over(0));
+    assert_eq!(leaders_action(&state, &LocalState { unapproved: [NEW].into(), ..leading(&[OLD]) }), transfer_to(0));
     // The other three have enough stake.
     state.settings.as_mut().unwrap().quorums.thresholds = vec![51];
     state.bundle_reports.get_mut(&NEW).unwrap().ready.remove(&ME);
-    assert_eq!(leaders_action(&state, &leading(&[OLD])), hand_over(0));
+    assert_eq!(leaders_action(&state, &leading(&[OLD])), transfer_to(0));
 
     state.proposals.clear();
     assert_eq!(leaders_action(&state, &leading(&[OLD])), None);
     state.voters.remove(others.first().unwrap());
     state.members.get_mut(others.get(1).unwrap()).unwrap().down = true;
-    assert_eq!(leaders_action(&state, &leading(&[])), hand_over(2));
+    assert_eq!(leaders_action(&state, &leading(&[])), transfer_to(2));
 }
 
 #[test]
-fn the_leader_goes_back_only_when_the_active_bundle_fails_and_no_proposed_one_is_ready() {
+fn the_leader_rolls_back_only_when_the_active_bundle_fails_and_no_proposed_one_is_ready() {
     let mut state = ready();
     let former = B256::repeat_byte(3);
     let leader = leading(&[former, OLD, NEW]);
@@ -227,14 +227,14 @@ fn a_trial_begins_once_when_its_bundle_is_loaded() {
     state.proposals.get_mut(&NEW).unwrap().publication.shadow = Some(TERMS);
     assert_eq!(reports(&state, &local(&[OLD])), []);
     assert_eq!(reports(&state, &local(&[OLD, NEW])), [Action::Shadow(NEW, TERMS)]);
-    assert_eq!(reports(&state, &Local { shadowing: [NEW].into(), ..local(&[OLD, NEW]) }), []);
+    assert_eq!(reports(&state, &LocalState { shadowing: [NEW].into(), ..local(&[OLD, NEW]) }), []);
 }
 
 #[test]
 fn nobody_tries_activates_or_approves_a_bundle_whose_publisher_the_settings_have_lost() {
     let mut state = State { settings_revision: 1, ..ready() };
-    let stranger = &eigenshift_testing::ledger::Sim::empty().operators.remove(0).account;
-    state.proposals.get_mut(&NEW).unwrap().publication.signature = eigenshift_testing::ledger::sign_hash(stranger, NEW);
+    let removed_publisher = &eigenshift_testing::ledger::Sim::empty().operators.remove(0).account;
+    state.proposals.get_mut(&NEW).unwrap().publication.signature = eigenshift_testing::ledger::sign_hash(removed_publisher, NEW);
     assert_eq!(leaders_action(&state, &leading(&[OLD, NEW])), None);
     assert!(objection(&state, NEW, ME, true, false).is_some());
     state.proposals.get_mut(&NEW).unwrap().publication.shadow = Some(TERMS);

@@ -1,4 +1,4 @@
-//! Bounds the guard's size. It deletes the records of old tasks, and stores a floor under which it never signs again.
+//! Bounds the guard's size by pruning the records of old tasks. A stored floor (low watermark) ensures that they are never signed again.
 
 use std::collections::BTreeSet;
 
@@ -8,11 +8,11 @@ use eigenshift_types::{B256, TaskIndex, frame};
 use redb::{ReadableTable, WriteTransaction};
 use serde::{Deserialize, Serialize};
 
-use super::{Guard, GuardError, GuardedTask, MAX_RECORD, SIGNED, SIGNED_BY_BLOCK, VERSION, storage};
+use super::{Guard, GuardError, GuardedTask, MAX_RECORD_BYTES, SIGNED, SIGNED_BY_BLOCK, VERSION, storage};
 
-/// The key of a response begins with a chain id. No chain has an id this large.
+/// Cannot collide with a response key, which begins with a chain id: no chain id is this large.
 const FLOOR_PREFIX: &[u8] = b"\xfffloor";
-/// Records of each kind that one call deletes, because signing waits meanwhile.
+/// Records of each kind that one call deletes. Limited because pruning blocks signing.
 const MAX_DELETED: usize = 10_000;
 
 /// Tasks of events before `block`, and other tasks with an index below `index`, are under the floor.
@@ -23,8 +23,8 @@ pub struct Floor {
 }
 
 impl Floor {
-    /// The floor under which the cluster needs no signature any more. None before ledger version 4, which may create an old event's
-    /// task again.
+    /// The floor below which the cluster needs no more signatures. None before ledger version 4, where an old event's task may be created
+    /// again.
     #[must_use]
     pub fn of(state: &State) -> Option<Self> {
         let (events, others): (Vec<_>, Vec<_>) =
@@ -53,16 +53,16 @@ impl Guard {
     fn floor(&self, write: &WriteTransaction) -> Result<Floor, GuardError> {
         let table = write.open_table(SIGNED).map_err(storage)?;
         let record = table.get(self.floor_key().as_slice()).map_err(storage)?;
-        Ok(record.map(|record| frame::decode(VERSION, record.value(), MAX_RECORD)).transpose()?.unwrap_or_default())
+        Ok(record.map(|record| frame::decode(VERSION, record.value(), MAX_RECORD_BYTES)).transpose()?.unwrap_or_default())
     }
 
     pub(super) fn check_floor(&self, write: &WriteTransaction, task: &GuardedTask) -> Result<(), GuardError> {
         if self.floor(write)?.covers(task) { Err(GuardError::Pruned) } else { Ok(()) }
     }
 
-    /// Deletes records under `wanted`, and returns how many. Call it again until that is zero.
+    /// Deletes records below `wanted`, and returns their number. Call it repeatedly until it returns zero.
     ///
-    /// The stored floor rises only to just above the deleted records. So a false `wanted` cannot stop the node from signing new tasks.
+    /// The stored floor rises only to just above the deleted records, so a bogus `wanted` cannot stop the node from signing new tasks.
     pub fn prune(&self, wanted: Floor) -> Result<usize, GuardError> {
         let database = self.database.get().ok_or(GuardError::Closed)?;
         let mut deleted = 0;
@@ -91,7 +91,7 @@ impl Guard {
             });
             drop(by_block);
             let is_old = |_: &[u8], record: &[u8]| {
-                let (index, _): (TaskIndex, B256) = frame::decode(VERSION, record, MAX_RECORD).ok()?;
+                let (index, _): (TaskIndex, B256) = frame::decode(VERSION, record, MAX_RECORD_BYTES).ok()?;
                 indices.contains(&index).then_some(())
             };
             while !indices.is_empty() && delete(write, false, &self.trigger_prefix(), is_old)? == MAX_DELETED {}
@@ -103,7 +103,7 @@ impl Guard {
     }
 }
 
-/// Deletes the first records under `prefix` that `select` accepts. It gets the rest of the key, and the record.
+/// Deletes the first records under `prefix` that `select` accepts. `select` receives the rest of the key, and the record.
 fn delete(
     write: &WriteTransaction,
     by_block: bool,

@@ -1,8 +1,8 @@
-//! The signing guard: an operator never signs two different digests for one task and key.
+//! The signing guard (slashing protection): an operator never signs two different digests for one task and response key.
 //!
-//! The guard stores each signed response durably before the response leaves the node. From then on the node sends only
-//! that response for its key, and does not ask the plugin again. It answers one task for each event and timer slot. The file belongs to one node id: a copy under another
-//! id would not know what the first node has signed since.
+//! The guard persists each signed response before it leaves the node. From then on the node sends only that response for its key, and does
+//! not call the plugin again. It responds to only one task per event or timer slot. The file is bound to one node id, because a copy under
+//! another id would not know what the first node has signed since.
 
 mod floor;
 
@@ -21,19 +21,19 @@ use tokio::sync::watch;
 
 pub use floor::Floor;
 
-/// Responses to other tasks. Also, under keys that begin with [`TRIGGER_PREFIX`], the task that each event and timer slot has had. They
-/// share the table so that release 0.2 can replay the journal.
+/// Responses to tasks without an event. Keys that begin with [`TRIGGER_PREFIX`] map each event and timer slot to its task. Both share one
+/// table so that release 0.2 can replay the journal.
 const SIGNED: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("signed");
 /// Responses to tasks that contract events created.
 const SIGNED_BY_BLOCK: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("signed by block");
 const OWNER: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("owner");
-/// The key of a response begins with a chain id. No chain has an id this large.
+/// Cannot collide with a response key, which begins with a chain id: no chain id is this large.
 const TRIGGER_PREFIX: &[u8] = b"\xfftrigger";
 const VERSION: u8 = 1;
-const MAX_RECORD: usize = 1024 * 1024;
+const MAX_RECORD_BYTES: usize = 1024 * 1024;
 /// A small cache is enough: each record is written once and seldom read.
 const CACHE_BYTES: usize = 256 * 1024;
-/// Room for the responses to 16 tasks.
+/// Enough for the responses to 16 tasks.
 const JOURNAL_BYTES: usize = 64 * 1024;
 
 /// Why the guard refuses to sign.
@@ -44,17 +44,17 @@ pub enum GuardError {
         "the signing guard cannot be opened: {0}; without it nothing may be signed: rejoin with an empty data directory"
     )]
     Open(#[source] redb::Error),
-    /// The disk is full or fails, or this user may not use the guard's file.
+    /// The disk is full or failing, or this user has no permission to use the guard's file.
     #[error(
-        "the signing guard cannot be used: {0}; nothing is signed until that is mended and the node is started again"
+        "the signing guard cannot be used: {0}; nothing is signed until this is fixed and the node is restarted"
     )]
     Storage(String),
-    /// The disk returned other bytes than the guard had written.
+    /// The bytes on disk differ from those that the guard wrote.
     #[error("a record of the signing guard is corrupt: {0}; rejoin with an empty data directory")]
     Corrupt(#[from] frame::FrameError),
     /// The data directory was copied from another node, or files of two nodes were mixed.
     #[error(
-        "the signing guard belongs to node {found} with its key, this is node {expected}, or its node.key is another one: a data directory is never copied or mixed; rejoin with an empty one"
+        "the signing guard belongs to node {found} and its key, but this is node {expected} or its node.key differs: never copy or mix data directories; rejoin with an empty one"
     )]
     OtherNode { found: NodeId, expected: NodeId },
     /// The node was a member before, but the guard's file is gone.
@@ -62,10 +62,10 @@ pub enum GuardError {
         "the signing guard is missing though this node is a member: what it signed is unknown; rejoin with an empty data directory"
     )]
     Missing,
-    /// The plugin, or native logic, gave another answer than before.
+    /// The plugin or native logic returned a response that conflicts with one that was already signed.
     #[error("digest {signed} was signed for this task and key before; {asked} is refused")]
     Equivocation { signed: B256, asked: B256 },
-    /// The operator has answered another task with this index, whose event was in this block.
+    /// The operator has responded to another task with this index, whose event was in this block.
     #[error(
         "another task with this index was answered in block {0}; this one waits until the chain has dropped that block"
     )]
@@ -81,8 +81,8 @@ fn storage(error: impl std::fmt::Display) -> GuardError {
     GuardError::Storage(error.to_string())
 }
 
-/// Tells a damaged file from a fault that can pass.
-fn opening(error: redb::Error) -> GuardError {
+/// Distinguishes a corrupt file from a transient fault.
+fn open_error(error: redb::Error) -> GuardError {
     match error {
         redb::Error::Io(error) if !is_damage(&error) => storage(error),
         error => GuardError::Open(error),
@@ -102,8 +102,8 @@ const fn table(by_block: bool) -> TableDefinition<'static, &'static [u8], &'stat
     if by_block { SIGNED_BY_BLOCK } else { SIGNED }
 }
 
-/// Adds the same records again, after a crash.
-fn repeat(write: &WriteTransaction, record: &[u8]) -> Result<(), redb::Error> {
+/// Replays a journal record after a crash.
+fn replay(write: &WriteTransaction, record: &[u8]) -> Result<(), redb::Error> {
     let added: Vec<Added> = frame::from_canonical(record).map_err(|error| redb::Error::Corrupted(error.to_string()))?;
     for (by_block, key, response) in added {
         write.open_table(table(by_block))?.insert(key.as_ref(), response.as_ref())?;
@@ -121,22 +121,22 @@ fn exists(env: &Env, path: &Path) -> Result<bool, GuardError> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SignedResponse {
     pub key: ResponseKey,
-    /// The operator's answer (`K`), as the AVS encoded it.
+    /// The operator's response (`K`), as the AVS encoded it.
     pub payload: Bytes,
     pub digest: B256,
     /// The AVS's extension of the response. The signature does not cover it.
     pub extension: Bytes,
-    /// The BLS signature over `digest`, uncompressed. Empty on disk if the key is outside this process.
+    /// The BLS signature over `digest`, uncompressed. Empty on disk if a remote signer holds the key.
     pub signature: Bytes,
 }
 
-/// A task, as the guard tells tasks apart.
+/// The identity of a task in the guard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GuardedTask {
     pub index: TaskIndex,
     /// The block of the contract event that created the task. None for a task without an event.
     ///
-    /// After a reorganisation, the contract may give the same index to another task, in another block.
+    /// After a reorg, the contract may assign the same index to another task, in another block.
     pub event_block: Option<BlockRef>,
     /// Hash of the task's event or timer slot. None for a request, whose key may be used again later.
     pub trigger: Option<B256>,
@@ -170,7 +170,7 @@ pub struct Owner {
     pub key: NodePublicKey,
 }
 
-/// The guard of one AVS on one node. Cheap to clone. Calls wait for an fsync: run them on the disk pool.
+/// The guard of one AVS on one node. Cheap to clone. Calls block on an fsync, so run them on the I/O pool.
 #[derive(Clone)]
 pub struct Guard {
     database: Shared<Journaled>,
@@ -184,7 +184,7 @@ impl Guard {
         if !fresh && !exists(env, path)? {
             return Err(GuardError::Missing);
         }
-        let database = Journaled::open(env, path, CACHE_BYTES, JOURNAL_BYTES, repeat).map_err(opening)?;
+        let database = Journaled::open(env, path, CACHE_BYTES, JOURNAL_BYTES, replay).map_err(open_error)?;
         database.write(|write| {
             write.open_table(SIGNED).map_err(storage)?;
             write.open_table(SIGNED_BY_BLOCK).map_err(storage)?;
@@ -192,7 +192,7 @@ impl Guard {
             let found = owners.get("owner").map_err(storage)?.map(|record| record.value().to_vec());
             match found {
                 Some(bytes) => {
-                    let found: Owner = frame::decode(VERSION, &bytes, MAX_RECORD)?;
+                    let found: Owner = frame::decode(VERSION, &bytes, MAX_RECORD_BYTES)?;
                     if found != owner {
                         return Err(GuardError::OtherNode { found: found.node, expected: owner.node });
                     }
@@ -207,23 +207,23 @@ impl Guard {
         Ok(Self { database: database.into(), service })
     }
 
-    /// Holds the reason once the disk has failed. From then on nothing is signed until the node starts again.
+    /// Holds the error once storage has failed. From then on nothing is signed until the node restarts.
     #[must_use]
     pub fn failure(&self) -> watch::Receiver<Option<String>> {
         self.database.failure()
     }
 
-    /// Gives the guard of a removed member to the operator's next node on this host. So the next node signs no second
-    /// digest where the removed one has signed. A second call changes nothing.
+    /// Transfers a removed member's guard to the operator's next node on this host, so that the next node cannot contradict what the
+    /// removed one signed. Idempotent.
     pub fn pass_on(env: &Env, path: &Path, from: Owner, to: Owner) -> Result<(), GuardError> {
         if !exists(env, path)? {
             return Err(GuardError::Missing);
         }
-        let database = Journaled::open(env, path, CACHE_BYTES, JOURNAL_BYTES, repeat).map_err(opening)?;
+        let database = Journaled::open(env, path, CACHE_BYTES, JOURNAL_BYTES, replay).map_err(open_error)?;
         database.write(|write| {
             let mut owners = write.open_table(OWNER).map_err(storage)?;
             let found = owners.get("owner").map_err(storage)?.map(|record| record.value().to_vec());
-            let found: Owner = frame::decode(VERSION, &found.ok_or(GuardError::Missing)?, MAX_RECORD)?;
+            let found: Owner = frame::decode(VERSION, &found.ok_or(GuardError::Missing)?, MAX_RECORD_BYTES)?;
             if found != from && found != to {
                 return Err(GuardError::OtherNode { found: found.node, expected: from.node });
             }
@@ -232,26 +232,24 @@ impl Guard {
         })
     }
 
-    /// Closes the file when all running calls have ended. Later calls, also of clones, fail with
-    /// [`GuardError::Closed`].
+    /// Closes the file once all running calls have finished. Later calls, including those on clones, fail with [`GuardError::Closed`].
     pub fn close(&self) {
         self.database.close();
     }
 
-    /// The first part of the database key of all responses for this AVS.
+    /// The database key prefix of all responses for this AVS.
     fn service_prefix(&self) -> Vec<u8> {
         [self.service.chain_id.to_be_bytes().as_slice(), self.service.service_manager.as_slice()].concat()
     }
 
-    /// The first part of the database key of all records with a task's index.
+    /// The database key prefix of all records with a task's index.
     fn index_prefix(&self, index: TaskIndex) -> Vec<u8> {
         let mut key = self.service_prefix();
         key.extend_from_slice(&index.to_be_bytes());
         key
     }
 
-    /// The first part of the database key of a task's records. The response key follows it, so the records of one task
-    /// are neighbours.
+    /// The database key prefix of a task's records. The response key follows it, so the records of one task are adjacent.
     fn task_prefix(&self, task: &GuardedTask) -> Vec<u8> {
         let mut key = self.index_prefix(task.index);
         if let Some(block) = task.event_block {
@@ -267,7 +265,7 @@ impl Guard {
         let database = self.database.get().ok_or(GuardError::Closed)?;
         let read = database.begin_read().map_err(storage)?;
         let table = read.open_table(task.table()).map_err(storage)?;
-        records(&table, &self.task_prefix(&task), |_, value| Ok(frame::decode(VERSION, value, MAX_RECORD)?))
+        records(&table, &self.task_prefix(&task), |_, value| Ok(frame::decode(VERSION, value, MAX_RECORD_BYTES)?))
     }
 
     fn trigger_prefix(&self) -> Vec<u8> {
@@ -278,7 +276,7 @@ impl Guard {
         [&self.trigger_prefix(), trigger.as_slice()].concat()
     }
 
-    /// The index under which this operator has answered a task's event or timer slot, if that is not the task's own.
+    /// The index under which this operator has responded to a task's event or timer slot, if it differs from the task's own.
     pub fn other_task(&self, task: GuardedTask) -> Result<Option<TaskIndex>, GuardError> {
         let Some(trigger) = task.trigger else { return Ok(None) };
         let database = self.database.get().ok_or(GuardError::Closed)?;
@@ -287,19 +285,18 @@ impl Guard {
         Ok(answered.map(|(index, _)| index).filter(|index| *index != task.index))
     }
 
-    /// The blocks of all events that gave this index to a task which this operator has answered.
+    /// The event blocks of all tasks with this index to which this operator has responded.
     pub fn event_blocks(&self, index: TaskIndex) -> Result<Vec<BlockRef>, GuardError> {
         let database = self.database.get().ok_or(GuardError::Closed)?;
         let read = database.begin_read().map_err(storage)?;
         blocks_of(&read.open_table(SIGNED_BY_BLOCK).map_err(storage)?, &self.index_prefix(index))
     }
 
-    /// Stores a task's responses durably: all of them, or none. Responses that are stored already change nothing. After
-    /// an error the caller must not send any of them.
+    /// Persists a task's responses atomically. Responses that are already stored are ignored. After an error the caller must not send any
+    /// of them.
     ///
-    /// Fails if the operator has answered another task with this index, whose event was in a block that is not in
-    /// `dropped`: the blocks that the chain has dropped, as the caller has checked. Also fails if it has answered the task's trigger
-    /// under another index.
+    /// Fails if the operator has responded to another task with this index, unless that task's event block is in `dropped`: the blocks that
+    /// the caller has verified to be reorged out. Also fails if it has responded to the task's trigger under another index.
     pub fn record(
         &self,
         task: impl Into<GuardedTask>,
@@ -344,7 +341,7 @@ impl Guard {
         }
     }
 
-    /// Adds the responses that are new. Names them in `added`, and returns their records.
+    /// Inserts the responses that are new, appends them to `added`, and returns their records.
     fn add<'a>(
         &self,
         write: &WriteTransaction,
@@ -360,11 +357,11 @@ impl Guard {
                 return Err(GuardError::OtherBlock(other));
             }
         }
-        // The cluster and a contract can give the same index to two tasks. The answers must not differ then, either.
+        // The cluster and a contract can assign the same index to two tasks. The responses must not conflict in that case either.
         let numbered_otherwise = if task.event_block.is_some() { SIGNED } else { SIGNED_BY_BLOCK };
         let others = write.open_table(numbered_otherwise).map_err(storage)?;
         let others: Vec<SignedResponse> = records(&others, &self.index_prefix(task.index), |_, value| {
-            Ok(frame::decode(VERSION, value, MAX_RECORD)?)
+            Ok(frame::decode(VERSION, value, MAX_RECORD_BYTES)?)
         })?;
         let mut new = Vec::new();
         for response in responses {
@@ -376,7 +373,7 @@ impl Guard {
             key.extend_from_slice(response.key.as_bytes());
             let known = table.get(key.as_slice()).map_err(storage)?.map(|record| record.value().to_vec());
             if let Some(known) = known {
-                let known: SignedResponse = frame::decode(VERSION, &known, MAX_RECORD)?;
+                let known: SignedResponse = frame::decode(VERSION, &known, MAX_RECORD_BYTES)?;
                 if known.digest != response.digest {
                     return Err(GuardError::Equivocation { signed: known.digest, asked: response.digest });
                 }
@@ -391,13 +388,13 @@ impl Guard {
     }
 }
 
-/// Reads the index of the task that a trigger has had, and the first digest that was signed for it.
+/// Reads the task index that a trigger is bound to, and the first digest that was signed for it.
 fn answered_under(
     table: &impl ReadableTable<&'static [u8], &'static [u8]>,
     key: &[u8],
 ) -> Result<Option<(TaskIndex, B256)>, GuardError> {
     let record = table.get(key).map_err(storage)?;
-    Ok(record.map(|record| frame::decode(VERSION, record.value(), MAX_RECORD)).transpose()?)
+    Ok(record.map(|record| frame::decode(VERSION, record.value(), MAX_RECORD_BYTES)).transpose()?)
 }
 
 /// Reads all records whose keys begin with `prefix`.

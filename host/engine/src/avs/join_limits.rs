@@ -1,6 +1,6 @@
-//! What strangers that ask to join may cost this node: no memory, and few reads of the chain.
+//! Bounds the cost of unauthenticated join requests: they use no memory, and few chain reads.
 //!
-//! Anybody can ask for a challenge, and send a join that a new account has signed. An operator must still get in.
+//! Anyone can request a challenge and send a join signed by a new account. Real operators must still be able to join.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,15 +13,13 @@ use zeroize::Zeroizing;
 
 use crate::context::AvsContext;
 
-/// How long a challenge is valid.
-const VALID_FOR: Duration = Duration::from_secs(60);
+const CHALLENGE_LIFETIME: Duration = Duration::from_secs(60);
 
-/// Issues challenges, and recognises them without having stored them.
+/// Issues challenges and verifies them statelessly.
 ///
-/// A challenge has three parts: the time of its issue in milliseconds (8 bytes), random bytes (8), and a keyed hash of
-/// both (16).
+/// A challenge has three parts: its issue time in milliseconds (8 bytes), random bytes (8), and a keyed hash of both (16).
 pub(super) struct Challenges {
-    /// Random for each start, so a restart ends all challenges.
+    /// Generated at each start, so a restart invalidates all challenges.
     key: Zeroizing<[u8; 32]>,
 }
 
@@ -40,7 +38,7 @@ impl Challenges {
     pub fn is_valid(&self, env: &Env, challenge: B256) -> bool {
         let issued = challenge.iter().take(8).fold(0, |time, byte| (time << 8) | u64::from(*byte));
         let age = now(env).checked_sub(issued).map(Duration::from_millis);
-        self.sealed(challenge) == challenge && age.is_some_and(|age| age < VALID_FOR)
+        self.sealed(challenge) == challenge && age.is_some_and(|age| age < CHALLENGE_LIFETIME)
     }
 
     /// Replaces the second half of a challenge with the keyed hash of the first.
@@ -57,42 +55,42 @@ impl Challenges {
     }
 }
 
-/// Milliseconds on the clock that nobody can set back.
+/// Milliseconds on the monotonic clock.
 fn now(env: &Env) -> u64 {
     crate::telemetry::times::millis(env.clock.monotonic())
 }
 
-/// How many accounts this node looks up at a time without knowing anything about them.
-const LOOKUPS: usize = 4;
+/// Concurrent registry lookups of unknown accounts.
+const MAX_LOOKUPS: usize = 4;
 
-/// After a look-up that found no registered operator, its place stays taken for this long.
-const REST: Duration = Duration::from_secs(10);
+/// How long a lookup keeps its permit after it found no registered operator.
+const LOOKUP_COOLDOWN: Duration = Duration::from_secs(10);
 
-/// Shortest time between two reads of the operator set.
-const READ_EVERY: Duration = Duration::from_secs(2);
+/// Minimum time between two reads of the operator set.
+const MIN_READ_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Decides which accounts this node looks up in the operator registry.
+/// Rate-limits lookups in the operator registry.
 ///
-/// Accounts cost nothing, so there can be any number that are not registered. When [`LOOKUPS`] of them have been looked
-/// up, this node looks up only operators of the newest operator set. One read of that set serves all that ask.
+/// Accounts are free, so there can be any number of unregistered ones. Once they hold all [`MAX_LOOKUPS`] permits, this node looks up only
+/// operators in the latest operator set. One read of that set serves all callers.
 pub(super) struct Lookups {
-    places: Arc<Semaphore>,
-    newest: Mutex<Newest>,
+    permits: Arc<Semaphore>,
+    newest: Mutex<CachedSet>,
 }
 
 #[derive(Default)]
-struct Newest {
+struct CachedSet {
     set: Option<Arc<OperatorSet>>,
     /// When the last read began.
     read_at: Option<Duration>,
 }
 
-/// The permission to look up one account. Its place rests when this value is dropped without [`Lookup::found`], also
-/// because the stranger has closed the connection.
+/// A permit to look up one account. Dropping it without calling [`Lookup::found`] starts the cooldown, even if the cause is that the client
+/// disconnected.
 pub(super) struct Lookup(Option<oneshot::Sender<()>>);
 
 impl Lookup {
-    /// The account is a registered operator. Others may be looked up at once.
+    /// Releases the permit immediately, because the account is a registered operator.
     pub fn found(self) {
         if let Some(found) = self.0 {
             // An error means that the node is stopping.
@@ -103,19 +101,19 @@ impl Lookup {
 
 impl Lookups {
     pub fn new() -> Self {
-        Self { places: Arc::new(Semaphore::new(LOOKUPS)), newest: Mutex::default() }
+        Self { permits: Arc::new(Semaphore::new(MAX_LOOKUPS)), newest: Mutex::default() }
     }
 
-    /// Returns `None` if this node does not look up the account now.
+    /// Returns `None` if the lookup is rate-limited.
     pub async fn allow(&self, ctx: &AvsContext, account: Address) -> Option<Lookup> {
-        if let Ok(place) = Arc::clone(&self.places).try_acquire_owned() {
+        if let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() {
             let (found, is_found) = oneshot::channel();
             let clock = Arc::clone(&ctx.env.clock);
             ctx.env.spawn(async move {
                 if is_found.await.is_err() {
-                    clock.sleep(REST).await;
+                    clock.sleep(LOOKUP_COOLDOWN).await;
                 }
-                drop(place);
+                drop(permit);
             });
             return Some(Lookup(Some(found)));
         }
@@ -128,8 +126,8 @@ impl Lookups {
         {
             let mut newest = self.newest.lock();
             let is_known = newest.set.as_ref().is_some_and(holds);
-            // Others do not wait for a read that is under way: they would all keep their connections open. They ask again.
-            if is_known || newest.read_at.is_some_and(|read_at| now.saturating_sub(read_at) < READ_EVERY) {
+            // Do not wait for a read in progress: every waiting client would hold its connection open. Clients retry instead.
+            if is_known || newest.read_at.is_some_and(|read_at| now.saturating_sub(read_at) < MIN_READ_INTERVAL) {
                 return is_known;
             }
             newest.read_at = Some(now);
