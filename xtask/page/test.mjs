@@ -73,13 +73,13 @@ async function reasons(browser, url) {
   await task.page.click('li[data-task="7"] button');
   await task.says("Certified: ecb = taskIndex 7, source 0x");
   await task.says("price 5");
-  await task.says("Node 1: has answered");
-  await task.says(`Node 2: answered a = 0x01... (300 bytes, digest 0x22); ${refused}`);
+  await task.says("Node 1: has responded");
+  await task.says(`Node 2: responded with a = 0x01... (300 bytes, digest 0x22); ${refused}`);
   answers[1] = { missing: { why: "no price" } };
-  await task.says("Node 1: has no answer: no price");
+  await task.says("Node 1: has no response: no price");
   const services = [{ id: "oracle", description: "plugin-refused: no such import" }];
   const failed = await pretend(browser, url, { "/v1/avs": [], "/eigen/node/services": { services } });
-  await failed.says("No AVS runs on this node.");
+  await failed.says("No AVS is running on this node.");
   await failed.says("oracle: plugin-refused: no such import");
   await Promise.all([task, failed].map(({ page }) => page.close()));
 }
@@ -131,12 +131,12 @@ async function look(browser, lines) {
       // The demo stops one operator. The other one's page stays.
       tabs = await Promise.all(["1", "2"].map((operator) => open(browser, nodes.get(operator).url)));
     }
-    const stopped = line.match(/operator (\d+), the leader, is stopped dead/);
+    const stopped = line.match(/operator (\d+), the leader, is killed/);
     if (stopped) {
       const dead = nodes.get(stopped[1]);
       const tab = tabs.find(({ url }) => !url.startsWith(dead.url));
       await tab.page.bringToFront();
-      await tab.page.waitForSelector(`tr.ill[data-node="${dead.node}"]`, { timeout: SOON });
+      await tab.page.waitForSelector(`tr.unhealthy[data-node="${dead.node}"]`, { timeout: SOON });
       tabs = [tab];
     }
     if (line.includes("until Ctrl-C")) return tabs[0];

@@ -238,7 +238,7 @@ fn nextest(place: &Place) -> Result<()> {
 const ENDURANCE: [(&str, &str, &str, &str); 3] = [
     ("rhythm", "each_slots_task_is_answered_on_chain", "EIGENSHIFT_TASKS", "200"),
     ("kills", "every_task_is_finalized_once", "EIGENSHIFT_KILLS", "50"),
-    ("hand-overs", "soon_after_each_hand_over", "EIGENSHIFT_HAND_OVERS", "100"),
+    ("hand-overs", "soon_after_each_leadership_transfer", "EIGENSHIFT_HAND_OVERS", "100"),
 ];
 
 #[derive(Args)]

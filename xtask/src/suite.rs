@@ -230,7 +230,7 @@ mod tests {
         for (package, test, group) in [
             ("host/node", "swap::long_twenty_swaps", Some(Group::Long)),
             ("host/sim", "long_seeds", Some(Group::Long)),
-            ("host/node", "strangers::timing_a_task_takes_as_long_under_attack", Some(Group::Timing)),
+            ("host/node", "listener_attacks::timing_a_task_takes_as_long_under_attack", Some(Group::Timing)),
             ("testing/member", "messages::leaves_the_messages", Some(Group::Freeze)),
             ("testing/member", "two_releases", Some(Group::Mixed)),
             ("host/plugin", "languages::every_language", Some(Group::Languages)),

@@ -15,7 +15,7 @@ pub enum CertificateError {
     #[error(transparent)]
     Quorums(#[from] Error),
     /// The bitmap has another length than the set, or a bit beyond its end.
-    #[error("the signer bitmap does not match a set of {operators} operators")]
+    #[error("the signer bitmap does not fit a set of {operators} operators")]
     Bitmap { operators: usize },
     /// The signer has no stake in the task's quorums. Its bit would change nothing, so one certificate would have
     /// several encodings. `position` is the operator's index in the set.

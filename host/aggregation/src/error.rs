@@ -17,13 +17,13 @@ pub enum Group {
 pub enum Error {
     #[error("an operator set has 1 to {max} operators, this one has {found}", max = crate::operators::MAX_OPERATORS)]
     SetSize { found: usize },
-    #[error("an operator set needs quorums, and their numbers must be strictly ascending")]
+    #[error("an operator set needs quorums, and their numbers must ascend strictly")]
     SetQuorumOrder,
-    #[error("operator {position}: ids must be strictly ascending")]
+    #[error("operator {position}: ids must ascend strictly")]
     OperatorOrder { position: usize },
     #[error("operator {position} has {found} stakes for {quorums} quorums: give one for each quorum")]
     StakeCount { position: usize, found: usize, quorums: usize },
-    #[error("operator {position} has an invalid {group:?} key: {source}")]
+    #[error("operator {position} has a wrong {group:?} key: {source}")]
     OperatorKey { position: usize, group: Group, source: DecodeError },
     #[error("operator {position}: the id is not keccak256 of the G1 key")]
     OperatorId { position: usize },
@@ -44,7 +44,7 @@ pub enum Error {
     #[error("the task has {quorums} quorums and {thresholds} thresholds: give one threshold for each quorum")]
     ThresholdCount { quorums: usize, thresholds: usize },
     /// `quorum` is the first one out of order. Contracts refuse such a list too.
-    #[error("quorum {quorum}: a task's quorums must be strictly ascending")]
+    #[error("quorum {quorum}: a task's quorums must ascend strictly")]
     QuorumOrder { quorum: u8 },
     #[error("quorum {quorum} is not in the operator set: use the set of a block at which the quorum exists")]
     UnknownQuorum { quorum: u8 },

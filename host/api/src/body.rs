@@ -23,9 +23,7 @@ pub async fn bytes(env: &Env, body: Body, max: usize) -> Result<Bytes, ApiError>
             return Err(ApiError::new(408, "too-slow", "the body did not arrive within 10 seconds"));
         }
     };
-    bytes.map_err(|_| {
-        ApiError::new(413, "too-large", format!("the body exceeds {max} bytes, or the connection broke"))
-    })
+    bytes.map_err(|_| ApiError::new(413, "too-large", format!("the body exceeds {max} bytes, or the connection broke")))
 }
 
 /// Reads a JSON body of at most `max` bytes.
@@ -37,9 +35,12 @@ pub async fn json<T: DeserializeOwned>(env: &Env, body: Body, max: usize) -> Res
     serde_json::from_slice(&bytes).map_err(|error| {
         let position = format!(" at line {} column {}", error.line(), error.column());
         let text = error.to_string();
-        let hint =
-            "write a JSON object, with bytes as \"0x\" and two hex digits per byte, and numbers without quotes";
-        let why = if error.is_data() { field(text.trim_end_matches(&position)).unwrap_or(hint) } else { "it is not valid JSON" };
+        let hint = "write a JSON object, with bytes as \"0x\" and two hex digits per byte, and numbers without quotes";
+        let why = if error.is_data() {
+            field(text.trim_end_matches(&position)).unwrap_or(hint)
+        } else {
+            "it is not valid JSON"
+        };
         ApiError::malformed(format!("the body cannot be read{position}: {why}"))
     })
 }

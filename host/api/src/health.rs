@@ -20,7 +20,7 @@ use crate::avss::{AvsEntry, AvsState, Phase, unknown_avs};
 use crate::{ApiError, Avss};
 
 /// Below this much free disk space, a node will soon be unable to persist what it acknowledges.
-pub const LEAST_FREE: u64 = 1 << 30;
+pub const MIN_FREE_BYTES: u64 = 1 << 30;
 
 /// How long the health of a running AVS is cached, so that any number of requests probe its members only once a second.
 const HEALTHY_TTL: Duration = Duration::from_secs(1);
@@ -58,9 +58,8 @@ impl HealthReport {
 
     /// Problems that affect the whole node.
     fn node_problems(&self) -> Vec<String> {
-        let full = self.disk_free.filter(|free| *free < LEAST_FREE);
-        let full =
-            full.map(|free| format!("the data disk has only {} MiB left: free up space", free >> 20));
+        let full = self.disk_free.filter(|free| *free < MIN_FREE_BYTES);
+        let full = full.map(|free| format!("the data disk has only {} MiB left: free up space", free >> 20));
         // A node that has just started has not loaded any AVS yet.
         let idle = self.avss.is_empty().then(|| "it has no AVS yet: `eigenshift avs add` adds one".to_owned());
         full.into_iter().chain(idle).collect()

@@ -37,7 +37,9 @@ pub(crate) fn text(avss: &Avss, report: &HealthReport) -> String {
 type Metric<S, V> = (&'static str, &'static str, fn(&S) -> V);
 
 const GAUGES: [Metric<AvsStatus, u64>; 10] = [
-    ("settings_proposed", "Pending proposals to change the cluster's settings", |avs| avs.proposed_settings.len() as u64),
+    ("settings_proposed", "Pending proposals to change the cluster's settings", |avs| {
+        avs.proposed_settings.len() as u64
+    }),
     ("raft_term", "Term of the Raft group", |avs| avs.term),
     ("raft_leads", "Whether this node is the leader", |avs| u64::from(avs.leads)),
     ("ledger_applied_index", "Last log entry that this node has applied", |avs| avs.applied),
@@ -227,8 +229,7 @@ type Labels<const N: usize> = [(&'static str, String); N];
 
 /// Encodes the duration histograms of the task steps.
 fn steps(encoder: &mut DescriptorEncoder<'_>, handles: &[AvsHandle]) -> fmt::Result {
-    let help =
-        "Duration of a task's steps as seen by this node: certificate, transaction, confirmation";
+    let help = "Duration of a task's steps as seen by this node: certificate, transaction, confirmation";
     let mut metric = encoder.encode_descriptor("task_step_seconds", help, None, MetricType::Histogram)?;
     for avs in handles {
         for (step, histogram) in Step::ALL.into_iter().zip(avs.steps()) {

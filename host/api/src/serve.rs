@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::{Bytes, HttpBody};
-use eigenshift_env::connections::{self, Origin, Place};
+use eigenshift_env::connections::{self, ConnectionPermit, Origin};
 use eigenshift_env::{Env, Listener};
 use http::{Request, Response};
 use hyper::body::{Frame, Incoming, SizeHint};
@@ -57,7 +57,7 @@ pub async fn serve(env: Env, listener: Box<dyn Listener>, router: Router, stop: 
 /// Only handlers that read the body get that far. The others reply immediately.
 struct TrackedBody {
     body: Incoming,
-    place: Arc<Place<Origin>>,
+    place: Arc<ConnectionPermit<Origin>>,
 }
 
 impl HttpBody for TrackedBody {

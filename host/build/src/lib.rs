@@ -276,7 +276,9 @@ fn stripped(module: &[u8]) -> Result<Vec<u8>, wasmparser::BinaryReaderError> {
         let payload = payload?;
         let (is_kept, until) = match (&payload, payload.as_section()) {
             (Payload::Version { range, .. }, _) => (true, range.end),
-            (Payload::CustomSection(section), Some((_, range))) => (section.name().starts_with(INTERFACE_SECTION_PREFIX), range.end),
+            (Payload::CustomSection(section), Some((_, range))) => {
+                (section.name().starts_with(INTERFACE_SECTION_PREFIX), range.end)
+            }
             (_, Some((_, range))) => (true, range.end),
             (_, None) => continue,
         };

@@ -108,7 +108,8 @@ pub fn explain(data: &Bytes) -> String {
         return format!("{}: {meaning}", signature.trim_end_matches("()"));
     }
     let own = || {
-        let signature = OWN_ERRORS.split_whitespace().find(|signature| data.get(..4) == keccak256(signature).get(..4))?;
+        let signature =
+            OWN_ERRORS.split_whitespace().find(|signature| data.get(..4) == keccak256(signature).get(..4))?;
         Some(signature.split('(').next()?.to_owned())
     };
     let explained = EXTRA_EXPLAINER.get().and_then(|explainer| explainer(data)).or_else(own);

@@ -76,7 +76,9 @@ impl Web3Signer {
     async fn with_timeout<T>(&self, work: impl Future<Output = Result<T, String>>) -> Result<T, Error> {
         match select(Box::pin(work), self.clock.sleep(SIGN_TIMEOUT)).await {
             Either::Left((done, _)) => done.map_err(|why| failure(&self.url, why)),
-            Either::Right(_) => Err(failure(&self.url, format!("it did not reply within {} s", SIGN_TIMEOUT.as_secs()))),
+            Either::Right(_) => {
+                Err(failure(&self.url, format!("it did not reply within {} s", SIGN_TIMEOUT.as_secs())))
+            }
         }
     }
 

@@ -26,7 +26,8 @@ pub enum ConfigCommand {
 /// because a single-node cluster may still work.
 pub(crate) fn node(text: &str, node: &NodeConfig) -> Vec<String> {
     const WILDCARD_ERROR: &str = "other members cannot reach this address: write this machine's name or address";
-    let is_wildcard = |url: &Option<String>| url.iter().any(|url| url.contains("//0.0.0.0:") || url.contains("//[::]:"));
+    let is_wildcard =
+        |url: &Option<String>| url.iter().any(|url| url.contains("//0.0.0.0:") || url.contains("//[::]:"));
     let is_plain = node.raft_url.as_ref().map_or(node.insecure_dev, |url| url.starts_with("http://"));
     let errors = [
         (is_plain && !node.insecure_dev, "raft-url", "members use TLS: begin with https://"),
@@ -36,7 +37,11 @@ pub(crate) fn node(text: &str, node: &NodeConfig) -> Vec<String> {
             "insecure-dev",
             "it needs raft on 127.0.0.1; or delete this line",
         ),
-        (node.data_dir.ancestors().any(Path::is_file), "data-dir", "this path, or one of its parents, is a file: name a folder"),
+        (
+            node.data_dir.ancestors().any(Path::is_file),
+            "data-dir",
+            "this path, or one of its parents, is a file: name a folder",
+        ),
         (node.data_dir.as_os_str().is_empty(), "data-dir", "name a folder, like \"data\""),
         (is_wildcard(&node.raft_url), "raft-url", WILDCARD_ERROR),
         (is_wildcard(&node.http_url), "http-url", WILDCARD_ERROR),
@@ -70,8 +75,9 @@ pub(crate) fn files(config: &Config) -> Vec<Result<AvsFiles, Vec<String>>> {
 /// Returns an error message if the AVS needs a signed join authorization and has none.
 pub(crate) fn missing_join_authorization(avs: &AvsConfig, node: &NodeConfig) -> Option<String> {
     let is_needed = avs.operator.is_some() && !config::has_run(&node.data_dir, &avs.id);
-    (is_needed && matches!(statement::of(avs), Ok(None)))
-        .then(|| "the node needs a signed join authorization in `operator-join`: run `eigenshift operator statement`".to_owned())
+    (is_needed && matches!(statement::of(avs), Ok(None))).then(|| {
+        "the node needs a signed join authorization in `operator-join`: run `eigenshift operator statement`".to_owned()
+    })
 }
 
 /// Warns if an AVS has timers that its plugin cannot use. This is not an error: a later version may use them.
@@ -117,7 +123,7 @@ fn files_of(avs: &AvsConfig) -> Result<AvsFiles, Vec<String>> {
             return Err(errors);
         }
     };
-    errors.extend(files::fault_of(files.bundle.component()).map(|why| format!("component: {why}")));
+    errors.extend(files::structural_error(files.bundle.component()).map(|why| format!("component: {why}")));
     if errors.is_empty() {
         errors.extend(refusal(avs, &files).map(|why| format!("manifest: {why}")));
     }

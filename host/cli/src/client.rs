@@ -86,9 +86,7 @@ impl NodeClient {
     pub fn admin(self) -> Result<AdminClient, CliError> {
         let NodeConfig { admin, data_dir, .. } = self.config.node;
         let admin = admin.ok_or_else(|| {
-            CliError::Message(
-                "the node has no admin listener: set admin in [node], and restart the node".to_owned(),
-            )
+            CliError::Message("the node has no admin listener: set admin in [node], and restart the node".to_owned())
         })?;
         let path = data_dir.join("admin.token");
         if !path.exists() {

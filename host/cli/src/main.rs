@@ -40,7 +40,7 @@ use std::time::Duration;
 use clap::{Parser, Subcommand};
 use eigenshift_devkit::{demo, dev};
 use eigenshift_env::confine::forbid_core_dumps;
-use eigenshift_env::memory::keep_large_blocks_apart;
+use eigenshift_env::memory::pin_mmap_threshold;
 use eigenshift_plugin::compile;
 
 /// How long a stopped node waits for its runtime's threads. One may be stuck in a DNS lookup.
@@ -141,7 +141,7 @@ fn main() -> ExitCode {
         // The compiler's limits must be set before there are other threads.
         return compile::child(args);
     }
-    keep_large_blocks_apart();
+    pin_mmap_threshold();
     if let Err(error) = forbid_core_dumps() {
         eprintln!("eigenshift: cannot disable core dumps, which would contain the node's keys: {error}");
         return ExitCode::FAILURE;

@@ -194,7 +194,7 @@ fn sign(publisher: &Publisher, status: &AvsStatus, digest: B256, shadow: Option<
 async fn deploy(args: DeployArgs) -> Result<(), CliError> {
     let manifest = args.manifest.unwrap_or_else(|| Project::at(&args.component).manifest);
     let bundle = files::bundle(&args.component, &manifest)?;
-    if let Some(why) = files::fault_of(bundle.component()) {
+    if let Some(why) = files::structural_error(bundle.component()) {
         return Err(file(&args.component, why).into());
     }
     let manifest = Manifest::parse_new(bundle.manifest()).map_err(|error| file(&manifest, error.without_file()))?;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use eigenshift_env::files::{FileError, file, read_private, without_mark};
+use eigenshift_env::files::{FileError, file, read_private, without_bom};
 use eigenshift_plugin::capability::secrets::MAX_SECRET_BYTES;
 use eigenshift_plugin::egress::{Network, Pattern, Policy, Rule};
 use eigenshift_plugin::manifest::{Receiver, TransactionRule};
@@ -36,7 +36,7 @@ impl Written for AddressException {
 /// Reads a secret's file, without the line break that editors add at the end.
 fn read_secret(name: &str, path: &Path) -> Result<SecretValue, FileError> {
     let bytes = read_private(path, MAX_SECRET_BYTES as u64 + 5)?;
-    let value = without_mark(&bytes);
+    let value = without_bom(&bytes);
     let value = value.strip_suffix(b"\n").unwrap_or(value);
     let value = value.strip_suffix(b"\r").unwrap_or(value);
     SecretValue::new(value.to_vec()).map_err(|error| file(path, format!("the secret `{name}`: {error}")))

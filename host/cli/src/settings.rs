@@ -210,7 +210,8 @@ fn changed(now: &Proposal, changes: &[String]) -> Result<Proposal, String> {
     let mut given: Vec<(&str, String)> = Vec::new();
     for change in changes {
         let parts = change.split_once('=').filter(|_| !change.contains('\n'));
-        let (key, value) = parts.ok_or_else(|| format!("{change:?} is not a valid change: write KEY=VALUE, like expiry=5m"))?;
+        let (key, value) =
+            parts.ok_or_else(|| format!("{change:?} is not a valid change: write KEY=VALUE, like expiry=5m"))?;
         let key = key.trim();
         let value = value.trim();
         if let Some(fixed) =
@@ -230,7 +231,7 @@ fn changed(now: &Proposal, changes: &[String]) -> Result<Proposal, String> {
     let kept = all_keys(now).into_iter().filter(|(key, _)| stays(key)).map(|(key, value)| (key, value.to_string()));
     let text: String = given.iter().cloned().chain(kept).map(|(key, value)| format!("{key} = {value}\n")).collect();
     // The first lines are the arguments.
-    let explain = |mistake: &written::toml::Mistake| mistake.to_string().replacen("line", "argument", 1);
+    let explain = |mistake: &written::toml::TomlError| mistake.to_string().replacen("line", "argument", 1);
     let config: ClusterConfig = written::toml::read(&text).map_err(|mistake| explain(&mistake))?;
     if let Some(mistake) = written::mistyped_addresses(&text).first() {
         return Err(explain(mistake));
@@ -327,7 +328,7 @@ mod tests {
             ("expiry=1m expiry=2m", "give it once"),
             ("treshold=[70]", "thresholds"),
             ("thresholds=[101]", "1 to 100"),
-            ("rotation-mode=assignment", "takes a new cluster"),
+            ("rotation-mode=assignment", "requires a new cluster"),
             ("ledger-version=4", "run `eigenshift cluster upgrade`"),
             (&mistyped, "copy it again"),
         ] {

@@ -97,9 +97,7 @@ impl Shutdown {
     ) {
         self.begin();
         if is_graceful {
-            tracing::info!(
-                "transferring leadership and draining tasks; a second signal stops the node immediately"
-            );
+            tracing::info!("transferring leadership and draining tasks; a second signal stops the node immediately");
             tokio::select! {
                 retired = env.timeout(DRAIN_TIMEOUT, node.drain()) => if retired.is_none() {
                     tracing::info!("draining timed out: the other members will take over once they detect that this node is down");

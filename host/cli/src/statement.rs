@@ -133,11 +133,7 @@ pub async fn run(args: StatementArgs) -> Result<(), CliError> {
         let bytes = join.signing_bytes();
         println!("cluster       {}\nnode          {} and {}", join.cluster_id, join.raft_url, join.http_url);
         println!("domain hash   0x{}\nmessage hash  0x{}", hex::encode(&bytes[2..34]), hex::encode(&bytes[34..]));
-        println!(
-            "signing hash  {}\n\nSign {name} with {}, and add the signature:",
-            join.signing_hash(),
-            join.operator
-        );
+        println!("signing hash  {}\n\nSign {name} with {}, and add the signature:", join.signing_hash(), join.operator);
         println!(
             "  cast wallet sign --data --from-file {name} --ledger\n  eigenshift operator statement {name} --signature 0x..."
         );
@@ -168,7 +164,9 @@ async fn draft(node: &NodeConfig, avs: &AvsConfig, is_bootstrap: bool) -> Result
         http: node.http_url.clone().unwrap_or_else(|| format!("http://{}", node.http)),
     };
     if urls.raft.ends_with(":0") || urls.http.ends_with(":0") {
-        return Err(refuse("a join authorization contains the node's URLs: give raft and http in [node] ports other than 0"));
+        return Err(refuse(
+            "a join authorization contains the node's URLs: give raft and http in [node] ports other than 0",
+        ));
     }
     let env = Env::real();
     let chain = avs.connect(&avs.rpc, Some(avs.chain_id), &env).await?;

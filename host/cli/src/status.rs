@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use clap::Args;
 use eigenshift_engine::answers::Answer;
 use eigenshift_engine::answers::reasons;
-use eigenshift_engine::clock_complaint;
+use eigenshift_engine::describe_clock_skew;
 use eigenshift_engine::status::{AvsStatus, SpendingStatus, TaskStatus};
 use eigenshift_types::{NodeId, Outcome, TaskIndex};
 
@@ -61,7 +61,7 @@ fn print(status: &AvsStatus, tasks: &[TaskStatus], answers: &BTreeMap<TaskIndex,
         println!("  {}: {}", endpoint.url, endpoint.trouble().unwrap_or_else(|| "healthy".to_owned()));
     }
     if let Some(error) = status.clock_error_ms {
-        println!("WRONG CLOCK: {}", clock_complaint(error));
+        println!("WRONG CLOCK: {}", describe_clock_skew(error));
     }
     if let Some(halted) = &status.halted {
         println!("HALTED: {halted}");

@@ -233,7 +233,8 @@ pub(crate) async fn wait(node: &NodeClient, avs: &AvsId, task: TaskIndex, schema
             }
             Some(Outcome::Expired) => {
                 return Err(CliError::Message(
-                    "the task expired without a result: `eigenshift status` says why, and whether it will be retried".to_owned(),
+                    "the task expired without a result: `eigenshift status` says why, and whether it will be retried"
+                        .to_owned(),
                 ));
             }
             Some(Outcome::Failed { reason }) => return Err(CliError::Message(format!("the task failed: {reason}"))),

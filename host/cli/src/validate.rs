@@ -12,7 +12,7 @@ use eigenshift_bls::Curve;
 use eigenshift_consensus::Timing;
 use eigenshift_ledger::settings::Expiry;
 use eigenshift_plugin::written;
-use eigenshift_plugin::written::toml::{What, keys};
+use eigenshift_plugin::written::toml::{TomlErrorKind, keys};
 use eigenshift_types::{Address, RegistryKind};
 use tracing_subscriber::filter::EnvFilter;
 
@@ -31,10 +31,11 @@ pub fn sections() -> [(&'static str, &'static [&'static str]); 5] {
 }
 
 /// Formats a parse error. For a key in the wrong section, names the right one.
-pub fn explain(mistake: &written::toml::Mistake) -> String {
+pub fn explain(mistake: &written::toml::TomlError) -> String {
     let name = mistake.key.rsplit('.').next().unwrap_or_default();
-    let home =
-        sections().into_iter().find(|(_, keys)| matches!(mistake.what, What::Unknown(_)) && keys.contains(&name));
+    let home = sections()
+        .into_iter()
+        .find(|(_, keys)| matches!(mistake.what, TomlErrorKind::Unknown(_)) && keys.contains(&name));
     let heading = sections().into_iter().find(|(heading, _)| heading.trim_matches(['[', ']']) == format!("avs.{name}"));
     match (home, heading) {
         (Some(_), Some((heading, _))) => {
@@ -55,7 +56,8 @@ pub fn find(text: &str, config: &Config) -> Vec<String> {
     if config.avss.is_empty() {
         return vec!["there is no [[avs]] section: add one".to_owned()];
     }
-    let mut found: Vec<String> = node_errors(&config.node).iter().map(|why| with_line(text, "[node]", 0, why)).collect();
+    let mut found: Vec<String> =
+        node_errors(&config.node).iter().map(|why| with_line(text, "[node]", 0, why)).collect();
     for (index, avs) in config.avss.iter().enumerate() {
         let mut errors = avs_errors(avs);
         if config.avss.iter().take(index).any(|other| other.id == avs.id) {
@@ -158,7 +160,8 @@ fn node_errors(node: &NodeConfig) -> Vec<ConfigError> {
     found
 }
 
-const INVALID_LOG_FILTER: &str = "log: write error, warn, info or debug, or comma-separated directives like eigenshift_engine=debug";
+const INVALID_LOG_FILTER: &str =
+    "log: write error, warn, info or debug, or comma-separated directives like eigenshift_engine=debug";
 
 /// Returns the errors that release 0.1 accepted. Skips each AVS for which `is_exempt` is true, so that it keeps running.
 pub fn find_legacy(text: &str, config: &Config, is_exempt: impl Fn(&AvsConfig) -> bool) -> Vec<String> {
@@ -170,8 +173,13 @@ pub fn find_legacy(text: &str, config: &Config, is_exempt: impl Fn(&AvsConfig) -
             let url = url.as_ref().filter(|url| is_url(url, schemes))?;
             Some(format!("{key}: {}", written::listener_url(url, schemes).err()?))
         };
-        let log = node.log.as_ref().filter(|log| crate::logs::unknown_word(log).is_some()).map(|_| INVALID_LOG_FILTER.to_owned());
-        let errors = urls.into_iter().filter_map(wrong).chain(log).chain(unexpanded_variable("data-dir", &node.data_dir));
+        let log = node
+            .log
+            .as_ref()
+            .filter(|log| crate::logs::unknown_word(log).is_some())
+            .map(|_| INVALID_LOG_FILTER.to_owned());
+        let errors =
+            urls.into_iter().filter_map(wrong).chain(log).chain(unexpanded_variable("data-dir", &node.data_dir));
         found.extend(errors.map(|why| with_line(text, "[node]", 0, &why)));
     }
     for (index, avs) in config.avss.iter().enumerate().filter(|(_, avs)| !is_exempt(avs)) {
@@ -284,8 +292,9 @@ fn avs_errors(avs: &AvsConfig) -> Vec<ConfigError> {
         }
     }
     if let Some(url) = avs.join.iter().find(|url| !is_url(url, &["http"])) {
-        found
-            .push(format!("join: {url:?} is not the URL of a member's public listener; write it like http://10.0.0.1:8101"));
+        found.push(format!(
+            "join: {url:?} is not the URL of a member's public listener; write it like http://10.0.0.1:8101"
+        ));
     }
     found.extend(avs.raft_urls().err().map(|why| format!("raft-urls: {why}")));
     if avs.manifest == avs.component {

@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use eigenshift_env::disk::is_damage;
+use eigenshift_env::disk::is_corruption;
 use eigenshift_types::NodeId;
 use futures::{Stream, StreamExt};
 use openraft::entry::RaftEntry;
@@ -123,7 +123,7 @@ impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
         let body = self.body.take().ok_or_else(|| io::Error::other("the snapshot was built already"))??;
         match self.store.save_snapshot(SnapshotFile::new(&self.meta, body.clone())).await {
             Ok(()) => Ok(Snapshot { meta: self.meta.clone(), snapshot: body }),
-            Err(error) if is_damage(&error) => Err(error),
+            Err(error) if is_corruption(&error) => Err(error),
             // An error would stop the group permanently. openraft ignores an empty snapshot: it keeps the log, and requests the next
             // snapshot as usual.
             Err(error) => {

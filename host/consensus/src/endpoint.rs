@@ -136,7 +136,8 @@ impl Endpoint {
             Call::Append(call) => self.append(from, call).await,
             Call::Vote(call) => {
                 self.check_vote(from, call.vote)?;
-                let skips_lease = self.has_pre_voted_for(from) || (call.transfer && self.is_transfer_target(from).await);
+                let skips_lease =
+                    self.has_pre_voted_for(from) || (call.transfer && self.is_transfer_target(from).await);
                 let response = self.raft.vote(vote_request(VoteCall { transfer: skips_lease, ..call })).await;
                 response.map(vote_reply).map_err(stopped)
             }
@@ -216,7 +217,8 @@ impl Endpoint {
 
     async fn ask(&self, from: NodeId, kind: String, body: Bytes) -> CallResult {
         let handler = self.ask_handler.read().clone();
-        let handler = handler.ok_or_else(|| Refusal::new(code::NO_HANDLER, "this node does not accept requests yet"))?;
+        let handler =
+            handler.ok_or_else(|| Refusal::new(code::NO_HANDLER, "this node does not accept requests yet"))?;
         let reply = handler(from, kind, body).await?;
         if reply.len() > crate::MAX_ASK_BYTES {
             return Err(malformed("the handler's reply is too large"));
@@ -364,7 +366,9 @@ impl Endpoint {
         if last.is_none_or(|last| (last.term, last.node) > (vote.term, vote.node))
             || membership.at.is_some_and(is_later)
         {
-            return Err(malformed("the snapshot's term is above its leader's, or its membership is newer than its last entry"));
+            return Err(malformed(
+                "the snapshot's term is above its leader's, or its membership is newer than its last entry",
+            ));
         }
         let Some(snapshot) = self.assemble(from, chunk)? else { return Ok(CallReply::More) };
         let members = membership.clone();
@@ -387,7 +391,8 @@ impl Endpoint {
             let SnapshotChunk { last, total, checksum, .. } = chunk;
             *incoming_snapshot = Some(PartialSnapshot { from, last, total, checksum, bytes: Vec::new() });
         }
-        let mut partial = incoming_snapshot.take().ok_or_else(|| malformed("the first chunk of the snapshot is missing"))?;
+        let mut partial =
+            incoming_snapshot.take().ok_or_else(|| malformed("the first chunk of the snapshot is missing"))?;
         let expected = (partial.from, partial.last, partial.total, partial.checksum, partial.bytes.len() as u64);
         if expected != (from, chunk.last, chunk.total, chunk.checksum, chunk.offset) {
             return Err(malformed("this is not the next chunk of the snapshot"));

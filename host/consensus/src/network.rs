@@ -90,7 +90,10 @@ impl GroupClient {
         claims.retain(|_, since| now.saturating_sub(*since) < 2 * TERM_ADOPTION_INTERVAL);
         let adopts = match claims.get(&from) {
             None => !is_followed,
-            Some(since) => now.saturating_sub(*since) >= if is_followed { TERM_ADOPTION_INTERVAL } else { ISOLATED_TERM_ADOPTION_INTERVAL },
+            Some(since) => {
+                now.saturating_sub(*since)
+                    >= if is_followed { TERM_ADOPTION_INTERVAL } else { ISOLATED_TERM_ADOPTION_INTERVAL }
+            }
         };
         if adopts || !claims.contains_key(&from) {
             claims.insert(from, now);
@@ -381,8 +384,9 @@ impl RaftNetworkV2<Types> for MemberLink {
             let is_duplicate = content == sent;
             Some(((rpc, is_duplicate), (input, content)))
         });
-        let replies =
-            messages.map(move |(rpc, is_duplicate)| link.append_next(rpc, option.clone(), is_duplicate)).buffered(MAX_APPENDS_IN_FLIGHT);
+        let replies = messages
+            .map(move |(rpc, is_duplicate)| link.append_next(rpc, option.clone(), is_duplicate))
+            .buffered(MAX_APPENDS_IN_FLIGHT);
         let first = Some((replies.boxed(), true));
         let replies = stream::unfold(first, |state| async {
             let (mut replies, is_first) = state?;

@@ -59,7 +59,7 @@ pub use avs::{AvsHandle, AvsOptions, HostServices};
 pub use context::Timeouts;
 pub use eigenshift_chain::RequestTotals;
 pub use eigenshift_ledger::command::{Publication, Shadow};
-pub use health::clock_complaint;
+pub use health::describe_clock_skew;
 pub use logic::observed;
 pub use logic::{Callbacks, Timer};
 pub use outbox::spending;

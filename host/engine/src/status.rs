@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use eigenshift_chain::EndpointStatus;
 use eigenshift_ledger::apply::bundles::dissents;
-use eigenshift_ledger::command::Obstacle;
+use eigenshift_ledger::command::HealthIssue;
 use eigenshift_ledger::queue::Closing;
 use eigenshift_ledger::settings::Settings;
 use eigenshift_ledger::{Member, Phase, State, Task, TriggerId};
@@ -34,7 +34,7 @@ pub struct MemberStatus {
     /// Whether it is healthy, and so eligible to lead and aggregate.
     pub fit: bool,
     /// Its health issues, by reporter: the member itself, or a voter.
-    pub obstacles: BTreeMap<NodeId, Obstacle>,
+    pub obstacles: BTreeMap<NodeId, HealthIssue>,
     /// Its share of the stake in the first quorum. None if the operator has no stake.
     #[serde(default)]
     pub stake_percent: Option<u8>,
@@ -58,7 +58,7 @@ impl MemberStatus {
 }
 
 /// Describes a member's problem, if it has one.
-fn trouble(node: NodeId, member: &Member, is_fit: bool, contacts: &Contacts) -> Option<String> {
+fn trouble(node: NodeId, member: &Member, is_healthy: bool, contacts: &Contacts) -> Option<String> {
     if member.down {
         return Some("down: the leader does not hear from it, or it cannot be elected".to_owned());
     }
@@ -71,7 +71,7 @@ fn trouble(node: NodeId, member: &Member, is_fit: bool, contacts: &Contacts) -> 
         return contacts.slowness(node);
     }
     let reasons = reasons.join("; ");
-    Some(if is_fit { format!("some members report: {reasons}") } else { format!("it cannot lead: {reasons}") })
+    Some(if is_healthy { format!("some members report: {reasons}") } else { format!("it cannot lead: {reasons}") })
 }
 
 /// The status of each member, including how responsive it is.
@@ -93,10 +93,10 @@ pub(crate) fn members(
         http_url: member.join.join.http_url.clone(),
         voter: state.voters.contains(node),
         down: member.down,
-        fit: state.is_fit(*node),
+        fit: state.is_healthy(*node),
         obstacles: member.obstacles.clone(),
         stake_percent: stake(member.operator()),
-        trouble: trouble(*node, member, state.is_fit(*node), contacts),
+        trouble: trouble(*node, member, state.is_healthy(*node), contacts),
         silent_ms: contacts.silence(*node, now).map(millis),
         release: release(*node),
     };

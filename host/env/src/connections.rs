@@ -49,8 +49,8 @@ impl From<SocketAddr> for Origin {
     }
 }
 
-/// The open connections of a listener. Each has a [`Place`].
-pub struct Places<O> {
+/// The open connections of a listener. Each has a [`ConnectionPermit`].
+pub struct ConnectionLimiter<O> {
     clock: Arc<dyn Clock>,
     max: usize,
     table: Mutex<Table<O>>,
@@ -70,14 +70,14 @@ struct Entry<O> {
     close: Arc<Notify>,
 }
 
-/// The permit of one connection in [`Places`]. Dropping it frees the capacity.
-pub struct Place<O: Copy + Ord> {
-    permits: Arc<Places<O>>,
+/// The permit of one connection in [`ConnectionLimiter`]. Dropping it frees the capacity.
+pub struct ConnectionPermit<O: Copy + Ord> {
+    permits: Arc<ConnectionLimiter<O>>,
     number: u64,
     close: Arc<Notify>,
 }
 
-impl<O: Copy + Ord> Places<O> {
+impl<O: Copy + Ord> ConnectionLimiter<O> {
     /// Allows at most `max` concurrent connections.
     #[must_use]
     pub fn new(env: &Env, max: usize) -> Arc<Self> {
@@ -88,7 +88,7 @@ impl<O: Copy + Ord> Places<O> {
     /// Admits a new connection, evicting another one if the listener is full. Returns `None` if none can be evicted,
     /// because all of them are waiting for a reply.
     #[must_use]
-    pub fn take(self: &Arc<Self>, owner: O) -> Option<Place<O>> {
+    pub fn take(self: &Arc<Self>, owner: O) -> Option<ConnectionPermit<O>> {
         let mut table = self.table.lock();
         if table.taken.len() >= self.max && !table.evict_one(|_, _| 1) {
             return None;
@@ -98,7 +98,7 @@ impl<O: Copy + Ord> Places<O> {
         table.next += 1;
         let waits_since = Some(self.clock.monotonic());
         table.taken.insert(number, Entry { owner, waits_since, reply_bytes: 0, close: Arc::clone(&close) });
-        Some(Place { permits: Arc::clone(self), number, close })
+        Some(ConnectionPermit { permits: Arc::clone(self), number, close })
     }
 }
 
@@ -121,14 +121,14 @@ impl<O: Copy + Ord> Table<O> {
     }
 }
 
-impl<O: Copy + Ord> Place<O> {
+impl<O: Copy + Ord> ConnectionPermit<O> {
     /// Resolves when this connection is evicted. The caller must then close it.
     pub fn closed(&self) -> impl Future<Output = ()> + Send + use<O> {
         let close = Arc::clone(&self.close);
         async move { close.notified().await }
     }
 
-    /// Records that a complete request has arrived. The connection cannot be evicted until [`Place::answered`].
+    /// Records that a complete request has arrived. The connection cannot be evicted until [`ConnectionPermit::answered`].
     pub fn requested(&self) {
         if let Some(taken) = self.permits.table.lock().taken.get_mut(&self.number) {
             taken.waits_since = None;
@@ -150,7 +150,7 @@ impl<O: Copy + Ord> Place<O> {
     }
 }
 
-impl<O: Copy + Ord> Drop for Place<O> {
+impl<O: Copy + Ord> Drop for ConnectionPermit<O> {
     fn drop(&mut self) {
         self.permits.table.lock().taken.remove(&self.number);
     }
@@ -163,9 +163,9 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
     listener: Box<dyn Listener>,
     max: usize,
     stop: impl Future<Output = ()>,
-    serve: impl Fn(Box<dyn Stream>, SocketAddr, Place<Origin>) -> F,
+    serve: impl Fn(Box<dyn Stream>, SocketAddr, ConnectionPermit<Origin>) -> F,
 ) {
-    let permits = Places::new(env, max);
+    let permits = ConnectionLimiter::new(env, max);
     let mut connections = JoinSet::new();
     let mut stop = pin!(stop);
     loop {
@@ -257,17 +257,17 @@ impl AsyncWrite for TimedWrites {
 mod tests {
     use super::*;
 
-    fn is_closed(permit: &Place<char>) -> bool {
+    fn is_closed(permit: &ConnectionPermit<char>) -> bool {
         permit.closed().now_or_never().is_some()
     }
 
-    fn take(permits: &Arc<Places<char>>, owners: &str) -> Vec<Place<char>> {
+    fn take(permits: &Arc<ConnectionLimiter<char>>, owners: &str) -> Vec<ConnectionPermit<char>> {
         owners.chars().map(|owner| permits.take(owner).unwrap()).collect()
     }
 
     #[test]
     fn a_full_listener_closes_the_longest_waiting_connection_of_the_owner_with_the_most() {
-        let permits = Places::new(&Env::real(), 5);
+        let permits = ConnectionLimiter::new(&Env::real(), 5);
         let held = take(&permits, "abbab");
         let _newcomer = permits.take('c').unwrap();
         let closed: Vec<bool> = held.iter().map(is_closed).collect();
@@ -276,7 +276,7 @@ mod tests {
 
     #[test]
     fn a_connection_whose_peer_waits_for_an_answer_stays_open() {
-        let permits = Places::new(&Env::real(), 2);
+        let permits = ConnectionLimiter::new(&Env::real(), 2);
         let held = take(&permits, "aa");
         held[0].requested();
         let newcomer = permits.take('b').unwrap();
@@ -289,7 +289,7 @@ mod tests {
 
     #[test]
     fn unread_answers_have_a_limit_and_the_owner_with_the_most_bytes_loses_its_own() {
-        let permits = Places::new(&Env::real(), 9);
+        let permits = ConnectionLimiter::new(&Env::real(), 9);
         let held = take(&permits, "abbc");
         for (permit, bytes) in held.iter().zip([MAX_UNREAD_BYTES / 4, MAX_UNREAD_BYTES / 2, MAX_UNREAD_BYTES / 4, 1]) {
             permit.answered(bytes);

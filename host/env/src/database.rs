@@ -110,7 +110,12 @@ pub fn open(disk: &dyn Disk, path: &Path, cache_bytes: usize) -> Result<Database
     open_monitored(disk, path, cache_bytes, Failure::default())
 }
 
-fn open_monitored(disk: &dyn Disk, path: &Path, cache_bytes: usize, failure: Failure) -> Result<Database, DatabaseError> {
+fn open_monitored(
+    disk: &dyn Disk,
+    path: &Path,
+    cache_bytes: usize,
+    failure: Failure,
+) -> Result<Database, DatabaseError> {
     let mut file = disk.open(path).map_err(StorageError::Io)?;
     if file.is_empty().map_err(StorageError::Io)? {
         disk.write_atomic(path, empty()?).map_err(StorageError::Io)?;

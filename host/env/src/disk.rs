@@ -68,7 +68,7 @@ pub fn remove_temporary(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
 
 /// Whether an error means that a file is corrupt. Other errors, such as a full disk or missing permissions, may be transient.
 #[must_use]
-pub fn is_damage(error: &io::Error) -> bool {
+pub fn is_corruption(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof)
 }
 

@@ -79,13 +79,13 @@ fn decoded(bytes: &[u8]) -> Option<String> {
     match bytes {
         [0xff, 0xfe, rest @ ..] => units(rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => units(rest, u16::from_be_bytes),
-        _ => std::str::from_utf8(without_mark(bytes)).map(str::to_owned).ok(),
+        _ => std::str::from_utf8(without_bom(bytes)).map(str::to_owned).ok(),
     }
 }
 
 /// Removes the byte order mark that some editors put before a text in UTF-8.
 #[must_use]
-pub fn without_mark(text: &[u8]) -> &[u8] {
+pub fn without_bom(text: &[u8]) -> &[u8] {
     text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text)
 }
 

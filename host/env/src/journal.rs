@@ -100,7 +100,11 @@ fn read_all<F: StorageBackend>(file: &F, length: usize) -> Result<Vec<u8>, Stora
 }
 
 /// Reads the records of a round in a file of release 0.1.
-pub(crate) fn read_of_0_1<F: StorageBackend>(file: &F, capacity: usize, round: u64) -> Result<Vec<Vec<u8>>, StorageError> {
+pub(crate) fn read_of_0_1<F: StorageBackend>(
+    file: &F,
+    capacity: usize,
+    round: u64,
+) -> Result<Vec<Vec<u8>>, StorageError> {
     records(&read_all(file, capacity)?, 0, round)
 }
 
@@ -114,9 +118,13 @@ pub(crate) fn read<F: StorageBackend>(
     let bytes = read_all(file, length(capacity))?;
     match header(&bytes) {
         Some((VERSION, found)) if found == id => {}
-        Some((VERSION, _)) => return Err(corrupted("its journal belongs to another database, or to another point in time")),
+        Some((VERSION, _)) => {
+            return Err(corrupted("its journal belongs to another database, or to another point in time"));
+        }
         Some(_) => {
-            return Err(corrupted("another version of EigenShift wrote its journal; start that version, and shut it down gracefully"));
+            return Err(corrupted(
+                "another version of EigenShift wrote its journal; start that version, and shut it down gracefully",
+            ));
         }
         None => return Err(corrupted("the first block of its journal is damaged")),
     }

@@ -9,7 +9,7 @@ const MMAP_THRESHOLD_BYTES: std::ffi::c_int = 128 << 10;
 /// A mapped block is resident only where it has been written. But glibc raises the threshold when the process first
 /// frees a large block, and then serves such blocks from the heap, which is already resident. A node reserves buffers
 /// for each AVS and fills few of them. It needs 1.02 MiB per AVS with this call, and 1.15 MiB without.
-pub fn keep_large_blocks_apart() {
+pub fn pin_mmap_threshold() {
     #[cfg(target_env = "gnu")]
     #[allow(unsafe_code, reason = "the call sets a number in the allocator")]
     // Fails only for an unknown parameter, and then changes nothing.
@@ -20,7 +20,7 @@ pub fn keep_large_blocks_apart() {
 ///
 /// Call this before reserving large buffers that stay mostly unused. Otherwise the allocator may serve them from free
 /// memory that is already resident. A node with 100 AVSs needs 0.66 MiB for each with this call, and 0.84 MiB without.
-pub fn give_back() {
+pub fn trim_heap() {
     #[cfg(target_env = "gnu")]
     #[allow(unsafe_code, reason = "the call touches only memory that nobody uses")]
     // The result only says whether any memory was released.

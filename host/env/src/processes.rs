@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 
 /// How much of a program's standard error is kept, in bytes.
-pub const MAX_ERRORS: usize = 4096;
+pub const MAX_STDERR_BYTES: usize = 4096;
 
 #[derive(Clone, Debug, Default)]
 pub struct Command {
@@ -53,7 +53,7 @@ pub struct Finished {
     pub ending: Ending,
     /// Standard output. Empty if [`Processes::run`] killed the program.
     pub output: Vec<u8>,
-    /// The first [`MAX_ERRORS`] bytes of standard error.
+    /// The first [`MAX_STDERR_BYTES`] bytes of standard error.
     pub errors: Vec<u8>,
 }
 
@@ -180,7 +180,7 @@ impl Processes for OsProcesses {
         thread("child-input", move || drop(stdin.write_all(&input)))?;
         // One byte more than allowed shows that the program wrote too much.
         let out = collect("child-output", stdout, command.max_output.saturating_add(1), false)?;
-        let errors = collect("child-errors", stderr, MAX_ERRORS, true)?;
+        let errors = collect("child-errors", stderr, MAX_STDERR_BYTES, true)?;
         let mut output = None;
         let too_much = |output: &Option<Vec<u8>>| output.as_ref().is_some_and(|bytes| bytes.len() > command.max_output);
         let killed = loop {
@@ -234,7 +234,7 @@ impl Processes for Scripted {
     fn run(&self, command: Command) -> io::Result<Finished> {
         let script = self.0.lock().get(&command.program).cloned().ok_or(io::ErrorKind::NotFound)?;
         let mut finished = script(&command)?;
-        finished.errors.truncate(MAX_ERRORS);
+        finished.errors.truncate(MAX_STDERR_BYTES);
         if finished.output.len() > command.max_output {
             finished = Finished { ending: Ending::TooMuchOutput, output: Vec::new(), errors: finished.errors };
         }

@@ -61,8 +61,9 @@ pub struct RingMember {
 /// they must also be voters. If no member is healthy enough to aggregate, falls back to those that are up and have a listener.
 #[must_use]
 pub fn ring(state: &State, set: &OperatorSet, mode: Mode) -> Vec<RingMember> {
-    let healthy =
-        members(state, set, |node| state.is_healthy(node) && (mode == Mode::Assignment || state.voters.contains(&node)));
+    let healthy = members(state, set, |node| {
+        state.is_healthy(node) && (mode == Mode::Assignment || state.voters.contains(&node))
+    });
     if healthy.is_empty() && mode == Mode::Assignment {
         members(state, set, |node| !state.is_outbound_only(node))
     } else {

@@ -9,7 +9,7 @@ use eigenshift_types::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::command::{ComplaintKind, Intent, HealthIssue, PlanTask, Publication};
+use crate::command::{ComplaintKind, HealthIssue, Intent, PlanTask, Publication};
 use crate::queue::Queue;
 use crate::rotation::Rotation;
 use crate::settings::{LEDGER_VERSION, Settings};
@@ -317,7 +317,7 @@ pub struct State {
 pub const MAX_INDEX_STEP: TaskIndex = 1024;
 
 /// Maximum number of transaction intents per task or plan.
-pub const MAX_ANNOUNCED: usize = 64;
+pub const MAX_INTENTS: usize = 64;
 
 /// Number of log entries between two checkpoints. At a checkpoint, members compare the digests of their states.
 pub const CHECKPOINT_INTERVAL: u64 = 256;

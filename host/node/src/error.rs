@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use eigenshift_engine::avs::StartError;
 use eigenshift_engine::guard::GuardError;
-use eigenshift_env::disk::is_damage;
+use eigenshift_env::disk::is_corruption;
 use eigenshift_types::{AvsId, ClusterId, NodeId};
 
 /// Why a node, or an AVS on it, does not run.
@@ -103,7 +103,9 @@ pub enum NodeError {
     #[error("cluster {0} is not the one in cluster-id; ask operators that you trust for the id and for their URLs")]
     OtherCluster(ClusterId),
     /// The operator's key is not on this machine, and the join authorization in `operator-join` is missing or invalid for this node.
-    #[error("{0}; sign a new join authorization with `eigenshift operator statement`, and name its file in operator-join")]
+    #[error(
+        "{0}; sign a new join authorization with `eigenshift operator statement`, and name its file in operator-join"
+    )]
     NoStatement(String),
     /// The member that admitted this node may be malicious: its member list does not verify.
     #[error(
@@ -307,5 +309,5 @@ pub(crate) fn unusable(path: &Path, why: &dyn std::fmt::Display) -> NodeError {
 
 /// The error for a file or folder that cannot be read or written.
 pub(crate) fn directory_error(path: &Path, error: &std::io::Error) -> NodeError {
-    if is_damage(error) { damaged(path, error) } else { unusable(path, error) }
+    if is_corruption(error) { damaged(path, error) } else { unusable(path, error) }
 }

@@ -69,7 +69,7 @@ impl Inner {
                     if leadership.ready && ledger.read(|state| state.members.keys().all(|node| *node == record.node)) {
                         return Err(Some(NodeError::LastMember));
                     }
-                    if !group.hand_on().await {
+                    if !group.transfer_to_successor().await {
                         *blocker = "this node is the leader, and no other voter takes over".to_owned();
                     }
                 }

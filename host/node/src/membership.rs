@@ -94,13 +94,21 @@ impl Applicant<'_> {
         let needs = [
             (join.service == *self.service, "is for another AVS, chain or service manager"),
             (join.operator == self.wallet.address() && statement.is_authentic(), "is not signed by this operator"),
-            (join.node_key == self.node_key.public(), "is for another node, or for a data directory that no longer exists"),
-            ((&join.raft_url, &join.http_url) == (&self.urls.raft, &self.urls.http), "has different URLs than this node"),
+            (
+                join.node_key == self.node_key.public(),
+                "is for another node, or for a data directory that no longer exists",
+            ),
+            (
+                (&join.raft_url, &join.http_url) == (&self.urls.raft, &self.urls.http),
+                "has different URLs than this node",
+            ),
             (bootstraps || join.issuer != NodeId(0), "bootstraps a cluster, but the node was started without --found"),
             (!bootstraps || join.issuer == NodeId(0), "was made without --found"),
         ];
         let unmet = needs.into_iter().find(|(holds, _)| !holds);
-        unmet.map_or(Ok(Some(statement)), |(_, why)| Err(NodeError::NoStatement(format!("the join authorization {why}"))))
+        unmet.map_or(Ok(Some(statement)), |(_, why)| {
+            Err(NodeError::NoStatement(format!("the join authorization {why}")))
+        })
     }
 
     async fn sign_join(&self, cluster: ClusterId, issuer: NodeId, challenge: B256) -> Result<SignedJoin, NodeError> {
@@ -239,7 +247,9 @@ impl Applicant<'_> {
         self.check_cluster(challenge.cluster_id)?;
         let joined: Joined = if let Some(statement) = self.statement(false)? {
             if statement.join.cluster_id != challenge.cluster_id {
-                return Err(NodeError::NoStatement(format!("the join authorization is for another cluster than that of {url}")));
+                return Err(NodeError::NoStatement(format!(
+                    "the join authorization is for another cluster than that of {url}"
+                )));
             }
             let block = self.chain.head().await.map_err(chain_failed)?.block;
             let proven = ProvenJoin::new(statement.clone(), self.node_key, challenge.challenge, block, attempt);

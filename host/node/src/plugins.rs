@@ -102,7 +102,8 @@ impl Plugins {
                 Host::new(HostOptions { cache_dir, compiler: compiler.clone(), ..HostOptions::default() }, env)?
             }
         };
-        let keyvalue_pool = env.threads.pool("keyvalue", KEYVALUE_THREADS, MAX_QUEUED_JOBS).map_err(NodeError::Threads)?;
+        let keyvalue_pool =
+            env.threads.pool("keyvalue", KEYVALUE_THREADS, MAX_QUEUED_JOBS).map_err(NodeError::Threads)?;
         Ok(Self { host, keyvalue_pool, loads: Semaphore::new(MAX_CONCURRENT_LOADS), loaded: Arc::default() })
     }
 
@@ -261,7 +262,8 @@ impl BundleFiles {
     }
 
     async fn read(&self, digest: B256) -> Result<Bundle, LoadFailure> {
-        let reading = self.blocking(move |env, directory| env.disk.read(&bundle_path(directory, digest), MAX_BUNDLE_FILE_BYTES));
+        let reading =
+            self.blocking(move |env, directory| env.disk.read(&bundle_path(directory, digest), MAX_BUNDLE_FILE_BYTES));
         let bytes = reading.await?.ok_or_else(|| LoadFailure::NotNow(format!("bundle {digest} is not on disk")))?;
         let bundle = Bundle::from_bytes(&bytes.into()).filter(|bundle| bundle.digest() == digest);
         let Some(bundle) = bundle else {

@@ -35,7 +35,11 @@ pub(crate) struct RecoveryPlan {
 pub(crate) enum Role {
     #[serde(rename = "Found")]
     Bootstrap(Box<Succession>),
-    Join { url: String, cluster: ClusterId, registry: Registry },
+    Join {
+        url: String,
+        cluster: ClusterId,
+        registry: Registry,
+    },
 }
 
 impl RecoveryPlan {
@@ -121,7 +125,10 @@ impl Inner {
         let registry = handle.read(|state| state.settings.as_ref().map(|settings| settings.registry));
         let registry =
             registry.ok_or_else(|| refused(&"this node has no ledger yet; join the successor like a new operator"))?;
-        Ok((RecoveryPlan { predecessor, role: Role::Join { url, cluster, registry } }, Recovering { epoch, open: None }))
+        Ok((
+            RecoveryPlan { predecessor, role: Role::Join { url, cluster, registry } },
+            Recovering { epoch, open: None },
+        ))
     }
 
     /// Deletes the predecessor's log. Returns the record of a node that may join a cluster again.

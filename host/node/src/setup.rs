@@ -81,7 +81,7 @@ impl AvsSetup {
             options,
             cluster_id: None,
             raft_urls: BTreeMap::new(),
-            settings_pause: settings::PAUSE,
+            settings_pause: settings::DEFAULT_COOLDOWN,
             statement: None,
             events_only: false,
             deadline: Deadline::Default,
@@ -92,7 +92,7 @@ impl AvsSetup {
 impl From<AvsOptions> for AvsSetup {
     fn from(options: AvsOptions) -> Self {
         Self::new(AvsOptions {
-            bls: BlsKey::Here(options.bls),
+            bls: BlsKey::local(options.bls),
             service: options.service,
             entrance: options.entrance,
             share_bls_key: options.share_bls_key,

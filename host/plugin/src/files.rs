@@ -16,7 +16,7 @@ pub fn component(path: &Path) -> Result<Vec<u8>, FileError> {
 
 /// Returns why the bytes are not a complete component, if they are not. Does not validate its code.
 #[must_use]
-pub fn fault_of(component: &[u8]) -> Option<&'static str> {
+pub fn structural_error(component: &[u8]) -> Option<&'static str> {
     if !wasmparser::Parser::is_component(component) {
         return Some("this is not a WebAssembly component: use the output of `eigenshift plugin build`");
     }

@@ -389,10 +389,10 @@ impl Judge {
     pub async fn finish(&self) -> String {
         self.is_finishing.store(true, Ordering::Relaxed);
         let unfit = |state: &State| {
-            let is_fit = |operator: &&Operator| {
-                state.member_of(operator.keys.wallet.address()).is_some_and(|(node, _)| state.is_fit(node))
+            let is_healthy = |operator: &&Operator| {
+                state.member_of(operator.keys.wallet.address()).is_some_and(|(node, _)| state.is_healthy(node))
             };
-            self.honest().find(|operator| !is_fit(operator)).map(|operator| format!("operator {}", operator.number))
+            self.honest().find(|operator| !is_healthy(operator)).map(|operator| format!("operator {}", operator.number))
         };
         until("an honest operator is not suspended for good", ANSWER_TIMEOUT * 2, || self.read(unfit).flatten()).await;
         if self.cluster.settings.ledger_version >= 4 {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use eigenshift_chain::Chain;
 use eigenshift_engine::AvsHandle;
 use eigenshift_env::sim::Dice;
-use eigenshift_ledger::command::Obstacle;
+use eigenshift_ledger::command::HealthIssue;
 use eigenshift_ledger::{Command, Phase, Settings};
 use eigenshift_node::{AvsOptions, Logic};
 use eigenshift_types::{Address, Amount, Outcome, Service, U256};
@@ -130,7 +130,7 @@ impl Street {
             1 => {
                 self.until_busy(&cluster.truth).await;
                 let Some(handle) = victim.handle() else { return };
-                let unfit = Command::Fitness { node: handle.identity().node, obstacle: Some(Obstacle::NoFunds) };
+                let unfit = Command::Fitness { node: handle.identity().node, obstacle: Some(HealthIssue::NoFunds) };
                 drop(handle.propose(&unfit).await);
             }
             2 => {

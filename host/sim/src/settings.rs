@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_engine::AvsHandle;
-use eigenshift_engine::settings::{Proposal, Stance};
+use eigenshift_engine::settings::{Proposal, SettingsApproval};
 use eigenshift_env::sim::Dice;
 use eigenshift_ledger::{Command, Settings};
 use eigenshift_types::{Address, B256, ClusterId, NodeSignature};
@@ -61,7 +61,7 @@ pub async fn lie(cluster: &Cluster, liar: &Operator, dice: &Dice) {
     let Some(proposal) = next(&handle, change) else { return };
     let approves = Some(proposal.clone());
     let signature = Some(NodeSignature::default());
-    let stance = Stance { release: "9\n".repeat(100), ledger: 0..=9, approves, signature };
+    let stance = SettingsApproval { release: "9\n".repeat(100), ledger: 0..=9, approves, signature };
     let body = serde_json::to_vec(&stance).unwrap_or_default();
     let nodes: Vec<_> = cluster.operators.iter().filter_map(|other| Some(other.handle()?.identity().node)).collect();
     for node in nodes.iter().filter(|node| **node != handle.identity().node) {

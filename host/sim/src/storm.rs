@@ -9,7 +9,7 @@ use eigenshift_chain::Chain;
 use eigenshift_engine::{AvsHandle, Publication, Triggered};
 use eigenshift_env::sim::Dice;
 use eigenshift_env::sim::disk::DiskFault;
-use eigenshift_ledger::command::{Cause, Obstacle, PlanTask, activation_hash};
+use eigenshift_ledger::command::{Cause, HealthIssue, PlanTask, activation_hash};
 use eigenshift_ledger::{Command, Phase, State, Task, TriggerId};
 use eigenshift_node::local::setup;
 use eigenshift_types::logic::Trigger;
@@ -192,7 +192,7 @@ async fn lie(cluster: &Cluster, liar: &Operator, dice: &Dice) {
         }
         1 => Command::StateDigest { index: handle.read(|state| state.applied), digest },
         2 => Command::RemoveOperator { node, reason: "a lie".to_owned(), approvals: Vec::new() },
-        3 => Command::Fitness { node, obstacle: Some(Obstacle::Unreachable) },
+        3 => Command::Fitness { node, obstacle: Some(HealthIssue::Unreachable) },
         4 => Command::BundleReady { digest },
         _ => {
             let id = TriggerId::Request { key: format!("lie-{}", dice.below(1_000)) };

@@ -27,11 +27,11 @@ const MOST: usize = 100;
 const VERSIONS: [(u8, Option<&str>); 8] = [
     (1, None),
     (2, None),
-    (Fault::Differs as u8, Some("other answers on node")),
+    (Fault::Differs as u8, Some("differing responses on node")),
     (3, None),
     (Fault::Traps as u8, Some("unreachable")),
     (4, None),
-    (Fault::Hungry as u8, Some("used up its fuel")),
+    (Fault::Hungry as u8, Some("ran out of fuel")),
     (5, None),
 ];
 

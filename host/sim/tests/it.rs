@@ -73,7 +73,7 @@ fn long_an_assigned_task_takes_one_round_trip_more() {
 fn long_a_slow_operator_slows_no_task_of_another_leader_and_status_names_it() {
     for (what, trouble) in [
         ("link", "slow: it needs 0.4 s"),
-        ("loss", "of its last 16 answers came late"),
+        ("loss", "of its last 16 replies were late"),
         ("disk", "slow: its disk needs 0."),
     ] {
         let (passed, last) = run(&["--rounds", "--nodes", "4", "--slow", what]);

@@ -1,7 +1,7 @@
 //! The async service around the state machine, [`Core`].
 //!
 //! Responses wait in a queue. A driver takes them in batches, verifies each batch on a pool of threads, and gives the
-//! verdicts to the state machine. A single response is verified at once, or after [`Options::patience`]. Under load, more
+//! verdicts to the state machine. A single response is verified at once, or after [`Options::batch_delay`]. Under load, more
 //! responses wait while a batch is verified, so the next batch is larger and each response costs less. A batch may have
 //! responses to several tasks.
 
@@ -41,7 +41,7 @@ pub struct Options {
     /// Batches that are verified at the same time. Use the number of the pool's threads.
     pub concurrency: usize,
     /// How long responses may wait until they can reach the quorums together. One check then does for all.
-    pub patience: Duration,
+    pub batch_delay: Duration,
 }
 
 impl Default for Options {
@@ -52,7 +52,7 @@ impl Default for Options {
             max_waiting: 8192,
             max_waiting_bytes: 32 << 20,
             concurrency: 2,
-            patience: Duration::ZERO,
+            batch_delay: Duration::ZERO,
         }
     }
 }
@@ -76,8 +76,8 @@ impl Service {
         };
         let state = Mutex::new(state);
         let wake = Notify::new();
-        let patience = options.patience;
-        let aggregator = Arc::new(Aggregator { state, wake, patience, env: env.clone(), pool });
+        let batch_delay = options.batch_delay;
+        let aggregator = Arc::new(Aggregator { state, wake, batch_delay, env: env.clone(), pool });
         let driver = Driver { aggregator: Arc::clone(&aggregator), options, keys: Arc::default() };
         // Nobody needs to wait for the driver, because it ends after the last handle.
         drop(env.spawn(driver.run()));
@@ -90,8 +90,8 @@ struct Aggregator {
     state: Mutex<AggregatorState>,
     /// Wakes the driver after a change of the state.
     wake: Notify,
-    /// See [`Options::patience`].
-    patience: Duration,
+    /// See [`Options::batch_delay`].
+    batch_delay: Duration,
     env: Env,
     pool: Pool,
 }
@@ -115,7 +115,7 @@ impl AggregatorState {
     }
 }
 
-/// With so many waiting responses, batches are large without [`Options::patience`].
+/// With so many waiting responses, batches are large without [`Options::batch_delay`].
 const FEW: usize = 64;
 
 /// Ends the driver when the last handle is dropped.
@@ -202,10 +202,10 @@ impl Handle {
                 Admission::Verify(ticket) => {
                     let lane = if state.core.is_suspect(ticket.operator) { Lane::Suspect } else { Lane::Trusted };
                     let rests = lane == Lane::Trusted
-                        && !self.aggregator().patience.is_zero()
+                        && !self.aggregator().batch_delay.is_zero()
                         && state.queue.len() < FEW
                         && !state.core.may_settle(&ticket, state.queue.of_task(ticket.task));
-                    let until = || self.aggregator().env.clock.monotonic() + self.aggregator().patience;
+                    let until = || self.aggregator().env.clock.monotonic() + self.aggregator().batch_delay;
                     state.queue.push(*ticket, lane, rests.then(until))?
                 }
             }

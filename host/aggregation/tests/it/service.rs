@@ -92,7 +92,7 @@ async fn a_lone_response_is_verified_at_once(curve: Curve) {
 async fn patience_saves_checks_and_delays_only_what_reaches_no_quorum() {
     let cluster = Cluster::equal(4);
     let (pool, mut jobs) = held_pool();
-    let (handle, mut events, env) = start(Options { patience: ms(5), ..Options::default() }, pool);
+    let (handle, mut events, env) = start(Options { batch_delay: ms(5), ..Options::default() }, pool);
     handle.open(cluster.task(1, &[67], ms(0))).unwrap();
     let submit = |operator, answer| {
         let handle = handle.clone();
@@ -121,7 +121,7 @@ async fn patience_saves_checks_and_delays_only_what_reaches_no_quorum() {
 #[tokio::test(start_paused = true)]
 async fn with_patience_a_suspect_gets_its_verdicts_too() {
     let cluster = Cluster::equal(4);
-    let (handle, _events, _) = start(Options { patience: ms(5), ..Options::default() }, Pool::inline());
+    let (handle, _events, _) = start(Options { batch_delay: ms(5), ..Options::default() }, Pool::inline());
     handle.open(cluster.task(1, &[100], ms(0))).unwrap();
     let wrong = Response { signature: cluster.response(1, "k", 0, 2).signature, ..cluster.response(1, "k", 0, 1) };
     for _ in 0..3 {

@@ -21,7 +21,7 @@ use futures::stream::FuturesUnordered;
 use serde_json::{Value, json};
 
 use super::replies::{
-    AMBIGUOUS, INVALID_INPUT, OVERLOADED, Reply, SEND, ReplyQuality, custom, error_of, refusal, result_of, quality,
+    AMBIGUOUS, INVALID_INPUT, OVERLOADED, Reply, ReplyQuality, SEND, custom, error_of, quality, refusal, result_of,
 };
 use super::target::Target;
 use super::{EthereumOptions, RpcUrl};
@@ -184,7 +184,9 @@ impl Failover {
                     return reply;
                 }
                 _ if is_plugin => {}
-                (Err(why), _) if quality == ReplyQuality::NoReply => target.failed(now, now.saturating_sub(asked_at), why),
+                (Err(why), _) if quality == ReplyQuality::NoReply => {
+                    target.failed(now, now.saturating_sub(asked_at), why)
+                }
                 (_, Some(why)) if error_of(&reply).is_some_and(|error| OVERLOADED.contains(&error.code)) => {
                     overloaded.push((target, why));
                 }

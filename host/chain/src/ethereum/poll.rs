@@ -59,7 +59,12 @@ pub(super) async fn run(
     }
 }
 
-async fn compare(connection: &Weak<Connection>, block_times: &Mutex<BlockTimes>, clock: &dyn Clock, interval: Duration) {
+async fn compare(
+    connection: &Weak<Connection>,
+    block_times: &Mutex<BlockTimes>,
+    clock: &dyn Clock,
+    interval: Duration,
+) {
     let mut compared_at = None;
     while let Some(transport) = connection.upgrade().map(|connection| connection.transport.clone()) {
         let now = clock.monotonic();

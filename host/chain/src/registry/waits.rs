@@ -54,7 +54,9 @@ impl Allocations<'_> {
         let operator = self.operator;
         Ok(match action {
             Action::Allocate => self.ask(&abi::getAllocationDelayCall { operator }, number).await?.isSet,
-            Action::Join(set) => !self.ask(&abi::isOperatorSlashableCall { operator, set: set.clone() }, number).await?,
+            Action::Join(set) => {
+                !self.ask(&abi::isOperatorSlashableCall { operator, set: set.clone() }, number).await?
+            }
         })
     }
 

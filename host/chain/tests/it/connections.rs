@@ -198,7 +198,7 @@ async fn plain_http_requests_to_endpoints_and_signers_go_to_the_proxy() {
 async fn a_proxy_that_refuses_or_never_replies_is_named_without_its_credentials() {
     let (_balancer, server, options) = Balancer::start().await;
     for (reply, words, is_transient) in [
-        ("HTTP/1.1 407 Who\r\ncontent-length: 0\r\n\r\n", "correct user and password", false),
+        ("HTTP/1.1 407 Who\r\ncontent-length: 0\r\n\r\n", "check the user name and password", false),
         ("HTTP/1.1 403 No\r\ncontent-length: 0\r\n\r\n", "`no-proxy`", false),
         ("HTTP/1.1 502 Down\r\ncontent-length: 0\r\n\r\n", "HTTP status 502", true),
         ("", "did not reply", true),

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use eigenshift_chain::{Error, EthereumChain, EthereumOptions, RpcUrl};
 use eigenshift_env::Env;
-use eigenshift_env::files::{read_private, without_mark};
+use eigenshift_env::files::{read_private, without_bom};
 use eigenshift_env::proxy::{self, Proxies, Proxy};
 use serde::Deserialize;
 use toml::Value;
@@ -62,7 +62,7 @@ impl Endpoint {
                     "header {name:?}: name a readable file of at most 8 KiB that holds its value"
                 ))
             };
-            url.with_header(name, without_mark(&read_private(path, MAX_HEADER_BYTES).map_err(unreadable)?).trim_ascii())
+            url.with_header(name, without_bom(&read_private(path, MAX_HEADER_BYTES).map_err(unreadable)?).trim_ascii())
         })
     }
 }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use eigenshift_env::files::{FileError, file, is_utf16, not_utf8, read_text};
 use eigenshift_plugin::written;
-use eigenshift_plugin::written::toml::{Mistake, What};
+use eigenshift_plugin::written::toml::{TomlError, TomlErrorKind};
 use eigenshift_types::AvsId;
 
 use super::Config;
@@ -70,14 +70,14 @@ fn resolved(base: &Path, path: &Path) -> PathBuf {
 }
 
 /// Identifies the encoding or the character behind a parse error, if an editor would not show it.
-fn hidden_cause(text: &str, mistake: &Mistake) -> Option<String> {
+fn hidden_cause(text: &str, mistake: &TomlError) -> Option<String> {
     if is_utf16(text.as_bytes()) {
         return Some(not_utf8(text.as_bytes()));
     }
     let line = mistake.line;
     let (column, lookalike) = Lookalike::find(text.lines().nth(line.checked_sub(1)?)?)?;
     // Comments and strings may contain any character, so blame this one only if the parser gets further without it.
-    let is_syntax = |mistake: &Mistake| matches!(mistake.what, What::Syntax(_));
+    let is_syntax = |mistake: &TomlError| matches!(mistake.what, TomlErrorKind::Syntax(_));
     let repair = |(index, content): (usize, &str)| {
         if index + 1 == line { lookalikes::replaced(content) } else { content.to_owned() }
     };
@@ -90,7 +90,7 @@ fn hidden_cause(text: &str, mistake: &Mistake) -> Option<String> {
 }
 
 fn deserialize(text: &str) -> Result<Config, String> {
-    let explain = |mistake: Mistake| hidden_cause(text, &mistake).unwrap_or_else(|| validate::explain(&mistake));
+    let explain = |mistake: TomlError| hidden_cause(text, &mistake).unwrap_or_else(|| validate::explain(&mistake));
     let mut config: Config = written::toml::read(text).map_err(explain)?;
     // Add the scheme's default port to URLs that have none. The `validate` module reports invalid URLs.
     let complete = |url: &mut String, schemes: &[&str]| {

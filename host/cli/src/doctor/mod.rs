@@ -8,14 +8,14 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use eigenshift_api::health::LEAST_FREE;
+use eigenshift_api::health::MIN_FREE_BYTES;
 use eigenshift_chain::Chain;
 use eigenshift_devkit::author::{self, AuthorError};
 use eigenshift_engine::http::{HttpClient, PostError};
 use eigenshift_engine::status::{AvsStatus, MemberStatus};
 use eigenshift_env::files::{create_private, exposed, file, unusable};
 use eigenshift_env::{Env, proxy};
-use eigenshift_ledger::command::Obstacle;
+use eigenshift_ledger::command::HealthIssue;
 use eigenshift_ledger::settings::LEDGER_VERSIONS;
 use eigenshift_plugin::Manifest;
 use eigenshift_types::Address;
@@ -79,7 +79,7 @@ fn disk(env: &Env, data_dir: &Path) -> Finding {
         return Err(format!("others can read {shown}: run `chmod 700 {shown}` as the node's user"));
     }
     let free = env.disk.free(existing).map_err(unusable)?;
-    if let Some(free) = free.filter(|free| *free < LEAST_FREE) {
+    if let Some(free) = free.filter(|free| *free < MIN_FREE_BYTES) {
         return Err(format!("{shown} has only {} MiB left: free up disk space", free >> 20));
     }
     let file = tempfile::NamedTempFile::new_in(existing).map_err(unusable)?;
@@ -140,7 +140,7 @@ async fn plugin(env: &Env, avs: &AvsConfig, files: &AvsFiles) -> Finding {
 
 /// Suggests a fix for a health issue that another member reports about this node. Empty if the issue already names its cause.
 pub(crate) fn remedy(member: &MemberStatus, is_running: bool) -> &'static str {
-    let is_unreachable = member.down || member.obstacles.values().any(|why| *why == Obstacle::Unreachable);
+    let is_unreachable = member.down || member.obstacles.values().any(|why| *why == HealthIssue::Unreachable);
     match (is_running, is_unreachable) {
         (false, _) => "; start it with `eigenshift run`",
         (true, true) if member.is_outbound_only() => "; let it connect to the raft-url of each voter",
@@ -156,11 +156,15 @@ async fn check_peers(env: &Env, avs: &AvsConfig, account: Address, is_running: b
     for url in &avs.join {
         let path = format!("/v1/avs/{}/status", avs.id);
         findings.push(match http.get::<AvsStatus>(url, &path, REPLY_TIMEOUT).await {
-            Err(error @ PostError::Refused { .. }) => Err(format!("{url} in `join` refused the request: {error}; check the URL")),
+            Err(error @ PostError::Refused { .. }) => {
+                Err(format!("{url} in `join` refused the request: {error}; check the URL"))
+            }
             Err(error) => Err(format!("a member in `join` does not respond: {error}; check the URL and the firewalls")),
             Ok(status) => match status.members.iter().find(|member| member.operator == account) {
                 Some(member) => match &member.trouble {
-                    Some(trouble) => Err(format!("{url} reports an issue with this node: {trouble}{}", remedy(member, is_running))),
+                    Some(trouble) => {
+                        Err(format!("{url} reports an issue with this node: {trouble}{}", remedy(member, is_running)))
+                    }
                     None => Ok(format!("{url} reaches this node")),
                 },
                 None if is_running => Err(format!("{url} does not know this node: its log says why it has not joined")),

@@ -37,7 +37,8 @@ pub async fn collect(path: &Path, config: Config, findings: &str) -> String {
     section(&mut report, "eigenshift", env!("CARGO_PKG_VERSION"));
     section(&mut report, "findings", findings);
     for file in MACHINE_FILES {
-        let text = read_bounded(Path::new(file), MAX_FILE_BYTES).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+        let text =
+            read_bounded(Path::new(file), MAX_FILE_BYTES).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
         section(&mut report, file, text.unwrap_or_else(|error| error.to_string()));
     }
     let avss: Vec<_> = config.avss.iter().map(|avs| avs.id.clone()).collect();

@@ -7,7 +7,7 @@ use eigenshift_bls::keystore::{self, AccountKeystore, Keystore, KeystoreError};
 use eigenshift_bls::{Curve, SecretKey};
 use eigenshift_chain::{Elsewhere, Signer, Wallet, Web3Signer};
 use eigenshift_env::Env;
-use eigenshift_env::files::{is_utf16, read_erased, warn_if_open, without_mark};
+use eigenshift_env::files::{is_utf16, read_erased, warn_if_open, without_bom};
 use eigenshift_node::OperatorKeys;
 use zeroize::Zeroizing;
 
@@ -29,7 +29,7 @@ pub(super) fn read(path: &Path) -> Result<Content, KeyError> {
     if is_utf16(&bytes) {
         return Err(KeyError::Utf16(path.to_owned()));
     }
-    let text = without_mark(&bytes);
+    let text = without_bom(&bytes);
     if text.trim_ascii_start().starts_with(b"{") {
         return Ok(Content::Encrypted(Zeroizing::new(text.to_vec())));
     }
@@ -39,8 +39,8 @@ pub(super) fn read(path: &Path) -> Result<Content, KeyError> {
 
 /// Parses an unencrypted key. Warns about a short one, because dropped leading zeros are indistinguishable from truncation.
 pub(super) fn plain_secret(path: &Path, text: &str) -> Result<Zeroizing<[u8; 32]>, KeyError> {
-    let secret =
-        keystore::secret_from_text(text).map_err(|error| diagnose(path, text).unwrap_or_else(|| refused(path, error)))?;
+    let secret = keystore::secret_from_text(text)
+        .map_err(|error| diagnose(path, text).unwrap_or_else(|| refused(path, error)))?;
     let digits = text.trim().trim_start_matches("0x").len();
     if digits < 64 {
         let fix = "if it was truncated, it is a different key: copy it again. Otherwise add the leading zeros";
@@ -86,7 +86,9 @@ fn open<File, Key>(
             let opened = decrypt(&file, given.trim_start_matches(BYTE_ORDER_MARK));
             match opened {
                 // Release 0.1 treated a leading byte order mark as part of the password.
-                Err(KeystoreError::WrongPassword { .. }) if given.starts_with(BYTE_ORDER_MARK) => decrypt(&file, &given),
+                Err(KeystoreError::WrongPassword { .. }) if given.starts_with(BYTE_ORDER_MARK) => {
+                    decrypt(&file, &given)
+                }
                 opened => opened,
             }
             .map_err(|error| match error {

@@ -146,9 +146,7 @@ impl Operator {
         };
         if avs.registry_kind != RegistryKind::Middleware && args.quorums.iter().any(|quorum| *quorum != 0) {
             if leaves {
-                return Err(message(
-                    "with this registry, an operator leaves the whole AVS or nothing: omit --quorums",
-                ));
+                return Err(message("with this registry, an operator leaves the whole AVS or nothing: omit --quorums"));
             }
             eprintln!("warning: --quorums has an effect only with EigenLayer's middleware");
         }

@@ -39,9 +39,7 @@ impl Operator {
     /// Returns the URL to publish.
     fn public_url(&self) -> Result<&str, CliError> {
         if ["http://0.0.0.0:", "http://[::]:"].iter().any(|wildcard| self.url.starts_with(wildcard)) {
-            return Err(message(
-                "set http-url in the configuration: other members cannot reach a wildcard address",
-            ));
+            return Err(message("set http-url in the configuration: other members cannot reach a wildcard address"));
         }
         Ok(&self.url)
     }

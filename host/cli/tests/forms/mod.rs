@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use eigenshift_chain::ethereum::anvil::DEVELOPMENT_ACCOUNTS;
-use eigenshift_ledger::command::Obstacle;
+use eigenshift_ledger::command::HealthIssue;
 use eigenshift_types::{Address, NodeId};
 use serde_json::json;
 
@@ -99,48 +99,51 @@ const REFUSED: &[(&str, &str)] = &[
     // Addresses.
     (
         "registry = \"0X5FbDB2315678afecb367f032d93F642f64180aa4\"",
-        "line N (avs[0].registry): a letter or a digit of this address is wrong: its capital letters do not fit; copy it again",
+        "line N (avs[0].registry): this address fails its EIP-55 checksum, so it probably has a typo; copy it again",
     ),
     (
         "registry = \"0x5FbDB2315678afecb367f032d93F642f64180aa4\"",
-        "line N (avs[0].registry): a letter or a digit of this address is wrong: its capital letters do not fit; copy it again",
+        "line N (avs[0].registry): this address fails its EIP-55 checksum, so it probably has a typo; copy it again",
     ),
     (
         "publishers = [\"0x5FbDB2315678afecb367f032d93F642f64180aa4\"]",
-        "line N (avs[0].publishers[0]): a letter or a digit of this address is wrong: its capital letters do not fit; copy it again",
+        "line N (avs[0].publishers[0]): this address fails its EIP-55 checksum, so it probably has a typo; copy it again",
     ),
     (
         "registry = \"0x5FbDB2315678afecb367f032d93F642f64180aa\"",
-        "line N (avs[0].registry): \"0x5FbDB2315678afecb367f032d93F642f64180aa\" is no address: write 0x and 40 hexadecimal digits, not 39",
+        "line N (avs[0].registry): \"0x5FbDB2315678afecb367f032d93F642f64180aa\" is not an address: write 0x and 40 hexadecimal digits, not 39",
     ),
     (
         "registry = 0x5FbDB2315678afecb367f032d93F642f64180aa4",
-        "line N (avs[0].registry): a letter or a digit of this address is wrong: its capital letters do not fit; copy it again",
+        "line N (avs[0].registry): this address fails its EIP-55 checksum, so it probably has a typo; copy it again",
     ),
     (
         "registry = \"5FbDB2315678afecb367f032d93F642f64180aa4\"",
-        "line N (avs[0].registry): a letter or a digit of this address is wrong: its capital letters do not fit; copy it again",
+        "line N (avs[0].registry): this address fails its EIP-55 checksum, so it probably has a typo; copy it again",
     ),
     (
         "publishers = \"0x5FbDB2315678afecb367f032d93F642f64180aa3, 0x5FbDB2315678afecb367f032d93F642f64180aa4\"",
-        "line N (avs[0].publishers): a letter or a digit of this address is wrong: its capital letters do not fit; copy it again",
+        "line N (avs[0].publishers): this address fails its EIP-55 checksum, so it probably has a typo; copy it again",
     ),
     (
         "operator = \"0x12\"",
-        "line N (avs[0].operator): \"0x12\" is no address: write 0x and 40 hexadecimal digits, not 2",
+        "line N (avs[0].operator): \"0x12\" is not an address: write 0x and 40 hexadecimal digits, not 2",
     ),
-    ("sender = \"0x12\"", "line N (avs[0].sender): \"0x12\" is no address: write 0x and 40 hexadecimal digits, not 2"),
+    (
+        "sender = \"0x12\"",
+        "line N (avs[0].sender): \"0x12\" is not an address: write 0x and 40 hexadecimal digits, not 2",
+    ),
     // A value of another kind.
     (
         "cluster-id = \"0x12\"",
-        "line N (avs[0].cluster-id): \"0x12\" is no cluster's id: write 0x and 64 hexadecimal digits",
+        "line N (avs[0].cluster-id): \"0x12\" is not a cluster id: write 0x and 64 hexadecimal digits",
     ),
     (
         "settings-pause = 60",
         "line N (avs[0].settings-pause): \"60\" is not a duration: write a whole number and ms, s, m, h or d, like 2s or 500ms",
     ),
     ("chain-id = \"main\"", "line N (avs[0].chain-id): write a whole number"),
-    ("retention = -1", "line N (avs[0].cluster.retention): write a number without a minus"),
+    ("retention = -1", "line N (avs[0].cluster.retention): write a non-negative number"),
     (
         "ledger-version = 1",
         "line N (avs[0].cluster.ledger-version): this release supports ledger versions 2 to 4: write one of them, or delete this line",
@@ -161,8 +164,8 @@ const REFUSED: &[(&str, &str)] = &[
     ("data-dir = \"data", "line N: write text between two quotes, and nothing after them"),
     ("quorums = 0,1", "line N: write a list between [ and ]"),
     ("grants = [chain, log]", "line N: write a list like [\"one\", \"two\"], with text in quotes"),
-    ("insecure-dev = True", "line N: write true or false, in small letters"),
-    ("[ node ]", "line N: an earlier line has this key or heading already: delete one of the two"),
+    ("insecure-dev = True", "line N: write true or false, in lower case"),
+    ("[ node ]", "line N: duplicate key or heading: delete one of the two"),
     (
         "rpc = \"https://rpc.example.org/${KEY}\"",
         "line N (rpc): variables like ${KEY} are not expanded here: write the whole URL",
@@ -171,7 +174,10 @@ const REFUSED: &[(&str, &str)] = &[
         "rpc = \"http://127.0.0.1:85450\"",
         "line N (avs[0].rpc): invalid input: the endpoint's URL needs a port from 1 to 65535, or none",
     ),
-    ("sender = \"0X12\"", "line N (avs[0].sender): \"0X12\" is no address: write 0x and 40 hexadecimal digits, not 2"),
+    (
+        "sender = \"0X12\"",
+        "line N (avs[0].sender): \"0X12\" is not an address: write 0x and 40 hexadecimal digits, not 2",
+    ),
     ("component = \"C:\\plugins\\a.wasm\"", "line N: write text with a backslash in single quotes"),
     ("insecure-dev = 1", "line N (node.insecure-dev): write true or false"),
     ("component = 7", "line N (avs[0].component): write text in quotes"),
@@ -179,7 +185,7 @@ const REFUSED: &[(&str, &str)] = &[
     ("config = 7", "line N (avs[0].config): write a section with keys of its own"),
     (
         "registry-kind = \"own\"",
-        "line N (avs[0].registry-kind): \"own\" is none of \"operator-registry\", \"middleware\", \"operator-set\"",
+        "line N (avs[0].registry-kind): \"own\" is not one of \"operator-registry\", \"middleware\", \"operator-set\"",
     ),
     (
         "max-fee-per-gas = 100",
@@ -364,10 +370,10 @@ fn an_error_names_the_line_and_what_to_write() {
         ("grants = [", "publishers = { a = 1 }\ngrants = [", "write a list between [ and ]"),
         ("grants = [", "config = [1]\ngrants = [", "write a section with keys of its own"),
         ("grants = [", "grants = [\"net\", ", "net"),
-        ("grants = [", "bundle-approval = \"never\"\ngrants = [", "\"never\" is none of \"automatic\", \"manual\""),
+        ("grants = [", "bundle-approval = \"never\"\ngrants = [", "\"never\" is not one of \"automatic\", \"manual\""),
         ("grants = [", "http-allow = [\"ftp://a.example\"]\ngrants = [", "write http:// or https:// first"),
         ("grants = [", "http-addresses = [\"a.example\"]\ngrants = [", "write a host, = and a range"),
-        ("grants = [", "http-addresses = [\"a.example=10.0.0.5/8\"]\ngrants = [", "is no range of addresses"),
+        ("grants = [", "http-addresses = [\"a.example=10.0.0.5/8\"]\ngrants = [", "is not an address range"),
         ("grants = [", "config = { depth = [1] }\ngrants = [", "text, a whole number, true or false"),
         ("[avs.cluster]", "[[avs.transactions]]\ncontract = \"0x12\"\n[avs.cluster]", "0x and 20 bytes"),
         (
@@ -422,9 +428,13 @@ fn values_that_cannot_work_together_are_named_with_their_line_and_the_fix() {
         (admin, "admin = \"127.0.0.1:8101\"", "(admin): another listener has the same address"),
         (admin, "admin = \"10.0.0.1:9101\"", "(admin): this listener is for this machine only"),
         (admin, "raft-url = \"node:7101\"", "(raft-url): \"node:7101\" is not a URL; begin with https://"),
-        (admin, "http-url = \"https://node:8101\"", "(http-url): \"https://node:8101\" is not a URL; begin with http://"),
+        (
+            admin,
+            "http-url = \"https://node:8101\"",
+            "(http-url): \"https://node:8101\" is not a URL; begin with http://",
+        ),
         (admin, "log = \"engine=loud\"", "(log): write error, warn, info or debug"),
-        (admin, "log-format = \"xml\"", "\"xml\" is none of \"text\", \"json\""),
+        (admin, "log-format = \"xml\"", "\"xml\" is not one of \"text\", \"json\""),
         (admin, "down-after = \"100ms\"", "(down-after): 100ms is too short"),
         ("chain-id = 31337", "chain-id = 0", "(chain-id): give the chain's number"),
         ("poll = \"200ms\"", "poll = \"0s\"", "(poll): give more than 0"),
@@ -535,9 +545,12 @@ fn keys_for_accounts_that_do_not_go_together_are_named_with_the_fix() {
         (&[key, sender], "(sender): it needs sender-signer"),
         (
             &["operator = 0x5FbDB2315678afecb367f032d93F642f64180aa4", sender_key],
-            "(avs[0].operator): a letter or a digit",
+            "(avs[0].operator): this address fails its EIP-55 checksum",
         ),
-        (&[key, signer, "sender = 0x5FbDB2315678afecb367f032d93F642f64180aa4"], "(avs[0].sender): a letter or a digit"),
+        (
+            &[key, signer, "sender = 0x5FbDB2315678afecb367f032d93F642f64180aa4"],
+            "(avs[0].sender): this address fails its EIP-55 checksum",
+        ),
     ];
     for (lines, expected) in cases {
         let why = read(lines).unwrap_err();
@@ -559,13 +572,13 @@ fn an_unhealthy_leader_can_transfer_leadership_to_the_only_healthy_member() {
 fn the_doctor_advises_other_urls_only_to_a_running_node_that_others_do_not_reach() {
     for (down, obstacle, is_running, advice) in [
         (true, None, true, "; make raft-url and http-url reachable for all members"),
-        (false, Some(Obstacle::Unreachable), true, "; make raft-url and http-url reachable for all members"),
-        (false, Some(Obstacle::NoBundle), true, ""),
+        (false, Some(HealthIssue::Unreachable), true, "; make raft-url and http-url reachable for all members"),
+        (false, Some(HealthIssue::NoBundle), true, ""),
         // It is only slow.
         (false, None, true, ""),
         (true, None, false, "; start it with `eigenshift run`"),
     ] {
-        let obstacles: BTreeMap<NodeId, Obstacle> = obstacle.map(|why| (NodeId(2), why)).into_iter().collect();
+        let obstacles: BTreeMap<NodeId, HealthIssue> = obstacle.map(|why| (NodeId(2), why)).into_iter().collect();
         let member = json!({
             "node": NodeId(1), "operator": Address::ZERO, "http_url": "", "voter": true, "down": down, "fit": false,
             "obstacles": obstacles,

@@ -103,7 +103,8 @@ async fn a_task_is_found_behind_a_full_page_of_newer_ones() {
 async fn the_wait_ends_when_the_transaction_reverts_or_is_never_mined() {
     let (node, avs) = node(|_| Vec::new());
     let txs = RefCell::new(vec![B256::repeat_byte(1), B256::ZERO]);
-    for (has_reverted, limit, said) in [(true, TIMEOUT, "reverted"), (false, Duration::from_millis(50), "0.05 s, late")] {
+    for (has_reverted, limit, said) in [(true, TIMEOUT, "reverted"), (false, Duration::from_millis(50), "0.05 s, late")]
+    {
         let found = created(&node, &avs, &txs, 0, async |tx| has_reverted && tx == B256::ZERO);
         let why = within(limit, "late", found).await.unwrap_err().to_string();
         assert!(why.contains(said), "{why}");

@@ -222,8 +222,9 @@ async fn operators_upgrade_and_change_threshold_publisher_and_all_addresses_as_t
         );
     }
     let place = &readers.cluster.place;
-    let waits =
-        async || place.status(2).await?.proposed_settings.pop()?.waits.filter(|why| why.contains("knows the version"));
+    let waits = async || {
+        place.status(2).await?.proposed_settings.pop()?.waits.filter(|why| why.contains("supports the version"))
+    };
     place.until("the others wait for the old member", waits).await;
     readers.upgrade_node(4).await;
     if release == V0_1 {

@@ -232,7 +232,7 @@ async fn operators_whose_manifests_differ_only_in_line_ends_give_an_answer_that_
     // Operator 1 verifies the answer below, and may learn of it later than operator 4.
     cluster.asked += 1;
     cluster.all_answered(1).await;
-    let is_said = |number| cluster.place.written(number).contains("differs from the cluster's in line ends only");
+    let is_said = |number| cluster.place.written(number).contains("differs from the cluster's only in line endings");
     cluster.place.until("both nodes say so", async || (is_said(2) && is_said(3)).then_some(())).await;
     let answer = said.lines().last().unwrap();
     let verified = cluster.place.command(1, &["task", "verify", "0"]).good();
@@ -516,8 +516,9 @@ async fn a_data_directory_has_one_process_at_a_time() {
     }
     // Nothing in the directory was overwritten: the node comes back with the same id in the same cluster.
     let _again = place.start(1);
-    let back =
-        place.until("the bootstrap node leads again", async || place.status(1).await.filter(|status| status.leads)).await;
+    let back = place
+        .until("the bootstrap node leads again", async || place.status(1).await.filter(|status| status.leads))
+        .await;
     assert_eq!(
         serde_json::to_value((back.node, back.cluster_id)).unwrap(),
         serde_json::json!([json["status"]["node"], json["status"]["cluster_id"]])
@@ -555,7 +556,7 @@ async fn a_node_tells_the_truth_about_a_half_dead_cluster_and_never_a_secret() {
     place.until("operator 1 misses two voters", async || answers("it reaches 2 of 4 voters").await).await;
     let is_shown = async || {
         let said = place.command(1, &["status"]).good();
-        let parts = ["there is no leader", "down: the leader does not hear from it", "it does not answer this node"];
+        let parts = ["there is no leader", "down: the leader does not hear from it", "it does not reply to this node"];
         parts.into_iter().all(|part| said.matches(part).count() == 1).then_some(said)
     };
     let said =

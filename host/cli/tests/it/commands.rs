@@ -313,8 +313,9 @@ fn inspecting_a_plugin_shows_what_it_may_call_and_spend() {
     };
     let usual = inspect("price-oracle");
     assert!(
-        usual
-            .contains("transactions: every function of the service manager that gives no rights away, without value\n"),
+        usual.contains(
+            "transactions: every function of the service manager that delegates no privileges, without value\n"
+        ),
         "{usual}"
     );
     let more = inspect("task-manager");

@@ -74,7 +74,7 @@ const FORMS: &[(&str, &str, &str, i32, &str)] = &[
         "copy it again",
     ),
     // Options.
-    ("none", "", "plugin deploy avs.toml --publisher-key key", 1, "avs.toml: this is no WebAssembly component"),
+    ("none", "", "plugin deploy avs.toml --publisher-key key", 1, "avs.toml: this is not a WebAssembly component"),
     ("none", "", "operator name-sender --contract 0x5FbDB2315678afecb367f032d93F642f64180aa4", 2, "copy it again"),
     ("none", "", "operator status --quorums 0,x", 2, "like 0,1"),
     ("none", "", "task send 12 --wait --timeout 60", 2, "like 2s or 500ms"),
@@ -84,8 +84,8 @@ const FORMS: &[(&str, &str, &str, i32, &str)] = &[
     ("none", "", "task send 12 --key \u{fc}", 2, "1 to 128 ASCII characters"),
     // Paths.
     ("none", "", "keys show nope", 1, "nope: there is no such file or folder"),
-    ("none", "", "config check --config .", 1, "this is a folder: name a file"),
-    ("none", "", "doctor --report none", 1, "none: this file exists already"),
+    ("none", "", "config check --config .", 1, "this is a folder: specify a file"),
+    ("none", "", "doctor --report none", 1, "none: this file already exists"),
     ("none", "", "plugin test nope", 1, "nope/avs.toml: there is no such file"),
     // Recorded tasks.
     (
@@ -286,7 +286,7 @@ fn check_and_doctor_both_find_what_would_fail_after_the_start() {
         for command in ["config check", "doctor"] {
             let (code, said) = run(folder.path(), command);
             assert!(code == Some(1) && said.contains(part), "{command} with {to}: {said}");
-            assert!(said.contains("this is no WebAssembly component"), "{command}: {said}");
+            assert!(said.contains("this is not a WebAssembly component"), "{command}: {said}");
         }
     }
 }

@@ -180,7 +180,7 @@ fn a_key_file_that_does_not_open_has_a_code_and_an_advice() {
         (account.replace("account", "plain") + "\nbls-key = \"bls\"", "not-encrypted", "eigenshift keys import"),
         // No password is needed to see that it is the wrong file.
         ("operator-key = \"bls\"\nbls-key = \"bls\"".to_owned(), "not-an-account-keystore", "Ethereum account's key"),
-        (format!("{account}\nbls-key = \"account\""), "not-a-bls-keystore", "name the file of the BLS key"),
+        (format!("{account}\nbls-key = \"account\""), "not-a-bls-keystore", "specify the file of the BLS key"),
         // The keys are good: the next file is missing.
         (format!("{account}\nbls-key = \"bls\"\nbls-password = \"good\""), "none.toml", "no such file"),
     ] {

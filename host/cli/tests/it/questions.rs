@@ -164,7 +164,7 @@ async fn long_questions_wait_visibly_while_operators_have_no_ether_and_are_then_
     place.until("the gauge shows them", async || place.page(3, "/metrics").await.filter(is_shown)).await;
     assert!(place.command(2, &["task", "questions"]).good().contains("task 0"));
     assert!(place.command(2, &["task", "abandon", "0"]).good().contains("2 more of the voters"));
-    assert!(place.command(2, &["task", "retry", "1:1"]).refused().contains("no such question waits"));
+    assert!(place.command(2, &["task", "retry", "1:1"]).refused().contains("no such question is waiting"));
     squares.set_balances("0x56bc75e2d63100000").await;
     assert!(squares.cluster.place.command(3, &["task", "retry"]).good().contains("due now"));
     squares.until_all_answered().await;

@@ -16,7 +16,9 @@ async fn long_a_bootstrap_node_on_the_usual_port_leads_and_commands_say_what_one
     let place = Place::new().await;
     place.edit(1, |config| config["node"]["raft-url"] = "https://127.4.4.3".into());
     let _bootstrap_node = place.start(1);
-    place.until("the bootstrap node leads", async || place.status(1).await.filter(|it| it.leader == Some(it.node))).await;
+    place
+        .until("the bootstrap node leads", async || place.status(1).await.filter(|it| it.leader == Some(it.node)))
+        .await;
     let refused = place.command(1, &["cluster", "rotate"]).refused();
     assert!(refused.contains("no other member can take over"), "{refused}");
 

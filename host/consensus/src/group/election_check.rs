@@ -151,9 +151,12 @@ impl ElectionCheck {
         let lane = if knows_voters { Lane::Control } else { Lane::Census };
         let mut votes = usize::from(!knows_voters || voters.contains(&leader));
         let others = electorate.into_iter().filter(|peer| peer.node != leader && peer.node != own);
-        let mut asked: FuturesUnordered<_> = others
-            .map(|peer| async move { self.client.call(peer.node, &peer.into(), lane, request.clone(), REPLY_TIMEOUT).await })
-            .collect();
+        let mut asked: FuturesUnordered<_> =
+            others
+                .map(|peer| async move {
+                    self.client.call(peer.node, &peer.into(), lane, request.clone(), REPLY_TIMEOUT).await
+                })
+                .collect();
         let mut against = 0;
         while votes * 2 <= all {
             match asked.next().await {

@@ -129,7 +129,10 @@ impl LogCheck {
         // The leader changes members after it has applied their approval.
         let approval = commit.map(|commit| commit.index).min(index.checked_sub(1));
         let mut applied = self.applied.clone();
-        if !matches!(self.env.timeout(APPLY_TIMEOUT, applied.wait_for(|applied| *applied >= approval)).await, Some(Ok(_))) {
+        if !matches!(
+            self.env.timeout(APPLY_TIMEOUT, applied.wait_for(|applied| *applied >= approval)).await,
+            Some(Ok(_))
+        ) {
             return Err(Refusal::new(code::BEHIND, "this node has not applied the log up to the membership change"));
         }
         let Some(approved) = self.machine.approved_members().await.map_err(stopped)? else { return Ok(()) };
@@ -253,7 +256,10 @@ mod tests {
         assert_eq!(lost(members(&[&[1, 2, 3]], &everybody), &everybody), Ok(vec![]));
         assert!(lost(members(&[&[1, 2, 3]], &everybody), &[1, 2, 3, 4]).is_err(), "an unapproved node joins");
         assert_eq!(lost(members(&[&[1, 2, 3]], &[1, 2, 3]), &[1, 2, 3]), Ok(vec![]));
-        assert!(lost(members(&[&[1, 2, 3]], &[1, 2, 3]), &[1, 2, 3, 4]).is_err(), "a member is removed without approval");
+        assert!(
+            lost(members(&[&[1, 2, 3]], &[1, 2, 3]), &[1, 2, 3, 4]).is_err(),
+            "a member is removed without approval"
+        );
         assert_eq!(lost(members(&[&[1, 2, 3], &[1, 2, 3, 4]], &[1, 2, 3, 4]), &[1, 2, 3, 4]), Ok(vec![]));
         assert_eq!(lost(members(&[&[1, 2, 3], &[1]], &[1, 2, 3, 4]), &[1, 2, 3, 4]), Ok(vec![2, 3]));
         assert_eq!(lost(members(&[&[1, 2, 3], &[1, 2]], &[1, 2, 3, 4]), &[1, 2, 4]), Ok(vec![]), "node 3 has left");

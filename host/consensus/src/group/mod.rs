@@ -1,16 +1,16 @@
 //! One AVS's Raft group on this host.
 
 mod election_check;
-mod transfer;
 mod health;
+mod heartbeater;
 mod leadership;
 mod log_check;
 mod membership;
 mod membership_check;
 mod propose;
-mod heartbeater;
 #[cfg(test)]
 pub(crate) mod tests;
+mod transfer;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,14 +35,14 @@ use crate::store::{Identity, Store};
 use crate::transport::rpc::{Call, CallReply, ProposeReply, Refusal, code};
 use crate::transport::{CallError, Lane, Transport};
 pub(crate) use election_check::ElectionCheck;
-pub(crate) use transfer::{NO, REACHES_VOTERS, YES};
 pub use health::{Health, PeerHealth, Role};
+pub(crate) use heartbeater::Heartbeater;
 pub use leadership::Leadership;
 use leadership::LeadershipWatcher;
 pub(crate) use log_check::LogCheck;
 use membership_check::MembershipCheck;
 pub(crate) use propose::Proposer;
-pub(crate) use heartbeater::Heartbeater;
+pub(crate) use transfer::{NO, REACHES_VOTERS, YES};
 
 /// Maximum number of entries per append. It is lower for groups that keep few entries behind a snapshot.
 const MAX_APPEND_ENTRIES: u64 = 256;

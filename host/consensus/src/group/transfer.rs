@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use super::Group;
 use super::leadership::step_down;
 use super::membership::progress;
-use crate::error::{TransferError, MembershipError};
+use crate::error::{MembershipError, TransferError};
 use crate::raft::Metrics;
 
 /// Resumes proposals on drop, including when the caller cancels the transfer.

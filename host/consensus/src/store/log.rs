@@ -128,7 +128,7 @@ impl Store {
         let loading = move || {
             let loaded = load::load(&db, &owner);
             // openraft is about to reserve 1.5 MB of buffers.
-            eigenshift_env::memory::give_back();
+            eigenshift_env::memory::trim_heap();
             loaded
         };
         let loaded = self.0.pool.run(loading).await.map_err(io::Error::other)?;

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use eigenshift_env::database::Journaled;
-use eigenshift_env::disk::{is_damage, remove_temporary};
+use eigenshift_env::disk::{is_corruption, remove_temporary};
 use eigenshift_env::{Env, Pool};
 use eigenshift_types::AvsId;
 use futures::FutureExt;
@@ -88,7 +88,7 @@ impl Store {
         let db = Journaled::open(env, &path, CACHE_BYTES, JOURNAL_BYTES, writer::replay)
             .and_then(|db| create_tables(&db).map(|()| db))
             .map_err(|source| match source {
-                redb::Error::Io(error) if !is_damage(&error) => Error::Io(error),
+                redb::Error::Io(error) if !is_corruption(&error) => Error::Io(error),
                 source => Error::Open { path, source },
             })?;
         let db = Arc::new(db);

@@ -137,7 +137,8 @@ impl Client {
     ) -> Result<Option<CallResult>, CallError> {
         let replies = {
             let mut batches = self.batches.lock();
-            let batch = batches.entry(Destination::new(to, Lane::Control)).or_insert_with(|| self.start_batch(to, timeout));
+            let batch =
+                batches.entry(Destination::new(to, Lane::Control)).or_insert_with(|| self.start_batch(to, timeout));
             if batch.heartbeats.contains_key(&heartbeat.group) {
                 return Ok(None);
             }

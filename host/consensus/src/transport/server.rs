@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use eigenshift_env::connections::{self, Origin, Place, Places};
+use eigenshift_env::connections::{self, ConnectionLimiter, ConnectionPermit, Origin};
 use eigenshift_env::{Env, Listener, Stream};
 use eigenshift_types::frame::{self, FrameError};
 use eigenshift_types::{AvsId, NodePublicKey};
@@ -58,7 +58,7 @@ pub(super) struct Server {
     tls: Option<TlsAcceptor>,
     stop: watch::Receiver<bool>,
     /// The connections of other hosts, by key. Without TLS, no host has a key.
-    hosts: Arc<Places<Option<NodePublicKey>>>,
+    hosts: Arc<ConnectionLimiter<Option<NodePublicKey>>>,
     reversed: Arc<Reversed>,
 }
 
@@ -70,7 +70,7 @@ impl Server {
         stop: watch::Receiver<bool>,
         reversed: Arc<Reversed>,
     ) -> Self {
-        let hosts = Places::new(&env, MAX_CONNECTIONS);
+        let hosts = ConnectionLimiter::new(&env, MAX_CONNECTIONS);
         Self { env, routes, tls, stop, hosts, reversed }
     }
 
@@ -92,7 +92,7 @@ impl Server {
     async fn serve_connection(
         self: &Arc<Self>,
         stream: Box<dyn Stream>,
-        handshake_permit: Place<Origin>,
+        handshake_permit: ConnectionPermit<Origin>,
     ) -> Result<(), String> {
         let (stream, key, is_reversed) = match &self.tls {
             None => (stream, None, false),

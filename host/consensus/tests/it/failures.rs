@@ -1,7 +1,7 @@
 //! Crashes, restarts and catching up.
 
 use bytes::Bytes;
-use eigenshift_consensus::{Error, TransferError, MAX_COMMAND_BYTES, ProposeError, Role};
+use eigenshift_consensus::{Error, MAX_COMMAND_BYTES, ProposeError, Role, TransferError};
 use eigenshift_types::NodeId;
 
 use crate::cluster::{Cluster, ClusterOptions, INVALID, NO_ELECTIONS, Node, soon};

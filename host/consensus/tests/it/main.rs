@@ -10,8 +10,8 @@
     reason = "a test fails by panicking"
 )]
 
+mod authentication;
 mod cluster;
 mod failures;
 mod members;
 mod outbound_only;
-mod authentication;

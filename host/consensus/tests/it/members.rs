@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use eigenshift_consensus::{AskError, TransferError, MembershipError};
+use eigenshift_consensus::{AskError, MembershipError, TransferError};
 use eigenshift_types::NodeId;
 use futures::FutureExt;
 

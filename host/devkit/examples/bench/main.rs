@@ -121,7 +121,7 @@ async fn leadership_transfer(env: &Env) -> Outcome<()> {
         let (number, from) = cluster.leader()?;
         let (_, to) = cluster.local.running().nth(number % OPERATORS).ok_or("a follower")?;
         let start = Instant::now();
-        from.group().hand_over(to.identity().node).await?;
+        from.group().transfer_leadership(to.identity().node).await?;
         let mut leadership = to.group().leadership();
         tokio::time::timeout(Duration::from_secs(60), leadership.wait_for(|leadership| leadership.ready)).await??;
         times.push(start.elapsed());

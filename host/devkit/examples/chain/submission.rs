@@ -62,7 +62,9 @@ pub async fn run(env: &Env, kind: Kind) {
 
     let others = new_operators(&chain, env, LARGE_SET_SIZE - OPERATORS).await;
     stream::iter(&others)
-        .for_each_concurrent(MAX_CONCURRENT_REGISTRATIONS, async |keys| avs.enrol(&setup(&chain, env, &keys.wallet), keys, TOKENS).await)
+        .for_each_concurrent(MAX_CONCURRENT_REGISTRATIONS, async |keys| {
+            avs.enrol(&setup(&chain, env, &keys.wallet), keys, TOKENS).await
+        })
         .await;
     avs.publish(&owner).await;
     let head = chain.head().await.unwrap().block;

@@ -99,7 +99,7 @@ fn main() -> ExitCode {
     if arguments.first().is_some_and(|first| first == stage::COMPILE) {
         return eigenshift_plugin::compile::child(std::env::args_os().skip(2));
     }
-    eigenshift_env::memory::keep_large_blocks_apart();
+    eigenshift_env::memory::pin_mmap_threshold();
     let numbers: Vec<f64> = arguments.iter().filter_map(|argument| argument.parse().ok()).collect();
     let number = |at: usize, default| numbers.get(at).copied().unwrap_or(default);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();

@@ -246,7 +246,7 @@ async fn lead(number: usize, hosted: &Hosted) {
     while !leadership.borrow_and_update().ready {
         if let Some(leader) = hosted.handles.iter().find(|handle| handle.leads()) {
             // This fails while another leadership change is in progress. The loop retries.
-            let _ = leader.group().hand_over(wanted.identity().node).await;
+            let _ = leader.group().transfer_leadership(wanted.identity().node).await;
         }
         let _ = tokio::time::timeout(Duration::from_millis(200), leadership.changed()).await;
     }

@@ -55,7 +55,10 @@ impl TryFrom<ExchangeTable> for Exchange {
     fn try_from(written: ExchangeTable) -> Result<Self, String> {
         let ExchangeTable { method, url, body, status, headers, returns, fails } = written;
         let method = method.map_or(Ok(Method::GET), |method| {
-            method.to_uppercase().parse().map_err(|_| format!("{method:?} is not an HTTP method: write one like GET or POST"))
+            method
+                .to_uppercase()
+                .parse()
+                .map_err(|_| format!("{method:?} is not an HTTP method: write one like GET or POST"))
         })?;
         let (target, after) = Target::of(&url).map_err(|why| format!("the url {url:?}: {why}"))?;
         let answer = match (returns, fails) {

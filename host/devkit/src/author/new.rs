@@ -120,7 +120,8 @@ mod tests {
         for valid in ["a", "my-avs", "x1", &"a".repeat(48)] {
             assert!(check(valid, Language::Rust).is_ok(), "{valid}");
         }
-        let invalid = ["", "-", "a-", "-a", "a--b", "A", "a_b", "1a", "a/b", "..", "a b", "é", "fn", "std", "use", "where"];
+        let invalid =
+            ["", "-", "a-", "-a", "a--b", "A", "a_b", "1a", "a/b", "..", "a b", "é", "fn", "std", "use", "where"];
         for invalid in invalid.into_iter().chain([&*"a".repeat(49)]) {
             assert_eq!(check(invalid, Language::Rust).unwrap_err().code(), "name-invalid", "{invalid}");
         }

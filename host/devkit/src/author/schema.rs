@@ -53,7 +53,10 @@ impl Schema {
         value.map(|value| value.abi_encode().into()).map_err(|_| {
             let named: Vec<String> =
                 fields.iter().map(|(name, kind)| format!("{kind} {name}").trim_end().to_owned()).collect();
-            format!("{text:?} is not a valid request for this plugin: write ({}), or its encoding after 0x", named.join(", "))
+            format!(
+                "{text:?} is not a valid request for this plugin: write ({}), or its encoding after 0x",
+                named.join(", ")
+            )
         })
     }
 
@@ -145,7 +148,10 @@ mod tests {
             assert_eq!(square.encode(text).as_ref(), Ok(&twelve), "{text}");
         }
         let why = square.encode("EUR").unwrap_err();
-        assert_eq!(why, "\"EUR\" is not a valid request for this plugin: write (uint256 number), or its encoding after 0x");
+        assert_eq!(
+            why,
+            "\"EUR\" is not a valid request for this plugin: write (uint256 number), or its encoding after 0x"
+        );
         let pair = Schema::of("(string name, address who) -> ()");
         let whole = ("EUR".to_owned(), Address::repeat_byte(7)).abi_encode();
         for text in [format!("EUR, {}", Address::repeat_byte(7)), format!("(\"EUR\", {})", Address::repeat_byte(7))] {

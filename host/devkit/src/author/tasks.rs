@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use eigenshift_chain::{Chain, Header};
-use eigenshift_env::files::{file, read_bounded, read_text, without_mark};
+use eigenshift_env::files::{file, read_bounded, read_text, without_bom};
 use eigenshift_plugin::manifest::{ConfigValue, Golden};
 use eigenshift_plugin::{SecretValue, Secrets, written};
 use eigenshift_types::ids::InvalidId;
@@ -389,7 +389,7 @@ impl Tasks {
     pub fn add_secrets(&mut self, files: &[(String, PathBuf)]) -> Result<(), AuthorError> {
         let read = |(name, path): &(String, PathBuf)| {
             let value = read_bounded(path, MAX_FILE_BYTES)?;
-            let value = SecretValue::new(Zeroizing::new(without_mark(&value).trim_ascii_end().to_vec()));
+            let value = SecretValue::new(Zeroizing::new(without_bom(&value).trim_ascii_end().to_vec()));
             Ok((name.clone(), value.map_err(|why| file(path, why))?))
         };
         let given = files.iter().map(read).collect::<Result<Vec<_>, AuthorError>>()?;
@@ -496,7 +496,7 @@ refused = "plugin-invalid-task"
             ("returns = \"0x02\"", "", ["line 9", "`returns` or `reverts`"]),
             ("request = \"EUR\"", "request = \"0x1\"", ["line 11", "two digits from 0 to f"]),
             ("key = \"0\"", "key = \"0\"\nother = 1", ["line 41", "other"]),
-            ("time = 12", "time = -1", ["line 13", "without a minus"]),
+            ("time = 12", "time = -1", ["line 13", "non-negative"]),
             ("time = 12", "refused = \"x\"", ["line 9", "keep one of them"]),
             ("feed = \"EUR/USD\"", "feed = [1]", ["line 3", "write text"]),
             ("not-a-real-one", "x", ["api-key", "bytes"]),

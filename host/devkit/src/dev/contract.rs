@@ -104,7 +104,10 @@ fn only_contract(mut artifact: Value) -> Result<Value, String> {
         (None, _) => Err("it has no contract with code: compile with `abi` and `bin`".to_owned()),
         (Some((last, ..)), false) => {
             let names: Vec<String> = all.into_iter().map(|(name, ..)| name).chain([last]).collect();
-            Err(format!("it has several contracts, {}: compile only the one that receives the answers", names.join(", ")))
+            Err(format!(
+                "it has several contracts, {}: compile only the one that receives the answers",
+                names.join(", ")
+            ))
         }
     }
 }

@@ -76,7 +76,9 @@ pub enum JoinError {
     #[error("the cluster has ledger version {0}, which your release of EigenShift does not support; upgrade your node")]
     TooOld(u32),
     /// A challenge is valid for one join, for one minute, and only at the member that issued it.
-    #[error("this node did not issue the challenge, or it was already used, or it is older than a minute; request a new one")]
+    #[error(
+        "this node did not issue the challenge, or it was already used, or it is older than a minute; request a new one"
+    )]
     UnknownChallenge,
     /// The message was changed after the operator signed it, or another account signed it.
     #[error("the operator's signature does not match the message")]
@@ -85,7 +87,9 @@ pub enum JoinError {
     #[error("block {0} is not among the newest blocks that this node sees; sign again with the current head")]
     StaleBlock(BlockRef),
     /// The request does not come from the node that the operator's join authorization names.
-    #[error("the proof was not signed by the node key in the join authorization; create the authorization on the joining node")]
+    #[error(
+        "the proof was not signed by the node key in the join authorization; create the authorization on the joining node"
+    )]
     BadProof,
     /// A join authorization is valid for one join, for seven days, and only until the operator joins with a newer one.
     #[error("the join authorization is no longer valid: {0}")]

@@ -295,7 +295,9 @@ impl AvsHandle {
             requests::RETRY => json(&self.retry_locally(read(body)?)?),
             requests::OPPOSES => json(&self.health.opposes(from, read(body)?)),
             requests::CAUSE => json(&self.creator.causes.trigger(&read(body)?)),
-            requests::RESPONSE if body.len() > MAX_RESPONSE_BYTES => Err(refusal("too-large", "the response is too large")),
+            requests::RESPONSE if body.len() > MAX_RESPONSE_BYTES => {
+                Err(refusal("too-large", "the response is too large"))
+            }
             requests::RESPONSE => {
                 let envelope = frame::from_canonical(body).map_err(|error| refusal("malformed", error))?;
                 let ack = self.collector.receive(envelope, Some(from)).await;

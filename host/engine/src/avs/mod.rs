@@ -46,12 +46,12 @@ use crate::rpc::requests::{RequestError, refusal};
 use crate::settings::{Ballot, Proposal, SettingsError};
 use crate::signing::evidence::EvidenceStore;
 use crate::tasks::aggregate::collect::{Collector, Rejection};
-use crate::tasks::common::observe::Observing;
+use crate::tasks::common::observe::ObservationService;
 use crate::tasks::create::TaskCreator;
 use crate::tasks::queue::Queue;
 use crate::tasks::respond::deliver::Ack;
 use crate::tasks::verify::backlog::Backlog;
-use crate::tasks::verify::endings::Endings;
+use crate::tasks::verify::endings::EndingApprover;
 use crate::telemetry::answers::Answers;
 use crate::telemetry::times::Times;
 pub use host::HostServices;
@@ -73,8 +73,8 @@ pub struct AvsHandle {
     times: Arc<Times>,
     joins: Arc<Joins>,
     ballot: Arc<Ballot>,
-    observing: Arc<Observing>,
-    endings: Arc<Endings>,
+    observing: Arc<ObservationService>,
+    endings: Arc<EndingApprover>,
     queue: Arc<Queue>,
     backlog: Arc<Backlog>,
     /// When each member last requested a leadership transfer from this node (monotonic).

@@ -130,7 +130,7 @@ impl AvsHandle {
     }
 
     pub(super) fn retry_locally(&self, id: Option<QuestionId>) -> Result<usize, RequestError> {
-        if self.ctx.leads() { Ok(self.queue.hurry(id)) } else { Err(TriggerError::NotLeader.into()) }
+        if self.ctx.leads() { Ok(self.queue.retry_now(id)) } else { Err(TriggerError::NotLeader.into()) }
     }
 
     /// Records that this node's operator wants to abandon a question. Returns how many more voters must agree.

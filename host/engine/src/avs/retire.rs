@@ -20,7 +20,8 @@ impl AvsHandle {
         loop {
             changes.borrow_and_update();
             // True if no other voter can take over. This node then shuts down while it is still the leader.
-            let must_lead = self.leads() && !ctx.group.hand_on().await && ctx.group.successors().is_empty();
+            let must_lead =
+                self.leads() && !ctx.group.transfer_to_successor().await && ctx.group.successors().is_empty();
             let node = ctx.identity.node;
             let is_busy = self.read(|state| state.live_tasks().any(|task| task.aggregator == node));
             if !is_busy && (must_lead || !self.leads()) {

@@ -37,23 +37,23 @@ use crate::signing::guard::{Guard, GuardError, Owner};
 use crate::tasks::aggregate::certify::Certifier;
 use crate::tasks::aggregate::collect::Collector;
 use crate::tasks::common::new_certificates::NewCertificates;
-use crate::tasks::common::observe::Observing;
-use crate::tasks::common::origin::Origins;
+use crate::tasks::common::observe::ObservationService;
+use crate::tasks::common::origin::OriginChecker;
 use crate::tasks::create::TaskCreator;
 use crate::tasks::create::triggers;
 use crate::tasks::queue::{Queue, cursor, retry};
 use crate::tasks::respond::Responder;
-use crate::tasks::respond::deliver::Courier;
+use crate::tasks::respond::deliver::ResponseSender;
 use crate::tasks::respond::prune;
-use crate::tasks::respond::sign::Keys;
+use crate::tasks::respond::sign::SigningKeys;
 use crate::tasks::runner::Runner;
 use crate::tasks::submit::Submitter;
 use crate::tasks::verify::audit::Audit;
 use crate::tasks::verify::backlog::Backlog;
-use crate::tasks::verify::endings::Endings;
+use crate::tasks::verify::endings::EndingApprover;
 use crate::telemetry::answers::Answers;
 use crate::telemetry::counters::Counters;
-use crate::util::json_file::NoteFile;
+use crate::util::json_file::JsonFile;
 
 /// How long an aggregator defers signature verification while it waits for enough responses for a certificate. One check then covers them
 /// all, which saves a small cluster a tenth of its CPU time.
@@ -139,7 +139,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     let evidence = Arc::new(io_pool.run(opening).await.map_err(|_| GuardError::Closed)??);
     let key = bls.clone();
     let operator_id = options.bls_pool.run(move || key.operator_id()).await.map_err(|_| StartError::Closed)?;
-    let file = |path| NoteFile { env: env.clone(), pool: io_pool.clone(), path };
+    let file = |path| JsonFile { env: env.clone(), pool: io_pool.clone(), path };
     let nonces = host.nonces(service.chain_id, sender.address());
     let configured = options.callbacks.bundle_digest();
     let ctx = Arc::new(AvsContext {
@@ -178,11 +178,14 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         reason: Mutex::default(),
         failure: Mutex::default(),
     });
-    let aggregating =
-        eigenshift_aggregation::Options { concurrency: env.threads.cores(), patience: VERIFY_DELAY, ..Default::default() };
+    let aggregating = eigenshift_aggregation::Options {
+        concurrency: env.threads.cores(),
+        batch_delay: VERIFY_DELAY,
+        ..Default::default()
+    };
     let (aggregation, events) = eigenshift_aggregation::Service::start(aggregating, env, ctx.bls_pool.clone());
     let collector = Collector::new(ctx.clone(), aggregation);
-    let observing = Arc::new(Observing::new(ctx.clone(), health.clone()));
+    let observing = Arc::new(ObservationService::new(ctx.clone(), health.clone()));
     let answers = Arc::new(Answers::default());
     let new_certificates = Arc::new(NewCertificates::default());
     let audit = Arc::new(Audit::new(ctx.clone(), health.clone()));
@@ -202,7 +205,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         joins: Arc::new(Joins::new(ctx.clone(), host.http.clone())),
         ballot: Arc::new(ballot),
         observing: observing.clone(),
-        endings: Arc::new(Endings::new(outbox.clone())),
+        endings: Arc::new(EndingApprover::new(outbox.clone())),
         queue: queue.clone(),
         backlog: backlog.clone(),
         rotations: Arc::default(),
@@ -210,7 +213,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     };
     ctx.group.on_ask(handle.request_handler());
 
-    let courier = Courier {
+    let courier = ResponseSender {
         ctx: ctx.clone(),
         collector: collector.clone(),
         http: host.http.clone(),
@@ -220,12 +223,12 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     let responder = Responder {
         ctx: ctx.clone(),
         account: wallet.address(),
-        keys: Keys { bls: bls.clone(), guard },
+        keys: SigningKeys { bls: bls.clone(), guard },
         courier,
         bundles: bundles.clone(),
         observing: observing.clone(),
         answers: answers.clone(),
-        origins: Origins::new(ctx.clone(), health.clone(), handle.creator.causes.clone()),
+        origins: OriginChecker::new(ctx.clone(), health.clone(), handle.creator.causes.clone()),
         audit: audit.clone(),
         queue: queue.clone(),
     };
@@ -247,13 +250,13 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     });
 
     // Tasks.
-    ctx.drive(runner.certifier.clone(), Certifier::run);
-    ctx.drive(runner, Runner::run);
-    ctx.drive(observing, Observing::run);
-    ctx.drive(ctx.clone(), prune::run);
-    ctx.drive((outbox, replaced.clone()), |(outbox, replaced)| reorgs::run(outbox, replaced));
+    ctx.spawn_supervised(runner.certifier.clone(), Certifier::run);
+    ctx.spawn_supervised(runner, Runner::run);
+    ctx.spawn_supervised(observing, ObservationService::run);
+    ctx.spawn_supervised(ctx.clone(), prune::run);
+    ctx.spawn_supervised((outbox, replaced.clone()), |(outbox, replaced)| reorgs::run(outbox, replaced));
     // Leadership. These loops keep state across terms, so they do not run as workers.
-    let sources = triggers::Sources {
+    let sources = triggers::TriggerSources {
         ctx: ctx.clone(),
         health: health.clone(),
         backlog: backlog.clone(),
@@ -262,31 +265,35 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         timers: options.timers,
         reorgs: replaced,
     };
-    ctx.drive(sources, triggers::run);
-    ctx.drive((queue.clone(), handle.creator.clone()), |(queue, creator)| retry::run(queue, creator));
-    ctx.drive(queue, cursor::run);
-    ctx.drive(ctx.clone(), stake::run);
-    ctx.drive(ctx.clone(), work::run);
-    ctx.drive(ctx.clone(), membership::run);
+    ctx.spawn_supervised(sources, triggers::run);
+    ctx.spawn_supervised((queue.clone(), handle.creator.clone()), |(queue, creator)| retry::run(queue, creator));
+    ctx.spawn_supervised(queue, cursor::run);
+    ctx.spawn_supervised(ctx.clone(), stake::run);
+    ctx.spawn_supervised(ctx.clone(), work::run);
+    ctx.spawn_supervised(ctx.clone(), membership::run);
     // Health, membership and settings.
-    ctx.drive((health.clone(), handle.funds.clone()), |(health, funds)| judge::run(health, funds));
-    ctx.drive(audit, Audit::run);
-    ctx.drive(backlog, Backlog::run);
-    ctx.drive(health.clone(), impeach::run);
-    ctx.drive(health.clone(), reach::run);
+    ctx.spawn_supervised((health.clone(), handle.funds.clone()), |(health, funds)| judge::run(health, funds));
+    ctx.spawn_supervised(audit, Audit::run);
+    ctx.spawn_supervised(backlog, Backlog::run);
+    ctx.spawn_supervised(health.clone(), impeach::run);
+    ctx.spawn_supervised(health.clone(), reach::run);
     let is_outbound_only = options.urls.is_outbound_only();
-    ctx.drive(health.clone(), move |health| inbound::run(health, is_outbound_only));
+    ctx.spawn_supervised(health.clone(), move |health| inbound::run(health, is_outbound_only));
     let bls = if let BlsKey::Elsewhere(signer) = bls { Some(signer) } else { None };
-    ctx.drive((health.clone(), sender, bls), |(health, sender, bls)| judge::watch_signers(health, sender, bls));
+    ctx.spawn_supervised((health.clone(), sender, bls), |(health, sender, bls)| {
+        judge::watch_signers(health, sender, bls)
+    });
     let new = NewUrls { urls: options.urls, statement: options.statement, wallet };
-    ctx.drive((ctx.clone(), health, host.http, new), |(ctx, health, http, new)| urls::publish(ctx, health, http, new));
-    ctx.drive(handle.ballot.clone(), Ballot::run);
+    ctx.spawn_supervised((ctx.clone(), health, host.http, new), |(ctx, health, http, new)| {
+        urls::publish(ctx, health, http, new)
+    });
+    ctx.spawn_supervised(handle.ballot.clone(), Ballot::run);
     // Plugin versions. Native logic has only one.
     if bundles.store.is_some() {
         let history = file(options.directory.join("versions.json"));
-        ctx.drive((bundles.clone(), history), |(bundles, history)| activate::run(bundles, history));
-        ctx.drive(bundles, shadow::run);
-        ctx.drive(ctx.clone(), disagreements::run);
+        ctx.spawn_supervised((bundles.clone(), history), |(bundles, history)| activate::run(bundles, history));
+        ctx.spawn_supervised(bundles, shadow::run);
+        ctx.spawn_supervised(ctx.clone(), disagreements::run);
     }
     Ok(handle)
 }

@@ -71,7 +71,8 @@ impl Admitted {
 pub async fn check_age(chain: &dyn Chain, join: &Join) -> Result<(), JoinError> {
     let head = chain.head().await.map_err(JoinError::not_now)?;
     let signed = chain.header_by_number(join.block.number).await.map_err(JoinError::not_now)?;
-    let signed = signed.ok_or_else(|| JoinError::not_now("the endpoint does not have the join authorization's block"))?;
+    let signed =
+        signed.ok_or_else(|| JoinError::not_now("the endpoint does not have the join authorization's block"))?;
     if signed.block != join.block {
         return Err(JoinError::OldStatement("its block is not on the chain"));
     }

@@ -188,7 +188,7 @@ impl AvsHandle {
             match caught(source.on_trigger(id.block(), &Trigger::Event(event))).await {
                 // The contract numbers the tasks.
                 Ok(TriggerPlan::Create(NewTask { index: Some(_), .. }) | TriggerPlan::Transact(_)) => return Ok(true),
-                Err(error) if error.may_pass() => undecided = Some((id, error)),
+                Err(error) if error.is_transient() => undecided = Some((id, error)),
                 _ => {}
             }
         }

@@ -15,14 +15,14 @@ use eigenshift_types::{B256, NodeId, NodeSignature, OperatorSet};
 use super::clean_up::{CleanUp, References};
 use super::load::{Loaded, Loads};
 use super::shadow::{Shadows, Verdict};
-use super::trial::{History, rollback_target, reason};
+use super::trial::{History, reason, rollback_target};
 use super::{Bundles, is_revoked, last_approved, proposed, wanted};
 use crate::context::{AvsContext, Backoff};
 use crate::leader::approvals;
 use crate::logic::versions::{BundleStore, LoadFailure};
 use crate::rpc::requests;
 use crate::rpc::requests::RequestError;
-use crate::util::json_file::NoteFile;
+use crate::util::json_file::JsonFile;
 
 /// This node's bundle state that is not in the ledger.
 struct LocalState {
@@ -175,7 +175,7 @@ fn holder(state: &State, local: &LocalState, digest: B256) -> Option<NodeId> {
     ready
         .iter()
         .filter(|node| **node != local.node && state.voters.contains(node))
-        .find(|node| state.is_fit(**node))
+        .find(|node| state.is_healthy(**node))
         .copied()
 }
 
@@ -202,7 +202,7 @@ struct CleanedAt {
 }
 
 /// Runs until the AVS stops. Native logic has no bundles.
-pub(crate) async fn run(bundles: Arc<Bundles>, file: NoteFile) {
+pub(crate) async fn run(bundles: Arc<Bundles>, file: JsonFile) {
     let Some(store) = bundles.store.clone() else { return };
     let ctx = Arc::clone(&bundles.ctx);
     let mut driver = Driver {
@@ -252,7 +252,7 @@ pub(crate) async fn run(bundles: Arc<Bundles>, file: NoteFile) {
 }
 
 /// Adds the active bundle to this node's history.
-async fn remember(ctx: &AvsContext, history: &mut History, file: &NoteFile) {
+async fn remember(ctx: &AvsContext, history: &mut History, file: &JsonFile) {
     let before = history.clone();
     ctx.ledger.read(|state| history.update(state));
     ctx.versions.left.lock().clone_from(&history.left);
@@ -470,7 +470,7 @@ async fn log_operator_set(ctx: &AvsContext) -> bool {
 }
 
 async fn transfer_leadership(ctx: &AvsContext, to: NodeId) -> bool {
-    match ctx.group.hand_over(to).await {
+    match ctx.group.transfer_leadership(to).await {
         Ok(()) => {
             ctx.counters.count("bundle-hand-over", "completed");
             true

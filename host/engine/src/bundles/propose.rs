@@ -34,7 +34,10 @@ async fn log(ledger: &LedgerClient, proposal: ProposeBundle) -> Result<(), Reque
 /// digest.
 pub(crate) async fn propose(bundles: &Bundles, bytes: Bytes, publication: Publication) -> Result<B256, RequestError> {
     let bundle = Bundle::from_bytes(&bytes).ok_or_else(|| {
-        RequestError::new("no-bundle", "invalid bundle: expected a 4-byte manifest length, the manifest, then the component")
+        RequestError::new(
+            "no-bundle",
+            "invalid bundle: expected a 4-byte manifest length, the manifest, then the component",
+        )
     })?;
     let store = store(bundles)?;
     let digest = bundle.digest();

@@ -6,7 +6,7 @@ use eigenshift_types::BlockRef;
 use crate::context::AvsContext;
 
 /// Maximum number of blocks by which a healthy endpoint may lag behind the others.
-pub(crate) const MOST_BEHIND: u64 = 64;
+pub(crate) const MAX_ENDPOINT_LAG_BLOCKS: u64 = 64;
 
 /// Depth at which a block counts as final on a chain that does not finalize blocks. Ethereum needs 64 to 96.
 const ASSUMED_FINAL_DEPTH: u64 = 128;

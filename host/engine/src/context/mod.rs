@@ -116,7 +116,7 @@ impl AvsContext {
     }
 
     /// Spawns a component that runs until the AVS stops, and restarts it if it panics.
-    pub fn drive<Part: Clone + Send + 'static, W: Future<Output = ()> + Send + 'static>(
+    pub fn spawn_supervised<Part: Clone + Send + 'static, W: Future<Output = ()> + Send + 'static>(
         self: &Arc<Self>,
         part: Part,
         work: impl Fn(Part) -> W + Send + 'static,

@@ -60,7 +60,9 @@ impl Verdict {
     /// A node that is left alone keeps the last agreed time for as long as the chain confirms it.
     fn after(self, before: Self, chain: Option<i64>) -> Self {
         match (self, before) {
-            (Self::Alone, Self::Agreed(time)) if chain.is_some_and(|chain| chain.abs_diff(time) < TOLERANCE_MS) => before,
+            (Self::Alone, Self::Agreed(time)) if chain.is_some_and(|chain| chain.abs_diff(time) < TOLERANCE_MS) => {
+                before
+            }
             _ => self,
         }
     }
@@ -105,7 +107,7 @@ fn own(clock: &dyn Clock) -> i64 {
 
 /// Describes a clock offset to the operator. `error_ms` is positive if the clock is ahead, and negative if it is behind.
 #[must_use]
-pub fn clock_complaint(error_ms: i64) -> String {
+pub fn describe_clock_skew(error_ms: i64) -> String {
     let seconds = (error_ms.unsigned_abs() + 500) / 1000;
     let side = if error_ms > 0 { "ahead of" } else { "behind" };
     format!("this machine's clock is {seconds} s {side} most members' clocks: correct it, and synchronize it with NTP")
@@ -121,7 +123,7 @@ impl Clocks {
 
     /// Describes the clock's offset, if it is out of tolerance.
     pub fn complaint(&self, clock: &dyn Clock) -> Option<String> {
-        self.error(clock).map(clock_complaint)
+        self.error(clock).map(describe_clock_skew)
     }
 
     /// Unix time in milliseconds, corrected to the majority's if this node's clock is wrong. None while the clocks are in dispute.
@@ -151,7 +153,10 @@ impl Clocks {
             let longest = if state.replies < others.len().min(2) { FEW_REPLIES_INTERVAL } else { POLL_INTERVAL };
             let has_more = std::mem::replace(&mut state.others, others.len()) < others.len().min(2);
             let holds_for = if has_more { Duration::ZERO } else { state.verdict.holds_for().min(longest) };
-            if state.asked.is_some_and(|(at, then)| now.saturating_sub(at) < holds_for && own.abs_diff(then) < CLOCK_JUMP_MS) {
+            if state
+                .asked
+                .is_some_and(|(at, then)| now.saturating_sub(at) < holds_for && own.abs_diff(then) < CLOCK_JUMP_MS)
+            {
                 return;
             }
             state.asked = Some((now, own));

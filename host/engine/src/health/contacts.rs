@@ -79,7 +79,8 @@ impl Contacts {
             return Some(format!("slow: it needs {:.1} s to reply", fastest.as_secs_f64()));
         }
         let late = round_trips.iter().filter(|time| **time >= *fastest + LATE_MARGIN).count();
-        (late >= LATE_REPLIES_THRESHOLD).then(|| format!("slow: {late} of its last {} replies were late", round_trips.len()))
+        (late >= LATE_REPLIES_THRESHOLD)
+            .then(|| format!("slow: {late} of its last {} replies were late", round_trips.len()))
     }
 
     /// Time since a member's last reply. None if it was never polled.

@@ -7,7 +7,7 @@ use eigenshift_types::NodePublicKey;
 use futures::future::join_all;
 use parking_lot::Mutex;
 
-use super::{REPLY_TIMEOUT, Health};
+use super::{Health, REPLY_TIMEOUT};
 use crate::rpc::requests;
 
 /// An endpoint that lags by this many blocks is behind.
@@ -90,7 +90,11 @@ mod tests {
 
     #[test]
     fn an_endpoint_is_behind_when_it_lacks_three_blocks_that_most_voters_have() {
-        assert_eq!(majority_head(vec![Some(7), Some(u64::MAX), Some(9)]), Some(9), "one Byzantine voter cannot move it");
+        assert_eq!(
+            majority_head(vec![Some(7), Some(u64::MAX), Some(9)]),
+            Some(9),
+            "one Byzantine voter cannot move it"
+        );
         assert_eq!(majority_head(vec![Some(7), None, Some(9), Some(8)]), Some(7));
         assert_eq!(majority_head(vec![Some(7), None, Some(9), None]), None);
         assert_eq!([6, 7].map(|own| lacks_blocks(own, 9)), [true, false]);

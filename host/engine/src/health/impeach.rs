@@ -12,7 +12,7 @@ use eigenshift_types::NodeId;
 use futures::future::join_all;
 
 use super::standstill::Standstill;
-use super::{REPLY_TIMEOUT, Health};
+use super::{Health, REPLY_TIMEOUT};
 use crate::rpc::requests;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -39,7 +39,9 @@ pub(crate) async fn run(health: Arc<Health>) {
             complain(&health, leader, why.clone());
             if health.may_leave(leader) && majority_agrees(&health, &voters, leader).await {
                 ctx.counters.count("leader", "left");
-                tracing::warn!("this node abandons its leader, node {leader}, and suspends it for a few minutes: {why}");
+                tracing::warn!(
+                    "this node abandons its leader, node {leader}, and suspends it for a few minutes: {why}"
+                );
                 health.accusations.lock().suspend(leader, ctx.now());
             }
         }

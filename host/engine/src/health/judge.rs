@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_chain::Signer;
-use eigenshift_ledger::command::Obstacle;
+use eigenshift_ledger::command::HealthIssue;
 use eigenshift_ledger::{Command, State};
 use eigenshift_types::NodeId;
 
 use super::heads::lacks_blocks;
-use super::{REPLY_TIMEOUT, Health};
+use super::{Health, REPLY_TIMEOUT};
 use crate::context::AvsContext;
 use crate::outbox::Funds;
 use crate::replication::ledger::CommandError;
@@ -58,21 +58,26 @@ pub(crate) async fn watch_signers(health: Arc<Health>, sender: Arc<dyn Signer>, 
     let env = &health.ctx.env;
     loop {
         let bls = async {
-            Some(env.timeout(SIGNER_CHECK_INTERVAL, bls.as_ref()?.health()).await.unwrap_or(Err("it does not reply".to_owned())))
+            Some(
+                env.timeout(SIGNER_CHECK_INTERVAL, bls.as_ref()?.health())
+                    .await
+                    .unwrap_or(Err("it does not reply".to_owned())),
+            )
         };
         let (sender, bls) = futures::join!(sender.health(), bls);
         if sender.is_none() && bls.is_none() {
             return;
         }
         let signers = [("sender", sender), ("bls", bls)].into_iter();
-        health.own.lock().signers = signers.filter_map(|(name, result)| Some((name.to_owned(), result?.err()))).collect();
+        health.own.lock().signers =
+            signers.filter_map(|(name, result)| Some((name.to_owned(), result?.err()))).collect();
         env.clock.sleep(SIGNER_CHECK_INTERVAL).await;
     }
 }
 
 impl Judge {
     /// Checks that query the endpoint come last, because an unresponsive endpoint would delay the report.
-    async fn own_issue(&mut self, health: &Health, funds: &Funds) -> Option<Obstacle> {
+    async fn own_issue(&mut self, health: &Health, funds: &Funds) -> Option<HealthIssue> {
         let ctx = &health.ctx;
         self.checks = self.checks.wrapping_add(1);
         let has_bundle = ctx.active_logic().is_some();
@@ -81,14 +86,14 @@ impl Judge {
             return known;
         }
         if !funds.can_pay().await {
-            return Some(Obstacle::NoFunds);
+            return Some(HealthIssue::NoFunds);
         }
         if self.checks.is_multiple_of(CHECKS_PER_COMPARISON) {
             self.compare_chains(health).await;
         }
         // Members of release 0.1 have no separate variant for a wrong clock.
         let is_wrong = health.clocks.error(ctx.env.clock.as_ref()).is_some();
-        (self.is_behind || is_wrong).then_some(Obstacle::ChainBehind)
+        (self.is_behind || is_wrong).then_some(HealthIssue::ChainBehind)
     }
 
     /// Compares this node's head with the others' heads at the previous comparison, so that differences in polling frequency do not matter.
@@ -123,23 +128,24 @@ async fn judge_others(health: &Health) {
     suspects.extend(health.own.lock().unreachable(now));
     let suspended = health.accusations.lock().suspended();
     // Older ledger versions have no more accurate variant.
-    let obstacle = if ctx.ledger.read(State::version) >= 4 { Obstacle::Obstructive } else { Obstacle::Unreachable };
+    let obstacle =
+        if ctx.ledger.read(State::version) >= 4 { HealthIssue::Obstructive } else { HealthIssue::Unreachable };
     for node in suspended.iter().filter(|_| is_voter) {
         report(ctx, *node, Some(obstacle)).await;
     }
     for node in suspects.difference(&suspended).copied() {
         let reached = ctx.group.ask(node, requests::HEAD, bytes::Bytes::new(), REPLY_TIMEOUT).await.is_ok();
         if reached {
-            health.own.lock().see_delivery(node, true, now);
+            health.own.lock().record_delivery(node, true, now);
         }
         if is_voter {
-            report(ctx, node, (!reached).then_some(Obstacle::Unreachable)).await;
+            report(ctx, node, (!reached).then_some(HealthIssue::Unreachable)).await;
         }
     }
 }
 
 /// Records this node's report about a member, unless the ledger already has it.
-async fn report(ctx: &AvsContext, node: NodeId, obstacle: Option<Obstacle>) {
+async fn report(ctx: &AvsContext, node: NodeId, obstacle: Option<HealthIssue>) {
     let own = ctx.identity.node;
     let known = ctx.ledger.read(|state| Some(state.members.get(&node)?.obstacles.get(&own).copied()));
     if known.is_none_or(|known| known == obstacle) {
@@ -150,7 +156,7 @@ async fn report(ctx: &AvsContext, node: NodeId, obstacle: Option<Obstacle>) {
 }
 
 /// Tells the operator about a report only once it is committed. Until then it has no effect, and is retried.
-fn trace_report(node: NodeId, obstacle: Option<Obstacle>, proposed: Result<(), CommandError>) {
+fn trace_report(node: NodeId, obstacle: Option<HealthIssue>, proposed: Result<(), CommandError>) {
     match (proposed, obstacle) {
         (Ok(()), Some(obstacle)) => tracing::warn!("node {node} can neither lead nor aggregate: {obstacle}"),
         (Ok(()), None) => tracing::info!("node {node} can lead and aggregate again"),
@@ -196,7 +202,7 @@ mod tests {
         let levels = |proposed: Result<(), CommandError>| {
             let seen = Arc::new(Mutex::new(Vec::new()));
             tracing::subscriber::with_default(Levels(Arc::clone(&seen)), || {
-                for obstacle in [Some(Obstacle::Stopping), None] {
+                for obstacle in [Some(HealthIssue::Stopping), None] {
                     trace_report(NodeId(1), obstacle, proposed.clone());
                 }
             });

@@ -25,7 +25,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_ledger::State;
-use eigenshift_ledger::command::Obstacle;
+use eigenshift_ledger::command::HealthIssue;
 use eigenshift_types::NodeId;
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -35,13 +35,13 @@ use crate::context::AvsContext;
 use crate::rpc::requests;
 use accusations::Accusations;
 use clocks::Clocks;
-pub use clocks::clock_complaint;
+pub use clocks::describe_clock_skew;
 pub(crate) use contacts::Contacts;
 use contacts::Latency;
 pub(crate) use heads::PeerHeads;
 use inbound::Silence;
+pub(crate) use own::ChainRead;
 use own::OwnHealth;
-pub(crate) use own::Reading;
 pub(crate) use reach::reaches;
 
 /// How long a member may take to reply to a simple request.
@@ -120,7 +120,7 @@ impl Health {
     }
 
     /// Whether this node knows of no reason why it could not lead.
-    pub fn is_fit(&self) -> bool {
+    pub fn is_healthy(&self) -> bool {
         self.own.lock().obstacle.is_none()
     }
 
@@ -130,7 +130,7 @@ impl Health {
 
     /// False while this node is unhealthy itself, because the leader may have no successor.
     fn may_leave(&self, leader: NodeId) -> bool {
-        self.is_fit() && self.accusations.lock().is_defiant(leader)
+        self.is_healthy() && self.accusations.lock().is_defiant(leader)
     }
 
     fn reason_against(&self, node: NodeId) -> Option<String> {
@@ -138,8 +138,8 @@ impl Health {
     }
 
     /// Records the outcome of a chain read. A node whose reads fail for several seconds reports itself as unhealthy.
-    pub fn see_reading(&self, reading: Reading, failure: Option<&str>) {
-        if self.own.lock().see_reading(reading, failure, self.ctx.now()) {
+    pub fn record_read(&self, reading: ChainRead, failure: Option<&str>) {
+        if self.own.lock().record_read(reading, failure, self.ctx.now()) {
             tracing::warn!("this node cannot read the chain data that tasks need: {}", failure.unwrap_or_default());
             self.changed.notify_one();
         }
@@ -201,7 +201,7 @@ impl Health {
         problems.extend(self.outbound_only_error.lock().clone());
         let complaint = self.clocks.complaint(ctx.env.clock.as_ref());
         let obstacle = self.own.lock().obstacle;
-        let is_named = |obstacle: &Obstacle| *obstacle == Obstacle::ChainBehind && complaint.is_some();
+        let is_named = |obstacle: &HealthIssue| *obstacle == HealthIssue::ChainBehind && complaint.is_some();
         problems.extend(obstacle.filter(|obstacle| !is_named(obstacle)).map(|obstacle| obstacle.to_string()));
         problems.extend(complaint);
         // Some chains produce blocks only on demand, so an old head is a fault only if others have newer blocks.

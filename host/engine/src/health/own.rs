@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use eigenshift_ledger::command::Obstacle;
+use eigenshift_ledger::command::HealthIssue;
 use eigenshift_types::{BlockRef, NodeId};
 
 /// How long a health issue must last before a node reports it.
@@ -14,7 +14,7 @@ const READ_FAILURE_COOLDOWN: Duration = Duration::from_secs(60);
 
 /// What a leader reads on the chain to create tasks.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Reading {
+pub(crate) enum ChainRead {
     Events,
     Operators,
 }
@@ -24,7 +24,7 @@ pub(crate) struct OwnHealth {
     /// Whether the operator is stopping the AVS on this node.
     pub is_stopping: bool,
     /// Why this node can neither lead nor aggregate, as it last reported.
-    pub obstacle: Option<Obstacle>,
+    pub obstacle: Option<HealthIssue>,
     /// Whether a request of this node or of another member did not reach the leader.
     pub leader_is_suspect: bool,
     /// The remote signers, each with its current error, if any.
@@ -33,7 +33,7 @@ pub(crate) struct OwnHealth {
     pub lacks_statement: bool,
     no_bundle_since: Option<Duration>,
     /// The reads that are failing, with the times of their first and latest failure.
-    failing: BTreeMap<Reading, (Duration, Duration)>,
+    failing: BTreeMap<ChainRead, (Duration, Duration)>,
     /// The error of a persistently failing read, and the time of the last attempt.
     read_failure: Option<(String, Duration)>,
     /// Members to which this node could not deliver responses, and since when.
@@ -44,20 +44,23 @@ pub(crate) struct OwnHealth {
 
 impl OwnHealth {
     /// The first health issue that is known without a request. The endpoint has been unresponsive for `chain_silent_for`.
-    pub(super) fn next(&mut self, has_bundle: bool, chain_silent_for: Duration, now: Duration) -> Option<Obstacle> {
+    pub(super) fn next(&mut self, has_bundle: bool, chain_silent_for: Duration, now: Duration) -> Option<HealthIssue> {
         self.no_bundle_since = (!has_bundle).then(|| self.no_bundle_since.unwrap_or(now));
         self.read_failure.take_if(|(_, tried)| now.saturating_sub(*tried) >= READ_FAILURE_COOLDOWN);
         let issues = [
-            (self.is_stopping, Obstacle::Stopping),
-            (chain_silent_for >= GRACE_PERIOD, Obstacle::ChainSilent),
-            (self.no_bundle_since.is_some_and(|since| now.saturating_sub(since) >= GRACE_PERIOD), Obstacle::NoBundle),
-            (self.read_failure.is_some(), Obstacle::ChainSilent),
+            (self.is_stopping, HealthIssue::Stopping),
+            (chain_silent_for >= GRACE_PERIOD, HealthIssue::ChainSilent),
+            (
+                self.no_bundle_since.is_some_and(|since| now.saturating_sub(since) >= GRACE_PERIOD),
+                HealthIssue::NoBundle,
+            ),
+            (self.read_failure.is_some(), HealthIssue::ChainSilent),
         ];
         issues.into_iter().find_map(|(holds, obstacle)| holds.then_some(obstacle))
     }
 
     /// Records the outcome of a chain read. Returns whether it caused a new health issue.
-    pub(super) fn see_reading(&mut self, reading: Reading, failure: Option<&str>, now: Duration) -> bool {
+    pub(super) fn record_read(&mut self, reading: ChainRead, failure: Option<&str>, now: Duration) -> bool {
         let Some(why) = failure else {
             self.failing.remove(&reading);
             return false;
@@ -66,7 +69,8 @@ impl OwnHealth {
         let recent = self.failing.get(&reading).filter(|(_, last)| now.saturating_sub(*last) <= READ_FAILURE_COOLDOWN);
         let since = recent.map_or(now, |(since, _)| *since);
         self.failing.insert(reading, (since, now));
-        now.saturating_sub(since) >= READ_FAILURE_GRACE_PERIOD && self.read_failure.replace((why.to_owned(), now)).is_none()
+        now.saturating_sub(since) >= READ_FAILURE_GRACE_PERIOD
+            && self.read_failure.replace((why.to_owned(), now)).is_none()
     }
 
     /// Returns whether the block is new.
@@ -84,7 +88,7 @@ impl OwnHealth {
     }
 
     /// Records whether a response or a probe from this node reached a member.
-    pub fn see_delivery(&mut self, to: NodeId, reached: bool, now: Duration) {
+    pub fn record_delivery(&mut self, to: NodeId, reached: bool, now: Duration) {
         if reached {
             self.unreachable.remove(&to);
         } else {
@@ -94,7 +98,10 @@ impl OwnHealth {
 
     /// The members to which deliveries have been failing for longer than the grace period.
     pub(super) fn unreachable(&self, now: Duration) -> impl Iterator<Item = NodeId> {
-        self.unreachable.iter().filter(move |(_, since)| now.saturating_sub(**since) >= GRACE_PERIOD).map(|(node, _)| *node)
+        self.unreachable
+            .iter()
+            .filter(move |(_, since)| now.saturating_sub(**since) >= GRACE_PERIOD)
+            .map(|(node, _)| *node)
     }
 
     /// Problems for the operator to fix. `up` holds the members that are not down. `is_stale`: the head is old, and others have newer
@@ -103,7 +110,10 @@ impl OwnHealth {
         let age = self.head_age(now).as_secs();
         let stale =
             is_stale.then(|| format!("the endpoint has had no new block for {age} s, and others have: check `rpc`"));
-        let read_failure = self.read_failure.iter().map(|(why, _)| format!("this node cannot read the chain data that tasks need: {why}"));
+        let read_failure = self
+            .read_failure
+            .iter()
+            .map(|(why, _)| format!("this node cannot read the chain data that tasks need: {why}"));
         let signers = self.signers.iter();
         let signers = signers.filter_map(|(name, why)| Some(format!("the {name} signer fails: {}", why.as_ref()?)));
         let unreachable = self.unreachable(now).filter(|node| up.contains(node));
@@ -126,10 +136,10 @@ mod tests {
         let mut own = OwnHealth::default();
         assert_eq!(own.next(false, at(1999), at(10_000)), None);
         assert_eq!(own.next(false, at(0), at(11_999)), None);
-        assert_eq!(own.next(false, at(0), at(12_000)), Some(Obstacle::NoBundle));
-        assert_eq!(own.next(false, at(2000), at(12_000)), Some(Obstacle::ChainSilent));
+        assert_eq!(own.next(false, at(0), at(12_000)), Some(HealthIssue::NoBundle));
+        assert_eq!(own.next(false, at(2000), at(12_000)), Some(HealthIssue::ChainSilent));
         own.is_stopping = true;
-        assert_eq!(own.next(true, at(2000), at(13_000)), Some(Obstacle::Stopping));
+        assert_eq!(own.next(true, at(2000), at(13_000)), Some(HealthIssue::Stopping));
         own.is_stopping = false;
         assert_eq!(own.next(false, at(0), at(14_000)), None, "it had the bundle a second ago");
     }
@@ -137,24 +147,27 @@ mod tests {
     #[test]
     fn a_leader_that_cannot_read_for_five_seconds_leaves_tasks_to_others_for_a_minute() {
         let mut own = OwnHealth::default();
-        let mut see = |reading, failure, ms| own.see_reading(reading, failure, at(ms));
-        assert!(!see(Reading::Events, Some("no logs"), 0) && !see(Reading::Events, None, 1000));
-        assert!(!see(Reading::Events, Some("no logs"), 2000) && !see(Reading::Events, Some("no logs"), 6999));
-        assert!(!see(Reading::Operators, None, 6999), "that says nothing about events");
-        assert!(see(Reading::Events, Some("no logs"), 7000) && !see(Reading::Events, Some("no logs"), 8000));
-        assert_eq!(own.problems(&BTreeSet::new(), false, at(8000)), ["this node cannot read the chain data that tasks need: no logs"]);
-        assert_eq!([67_999, 68_000].map(|ms| own.next(true, at(0), at(ms))), [Some(Obstacle::ChainSilent), None]);
+        let mut see = |reading, failure, ms| own.record_read(reading, failure, at(ms));
+        assert!(!see(ChainRead::Events, Some("no logs"), 0) && !see(ChainRead::Events, None, 1000));
+        assert!(!see(ChainRead::Events, Some("no logs"), 2000) && !see(ChainRead::Events, Some("no logs"), 6999));
+        assert!(!see(ChainRead::Operators, None, 6999), "that says nothing about events");
+        assert!(see(ChainRead::Events, Some("no logs"), 7000) && !see(ChainRead::Events, Some("no logs"), 8000));
+        assert_eq!(
+            own.problems(&BTreeSet::new(), false, at(8000)),
+            ["this node cannot read the chain data that tasks need: no logs"]
+        );
+        assert_eq!([67_999, 68_000].map(|ms| own.next(true, at(0), at(ms))), [Some(HealthIssue::ChainSilent), None]);
     }
 
     #[test]
     fn two_failed_reads_are_a_health_issue_only_if_at_most_a_minute_apart() {
         let issue_after = |ms| {
             let mut own = OwnHealth::default();
-            own.see_reading(Reading::Operators, Some("no state"), at(0));
-            own.see_reading(Reading::Operators, Some("no state"), at(ms));
+            own.record_read(ChainRead::Operators, Some("no state"), at(0));
+            own.record_read(ChainRead::Operators, Some("no state"), at(ms));
             own.next(true, at(0), at(ms))
         };
-        assert_eq!([60_000, 60_001, 7_200_000].map(issue_after), [Some(Obstacle::ChainSilent), None, None]);
+        assert_eq!([60_000, 60_001, 7_200_000].map(issue_after), [Some(HealthIssue::ChainSilent), None, None]);
     }
 
     #[test]
@@ -164,7 +177,7 @@ mod tests {
         for (node, reached, ms) in
             [(2, false, 1000), (3, false, 1000), (4, false, 1000), (2, false, 2000), (3, true, 2000)]
         {
-            own.see_delivery(NodeId(node), reached, at(ms));
+            own.record_delivery(NodeId(node), reached, at(ms));
         }
         assert!(own.problems(&up, false, at(2999)).is_empty());
         assert_eq!(own.problems(&up, false, at(3000)), ["it cannot deliver its responses to node 2"]);

@@ -46,7 +46,9 @@ impl Standstill {
         *self = Self::default();
         if progress.is_due {
             ctx.counters.count("leader", "left");
-            tracing::warn!("this node abandons its leader, whose leadership transfer is overdue, and suspends it for a few minutes");
+            tracing::warn!(
+                "this node abandons its leader, whose leadership transfer is overdue, and suspends it for a few minutes"
+            );
             health.accusations.lock().suspend(leader, now);
         } else {
             let why = format!("it has led for {} s, or no task has started or ended for that long", lasts.as_secs());

@@ -47,7 +47,9 @@ pub(crate) async fn collect<E: From<AskError>>(
         // Without this check, a malicious voter that replies first could invalidate every command.
         let key = ctx.ledger.read(|state: &State| state.members.get(&voter).map(|member| *member.key()));
         if !key.is_some_and(|key| key.verifies(&signed, &signature)) {
-            return Err(AskError::NoAnswer { node: voter, why: "its signature does not match the claim".to_owned() }.into());
+            return Err(
+                AskError::NoAnswer { node: voter, why: "its signature does not match the claim".to_owned() }.into()
+            );
         }
         Ok((voter, signature))
     };

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use eigenshift_consensus::PeerHealth;
-use eigenshift_ledger::command::{Command, ComplaintKind, Obstacle};
+use eigenshift_ledger::command::{Command, ComplaintKind, HealthIssue};
 use eigenshift_ledger::rotation;
 use eigenshift_ledger::settings::{Expiry, Mode, Order, Policy};
 use eigenshift_ledger::state::{Complaints, TaskId};
@@ -12,7 +12,7 @@ use eigenshift_ledger::{Member, Phase, State, Task};
 use eigenshift_types::{BlockRef, NodeId, Outcome, TaskIndex};
 
 use crate::context::Timeouts;
-use crate::context::blocks::MOST_BEHIND;
+use crate::context::blocks::MAX_ENDPOINT_LAG_BLOCKS;
 use crate::util::since::Since;
 
 /// The leader's inputs other than the ledger.
@@ -91,7 +91,7 @@ pub(super) fn next(
 pub(super) fn next_check_delay(state: &State, view: &LeaderView, local: &LeaderState, timeouts: &Timeouts) -> Duration {
     let is_busy = state.rotation.is_moving()
         || state.checkpoint.0 > local.digest_index
-        || state.members.keys().any(|node| !state.is_fit(*node) && !state.is_outbound_only(*node))
+        || state.members.keys().any(|node| !state.is_healthy(*node) && !state.is_outbound_only(*node))
         || state.unsettled_tasks().next().is_some();
     if is_busy {
         return timeouts.tick;
@@ -151,7 +151,7 @@ fn reassign_idle(state: &State, view: &LeaderView, local: &mut LeaderState, time
     };
     let moves = state.unsettled_tasks().filter(is_idle).filter_map(|task| {
         let next = next_aggregator(state, view.node, task, true);
-        (next != task.aggregator && state.is_fit(next)).then(|| assign(task, next, true))
+        (next != task.aggregator && state.is_healthy(next)).then(|| assign(task, next, true))
     });
     moves.collect()
 }
@@ -176,7 +176,7 @@ fn expire(state: &State, view: &LeaderView, local: &mut LeaderState, timeouts: &
                 let reference = task.spec.reference_block.number;
                 let head = view.head.number;
                 // A faulty leader may have named a block that the chain reaches in a thousand years.
-                let is_far = reference > head.saturating_add(MOST_BEHIND);
+                let is_far = reference > head.saturating_add(MAX_ENDPOINT_LAG_BLOCKS);
                 if head >= reference.saturating_add(blocks) {
                     (Outcome::Expired, Some(view.head))
                 } else if is_far && lasted >= timeouts.idle_after {
@@ -194,19 +194,19 @@ fn expire(state: &State, view: &LeaderView, local: &mut LeaderState, timeouts: &
 
 /// Reassigns tasks whose aggregator is down, unhealthy or no longer a member.
 fn reassign_orphans(state: &State, leader: NodeId) -> Vec<Command> {
-    let orphans = state.unsettled_tasks().filter(|task| !state.is_fit(task.aggregator));
+    let orphans = state.unsettled_tasks().filter(|task| !state.is_healthy(task.aggregator));
     let moves = orphans.filter_map(|task| {
         let aggregator = state.members.get(&task.aggregator);
         let is_gone = aggregator.is_none_or(|member| member.down);
         // A node that is shutting down drains its own tasks.
         let is_ending =
-            aggregator.is_some_and(|member| member.obstacles.get(&task.aggregator) == Some(&Obstacle::Stopping));
+            aggregator.is_some_and(|member| member.obstacles.get(&task.aggregator) == Some(&HealthIssue::Stopping));
         if is_ending && !is_gone {
             return None;
         }
         let next = next_aggregator(state, leader, task, false);
         // An unhealthy aggregator keeps the task if no other member is healthy.
-        (is_gone || state.is_fit(next)).then(|| assign(task, next, false))
+        (is_gone || state.is_healthy(next)).then(|| assign(task, next, false))
     });
     moves.collect()
 }

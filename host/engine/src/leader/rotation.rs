@@ -48,7 +48,7 @@ pub(super) async fn choose_next(ctx: &AvsContext) {
             Err(error) => {
                 ctx.counters.count("rotation", error.code());
                 tracing::warn!("the plugin did not choose the next leader: {error}");
-                if error.may_pass() {
+                if error.is_transient() {
                     return;
                 }
                 next_in_turn

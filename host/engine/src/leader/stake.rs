@@ -22,7 +22,7 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
             && let Some(voter) = better_voter(&ctx).await
         {
             tracing::warn!("this leader reaches too little stake, and transfers leadership to node {voter}");
-            if let Err(error) = ctx.group.hand_over(voter).await {
+            if let Err(error) = ctx.group.transfer_leadership(voter).await {
                 tracing::debug!("leadership transfer failed: {error}");
             }
         }
@@ -38,7 +38,8 @@ async fn better_voter(ctx: &AvsContext) -> Option<NodeId> {
         missing_stake(set, quorums, reached.iter().copied())?;
         let members = state.members.iter().map(|(node, member)| (*node, member.operator()));
         let missing: Vec<(NodeId, Address)> = members.filter(|(_, operator)| !reached.contains(operator)).collect();
-        let voters = state.voters.iter().copied().filter(|voter| *voter != ctx.identity.node && state.is_fit(*voter));
+        let voters =
+            state.voters.iter().copied().filter(|voter| *voter != ctx.identity.node && state.is_healthy(*voter));
         Some((set.clone(), quorums.clone(), missing, voters.collect::<Vec<_>>()))
     })?;
     missing

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use eigenshift_consensus::{Peer, PeerHealth};
-use eigenshift_ledger::command::{ComplaintKind, Obstacle};
+use eigenshift_ledger::command::{ComplaintKind, HealthIssue};
 use eigenshift_ledger::settings::{Expiry, Mode, Order, Policy, Settings};
 use eigenshift_ledger::{Command, State};
 use eigenshift_testing::ledger::{Sim, block, sign_hash};
@@ -46,7 +46,8 @@ impl Leader {
         let answered = PeerHealth { voter: true, silent_for: Some(Duration::ZERO) };
         let peers = sim.operators.iter().map(|operator| (operator.node, answered.clone())).collect();
         let now = Duration::from_secs(100);
-        let view = LeaderView { node: sim.operators[0].node, peers, head: block(10), first_seen: Since::default(), now };
+        let view =
+            LeaderView { node: sim.operators[0].node, peers, head: block(10), first_seen: Since::default(), now };
         let mut local = LeaderState::default();
         local.lead(1, now);
         Self { sim, local, view }
@@ -144,8 +145,9 @@ fn a_leader_is_up_though_it_does_not_hear_itself() {
 fn a_member_that_could_not_be_elected_stays_down_during_its_cooldown() {
     let mut leader = Leader::with(|_| {});
     let node = leader.node(3);
-    let mut marks =
-        |in_cooldown: bool| next(leader.sim.state(), &leader.view, &mut leader.local, &TIMEOUTS, |_| in_cooldown)[0].clone();
+    let mut marks = |in_cooldown: bool| {
+        next(leader.sim.state(), &leader.view, &mut leader.local, &TIMEOUTS, |_| in_cooldown)[0].clone()
+    };
     assert!(matches!(marks(true), Command::Down { .. }));
     leader.log(&[Command::Down { node }]);
     assert_eq!(leader.after(0), [Command::Up { node }]);
@@ -164,17 +166,17 @@ fn tasks_are_reassigned_from_a_missing_or_unhealthy_aggregator_but_not_a_stoppin
         commands.iter().any(moves)
     };
     let unhealthy = |obstacle| Command::Fitness { node, obstacle: Some(obstacle) };
-    leader.sim.log_as(aggregator, &unhealthy(Obstacle::Stopping));
+    leader.sim.log_as(aggregator, &unhealthy(HealthIssue::Stopping));
     assert_eq!(leader.after(0), []);
-    leader.sim.log_as(aggregator, &unhealthy(Obstacle::NoFunds));
+    leader.sim.log_as(aggregator, &unhealthy(HealthIssue::NoFunds));
     assert!(moves(leader.after(0)));
     // If nobody is fit, it keeps the task.
     for other in 0..4 {
-        let fitness = Command::Fitness { node: leader.node(other), obstacle: Some(Obstacle::NoFunds) };
+        let fitness = Command::Fitness { node: leader.node(other), obstacle: Some(HealthIssue::NoFunds) };
         leader.sim.log_as(other, &fitness);
     }
     assert_eq!((leader.after(0), leader.after(20)), (vec![], vec![]));
-    leader.sim.log_as(aggregator, &unhealthy(Obstacle::Stopping));
+    leader.sim.log_as(aggregator, &unhealthy(HealthIssue::Stopping));
     leader.log(&[Command::Down { node }]);
     leader.hears(aggregator, Some(9));
     assert!(moves(leader.after(0)));
@@ -214,12 +216,11 @@ fn an_idle_task_goes_to_the_next_in_the_ring_and_an_orphan_by_the_clusters_order
     let mut state = leader.sim.state().clone();
     let mut goes_to = |state: &State, seconds| {
         leader.view.now += Duration::from_secs(seconds);
-        next(state, &leader.view, &mut leader.local, &TIMEOUTS, |_| false).into_iter().find_map(
-            |command| match command {
-                Command::Assign { task, aggregator, .. } if task == index => Some(aggregator),
-                _ => None,
-            },
-        )
+        next(state, &leader.view, &mut leader.local, &TIMEOUTS, |_| false).into_iter().find_map(|command| match command
+        {
+            Command::Assign { task, aggregator, .. } if task == index => Some(aggregator),
+            _ => None,
+        })
     };
     goes_to(&state, 0);
     let mut idle = BTreeSet::new();
@@ -252,7 +253,9 @@ fn a_transaction_intent_holds_its_task_for_90_seconds_however_often_it_or_the_le
 fn an_aggregator_that_claims_to_stop_keeps_its_task_no_longer_than_an_idle_one() {
     let mut leader = Leader::with(|_| {});
     let (index, operator) = leader.create_for_another();
-    leader.sim.log_as(operator, &Command::Fitness { node: leader.node(operator), obstacle: Some(Obstacle::Stopping) });
+    leader
+        .sim
+        .log_as(operator, &Command::Fitness { node: leader.node(operator), obstacle: Some(HealthIssue::Stopping) });
     assert_eq!((leader.after(0), leader.after(14)), (vec![], vec![]));
     assert!(matches!(leader.after(1)[..], [Command::Assign { task, .. }] if task == index));
 }
@@ -341,7 +344,7 @@ fn what_frees_tasks_is_logged_before_what_moves_leadership() {
     });
     let (_, aggregator) = leader.create_for_another();
     assert_eq!(leader.after(0), []);
-    let fitness = Command::Fitness { node: leader.node(aggregator), obstacle: Some(Obstacle::NoFunds) };
+    let fitness = Command::Fitness { node: leader.node(aggregator), obstacle: Some(HealthIssue::NoFunds) };
     leader.sim.log_as(aggregator, &fitness);
     let silent = (1..4).find(|operator| *operator != aggregator).unwrap();
     leader.hears(silent, Some(5));
@@ -369,7 +372,7 @@ fn a_leader_without_work_sleeps_until_the_next_member_can_be_down_or_the_next_ro
     assert_eq!(leader.sleeps(), Duration::from_secs(2));
     leader.view.now += Duration::from_secs(59);
     assert_eq!(leader.sleeps(), Duration::from_secs(1));
-    let unhealthy = Command::Fitness { node: leader.node(1), obstacle: Some(Obstacle::NoFunds) };
+    let unhealthy = Command::Fitness { node: leader.node(1), obstacle: Some(HealthIssue::NoFunds) };
     leader.sim.log_as(1, &unhealthy);
     assert_eq!(leader.sleeps(), TIMEOUTS.tick);
     leader.sim.log_as(1, &Command::Fitness { node: leader.node(1), obstacle: None });

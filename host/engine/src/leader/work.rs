@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use eigenshift_consensus::HandOverError;
+use eigenshift_consensus::TransferError;
 use eigenshift_ledger::Command;
 use eigenshift_ledger::state::TaskId;
 use eigenshift_types::NodeId;
@@ -114,11 +114,11 @@ impl Endings {
     }
 }
 
-fn outcome(result: &Result<(), HandOverError>) -> &'static str {
+fn outcome(result: &Result<(), TransferError>) -> &'static str {
     match result {
         Ok(()) => "completed",
         Err(
-            HandOverError::InFlight | HandOverError::NotLeader | HandOverError::Stopped | HandOverError::Elsewhere(_),
+            TransferError::InFlight | TransferError::NotLeader | TransferError::Stopped | TransferError::Elsewhere(_),
         ) => "superseded",
         Err(_) => "failed",
     }
@@ -138,7 +138,7 @@ impl Successors {
             ctx.counters.count("hand-over", "failed");
             return self.start_cooldown(next, &"it does not reach more than half of the voters", ctx.now());
         }
-        let result = ctx.group.hand_over(next).await;
+        let result = ctx.group.transfer_leadership(next).await;
         ctx.counters.count("hand-over", outcome(&result));
         if let Some(command) = self.note(next, &result, ctx.now())
             && let Err(error) = ctx.ledger.propose(&command).await
@@ -148,13 +148,13 @@ impl Successors {
     }
 
     /// Records the outcome of a transfer. Returns the command that marks the member as down after [`MAX_TRANSFER_ATTEMPTS`] failures.
-    fn note(&mut self, next: NodeId, result: &Result<(), HandOverError>, now: Duration) -> Option<Command> {
+    fn note(&mut self, next: NodeId, result: &Result<(), TransferError>, now: Duration) -> Option<Command> {
         match result {
             Ok(()) => {
                 self.failed.clear();
                 self.unelected.remove(&next);
             }
-            Err(error @ HandOverError::TimedOut(_)) => self.start_cooldown(next, error, now),
+            Err(error @ TransferError::TimedOut(_)) => self.start_cooldown(next, error, now),
             Err(error) if outcome(result) == "failed" => {
                 tracing::warn!("leadership transfer failed: {error}");
                 let failed = self.failed.entry(next).or_default();
@@ -172,7 +172,8 @@ impl Successors {
     /// Whether a member reaches enough voters to be elected, or did a moment ago.
     async fn can_win(&mut self, ctx: &AvsContext, next: NodeId) -> bool {
         let clock = &ctx.env.clock;
-        if self.electable_at.get(&next).is_some_and(|since| clock.monotonic().saturating_sub(*since) < ELECTABILITY_TTL) {
+        if self.electable_at.get(&next).is_some_and(|since| clock.monotonic().saturating_sub(*since) < ELECTABILITY_TTL)
+        {
             return true;
         }
         let can_win = ctx.group.can_win(next).await;
@@ -185,8 +186,12 @@ impl Successors {
     /// Starts a member's cooldown.
     fn start_cooldown(&mut self, next: NodeId, why: &dyn std::fmt::Display, now: Duration) {
         self.electable_at.remove(&next);
-        let length = self.unelected.get(&next).map_or(INITIAL_COOLDOWN, |cooldown| (cooldown.length * 2).min(MAX_COOLDOWN));
-        tracing::warn!("node {next} is excluded from leadership for {} s: {why}; check its connections", length.as_secs());
+        let length =
+            self.unelected.get(&next).map_or(INITIAL_COOLDOWN, |cooldown| (cooldown.length * 2).min(MAX_COOLDOWN));
+        tracing::warn!(
+            "node {next} is excluded from leadership for {} s: {why}; check its connections",
+            length.as_secs()
+        );
         self.unelected.insert(next, Cooldown { length, end: now + length });
     }
 }
@@ -200,16 +205,16 @@ mod tests {
         let mut successors = Successors::default();
         let node = NodeId(2);
         let at = Duration::from_secs;
-        let silent = Err(HandOverError::Unreachable { node, silent_for: None });
+        let silent = Err(TransferError::Unreachable { node, silent_for: None });
         let mut note = |result: &_, now| successors.note(node, result, at(now));
         assert_eq!((note(&silent, 0), note(&silent, 1)), (None, None));
-        assert_eq!(note(&Err(HandOverError::Elsewhere(NodeId(3))), 1), None, "that is no failure");
+        assert_eq!(note(&Err(TransferError::Elsewhere(NodeId(3))), 1), None, "that is no failure");
         assert_eq!(note(&silent, 2), Some(Command::Down { node }));
         assert_eq!(note(&silent, 3), None, "it counts from the beginning");
 
-        assert_eq!(note(&Err(HandOverError::TimedOut(node)), 10), None);
+        assert_eq!(note(&Err(TransferError::TimedOut(node)), 10), None);
         assert_eq!([69, 70].map(|now| successors.in_cooldown(node, at(now))), [true, false]);
-        successors.note(node, &Err(HandOverError::TimedOut(node)), at(100));
+        successors.note(node, &Err(TransferError::TimedOut(node)), at(100));
         assert_eq!([219, 220].map(|now| successors.in_cooldown(node, at(now))), [true, false]);
         successors.note(node, &Ok(()), at(200));
         assert!(!successors.in_cooldown(node, at(201)));

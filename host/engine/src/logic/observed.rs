@@ -18,12 +18,12 @@ use crate::chain::operator_sets::missing_stake;
 use crate::replication::ledger::Identity;
 
 /// How long a node repeats its value for a trigger, so that a leader cannot ask again until it gets a value that it likes.
-pub(crate) const KEPT: Duration = Duration::from_secs(60);
+pub(crate) const VALUE_LIFETIME: Duration = Duration::from_secs(60);
 /// Maximum age of a value that the leader accepts. Allows for some clock skew.
-pub(crate) const OLDEST_GATHERED: Duration = Duration::from_secs(75);
+pub(crate) const MAX_GATHERED_AGE: Duration = Duration::from_secs(75);
 /// Maximum age of a value in a task to which operators respond. It is well above the leader's limit, so that no observer can choose a
 /// timestamp that the leader accepts and the others reject.
-pub(crate) const OLDEST_LOGGED: Duration = Duration::from_secs(120);
+pub(crate) const MAX_LOGGED_AGE: Duration = Duration::from_secs(120);
 
 /// Marks a request that contains observations.
 const PREFIX: &[u8] = b"eigenshift observed v1";
@@ -34,7 +34,7 @@ const REQUEST_OVERHEAD_BYTES: usize = PREFIX.len() + 9;
 
 /// The observation request that the leader sends to all members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Asked {
+pub struct ObservationRequest {
     pub trigger: TriggerId,
     /// The plugin's own request.
     pub request: Bytes,
@@ -43,7 +43,7 @@ pub struct Asked {
     pub bundle: B256,
 }
 
-impl Asked {
+impl ObservationRequest {
     pub(crate) fn of(trigger: &TriggerId, spec: &TaskSpec, request: Bytes) -> Self {
         let TaskSpec { reference_block, reference_time, bundle_digest: bundle, .. } = *spec;
         Self { trigger: trigger.clone(), request, reference_block, reference_time, bundle }
@@ -55,9 +55,9 @@ impl Asked {
     }
 }
 
-/// A member's reply to [`Asked`].
+/// A member's reply to [`ObservationRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Given {
+pub struct SignedObservation {
     /// When the member observed the value, in Unix milliseconds.
     pub at: u64,
     pub value: Bytes,
@@ -76,7 +76,7 @@ pub struct Entry {
     pub node: NodeId,
     /// Index of the node's operator in the task's operator set.
     pub position: usize,
-    pub given: Given,
+    pub given: SignedObservation,
 }
 
 /// The request of a task with observations.
@@ -110,8 +110,11 @@ impl Observed {
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (request, entries): (Bytes, Vec<Packed>) = frame::from_canonical(bytes.strip_prefix(PREFIX)?).ok()?;
-        let unpack =
-            |(node, position, at, value, signature)| Entry { node, position, given: Given { at, value, signature } };
+        let unpack = |(node, position, at, value, signature)| Entry {
+            node,
+            position,
+            given: SignedObservation { at, value, signature },
+        };
         Some(Self { request, entries: entries.into_iter().map(unpack).collect() })
     }
 
@@ -125,8 +128,9 @@ impl Observed {
         };
         entries.sort_by_cached_key(|entry| Reverse(set.operators.get(entry.position).map(share)));
         let mut capacity = capacity.saturating_sub(REQUEST_OVERHEAD_BYTES + request.len());
-        entries
-            .retain(|entry| capacity.checked_sub(VALUE_OVERHEAD_BYTES + entry.given.value.len()).map(|left| capacity = left).is_some());
+        entries.retain(|entry| {
+            capacity.checked_sub(VALUE_OVERHEAD_BYTES + entry.given.value.len()).map(|left| capacity = left).is_some()
+        });
         entries.sort_by_key(|entry| entry.position);
         Self { request, entries }
     }
@@ -152,7 +156,7 @@ pub(crate) type Author = (Address, NodePublicKey);
 
 /// The validation rules for the observations of one task.
 pub(crate) struct Rules<'a> {
-    /// See [`Asked::digest`].
+    /// See [`ObservationRequest::digest`].
     pub question: B256,
     pub set: &'a OperatorSet,
     pub quorums: &'a Quorums,
@@ -165,7 +169,7 @@ pub(crate) struct Rules<'a> {
 impl Rules<'_> {
     /// Validates one observation.
     pub fn check_one(&self, entry: &Entry, (operator, key): Author) -> Result<(), &'static str> {
-        let Given { at, value, signature } = &entry.given;
+        let SignedObservation { at, value, signature } = &entry.given;
         if self.set.operators.get(entry.position).is_none_or(|record| record.address != operator) {
             return Err("it has the position of another operator");
         }
@@ -196,7 +200,8 @@ impl Rules<'_> {
             return Err(format!("there are too few observers: {missing}"));
         }
         entries.iter().try_for_each(|entry| {
-            let checked = author(entry.node).ok_or("it is not a member").and_then(|author| self.check_one(entry, author));
+            let checked =
+                author(entry.node).ok_or("it is not a member").and_then(|author| self.check_one(entry, author));
             checked.map_err(|why| format!("node {}: {why}", entry.node))
         })
     }
@@ -217,7 +222,7 @@ mod tests {
         let at = NOW - age;
         let value = Bytes::from(vec![7; bytes]);
         let signature = observer.key.sign(&signed(B256::repeat_byte(question), observer.node, at, &value));
-        Entry { node: observer.node, position, given: Given { at, value, signature } }
+        Entry { node: observer.node, position, given: SignedObservation { at, value, signature } }
     }
 
     #[test]
@@ -225,7 +230,7 @@ mod tests {
         let sim = Sim::with(|_| {});
         let set = &sim.set;
         let quorums = &sim.spec(0).quorums;
-        let rules = Rules { question: B256::ZERO, set, quorums, max_bytes: 8, now: NOW, oldest: OLDEST_LOGGED };
+        let rules = Rules { question: B256::ZERO, set, quorums, max_bytes: 8, now: NOW, oldest: MAX_LOGGED_AGE };
         let author = |node| sim.state().members.get(&node).map(|member| (member.operator(), *member.key()));
         let valid = |position| entry(&sim, position, 0, 120_000, 8);
         let changed = |given| Entry { given, ..valid(2) };
@@ -240,8 +245,8 @@ mod tests {
             (vec![entry(&sim, 2, 0, 0, 9)], "longer"),
             (vec![entry(&sim, 2, 0, 120_001, 8)], "too old"),
             (vec![entry(&sim, 2, 1, 0, 8)], "signature"),
-            (vec![changed(Given { at: NOW, ..valid(2).given })], "signature"),
-            (vec![changed(Given { value: Bytes::new(), ..valid(2).given })], "signature"),
+            (vec![changed(SignedObservation { at: NOW, ..valid(2).given })], "signature"),
+            (vec![changed(SignedObservation { value: Bytes::new(), ..valid(2).given })], "signature"),
         ] {
             let error = rules.check(&[vec![valid(0), valid(1)], third].concat(), author).unwrap_err();
             assert!(error.contains(why), "{why}: {error}");
@@ -255,7 +260,8 @@ mod tests {
             |stake: u64| OperatorRecord { stakes: vec![Stake::from(U256::from(stake))], ..set.operators[0].clone() };
         set.operators = (1..=200).map(record).collect();
         for (bytes, count) in [(32, 200), (256, 188), (4096, 15)] {
-            let given = Given { at: u64::MAX, value: vec![1; bytes].into(), signature: NodeSignature::default() };
+            let given =
+                SignedObservation { at: u64::MAX, value: vec![1; bytes].into(), signature: NodeSignature::default() };
             let entries = (0..200).map(|position| Entry { node: NodeId(u64::MAX), position, given: given.clone() });
             let observed = Observed::fitting(vec![2; 32].into(), entries.collect(), &set, 64 * 1024);
             assert!(observed.entries.iter().map(|entry| entry.position).eq(200 - count..200), "{bytes} bytes");
@@ -266,7 +272,7 @@ mod tests {
 
     #[test]
     fn the_bytes_of_a_request_with_observations_never_change() {
-        let given = Given { at: 3, value: vec![4].into(), signature: NodeSignature::default() };
+        let given = SignedObservation { at: 3, value: vec![4].into(), signature: NodeSignature::default() };
         let observed =
             Observed { request: vec![9].into(), entries: vec![Entry { node: NodeId(1), position: 2, given }] };
         let expected =

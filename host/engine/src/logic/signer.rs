@@ -15,10 +15,10 @@ pub trait Signer: Send + Sync {
 }
 
 /// Signs nothing. Used for dry runs that only determine what the logic would sign.
-pub(crate) struct Rehearsal;
+pub(crate) struct DryRunSigner;
 
 #[async_trait]
-impl Signer for Rehearsal {
+impl Signer for DryRunSigner {
     async fn sign(&self, _: &Signable) -> Result<Bytes, SignError> {
         Ok(Bytes::new())
     }

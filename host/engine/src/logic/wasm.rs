@@ -13,7 +13,7 @@ use eigenshift_types::logic::{
 use eigenshift_types::{Address, B256, BlockRef, Bytes, EventLog, OperatorId, Service, U256};
 use tokio::sync::Semaphore;
 
-use super::signer::{Rehearsal, Signer};
+use super::signer::{DryRunSigner, Signer};
 use super::versions::ShadowLogic;
 use super::{Callbacks, Observer, OperatorDirectory, Rotation, TaskSource, TaskSubmission, Timer, answer};
 
@@ -127,7 +127,7 @@ impl ShadowLogic for WasmCallbacks {
             }
             own.push(Observation { operator_id: OperatorId::default(), stakes: vec![U256::from(1)], value });
         }
-        answer(self, task, if seen.is_empty() { &own } else { seen }, &Rehearsal).await
+        answer(self, task, if seen.is_empty() { &own } else { seen }, &DryRunSigner).await
     }
 }
 

@@ -35,8 +35,8 @@ use crate::replication::ledger::CommandError;
 pub(crate) use funds::Funds;
 pub(crate) use nonces::Nonces;
 use nonces::Sent;
-use records::{TxRecord, Records, intent_nonces};
 pub(crate) use records::{PendingTx, ReplacedTx};
+use records::{Records, TxRecord, intent_nonces};
 
 /// A transaction is abandoned after this many maximum backoff intervals without a check.
 const ABANDON_AFTER_BACKOFFS: u32 = 3;
@@ -90,7 +90,7 @@ impl Outbox {
         logic.check_transaction(&transaction).inspect_err(|error| {
             self.ctx.counters.count("transaction", error.code());
             tracing::error!(bundle = %logic.bundle_digest(), code = error.code(), "transaction refused: {error}");
-            if error.is_operators() {
+            if error.is_operator_policy() {
                 self.funds.cannot_pay(error.clone().into());
             }
         })?;

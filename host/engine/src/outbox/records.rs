@@ -153,10 +153,7 @@ mod tests {
         assert_eq!(add(&sim, 4).1, [1, 3, 4], "an earlier one of the task may still be mined");
         let sender = sim.state().tasks[&0].intents[0].sender;
         let [first, second] = [0, 1].map(|operator| sim.operators[operator].node);
-        assert_eq!(
-            [sender, Address::repeat_byte(99)].map(|own| intent_nonces(sim.state(), first, own).len()),
-            [2, 0]
-        );
+        assert_eq!([sender, Address::repeat_byte(99)].map(|own| intent_nonces(sim.state(), first, own).len()), [2, 0]);
         sim.log_as(
             0,
             &eigenshift_ledger::Command::Assign { task: 0, aggregator: second, assignment_epoch: 1, idle: true },

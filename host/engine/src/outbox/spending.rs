@@ -12,7 +12,7 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::util::json_file::NoteFile;
+use crate::util::json_file::JsonFile;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
@@ -172,7 +172,7 @@ fn cost(transaction: &SignedTransaction) -> Amount {
 
 /// Counts what one AVS's transactions cost. The total is persisted across restarts.
 pub(crate) struct Spending {
-    file: NoteFile,
+    file: JsonFile,
     pub limit: Amount,
     day: Mutex<Day>,
     /// Held while a transaction is checked and counted.
@@ -180,7 +180,7 @@ pub(crate) struct Spending {
 }
 
 impl Spending {
-    pub async fn open(file: NoteFile, limit: Amount) -> Self {
+    pub async fn open(file: JsonFile, limit: Amount) -> Self {
         let day = Mutex::new(file.read().await.unwrap_or_default());
         Self { file, limit, day, counting: tokio::sync::Mutex::default() }
     }

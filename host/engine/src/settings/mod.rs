@@ -32,13 +32,13 @@ use crate::context::AvsContext;
 use crate::leader::approvals;
 use crate::rpc::requests;
 use crate::status::ProposedSettings;
-use crate::util::json_file::NoteFile;
+use crate::util::json_file::JsonFile;
 use keys::differences;
 pub use keys::{deadline_key, keys};
 pub use rules::{Proposal, SettingsError, deadline_problem};
 
 /// Default cooldown: after a settings change, a node signs no further change for this long.
-pub const PAUSE: Duration = Duration::from_secs(600);
+pub const DEFAULT_COOLDOWN: Duration = Duration::from_secs(600);
 
 /// The release that is assumed for a member that does not support the [`SettingsApproval`] request.
 pub const FIRST_RELEASE: &str = "0.1.0";
@@ -54,7 +54,7 @@ const MAX_LOG_LINES: u32 = 32;
 
 /// A member's release, and the settings proposal that it approves, if any.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stance {
+pub struct SettingsApproval {
     pub release: String,
     /// The ledger versions that the release supports.
     pub ledger: RangeInclusive<u32>,
@@ -79,7 +79,7 @@ struct PersistedState {
 struct BallotState {
     own: PersistedState,
     /// The latest approval of each member, including this node. The signatures have been verified.
-    by_member: BTreeMap<NodeId, Stance>,
+    by_member: BTreeMap<NodeId, SettingsApproval>,
     lines: BTreeMap<NodeId, u32>,
     /// The latest revision, and when this process first saw it (monotonic).
     seen: (u64, Duration),
@@ -90,7 +90,7 @@ struct BallotState {
 /// Tracks the members' approvals of settings changes.
 pub(crate) struct Ballot {
     ctx: Arc<AvsContext>,
-    file: tokio::sync::Mutex<NoteFile>,
+    file: tokio::sync::Mutex<JsonFile>,
     cooldown: Duration,
     /// Never read the ledger while holding this lock.
     known: Mutex<BallotState>,
@@ -111,10 +111,13 @@ fn with_deadline(state: &State, settings: &Settings) -> Proposal {
 }
 
 impl Ballot {
-    pub async fn open(ctx: Arc<AvsContext>, file: NoteFile, cooldown: Duration) -> Self {
+    pub async fn open(ctx: Arc<AvsContext>, file: JsonFile, cooldown: Duration) -> Self {
         let cluster = ctx.identity.cluster;
         let own = file.read::<PersistedState>().await.filter(|own| own.cluster == cluster);
-        let known = BallotState { own: own.unwrap_or(PersistedState { cluster, ..PersistedState::default() }), ..BallotState::default() };
+        let known = BallotState {
+            own: own.unwrap_or(PersistedState { cluster, ..PersistedState::default() }),
+            ..BallotState::default()
+        };
         Self { ctx, file: file.into(), cooldown, known: known.into(), updated: Notify::new() }
     }
 
@@ -140,17 +143,18 @@ impl Ballot {
         self.cooldown.saturating_sub(now.saturating_sub(known.seen.1))
     }
 
-    pub fn approval(&self) -> Stance {
+    pub fn approval(&self) -> SettingsApproval {
         let approves = self.known.lock().own.approves.clone();
         let approves = approves.filter(|proposal| self.ctx.ledger.read(|state| proposal.check(state).is_ok()));
         let signable = approves.as_ref().filter(|proposal| self.cooldown_left(proposal.revision - 1).is_zero());
         let signature = signable.map(|proposal| approvals::sign(&self.ctx, claim(proposal)));
-        Stance { release: env!("CARGO_PKG_VERSION").to_owned(), ledger: LEDGER_VERSIONS, approves, signature }
+        SettingsApproval { release: env!("CARGO_PKG_VERSION").to_owned(), ledger: LEDGER_VERSIONS, approves, signature }
     }
 
     /// Records the approval that another member sent. Returns `None` if the body is invalid or the sender is not a member.
     pub fn receive(&self, from: NodeId, body: &[u8]) -> Option<()> {
-        let mut approval: Stance = serde_json::from_slice(Some(body).filter(|body| body.len() <= MAX_APPROVAL_BYTES)?).ok()?;
+        let mut approval: SettingsApproval =
+            serde_json::from_slice(Some(body).filter(|body| body.len() <= MAX_APPROVAL_BYTES)?).ok()?;
         approval.release = approval.release.chars().filter(char::is_ascii_graphic).take(32).collect();
         let key = self.ctx.ledger.read(|state| state.members.get(&from).map(|member| *member.key()))?;
         let identity = self.ctx.identity;
@@ -161,7 +165,7 @@ impl Ballot {
         Some(())
     }
 
-    fn record(&self, node: NodeId, approval: Stance) {
+    fn record(&self, node: NodeId, approval: SettingsApproval) {
         let (before, should_log) = self.ctx.ledger.read(|state| {
             let mut known = self.known.lock();
             if !known.by_member.contains_key(&node) {
@@ -185,7 +189,9 @@ impl Ballot {
             let digest = proposal.digest();
             let changes = differences(&now, &proposal).join("; ");
             tracing::info!(target: "eigenshift::audit", event = "settings-approval", node = node.0, %digest, changes);
-            tracing::info!("node {node} approves a settings change ({changes}): `eigenshift cluster settings` shows more");
+            tracing::info!(
+                "node {node} approves a settings change ({changes}): `eigenshift cluster settings` shows more"
+            );
         }
     }
 
@@ -201,7 +207,7 @@ impl Ballot {
                 Ok(reply) => self.receive(node, &reply)?,
                 Err(AskError::Refused { code, .. }) if code == requests::UNKNOWN => {
                     let release = FIRST_RELEASE.to_owned();
-                    self.record(node, Stance { release, ledger: 2..=2, approves: None, signature: None });
+                    self.record(node, SettingsApproval { release, ledger: 2..=2, approves: None, signature: None });
                 }
                 Err(_) => return None,
             }
@@ -219,8 +225,8 @@ impl Ballot {
     /// The proposals that are valid as the next settings, with their approvers.
     pub fn proposed(&self, state: &State) -> Vec<ProposedSettings> {
         let cooldown = self.cooldown_left(state.settings_revision);
-        let cooldown =
-            (!cooldown.is_zero()).then(|| format!("the cooldown after the last change has {} s left", cooldown.as_secs() + 1));
+        let cooldown = (!cooldown.is_zero())
+            .then(|| format!("the cooldown after the last change has {} s left", cooldown.as_secs() + 1));
         let known = self.known.lock();
         let mut all = BTreeMap::new();
         for (node, approval) in known.by_member.iter().filter(|(node, _)| state.members.contains_key(node)) {
@@ -352,7 +358,8 @@ impl Ballot {
         if let Some(own) = self.approval().approves {
             self.survey().await;
             self.log(own).await;
-        } else if let Some(upgrade) = self.find(is_upgrade).filter(|next| cooldown.is_zero() && next.revision != declined)
+        } else if let Some(upgrade) =
+            self.find(is_upgrade).filter(|next| cooldown.is_zero() && next.revision != declined)
         {
             let waits = self.approve_upgrade(upgrade).await.err();
             self.known.lock().upgrade_waits =
@@ -366,7 +373,7 @@ impl Ballot {
     /// Approves the next ledger version if that would halt no live member. Installing a release counts as the operator's consent.
     async fn approve_upgrade(&self, upgrade: Proposal) -> Result<(), String> {
         let replied = self.survey().await.into_iter();
-        let knows = |approval: &Stance| approval.ledger.contains(&upgrade.settings.ledger_version);
+        let knows = |approval: &SettingsApproval| approval.ledger.contains(&upgrade.settings.ledger_version);
         let knowing = replied.map(|node| (node, self.known.lock().by_member.get(&node).is_some_and(knows))).collect();
         let set = self.ctx.operator_sets.newest(&upgrade.settings).await.map_err(|error| error.to_string())?;
         if let Some(why) = self.ctx.ledger.read(|state| rules::auto_upgrade_blocker(state, &set, &knowing)) {
@@ -389,7 +396,8 @@ impl Ballot {
         let voters = self.ctx.ledger.read(|state| state.voters.clone());
         let signature = |voter: &NodeId| {
             let known = self.known.lock();
-            let approval = known.by_member.get(voter).filter(|approval| approval.approves.as_ref() == Some(&proposal))?;
+            let approval =
+                known.by_member.get(voter).filter(|approval| approval.approves.as_ref() == Some(&proposal))?;
             Some((*voter, approval.signature?))
         };
         let approvals: Vec<_> = voters.iter().filter_map(signature).collect();

@@ -192,7 +192,10 @@ pub(super) fn auto_upgrade_blocker(state: &State, set: &OperatorSet, knows: &BTr
         return Some(format!("node {node} has not reported that it supports the version"));
     }
     let mut quorums = state.settings.as_ref()?.quorums.clone();
-    quorums.thresholds.iter_mut().for_each(|threshold| *threshold = threshold.saturating_add(UPGRADE_STAKE_MARGIN).min(100));
+    quorums
+        .thresholds
+        .iter_mut()
+        .for_each(|threshold| *threshold = threshold.saturating_add(UPGRADE_STAKE_MARGIN).min(100));
     let operators = knows.keys().filter_map(|node| Some(state.members.get(node)?.operator()));
     missing_stake(set, &quorums, operators).map(|missing| format!("too few members support the version: {missing}"))
 }
@@ -272,7 +275,10 @@ mod tests {
             sim.log_as(0, &Command::Down { node: sim.operators[3].node });
             assert_eq!(agrees(&sim, 3), is_enough);
             let answers = sim.operators.iter().map(|operator| operator.node).zip([true, true, true, false]).collect();
-            assert!(auto_upgrade_blocker(sim.state(), &sim.set, &answers).is_some(), "it is up, although a malicious leader marked it as down");
+            assert!(
+                auto_upgrade_blocker(sim.state(), &sim.set, &answers).is_some(),
+                "it is up, although a malicious leader marked it as down"
+            );
         }
     }
 }

@@ -92,7 +92,7 @@ impl Outcomes {
     pub fn report_new(&mut self, ctx: &AvsContext, answers: &Answers, times: &Times) {
         let (ended, closed): (Vec<Ended>, Vec<Closed>) = ctx.ledger.read(|state| {
             let before = std::mem::replace(self, Self::after(state));
-            times.look(state, state.ended_since(before.ends), ctx.now());
+            times.update(state, state.ended_since(before.ends), ctx.now());
             let ended = state.ended_since(before.ends).filter_map(|task| Ended::of(state, task, ctx.operator_id));
             let count = usize::try_from(self.closings.saturating_sub(before.closings)).unwrap_or(usize::MAX);
             (ended.collect(), state.queue.closed.iter().rev().take(count).copied().collect())

@@ -9,14 +9,14 @@ use serde::de::DeserializeOwned;
 const MAX_BYTES: u64 = 1 << 20;
 
 #[derive(Clone)]
-pub(crate) struct NoteFile {
+pub(crate) struct JsonFile {
     pub env: Env,
     /// Threads that may block on disk I/O.
     pub pool: Pool,
     pub path: PathBuf,
 }
 
-impl NoteFile {
+impl JsonFile {
     /// Returns none if the file is missing or cannot be read. The AVS must be able to run without it.
     pub async fn read<T: DeserializeOwned>(&self) -> Option<T> {
         let disk = self.env.disk.clone();

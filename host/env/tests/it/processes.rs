@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use eigenshift_env::confine::forbid_core_dumps;
-use eigenshift_env::processes::{Command, Ending, Finished, MAX_ERRORS, OsProcesses, Scripted};
+use eigenshift_env::processes::{Command, Ending, Finished, MAX_STDERR_BYTES, OsProcesses, Scripted};
 use eigenshift_env::{Env, Processes, sim};
 use rustix::process::{DumpableBehavior, dumpable_behavior};
 
@@ -76,7 +76,7 @@ fn output_and_errors_are_bounded() {
     assert_eq!((finished.ending, finished.output.len()), (Ending::TooMuchOutput, 0));
     let finished = run(Command { max_output: 4, ..shell("printf 1234; head -c 1000000 /dev/zero >&2") });
     assert_eq!((finished.ending, finished.output.len()), (Ending::Code(0), 4));
-    assert_eq!(finished.errors.len(), MAX_ERRORS);
+    assert_eq!(finished.errors.len(), MAX_STDERR_BYTES);
 }
 
 #[test]
@@ -107,7 +107,11 @@ fn a_missing_program_is_an_error() {
 fn a_scripted_program_has_the_same_limits() {
     let programs = Scripted::default();
     programs.install("/bin/compiler", |command: &Command| {
-        Ok(Finished { ending: Ending::Code(0), output: command.input.clone(), errors: vec![b'e'; 2 * MAX_ERRORS] })
+        Ok(Finished {
+            ending: Ending::Code(0),
+            output: command.input.clone(),
+            errors: vec![b'e'; 2 * MAX_STDERR_BYTES],
+        })
     });
     let command = |input: &[u8]| Command {
         program: "/bin/compiler".into(),
@@ -118,7 +122,7 @@ fn a_scripted_program_has_the_same_limits() {
     let finished = programs.run(command(b"abc")).unwrap();
     assert_eq!(
         (finished.ending, finished.output, finished.errors.len()),
-        (Ending::Code(0), b"abc".to_vec(), MAX_ERRORS)
+        (Ending::Code(0), b"abc".to_vec(), MAX_STDERR_BYTES)
     );
     assert_eq!(programs.run(command(b"abcd")).unwrap().ending, Ending::TooMuchOutput);
 }

@@ -43,7 +43,8 @@ pub(super) fn propose(state: &mut State, context: Context, bundle: ProposeBundle
     if sequence != state.activations {
         return Err(invalid("another bundle was activated since the publisher signed; sign the proposal again"));
     }
-    if shadow.is_some_and(|shadow| !(1..=MAX_SHADOW_TASKS).contains(&shadow.tasks) || shadow.differences > shadow.tasks) {
+    if shadow.is_some_and(|shadow| !(1..=MAX_SHADOW_TASKS).contains(&shadow.tasks) || shadow.differences > shadow.tasks)
+    {
         return Err(invalid("a shadow test needs 1 to 10,000 tasks, and at most as many differences"));
     }
     let publisher = publication.publisher(&cluster.service, digest);

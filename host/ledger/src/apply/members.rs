@@ -101,7 +101,8 @@ pub(super) fn bootstrap(
 fn check_bootstrap(context: Context, signed: &SignedCommand, bootstrap: &Bootstrap) -> Result<(), Refusal> {
     context.leader_only()?;
     let message = &bootstrap.join.join;
-    if context.author != BOOTSTRAP_NODE || !signed.is_signed_by(&message.node_key, message.cluster_id, bootstrap.epoch) {
+    if context.author != BOOTSTRAP_NODE || !signed.is_signed_by(&message.node_key, message.cluster_id, bootstrap.epoch)
+    {
         return Err(Refusal::BadSignature);
     }
     if message.service != bootstrap.service {

@@ -115,7 +115,10 @@ fn signed_command(
     let command = signed.command().ok().filter(|command| command.since() <= version);
     let Some(command) = command else { return Ok(Refusal::UnknownCommand.into()) };
     match author.commands.take(signed.id) {
-        Seen::New if state.size > FULL_STATE_BYTES && (signed.body.len() > SMALL_COMMAND_BYTES || starts_new_work(&command)) => {
+        Seen::New
+            if state.size > FULL_STATE_BYTES
+                && (signed.body.len() > SMALL_COMMAND_BYTES || starts_new_work(&command)) =>
+        {
             author.commands.refuse(signed.id);
             Ok(Refusal::TooLarge { what: "the ledger's state with this command" }.into())
         }

@@ -15,7 +15,7 @@ use crate::reply::{Accepted, Refusal, Reply};
 use crate::rotation::{self, RingMember};
 use crate::settings::{Expiry, Mode, Order, Policy, Settings};
 use crate::state::{
-    Fault, MAX_ANNOUNCED, MAX_INDEX_STEP, Phase, PlannedTask, State, Task, TaskId, TriggerId, push_bounded,
+    Fault, MAX_INDEX_STEP, MAX_INTENTS, Phase, PlannedTask, State, Task, TaskId, TriggerId, push_bounded,
 };
 
 const MAX_PLANS: usize = 64;
@@ -117,7 +117,7 @@ pub(super) fn plan(state: &mut State, context: Context, plan: PlanTask) -> Resul
     if txs.contains(&plan.tx) {
         return Err(Refusal::InvalidIntent { why: "it was announced before" });
     }
-    if txs.len() >= MAX_ANNOUNCED {
+    if txs.len() >= MAX_INTENTS {
         return Err(Refusal::InvalidIntent { why: "64 transactions were announced for this plan, which is the limit" });
     }
     txs.push(plan.tx);
@@ -450,7 +450,7 @@ pub(super) fn intent(state: &mut State, context: Context, intent: Intent) -> Res
             why: "its sender differs from that of an earlier one, or its nonce is lower",
         });
     }
-    if task.intents.len() >= MAX_ANNOUNCED {
+    if task.intents.len() >= MAX_INTENTS {
         // From version 4, a previous aggregator cannot exhaust the limit for the next one.
         let former = task.intents.iter().position(|known| known.assignment_epoch != intent.assignment_epoch);
         let why = "64 transactions were announced for this task, which is the limit";

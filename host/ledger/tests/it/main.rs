@@ -10,8 +10,8 @@
 mod authors;
 mod bundles;
 mod endings;
-mod health;
 mod golden;
+mod health;
 mod lifecycle;
 mod outbound_only;
 mod properties;

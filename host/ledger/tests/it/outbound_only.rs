@@ -41,7 +41,8 @@ fn an_outbound_only_member_has_no_turn_even_if_nobody_else_is_healthy() {
         assert_eq!(close_ports(&mut sim, 1), "accepted");
         assert_eq!([Mode::Assignment, Mode::Leadership].map(|mode| has_turn(&sim, 1, mode)), [expected; 2]);
         for operator in 0..4 {
-            let unhealthy = Command::Fitness { node: sim.operators[operator].node, obstacle: Some(HealthIssue::NoFunds) };
+            let unhealthy =
+                Command::Fitness { node: sim.operators[operator].node, obstacle: Some(HealthIssue::NoFunds) };
             must(&mut sim, operator, &unhealthy);
         }
         assert_eq!([0, 1].map(|operator| has_turn(&sim, operator, Mode::Assignment)), [true, expected]);

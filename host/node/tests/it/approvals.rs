@@ -1,7 +1,7 @@
 //! Bundles that wait for an operator's approval.
 
 use eigenshift_ledger::State;
-use eigenshift_ledger::command::Obstacle;
+use eigenshift_ledger::command::HealthIssue;
 use eigenshift_node::{Approval, Logic};
 use eigenshift_plugin::Grants;
 use eigenshift_testing::cluster::rounds::wait_active;
@@ -56,7 +56,7 @@ async fn nothing_of_an_unapproved_bundle_runs_even_when_it_is_active_and_after_t
     assert_eq!(calls(&cluster), before, "not even `describe` ran");
     let node = cluster.handle(2).identity().node;
     let obstacle = |state: &State| state.members[&node].obstacles.get(&node).copied();
-    let unhealthy = |state: &State| (obstacle(state) == Some(Obstacle::NoBundle)).then_some(());
+    let unhealthy = |state: &State| (obstacle(state) == Some(HealthIssue::NoBundle)).then_some(());
     wait(cluster.handle(0), "operator 2 is unhealthy", unhealthy).await;
 
     cluster.stop(2).await;

@@ -136,8 +136,11 @@ async fn a_malicious_service_does_not_change_the_result() {
     let plan = Plan { settings: |settings| settings.quorums.thresholds = vec![60], ..Plan::of(3) };
     let mut cluster = Cluster::prepare(&plan).await;
     let env = cluster.env.clone();
-    let services =
-        [Service::start(&env, square).await, Service::start(&env, square).await, Service::start(&env, wrong_square).await];
+    let services = [
+        Service::start(&env, square).await,
+        Service::start(&env, square).await,
+        Service::start(&env, wrong_square).await,
+    ];
     run(&mut cluster, "http-bridge", &services).await;
     let index = cluster.request("one lies", seven()).await;
     assert_eq!(signers_of_49(&cluster, index).await, [0, 1]);

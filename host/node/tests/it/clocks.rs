@@ -39,7 +39,7 @@ async fn timers_follow_the_other_clocks(error: i64, words: &str) {
     cluster.wait_voters(4).await;
     let seen = cluster.handle(1);
     let wrong = cluster.handle(0).identity().node;
-    wait(seen, "it leads no more", |state| (!state.is_fit(wrong)).then_some(())).await;
+    wait(seen, "it leads no more", |state| (!state.is_healthy(wrong)).then_some(())).await;
     let first = seen.read(|state| state.next_index);
     wait(seen, "tasks", |state| (state.next_index >= first + TASKS).then_some(())).await;
     let slots = |state: &State| {

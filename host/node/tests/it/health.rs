@@ -5,7 +5,7 @@ use std::time::Duration;
 use eigenshift_chain::{TransactionRequest, registry};
 use eigenshift_engine::Timeouts;
 use eigenshift_ledger::State;
-use eigenshift_ledger::command::Obstacle;
+use eigenshift_ledger::command::HealthIssue;
 use eigenshift_ledger::settings::{Mode, Settings};
 use eigenshift_testing::cluster::forgetful::Refuses;
 use eigenshift_testing::cluster::{Cluster, Plan, keep_leader, until, wait, within};
@@ -18,7 +18,7 @@ pub fn take_turns(settings: &mut Settings) {
 }
 
 /// Waits until the ledger says that a member has this health issue, or that it is healthy.
-pub async fn until_seen(cluster: &Cluster, number: usize, obstacle: Option<Obstacle>) {
+pub async fn until_seen(cluster: &Cluster, number: usize, obstacle: Option<HealthIssue>) {
     let node = cluster.handle(number).identity().node;
     let seen = |state: &State| (state.members[&node].obstacles.get(&node).copied() == obstacle).then_some(());
     for at in cluster.live() {
@@ -35,7 +35,7 @@ async fn transfers_leadership_when_its_endpoint_is_dead_or_behind(mode: fn(&mut 
     let cluster = Cluster::start(Plan { settings: mode, ..Plan::of(4) }).await;
     let leader = cluster.leader().await;
     cluster.operators[leader].sight.kill(true);
-    until_seen(&cluster, leader, Some(Obstacle::ChainSilent)).await;
+    until_seen(&cluster, leader, Some(HealthIssue::ChainSilent)).await;
     until_leads_not(&cluster, leader).await;
     let index = cluster.request("without it", vec![1]).await;
     let (task, _) = cluster.ended(index).await;
@@ -45,7 +45,7 @@ async fn transfers_leadership_when_its_endpoint_is_dead_or_behind(mode: fn(&mut 
 
     let leader = cluster.leader().await;
     cluster.operators[leader].sight.lag(100);
-    until_seen(&cluster, leader, Some(Obstacle::ChainBehind)).await;
+    until_seen(&cluster, leader, Some(HealthIssue::ChainBehind)).await;
     until_leads_not(&cluster, leader).await;
     cluster.operators[leader].sight.lag(0);
     until_seen(&cluster, leader, None).await;
@@ -72,9 +72,9 @@ async fn a_task_leaves_an_aggregator_that_cannot_pay_for_its_transaction() {
         assert!(matches!(outcome, Outcome::Finalized { .. }), "{outcome:?}");
         assert_ne!(cluster.number_of(task.aggregator), Some(1));
     }
-    until_seen(&cluster, 1, Some(Obstacle::NoFunds)).await;
+    until_seen(&cluster, 1, Some(HealthIssue::NoFunds)).await;
     let problems = cluster.handle(1).problems().await;
-    assert!(problems.iter().any(|problem| problem.ends_with("has nothing to pay for transactions: send ether to it")));
+    assert!(problems.iter().any(|problem| problem.ends_with("has no funds to pay for transactions: send ether to it")));
     cluster.operators[1].sight.impoverish(false);
     until_seen(&cluster, 1, None).await;
     cluster.end().await;
@@ -91,7 +91,7 @@ async fn a_leader_whose_endpoint_refuses_transactions_leaves_them_to_the_others(
             let (_, outcome) = cluster.ended(index).await;
             assert!(matches!(outcome, Outcome::Finalized { .. }), "{refuses:?}: {outcome:?}");
         }
-        until_seen(&cluster, leader, Some(Obstacle::NoFunds)).await;
+        until_seen(&cluster, leader, Some(HealthIssue::NoFunds)).await;
         let why = cluster.handle(leader).status().spending.unpaid.unwrap();
         assert!(why.starts_with("endpoint-refuses") && why.contains("not in your plan"), "{why}");
         cluster.end().await;
@@ -169,7 +169,7 @@ async fn a_learner_gets_the_vote_of_a_voter_that_is_down_for_long() {
     wait(cluster.handle(0), "the learner votes", replaced).await;
     let logic = cluster.native(2);
     cluster.run(2, logic).await;
-    let is_back = |state: &State| state.is_fit(dead).then_some(());
+    let is_back = |state: &State| state.is_healthy(dead).then_some(());
     wait(cluster.handle(0), "the former voter is back as a learner", is_back).await;
     assert_eq!(cluster.handle(0).read(|state| state.voters.len()), 3);
     cluster.end().await;

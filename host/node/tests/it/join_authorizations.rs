@@ -103,7 +103,7 @@ async fn members_accept_an_authorization_once_within_a_week_from_its_own_node_fo
     let joined = send(fresh).await;
     assert!(joined["node"].is_u64(), "{joined}");
     assert_eq!(send(prove(&good, &key, 1).await).await, joined, "the same attempt gets its answer again");
-    refused(prove(&good, &key, 2).await, "joined with it already").await;
+    refused(prove(&good, &key, 2).await, "already joined with it").await;
     refused(prove(&revoked, &key, 2).await, "has a newer one").await;
     cluster.end().await;
 }

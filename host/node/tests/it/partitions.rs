@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use eigenshift_engine::Timeouts;
 use eigenshift_env::net::{Listener, Net, Stream};
-use eigenshift_ledger::command::Obstacle;
+use eigenshift_ledger::command::HealthIssue;
 use eigenshift_ledger::{Command, State};
 use eigenshift_testing::cluster::{Cluster, Plan, until, wait};
 use eigenshift_types::{Outcome, TaskIndex};
@@ -16,8 +16,8 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 
-use crate::health::take_turns;
 use crate::backoff::{FIRST_BACKOFF, assert_backoff_resets};
+use crate::health::take_turns;
 use crate::skipping_clock::Skipping;
 
 /// No other time limit of a node has this length.
@@ -101,7 +101,8 @@ impl Rig {
         // No task moves to another aggregator because it is late, or because the machine is slow.
         let timeouts = |timeouts: &mut Timeouts| {
             (timeouts.idle_after, timeouts.down_after) = (Duration::from_secs(600), Duration::from_secs(20));
-            (timeouts.retry_first, timeouts.resend, timeouts.request) = (FIRST_BACKOFF, Duration::from_secs(1), REQUEST_TIMEOUT);
+            (timeouts.retry_first, timeouts.resend, timeouts.request) =
+                (FIRST_BACKOFF, Duration::from_secs(1), REQUEST_TIMEOUT);
         };
         let mut cluster = Cluster::prepare(&Plan { settings: take_turns, timeouts, ..Plan::of(3) }).await;
         let net = Arc::clone(&cluster.env.net);
@@ -190,7 +191,7 @@ async fn a_voter_reports_an_aggregator_that_it_cannot_reach_until_it_can() {
     cluster.release_answers();
     let [about, by] = [aggregator, third].map(|number| cluster.handle(*number).identity().node);
     let says = |what| move |state: &State| (state.members[&about].obstacles.get(&by).copied() == what).then_some(());
-    wait(cluster.handle(0), "the report", says(Some(Obstacle::Unreachable))).await;
+    wait(cluster.handle(0), "the report", says(Some(HealthIssue::Unreachable))).await;
     rig.links[*third].set(&[]);
     wait(cluster.handle(0), "the report is withdrawn", says(None)).await;
     rig.ends_with_its_first_aggregator().await;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use eigenshift_engine::{Timeouts, Triggered};
 use eigenshift_ledger::command::{Cause, PlanTask};
-use eigenshift_ledger::state::{MAX_ANNOUNCED, PlannedTask};
+use eigenshift_ledger::state::{MAX_INTENTS, PlannedTask};
 use eigenshift_ledger::{Command, State, TriggerId};
 use eigenshift_testing::cluster::forgetful::Refuses;
 use eigenshift_testing::cluster::logic::Probe;
@@ -142,7 +142,7 @@ async fn a_plan_ends_when_none_of_64_transactions_is_mined() {
     let before = mined(&cluster).await;
     // The leader decides nothing meanwhile.
     cluster.operators[0].sight.kill(true);
-    for tx in 0..MAX_ANNOUNCED {
+    for tx in 0..MAX_INTENTS {
         record_intent(&cluster, Address::repeat_byte(8), 0, u8::try_from(tx).unwrap()).await;
     }
     cluster.operators[0].sight.kill(false);

@@ -480,7 +480,7 @@ async fn a_bundle_on_whose_answers_operators_differ_is_rolled_back() {
     ask("a third").await;
     wait_active(&cluster, first.digest()).await;
     let explained =
-        || cluster.handle(0).status().bundles.active_why.is_some_and(|why| why.contains("other answers on node"));
+        || cluster.handle(0).status().bundles.active_why.is_some_and(|why| why.contains("differing responses on node"));
     until("the node says why", explained).await;
     let index = cluster.request("after", [7; 32]).await;
     let (task, outcome) = cluster.ended(index).await;

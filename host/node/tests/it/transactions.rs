@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use eigenshift_chain::{TransactionRequest, Wallet};
 use eigenshift_ledger::State;
-use eigenshift_ledger::command::Obstacle;
+use eigenshift_ledger::command::HealthIssue;
 use eigenshift_node::Logic;
 use eigenshift_node::local::setup;
 use eigenshift_plugin::{Grants, Import};
@@ -131,7 +131,7 @@ async fn an_operator_at_its_daily_limit_leaves_transactions_to_the_others_also_a
     while cluster.handle(1).status().spending.unpaid.is_none() {
         answer(&cluster).await;
     }
-    until_seen(&cluster, 1, Some(Obstacle::NoFunds)).await;
+    until_seen(&cluster, 1, Some(HealthIssue::NoFunds)).await;
     let spending = cluster.handle(1).status().spending;
     let why = spending.unpaid.unwrap();
     assert!(why.starts_with("day-limit: ") && why.contains("`max-spending-per-day` is 0.0005 ether"), "{why}");

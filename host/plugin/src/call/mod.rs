@@ -31,8 +31,8 @@ use crate::capability::{
     CallSetup, CallState, ErrorHint, TooManyHostCalls, Transactions, chain, config, http, keyvalue, secrets,
 };
 use crate::limits::{MAX_HOST_CALL_BYTES, MAX_HOST_CALLS};
-use crate::manifest::{Import, Limits};
 use crate::locations::{Sources, offsets};
+use crate::manifest::{Import, Limits};
 use crate::sandbox::memory::{MemoryLimiter, OutOfMemory};
 use crate::sandbox::slots::{CallSlot, CallSlots};
 use crate::sandbox::tenant::SandboxTenant;

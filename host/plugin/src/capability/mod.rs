@@ -13,10 +13,10 @@
 pub(crate) mod bindings;
 pub(crate) mod chain;
 pub(crate) mod config;
+pub(crate) mod hint;
 pub mod http;
 pub mod keyvalue;
 pub(crate) mod log;
-pub(crate) mod hint;
 pub mod secrets;
 mod state;
 mod transactions;

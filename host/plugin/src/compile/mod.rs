@@ -249,7 +249,11 @@ fn contains(text: &[u8], part: &[u8]) -> bool {
 fn stderr_tail(errors: &[u8]) -> String {
     let start = errors.len().saturating_sub(MAX_STDERR_TAIL_BYTES);
     let end = errors.get(start..).unwrap_or_default().trim_ascii();
-    if end.is_empty() { "no error output".to_owned() } else { clean(&String::from_utf8_lossy(end), MAX_STDERR_TAIL_BYTES) }
+    if end.is_empty() {
+        "no error output".to_owned()
+    } else {
+        clean(&String::from_utf8_lossy(end), MAX_STDERR_TAIL_BYTES)
+    }
 }
 
 #[cfg(test)]

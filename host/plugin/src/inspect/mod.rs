@@ -133,8 +133,10 @@ pub fn inspect(bytes: &[u8]) -> Result<Report, LoadError> {
     }
     let types = types.ok_or_else(|| LoadError::Malformed("it ends too early".to_owned()))?;
     let interfaces = |names: &[String], is_import| {
-        let interface =
-            |name: &String| Interface { name: clean(name, MAX_TEXT_BYTES), functions: functions(&types, name, is_import) };
+        let interface = |name: &String| Interface {
+            name: clean(name, MAX_TEXT_BYTES),
+            functions: functions(&types, name, is_import),
+        };
         names.iter().map(interface).collect()
     };
     Ok(Report {

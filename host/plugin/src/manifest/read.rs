@@ -5,15 +5,15 @@ use serde_json::Value;
 
 use super::{Http, Import, Keyvalue, Limits, MAX_MANIFEST_BYTES, Manifest, ManifestError};
 use crate::written::mistyped_addresses;
-use crate::written::toml::{Mistake, What, keys, line_of, nearest, read_strict};
+use crate::written::toml::{TomlError, TomlErrorKind, keys, line_of, nearest, read_strict};
 
-impl From<Mistake> for ManifestError {
-    fn from(Mistake { line, key, what }: Mistake) -> Self {
+impl From<TomlError> for ManifestError {
+    fn from(TomlError { line, key, what }: TomlError) -> Self {
         match what {
-            What::Syntax(message) => Self::Syntax { line, message },
-            What::Unknown(known) => Self::UnknownKey { line, key, known: known.join(", ") },
-            What::Missing => Self::MissingKey { line, key },
-            What::Value(fix) => Self::Value { line, key, fix },
+            TomlErrorKind::Syntax(message) => Self::Syntax { line, message },
+            TomlErrorKind::Unknown(known) => Self::UnknownKey { line, key, known: known.join(", ") },
+            TomlErrorKind::Missing => Self::MissingKey { line, key },
+            TomlErrorKind::Value(fix) => Self::Value { line, key, fix },
         }
     }
 }

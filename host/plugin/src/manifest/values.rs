@@ -212,8 +212,7 @@ impl<const MIN: u64, const MAX: u64> Period<MIN, MAX> {
     pub fn deserialize<'de, T: From<Duration>, D: Deserializer<'de>>(deserializer: D) -> Result<T, D::Error> {
         let time = String::deserialize(deserializer).ok().and_then(|text| parse_duration(&text).ok());
         let time = time.filter(|time| (u128::from(MIN)..=MAX.into()).contains(&time.as_millis()));
-        let fix =
-            || format!("write a duration in quotes, from {:?} to {:?}", duration::text(MIN), duration::text(MAX));
+        let fix = || format!("write a duration in quotes, from {:?} to {:?}", duration::text(MIN), duration::text(MAX));
         time.map(Into::into).ok_or_else(|| de::Error::custom(fix()))
     }
 

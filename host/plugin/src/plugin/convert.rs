@@ -10,7 +10,8 @@ use eigenshift_types::logic::{
 };
 
 use super::bounds::{
-    MAX_CALLDATA_BYTES, MAX_EXTENSION_BYTES, MAX_FILTERS, MAX_PAYLOAD_BYTES, MAX_REQUEST_BYTES, address, at_most, bad, bytes, key, number, word,
+    MAX_CALLDATA_BYTES, MAX_EXTENSION_BYTES, MAX_FILTERS, MAX_PAYLOAD_BYTES, MAX_REQUEST_BYTES, address, at_most, bad,
+    bytes, key, number, word,
 };
 use super::{wit, wit_directory, wit_lifecycle, wit_observer, wit_rotation, wit_source, wit_submission};
 use crate::capability::ErrorFormatter;

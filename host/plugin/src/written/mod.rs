@@ -16,7 +16,7 @@ use ::toml::de::{DeTable, DeValue};
 use eigenshift_types::{Address, Amount, B256, ClusterId};
 use serde::{Deserialize, Deserializer, de};
 
-use self::toml::{Mistake, What, line};
+use self::toml::{TomlError, TomlErrorKind, line};
 use crate::egress::{Rule, RuleError, Target};
 
 /// A value that people write as text. The error says what to write instead.
@@ -95,8 +95,7 @@ pub fn number<T: Copy + FromStr + PartialOrd + Display>(
     max: Option<T>,
 ) -> impl Fn(&str) -> Result<T, String> + Clone {
     move |text| {
-        let number =
-            text.trim().parse().ok().filter(|number| min <= *number && max.is_none_or(|max| *number <= max));
+        let number = text.trim().parse().ok().filter(|number| min <= *number && max.is_none_or(|max| *number <= max));
         let end = max.map_or_else(|| "up".to_owned(), |max| format!("to {max}"));
         number.ok_or_else(|| format!("write a whole number from {min} {end}"))
     }
@@ -162,9 +161,10 @@ pub fn checksums(of: &str, text: &str) -> Result<(), String> {
 
 /// Finds the addresses in a TOML file that fail their EIP-55 checksum. Release 0.1 accepted them.
 #[must_use]
-pub fn mistyped_addresses(text: &str) -> Vec<Mistake> {
-    fn find(text: &str, value: &DeValue<'_>, at: usize, key: &str, found: &mut Vec<Mistake>) {
-        let error = || Mistake { line: line(text, at), key: key.to_owned(), what: What::Value(MISTYPED.to_owned()) };
+pub fn mistyped_addresses(text: &str) -> Vec<TomlError> {
+    fn find(text: &str, value: &DeValue<'_>, at: usize, key: &str, found: &mut Vec<TomlError>) {
+        let error =
+            || TomlError { line: line(text, at), key: key.to_owned(), what: TomlErrorKind::Value(MISTYPED.to_owned()) };
         match value {
             DeValue::String(list) if list.split(',').map(str::trim).any(is_mistyped) => found.push(error()),
             DeValue::Integer(digits) if is_mistyped(digits.as_str()) => found.push(error()),

@@ -12,16 +12,16 @@ use toml::de::{DeTable, DeValue, Error};
 
 /// An error in a TOML file, with its location.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mistake {
+pub struct TomlError {
     /// Counted from 1. 0 while the location is not known yet.
     pub line: usize,
     /// The path of the key, as in `avs[0].rpc`.
     pub key: String,
-    pub what: What,
+    pub what: TomlErrorKind,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum What {
+pub enum TomlErrorKind {
     /// The text is not TOML.
     Syntax(String),
     /// The key is unknown. Holds the valid keys of its section.
@@ -31,8 +31,8 @@ pub enum What {
     Value(String),
 }
 
-impl Mistake {
-    pub fn new(what: What) -> Self {
+impl TomlError {
+    pub fn new(what: TomlErrorKind) -> Self {
         Self { line: 0, key: String::new(), what }
     }
 
@@ -65,14 +65,14 @@ pub fn nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
 /// Errors list the valid keys only if there are at most this many.
 const MAX_LISTED_KEYS: usize = 12;
 
-impl fmt::Display for Mistake {
+impl fmt::Display for TomlError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { line, key, what } = self;
         match what {
-            What::Syntax(why) => write!(f, "line {line}: {why}"),
-            What::Missing => write!(f, "line {line}: `{key}` is missing: add it"),
-            What::Value(fix) => write!(f, "line {line} ({key}): {fix}"),
-            What::Unknown(known) => {
+            TomlErrorKind::Syntax(why) => write!(f, "line {line}: {why}"),
+            TomlErrorKind::Missing => write!(f, "line {line}: `{key}` is missing: add it"),
+            TomlErrorKind::Value(fix) => write!(f, "line {line} ({key}): {fix}"),
+            TomlErrorKind::Unknown(known) => {
                 write!(f, "line {line}: there is no key `{key}`")?;
                 match nearest(key.rsplit('.').next().unwrap_or(key), known) {
                     Some(name) => write!(f, "; did you mean `{name}`?"),
@@ -84,11 +84,11 @@ impl fmt::Display for Mistake {
     }
 }
 
-impl std::error::Error for Mistake {}
+impl std::error::Error for TomlError {}
 
-impl de::Error for Mistake {
+impl de::Error for TomlError {
     fn custom<T: fmt::Display>(fix: T) -> Self {
-        Self::new(What::Value(fix.to_string()))
+        Self::new(TomlErrorKind::Value(fix.to_string()))
     }
 
     fn invalid_type(_: de::Unexpected<'_>, expected: &dyn de::Expected) -> Self {
@@ -100,25 +100,25 @@ impl de::Error for Mistake {
     }
 
     fn unknown_field(_: &str, known: &'static [&'static str]) -> Self {
-        Self::new(What::Unknown(known))
+        Self::new(TomlErrorKind::Unknown(known))
     }
 
     fn missing_field(name: &'static str) -> Self {
-        Self { line: 0, key: name.to_owned(), what: What::Missing }
+        Self { line: 0, key: name.to_owned(), what: TomlErrorKind::Missing }
     }
 }
 
 /// Parses a TOML file leniently: numbers and booleans may be quoted, and a list may be one comma-separated string.
-pub fn read<T: DeserializeOwned>(text: &str) -> Result<T, Mistake> {
+pub fn read<T: DeserializeOwned>(text: &str) -> Result<T, TomlError> {
     parse(text, true)
 }
 
 /// Parses a TOML file strictly, for text that every release must interpret the same way.
-pub fn read_strict<T: DeserializeOwned>(text: &str) -> Result<T, Mistake> {
+pub fn read_strict<T: DeserializeOwned>(text: &str) -> Result<T, TomlError> {
     parse(text, false)
 }
 
-fn parse<T: DeserializeOwned>(text: &str, is_lenient: bool) -> Result<T, Mistake> {
+fn parse<T: DeserializeOwned>(text: &str, is_lenient: bool) -> Result<T, TomlError> {
     let document = DeTable::parse(text).map_err(|error| syntax(text, &error))?;
     let whole = Spanned::new(0..0, DeValue::Table(document.into_inner()));
     T::deserialize(Node { file: File { text, is_lenient }, value: &whole })
@@ -138,7 +138,7 @@ pub fn line_of(text: &str, path: &str) -> Option<usize> {
     at.map(|at| line(text, at))
 }
 
-fn syntax(text: &str, error: &Error) -> Mistake {
+fn syntax(text: &str, error: &Error) -> TomlError {
     let span = error.span().unwrap_or_default();
     let content = text.lines().nth(line(text, span.start) - 1).unwrap_or_default();
     let value = content.split_once('=').map(|(_, value)| value.split(" #").next().unwrap_or_default().trim());
@@ -156,14 +156,14 @@ fn syntax(text: &str, error: &Error) -> Mistake {
         (_, Some(value)) if !value.starts_with('{') => "write text in quotes",
         (why, _) => why,
     };
-    Mistake::new(What::Syntax(why.to_owned())).at(text, &span)
+    TomlError::new(TomlErrorKind::Syntax(why.to_owned())).at(text, &span)
 }
 
 /// Returns the keys of a section.
 #[must_use]
 pub fn keys<T: DeserializeOwned>() -> &'static [&'static str] {
     match T::deserialize(Keys) {
-        Err(Mistake { what: What::Unknown(known), .. }) => known,
+        Err(TomlError { what: TomlErrorKind::Unknown(known), .. }) => known,
         _ => &[],
     }
 }
@@ -172,10 +172,10 @@ pub fn keys<T: DeserializeOwned>() -> &'static [&'static str] {
 struct Keys;
 
 impl<'de> Deserializer<'de> for Keys {
-    type Error = Mistake;
+    type Error = TomlError;
 
-    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Mistake> {
-        Err(Mistake::new(What::Missing))
+    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, TomlError> {
+        Err(TomlError::new(TomlErrorKind::Missing))
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
@@ -183,8 +183,8 @@ impl<'de> Deserializer<'de> for Keys {
         _: &'static str,
         fields: &'static [&'static str],
         _: V,
-    ) -> Result<V::Value, Mistake> {
-        Err(Mistake::new(What::Unknown(fields)))
+    ) -> Result<V::Value, TomlError> {
+        Err(TomlError::new(TomlErrorKind::Unknown(fields)))
     }
 
     serde::forward_to_deserialize_any! {
@@ -214,7 +214,7 @@ impl Node<'_> {
         !before.rsplit('\n').next().unwrap_or_default().contains('=')
     }
 
-    fn number<'de, V: Visitor<'de>>(self, visitor: V, min: i128, max: i128) -> Result<V::Value, Mistake> {
+    fn number<'de, V: Visitor<'de>>(self, visitor: V, min: i128, max: i128) -> Result<V::Value, TomlError> {
         let number = match self.value.get_ref() {
             DeValue::Integer(digits) => i128::from_str_radix(digits.as_str(), digits.radix()).ok(),
             DeValue::String(text) if self.file.is_lenient => text.trim().parse().ok(),
@@ -235,16 +235,16 @@ impl Node<'_> {
 
 macro_rules! numbers {
     ($($read:ident $of:ty,)*) => {$(
-        fn $read<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
+        fn $read<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, TomlError> {
             self.number(visitor, <$of>::MIN.into(), <$of>::MAX.into())
         }
     )*};
 }
 
 impl<'de> Deserializer<'de> for Node<'_> {
-    type Error = Mistake;
+    type Error = TomlError;
 
-    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, TomlError> {
         match self.value.get_ref() {
             DeValue::String(text) => visitor.visit_str(text),
             DeValue::Integer(digits) => match i64::from_str_radix(digits.as_str(), digits.radix()) {
@@ -266,7 +266,7 @@ impl<'de> Deserializer<'de> for Node<'_> {
         deserialize_u8 u8, deserialize_u16 u16, deserialize_u32 u32, deserialize_u64 u64,
     }
 
-    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
+    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, TomlError> {
         match self.value.get_ref() {
             DeValue::Boolean(flag) => visitor.visit_bool(*flag),
             DeValue::String(text) if self.file.is_lenient && text == "true" => visitor.visit_bool(true),
@@ -275,32 +275,32 @@ impl<'de> Deserializer<'de> for Node<'_> {
         }
     }
 
-    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, TomlError> {
         match self.value.get_ref() {
             DeValue::String(text) => visitor.visit_str(text),
             _ => Err(de::Error::custom("write text in quotes")),
         }
     }
 
-    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
+    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, TomlError> {
         self.deserialize_str(visitor)
     }
 
-    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, TomlError> {
         visitor.visit_some(self)
     }
 
-    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &str, visitor: V) -> Result<V::Value, Mistake> {
+    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &str, visitor: V) -> Result<V::Value, TomlError> {
         visitor.visit_newtype_struct(self)
     }
 
-    fn deserialize_enum<V: Visitor<'de>>(self, _: &str, _: &[&str], visitor: V) -> Result<V::Value, Mistake> {
+    fn deserialize_enum<V: Visitor<'de>>(self, _: &str, _: &[&str], visitor: V) -> Result<V::Value, TomlError> {
         let DeValue::String(text) = self.value.get_ref() else { return Err(de::Error::custom("write text in quotes")) };
-        let name: StrDeserializer<'_, Mistake> = text.as_ref().into_deserializer();
+        let name: StrDeserializer<'_, TomlError> = text.as_ref().into_deserializer();
         visitor.visit_enum(name)
     }
 
-    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, TomlError> {
         let Self { file, value } = self;
         match value.get_ref() {
             DeValue::Array(items) => visitor.visit_seq(Items { file, items: items.iter().enumerate() }),
@@ -316,7 +316,7 @@ impl<'de> Deserializer<'de> for Node<'_> {
         }
     }
 
-    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, TomlError> {
         let Self { file, value } = self;
         let DeValue::Table(table) = value.get_ref() else {
             return Err(de::Error::custom(match value.get_ref() {
@@ -331,7 +331,7 @@ impl<'de> Deserializer<'de> for Node<'_> {
         read.map_err(|why| why.at(file.text, &value.span()))
     }
 
-    fn deserialize_struct<V: Visitor<'de>>(self, _: &str, _: &[&str], visitor: V) -> Result<V::Value, Mistake> {
+    fn deserialize_struct<V: Visitor<'de>>(self, _: &str, _: &[&str], visitor: V) -> Result<V::Value, TomlError> {
         self.deserialize_map(visitor)
     }
 
@@ -346,9 +346,9 @@ struct Items<'a, I: Iterator<Item = (usize, &'a Spanned<DeValue<'a>>)>> {
 }
 
 impl<'de, 'a, I: Iterator<Item = (usize, &'a Spanned<DeValue<'a>>)>> SeqAccess<'de> for Items<'a, I> {
-    type Error = Mistake;
+    type Error = TomlError;
 
-    fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Mistake> {
+    fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, TomlError> {
         let Some((number, value)) = self.items.next() else { return Ok(None) };
         let read = seed.deserialize(Node { file: self.file, value });
         read.map(Some).map_err(|why| why.below(self.file.text, &value.span(), &format!("[{number}]")))
@@ -365,17 +365,17 @@ struct Entries<'a, I: Iterator<Item = Entry<'a>>> {
 }
 
 impl<'de, 'a, I: Iterator<Item = Entry<'a>>> MapAccess<'de> for Entries<'a, I> {
-    type Error = Mistake;
+    type Error = TomlError;
 
-    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Mistake> {
+    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, TomlError> {
         self.next = self.entries.next();
         let Some((key, _)) = self.next else { return Ok(None) };
-        let name: StrDeserializer<'_, Mistake> = key.get_ref().as_ref().into_deserializer();
+        let name: StrDeserializer<'_, TomlError> = key.get_ref().as_ref().into_deserializer();
         seed.deserialize(name).map(Some).map_err(|why| why.below(self.file.text, &key.span(), key.get_ref()))
     }
 
-    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Mistake> {
-        let (key, value) = self.next.ok_or_else(|| Mistake::new(What::Missing))?;
+    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, TomlError> {
+        let (key, value) = self.next.ok_or_else(|| TomlError::new(TomlErrorKind::Missing))?;
         let read = seed.deserialize(Node { file: self.file, value });
         read.map_err(|why| why.below(self.file.text, &value.span(), key.get_ref()))
     }

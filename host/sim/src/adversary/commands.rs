@@ -5,7 +5,7 @@ use eigenshift_bls::Signature;
 use eigenshift_chain::{Chain, Header};
 use eigenshift_env::sim::Dice;
 use eigenshift_ledger::command::{
-    Bootstrap, Cause, ComplaintKind, CreateTask, EndTask, Intent, Obstacle, PlanTask, ProposeBundle, Publication,
+    Bootstrap, Cause, ComplaintKind, CreateTask, EndTask, HealthIssue, Intent, PlanTask, ProposeBundle, Publication,
 };
 use eigenshift_ledger::queue::{Closing, Intake, Position, QuestionId, QueueChange, QueueUpdate};
 use eigenshift_ledger::{Command, Member, Settings, State, Task, TriggerId};
@@ -99,7 +99,7 @@ generators! {
     Up: 1 => |view| Some(Command::Up { node: view.ally()? }),
     Fitness: 3 => |view| {
         let node = if view.dice.once_in(2) { view.node } else { view.victim()?.0 };
-        let obstacles = [Obstacle::Stopping, Obstacle::NoFunds, Obstacle::Unreachable, Obstacle::Obstructive];
+        let obstacles = [HealthIssue::Stopping, HealthIssue::NoFunds, HealthIssue::Unreachable, HealthIssue::Obstructive];
         Some(Command::Fitness { node, obstacle: view.pick(obstacles).filter(|_| !view.dice.once_in(3)) })
     },
     Turn: 1 => |view| {

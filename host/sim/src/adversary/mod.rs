@@ -168,7 +168,7 @@ impl Adversary {
         if let Some((leader, first)) =
             leader.zip(allies.first().and_then(|ally| ally.handle())).filter(|_| tactic.leads)
         {
-            let handed = leader.group().hand_over(first.identity().node).await;
+            let handed = leader.group().transfer_leadership(first.identity().node).await;
             tracing::info!("the adversary's turn: {handed:?}");
         }
         if let Some(victim) = self.victim().filter(|_| tactic.tricks.contains(&Trick::Starve)) {
@@ -312,7 +312,7 @@ impl Adversary {
                 let ally =
                     self.allies().into_iter().find(|ally| ally.number != operator.number).and_then(Operator::handle);
                 match ally.filter(|_| avs.leads()) {
-                    Some(ally) => drop(avs.group().hand_over(ally.identity().node).await),
+                    Some(ally) => drop(avs.group().transfer_leadership(ally.identity().node).await),
                     None => drop(avs.group().trigger_election().await),
                 }
             }

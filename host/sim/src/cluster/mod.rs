@@ -220,7 +220,8 @@ fn steady(mode: Mode, registry: Address, publisher: Address, nodes: u64) -> Sett
 /// Describes the members if not everybody is one and healthy.
 pub fn missing_members(state: &State, everybody: usize) -> Option<String> {
     let is_healthy = |node: NodeId, member: &Member| {
-        state.is_fit(node) || (state.is_outbound_only(node) && !member.down && !member.obstacles.contains_key(&node))
+        state.is_healthy(node)
+            || (state.is_outbound_only(node) && !member.down && !member.obstacles.contains_key(&node))
     };
     let unfit = state.members.iter().filter(|(node, member)| !is_healthy(**node, member));
     let unfit: Vec<_> = unfit.map(|(node, member)| (node, member.down, &member.obstacles)).collect();

@@ -16,9 +16,9 @@ use serde_json::Value;
 use super::TaskRequest;
 use crate::avs::join::Joined;
 use crate::avs::statement::ProvenJoin;
-use crate::logic::observed::{Asked, Given};
+use crate::logic::observed::{ObservationRequest, SignedObservation};
 use crate::rpc::requests;
-use crate::settings::Stance;
+use crate::settings::SettingsApproval;
 use crate::tasks::create::Triggered;
 use crate::tasks::respond::deliver::Ack;
 use crate::telemetry::answers::Answer;
@@ -65,10 +65,10 @@ fn checks(kind: &str) -> [Check; 2] {
         requests::APPROVE_ACTIVATION => [json::<B256>, json::<NodeSignature>],
         requests::APPROVE_MINED => [json::<TriggerId>, json::<NodeSignature>],
         requests::RESPONSE => [canonical::<ResponseEnvelope>, json::<Ack>],
-        requests::OBSERVE => [canonical::<Asked>, canonical::<Given>],
+        requests::OBSERVE => [canonical::<ObservationRequest>, canonical::<SignedObservation>],
         requests::ANSWER => [json::<TaskIndex>, json::<Answer>],
         requests::REACHES => [json::<NodeId>, json::<bool>],
-        requests::SETTINGS_APPROVAL => [json::<Stance>, json::<Stance>],
+        requests::SETTINGS_APPROVAL => [json::<SettingsApproval>, json::<SettingsApproval>],
         requests::APPLIED | requests::DISK | requests::HEAD | requests::TIME => [ignored, json::<u64>],
         // The consensus crate answers this one itself.
         "reaches-voters" => [ignored, json::<bool>],

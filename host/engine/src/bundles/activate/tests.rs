@@ -183,7 +183,10 @@ fn the_leader_activates_a_bundle_when_enough_stake_has_it_and_its_own_trial_has_
     let passed = LocalState { verdicts: [(NEW, Verdict::Passed)].into(), ..leading(&[OLD, NEW]) };
     assert_eq!(leaders_action(&state, &passed), Some(Action::Activate(NEW)));
     let unapproved = LocalState { unapproved: [NEW].into(), ..leading(&[OLD]) };
-    assert!(matches!(leaders_action(&state, &unapproved), Some(Action::TransferLeadership(_))), "it has no trial to wait for");
+    assert!(
+        matches!(leaders_action(&state, &unapproved), Some(Action::TransferLeadership(_))),
+        "it has no trial to wait for"
+    );
     state.bundle_reports.get_mut(&NEW).unwrap().ready = [ME].into();
     assert_eq!(leaders_action(&state, &passed), None);
 }
@@ -234,7 +237,8 @@ fn a_trial_begins_once_when_its_bundle_is_loaded() {
 fn nobody_tries_activates_or_approves_a_bundle_whose_publisher_the_settings_have_lost() {
     let mut state = State { settings_revision: 1, ..ready() };
     let removed_publisher = &eigenshift_testing::ledger::Sim::empty().operators.remove(0).account;
-    state.proposals.get_mut(&NEW).unwrap().publication.signature = eigenshift_testing::ledger::sign_hash(removed_publisher, NEW);
+    state.proposals.get_mut(&NEW).unwrap().publication.signature =
+        eigenshift_testing::ledger::sign_hash(removed_publisher, NEW);
     assert_eq!(leaders_action(&state, &leading(&[OLD, NEW])), None);
     assert!(objection(&state, NEW, ME, true, false).is_some());
     state.proposals.get_mut(&NEW).unwrap().publication.shadow = Some(TERMS);

@@ -53,7 +53,10 @@ impl Guard {
     fn floor(&self, write: &WriteTransaction) -> Result<Floor, GuardError> {
         let table = write.open_table(SIGNED).map_err(storage)?;
         let record = table.get(self.floor_key().as_slice()).map_err(storage)?;
-        Ok(record.map(|record| frame::decode(VERSION, record.value(), MAX_RECORD_BYTES)).transpose()?.unwrap_or_default())
+        Ok(record
+            .map(|record| frame::decode(VERSION, record.value(), MAX_RECORD_BYTES))
+            .transpose()?
+            .unwrap_or_default())
     }
 
     pub(super) fn check_floor(&self, write: &WriteTransaction, task: &GuardedTask) -> Result<(), GuardError> {

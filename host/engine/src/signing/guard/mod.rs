@@ -10,7 +10,7 @@ use std::path::Path;
 
 use eigenshift_env::Env;
 use eigenshift_env::database::{Journaled, Shared};
-use eigenshift_env::disk::is_damage;
+use eigenshift_env::disk::is_corruption;
 use eigenshift_ledger::{Task, TriggerId};
 use eigenshift_types::{
     B256, BlockRef, Bytes, NodeId, NodePublicKey, ResponseKey, Service, TaskIndex, frame, keccak256,
@@ -45,9 +45,7 @@ pub enum GuardError {
     )]
     Open(#[source] redb::Error),
     /// The disk is full or failing, or this user has no permission to use the guard's file.
-    #[error(
-        "the signing guard cannot be used: {0}; nothing is signed until this is fixed and the node is restarted"
-    )]
+    #[error("the signing guard cannot be used: {0}; nothing is signed until this is fixed and the node is restarted")]
     Storage(String),
     /// The bytes on disk differ from those that the guard wrote.
     #[error("a record of the signing guard is corrupt: {0}; rejoin with an empty data directory")]
@@ -84,7 +82,7 @@ fn storage(error: impl std::fmt::Display) -> GuardError {
 /// Distinguishes a corrupt file from a transient fault.
 fn open_error(error: redb::Error) -> GuardError {
     match error {
-        redb::Error::Io(error) if !is_damage(&error) => storage(error),
+        redb::Error::Io(error) if !is_corruption(&error) => storage(error),
         error => GuardError::Open(error),
     }
 }

@@ -83,7 +83,7 @@ pub(crate) async fn is_answered(logic: &dyn Callbacks, task: &logic::Task, at: B
         return Ok(false);
     };
     match caught(submission.is_answered(task, at)).await {
-        Err(error) if error.may_pass() => Err(error),
+        Err(error) if error.is_transient() => Err(error),
         answered => Ok(answered == Ok(true)),
     }
 }

@@ -87,7 +87,9 @@ pub(crate) async fn check_block(chain: &dyn Chain, block: BlockRef, time: u64) -
     let header = chain.header_by_hash(block.hash).await.map_err(NoResponse::later)?;
     let header = header.ok_or(NoResponse::UnknownBlock(block))?;
     if header.block != block || header.timestamp != time {
-        return Err(NoResponse::invalid("the number or timestamp of the task's reference block does not match the chain"));
+        return Err(NoResponse::invalid(
+            "the number or timestamp of the task's reference block does not match the chain",
+        ));
     }
     Ok(header)
 }
@@ -152,7 +154,8 @@ pub(crate) async fn task_of_event(
     if id.block_hash != block.hash {
         return Err(NoResponse::invalid("the task's event is not in its reference block"));
     }
-    let source = logic.source().ok_or_else(|| NoResponse::invalid("the task's bundle does not create tasks from events"))?;
+    let source =
+        logic.source().ok_or_else(|| NoResponse::invalid("the task's bundle does not create tasks from events"))?;
     let filters = caught(source.event_filters()).await.map_err(call_failed)?;
     let event = ctx.events.find(&*ctx.chain, &filters, &id, ctx.now()).await.map_err(NoResponse::later)?;
     let event =

@@ -14,7 +14,9 @@ use tokio::sync::{Notify, OnceCell, Semaphore};
 
 use crate::context::AvsContext;
 use crate::health::Health;
-use crate::logic::observed::{Asked, Author, Given, KEPT, OLDEST_LOGGED, Observed, Rules, signed};
+use crate::logic::observed::{
+    Author, MAX_LOGGED_AGE, ObservationRequest, Observed, Rules, SignedObservation, VALUE_LIFETIME, signed,
+};
 use crate::logic::{Observer, caught};
 use crate::rpc::requests::RequestError;
 use crate::tasks::common::check::{NoResponse, check_block, task_of_event};
@@ -44,7 +46,7 @@ struct CachedObservation {
     value: OnceCell<(u64, Bytes)>,
 }
 
-pub(crate) struct Observing {
+pub(crate) struct ObservationService {
     ctx: Arc<AvsContext>,
     health: Arc<Health>,
     /// By trigger and bundle.
@@ -73,7 +75,7 @@ impl From<NoResponse> for RequestError {
     }
 }
 
-impl Observing {
+impl ObservationService {
     pub fn new(ctx: Arc<AvsContext>, health: Arc<Health>) -> Self {
         let calls = Semaphore::new(MAX_CONCURRENT_CALLS);
         Self {
@@ -93,7 +95,7 @@ impl Observing {
     }
 
     /// Returns this operator's signed observation. The code `not-now` means that the leader may retry immediately.
-    pub async fn give(&self, from: NodeId, asked: &Asked) -> Result<Given, RequestError> {
+    pub async fn give(&self, from: NodeId, asked: &ObservationRequest) -> Result<SignedObservation, RequestError> {
         let ctx = &self.ctx;
         let leadership = *ctx.group.leadership().borrow();
         if leadership.leader != Some(from) {
@@ -111,7 +113,10 @@ impl Observing {
         let logic = ctx.active_logic().filter(|logic| logic.bundle_digest() == asked.bundle);
         let logic = logic.ok_or(NoResponse::NotLoaded)?;
         let observer = logic.observer().ok_or_else(|| refused("the active bundle does not observe"))?;
-        let _call = self.calls.try_acquire().map_err(|_| RequestError::not_now("it is already observing for 64 other tasks"))?;
+        let _call = self
+            .calls
+            .try_acquire()
+            .map_err(|_| RequestError::not_now("it is already observing for 64 other tasks"))?;
         check_block(&*ctx.chain, asked.reference_block, asked.reference_time).await?;
         if !matches!(asked.trigger, TriggerId::Event { .. }) {
             self.check_age(asked.reference_block.number).await?;
@@ -128,7 +133,7 @@ impl Observing {
         let kept = self.keep(asked, leadership.term)?;
         let (at, value) = kept.value.get_or_try_init(|| self.observe(observer, asked)).await?.clone();
         let signature = ctx.ledger.key().sign(&signed(asked.digest(ctx.identity), ctx.identity.node, at, &value));
-        Ok(Given { at, value, signature })
+        Ok(SignedObservation { at, value, signature })
     }
 
     /// Prevents a leader from calling the plugin again too early. Each call may cost a request with the operator's API key.
@@ -155,7 +160,7 @@ impl Observing {
         }
         let header = chain.header_by_number(successor).await.map_err(RequestError::not_now)?;
         let header = header.ok_or_else(|| RequestError::not_now(format_args!("block {successor} is not known")))?;
-        if head.timestamp.saturating_sub(header.timestamp) > OLDEST_LOGGED.as_secs() {
+        if head.timestamp.saturating_sub(header.timestamp) > MAX_LOGGED_AGE.as_secs() {
             return Err(refused("the reference block is more than two minutes behind"));
         }
         Ok(())
@@ -163,7 +168,7 @@ impl Observing {
 
     /// Returns the cache entry for the trigger's value. The next leader gets the same value for its newer block, but no leader can reuse a
     /// value that was observed at an old block.
-    fn keep(&self, asked: &Asked, term: u64) -> Result<Arc<CachedObservation>, RequestError> {
+    fn keep(&self, asked: &ObservationRequest, term: u64) -> Result<Arc<CachedObservation>, RequestError> {
         let since = self.ctx.now();
         let request = keccak256(&asked.request);
         let reference_time = asked.reference_time;
@@ -187,14 +192,14 @@ impl Observing {
             *kept = new();
         }
         self.has_kept.notify_one();
-        if kept.request != request || kept.reference_time.abs_diff(reference_time) > KEPT.as_secs() {
+        if kept.request != request || kept.reference_time.abs_diff(reference_time) > VALUE_LIFETIME.as_secs() {
             return Err(refused("it received a different request for this trigger less than a minute ago"));
         }
         Ok(Arc::clone(kept))
     }
 
-    async fn observe(&self, observer: &dyn Observer, asked: &Asked) -> Result<(u64, Bytes), RequestError> {
-        let Asked { request, reference_block, reference_time, .. } = asked.clone();
+    async fn observe(&self, observer: &dyn Observer, asked: &ObservationRequest) -> Result<(u64, Bytes), RequestError> {
+        let ObservationRequest { request, reference_block, reference_time, .. } = asked.clone();
         let question = Question { request, service: self.ctx.service.clone(), reference_block, reference_time };
         let value = caught(observer.observe(&question)).await;
         self.ctx.counters.count("observation", if value.is_ok() { "given" } else { "failed" });
@@ -256,8 +261,8 @@ impl Observing {
         let identity = ctx.identity;
         let checking = move || {
             let Observed { request, entries } = observed.ok_or("there are none")?;
-            let question = Asked::of(&trigger, &spec, request).digest(identity);
-            let rules = Rules { question, set: &set, quorums: &spec.quorums, max_bytes, now, oldest: OLDEST_LOGGED };
+            let question = ObservationRequest::of(&trigger, &spec, request).digest(identity);
+            let rules = Rules { question, set: &set, quorums: &spec.quorums, max_bytes, now, oldest: MAX_LOGGED_AGE };
             rules.check(&entries, |node| authors.get(&node).copied())
         };
         let Err(why) = ctx.bls_pool.run(checking).await.map_err(NoResponse::never)? else { return Ok(()) };
@@ -280,10 +285,10 @@ impl Observing {
                 self.has_kept.notified().await;
                 continue;
             };
-            let left = (oldest + KEPT).saturating_sub(ctx.now());
+            let left = (oldest + VALUE_LIFETIME).saturating_sub(ctx.now());
             ctx.env.clock.sleep(left.max(ctx.timeouts.tick)).await;
             let now = ctx.now();
-            let over: Vec<_> = self.kept.lock().extract_if(.., |_, kept| kept.since + KEPT <= now).collect();
+            let over: Vec<_> = self.kept.lock().extract_if(.., |_, kept| kept.since + VALUE_LIFETIME <= now).collect();
             let dropped = over.iter().find(|((trigger, _), kept)| {
                 let is_news = kept.term > complained && kept.value.initialized();
                 is_news && ctx.ledger.read(|state| state.term == kept.term && !state.is_used_at(trigger, kept.block))

@@ -71,7 +71,7 @@ struct Numbering {
     at: Duration,
 }
 
-pub(crate) struct Origins {
+pub(crate) struct OriginChecker {
     ctx: Arc<AvsContext>,
     health: Arc<Health>,
     causes: Arc<RecentTriggers>,
@@ -86,7 +86,7 @@ type Plan = Result<TriggerPlan, CallError>;
 /// Calls `on-trigger`. The outer error is for transient failures only.
 async fn plan(source: &dyn TaskSource, block: BlockRef, trigger: &Trigger) -> Result<Plan, NoResponse> {
     match caught(source.on_trigger(block, trigger)).await {
-        Err(error) if error.may_pass() => Err(call_failed(error)),
+        Err(error) if error.is_transient() => Err(call_failed(error)),
         plan => Ok(plan),
     }
 }
@@ -101,7 +101,7 @@ fn check_flag(task: &Task, logic: &dyn Callbacks) -> Result<(), NoResponse> {
     Ok(())
 }
 
-impl Origins {
+impl OriginChecker {
     pub fn new(ctx: Arc<AvsContext>, health: Arc<Health>, causes: Arc<RecentTriggers>) -> Self {
         Self {
             ctx,

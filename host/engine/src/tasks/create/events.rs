@@ -12,7 +12,7 @@ use eigenshift_types::{B256, EventLog};
 use crate::chain::event_log::{OVERLAP, PAGE_EVENTS, Pager};
 use crate::context::blocks::{confirmed_number, final_number};
 use crate::context::{AvsContext, Backoff, text};
-use crate::health::{Health, Reading};
+use crate::health::{ChainRead, Health};
 use crate::logic::caught;
 use crate::tasks::common::assess::{first_open, window_floor};
 use crate::tasks::create::concurrent::{ConcurrentCreator, RESULT_POLL_INTERVAL};
@@ -128,7 +128,7 @@ impl Events {
         // From version 4 on, the ledger shows when other leaders have released an event, so a new term needs no rewind. Under load,
         // leadership may move with every task.
         self.must_rewind |= self.withheld.is_some() || ctx.ledger.read(State::version) < 4;
-        health.see_reading(Reading::Events, None);
+        health.record_read(ChainRead::Events, None);
     }
 
     pub fn see_reorg(&mut self) {
@@ -211,18 +211,23 @@ impl Events {
                     return Some(Duration::ZERO);
                 }
                 if self.queue.is_busy() || !self.may_overtake(&ctx.counters, id.position.block) {
-                    return Some(self.until_next_try(now).map_or(ctx.timeouts.tick, |delay| delay.min(RESULT_POLL_INTERVAL)));
+                    return Some(
+                        self.until_next_try(now).map_or(ctx.timeouts.tick, |delay| delay.min(RESULT_POLL_INTERVAL)),
+                    );
                 }
                 handled += 1;
                 let backoff = Backoff::up_to(MAX_RETRY_DELAY, &ctx.timeouts);
-                let mut waiting = WaitingEvent { event, since: now, next_try: now, why: None, is_repeated: false, backoff };
+                let mut waiting =
+                    WaitingEvent { event, since: now, next_try: now, why: None, is_repeated: false, backoff };
                 match self.create_task(ctx, creator, &mut waiting).await {
                     Next::Done => {}
                     Next::Blocked(delay) => {
                         self.waits_for_capacity = true;
                         return Some(delay);
                     }
-                    Next::Gathering => drop(self.waiting.insert(id, WaitingEvent { next_try: now + RESULT_POLL_INTERVAL, ..waiting })),
+                    Next::Gathering => {
+                        drop(self.waiting.insert(id, WaitingEvent { next_try: now + RESULT_POLL_INTERVAL, ..waiting }))
+                    }
                     Next::Later(delay, why) => {
                         tracing::info!(block = %id.block(), "task creation for an event will be retried: {why}");
                         self.waiting.insert(id, WaitingEvent { next_try: now + delay, why: Some(why), ..waiting });
@@ -318,7 +323,7 @@ impl Events {
         health: &Health,
         scanned: Result<Option<Duration>, String>,
     ) -> Option<Duration> {
-        health.see_reading(Reading::Events, scanned.as_ref().err().map(String::as_str));
+        health.record_read(ChainRead::Events, scanned.as_ref().err().map(String::as_str));
         scanned.unwrap_or_else(|why| {
             counters.count("event-scan", "failed");
             tracing::debug!("events not read yet: {why}");
@@ -397,5 +402,5 @@ impl Events {
 
 /// Whether the plugin rejects an event, or fails on it permanently.
 const fn is_rejection(error: &TriggerError) -> bool {
-    matches!(error, TriggerError::Plugin(error) if !error.may_pass())
+    matches!(error, TriggerError::Plugin(error) if !error.is_transient())
 }

@@ -12,10 +12,10 @@ use futures::stream::FuturesUnordered;
 
 use crate::chain::operator_sets::missing_stake;
 use crate::context::{AvsContext, Backoff};
-use crate::logic::observed::{Asked, Author, Entry, Given, OLDEST_GATHERED, Observed, Rules};
+use crate::logic::observed::{Author, Entry, MAX_GATHERED_AGE, ObservationRequest, Observed, Rules, SignedObservation};
 use crate::logic::{Observer, caught};
 use crate::rpc::requests::{self, RequestError};
-use crate::tasks::common::observe::{INVALID_TASK_CODE, Observing};
+use crate::tasks::common::observe::{INVALID_TASK_CODE, ObservationService};
 
 /// How long the leader waits for observers with enough stake.
 const GATHER_TIMEOUT: Duration = Duration::from_secs(12);
@@ -39,17 +39,17 @@ impl From<String> for NotGathered {
 /// Returns the task's request with the observations attached. `spec` holds the plugin's original request.
 pub(crate) async fn gather(
     ctx: &AvsContext,
-    observing: &Observing,
+    observing: &ObservationService,
     observer: &dyn Observer,
     trigger: &TriggerId,
     spec: &TaskSpec,
     set: &OperatorSet,
 ) -> Result<Bytes, NotGathered> {
     let ObserveSettings { max_bytes, wait } = observer.settings();
-    let asked = Asked::of(trigger, spec, spec.request.clone());
+    let asked = ObservationRequest::of(trigger, spec, spec.request.clone());
     let question = asked.digest(ctx.identity);
     let now = observing.time();
-    let rules = Rules { question, set, quorums: &spec.quorums, max_bytes, now, oldest: OLDEST_GATHERED };
+    let rules = Rules { question, set, quorums: &spec.quorums, max_bytes, now, oldest: MAX_GATHERED_AGE };
     let entries = collect(ctx, observing, &asked, &rules, wait).await?;
     let max_request_bytes = ctx.setting(|settings| settings.max_request_bytes as usize);
     let observed = Observed::fitting(asked.request, entries, set, max_request_bytes);
@@ -69,8 +69,8 @@ pub(crate) async fn gather(
 /// Queries all members that are up. Once the observers have enough stake, waits up to `wait` for the rest.
 async fn collect(
     ctx: &AvsContext,
-    observing: &Observing,
-    asked: &Asked,
+    observing: &ObservationService,
+    asked: &ObservationRequest,
     rules: &Rules<'_>,
     wait: Duration,
 ) -> Result<Vec<Entry>, NotGathered> {
@@ -122,9 +122,10 @@ async fn collect(
                     deadline = deadline.min(clock.monotonic() + wait);
                 }
             }
-            Err(why) => {
-                drop(reasons.insert(node, why.chars().filter(|letter| !letter.is_control()).take(MAX_REASON_CHARS).collect()))
-            }
+            Err(why) => drop(
+                reasons
+                    .insert(node, why.chars().filter(|letter| !letter.is_control()).take(MAX_REASON_CHARS).collect()),
+            ),
         }
     }
     let Some(missing) = missing else { return Ok(entries) };
@@ -133,7 +134,7 @@ async fn collect(
     Err(NotGathered { why: format!("too few operators provided an observation: {missing}{reasons}"), is_invalid })
 }
 
-async fn ask_other(group: &Group, node: NodeId, body: bytes::Bytes) -> Result<Given, RequestError> {
+async fn ask_other(group: &Group, node: NodeId, body: bytes::Bytes) -> Result<SignedObservation, RequestError> {
     // The caller's timeout expires first.
     let reply = group.ask(node, requests::OBSERVE, body, GATHER_TIMEOUT * 2).await?;
     frame::from_canonical(&reply).map_err(|_| RequestError::new("malformed", "its reply is not a valid observation"))

@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use eigenshift_chain::{Error, revert};
-use eigenshift_ledger::command::{Cause, Command, CreateTask, Obstacle};
+use eigenshift_ledger::command::{Cause, Command, CreateTask, HealthIssue};
 use eigenshift_ledger::queue::QuestionId;
 use eigenshift_ledger::{Accepted, Member, State, Task, TriggerId};
 use eigenshift_types::logic::{CallError, NewTask, TransactionError, Trigger, TriggerPlan};
@@ -31,12 +31,12 @@ use tokio::sync::{Semaphore, watch};
 
 use crate::chain::operator_sets::{self, TaskOperators};
 use crate::context::AvsContext;
-use crate::health::{Health, Reading};
+use crate::health::{ChainRead, Health};
 use crate::logic::{Callbacks, caught};
 use crate::outbox::{IntentError, Outbox};
 use crate::replication::ledger::CommandError;
 use crate::tasks::common::assess::{block_time, is_answered_before};
-use crate::tasks::common::observe::Observing;
+use crate::tasks::common::observe::ObservationService;
 use crate::tasks::common::origin::RecentTriggers;
 use crate::tasks::create::gather::{NotGathered, gather};
 
@@ -82,9 +82,7 @@ pub enum TriggerError {
     #[error("invalid trigger: {0}")]
     Invalid(&'static str),
     /// The transaction that would create the task reverts in simulation.
-    #[error(
-        "task creation reverted in simulation: {0}; fix the request, or retry if the cause is temporary"
-    )]
+    #[error("task creation reverted in simulation: {0}; fix the request, or retry if the cause is temporary")]
     Reverted(String),
     /// The plugin is not allowed to send the transaction that would create the task.
     #[error(transparent)]
@@ -144,7 +142,7 @@ pub(crate) struct TaskCreator {
     ctx: Arc<AvsContext>,
     outbox: Arc<Outbox>,
     health: Arc<Health>,
-    observing: Arc<Observing>,
+    observing: Arc<ObservationService>,
     slots: Arc<Semaphore>,
     /// One above the highest index that this process proposed, so that concurrent requests take different ones.
     next_index: Arc<Mutex<TaskIndex>>,
@@ -201,12 +199,18 @@ pub(crate) fn lacks_stake(state: &State, set: &OperatorSet, up: &BTreeSet<Addres
 /// Returns a reason if no member can pay for a transaction. Attempts would then only fill the set of waiting questions.
 pub(crate) fn lacks_funds(state: &State) -> Option<String> {
     let mut up = state.members.iter().filter(|(_, member)| !member.down);
-    (state.deadline_ms().is_some() && up.all(|(node, member)| member.obstacles.get(node) == Some(&Obstacle::NoFunds)))
-        .then(|| "no operator can pay for a transaction".to_owned())
+    (state.deadline_ms().is_some()
+        && up.all(|(node, member)| member.obstacles.get(node) == Some(&HealthIssue::NoFunds)))
+    .then(|| "no operator can pay for a transaction".to_owned())
 }
 
 impl TaskCreator {
-    pub fn new(ctx: Arc<AvsContext>, outbox: Arc<Outbox>, health: Arc<Health>, observing: Arc<Observing>) -> Self {
+    pub fn new(
+        ctx: Arc<AvsContext>,
+        outbox: Arc<Outbox>,
+        health: Arc<Health>,
+        observing: Arc<ObservationService>,
+    ) -> Self {
         Self {
             ctx,
             outbox,
@@ -318,8 +322,8 @@ impl TaskCreator {
         let oldest = self.ctx.chain.heads().borrow().block.number.saturating_sub(RECENT_STATE_BLOCKS);
         if block.is_none_or(|block| block.number >= oldest) {
             match &created {
-                Err(TriggerError::Chain(why)) => self.health.see_reading(Reading::Operators, Some(why)),
-                Ok(_) | Err(TriggerError::NotLeader) => self.health.see_reading(Reading::Operators, None),
+                Err(TriggerError::Chain(why)) => self.health.record_read(ChainRead::Operators, Some(why)),
+                Ok(_) | Err(TriggerError::NotLeader) => self.health.record_read(ChainRead::Operators, None),
                 Err(_) => {}
             }
         }
@@ -549,7 +553,9 @@ impl TaskCreator {
         match logged {
             Ok(_) => Err(TriggerError::not_now("whether the task was created is not known yet")),
             // The settings changed while the task was being built, so its trigger is retried.
-            Err(CommandError::Refused { .. }) if ctx.setting(|now| *now != settings) => Err(TriggerError::NoRoom(CAPACITY_TIMEOUT)),
+            Err(CommandError::Refused { .. }) if ctx.setting(|now| *now != settings) => {
+                Err(TriggerError::NoRoom(CAPACITY_TIMEOUT))
+            }
             // A malicious leader may have taken the event's index. It becomes free when that task ends.
             Err(CommandError::Refused { code, message })
                 if code == INDEX_USED
@@ -560,9 +566,7 @@ impl TaskCreator {
             }
             Err(CommandError::Refused { code, message }) if refusals.contains(&code.as_str()) => {
                 tracing::warn!(task = index, "the plugin's task breaks a rule: {message}");
-                Err(TriggerError::Invalid(
-                    "the plugin's task breaks a rule of the cluster; see the leader's log",
-                ))
+                Err(TriggerError::Invalid("the plugin's task breaks a rule of the cluster; see the leader's log"))
             }
             Err(CommandError::Refused { code, .. }) if TRANSIENT_CODES.contains(&code.as_str()) => {
                 Err(TriggerError::NoRoom(CAPACITY_TIMEOUT))

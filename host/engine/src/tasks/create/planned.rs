@@ -5,7 +5,7 @@ use std::sync::Arc;
 use eigenshift_chain::{Chain, Error, Receipt, SignedTransaction, revert};
 use eigenshift_ledger::TriggerId;
 use eigenshift_ledger::command::{Cause, Claim, Command, PlanTask};
-use eigenshift_ledger::state::{MAX_ANNOUNCED, PlannedTask};
+use eigenshift_ledger::state::{MAX_INTENTS, PlannedTask};
 use eigenshift_types::logic::{Trigger, TriggerPlan};
 use eigenshift_types::{B256, NodeSignature};
 
@@ -13,7 +13,7 @@ use crate::context::blocks::is_confirmed;
 use crate::context::{AvsContext, text};
 use crate::leader::approvals::{self, Approvals};
 use crate::logic::caught;
-use crate::outbox::{AllowedCall, IntentError, PendingTx, Outbox, TxStatus, ReplacedTx};
+use crate::outbox::{AllowedCall, IntentError, Outbox, PendingTx, ReplacedTx, TxStatus};
 use crate::replication::ledger::LedgerClient;
 use crate::rpc::requests::{self, RequestError};
 use crate::tasks::common::assess::{Assessment, assess, find_event};
@@ -71,7 +71,8 @@ async fn act(outbox: &Arc<Outbox>, plan: &PlannedTask, memory: &mut PlanState) -
             return Ok(());
         }
         let own_approval = approve_mined(ctx, trigger);
-        let approvals = approvals::collect(ctx, Claim::Mined(trigger), requests::APPROVE_MINED, trigger, own_approval).await;
+        let approvals =
+            approvals::collect(ctx, Claim::Mined(trigger), requests::APPROVE_MINED, trigger, own_approval).await;
         let own = Arc::clone(ctx);
         let closing = close(ctx.ledger.clone(), trigger.clone(), approvals.map_err(text)?);
         // Closing the plan cancels this worker, so update the counter in a separate job.
@@ -95,7 +96,7 @@ async fn act(outbox: &Arc<Outbox>, plan: &PlannedTask, memory: &mut PlanState) -
         Step::Rebroadcast => return outbox.rebroadcast(latest.tx).await.map_err(text),
         Step::Wait => return Ok(()),
         Step::Close => {
-            tracing::warn!(?trigger, "no task created: none of {MAX_ANNOUNCED} transactions was mined");
+            tracing::warn!(?trigger, "no task created: none of {MAX_INTENTS} transactions was mined");
             return close(ctx.ledger.clone(), trigger.clone(), Approvals::new()).await;
         }
     };
@@ -113,7 +114,11 @@ async fn act(outbox: &Arc<Outbox>, plan: &PlannedTask, memory: &mut PlanState) -
             if head <= memory.refused_since.get_or_insert(head).saturating_add(grace) {
                 return outbox.rebroadcast(latest.tx).await.map_err(text);
             }
-            tracing::warn!(?trigger, "no task created: its transaction reverts in simulation: {}", revert::explain(&data));
+            tracing::warn!(
+                ?trigger,
+                "no task created: its transaction reverts in simulation: {}",
+                revert::explain(&data)
+            );
             close(ctx.ledger.clone(), trigger.clone(), Approvals::new()).await
         }
         sent => sent.map(|_| memory.refused_since = None).map_err(text),
@@ -143,11 +148,11 @@ async fn ask_plugin(outbox: &Outbox, cause: &Cause) -> Result<Option<AllowedCall
     match caught(source.on_trigger(cause.block, &cause.trigger)).await {
         Ok(TriggerPlan::Transact(transaction)) if transaction.value.is_zero() => {
             match outbox.allow(logic.as_ref(), transaction) {
-                Err(error) if error.is_operators() => Err(text(error)),
+                Err(error) if error.is_operator_policy() => Err(text(error)),
                 call => Ok(call.ok()),
             }
         }
-        Err(error) if error.may_pass() && is_new => Err(text(error)),
+        Err(error) if error.is_transient() && is_new => Err(text(error)),
         _ => Ok(None),
     }
 }
@@ -193,7 +198,7 @@ fn next(
         (TxStatus::Foreign | TxStatus::Lost, _) if !has_waited => return Step::Wait,
         (TxStatus::Foreign | TxStatus::Lost, _) => None,
     };
-    if plan.txs.len() >= MAX_ANNOUNCED { Step::Close } else { Step::RecordIntent(replaced) }
+    if plan.txs.len() >= MAX_INTENTS { Step::Close } else { Step::RecordIntent(replaced) }
 }
 
 /// Looks for a mined transaction of a plan. An older one may have been mined before its replacement.
@@ -253,7 +258,7 @@ mod tests {
             let steps = [10, end - 1, end].map(|head| next(&plan, tx_status, None, (head, grace), &mut waiting));
             assert_eq!(steps, [Step::Wait, Step::Wait, Step::RecordIntent(None)]);
         }
-        plan.txs = vec![plan.latest.tx; MAX_ANNOUNCED];
+        plan.txs = vec![plan.latest.tx; MAX_INTENTS];
         assert_eq!(next(&plan, TxStatus::Own, None, (10, 5), &mut None), Step::Close);
     }
 

@@ -28,7 +28,7 @@ const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 #[derive(Clone)]
-pub(crate) struct Sources {
+pub(crate) struct TriggerSources {
     pub ctx: Arc<AvsContext>,
     pub health: Arc<Health>,
     pub backlog: Arc<Backlog>,
@@ -41,8 +41,8 @@ pub(crate) struct Sources {
 }
 
 /// Creates tasks from timers and events while this node leads.
-pub(crate) async fn run(sources: Sources) {
-    let Sources { ctx, health, backlog, queue, creator, timers, reorgs } = sources;
+pub(crate) async fn run(sources: TriggerSources) {
+    let TriggerSources { ctx, health, backlog, queue, creator, timers, reorgs } = sources;
     let ctx = &ctx;
     let health = &health;
     let requests = creator.clone();
@@ -140,8 +140,8 @@ pub(crate) fn retry_delay(error: &TriggerError, tick: Duration, backoff: &mut Ba
     match error {
         TriggerError::Plugin(CallError::RetryAfter(delay)) => Some((*delay).clamp(tick, MAX_RETRY_DELAY)),
         TriggerError::Invalid(_) => None,
-        TriggerError::Transaction(error) if !error.is_operators() => None,
-        TriggerError::Plugin(error) if !error.may_pass() => None,
+        TriggerError::Transaction(error) if !error.is_operator_policy() => None,
+        TriggerError::Plugin(error) if !error.is_transient() => None,
         // These two occur before any call to the plugin or the chain, so a retry is cheap.
         TriggerError::NoRoom(_) | TriggerError::NotLeader => Some(tick),
         _ => Some(backoff.next()),
@@ -160,7 +160,11 @@ pub(crate) fn newest_slot(state: &State, name: &str) -> Option<u64> {
 /// A timer's slot at `unix_ms`: its number, its start time, and the delay until the next check.
 pub(crate) fn slot_at(every: Duration, unix_ms: u64) -> (u64, u64, Duration) {
     let every = millis(every).max(1);
-    (unix_ms / every, unix_ms - unix_ms % every, Duration::from_millis(every - unix_ms % every).min(CLOCK_CHECK_INTERVAL))
+    (
+        unix_ms / every,
+        unix_ms - unix_ms % every,
+        Duration::from_millis(every - unix_ms % every).min(CLOCK_CHECK_INTERVAL),
+    )
 }
 
 /// The leader's in-memory state for timer slots. A slot is one period of a timer, counted from the Unix epoch so that all leaders agree.
@@ -176,13 +180,20 @@ struct Slots {
 
 impl Slots {
     /// Creates the task of the timer's current slot, unless it already has one. Returns the delay until the next check.
-    async fn fire(&mut self, ctx: &AvsContext, creator: &ConcurrentCreator, timer: &Timer, unix_ms: Option<u64>) -> Duration {
+    async fn fire(
+        &mut self,
+        ctx: &AvsContext,
+        creator: &ConcurrentCreator,
+        timer: &Timer,
+        unix_ms: Option<u64>,
+    ) -> Duration {
         let Some(unix_ms) = unix_ms else { return CLOCK_CHECK_INTERVAL };
         let (slot, start, next) = slot_at(timer.every, unix_ms);
         let now = ctx.now();
         let id = TriggerId::Timer { name: timer.name.clone(), start };
         // Another leader's clock may be a little ahead. The slots before its last one are over.
-        let (used, can_create) = ctx.ledger.read(|state| (newest_slot(state, &timer.name) >= Some(start), has_capacity(state)));
+        let (used, can_create) =
+            ctx.ledger.read(|state| (newest_slot(state, &timer.name) >= Some(start), has_capacity(state)));
         if used || self.served.get(&timer.name) == Some(&slot) {
             return next;
         }

@@ -11,7 +11,7 @@ use eigenshift_types::{BlockRef, NodeId};
 use futures::future::join_all;
 
 use crate::chain::operator_sets::missing_stake;
-use crate::context::blocks::{MOST_BEHIND, confirmed_number};
+use crate::context::blocks::{MAX_ENDPOINT_LAG_BLOCKS, confirmed_number};
 use crate::context::{AvsContext, text};
 use crate::logic::caught;
 use crate::logic::refusals::Refusal;
@@ -81,7 +81,7 @@ async fn is_gone(ctx: &Arc<AvsContext>, id: &QuestionId) -> Result<bool, String>
             // An endpoint may know a new block before its receipts.
             Ok(found.is_none() && id.position.block.saturating_add(2) < chain.heads().borrow().block.number)
         }
-        None => Ok(id.position.block > chain.heads().borrow().block.number.saturating_add(MOST_BEHIND)),
+        None => Ok(id.position.block > chain.heads().borrow().block.number.saturating_add(MAX_ENDPOINT_LAG_BLOCKS)),
     }
 }
 
@@ -173,6 +173,8 @@ async fn is_result_refused(ctx: &Arc<AvsContext>, task: &Task) -> Result<bool, S
     Ok(match caught(submission.submit(&ctx.task(&task.spec), &certificates, true, head)).await.map_err(text)? {
         SubmissionDecision::Fail(_) => true,
         SubmissionDecision::NotYet => false,
-        SubmissionDecision::Submit(call) => logic.check_transaction(&call).is_err_and(|error| !error.is_operators()),
+        SubmissionDecision::Submit(call) => {
+            logic.check_transaction(&call).is_err_and(|error| !error.is_operator_policy())
+        }
     })
 }

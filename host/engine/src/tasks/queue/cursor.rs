@@ -54,7 +54,8 @@ impl CursorProgress {
         for event in page.events.iter().take_while(|event| Position::of(event) < target) {
             self.position = Position::of(event);
             let id = QuestionId::of_event(event);
-            let lookup = |state: &State| (state.intake(&id), state.plans.contains_key(&id.trigger(ctx.service.chain_id)));
+            let lookup =
+                |state: &State| (state.intake(&id), state.plans.contains_key(&id.trigger(ctx.service.chain_id)));
             match ctx.ledger.read(lookup) {
                 (_, true) => return Ok(Stop::Pending),
                 (Intake::Taken | Intake::Deferred, _) => continue,

@@ -104,14 +104,14 @@ impl Queue {
     }
 
     /// Makes the next attempt of one waiting question, or of all, due now. Returns the number of questions affected.
-    pub fn hurry(&self, id: Option<QuestionId>) -> usize {
+    pub fn retry_now(&self, id: Option<QuestionId>) -> usize {
         let count = self.ctx.ledger.read(|state| {
             let mut schedule = self.schedule.lock();
             schedule.see(state, self.ctx.now());
             // Without a deadline, a task gets no second attempt.
             let gets_attempt = |waiting: &Waiting| waiting.task.is_none() || state.deadline_ms().is_some();
             let wanted = state.queue.waiting.iter().filter(|(known, _)| id.is_none_or(|id| id == **known));
-            wanted.filter(|(_, waiting)| gets_attempt(waiting)).map(|(id, _)| schedule.hurry(id)).count()
+            wanted.filter(|(_, waiting)| gets_attempt(waiting)).map(|(id, _)| schedule.retry_now(id)).count()
         });
         self.news.notify_one();
         count
@@ -128,7 +128,8 @@ impl Queue {
         if ctx.group.leadership().borrow().leader != Some(from) || update.changes.len() > MAX_CHANGES {
             return Err(RequestError::not_now("only the leader updates the queue, with at most 64 changes"));
         }
-        let _check = self.checks.try_acquire().map_err(|_| RequestError::not_now("it is busy checking other updates"))?;
+        let _check =
+            self.checks.try_acquire().map_err(|_| RequestError::not_now("it is busy checking other updates"))?;
         let checks = stream::iter(update.changes.clone()).map(async |change| {
             match self.confirms(from, update.releases, &change).await {
                 Ok(true) => Ok(()),

@@ -78,13 +78,15 @@ impl Retries {
         let now = ctx.now();
         let unit = ctx.timeouts.overdue;
         let neglected = self.queue.schedule.lock().neglected(now);
-        if let Some(id) = neglected.filter(|_| now >= self.next_accusation && !ctx.leads() && health.is_fit()) {
+        if let Some(id) = neglected.filter(|_| now >= self.next_accusation && !ctx.leads() && health.is_healthy()) {
             self.next_accusation = now + unit * 10;
             health.accuse_recent(unit, &format!("question {id} has had no attempt for a long time"));
         }
         let oldest = ctx.ledger.read(|state| Some((*state.queue.waiting.keys().next()?, state.settings.clone()?)));
         let head = ctx.chain.heads().borrow().block.number;
-        let Some((id, settings)) = oldest.filter(|(id, _)| id.position.block.saturating_add(RECENT_STATE_BLOCKS) < head) else {
+        let Some((id, settings)) =
+            oldest.filter(|(id, _)| id.position.block.saturating_add(RECENT_STATE_BLOCKS) < head)
+        else {
             *self.queue.unreadable.lock() = None;
             return;
         };

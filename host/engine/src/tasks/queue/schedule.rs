@@ -90,7 +90,7 @@ impl Schedule {
     }
 
     /// Skips the backoff of a question.
-    pub fn hurry(&mut self, id: &QuestionId) {
+    pub fn retry_now(&mut self, id: &QuestionId) {
         if let Some(entry) = self.entries.get_mut(id) {
             entry.due = entry.due.min(entry.last);
         }

@@ -42,7 +42,7 @@ enum Undelivered {
     Unreachable { direct: AskError, public: PostError },
 }
 
-pub(crate) struct Courier {
+pub(crate) struct ResponseSender {
     pub ctx: Arc<AvsContext>,
     /// Receives this operator's responses when this node is the aggregator.
     pub collector: Collector,
@@ -51,7 +51,7 @@ pub(crate) struct Courier {
     pub answers: Arc<Answers>,
 }
 
-impl Courier {
+impl ResponseSender {
     /// Idles rather than returns once the response's key is certified, because the voters may drop that certificate. The calling worker is
     /// cancelled when the task ends.
     pub(crate) async fn deliver(
@@ -73,7 +73,7 @@ impl Courier {
             let delay = match self.send(task, &signed, &target).await {
                 Ok(Ack { counted: true, .. }) => {
                     self.answers.delivered(task, None);
-                    self.health.own.lock().see_delivery(target.aggregator, true, ctx.now());
+                    self.health.own.lock().record_delivery(target.aggregator, true, ctx.now());
                     backoff = Backoff::new(&ctx.timeouts);
                     ctx.timeouts.resend
                 }
@@ -81,7 +81,7 @@ impl Courier {
                 Err(why) => {
                     self.answers.delivered(task, Some(&why.to_string()));
                     let reached = !matches!(why, Undelivered::Unreachable { .. });
-                    self.health.own.lock().see_delivery(target.aggregator, reached, ctx.now());
+                    self.health.own.lock().record_delivery(target.aggregator, reached, ctx.now());
                     ctx.counters.count("response-undelivered", "will-retry");
                     tracing::debug!(task, aggregator = %target.aggregator, "response not delivered yet: {why}");
                     backoff.next()
@@ -129,7 +129,7 @@ impl Courier {
             Err(error) => error,
         };
         // The fallback is slower, so a member that stays unreachable must not aggregate.
-        self.health.own.lock().see_delivery(target.aggregator, false, ctx.now());
+        self.health.own.lock().record_delivery(target.aggregator, false, ctx.now());
         // A peer connection authenticates the sender. On the public listener, the envelope's signature does.
         let envelope = envelope.signed(ctx.ledger.key());
         let path = format!("/v1/avs/{}/responses", ctx.service.avs);

@@ -28,11 +28,11 @@ use crate::tasks::common::assess::{is_answered, is_past_deadline};
 use crate::tasks::common::check::{NoResponse, call_failed, check_against_chain, check_dropped};
 use crate::tasks::common::complaints::complain;
 use crate::tasks::common::duties::Destination;
-use crate::tasks::common::observe::Observing;
-use crate::tasks::common::origin::Origins;
+use crate::tasks::common::observe::ObservationService;
+use crate::tasks::common::origin::OriginChecker;
 use crate::tasks::queue::Queue;
-use crate::tasks::respond::deliver::Courier;
-use crate::tasks::respond::sign::{Keys, TaskSigner};
+use crate::tasks::respond::deliver::ResponseSender;
+use crate::tasks::respond::sign::{SigningKeys, TaskSigner};
 use crate::tasks::verify::audit::Audit;
 use crate::telemetry::answers::Answers;
 use eigenshift_ledger::queue::QuestionId;
@@ -45,12 +45,12 @@ pub(crate) struct Responder {
     pub ctx: Arc<AvsContext>,
     /// The operator's account.
     pub account: Address,
-    pub keys: Keys,
-    pub courier: Courier,
+    pub keys: SigningKeys,
+    pub courier: ResponseSender,
     pub bundles: Arc<Bundles>,
-    pub observing: Arc<Observing>,
+    pub observing: Arc<ObservationService>,
     pub answers: Arc<Answers>,
-    pub origins: Origins,
+    pub origins: OriginChecker,
     pub audit: Arc<Audit>,
     pub queue: Arc<Queue>,
 }

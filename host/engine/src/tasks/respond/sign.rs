@@ -19,7 +19,7 @@ const SIGNER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The operator's BLS key, and the signing guard that prevents double signing. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Keys {
+pub(crate) struct SigningKeys {
     pub bls: BlsKey,
     pub guard: Guard,
 }
@@ -30,7 +30,7 @@ pub(crate) struct Keys {
 /// the aggregator would reject. It returns a signature only after the signing guard has persisted the response.
 pub(crate) struct TaskSigner {
     ctx: Arc<AvsContext>,
-    keys: Keys,
+    keys: SigningKeys,
     guarded: GuardedTask,
     /// See [`Guard::record`](crate::signing::guard::Guard::record).
     dropped: Vec<BlockRef>,
@@ -51,7 +51,7 @@ impl Signer for TaskSigner {
 impl TaskSigner {
     pub fn new(
         ctx: Arc<AvsContext>,
-        keys: Keys,
+        keys: SigningKeys,
         task: &Task,
         logic: Arc<dyn Callbacks>,
         dropped: Vec<BlockRef>,
@@ -110,7 +110,7 @@ impl TaskSigner {
     }
 }
 
-impl Keys {
+impl SigningKeys {
     /// Adds missing signatures to stored responses. The signing guard need not store them, because BLS signatures are deterministic.
     pub(crate) async fn complete(
         &self,
@@ -124,8 +124,7 @@ impl Keys {
                 BlsKey::Here(key) => ctx.bls_pool.run(move || Some(key.sign(digest))).await,
                 BlsKey::Elsewhere(signer) => {
                     let reply = ctx.env.timeout(SIGNER_TIMEOUT, signer.sign(digest)).await;
-                    let signature =
-                        reply.ok_or_else(|| failed("no reply within 3 s"))?.map_err(|why| failed(&why))?;
+                    let signature = reply.ok_or_else(|| failed("no reply within 3 s"))?.map_err(|why| failed(&why))?;
                     let checked = move || {
                         eigenshift_bls::any::verify(&signer.public_key(), digest, &signature).then_some(signature)
                     };

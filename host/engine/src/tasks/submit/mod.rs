@@ -28,7 +28,7 @@ use crate::tasks::common::duties::Progress;
 use crate::tasks::common::new_certificates::NewCertificates;
 use crate::tasks::common::proofs::{NOT_LOADED, certificates};
 use crate::tasks::submit::submission::{
-    Decision, LocalView, SubmissionState, WakeUp, Query, QueryResults, Receipts, BlockStatus, Step, next, refused,
+    BlockStatus, Decision, LocalView, Query, QueryResults, Receipts, Step, SubmissionState, WakeUp, next, refused,
 };
 use crate::telemetry::answers::Answers;
 
@@ -173,7 +173,10 @@ impl Submission<'_> {
             Query::TxStatus => {
                 let latest = task.intents.last().ok_or("no transaction intent is recorded")?;
                 read.tx_status = Some(
-                    self.outbox.tx_status(latest.sender, latest.nonce, self.is_own(task, latest)).await.map_err(text)?,
+                    self.outbox
+                        .tx_status(latest.sender, latest.nonce, self.is_own(task, latest))
+                        .await
+                        .map_err(text)?,
                 );
             }
             Query::Contract => {
@@ -212,7 +215,7 @@ impl Submission<'_> {
                     self.call = Some(call);
                     Decision::Submit
                 }
-                Err(error) if error.is_operators() => return Err(text(error)),
+                Err(error) if error.is_operator_policy() => return Err(text(error)),
                 Err(error) => Decision::Fail(format!("{}: {error}", error.code())),
             },
             SubmissionDecision::NotYet => Decision::NotYet,
@@ -221,7 +224,12 @@ impl Submission<'_> {
     }
 
     /// Signs a transaction with the task's result, records its intent in the ledger, and sends it.
-    async fn record_and_send(&mut self, task: &Task, replaced: Option<ReplacedTx>, same_call: bool) -> Result<Step, String> {
+    async fn record_and_send(
+        &mut self,
+        task: &Task,
+        replaced: Option<ReplacedTx>,
+        same_call: bool,
+    ) -> Result<Step, String> {
         let former = task.intents.last().filter(|_| same_call).and_then(|latest| self.outbox.call_of(latest.tx));
         let call = former.or(self.call.take()).ok_or("the plugin returned no call")?;
         let index = self.index;

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use eigenshift_ledger::command::Intent;
 use eigenshift_ledger::settings::Expiry;
-use eigenshift_ledger::state::MAX_ANNOUNCED;
+use eigenshift_ledger::state::MAX_INTENTS;
 use eigenshift_ledger::{Phase, Task, TriggerId};
 use eigenshift_types::{B256, BlockRef, Outcome};
 
-use crate::outbox::{PendingTx, TxStatus, ReplacedTx};
+use crate::outbox::{PendingTx, ReplacedTx, TxStatus};
 
 /// The aggregator fails a task after this many reverted transactions.
 const MAX_REVERTS: usize = 3;
@@ -201,8 +201,8 @@ pub(crate) fn expires_soon(task: &Task, expiry: Expiry, age: Duration, head: u64
 
 fn record_intent(task: &Task, local: &LocalView, replaced: Option<ReplacedTx>, same_call: bool) -> Step {
     let stays = |intent: &&Intent| !local.displaces || intent.assignment_epoch == task.assignment_epoch;
-    if task.intents.iter().filter(stays).count() >= MAX_ANNOUNCED {
-        return failed(format!("none of {MAX_ANNOUNCED} recorded transactions was mined"));
+    if task.intents.iter().filter(stays).count() >= MAX_INTENTS {
+        return failed(format!("none of {MAX_INTENTS} recorded transactions was mined"));
     }
     Step::RecordIntent { replaced, same_call }
 }

@@ -42,7 +42,10 @@ impl Deadline {
     }
 
     pub fn next(self, now: Duration) -> Self {
-        Self { rounds: self.rounds.saturating_add(1), ..Self::after(self.wait.saturating_mul(2).min(MAX_ACCUSATION_DELAY), now) }
+        Self {
+            rounds: self.rounds.saturating_add(1),
+            ..Self::after(self.wait.saturating_mul(2).min(MAX_ACCUSATION_DELAY), now)
+        }
     }
 }
 

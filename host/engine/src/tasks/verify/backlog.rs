@@ -15,7 +15,7 @@ use crate::chain::event_log::{OVERLAP, Pager};
 use crate::context::blocks::confirmed_number;
 use crate::context::{AvsContext, text};
 use crate::tasks::common::assess::{Assessment, assess, block_time, filters, find_event, first_open, window_floor};
-use crate::tasks::verify::audit::{Audit, Deadline, CHECKS_PER_PERIOD};
+use crate::tasks::verify::audit::{Audit, CHECKS_PER_PERIOD, Deadline};
 
 /// This many of the oldest questions are watched individually. Later events are only counted.
 const MAX_WATCHED: usize = 32;
@@ -144,7 +144,7 @@ impl Backlog {
                 continue;
             } else if !self.is_open(&id).await? || (intake == Intake::Deferred && self.cannot_begin(&id).await) {
                 None
-            } else if !self.audit.health.is_fit() || self.audit.is_queued(is_earlier).await {
+            } else if !self.audit.health.is_healthy() || self.audit.is_queued(is_earlier).await {
                 Some(Deadline { at: now + deadline.wait, ..deadline })
             } else if std::mem::replace(&mut has_accused, true) {
                 Some(deadline.next(now))

@@ -12,7 +12,7 @@ use eigenshift_types::logic::SubmissionDecision;
 use eigenshift_types::{NodeId, NodeSignature};
 use tokio::sync::Semaphore;
 
-use crate::context::blocks::MOST_BEHIND;
+use crate::context::blocks::MAX_ENDPOINT_LAG_BLOCKS;
 use crate::leader::approvals;
 use crate::logic::caught;
 use crate::outbox::Outbox;
@@ -29,7 +29,7 @@ const GIVE_UP_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Maximum number of failures checked concurrently. Each check calls the plugin and the endpoint.
 const MAX_CHECKS: usize = 4;
 
-pub(crate) struct Endings {
+pub(crate) struct EndingApprover {
     outbox: Arc<Outbox>,
     checks: Semaphore,
 }
@@ -47,7 +47,7 @@ fn is_over(task: &Task, expiry: Expiry, age: Duration, head: u64) -> bool {
     has_expired && (task.phase == Phase::Open || age >= life.saturating_add(GIVE_UP_TIMEOUT))
 }
 
-impl Endings {
+impl EndingApprover {
     pub fn new(outbox: Arc<Outbox>) -> Self {
         Self { outbox, checks: Semaphore::new(MAX_CHECKS) }
     }
@@ -59,7 +59,11 @@ impl Endings {
             let task = state.unsettled_task(id).filter(|task| from == task.aggregator || from == state.leader)?;
             Some((task.clone(), state.settings.clone()?))
         });
-        let (task, settings) = known.ok_or_else(|| RequestError::not_now("this node has no such unsettled task, or the caller is neither its aggregator nor the leader"))?;
+        let (task, settings) = known.ok_or_else(|| {
+            RequestError::not_now(
+                "this node has no such unsettled task, or the caller is neither its aggregator nor the leader",
+            )
+        })?;
         let head = ctx.chain.heads().borrow().block.number;
         if !is_over(&task, settings.expiry, ctx.age(id), head) && !is_past_deadline(ctx, &task) {
             let _check = self.checks.acquire().await;
@@ -74,7 +78,7 @@ impl Endings {
         let ctx = &self.outbox.ctx;
         let head = ctx.chain.head().await.map_err(RequestError::not_now)?.block;
         let reference = task.spec.reference_block;
-        if reference.number > head.number.saturating_add(MOST_BEHIND) {
+        if reference.number > head.number.saturating_add(MAX_ENDPOINT_LAG_BLOCKS) {
             return Ok(true);
         }
         if let TriggerId::Event { .. } = task.trigger {
@@ -110,7 +114,7 @@ impl Endings {
                 SubmissionDecision::Fail(_) => true,
                 SubmissionDecision::NotYet => false,
                 SubmissionDecision::Submit(transaction) => match logic.check_transaction(&transaction) {
-                    Err(error) => !error.is_operators(),
+                    Err(error) => !error.is_operator_policy(),
                     // An open task expires instead. A contract may refuse an answer in the first blocks after its question.
                     Ok(()) => {
                         task.phase != Phase::Open

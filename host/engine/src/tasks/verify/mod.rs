@@ -27,10 +27,10 @@ use eigenshift_types::{
 };
 use parking_lot::Mutex;
 
-use crate::context::blocks::{MOST_BEHIND, final_number};
+use crate::context::blocks::{MAX_ENDPOINT_LAG_BLOCKS, final_number};
 use crate::context::{AvsContext, Backoff};
 use crate::leader::rotation;
-use crate::logic::signer::Rehearsal;
+use crate::logic::signer::DryRunSigner;
 use crate::logic::{Callbacks, answer, of_certified};
 use crate::replication::ledger::LedgerClient;
 use crate::tasks::common::check::{NoResponse, check_index, check_operator_set};
@@ -296,7 +296,7 @@ pub(crate) async fn certificate_fault(
     }
     // A certificate names no single operator and has no extension. A plugin that needs these rejects honest payloads, too.
     if derived.is_err()
-        && let Ok(own) = answer(logic, &task, &ctx.seen(spec), &Rehearsal).await
+        && let Ok(own) = answer(logic, &task, &ctx.seen(spec), &DryRunSigner).await
         && let Some(own) = own.first()
         && of_certified(logic, &task, &own.payload).await.is_err()
     {
@@ -334,7 +334,7 @@ async fn contradicts_observations(
     if logic.observer().is_none() || ctx.ledger.read(position).is_some_and(|own| certificate.signers.contains(own)) {
         return false;
     }
-    let answers = answer(logic, &ctx.task(spec), &ctx.seen(spec), &Rehearsal).await;
+    let answers = answer(logic, &ctx.task(spec), &ctx.seen(spec), &DryRunSigner).await;
     answers
         .is_ok_and(|answers| answers.iter().all(|own| signed_digest(spec.table_time, own.digest) != certificate.digest))
 }
@@ -353,7 +353,8 @@ async fn check_receipt(audit: Arc<Audit>, task: Task, tx: B256, block: BlockRef)
     let mut heads = ctx.chain.heads();
     let first = heads.borrow().block.number;
     // This node's endpoint may lag, or the aggregator may have fabricated the block.
-    let last = block.number.clamp(first, first.saturating_add(MOST_BEHIND)).saturating_add(RECEIPT_GRACE_BLOCKS);
+    let last =
+        block.number.clamp(first, first.saturating_add(MAX_ENDPOINT_LAG_BLOCKS)).saturating_add(RECEIPT_GRACE_BLOCKS);
     loop {
         let head = heads.borrow_and_update().block.number;
         match ctx.chain.receipt(tx).await {

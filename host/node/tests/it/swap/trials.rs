@@ -22,11 +22,11 @@ const MAX_TASKS: usize = 100;
 const VERSIONS: [(Work, Option<&str>); 8] = [
     (Work::Good, None),
     (Work::Good, None),
-    (Work::Differs, Some("other answers on node")),
+    (Work::Differs, Some("differing responses on node")),
     (Work::Good, None),
     (Work::Traps, Some("unreachable")),
     (Work::Good, None),
-    (Work::Hungry, Some("used up its fuel")),
+    (Work::Hungry, Some("ran out of fuel")),
     (Work::Good, None),
 ];
 
@@ -112,7 +112,7 @@ async fn transfer_leadership(cluster: &Cluster, to: usize) {
             && leader != to
         {
             // It fails while the successor catches up.
-            drop(cluster.handle(leader).group().hand_over(cluster.handle(to).identity().node).await);
+            drop(cluster.handle(leader).group().transfer_leadership(cluster.handle(to).identity().node).await);
             cluster.blocks(1).await;
         }
     })

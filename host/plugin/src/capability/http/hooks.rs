@@ -10,7 +10,7 @@ use wasmtime_wasi_http::p2::bindings::http::types::ErrorCode;
 use wasmtime_wasi_http::{Error, ForbiddenHeaderFilter, RequestOptions, Result, WasiBody, WasiHttpHooks};
 
 use super::Client;
-use super::send::{StreamingResponse, Exchange, SendError, to_wasi_error, is_forbidden};
+use super::send::{Exchange, SendError, StreamingResponse, is_forbidden, to_wasi_error};
 use crate::capability::ErrorHint;
 use crate::capability::secrets::Redactor;
 use crate::egress::Denied;

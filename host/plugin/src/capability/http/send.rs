@@ -21,7 +21,7 @@ use wasmtime_wasi_http::{DEFAULT_FORBIDDEN_HEADERS, Error, RequestOptions, WasiB
 
 use super::Client;
 use super::tls::server_name;
-use super::wire::{AbortSignal, Limited, Metered, AbortReason};
+use super::wire::{AbortReason, AbortSignal, Limited, Metered};
 use crate::egress::{Denied, Host, Policy, Scheme, Target, filter};
 use crate::manifest::Http;
 
@@ -141,7 +141,8 @@ impl Client {
             return Err(Error::ConnectionRefused.into());
         }
         let request = buffered.clone().map(in_memory);
-        let StreamingResponse { response, connection } = self.send_over_network(Exchange { request, ..exchange }, abort).await?;
+        let StreamingResponse { response, connection } =
+            self.send_over_network(Exchange { request, ..exchange }, abort).await?;
         let (head, body) = response.into_parts();
         // The body arrives only while the connection is polled.
         let (body, _) = join(body.collect(), connection).await;
@@ -151,12 +152,17 @@ impl Client {
     }
 
     /// Sends a request over the network.
-    async fn send_over_network(&self, exchange: Exchange, abort: Arc<AbortSignal>) -> Result<StreamingResponse, SendError> {
+    async fn send_over_network(
+        &self,
+        exchange: Exchange,
+        abort: Arc<AbortSignal>,
+    ) -> Result<StreamingResponse, SendError> {
         let Exchange { target, request, options, limits, call_slots } = exchange;
         let permits = [acquire(&call_slots).await?, acquire(&self.slots).await?];
         let connecting = self.connect(&target, &limits, &abort);
         let stream = self.within(options.connect_timeout, Error::ConnectionTimeout, connecting).await?;
-        let receiving = send_on_connection(stream, to_origin(&target, request)?, &limits, &abort, permits).map_err(SendError::from);
+        let receiving =
+            send_on_connection(stream, to_origin(&target, request)?, &limits, &abort, permits).map_err(SendError::from);
         self.within(options.first_byte_timeout, Error::ConnectionReadTimeout, receiving).await
     }
 
@@ -227,7 +233,12 @@ impl Client {
     }
 
     /// Resolves the host, checks the addresses and connects to one of them.
-    async fn connect(&self, target: &Target, limits: &Http, abort: &Arc<AbortSignal>) -> Result<Box<dyn Stream>, SendError> {
+    async fn connect(
+        &self,
+        target: &Target,
+        limits: &Http,
+        abort: &Arc<AbortSignal>,
+    ) -> Result<Box<dyn Stream>, SendError> {
         let resolved = match &target.host {
             Host::Address(_) => Vec::new(),
             Host::Name(name) => self.resolve(name, target.port).await?,
@@ -322,6 +333,7 @@ async fn send_on_connection(
     if let Some(bytes) = content_length(response.headers()).filter(|bytes| *bytes > limits.response_bytes) {
         return Err(Error::HttpResponseBodySize(Some(bytes)));
     }
-    let response = response.map(|body| Limited::response(body, limits.response_bytes, Arc::clone(abort)).boxed_unsync());
+    let response =
+        response.map(|body| Limited::response(body, limits.response_bytes, Arc::clone(abort)).boxed_unsync());
     Ok(StreamingResponse { response, connection })
 }

@@ -58,7 +58,12 @@ pub(super) struct Metered {
 
 impl Metered {
     /// `request_bytes` and `response_bytes` are the limits on the bodies.
-    pub(super) fn new(stream: Box<dyn Stream>, request_bytes: u64, response_bytes: u64, abort: Arc<AbortSignal>) -> Self {
+    pub(super) fn new(
+        stream: Box<dyn Stream>,
+        request_bytes: u64,
+        response_bytes: u64,
+        abort: Arc<AbortSignal>,
+    ) -> Self {
         let budget = |body: u64| body.saturating_mul(2).saturating_add(OVERHEAD_BYTES);
         Self { stream, read_budget: budget(response_bytes), write_budget: budget(request_bytes), abort }
     }

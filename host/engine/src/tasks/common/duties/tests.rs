@@ -23,7 +23,8 @@ impl Nodes {
     fn duties(&mut self, state: &State, node: NodeId) -> Duties {
         let leads = state.leader == node;
         let now = Duration::from_secs(self.second);
-        let local = LocalState { node, leads, caught_up: !self.is_starting, new_certificates: &self.new_certificates, now };
+        let local =
+            LocalState { node, leads, caught_up: !self.is_starting, new_certificates: &self.new_certificates, now };
         next(state, &local, &mut self.first_seen)
     }
 }

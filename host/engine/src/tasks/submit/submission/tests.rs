@@ -239,7 +239,7 @@ fn failed_and_unmined_transactions_are_limited() {
     fails_with(lost.next(), "3 transactions were mined and failed");
     lost.read.receipts = Some(Receipts::Failed(0));
     let intent = lost.task.intents.last().unwrap().clone();
-    lost.task.intents = vec![intent; MAX_ANNOUNCED];
+    lost.task.intents = vec![intent; MAX_INTENTS];
     fails_with(lost.next(), "none of 64 recorded transactions was mined");
     lost.task.assignment_epoch += 1;
     lost.local.displaces = true;
