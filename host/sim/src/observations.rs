@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use alloy_sol_types::SolValue;
 use eigenshift_chain::{Chain, TransactionRequest};
-use eigenshift_engine::observed::{Asked, Entry, Observed};
+use eigenshift_engine::observed::{Entry, ObservationRequest, Observed};
 use eigenshift_engine::{AvsHandle, Triggered};
 use eigenshift_ledger::command::{ComplaintKind, CreateTask};
 use eigenshift_ledger::{Command, TriggerId};
@@ -83,7 +83,7 @@ impl Liar {
     /// Returns the values of the other members, the highest first.
     async fn ask(&self, key: &str, request: Bytes) -> Vec<Entry> {
         let TaskSpec { reference_block, reference_time, bundle_digest: bundle, set_digest, .. } = self.spec;
-        let asked = Asked {
+        let asked = ObservationRequest {
             trigger: TriggerId::Request { key: key.to_owned() },
             request,
             reference_block,

@@ -20,7 +20,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::Semaphore;
 use wasmtime_wasi_http::{Error, RequestOptions, WasiBody};
 
-use super::send::{Exchange, Failed, in_wasi};
+use super::send::{Exchange, SendError, to_wasi_error};
 use super::{Client, HttpPolicy};
 use crate::egress::{Pattern, Policy, Rule, Target};
 use crate::manifest::Http;
@@ -171,13 +171,13 @@ type Fetched = (StatusCode, HeaderMap, Vec<u8>);
 /// Checks and sends a request as the hooks do, then reads the whole response as a guest does.
 async fn fetch(client: &Arc<Client>, limits: Http, request: Request<WasiBody>) -> Result<Fetched, Error> {
     let url = request.uri().to_string();
-    let target = client.decide(&limits, request.method().as_str(), &url).map_err(|denied| in_wasi(&denied))?;
+    let target = client.decide(&limits, request.method().as_str(), &url).map_err(|denied| to_wasi_error(&denied))?;
     let call_slots = Arc::new(Semaphore::new(limits.concurrency as usize));
     let options = RequestOptions::default();
     let exchange = Exchange { target, request, options, limits: Arc::new(limits), call_slots };
     let answered = client.send(exchange).await.map_err(|failed| match failed {
-        Failed::Denied(denied) => in_wasi(&denied),
-        Failed::Error(error) => error,
+        SendError::Denied(denied) => to_wasi_error(&denied),
+        SendError::Error(error) => error,
     })?;
     let driving = tokio::spawn(answered.connection);
     let (parts, body) = answered.response.into_parts();
