@@ -43,7 +43,7 @@ systemctl stop eigenshift
 step "four nodes with the unit's user and limits"
 (mkdir /tmp/chain && cd /tmp/chain && exec eigenshift dev --every 1h > /tmp/chain/log 2>&1) &
 until_good 60 grep --quiet "answers$" /tmp/chain/log
-eigenshift develop --keys price-oracle/keys
+eigenshift devnet --keys price-oracle/keys
 cp price-oracle.* /etc/eigenshift/
 for number in 1 2 3 4; do
     for kind in key bls; do
@@ -56,10 +56,10 @@ for number in 1 2 3 4; do
         /usr/lib/systemd/system/eigenshift.service > /etc/systemd/system/operator-$number.service
 done
 systemctl daemon-reload
-sed -i 's#^ExecStart=.*#& --found price-oracle#' /etc/systemd/system/operator-1.service
+sed -i 's#^ExecStart=.*#& --bootstrap price-oracle#' /etc/systemd/system/operator-1.service
 systemctl daemon-reload
 systemctl start operator-1 operator-2 operator-3 operator-4
-sed -i 's# --found price-oracle##' /etc/systemd/system/operator-1.service
+sed -i 's# --bootstrap price-oracle##' /etc/systemd/system/operator-1.service
 systemctl daemon-reload
 for number in 1 2 3 4; do until_good 90 eigenshift ready --config /etc/eigenshift/operator-$number.toml; done
 answered() {

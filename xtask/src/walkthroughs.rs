@@ -65,7 +65,7 @@ const CHAIN: &str = "anvil --hardfork prague --block-time 1";
 
 /// What the operators' pages expect in the folder: the files of the AVS's team, the keys, and registered contracts.
 const READY: &str = r#"
-(cd eigenshift && command eigenshift develop)
+(cd eigenshift && command eigenshift devnet)
 cp eigenshift/plugins/target/components/price-oracle.{wasm,avs.toml} .
 for kind in key bls; do install -m 600 "eigenshift/examples/price-oracle/keys/operator-1.$kind" "operator.$kind"; done
 export EIGENSHIFT_PASSWORD=secret

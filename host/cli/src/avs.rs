@@ -48,9 +48,9 @@ pub struct NameArgs {
 pub struct AddArgs {
     #[command(flatten)]
     avs: NameArgs,
-    /// Bootstrap the AVS's cluster, as `eigenshift run --found` does. Do this once, on one node.
-    #[arg(long)]
-    found: bool,
+    /// Bootstrap the AVS's cluster, as `eigenshift run --bootstrap` does. Do this once, on one node.
+    #[arg(long, alias = "found")]
+    bootstrap: bool,
 }
 
 #[derive(Args, Debug)]
@@ -81,7 +81,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 pub async fn run(command: AvsCommand) -> Result<(), CliError> {
     match command {
         AvsCommand::List(args) => list(&args).await,
-        AvsCommand::Add(args) => start(&args.avs, if args.found { "add?found=true" } else { "add" }).await,
+        AvsCommand::Add(args) => start(&args.avs, if args.bootstrap { "add?found=true" } else { "add" }).await,
         AvsCommand::Pause(args) => pause(&AdminClient::new(&args.node.config)?, &args.name).await,
         AvsCommand::Resume(args) => start(&args, "resume").await,
         AvsCommand::Remove(args) => {

@@ -14,7 +14,7 @@ use eigenshift_types::OperatorId;
 use crate::client::NodeArgs;
 use crate::config::{AvsConfig, Config, NodeConfig};
 use crate::run::AvsFiles;
-use crate::{CliError, config, keys, provided, say, statement, validate};
+use crate::{CliError, authorize, config, keys, provided, say, validate};
 
 #[derive(Subcommand, Debug)]
 pub enum ConfigCommand {
@@ -75,8 +75,8 @@ pub(crate) fn files(config: &Config) -> Vec<Result<AvsFiles, Vec<String>>> {
 /// Returns an error message if the AVS needs a signed join authorization and has none.
 pub(crate) fn missing_join_authorization(avs: &AvsConfig, node: &NodeConfig) -> Option<String> {
     let is_needed = avs.operator.is_some() && !config::has_run(&node.data_dir, &avs.id);
-    (is_needed && matches!(statement::of(avs), Ok(None))).then(|| {
-        "the node needs a signed join authorization in `operator-join`: run `eigenshift operator statement`".to_owned()
+    (is_needed && matches!(authorize::configured(avs), Ok(None))).then(|| {
+        "the node needs a signed join authorization in `operator-join`: run `eigenshift operator authorize`".to_owned()
     })
 }
 
@@ -115,7 +115,7 @@ fn files_of(avs: &AvsConfig) -> Result<AvsFiles, Vec<String>> {
         }
         Err(why) => errors.push(format!("manifest: {why}")),
     }
-    errors.extend(statement::of(avs).err().map(|why| format!("operator-join: {why}")));
+    errors.extend(authorize::configured(avs).err().map(|why| format!("operator-join: {why}")));
     let files = match AvsFiles::read(avs) {
         Ok(files) => files,
         Err(_) => {

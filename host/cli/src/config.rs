@@ -312,7 +312,7 @@ pub struct AvsConfig {
     /// Example: `operator = "0x70997970C51812dc3A010C7d01b50e0d17dc79C8"`
     #[serde(default, with = "written")]
     pub operator: Option<Address>,
-    /// File with the signed join authorization from `eigenshift operator statement`. The node needs it to join, and to change its
+    /// File with the signed join authorization from `eigenshift operator authorize`. The node needs it to join, and to change its
     /// URLs.
     /// Default: none.
     /// Example: `operator-join = "join.json"`

@@ -6,6 +6,7 @@ macro_rules! println {
 }
 
 mod audit;
+mod authorize;
 mod avs;
 mod check;
 mod client;
@@ -28,7 +29,6 @@ mod recover;
 mod run;
 mod settings;
 mod shutdown;
-mod statement;
 mod status;
 mod systemd;
 mod task;
@@ -58,8 +58,9 @@ struct Cli {
 enum Command {
     /// Show how a cluster of operators puts prices on a chain. Everything runs in this process.
     Demo(demo::DemoArgs),
-    /// Deploy the price oracle's contracts on a local development chain, for the example configurations.
-    Develop(demo::DevelopArgs),
+    /// Set up a running development chain (anvil) for the example configurations: deploy the price oracle's contracts.
+    #[command(alias = "develop")]
+    Devnet(demo::DevelopArgs),
     /// Run your plugin with three operators in this process, and replace it after each build.
     Dev(dev::DevArgs),
     /// Run a node.
@@ -170,7 +171,7 @@ async fn command() -> ExitCode {
             Ok(_) => return ExitCode::FAILURE,
             Err(error) => Err(error.into()),
         },
-        Command::Develop(args) => demo::develop(args, keys::of_example).await.map_err(Into::into),
+        Command::Devnet(args) => demo::develop(args, keys::of_example).await.map_err(Into::into),
         Command::Dev(args) => dev::dev(args).await.map_err(Into::into),
         Command::Run(args) => run::run(args).await,
         Command::Config { command } => tokio::task::block_in_place(|| check::run(&command)),

@@ -23,7 +23,7 @@ pub enum ClusterCommand {
     /// Remove a member whose operator has left the AVS. A majority of the voters must confirm that it is no longer registered.
     Remove(RemoveArgs),
     /// Move to a successor after a cluster has permanently lost the disks of more than half of its voters. One survivor runs this
-    /// with --found, then the others with --join. Operators that lost their data join last, as new members.
+    /// with --bootstrap, then the others with --join. Operators that lost their data join last, as new members.
     Recover(RecoverArgs),
     #[command(flatten)]
     Settings(SettingsCommand),

@@ -15,13 +15,13 @@ use crate::client::AvsArgs;
 #[command(group = ArgGroup::new("role").required(true))]
 pub struct RecoverArgs {
     /// Bootstrap the successor. Do this on one survivor: the one that has the highest applied log index.
-    #[arg(long, group = "role")]
-    found: bool,
+    #[arg(long, alias = "found", group = "role")]
+    bootstrap: bool,
     /// Join the successor through this URL of a member's public listener.
     #[arg(long, value_name = "URL", group = "role")]
     join: Option<String>,
     /// Join only a successor with this id.
-    #[arg(long, value_name = "ID", conflicts_with = "found", value_parser = <B256 as Written>::read)]
+    #[arg(long, value_name = "ID", conflicts_with = "bootstrap", value_parser = <B256 as Written>::read)]
     cluster_id: Option<B256>,
     /// Run the checks and list the open questions, but change nothing.
     #[arg(long)]
@@ -53,7 +53,7 @@ pub async fn run(args: RecoverArgs) -> Result<(), CliError> {
     if section.raft_urls().is_ok_and(|urls| !urls.is_empty()) {
         println!("delete raft-urls from your configuration, and restart the node: the members have new node ids");
     }
-    if let Some(own) = status.members.iter().find(|member| args.found && member.node == status.node) {
+    if let Some(own) = status.members.iter().find(|member| args.bootstrap && member.node == status.node) {
         let url = &own.http_url;
         println!(
             "\neach other survivor runs:\n  eigenshift cluster recover --avs {avs} --join {url} --cluster-id {cluster}"

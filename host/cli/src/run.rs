@@ -38,8 +38,8 @@ pub struct RunArgs {
     pub config: PathBuf,
     /// Bootstrap this AVS's cluster with the settings in `[avs.cluster]`. Do this once, on one node. Omit the flag on all other
     /// starts, including that node's restarts.
-    #[arg(long, value_name = "ID")]
-    pub found: Vec<AvsId>,
+    #[arg(long, alias = "found", value_name = "ID")]
+    pub bootstrap: Vec<AvsId>,
 }
 
 fn node_options(config: &NodeConfig, compiler: Compiler, logs: Logs) -> NodeOptions {
@@ -73,7 +73,7 @@ fn node_options(config: &NodeConfig, compiler: Compiler, logs: Logs) -> NodeOpti
 /// The contents of the files that an AVS's configuration names.
 pub(crate) struct AvsFiles {
     wallet: Arc<dyn Signer>,
-    statement: Option<SignedJoin>,
+    authorization: Option<SignedJoin>,
     /// The account in `sender-key` or `sender`.
     sender: Option<Arc<dyn Signer>>,
     bls: Arc<SecretKey>,
@@ -97,12 +97,12 @@ impl AvsFiles {
         let (wallet, bls) = keys::of_operator(avs)?;
         let sender = keys::of_sender(avs)?;
         // An existing member needs no join authorization, so an invalid one must not stop it.
-        let statement =
-            crate::statement::of(avs).inspect_err(|why| tracing::warn!(avs = %avs.id, "{why}")).unwrap_or_default();
+        let authorization =
+            crate::authorize::configured(avs).inspect_err(|why| tracing::warn!(avs = %avs.id, "{why}")).unwrap_or_default();
         let bundle = files::bundle(&avs.component, &avs.manifest)?;
         let provided = provided::options(avs, provided::secrets(&avs.secrets)?)?;
         avs.endpoints().try_for_each(|(_, endpoints)| avs.connection(endpoints, None).map(drop))?;
-        Ok(Self { wallet, statement, sender, bls: Arc::new(bls), bundle, provided })
+        Ok(Self { wallet, authorization, sender, bls: Arc::new(bls), bundle, provided })
     }
 }
 
@@ -117,7 +117,7 @@ struct Shared {
     own_hosts: Vec<Host>,
     data_dir: PathBuf,
     /// The AVSs whose clusters this process bootstraps.
-    found: Arc<Mutex<BTreeSet<AvsId>>>,
+    bootstrap: Arc<Mutex<BTreeSet<AvsId>>>,
     /// Held while an operator registers.
     registering: Arc<tokio::sync::Mutex<()>>,
 }
@@ -165,7 +165,7 @@ async fn avs_options(avs: &AvsConfig, files: AvsFiles, shared: &Shared) -> Resul
     {
         let why = format!("{}: {}", avs.manifest.display(), why.without_file());
         // An existing cluster may have activated this bundle. Its members, including new ones, cannot change it.
-        if shared.found.lock().contains(&avs.id) && !has_run(data_dir, &avs.id) {
+        if shared.bootstrap.lock().contains(&avs.id) && !has_run(data_dir, &avs.id) {
             return Err(invalid(why));
         }
         tracing::warn!(avs = %avs.id, "continuing despite an error in the manifest: {why}");
@@ -194,7 +194,7 @@ async fn avs_options(avs: &AvsConfig, files: AvsFiles, shared: &Shared) -> Resul
             tracing::warn!(avs = %avs.id, "the operator is not registered: {error}");
         }
     }
-    let is_bootstrap = shared.found.lock().contains(&avs.id);
+    let is_bootstrap = shared.bootstrap.lock().contains(&avs.id);
     let entrance = if is_bootstrap {
         if !has_run {
             check_no_cluster(avs, env).await?;
@@ -242,9 +242,9 @@ async fn avs_options(avs: &AvsConfig, files: AvsFiles, shared: &Shared) -> Resul
 
 /// Extends [`avs_options`] with the less common options.
 async fn avs_setup(avs: &AvsConfig, files: AvsFiles, shared: &Shared) -> Result<AvsSetup, NodeError> {
-    let statement = files.statement.clone();
+    let authorization = files.authorization.clone();
     let mut setup = AvsSetup::from(avs_options(avs, files, shared).await?);
-    setup.statement = statement;
+    setup.statement = authorization;
     setup.cluster_id = avs.cluster_id;
     setup.events_only = avs.events_only;
     setup.deadline = avs.cluster.as_ref().map(|cluster| cluster.deadline()).unwrap_or_default();
@@ -352,7 +352,7 @@ impl Source for ConfigSource {
     }
 
     fn found(&self, avs: &AvsId) {
-        self.shared.found.lock().insert(avs.clone());
+        self.shared.bootstrap.lock().insert(avs.clone());
     }
 }
 
@@ -399,10 +399,10 @@ pub async fn run(args: RunArgs) -> Result<(), CliError> {
     // Start before decrypting the keys: with many AVSs, that takes longer than the watchdog timeout.
     systemd::start_watchdog();
     let config = config::read(&args.config)?;
-    if let Some(unknown) = args.found.iter().find(|id| config.avss.iter().all(|avs| avs.id != **id)) {
-        return Err(CliError::Message(format!("--found {unknown}: the configuration has no AVS with that id")));
+    if let Some(unknown) = args.bootstrap.iter().find(|id| config.avss.iter().all(|avs| avs.id != **id)) {
+        return Err(CliError::Message(format!("--bootstrap {unknown}: the configuration has no AVS with that id")));
     }
-    if let Some(known) = args.found.iter().find(|id| has_run(&config.node.data_dir, id)) {
+    if let Some(known) = args.bootstrap.iter().find(|id| has_run(&config.node.data_dir, id)) {
         return Err(NodeError::ClusterExists(known.clone(), "this node's data directory".to_owned()).into());
     }
     let logs = Logs::default();
@@ -437,7 +437,7 @@ pub async fn run(args: RunArgs) -> Result<(), CliError> {
         http_url: node.http_url().to_owned(),
         own_hosts: own_hosts(node.raft_url(), node.http_url()),
         data_dir: config.node.data_dir,
-        found: Arc::new(Mutex::new(args.found.into_iter().collect())),
+        bootstrap: Arc::new(Mutex::new(args.bootstrap.into_iter().collect())),
         registering: Arc::default(),
     };
     let source = ConfigSource { path: args.config, files, shared: shared.clone() };

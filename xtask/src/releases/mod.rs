@@ -125,8 +125,43 @@ pub fn check_surface(place: &Place) -> Result<()> {
     for release in &RELEASES {
         let path = release.frozen().join("surface.txt");
         let offered = std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
-        let gone: Vec<&str> = offered.lines().filter(|line| !now.contains(*line)).collect();
+        let undocumented = offered.lines().filter(|line| !now.contains(*line));
+        let mut gone = Vec::new();
+        for line in undocumented {
+            if !is_hidden_alias(place, line)? {
+                gone.push(line);
+            }
+        }
         ensure!(gone.is_empty(), "users of {} lose:\n  {}", release.version, gone.join("\n  "));
     }
     Ok(())
+}
+
+/// Asks the program whether it still accepts a command, flag or argument that the reference omits. `line` is from `surface.txt`, such
+/// as `eigenshift run --config <FILE>`. Every call ends with `--help`, so no command runs.
+fn is_hidden_alias(place: &Place, line: &str) -> Result<bool> {
+    let Some(line) = line.strip_prefix("eigenshift ") else { return Ok(false) };
+    let words: Vec<&str> = line.split(' ').collect();
+    let (command, argument) = words.split_at(words.iter().take_while(|word| !word.starts_with(['-', '<', '['])).count());
+    Suite::build(place)?;
+    let help = |flag: Option<&str>| {
+        let mut program = place.child(place.target().join("debug/eigenshift"), &place.root);
+        program.args(command).args(flag).arg("--help").output().context("cannot start eigenshift")
+    };
+    let page = help(None)?;
+    let name = argument.join(" ");
+    // The description follows after two spaces.
+    let lists_it = |line: &str| line.trim_start().split("  ").next() == Some(name.as_str());
+    if page.status.success() && (argument.is_empty() || String::from_utf8_lossy(&page.stdout).lines().any(lists_it)) {
+        return Ok(true);
+    }
+    match *argument {
+        [flag] if flag.starts_with("--") => Ok(help(Some(flag))?.status.success()),
+        // The parser asks for a missing value only if it knows the flag: "a value is required for '--config <FILE>'".
+        [flag, value] if flag.starts_with("--") => {
+            let error = String::from_utf8_lossy(&help(Some(flag))?.stderr).into_owned();
+            Ok(error.contains("a value is required for") && error.contains(&format!(" {value}'")))
+        }
+        _ => Ok(false),
+    }
 }

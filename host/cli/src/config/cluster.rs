@@ -14,7 +14,7 @@ use serde::Deserialize;
 
 use super::Span;
 
-/// `[avs.cluster]`: the settings of a new cluster. Only the bootstrap node reads this section, during `eigenshift run --found`; the
+/// `[avs.cluster]`: the settings of a new cluster. Only the bootstrap node reads this section, during `eigenshift run --bootstrap`; the
 /// other members receive the settings from it. `eigenshift cluster set` changes them later.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]

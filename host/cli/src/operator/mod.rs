@@ -19,7 +19,7 @@ use eigenshift_types::{Address, AvsId, RegistryKind};
 
 use self::steps::PUBLISH;
 use crate::config::{self, AvsConfig, NodeConfig};
-use crate::{CliError, keys, say, statement};
+use crate::{CliError, authorize, keys, say};
 
 #[derive(Subcommand, Debug)]
 pub enum OperatorCommand {
@@ -37,7 +37,8 @@ pub enum OperatorCommand {
         delivery: Delivery,
     },
     /// Write this node's join authorization for your wallet to sign, or add the signature to it.
-    Statement(statement::StatementArgs),
+    #[command(alias = "statement")]
+    Authorize(authorize::AuthorizeArgs),
     /// Leave the AVS. With EigenLayer's middleware, --quorums leaves only some of its quorums.
     Deregister(StepArgs),
     /// Publish the node's URL in the registry of EigenLayer's middleware, even if another program published the current socket.
@@ -196,7 +197,7 @@ pub async fn run(command: OperatorCommand) -> Result<(), CliError> {
             say("The operator is registered.");
             Ok(())
         }
-        OperatorCommand::Statement(args) => statement::run(args).await,
+        OperatorCommand::Authorize(args) => authorize::run(args).await,
         OperatorCommand::Deregister(args) => {
             let operator = Operator::open_for(args.operator, true).await?;
             let step = operator.deregister_request().await?;

@@ -302,6 +302,38 @@ fn no_option_or_argument_is_refused_in_the_words_of_a_parser() {
     assert!(refusals.is_empty(), "{}", refusals.concat());
 }
 
+/// Command lines of earlier releases, and their current form.
+const RENAMED: [(&str, &str); 6] = [
+    ("run --found a --found b", "run --bootstrap a --bootstrap b"),
+    ("avs add a --found", "avs add a --bootstrap"),
+    ("cluster recover --found", "cluster recover --bootstrap"),
+    ("develop --row 2", "devnet --row 2"),
+    ("operator statement a.json --found", "operator authorize a.json --bootstrap"),
+    ("operator statement a.json --signature 0x", "operator authorize a.json --signature 0x"),
+];
+
+#[test]
+fn an_old_name_means_the_same_as_the_new_one() {
+    let parsed = |line: &str| {
+        let words = std::iter::once("eigenshift").chain(line.split(' '));
+        format!("{:?}", <crate::Cli as clap::Parser>::try_parse_from(words).unwrap())
+    };
+    for (old, new) in RENAMED {
+        assert_eq!(parsed(old), parsed(new));
+    }
+}
+
+#[test]
+fn no_help_text_shows_an_old_name() {
+    let mut commands = vec![<crate::Cli as clap::CommandFactory>::command()];
+    while let Some(mut command) = commands.pop() {
+        commands.extend(command.get_subcommands().cloned());
+        let help = command.render_long_help().to_string();
+        let mut words = help.split(|letter: char| !letter.is_alphanumeric() && letter != '-');
+        assert!(!words.any(|word| ["--found", "develop", "statement"].contains(&word)), "{help}");
+    }
+}
+
 #[test]
 fn line_ends_and_marks_of_editors_change_nothing() {
     let folder = tempfile::tempdir().unwrap();

@@ -169,7 +169,7 @@ impl Readers {
             self.run(number, "eigenshift avs remove NAME --force");
         }
         self.cluster.place.set(1, "cluster", saved["avs"]["cluster"].clone());
-        self.run(1, "eigenshift avs add NAME --found");
+        self.run(1, "eigenshift avs add NAME --bootstrap");
         for number in [2, 3, 4] {
             self.run(number, "eigenshift avs add NAME");
         }
@@ -293,12 +293,12 @@ async fn members_of_0_1_are_named_when_they_cannot_observe_or_take_a_statement_a
     {
         place.set(4, key, value);
     }
-    let said = place.command(4, &["operator", "statement", "join.json"]).good();
+    let said = place.command(4, &["operator", "authorize", "join.json"]).good();
     let hash = said.split_once("signing hash  ").unwrap().1[..66].parse().unwrap();
     place
         .command(
             4,
-            &["operator", "statement", "join.json", "--signature", &wallet.sign_hash(hash).unwrap().to_string()],
+            &["operator", "authorize", "join.json", "--signature", &wallet.sign_hash(hash).unwrap().to_string()],
         )
         .good();
     let _newcomer = place.start(4);

@@ -286,7 +286,7 @@ fn a_node_shows_the_access_key_of_its_endpoint_nowhere() {
 fn develop_without_a_chain_says_that_the_chain_is_missing() {
     let port = free_port();
     let url = format!("http://127.0.0.1:{port}");
-    let said = finish(&mut eigenshift(&root(), ["develop", "--rpc", &url]), TIMEOUT).refused();
+    let said = finish(&mut eigenshift(&root(), ["devnet", "--rpc", &url]), TIMEOUT).refused();
     assert!(said.contains("the chain"), "{said}");
 }
 

@@ -26,7 +26,7 @@ const FORMS: &[(&str, &str, &str, i32, &str)] = &[
     (
         "avs.toml",
         "+[[transactions]]\ncontract = \"0x5FbDB2315678afecb367f032d93F642f64180aa4\"",
-        "run --found price-oracle",
+        "run --bootstrap price-oracle",
         1,
         "copy it again",
     ),
@@ -40,7 +40,7 @@ const FORMS: &[(&str, &str, &str, i32, &str)] = &[
     (
         "avs.toml",
         "+[[transactions]]\ncontract = \"service-manager\"\nfunctions = [\"answer(Request,bytes)\"]",
-        "run --found price-oracle",
+        "run --bootstrap price-oracle",
         1,
         "write a struct as its fields",
     ),
@@ -303,7 +303,7 @@ fn check_and_doctor_both_find_a_bls_key_of_two_avss_and_a_missing_statement() {
     for (text, part, is_said) in [
         (twice.clone(), "price-oracle has the same key", true),
         (twice.replace("[[avs]]", "[[avs]]\nshare-bls-key = true"), "same key", false),
-        (keyless, "run `eigenshift operator statement`", true),
+        (keyless, "run `eigenshift operator authorize`", true),
     ] {
         write(&path, &text);
         for command in ["config check", "doctor"] {

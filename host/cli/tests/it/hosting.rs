@@ -52,7 +52,7 @@ async fn avss_are_added_paused_resumed_and_removed_while_the_process_runs() {
         set(&mut second, "component", "nowhere.wasm");
         avss.push(second);
     });
-    refused(&["add", SECOND, "--found"], "nowhere.wasm");
+    refused(&["add", SECOND, "--bootstrap"], "nowhere.wasm");
     let line = listed(&place, SECOND).join(" ");
     assert!(line.starts_with("second failed configuration:"), "{line}");
     change(&place, |avss| {
@@ -86,7 +86,7 @@ async fn avss_are_added_paused_resumed_and_removed_while_the_process_runs() {
     refused(&["remove", SECOND], "last-member");
     assert!(avs(&["remove", SECOND, "--force"]).good().starts_with("second is removed"));
     assert_eq!(listed(&place, SECOND), Vec::<String>::new());
-    refused(&["add", SECOND, "--found"], "founded-before");
+    refused(&["add", SECOND, "--bootstrap"], "founded-before");
     assert_eq!(operator.stop(), Some(0));
 }
 

@@ -111,14 +111,14 @@ impl Machine {
     }
 
     fn sign_statement(&self, more: &[&str]) {
-        let said = self.command(&[&["operator", "statement", "join.json"], more].concat()).good();
+        let said = self.command(&[&["operator", "authorize", "join.json"], more].concat()).good();
         let typed: Value = serde_json::from_str(&self.read("join.json")).unwrap();
         let domain = hash_struct(&typed, "EIP712Domain", &typed["domain"]);
         let message = hash_struct(&typed, typed["primaryType"].as_str().unwrap(), &typed["message"]);
         let hash = keccak256([b"\x19\x01".as_slice(), domain.as_slice(), message.as_slice()].concat());
         assert!([domain, message, hash].iter().all(|shown| said.contains(&shown.to_string())), "{said}");
         let signature = wallet(self.operator).sign_hash(hash).unwrap().to_string();
-        self.command(&["operator", "statement", "join.json", "--signature", &signature]).good();
+        self.command(&["operator", "authorize", "join.json", "--signature", &signature]).good();
     }
 }
 
@@ -322,8 +322,8 @@ async fn long_operators_register_join_answer_restart_move_and_leave_with_their_k
     }
 
     let _mining = place.mine();
-    machines[0].sign_statement(&["--found"]);
-    machines[0].start(&["--found", "squares"]);
+    machines[0].sign_statement(&["--bootstrap"]);
+    machines[0].start(&["--bootstrap", "squares"]);
     place.voters(&machines[..1]).await;
     for machine in &mut machines[1..] {
         machine.sign_statement(&[]);

@@ -139,8 +139,8 @@ impl Place {
         let options = EthereumOptions { poll_interval: Duration::from_millis(100), ..EthereumOptions::default() };
         let chain = anvil.connect(options, &env).await.unwrap();
         // The chain still makes a block for each transaction. So this takes a second instead of half a minute.
-        let develop = ["develop", "--rpc", anvil.url(), "--keys", "examples/price-oracle/keys"];
-        let said = finish(&mut eigenshift(&root(), develop), STEP_TIMEOUT).good();
+        let devnet = ["devnet", "--rpc", anvil.url(), "--keys", "examples/price-oracle/keys"];
+        let said = finish(&mut eigenshift(&root(), devnet), STEP_TIMEOUT).good();
         assert!(said.contains("EUR/USD@ecb"), "{said}");
         chain.raw_request("evm_setAutomine", serde_json::json!([false])).await.unwrap();
         let mines = watch::Sender::new(true);
@@ -382,7 +382,9 @@ impl Place {
         let mut run = of_release(&self.program, self.folder.path(), ["run", "--config"]);
         run.arg(self.config(number));
         if number == 1 && !self.is_bootstrapped.swap(true, Ordering::SeqCst) {
-            run.args(["--found", "price-oracle"]);
+            // Earlier releases know only the flag's old name.
+            let flag = if self.program.as_os_str() == PROGRAM { "--bootstrap" } else { "--found" };
+            run.args([flag, "price-oracle"]);
         }
         let process = Running::start(&mut run, &self.log(number));
         Operator { number, process }

@@ -276,7 +276,7 @@ async fn a_node_registers_its_operator_when_it_starts() {
     private_folder(&data);
     std::os::unix::fs::symlink(compiled(), data.join("plugins")).unwrap();
     let log = place.folder.path().join("log");
-    let node = Running::start(&mut eigenshift(place.folder.path(), ["run", "--found", "squares"]), &log);
+    let node = Running::start(&mut eigenshift(place.folder.path(), ["run", "--bootstrap", "squares"]), &log);
     let start = std::time::Instant::now();
     while !place.run(&["status", "--quorums", "1"]).good().ends_with("nothing is missing\n") {
         assert!(start.elapsed() < TIMEOUT, "{}", std::fs::read_to_string(&log).unwrap());

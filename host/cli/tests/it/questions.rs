@@ -204,7 +204,7 @@ async fn long_a_survivor_recovers_as_the_page_says_and_each_question_is_answered
         let has_ended = async || place.status(number).await.filter(|status| status.ended_tasks == 2);
         place.until("the ledger has both answers", has_ended).await;
     }
-    let refused = squares.cluster.place.command(3, &["cluster", "recover", "--found"]).refused();
+    let refused = squares.cluster.place.command(3, &["cluster", "recover", "--bootstrap"]).refused();
     assert!(refused.contains("has not lost its majority"), "{refused}");
     // Three operators lose their disks, and one of them gets its own back.
     for number in [1, 2, 4] {
@@ -232,11 +232,11 @@ async fn long_a_survivor_recovers_as_the_page_says_and_each_question_is_answered
     };
     assert!(run(bootstrap_node, "eigenshift status", "", "").good().contains("there is no leader"));
     let dry_run = async || {
-        Some(run(bootstrap_node, "eigenshift cluster recover --found --dry-run", "", ""))
+        Some(run(bootstrap_node, "eigenshift cluster recover --bootstrap --dry-run", "", ""))
             .filter(|said| said.out.contains("open questions: 2."))
     };
     place.until("the open questions are listed", dry_run).await;
-    let said = run(bootstrap_node, "eigenshift cluster recover --found", "", "").good();
+    let said = run(bootstrap_node, "eigenshift cluster recover --bootstrap", "", "").good();
     let url = place.url(bootstrap_node);
     let id = said.split_once("--cluster-id ").unwrap().1[..66].to_owned();
     assert!(said.contains(&url) && said.contains("epoch 1"), "{said}");
@@ -269,7 +269,7 @@ async fn long_a_successor_beside_the_living_cluster_creates_no_task_and_its_node
         operators.remove(&number).unwrap().kill();
     }
     let recover =
-        async || Some(place.command(4, &["cluster", "recover", "--found"])).filter(|said| said.out.contains("epoch 1"));
+        async || Some(place.command(4, &["cluster", "recover", "--bootstrap"])).filter(|said| said.out.contains("epoch 1"));
     place.until("operator 4 bootstraps a successor", recover).await;
     for number in [1, 2, 3] {
         operators.insert(number, place.start(number));

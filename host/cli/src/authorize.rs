@@ -1,4 +1,4 @@
-//! `eigenshift operator statement`: the join authorization, a file that an operator signs in a wallet so that its node can join.
+//! `eigenshift operator authorize`: the join authorization, a file that an operator signs in a wallet so that its node can join.
 
 use std::path::{Path, PathBuf};
 
@@ -18,15 +18,15 @@ use crate::config::{AvsConfig, NodeConfig};
 const MAX_FILE_BYTES: u64 = 64 * 1024;
 
 #[derive(Args, Debug)]
-pub struct StatementArgs {
+pub struct AuthorizeArgs {
     /// The join authorization file: EIP-712 typed data as JSON. Set `operator-join` to this path.
     file: PathBuf,
     /// Verify the wallet's signature, and add it to the file. Without this flag, the command writes a new join authorization.
     #[arg(long, value_name = "HEX")]
     signature: Option<String>,
     /// Write the join authorization of the bootstrap node.
-    #[arg(long, conflicts_with = "signature")]
-    found: bool,
+    #[arg(long, alias = "found", conflicts_with = "signature")]
+    bootstrap: bool,
     #[command(flatten)]
     avs: AvsArgs,
 }
@@ -88,37 +88,37 @@ fn read(path: &Path) -> Result<(Join, Option<Bytes>), CliError> {
         "challenge": message("challenge"),
     });
     let read = serde_json::from_value(json!([join, typed.get("signature")]));
-    Ok(read.map_err(|_| file(path, "`eigenshift operator statement` did not write this file: name another one"))?)
+    Ok(read.map_err(|_| file(path, "`eigenshift operator authorize` did not write this file: name another one"))?)
 }
 
 fn write(path: &Path, join: &Join, signature: Option<&Bytes>) -> Result<(), CliError> {
     Ok(std::fs::write(path, format!("{:#}\n", typed_data(join, signature))).map_err(|error| unusable(path, &error))?)
 }
 
-fn checked(avs: &AvsConfig, path: &Path, statement: SignedJoin) -> Result<SignedJoin, CliError> {
-    let operator = statement.join.operator;
-    if statement.join.service != avs.service() || Some(operator) != avs.operator {
-        let why = "it is for another AVS, chain, service manager or operator: write a new one with `eigenshift operator statement`";
+fn checked(avs: &AvsConfig, path: &Path, authorization: SignedJoin) -> Result<SignedJoin, CliError> {
+    let operator = authorization.join.operator;
+    if authorization.join.service != avs.service() || Some(operator) != avs.operator {
+        let why = "it is for another AVS, chain, service manager or operator: write a new one with `eigenshift operator authorize`";
         return Err(file(path, why).into());
     }
-    if !statement.is_authentic() {
+    if !authorization.is_authentic() {
         return Err(file(
             path,
             format!("the signature is not that of {operator} for this file: sign it as typed data, with that account"),
         )
         .into());
     }
-    Ok(statement)
+    Ok(authorization)
 }
 
 /// Reads the join authorization in `operator-join`. `None` if the file is missing or not yet signed.
-pub fn of(avs: &AvsConfig) -> Result<Option<SignedJoin>, CliError> {
+pub fn configured(avs: &AvsConfig) -> Result<Option<SignedJoin>, CliError> {
     let Some(path) = avs.operator_join.as_deref().filter(|path| path.exists()) else { return Ok(None) };
     let (join, signature) = read(path)?;
     signature.map(|signature| checked(avs, path, SignedJoin { join, signature })).transpose()
 }
 
-pub async fn run(args: StatementArgs) -> Result<(), CliError> {
+pub async fn run(args: AuthorizeArgs) -> Result<(), CliError> {
     let (node, id) = args.avs.connect()?;
     let avs = node.section(&id)?;
     let path = &args.file;
@@ -128,14 +128,14 @@ pub async fn run(args: StatementArgs) -> Result<(), CliError> {
             // A mistyped path must not overwrite a key file.
             read(path)?;
         }
-        let join = draft(&node.config.node, avs, args.found).await?;
+        let join = draft(&node.config.node, avs, args.bootstrap).await?;
         write(path, &join, None)?;
         let bytes = join.signing_bytes();
         println!("cluster       {}\nnode          {} and {}", join.cluster_id, join.raft_url, join.http_url);
         println!("domain hash   0x{}\nmessage hash  0x{}", hex::encode(&bytes[2..34]), hex::encode(&bytes[34..]));
         println!("signing hash  {}\n\nSign {name} with {}, and add the signature:", join.signing_hash(), join.operator);
         println!(
-            "  cast wallet sign --data --from-file {name} --ledger\n  eigenshift operator statement {name} --signature 0x..."
+            "  cast wallet sign --data --from-file {name} --ledger\n  eigenshift operator authorize {name} --signature 0x..."
         );
         println!("On a Ledger, enable \"Blind signing\" in the settings of the Ethereum app first.");
         println!("With a Trezor, connect it to a browser wallet, and replace --ledger with --browser.");
@@ -146,9 +146,9 @@ pub async fn run(args: StatementArgs) -> Result<(), CliError> {
         |_| CliError::Message("--signature: give 0x and 130 hexadecimal digits, as the wallet shows them".to_owned());
     let signature =
         signature.trim().parse::<alloy_primitives::Signature>().map_err(wrong)?.normalized_s().as_bytes().into();
-    let statement = checked(avs, path, SignedJoin { join: read(path)?.0, signature })?;
-    write(path, &statement.join, Some(&statement.signature))?;
-    let is_configured = of(avs).is_ok_and(|configured| configured == Some(statement));
+    let authorization = checked(avs, path, SignedJoin { join: read(path)?.0, signature })?;
+    write(path, &authorization.join, Some(&authorization.signature))?;
+    let is_configured = configured(avs).is_ok_and(|configured| configured == Some(authorization));
     println!("{name} is signed: {}start the node", if is_configured { "" } else { "name it in `operator-join`, and " });
     Ok(())
 }
