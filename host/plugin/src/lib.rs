@@ -20,7 +20,6 @@
 //! - `error`: why a host does not start and why a bundle is refused.
 //! - [`manifest`]: reads and checks `avs.toml`.
 //! - [`files`]: reads the files of a bundle.
-//! - [`written`]: parses hand-written values in other files and in command-line options.
 //! - [`egress`]: decides where HTTP requests may go.
 //! - `limits`: the fixed limits, such as the number of host calls and the complexity of a component.
 //! - `text`: makes text from guests safe for logs.
@@ -44,7 +43,7 @@
 //!
 //! # Not here
 //! Which bundle a task needs and when it changes (`eigenshift-ledger`), retries and signing (`eigenshift-engine`),
-//! reading a real chain (`eigenshift-chain`).
+//! reading a real chain (`eigenshift-chain`), parsing TOML and URLs (`eigenshift-config`).
 
 mod call;
 pub mod capability;
@@ -61,7 +60,6 @@ mod plugin;
 mod sandbox;
 mod text;
 mod usage;
-pub mod written;
 
 pub use capability::Grants;
 pub use capability::chain::{BlockHeader, ChainReadError, ChainReader};

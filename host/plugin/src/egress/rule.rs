@@ -3,7 +3,10 @@
 use std::fmt;
 use std::str::FromStr;
 
-use super::{Denied, Host, Scheme, Target, shown, split_authority};
+use eigenshift_config::url::split_authority;
+use eigenshift_config::{FromText, InvalidText};
+
+use super::{Denied, Host, Scheme, Target, shown};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Pattern {
@@ -67,6 +70,20 @@ pub enum RuleError {
     /// The host or the port would be refused in a URL, too.
     #[error(transparent)]
     Part(#[from] Denied),
+    /// Like [`Self::Part`], but quotes the entry.
+    #[error(transparent)]
+    Quoted(InvalidText<Denied>),
+}
+
+impl FromText for Rule {
+    type Error = RuleError;
+
+    fn from_text(text: &str) -> Result<Self, RuleError> {
+        text.parse().map_err(|error| match error {
+            RuleError::Part(why) => RuleError::Quoted(InvalidText::new(text, why)),
+            RuleError::Form { .. } | RuleError::Quoted(_) => error,
+        })
+    }
 }
 
 impl FromStr for Rule {
@@ -89,7 +106,7 @@ impl FromStr for Rule {
         if rest.contains('*') {
             return Err(refuse("`*` may only be at the beginning of the host, before a dot"));
         }
-        let (host, port) = split_authority(rest)?;
+        let (host, port) = split_authority(rest).map_err(Denied::from)?;
         let port = port.unwrap_or(scheme.default_port());
         let pattern = match (wild, host) {
             (false, host) => Pattern::Exact(host),

@@ -36,7 +36,7 @@ pub use asks::Ask;
 pub use read::schema;
 pub use transactions::{Function, Receiver, TransactionRule};
 pub(crate) use transactions::{delegates_privileges, signature};
-pub use values::{ConfigValue, parse_duration};
+pub use values::{ConfigValue, InvalidValue, parse_duration};
 use values::{Fixed, Hex, Line, List, Name, Number, One, Period, entries};
 
 pub const MAX_MANIFEST_BYTES: usize = 64 * 1024;

@@ -1,15 +1,15 @@
 //! Parse `avs.toml`, check the rules that involve several keys, and generate the JSON schema for editors.
 
+use eigenshift_config::mistyped_addresses;
+use eigenshift_config::toml::{TomlError, TomlErrorKind, from_str_strict, keys, line_of, nearest};
 use schemars::generate::SchemaSettings;
 use serde_json::Value;
 
 use super::{Http, Import, Keyvalue, Limits, MAX_MANIFEST_BYTES, Manifest, ManifestError};
-use crate::written::mistyped_addresses;
-use crate::written::toml::{TomlError, TomlErrorKind, keys, line_of, nearest, read_strict};
 
 impl From<TomlError> for ManifestError {
-    fn from(TomlError { line, key, what }: TomlError) -> Self {
-        match what {
+    fn from(TomlError { line, key, kind }: TomlError) -> Self {
+        match kind {
             TomlErrorKind::Syntax(message) => Self::Syntax { line, message },
             TomlErrorKind::Unknown(known) => Self::UnknownKey { line, key, known: known.join(", ") },
             TomlErrorKind::Missing => Self::MissingKey { line, key },
@@ -54,7 +54,7 @@ impl Manifest {
         if text.len() > MAX_MANIFEST_BYTES {
             return Err(ManifestError::TooLarge { len: text.len() });
         }
-        let manifest: Self = read_strict(text)?;
+        let manifest: Self = from_str_strict(text)?;
         let refuse = |key: &str, fix: String| {
             let line = line_of(text, key).unwrap_or(1);
             Err(ManifestError::Value { line, key: key.to_owned(), fix })

@@ -6,13 +6,12 @@ use std::str::FromStr;
 
 use alloy_json_abi::Function as AbiFunction;
 use alloy_json_abi::parser::TypeSpecifier;
+use eigenshift_config::{FromText, InvalidText};
 use eigenshift_types::{Address, Amount, keccak256};
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer};
 
-use super::values::{List, One};
-
-crate::written::parsed!(Receiver, Function);
+use super::values::{InvalidValue, List, One};
 
 const SERVICE_MANAGER: &str = "service-manager";
 const ANY: &str = "any";
@@ -46,7 +45,7 @@ pub enum Receiver {
 }
 
 impl FromStr for Receiver {
-    type Err = &'static str;
+    type Err = InvalidValue;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         match text {
@@ -54,11 +53,17 @@ impl FromStr for Receiver {
             ANY => Ok(Self::Any),
             _ => {
                 let address = text.strip_prefix("0x").and_then(|_| text.parse().ok());
-                address
-                    .map(Self::Contract)
-                    .ok_or("write \"service-manager\", \"any\", or 0x and 20 bytes in hexadecimal")
+                address.map(Self::Contract).ok_or(InvalidValue::Receiver)
             }
         }
+    }
+}
+
+impl FromText for Receiver {
+    type Error = InvalidText<InvalidValue>;
+
+    fn from_text(text: &str) -> Result<Self, Self::Error> {
+        text.parse().map_err(|why| InvalidText::new(text, why))
     }
 }
 
@@ -104,11 +109,19 @@ impl Function {
 }
 
 impl FromStr for Function {
-    type Err = &'static str;
+    type Err = InvalidValue;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let function = AbiFunction::parse(text).map_err(|_| "write a function like respond(uint32,bytes)")?;
+        let function = AbiFunction::parse(text).map_err(|_| InvalidValue::Function)?;
         Ok(Self { signature: function.signature(), selector: function.selector().0 })
+    }
+}
+
+impl FromText for Function {
+    type Error = InvalidText<InvalidValue>;
+
+    fn from_text(text: &str) -> Result<Self, Self::Error> {
+        text.parse().map_err(|why| InvalidText::new(text, why))
     }
 }
 

@@ -9,19 +9,51 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use alloy_primitives::FixedBytes;
-use eigenshift_types::{Amount, duration};
+use eigenshift_config::{FromText, ValueError};
+use eigenshift_types::{Amount, InvalidAmount, duration};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 
 use super::Import;
 use super::transactions::{Function, Receiver};
-use crate::egress::Rule;
-use crate::written::Written;
+use crate::egress::{Rule, RuleError};
+
+/// Why a value in `avs.toml` is rejected. The message says what to write instead.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum InvalidValue {
+    #[error("{len} bytes are too many: write at most {max}")]
+    TooLong { len: usize, max: usize },
+    #[error("write 1 to {max} bytes without control characters")]
+    Line { max: u64 },
+    #[error("write 1 to {max} bytes of a-z, 0-9 and `-`")]
+    Name { max: u64 },
+    #[error("write \"0x\" and 0 to {max} bytes in hexadecimal")]
+    Hex { max: u64 },
+    #[error("write \"0x\" and {len} bytes in hexadecimal")]
+    FixedHex { len: usize },
+    #[error("write one of \"{}\"", Import::ALL.map(Import::as_str).join("\", \""))]
+    Import,
+    #[error(transparent)]
+    Rule(#[from] RuleError),
+    #[error("write \"service-manager\", \"any\", or 0x and 20 bytes in hexadecimal")]
+    Receiver,
+    #[error("write a function like respond(uint32,bytes)")]
+    Function,
+    #[error("write an amount like 0.5 ether or 20 gwei")]
+    AmountUnit,
+    #[error(transparent)]
+    Amount(#[from] InvalidAmount),
+    #[error("write a whole number and ms, s, m or h")]
+    DurationUnit,
+    #[error(transparent)]
+    Duration(ValueError),
+}
 
 /// Parses an integer with a unit, such as `5s`, in the syntax that release 0.1 accepts.
-pub fn parse_duration(text: &str) -> Result<Duration, String> {
+pub fn parse_duration(text: &str) -> Result<Duration, InvalidValue> {
     let is_new = text.contains(' ') || text.ends_with('d') || text.ends_with("min");
-    if is_new { Err("write a whole number and ms, s, m or h".to_owned()) } else { Duration::read(text) }
+    if is_new { Err(InvalidValue::DurationUnit) } else { Duration::from_text(text).map_err(InvalidValue::Duration) }
 }
 
 /// A value that an operator gives to a plugin. The plugin receives it as text.
@@ -46,8 +78,7 @@ impl fmt::Display for ConfigValue {
 /// A kind of string value.
 pub(super) trait Kind {
     type Value;
-    /// Parses a value. The error says what to write instead.
-    fn read(text: &str) -> Result<Self::Value, String>;
+    fn parse(text: &str) -> Result<Self::Value, InvalidValue>;
     /// Returns the JSON schema that editors validate the value against.
     fn schema() -> Schema;
 }
@@ -61,12 +92,12 @@ pub(super) struct Hex<const MAX: u64>;
 pub(super) struct Fixed<const BYTES: usize>;
 
 macro_rules! kinds {
-    ($([$($generic:tt)*] $kind:ty => $value:ty, $read:expr, $schema:expr;)*) => {$(
+    ($([$($generic:tt)*] $kind:ty => $value:ty, $parse:expr, $schema:expr;)*) => {$(
         impl<$($generic)*> Kind for $kind {
             type Value = $value;
 
-            fn read(text: &str) -> Result<$value, String> {
-                $read(text)
+            fn parse(text: &str) -> Result<$value, InvalidValue> {
+                $parse(text)
             }
 
             fn schema() -> Schema {
@@ -80,14 +111,16 @@ const HEX: &str = "^0x([0-9a-fA-F]{2})*$";
 
 kinds! {
     [const MAX: u64] Line<MAX> => String,
-        |text| letters(text, MAX, "without control characters", |letter| !letter.is_control()),
+        |text| letters(text, MAX, |letter| !letter.is_control()).ok_or(InvalidValue::Line { max: MAX }),
         pattern(1, MAX, r"^[^\u0000-\u001f\u007f]*$");
     [const MAX: u64] Name<MAX> => String,
-        |text| letters(text, MAX, "of a-z, 0-9 and `-`", |letter| matches!(letter, 'a'..='z' | '0'..='9' | '-')),
+        |text| letters(text, MAX, is_name_letter).ok_or(InvalidValue::Name { max: MAX }),
         pattern(1, MAX, "^[a-z0-9-]*$");
-    [const MAX: u64] Hex<MAX> => Vec<u8>, |text| bytes(text, 0, MAX), pattern(2, 2 + 2 * MAX, HEX);
+    [const MAX: u64] Hex<MAX> => Vec<u8>,
+        |text| bytes(text, 0, MAX).ok_or(InvalidValue::Hex { max: MAX }),
+        pattern(2, 2 + 2 * MAX, HEX);
     [const BYTES: usize] Fixed<BYTES> => FixedBytes<BYTES>,
-        |text| bytes(text, BYTES as u64, BYTES as u64).map(|bytes| FixedBytes::from_slice(&bytes)),
+        fixed_bytes::<BYTES>,
         pattern(2 + 2 * BYTES as u64, 2 + 2 * BYTES as u64, HEX);
     [] Import => Self, import, json_schema!({ "enum": Import::ALL.map(Import::as_str) });
     [] Rule => Self, |text| parsed(text, 300), pattern(1, 300, r"^https?://[^/?#@\s]+$");
@@ -100,36 +133,40 @@ fn pattern(min: u64, max: u64, pattern: &str) -> Schema {
     json_schema!({ "type": "string", "minLength": min, "maxLength": max, "pattern": pattern })
 }
 
-fn letters(text: &str, max: u64, of: &str, is_allowed: impl Fn(char) -> bool) -> Result<String, String> {
+fn letters(text: &str, max: u64, is_allowed: impl Fn(char) -> bool) -> Option<String> {
     let fits = (1..=max).contains(&(text.len() as u64)) && text.chars().all(is_allowed);
-    if fits { Ok(text.to_owned()) } else { Err(format!("write 1 to {max} bytes {of}")) }
+    fits.then(|| text.to_owned())
 }
 
-fn bytes(text: &str, min: u64, max: u64) -> Result<Vec<u8>, String> {
+const fn is_name_letter(letter: char) -> bool {
+    matches!(letter, 'a'..='z' | '0'..='9' | '-')
+}
+
+fn bytes(text: &str, min: u64, max: u64) -> Option<Vec<u8>> {
     let bytes = text.strip_prefix("0x").and_then(|digits| hex::decode(digits).ok());
-    let bytes = bytes.filter(|bytes| (min..=max).contains(&(bytes.len() as u64)));
-    let length = if min == max { max.to_string() } else { format!("{min} to {max}") };
-    bytes.ok_or_else(|| format!("write \"0x\" and {length} bytes in hexadecimal"))
+    bytes.filter(|bytes| (min..=max).contains(&(bytes.len() as u64)))
 }
 
-fn import(text: &str) -> Result<Import, String> {
-    let names = Import::ALL.map(Import::as_str);
-    let found = Import::ALL.into_iter().find(|import| import.as_str() == text);
-    found.ok_or_else(|| format!("write one of \"{}\"", names.join("\", \"")))
+fn fixed_bytes<const BYTES: usize>(text: &str) -> Result<FixedBytes<BYTES>, InvalidValue> {
+    let bytes = bytes(text, BYTES as u64, BYTES as u64).ok_or(InvalidValue::FixedHex { len: BYTES })?;
+    Ok(FixedBytes::from_slice(&bytes))
 }
 
-/// Reads a text with a limit on its length in bytes.
-fn parsed<T: FromStr<Err: fmt::Display>>(text: &str, max: usize) -> Result<T, String> {
+fn import(text: &str) -> Result<Import, InvalidValue> {
+    Import::ALL.into_iter().find(|import| import.as_str() == text).ok_or(InvalidValue::Import)
+}
+
+/// Parses a text of at most `max` bytes.
+fn parsed<T: FromStr<Err: Into<InvalidValue>>>(text: &str, max: usize) -> Result<T, InvalidValue> {
     if text.len() > max {
-        return Err(format!("{} bytes are too many: write at most {max}", text.len()));
+        return Err(InvalidValue::TooLong { len: text.len(), max });
     }
-    text.parse().map_err(|why: T::Err| why.to_string())
+    text.parse::<T>().map_err(Into::into)
 }
 
-fn amount(text: &str) -> Result<Amount, String> {
+fn amount(text: &str) -> Result<Amount, InvalidValue> {
     let unit = text.split_once(' ').map_or("", |(_, unit)| unit);
-    let fix = "write an amount like 0.5 ether or 20 gwei";
-    if ["ether", "gwei", "wei"].contains(&unit) { parsed(text, 96) } else { Err(fix.to_owned()) }
+    if ["ether", "gwei", "wei"].contains(&unit) { parsed(text, 96) } else { Err(InvalidValue::AmountUnit) }
 }
 
 /// One value of a kind, for `#[serde(with)]`.
@@ -141,7 +178,7 @@ struct Item<K: Kind>(String, K::Value);
 impl<'de, K: Kind> Deserialize<'de> for Item<K> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
-        let value = K::read(&text).map_err(de::Error::custom)?;
+        let value = K::parse(&text).map_err(de::Error::custom)?;
         Ok(Self(text.to_ascii_lowercase(), value))
     }
 }

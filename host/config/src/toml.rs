@@ -17,7 +17,7 @@ pub struct TomlError {
     pub line: usize,
     /// The path of the key, as in `avs[0].rpc`.
     pub key: String,
-    pub what: TomlErrorKind,
+    pub kind: TomlErrorKind,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,8 +32,8 @@ pub enum TomlErrorKind {
 }
 
 impl TomlError {
-    pub fn new(what: TomlErrorKind) -> Self {
-        Self { line: 0, key: String::new(), what }
+    pub fn new(kind: TomlErrorKind) -> Self {
+        Self { line: 0, key: String::new(), kind }
     }
 
     /// Prepends the enclosing key or array index to the error's path.
@@ -67,8 +67,8 @@ const MAX_LISTED_KEYS: usize = 12;
 
 impl fmt::Display for TomlError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { line, key, what } = self;
-        match what {
+        let Self { line, key, kind } = self;
+        match kind {
             TomlErrorKind::Syntax(why) => write!(f, "line {line}: {why}"),
             TomlErrorKind::Missing => write!(f, "line {line}: `{key}` is missing: add it"),
             TomlErrorKind::Value(fix) => write!(f, "line {line} ({key}): {fix}"),
@@ -104,17 +104,17 @@ impl de::Error for TomlError {
     }
 
     fn missing_field(name: &'static str) -> Self {
-        Self { line: 0, key: name.to_owned(), what: TomlErrorKind::Missing }
+        Self { line: 0, key: name.to_owned(), kind: TomlErrorKind::Missing }
     }
 }
 
 /// Parses a TOML file leniently: numbers and booleans may be quoted, and a list may be one comma-separated string.
-pub fn read<T: DeserializeOwned>(text: &str) -> Result<T, TomlError> {
+pub fn from_str<T: DeserializeOwned>(text: &str) -> Result<T, TomlError> {
     parse(text, true)
 }
 
 /// Parses a TOML file strictly, for text that every release must interpret the same way.
-pub fn read_strict<T: DeserializeOwned>(text: &str) -> Result<T, TomlError> {
+pub fn from_str_strict<T: DeserializeOwned>(text: &str) -> Result<T, TomlError> {
     parse(text, false)
 }
 
@@ -163,7 +163,7 @@ fn syntax(text: &str, error: &Error) -> TomlError {
 #[must_use]
 pub fn keys<T: DeserializeOwned>() -> &'static [&'static str] {
     match T::deserialize(Keys) {
-        Err(TomlError { what: TomlErrorKind::Unknown(known), .. }) => known,
+        Err(TomlError { kind: TomlErrorKind::Unknown(known), .. }) => known,
         _ => &[],
     }
 }

@@ -1,0 +1,30 @@
+//! Parse what people write by hand: the node's configuration, project files and command-line options.
+//!
+//! Nothing here does IO.
+//!
+//! # Layout
+//! From the top down: each module uses only modules below it.
+//!
+//! - [`text`]: deserializes fields whose type implements [`FromText`].
+//! - `checksum`: finds addresses that fail their EIP-55 checksum.
+//! - `values`: [`FromText`], and the parsers for durations, numbers, addresses, digests and listeners.
+//! - [`url`]: a strict parser for HTTP URLs.
+//! - [`toml`]: deserializes a TOML file.
+//!
+//! # Guarantees
+//! - An error about a value says what to write instead. An error in a TOML file also names the line and the key.
+//! - [`toml::from_str_strict`] accepts the same text in every release, because all nodes must agree on what an
+//!   `avs.toml` means.
+//!
+//! # Not here
+//! The keys of the node's configuration (the `eigenshift` program), and the keys and value syntax of `avs.toml`
+//! (`eigenshift-plugin`).
+
+mod checksum;
+pub mod text;
+pub mod toml;
+pub mod url;
+mod values;
+
+pub use checksum::{mistyped_addresses, parse_address, verify_checksums};
+pub use values::{FromText, InvalidText, ValueError, listener_url, number_parser};
