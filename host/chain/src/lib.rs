@@ -11,7 +11,7 @@
 //! - [`web3signer`]: an account whose key is in a web3signer.
 //! - [`registry`]: operator sets from the AVS's registry contract, for both curves.
 //! - [`deploy`]: deploy a contract, or send a transaction, and wait for the receipt.
-//! - [`embedded`]: a chain in this process (revm), for demos and tests.
+//! - [`embedded`]: the development chain (`eigenshift-devchain`), which runs in this process, as a [`Chain`].
 //! - [`ethereum`]: an Ethereum endpoint (JSON-RPC over HTTP); [`ethereum::anvil`] starts a local one.
 //! - [`error`]: the crate's error type. [`revert`]: why a contract reverted, in words.
 //!

@@ -40,7 +40,7 @@ use self::spans::Spans;
 pub use self::shared::Endpoints;
 use self::transport::BoundedHttp;
 pub use self::url::RpcUrl;
-use crate::chain::READER;
+use crate::chain::{READER, check_range};
 use crate::fees::{Fees, gas_limit};
 use crate::signer::sign_transaction;
 use crate::{
@@ -338,7 +338,7 @@ impl Chain for EthereumChain {
     }
 
     async fn logs(&self, filter: &LogFilter) -> Result<Vec<EventLog>, Error> {
-        filter.check()?;
+        check_range(filter)?;
         let max = self.connection.options.max_logs;
         // Stop at the newest block: a caller may give a last block that is far in the future.
         let end = filter.to.min(self.head().await?.block.number);

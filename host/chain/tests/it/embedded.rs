@@ -57,6 +57,22 @@ async fn a_transaction_succeeds_with_the_estimated_gas_though_it_uses_less() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn json_rpc_errors_have_geths_codes_and_explain_reverts() {
+    let chain = EmbeddedChain::start(on_demand(), &Env::real()).unwrap();
+    let error = async |method: &str, parameter: serde_json::Value| {
+        let request = serde_json::json!({ "jsonrpc": "2.0", "id": 1, "method": method, "params": [parameter] });
+        chain.answer(request.to_string().as_bytes()).await["error"].clone()
+    };
+    // Init code: `PUSH1 0 PUSH1 0 REVERT`.
+    let reverted = error("eth_call", serde_json::json!({ "input": "0x60006000fd" })).await;
+    let expected = serde_json::json!({ "code": 3, "message": "the contract reverted: no reason given", "data": "0x" });
+    assert_eq!(reverted, expected);
+    let refused = error("eth_sendRawTransaction", serde_json::json!("0x02")).await;
+    assert_eq!(refused["code"], -32000);
+    assert!(refused["message"].as_str().unwrap().starts_with("the bytes are not a signed transaction"), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn blocks_older_than_the_history_are_unknown_and_later_ones_can_be_read() {
     let env = Env::real();
     let chain = EmbeddedChain::start(EmbeddedOptions { history: 256, ..on_demand() }, &env).unwrap();

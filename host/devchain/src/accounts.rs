@@ -1,4 +1,4 @@
-//! Accounts and storage of the embedded chain. Each value has a history, so that calls can read older blocks.
+//! Accounts and storage of the development chain. Each value has a history, so that calls can read older blocks.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -7,7 +7,7 @@ use alloy_primitives::{Address, B256, KECCAK256_EMPTY, U256};
 use revm::DatabaseRef;
 use revm::state::{AccountInfo, Bytecode, EvmState};
 
-use super::blocks::Blocks;
+use crate::blocks::Blocks;
 
 /// The versions of a value, each with the number of the block that wrote it.
 ///
@@ -52,23 +52,23 @@ struct Account {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Accounts {
+pub(crate) struct Accounts {
     accounts: HashMap<Address, Versions<Option<Account>>>,
     storage: HashMap<(Address, U256), Versions<U256>>,
     codes: HashMap<B256, Bytecode>,
 }
 
 impl Accounts {
-    pub(super) fn fund(&mut self, address: Address, balance: U256) {
+    pub(crate) fn fund(&mut self, address: Address, balance: U256) {
         let account = Account { balance, nonce: 0, code_hash: KECCAK256_EMPTY };
         self.accounts.entry(address).or_default().set(0, Some(account), 0);
     }
 
-    pub(super) fn nonce(&self, address: Address, at: u64) -> u64 {
+    pub(crate) fn nonce(&self, address: Address, at: u64) -> u64 {
         self.account(address, at).map_or(0, |account| account.nonce)
     }
 
-    pub(super) fn balance(&self, address: Address, at: u64) -> U256 {
+    pub(crate) fn balance(&self, address: Address, at: u64) -> U256 {
         self.account(address, at).map_or(U256::ZERO, |account| account.balance)
     }
 
@@ -77,13 +77,13 @@ impl Accounts {
     }
 
     /// Returns to the state after `block`.
-    pub(super) fn truncate(&mut self, block: u64) {
+    pub(crate) fn truncate(&mut self, block: u64) {
         self.accounts.values_mut().for_each(|versions| versions.truncate(block));
         self.storage.values_mut().for_each(|versions| versions.truncate(block));
     }
 
     /// Writes the changes of a transaction in `block`.
-    pub(super) fn apply(&mut self, block: u64, oldest_kept: u64, changes: EvmState) {
+    pub(crate) fn apply(&mut self, block: u64, oldest_kept: u64, changes: EvmState) {
         for (address, account) in changes {
             if !account.is_touched() {
                 continue;
@@ -110,12 +110,12 @@ impl Accounts {
 }
 
 /// The state after a block, in the form that the EVM reads.
-pub(super) struct View<'a> {
-    pub(super) accounts: &'a Accounts,
-    pub(super) blocks: &'a Blocks,
-    pub(super) number: u64,
+pub(crate) struct View<'a> {
+    pub(crate) accounts: &'a Accounts,
+    pub(crate) blocks: &'a Blocks,
+    pub(crate) number: u64,
     /// Overrides the code at an address.
-    pub(super) replaced: Option<(Address, Bytecode)>,
+    pub(crate) replaced: Option<(Address, Bytecode)>,
 }
 
 impl DatabaseRef for View<'_> {

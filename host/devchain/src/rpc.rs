@@ -1,4 +1,4 @@
-//! The embedded chain as a JSON-RPC endpoint, so that wallets and tools such as Foundry can use it.
+//! The development chain as a JSON-RPC endpoint, so that wallets and tools such as Foundry can use it.
 
 use std::collections::BTreeMap;
 
@@ -8,6 +8,7 @@ use alloy::network::primitives::BlockTransactions;
 use alloy::rpc::types as rpc;
 use alloy_primitives::{Address, B256, Bytes, Log, LogData, TxKind, U64, U256, keccak256, logs_bloom};
 use eigenshift_types::EventLog;
+use eigenshift_types::chain::TransactionRequest;
 use revm::DatabaseRef;
 use revm::context::TxEnv;
 use revm::state::Bytecode;
@@ -15,12 +16,11 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::blockchain::{Blockchain, MAX_LOGS};
-use super::blocks::Block;
-use super::evm::{BASE_FEE, BLOCK_GAS, CALL_GAS};
-use super::pool::VerifiedTransaction;
-use super::{EmbeddedChain, TIP};
-use crate::{Error, SignedTransaction, TransactionRequest};
+use crate::blockchain::{Blockchain, MAX_LOGS};
+use crate::blocks::Block;
+use crate::evm::{BASE_FEE, BLOCK_GAS, CALL_GAS};
+use crate::pool::VerifiedTransaction;
+use crate::{DevChain, Error, SERVER_ERROR, TIP};
 
 /// Maximum number of requests in one batch.
 const MAX_BATCH: usize = 100;
@@ -44,27 +44,43 @@ struct CodeOverride {
 
 /// A JSON-RPC error object.
 #[derive(Serialize)]
-struct Failure {
+struct ErrorObject {
     code: i64,
     message: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     data: Option<Bytes>,
 }
 
+enum Failure {
+    /// The JSON-RPC layer cannot serve the request.
+    Rpc {
+        code: i64,
+        message: String,
+    },
+    Chain(Error),
+}
+
 impl Failure {
     fn new(code: i64, message: impl Into<String>) -> Self {
-        Self { code, message: message.into(), data: None }
+        Self::Rpc { code, message: message.into() }
+    }
+
+    fn into_reply(self, id: &Value, describe: fn(Error) -> String) -> Value {
+        let error = match self {
+            Self::Rpc { code, message } => ErrorObject { code, message, data: None },
+            // 3 is the code with which geth returns revert data.
+            Self::Chain(Error::Reverted(data)) => {
+                ErrorObject { code: 3, message: describe(Error::Reverted(data.clone())), data: Some(data) }
+            }
+            Self::Chain(error) => ErrorObject { code: SERVER_ERROR, message: describe(error), data: None },
+        };
+        json!({ "jsonrpc": "2.0", "id": id, "error": error })
     }
 }
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
-        match error {
-            Error::Refused { code, message } => Self::new(code, message),
-            // 3 is the code with which geth returns revert data.
-            Error::Reverted(ref data) => Self { code: 3, message: error.to_string(), data: Some(data.clone()) },
-            other => Self::new(-32000, other.to_string()),
-        }
+        Self::Chain(error)
     }
 }
 
@@ -84,42 +100,41 @@ fn parameter<T: DeserializeOwned>(params: &[Value], at: usize) -> Result<T, Fail
     serde_json::from_value(found).map_err(|error| Failure::new(-32602, format!("parameter {}: {error}", at + 1)))
 }
 
-impl EmbeddedChain {
+impl DevChain {
     /// Serves a JSON-RPC request or batch. The chain holds no keys: senders sign their own transactions.
-    pub async fn answer(&self, request: &[u8]) -> Value {
+    ///
+    /// `describe` turns an error into the reply's message, so that a caller who knows the contracts can explain revert data.
+    pub async fn serve(&self, request: &[u8], describe: fn(Error) -> String) -> Value {
+        let invalid = |code: i64, message: String| Failure::new(code, message).into_reply(&Value::Null, describe);
         let requests = match serde_json::from_slice(request) {
             Ok(Value::Array(requests)) if requests.len() > MAX_BATCH => {
-                return failed(&Value::Null, &Failure::new(-32600, format!("at most {MAX_BATCH} requests in a batch")));
+                return invalid(-32600, format!("at most {MAX_BATCH} requests in a batch"));
             }
             Ok(Value::Array(requests)) => requests,
-            Ok(request) => return self.handle_one(request).await,
-            Err(error) => return failed(&Value::Null, &Failure::new(-32700, format!("invalid JSON: {error}"))),
+            Ok(request) => return self.serve_one(request, describe).await,
+            Err(error) => return invalid(-32700, format!("invalid JSON: {error}")),
         };
         let mut replies = Vec::with_capacity(requests.len());
         for request in requests {
-            replies.push(self.handle_one(request).await);
+            replies.push(self.serve_one(request, describe).await);
         }
         Value::Array(replies)
     }
 
-    async fn handle_one(&self, request: Value) -> Value {
+    async fn serve_one(&self, request: Value, describe: fn(Error) -> String) -> Value {
         let id = request.get("id").cloned().unwrap_or_default();
-        let answer = match serde_json::from_value::<Request>(request) {
-            Ok(request) => match self.run(move |blockchain| blockchain.answer(&request)).await {
-                Ok(answer) => answer,
+        let result = match serde_json::from_value::<Request>(request) {
+            Ok(request) => match self.run(move |blockchain| blockchain.dispatch(&request)).await {
+                Ok(result) => result,
                 Err(error) => Err(error.into()),
             },
             Err(error) => Err(Failure::new(-32600, error.to_string())),
         };
-        match answer {
+        match result {
             Ok(result) => json!({ "jsonrpc": "2.0", "id": id, "result": result }),
-            Err(failure) => failed(&id, &failure),
+            Err(failure) => failure.into_reply(&id, describe),
         }
     }
-}
-
-fn failed(id: &Value, failure: &Failure) -> Value {
-    json!({ "jsonrpc": "2.0", "id": id, "error": failure })
 }
 
 fn request_of(call: &rpc::TransactionRequest) -> TransactionRequest {
@@ -159,7 +174,7 @@ fn transaction(transaction: &VerifiedTransaction, position: usize, block: &Block
 }
 
 impl Blockchain {
-    fn answer(&mut self, Request { method, params }: &Request) -> RpcResult {
+    fn dispatch(&mut self, Request { method, params }: &Request) -> RpcResult {
         let params = params.as_deref().unwrap_or_default();
         match method.as_str() {
             "web3_clientVersion" => value(concat!("eigenshift/", env!("CARGO_PKG_VERSION"))),
@@ -212,7 +227,7 @@ impl Blockchain {
             BlockId::Hash(hash) => self.blocks().by_hash(hash.block_hash),
             BlockId::Number(tag) => self.blocks().by_number(self.number(tag)),
         };
-        found.ok_or_else(|| Failure::new(-32000, "the block does not exist yet, or has been pruned"))
+        found.ok_or_else(|| Failure::new(SERVER_ERROR, "the block does not exist yet, or has been pruned"))
     }
 
     fn number(&self, tag: BlockNumberOrTag) -> u64 {
@@ -251,18 +266,8 @@ impl Blockchain {
     }
 
     fn receive_raw(&mut self, raw: Bytes) -> RpcResult {
-        let hash = keccak256(&raw);
-        let verified = VerifiedTransaction::decode(&raw, self.chain_id())?;
-        self.receive(&SignedTransaction {
-            hash,
-            raw,
-            nonce: verified.body.nonce,
-            from: verified.from,
-            calldata_hash: keccak256(&verified.body.input),
-            value: verified.body.value,
-            max_fee: U256::from(verified.body.gas_limit).saturating_mul(U256::from(verified.body.max_fee_per_gas)),
-        })?;
-        value(hash)
+        self.receive(&raw)?;
+        value(keccak256(&raw))
     }
 
     /// Finds a mined transaction, with its block and its index in the block.
@@ -319,7 +324,7 @@ impl Blockchain {
         let max = if first == last { usize::MAX } else { MAX_LOGS };
         let logs: Vec<rpc::Log> = found.take(max.saturating_add(1)).map(|(block, found)| log(found, block)).collect();
         if logs.len() > max {
-            return Err(Error::TooLarge { max: MAX_LOGS, unit: "logs" }.into());
+            return Err(Error::TooManyLogs { max: MAX_LOGS }.into());
         }
         value(logs)
     }

@@ -1,4 +1,4 @@
-//! The mempool of the embedded chain.
+//! The mempool of the development chain.
 
 use std::collections::BTreeMap;
 
@@ -8,66 +8,64 @@ use alloy::eips::eip2718::Decodable2718;
 use alloy_primitives::{Address, B256, Signature};
 use revm::context::TxEnv;
 
-use super::evm::{BASE_FEE, BLOCK_GAS};
-use crate::Error;
+use crate::evm::{BASE_FEE, BLOCK_GAS};
+use crate::{Error, RefusalReason};
 
 /// Maximum transaction size, as in geth's pool.
-const MAX_TRANSACTION_BYTES: usize = 128 * 1024;
+pub(crate) const MAX_TRANSACTION_BYTES: usize = 128 * 1024;
 /// Maximum number of pending transactions, across all senders.
-const MAX_PENDING: usize = 4096;
+pub(crate) const MAX_PENDING: usize = 4096;
 /// How far a transaction's nonce may be ahead of its account's next nonce.
-const MAX_NONCE_GAP: u64 = 64;
+pub(crate) const MAX_NONCE_GAP: u64 = 64;
 
 /// A transaction with a valid signature.
 #[derive(Clone, Debug)]
-pub(super) struct VerifiedTransaction {
-    pub(super) hash: B256,
-    pub(super) from: Address,
-    pub(super) body: TxEip1559,
-    pub(super) signature: Signature,
+pub(crate) struct VerifiedTransaction {
+    pub(crate) hash: B256,
+    pub(crate) from: Address,
+    pub(crate) body: TxEip1559,
+    pub(crate) signature: Signature,
     /// Number of the transaction in the order of arrival.
     arrival: u64,
 }
 
 impl VerifiedTransaction {
     /// Decodes a transaction and runs all stateless checks.
-    pub(super) fn decode(raw: &[u8], chain_id: u64) -> Result<Self, Error> {
-        let refused = |why: &str| Error::refused(-32000, why);
+    pub(crate) fn decode(raw: &[u8], chain_id: u64) -> Result<Self, RefusalReason> {
         if raw.len() > MAX_TRANSACTION_BYTES {
-            return Err(refused("oversized transaction: at most 131072 bytes"));
+            return Err(RefusalReason::Oversized);
         }
-        let envelope = TxEnvelope::decode_2718_exact(raw)
-            .map_err(|error| refused(&format!("the bytes are not a signed transaction: {error}")))?;
+        let envelope = TxEnvelope::decode_2718_exact(raw).map_err(RefusalReason::Encoding)?;
         let TxEnvelope::Eip1559(signed) = envelope else {
-            return Err(refused("only EIP-1559 transactions (type 2) are accepted"));
+            return Err(RefusalReason::TransactionType);
         };
         let body = signed.tx();
         if body.chain_id != chain_id {
-            return Err(refused(&format!("signed for chain {}, this is chain {chain_id}", body.chain_id)));
+            return Err(RefusalReason::WrongChain { expected: chain_id, found: body.chain_id });
         }
         // With a high s the same transaction would have a second hash (EIP-2).
         if signed.signature().normalize_s().is_some() {
-            return Err(refused("the signature's s is in the upper half"));
+            return Err(RefusalReason::HighS);
         }
         let from = signed
             .signature()
             .recover_address_from_prehash(&signed.signature_hash())
-            .map_err(|_| refused("cannot recover the sender from the signature"))?;
+            .map_err(|_| RefusalReason::Signature)?;
         if body.gas_limit > BLOCK_GAS {
-            return Err(refused("the gas limit is above the block's"));
+            return Err(RefusalReason::GasLimit);
         }
         if body.max_fee_per_gas < BASE_FEE.into() || body.max_priority_fee_per_gas > body.max_fee_per_gas {
-            return Err(refused("max_fee_per_gas is below the base fee or below the priority fee"));
+            return Err(RefusalReason::FeeTooLow);
         }
         Ok(Self { hash: *signed.hash(), from, body: body.clone(), signature: *signed.signature(), arrival: 0 })
     }
 
     /// Returns the effective gas price in wei, which is the same in every block.
-    pub(super) fn price(&self) -> u128 {
+    pub(crate) fn price(&self) -> u128 {
         self.body.effective_gas_price(Some(BASE_FEE))
     }
 
-    pub(super) fn to_env(&self) -> TxEnv {
+    pub(crate) fn to_env(&self) -> TxEnv {
         TxEnv::builder()
             .caller(self.from)
             .kind(self.body.to)
@@ -85,7 +83,7 @@ impl VerifiedTransaction {
 
 /// Pending transactions by sender and nonce.
 #[derive(Debug, Default)]
-pub(super) struct Pool {
+pub(crate) struct Pool {
     senders: BTreeMap<Address, BTreeMap<u64, VerifiedTransaction>>,
     pending: usize,
     arrivals: u64,
@@ -94,10 +92,10 @@ pub(super) struct Pool {
 impl Pool {
     /// Adds a transaction. To replace a pending one with the same nonce, it must raise both fees by at least 10 %. `account_nonce` is the
     /// sender's next nonce.
-    pub(super) fn add(&mut self, mut transaction: VerifiedTransaction, account_nonce: u64) -> Result<(), Error> {
+    pub(crate) fn add(&mut self, mut transaction: VerifiedTransaction, account_nonce: u64) -> Result<(), Error> {
         let nonce = transaction.body.nonce;
         if nonce > account_nonce.saturating_add(MAX_NONCE_GAP) {
-            return Err(Error::refused(-32000, "the nonce is more than 64 ahead of the account's"));
+            return Err(RefusalReason::NonceGap.into());
         }
         self.arrivals += 1;
         transaction.arrival = self.arrivals;
@@ -105,12 +103,10 @@ impl Pool {
         match sender.get(&nonce) {
             Some(present) if present.hash == transaction.hash => return Ok(()),
             Some(present) if !replaces(&transaction.body, &present.body) => {
-                return Err(Error::refused(-32000, "both fees of a replacement must be at least 10 % higher"));
+                return Err(RefusalReason::ReplacementUnderpriced.into());
             }
             Some(_) => {}
-            None if self.pending >= MAX_PENDING => {
-                return Err(Error::Unavailable("the pool is full: 4096 transactions are pending".to_owned()));
-            }
+            None if self.pending >= MAX_PENDING => return Err(Error::PoolFull),
             None => self.pending += 1,
         }
         sender.insert(nonce, transaction);
@@ -118,7 +114,7 @@ impl Pool {
     }
 
     /// Returns the first nonce, starting at `nonce`, that none of the account's pending transactions uses.
-    pub(super) fn next_nonce(&self, account: Address, mut nonce: u64) -> u64 {
+    pub(crate) fn next_nonce(&self, account: Address, mut nonce: u64) -> u64 {
         let pending = self.senders.get(&account);
         while pending.is_some_and(|pending| pending.contains_key(&nonce)) {
             nonce += 1;
@@ -128,7 +124,7 @@ impl Pool {
 
     /// Removes and returns the next transaction for a block: the one that arrived first, among those that have their
     /// account's next nonce and a gas limit of at most `gas`.
-    pub(super) fn next(&mut self, account_nonce: impl Fn(Address) -> u64, gas: u64) -> Option<VerifiedTransaction> {
+    pub(crate) fn next(&mut self, account_nonce: impl Fn(Address) -> u64, gas: u64) -> Option<VerifiedTransaction> {
         let candidate = |(from, pending): (&Address, &BTreeMap<u64, VerifiedTransaction>)| {
             let first = pending.get(&account_nonce(*from))?;
             (first.body.gas_limit <= gas).then_some((first.arrival, *from, first.body.nonce))

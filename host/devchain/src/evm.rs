@@ -8,19 +8,19 @@ use revm::context::{BlockEnv, TxEnv};
 use revm::primitives::hardfork::SpecId;
 use revm::{Context, ExecuteEvm, MainBuilder, MainContext};
 
-use super::accounts::View;
-use crate::Error;
+use crate::accounts::View;
+use crate::{Error, RefusalReason};
 
-pub(super) const BLOCK_GAS: u64 = 30_000_000;
+pub(crate) const BLOCK_GAS: u64 = 30_000_000;
 
 /// Gas limit of a contract read, as on public endpoints (geth's `--rpc.gascap`).
-pub(super) const CALL_GAS: u64 = 50_000_000;
+pub(crate) const CALL_GAS: u64 = 50_000_000;
 
 /// Base fee of every block, wei per gas.
-pub(super) const BASE_FEE: u64 = 1_000_000_000;
+pub const BASE_FEE: u64 = 1_000_000_000;
 
 /// Runs a transaction and returns its state changes without committing them.
-pub(super) fn transact(
+pub(crate) fn transact(
     view: View<'_>,
     chain_id: u64,
     block: BlockEnv,
@@ -39,14 +39,14 @@ pub(super) fn transact(
         .transact(transaction)
 }
 
-pub(super) struct Simulation {
-    pub(super) output: Bytes,
+pub(crate) struct Simulation {
+    pub(crate) output: Bytes,
     /// Gas that the run used, before refunds.
-    pub(super) gas: u64,
+    pub(crate) gas: u64,
 }
 
 /// Runs a transaction without fees and without a check of the nonce, as public endpoints do for reads and estimates.
-pub(super) fn simulate(
+pub(crate) fn simulate(
     view: View<'_>,
     chain_id: u64,
     mut block: BlockEnv,
@@ -56,14 +56,13 @@ pub(super) fn simulate(
     // The EVM refuses a transaction with more gas than its block, but a contract read has `CALL_GAS`.
     block.gas_limit = block.gas_limit.max(transaction.gas_limit);
     transaction.chain_id = Some(chain_id);
-    // -32000 is the code with which geth reports such errors.
     let run = transact(view, chain_id, block, transaction, false);
-    let result = run.map_err(|error| Error::refused(-32000, &error.to_string()))?.result;
+    let result = run.map_err(RefusalReason::Evm)?.result;
     // The EVM refunds gas after the run: a transaction's gas limit must cover the gas before refunds.
     let gas = result.gas().total_gas_spent().max(result.gas().tx_gas_used());
     match result {
         ExecutionResult::Success { output, .. } => Ok(Simulation { output: output.into_data(), gas }),
         ExecutionResult::Revert { output, .. } => Err(Error::Reverted(output)),
-        ExecutionResult::Halt { reason, .. } => Err(Error::refused(-32000, &format!("execution halted: {reason:?}"))),
+        ExecutionResult::Halt { reason, .. } => Err(RefusalReason::Halted(reason).into()),
     }
 }

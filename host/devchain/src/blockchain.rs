@@ -1,4 +1,4 @@
-//! The embedded chain's accounts, blocks and pending transactions, and its block production.
+//! The development chain's accounts, blocks and pending transactions, and its block production.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -7,20 +7,20 @@ use std::time::Duration;
 use alloy::consensus;
 use alloy_primitives::{Address, B256, Bytes, TxKind, U256, keccak256};
 use eigenshift_env::{Clock, Env};
+use eigenshift_types::chain::{Header, LogFilter, Receipt, TransactionRequest};
 use eigenshift_types::{BlockRef, EventLog};
 use revm::context::result::{ExecutionResult, Output};
 use revm::context::{BlockEnv, TxEnv};
 use revm::state::Bytecode;
 use tokio::sync::watch;
 
-use super::EmbeddedOptions;
-use super::accounts::{Accounts, View};
-use super::blocks::{Block, Blocks};
-use super::evm::{self, BASE_FEE, BLOCK_GAS, CALL_GAS};
-use super::pool::{Pool, VerifiedTransaction};
-use crate::{Error, Header, LogFilter, Receipt, SignedTransaction, TransactionRequest};
+use crate::accounts::{Accounts, View};
+use crate::blocks::{Block, Blocks};
+use crate::evm::{self, BASE_FEE, BLOCK_GAS, CALL_GAS};
+use crate::pool::{Pool, VerifiedTransaction};
+use crate::{Error, Options, RefusalReason};
 
-pub(super) const MAX_LOGS: usize = 10_000;
+pub(crate) const MAX_LOGS: usize = 10_000;
 
 /// Minimum number of retained blocks: contracts can read the hashes of the last 256.
 const MIN_HISTORY: u64 = 256;
@@ -46,7 +46,8 @@ struct Executed {
     gas_used: u64,
 }
 
-pub(super) struct Blockchain {
+/// The chain's state. [`DevChain::run`](crate::DevChain::run) gives access to it.
+pub struct Blockchain {
     chain_id: u64,
     finality_depth: u64,
     start_time: u64,
@@ -58,7 +59,7 @@ pub(super) struct Blockchain {
     accounts: Accounts,
     pool: Pool,
     /// Whether each transaction is mined immediately.
-    pub(super) automine: bool,
+    pub automine: bool,
     receipts: HashMap<B256, Receipt>,
     heads: watch::Sender<Header>,
     /// Number of reorgs so far. It goes into each header, so that a new block never has the hash of a replaced one.
@@ -68,7 +69,7 @@ pub(super) struct Blockchain {
 }
 
 impl Blockchain {
-    pub(super) fn new(options: EmbeddedOptions, env: &Env) -> (Self, watch::Receiver<Header>) {
+    pub(crate) fn new(options: Options, env: &Env) -> (Self, watch::Receiver<Header>) {
         let mut accounts = Accounts::default();
         for account in &options.funded {
             accounts.fund(*account, U256::from(10).pow(U256::from(24)));
@@ -104,56 +105,55 @@ impl Blockchain {
         (blockchain, receiver)
     }
 
-    pub(super) fn finalized(&self) -> Option<Header> {
+    pub fn finalized(&self) -> Option<Header> {
         self.header_by_number(self.blocks.head.block.number.saturating_sub(self.finality_depth))
     }
 
-    pub(super) fn header_by_number(&self, number: u64) -> Option<Header> {
+    pub fn header_by_number(&self, number: u64) -> Option<Header> {
         self.blocks.by_number(number).map(|block| block.header)
     }
 
-    pub(super) fn header_by_hash(&self, hash: B256) -> Option<Header> {
+    pub fn header_by_hash(&self, hash: B256) -> Option<Header> {
         self.blocks.by_hash(hash).map(|block| block.header)
     }
 
-    pub(super) fn chain_id(&self) -> u64 {
+    pub(crate) fn chain_id(&self) -> u64 {
         self.chain_id
     }
 
-    pub(super) fn blocks(&self) -> &Blocks {
+    pub(crate) fn blocks(&self) -> &Blocks {
         &self.blocks
     }
 
-    pub(super) fn nonce(&self, account: Address) -> u64 {
+    pub fn nonce(&self, account: Address) -> u64 {
         self.nonce_at(account, self.blocks.head.block.number)
     }
 
-    pub(super) fn nonce_at(&self, account: Address, block: u64) -> u64 {
+    pub(crate) fn nonce_at(&self, account: Address, block: u64) -> u64 {
         self.accounts.nonce(account, block)
     }
 
     /// Returns the account's next nonce, counting pending transactions.
-    pub(super) fn next_nonce(&self, account: Address) -> u64 {
+    pub(crate) fn next_nonce(&self, account: Address) -> u64 {
         self.pool.next_nonce(account, self.nonce(account))
     }
 
-    pub(super) fn balance(&self, account: Address) -> U256 {
+    pub fn balance(&self, account: Address) -> U256 {
         self.balance_at(account, self.blocks.head.block.number)
     }
 
-    pub(super) fn balance_at(&self, account: Address, block: u64) -> U256 {
+    pub(crate) fn balance_at(&self, account: Address, block: u64) -> U256 {
         self.accounts.balance(account, block)
     }
 
-    pub(super) fn receipt(&self, tx: B256) -> Option<Receipt> {
+    pub fn receipt(&self, tx: B256) -> Option<Receipt> {
         self.receipts.get(&tx).cloned()
     }
 
-    pub(super) fn logs(&self, filter: &LogFilter) -> Result<Vec<EventLog>, Error> {
-        filter.check()?;
+    pub fn logs(&self, filter: &LogFilter) -> Result<Vec<EventLog>, Error> {
         let first = self.blocks.first();
         if filter.from < first {
-            return Err(Error::refused(-32000, &format!("logs before block {first} are not kept")));
+            return Err(RefusalReason::LogsPruned { first }.into());
         }
         let last = filter.to.min(self.blocks.head.block.number);
         let blocks = (filter.from..=last).filter_map(|number| self.blocks.by_number(number));
@@ -162,17 +162,17 @@ impl Blockchain {
             return Ok(matching.cloned().collect());
         }
         let logs: Vec<EventLog> = matching.take(MAX_LOGS + 1).cloned().collect();
-        if logs.len() > MAX_LOGS { Err(Error::TooLarge { max: MAX_LOGS, unit: "logs" }) } else { Ok(logs) }
+        if logs.len() > MAX_LOGS { Err(Error::TooManyLogs { max: MAX_LOGS }) } else { Ok(logs) }
     }
 
     /// Returns the state after block `number`. While `execute` makes this block, that is the state after the
     /// transactions that have run so far.
-    pub(super) fn view(&self, number: u64) -> View<'_> {
+    pub(crate) fn view(&self, number: u64) -> View<'_> {
         View { accounts: &self.accounts, blocks: &self.blocks, number, replaced: None }
     }
 
     /// Calls a contract. `code` replaces the code at `to`.
-    pub(super) fn call(&mut self, to: Address, data: Bytes, at: B256, code: Option<Bytes>) -> Result<Bytes, Error> {
+    pub fn call(&mut self, to: Address, data: Bytes, at: B256, code: Option<Bytes>) -> Result<Bytes, Error> {
         self.header_by_hash(at).ok_or(Error::UnknownBlock(at))?;
         let call = Call { at, to, data, code };
         if let Some((_, known)) = self.call_cache.iter().find(|(known, _)| *known == call) {
@@ -187,7 +187,7 @@ impl Blockchain {
     }
 
     /// Runs a transaction on the state after a block, and returns its output. `replaced` overrides an account's code.
-    pub(super) fn simulate(
+    pub(crate) fn simulate(
         &self,
         at: B256,
         transaction: TxEnv,
@@ -201,7 +201,7 @@ impl Blockchain {
 
     /// Returns the lowest gas limit with which a transaction succeeds, to within 100. It can exceed the gas used, because a call forwards
     /// only part of the remaining gas.
-    pub(super) fn estimate_gas(&self, from: Address, request: TransactionRequest) -> Result<u64, Error> {
+    pub fn estimate_gas(&self, from: Address, request: TransactionRequest) -> Result<u64, Error> {
         let head = self.blocks.head.block;
         let max_gas = request.gas.unwrap_or(BLOCK_GAS);
         let used = |limit: u64| {
@@ -228,10 +228,9 @@ impl Blockchain {
         Ok(enough)
     }
 
-    /// Puts a transaction into the pool, unless it is mined already.
-    pub(super) fn receive(&mut self, transaction: &SignedTransaction) -> Result<(), Error> {
-        transaction.check_hash()?;
-        let verified = VerifiedTransaction::decode(&transaction.raw, self.chain_id)?;
+    /// Puts a signed transaction (EIP-2718) into the pool, unless it is mined already.
+    pub fn receive(&mut self, raw: &[u8]) -> Result<(), Error> {
+        let verified = VerifiedTransaction::decode(raw, self.chain_id)?;
         if self.receipts.contains_key(&verified.hash) {
             return Ok(());
         }
@@ -244,7 +243,7 @@ impl Blockchain {
         let gas = U256::from(verified.body.gas_limit).saturating_mul(U256::from(verified.body.max_fee_per_gas));
         let balance = self.accounts.balance(from, self.blocks.head.block.number);
         if balance < gas.saturating_add(verified.body.value) {
-            return Err(Error::refused(-32000, "insufficient funds for gas and value"));
+            return Err(RefusalReason::InsufficientFunds.into());
         }
         self.pool.add(verified, next)?;
         if self.automine {
@@ -253,7 +252,8 @@ impl Blockchain {
         Ok(())
     }
 
-    pub(super) fn mine(&mut self) -> Header {
+    /// Mines a block with the pending transactions.
+    pub fn mine(&mut self) -> Header {
         let parent = self.blocks.head.block;
         let number = parent.number + 1;
         let timestamp = self.next_timestamp();
@@ -305,11 +305,12 @@ impl Blockchain {
         header
     }
 
-    pub(super) fn reorganise(&mut self, depth: u64) -> Result<Header, Error> {
+    /// Replaces the newest `depth` blocks, and adds one. The replaced transactions return to the pool after the first new block.
+    pub fn reorganise(&mut self, depth: u64) -> Result<Header, Error> {
         let head = self.blocks.head.block.number;
-        if depth == 0 || depth > self.finality_depth.min(head) {
-            let why = format!("1 to {} blocks can be replaced, not {depth}", self.finality_depth.min(head));
-            return Err(Error::InvalidInput(why));
+        let max = self.finality_depth.min(head);
+        if depth == 0 || depth > max {
+            return Err(Error::ReorgDepth { depth, max });
         }
         self.branch += 1;
         self.accounts.truncate(head - depth);

@@ -1,0 +1,152 @@
+//! The development chain as a [`Chain`], for demos and tests. [`eigenshift_devchain`] lists how it differs from a real chain.
+
+use alloy_primitives::{Address, B256, Bytes, U256};
+use async_trait::async_trait;
+pub use eigenshift_devchain::Options as EmbeddedOptions;
+use eigenshift_devchain::{BASE_FEE, Blockchain, DevChain, Error as DevChainError, SERVER_ERROR, TIP};
+use eigenshift_env::Env;
+use eigenshift_types::EventLog;
+use serde_json::Value;
+use tokio::sync::watch;
+
+use crate::chain::{READER, check_range};
+use crate::fees::{Fees, gas_limit};
+use crate::signer::sign_transaction;
+use crate::{Chain, Error, Header, LogFilter, Receipt, SignedTransaction, Signer, TransactionRequest};
+
+/// A handle to a chain in this process. Clones are cheap. The chain ends when the last handle is dropped.
+#[derive(Clone)]
+pub struct EmbeddedChain(DevChain);
+
+impl EmbeddedChain {
+    /// Starts a chain. Must be called within a tokio runtime.
+    pub fn start(options: EmbeddedOptions, env: &Env) -> Result<Self, Error> {
+        Ok(Self(DevChain::start(options, env)?))
+    }
+
+    /// Mines a block with the pending transactions.
+    pub async fn mine_now(&self) -> Result<Header, Error> {
+        self.run(Blockchain::mine).await
+    }
+
+    /// With `true`, the chain also mines each transaction immediately, which speeds up deployments.
+    pub async fn set_automine(&self, automine: bool) -> Result<(), Error> {
+        self.run(move |blockchain| blockchain.automine = automine).await
+    }
+
+    /// Replaces the newest `depth` blocks, and adds one. The first new block has none of the replaced transactions; they
+    /// are in the next ones. Final blocks stay: `depth` is at most [`EmbeddedOptions::finality_depth`].
+    pub async fn reorganise(&self, depth: u64) -> Result<Header, Error> {
+        Ok(self.run(move |blockchain| blockchain.reorganise(depth)).await??)
+    }
+
+    /// Serves a JSON-RPC request or batch. The chain holds no keys: senders sign their own transactions.
+    pub async fn answer(&self, request: &[u8]) -> Value {
+        self.0.serve(request, rpc_message).await
+    }
+
+    async fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut Blockchain) -> T + Send + 'static,
+    ) -> Result<T, Error> {
+        self.0.run(work).await.map_err(Error::from)
+    }
+}
+
+impl From<DevChainError> for Error {
+    fn from(error: DevChainError) -> Self {
+        match error {
+            DevChainError::BlockInterval | DevChainError::ReorgDepth { .. } => Self::InvalidInput(error.to_string()),
+            DevChainError::NoThread(_) | DevChainError::PoolFull => Self::Unavailable(error.to_string()),
+            DevChainError::Reverted(data) => Self::Reverted(data),
+            DevChainError::UnknownBlock(hash) => Self::UnknownBlock(hash),
+            DevChainError::NonceUsed { from, nonce } => Self::NonceUsed { from, nonce },
+            DevChainError::TooManyLogs { max } => Self::TooLarge { max, unit: "logs" },
+            DevChainError::Refused(refusal) => Self::refused(SERVER_ERROR, &refusal.to_string()),
+            DevChainError::Stopped => Self::Stopped,
+        }
+    }
+}
+
+/// Gives JSON-RPC clients this crate's messages, which explain revert data.
+fn rpc_message(error: DevChainError) -> String {
+    match Error::from(error) {
+        Error::Refused { message, .. } => message,
+        other => other.to_string(),
+    }
+}
+
+#[async_trait]
+impl Chain for DevChain {
+    fn chain_id(&self) -> u64 {
+        self.0.chain_id()
+    }
+
+    async fn head(&self) -> Result<Header, Error> {
+        Ok(*self.0.heads().borrow())
+    }
+
+    async fn finalized(&self) -> Result<Header, Error> {
+        self.run(|blockchain| blockchain.finalized()).await?.ok_or(Error::NotFinalized)
+    }
+
+    async fn header_by_number(&self, number: u64) -> Result<Option<Header>, Error> {
+        self.run(move |blockchain| blockchain.header_by_number(number)).await
+    }
+
+    async fn header_by_hash(&self, hash: B256) -> Result<Option<Header>, Error> {
+        self.run(move |blockchain| blockchain.header_by_hash(hash)).await
+    }
+
+    async fn call(&self, to: Address, data: Bytes, at: B256) -> Result<Bytes, Error> {
+        Ok(self.run(move |blockchain| blockchain.call(to, data, at, None)).await??)
+    }
+
+    async fn run_code(&self, code: Bytes, data: Bytes, at: B256) -> Result<Bytes, Error> {
+        Ok(self.run(move |blockchain| blockchain.call(READER, data, at, Some(code))).await??)
+    }
+
+    async fn logs(&self, filter: &LogFilter) -> Result<Vec<EventLog>, Error> {
+        check_range(filter)?;
+        let filter = filter.clone();
+        Ok(self.run(move |blockchain| blockchain.logs(&filter)).await??)
+    }
+
+    async fn transaction_count(&self, account: Address) -> Result<u64, Error> {
+        self.run(move |blockchain| blockchain.nonce(account)).await
+    }
+
+    async fn balance(&self, account: Address) -> Result<U256, Error> {
+        self.run(move |blockchain| blockchain.balance(account)).await
+    }
+
+    async fn prepare(
+        &self,
+        signer: &dyn Signer,
+        request: &TransactionRequest,
+        nonce: u64,
+        bump: u32,
+    ) -> Result<SignedTransaction, Error> {
+        let from = signer.address();
+        let simulated = request.clone();
+        let estimate = self.run(move |blockchain| blockchain.estimate_gas(from, simulated)).await??;
+        let gas = request.gas.unwrap_or_else(|| gas_limit(estimate));
+        let fees = Fees::for_base_fee(BASE_FEE.into(), TIP).bumped(bump);
+        fees.check_funds(from, self.balance(from).await?, gas, request.value)?;
+        sign_transaction(signer, self.0.chain_id(), request, nonce, gas, fees).await
+    }
+
+    async fn send(&self, transaction: &SignedTransaction) -> Result<(), Error> {
+        transaction.check_hash()?;
+        let raw = transaction.raw.clone();
+        Ok(self.run(move |blockchain| blockchain.receive(&raw)).await??)
+    }
+
+    async fn receipt(&self, tx: B256) -> Result<Option<Receipt>, Error> {
+        self.run(move |blockchain| blockchain.receipt(tx)).await
+    }
+
+    fn heads(&self) -> watch::Receiver<Header> {
+        self.0.heads().clone()
+    }
+}
