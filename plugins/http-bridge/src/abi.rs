@@ -12,15 +12,52 @@ use serde_json::value::RawValue;
 /// Length of a word, in bytes.
 const WORD: usize = 32;
 
+/// Why a text is not an ABI type.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum TypeError {
+    #[error("{0:?} is not the length of an array")]
+    ArrayLength(String),
+    #[error("{0:?} is not an ABI type")]
+    Unknown(String),
+    #[error("{0:?} needs a type and a name")]
+    UnnamedField(String),
+}
+
+/// The bytes are not the canonical encoding of a value of this type.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("the bytes are not the ABI encoding of {0}")]
+pub struct DecodeError(DynSolType);
+
+/// Why a JSON value does not match its ABI type. `json` is the start of the rejected value.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum JsonError {
+    #[error("{json} is not an object with the fields {}", .fields.join(", "))]
+    NotObject { json: String, fields: Vec<String> },
+    #[error("the field {0:?} is missing")]
+    MissingField(String),
+    #[error("{name}: {why}")]
+    InField { name: String, why: Box<JsonError> },
+    #[error("{json} is not a list")]
+    NotList { json: String },
+    #[error("the list has {found} items instead of {expected}")]
+    ListLength { found: usize, expected: usize },
+    #[error("{json} is not a value of the type {ty}")]
+    WrongType { json: String, ty: DynSolType },
+    #[error("{json} may be rounded: return numbers above 2^53 as text, in quotes")]
+    Inexact { json: String },
+}
+
 /// Parses a type: `(uint32 taskIndex, (address who, bytes data)[] items)`. Every field needs a name.
-pub fn parse(text: &str) -> Result<DynSolType, String> {
+pub fn parse(text: &str) -> Result<DynSolType, TypeError> {
     let text = text.trim();
     if let Some((element, length)) = text.strip_suffix(']').and_then(|list| list.rsplit_once('[')) {
         let element = Box::new(parse(element)?);
         return match length.parse() {
             _ if length.is_empty() => Ok(DynSolType::Array(element)),
             Ok(length @ 1..) => Ok(DynSolType::FixedArray(element, length)),
-            _ => Err(format!("{length:?} is not the length of an array")),
+            _ => Err(TypeError::ArrayLength(length.to_owned())),
         };
     }
     if let Some(fields) = text.strip_prefix('(').and_then(|fields| fields.strip_suffix(')')) {
@@ -29,7 +66,7 @@ pub fn parse(text: &str) -> Result<DynSolType, String> {
         return Ok(DynSolType::CustomStruct { name: String::new(), prop_names, tuple });
     }
     match DynSolType::parse(text) {
-        Ok(DynSolType::Function | DynSolType::Tuple(_)) | Err(_) => Err(format!("{text:?} is not an ABI type")),
+        Ok(DynSolType::Function | DynSolType::Tuple(_)) | Err(_) => Err(TypeError::Unknown(text.to_owned())),
         Ok(simple) => Ok(simple),
     }
 }
@@ -43,21 +80,20 @@ fn split(fields: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-fn field(text: &str) -> Result<(String, DynSolType), String> {
+fn field(text: &str) -> Result<(String, DynSolType), TypeError> {
     let named = text.trim().rsplit_once(char::is_whitespace);
     let is_name = |name: &str| name.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '_');
-    let (ty, name) =
-        named.filter(|(_, name)| is_name(name)).ok_or_else(|| format!("{text:?} needs a type and a name"))?;
+    let (ty, name) = named.filter(|(_, name)| is_name(name)).ok_or_else(|| TypeError::UnnamedField(text.to_owned()))?;
     Ok((name.to_owned(), parse(ty)?))
 }
 
 /// Decodes `abi.encode(value)`. Refuses every other encoding of the value, and values that a contract refuses.
 ///
 /// alloy's decoder also takes lists whose items are all at the same place. A few bytes then become gigabytes.
-pub fn decode(ty: &DynSolType, bytes: &[u8]) -> Result<DynSolValue, String> {
+pub fn decode(ty: &DynSolType, bytes: &[u8]) -> Result<DynSolValue, DecodeError> {
     let value = sequence(&[ty], bytes).and_then(|(mut values, _)| values.pop());
     let value = value.filter(|value| fits(value) && value.abi_encode() == bytes);
-    value.ok_or_else(|| format!("the bytes are not the ABI encoding of {ty}"))
+    value.ok_or_else(|| DecodeError(ty.clone()))
 }
 
 /// Decodes values that follow each other, and returns how many bytes they take. The values of dynamic length come after
@@ -168,15 +204,15 @@ fn is_same(name: &str, other: &str) -> bool {
 
 /// Reads a value in the form of [`to_json`]. Numbers may also be JSON numbers up to 2^53. A larger one may have been rounded by the
 /// service, and all operators would sign the wrong number.
-pub fn from_json(ty: &DynSolType, json: &RawValue) -> Result<DynSolValue, String> {
+pub fn from_json(ty: &DynSolType, json: &RawValue) -> Result<DynSolValue, JsonError> {
     match ty {
         DynSolType::CustomStruct { name, prop_names, tuple } => {
             let fields: BTreeMap<String, &RawValue> = serde_json::from_str(json.get())
-                .map_err(|_| format!("{} is not an object with the fields {}", short(json), prop_names.join(", ")))?;
+                .map_err(|_| JsonError::NotObject { json: short(json), fields: prop_names.clone() })?;
             let field = |(name, ty): (&String, &DynSolType)| {
                 let mut alike = fields.iter().filter(|(other, _)| is_same(other, name)).map(|(_, json)| json);
-                let json = fields.get(name).or(alike.next()).ok_or_else(|| format!("the field {name:?} is missing"))?;
-                from_json(ty, json).map_err(|why| format!("{name}: {why}"))
+                let json = fields.get(name).or(alike.next()).ok_or_else(|| JsonError::MissingField(name.clone()))?;
+                from_json(ty, json).map_err(|why| JsonError::InField { name: name.clone(), why: Box::new(why) })
             };
             let tuple = zip(prop_names, tuple).map(field).collect::<Result<_, _>>()?;
             Ok(DynSolValue::CustomStruct { name: name.clone(), prop_names: prop_names.clone(), tuple })
@@ -185,13 +221,13 @@ pub fn from_json(ty: &DynSolType, json: &RawValue) -> Result<DynSolValue, String
         DynSolType::FixedArray(element, length) => {
             let items = list(element, json)?;
             if items.len() != *length {
-                return Err(format!("the list has {} items instead of {length}", items.len()));
+                return Err(JsonError::ListLength { found: items.len(), expected: *length });
             }
             Ok(DynSolValue::FixedArray(items))
         }
         simple => {
             let value = scalar(simple, json.get());
-            let value = value.ok_or_else(|| format!("{} is not a value of the type {simple}", short(json)))?;
+            let value = value.ok_or_else(|| JsonError::WrongType { json: short(json), ty: simple.clone() })?;
             let is_exact = match &value {
                 DynSolValue::Uint(number, _) => *number <= U256::from(MOST_EXACT),
                 DynSolValue::Int(number, _) => number.unsigned_abs() <= U256::from(MOST_EXACT),
@@ -200,14 +236,14 @@ pub fn from_json(ty: &DynSolType, json: &RawValue) -> Result<DynSolValue, String
             if is_exact || json.get().starts_with('"') {
                 return Ok(value);
             }
-            Err(format!("{} may be rounded: return numbers above 2^53 as text, in quotes", short(json)))
+            Err(JsonError::Inexact { json: short(json) })
         }
     }
 }
 
-fn list(element: &DynSolType, json: &RawValue) -> Result<Vec<DynSolValue>, String> {
+fn list(element: &DynSolType, json: &RawValue) -> Result<Vec<DynSolValue>, JsonError> {
     let items: Vec<&RawValue> =
-        serde_json::from_str(json.get()).map_err(|_| format!("{} is not a list", short(json)))?;
+        serde_json::from_str(json.get()).map_err(|_| JsonError::NotList { json: short(json) })?;
     items.into_iter().map(|item| from_json(element, item)).collect()
 }
 

@@ -3,16 +3,34 @@
 use std::fmt::Arguments;
 
 use eigenshift_guest::alloy_primitives::hex;
+use eigenshift_guest::codec::Malformed;
 use eigenshift_guest::http::Request;
-use eigenshift_guest::{OutsideError, Task, TaskError, warn};
+use eigenshift_guest::{OutsideError, Rejection, Task, TaskError, warn};
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use crate::abi;
+use crate::abi::{self, JsonError};
 use crate::settings::{Answer, Question, Settings};
 
 /// Longest answer that the host accepts, in bytes.
 const MAX_ANSWER: usize = 16 * 1024;
+
+/// Why the service's reply cannot be used.
+#[derive(Debug, thiserror::Error)]
+enum AnswerError {
+    #[error("the answer is not JSON: check the service, and its URL")]
+    NotJson,
+    #[error("several answers need config.key in avs.toml")]
+    NoKey,
+    #[error(transparent)]
+    Json(#[from] JsonError),
+    #[error("the answer has {0} bytes, more than {MAX_ANSWER}")]
+    TooLarge(usize),
+    #[error(transparent)]
+    Malformed(#[from] Malformed),
+    #[error(transparent)]
+    Rejected(#[from] Rejection),
+}
 
 /// Asks the service for the answers to a task.
 pub fn ask(settings: &Settings, task: &Task<Question>) -> Result<Vec<Answer>, TaskError> {
@@ -49,30 +67,27 @@ pub fn question(task: &Task<Question>) -> String {
 
 /// Reads what the service returned: an answer, or a list of answers with different response keys.
 pub fn answers(settings: &Settings, task: u32, body: &[u8]) -> Result<Vec<Answer>, TaskError> {
-    let unusable = |why: String| later("service-answer", format_args!("{why}; correct the service"));
+    let unusable = |why: AnswerError| later("service-answer", format_args!("{why}; correct the service"));
     let one = |json| answer(settings, task, json).map_err(unusable);
     match serde_json::from_slice::<Vec<&RawValue>>(body) {
         Ok(list) if list.is_empty() => Err(TaskError::NotApplicable("the service has no answer".to_owned())),
-        Ok(list) if list.len() > 1 && !settings.has_keys() => {
-            Err(unusable("several answers need config.key in avs.toml".to_owned()))
-        }
+        Ok(list) if list.len() > 1 && !settings.has_keys() => Err(unusable(AnswerError::NoKey)),
         Ok(list) => list.into_iter().map(one).collect(),
         Err(_) => {
-            let wrong = |_| unusable("the answer is not JSON: check the service, and its URL".to_owned());
-            let json = serde_json::from_slice(body).map_err(wrong)?;
+            let json = serde_json::from_slice(body).map_err(|_| unusable(AnswerError::NotJson))?;
             Ok(vec![one(json)?])
         }
     }
 }
 
-fn answer(settings: &Settings, task: u32, json: &RawValue) -> Result<Answer, String> {
+fn answer(settings: &Settings, task: u32, json: &RawValue) -> Result<Answer, AnswerError> {
     let bytes = abi::from_json(&settings.answer, json)?.abi_encode();
     if bytes.len() > MAX_ANSWER {
-        return Err(format!("the answer has {} bytes, more than {MAX_ANSWER}", bytes.len()));
+        return Err(AnswerError::TooLarge(bytes.len()));
     }
-    let answer = settings.answer(&bytes).map_err(|error| error.to_string())?;
+    let answer = settings.answer(&bytes)?;
     // The cluster would blame the plugin for an answer that it refuses, and take its version back.
-    answer.check(task).map_err(|rejection| rejection.to_string())?;
+    answer.check(task)?;
     Ok(answer)
 }
 

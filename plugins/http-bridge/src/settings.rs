@@ -39,7 +39,7 @@ impl Settings {
     /// Reads the configuration from its values by name.
     pub fn read(value: impl Fn(&str) -> Option<String>) -> Result<Self, Malformed> {
         let text = |name| text(&value, name);
-        let ty = |name| abi::parse(&text(name)?).map_err(|why| wrong(name, &why));
+        let ty = |name| abi::parse(&text(name)?).map_err(|why| wrong(name, &why.to_string()));
         Ok(Self {
             url: text("url")?,
             request: ty("request")?,

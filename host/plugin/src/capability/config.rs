@@ -1,8 +1,8 @@
 //! `wasi:config/store`: give a plugin the configuration values that its bundle declares.
 //!
-//! An operator may set other values than the bundle's defaults. The callbacks `on-submit-task-to-leader` and
-//! `on-leader-process-task-response` must give equal results on every operator. So they see only the defaults, which
-//! the bundle's digest covers.
+//! An operator may set other values than the bundle's defaults. The callbacks `combine`, `on-submit-task-to-leader`
+//! and `on-leader-process-task-response` must give equal results on every operator. So they see only the defaults,
+//! which the bundle's digest covers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -47,7 +47,7 @@ impl Config {
                 defaults.insert(key.clone(), default.clone());
             }
             let value = match set.get(key) {
-                Some(value) => check(declared, value).map_err(|fix| refuse(key, fix))?,
+                Some(value) => check(key, declared, value)?,
                 None => declared.default.clone().ok_or_else(|| refuse(key, "has no default: set it"))?,
             };
             operator.insert(key.clone(), value);
@@ -62,18 +62,18 @@ fn refuse(key: &str, fix: &'static str) -> LoadError {
 }
 
 /// Validates and normalises an operator's value: the integer `+07` becomes `7`.
-fn check(declared: &ConfigKey, value: &str) -> Result<String, &'static str> {
+fn check(key: &str, declared: &ConfigKey, value: &str) -> Result<String, LoadError> {
     if value.len() > MAX_VALUE_BYTES || value.contains(char::is_control) {
-        return Err("is too long or has control characters: set at most 4096 bytes without them");
+        return Err(refuse(key, "is too long or has control characters: set at most 4096 bytes without them"));
     }
     match declared.kind {
         ConfigType::String => Ok(value.to_owned()),
         ConfigType::Integer => match value.parse::<i64>() {
             Ok(number) => Ok(number.to_string()),
-            Err(_) => Err("is not a 64-bit integer: set a whole number"),
+            Err(_) => Err(refuse(key, "is not a 64-bit integer: set a whole number")),
         },
         ConfigType::Boolean if matches!(value, "true" | "false") => Ok(value.to_owned()),
-        ConfigType::Boolean => Err("is not a boolean: set true or false"),
+        ConfigType::Boolean => Err(refuse(key, "is not a boolean: set true or false")),
     }
 }
 

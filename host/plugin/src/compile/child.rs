@@ -48,7 +48,28 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     ExitCode::from(u8::try_from(code).unwrap_or(u8::MAX))
 }
 
-const USAGE: &str = "a plugin host starts this program with four numbers: bytes of memory, seconds of processor time, bytes of a component, and 1 to use only idle cores or 0";
+/// Why the process cannot compile any component.
+#[derive(Debug, thiserror::Error)]
+enum ChildError {
+    #[error(
+        "a plugin host starts this program with four numbers: bytes of memory, seconds of processor time, bytes of a \
+         component, and 1 to use only idle cores or 0"
+    )]
+    Usage,
+    #[error("the process cannot be confined: {0}")]
+    Confine(io::Error),
+    /// Reading standard input or writing standard output failed.
+    #[error(transparent)]
+    Pipe(io::Error),
+    #[error("standard input holds no request")]
+    NoRequest,
+    #[error("the compiler failed to start: {0:#}")]
+    Engine(wasmtime::Error),
+    #[error("the compiler failed to start: {0}")]
+    Thread(io::Error),
+    #[error("the reply cannot be signed")]
+    Sign,
+}
 
 fn cpu_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default()
@@ -76,30 +97,29 @@ fn on_idle_cores<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -
     }
 }
 
-fn compile(args: impl IntoIterator<Item = OsString>) -> Result<i32, String> {
+fn compile(args: impl IntoIterator<Item = OsString>) -> Result<i32, ChildError> {
     let numbers: Vec<u64> = args
         .into_iter()
         .take(5)
         .map(|arg| arg.to_str().and_then(|arg| arg.parse().ok()))
         .collect::<Option<_>>()
-        .ok_or(USAGE)?;
-    let [memory_bytes, seconds, max_component, only_idle] = *numbers.as_slice() else { return Err(USAGE.to_owned()) };
+        .ok_or(ChildError::Usage)?;
+    let [memory_bytes, seconds, max_component, only_idle] = *numbers.as_slice() else { return Err(ChildError::Usage) };
     // When memory runs out, the kernel should kill this process and not the node. Without `/proc`, it chooses by size.
     let _ = std::fs::write("/proc/self/oom_score_adj", MAX_OOM_SCORE);
-    confine(Confinement { memory_bytes, cpu: Duration::from_secs(seconds) })
-        .map_err(|error| format!("the process cannot be confined: {error}"))?;
+    confine(Confinement { memory_bytes, cpu: Duration::from_secs(seconds) }).map_err(ChildError::Confine)?;
     let mut input = Vec::new();
     let max_len = frame::request_len(max_component);
-    io::stdin().lock().take(max_len.saturating_add(1)).read_to_end(&mut input).map_err(|error| error.to_string())?;
-    let (key, component) = frame::read_request(&input, max_component).ok_or("standard input holds no request")?;
-    let engine = engine::for_compiling().map_err(|error| format!("the compiler failed to start: {error:#}"))?;
+    io::stdin().lock().take(max_len.saturating_add(1)).read_to_end(&mut input).map_err(ChildError::Pipe)?;
+    let (key, component) = frame::read_request(&input, max_component).ok_or(ChildError::NoRequest)?;
+    let engine = engine::for_compiling().map_err(ChildError::Engine)?;
     let compiled = if only_idle == 0 {
         engine.precompile_component(component)
     } else {
         let engine = engine.clone();
         let component = component.to_vec();
         let compiled = on_idle_cores(move || engine.precompile_component(&component));
-        let Some(compiled) = compiled.map_err(|error| format!("the compiler failed to start: {error}"))? else {
+        let Some(compiled) = compiled.map_err(ChildError::Thread)? else {
             return Ok(NO_IDLE_CORE);
         };
         compiled
@@ -109,8 +129,8 @@ fn compile(args: impl IntoIterator<Item = OsString>) -> Result<i32, String> {
     }
     let outcome = compiled.map_err(|error| clean(&format!("{error:#}"), MAX_REASON_BYTES).into_bytes());
     let reply = frame::reply(&key, engine::identity(&engine), outcome.as_deref().map_err(Vec::as_slice))
-        .ok_or("the reply cannot be signed")?;
+        .ok_or(ChildError::Sign)?;
     let mut out = io::stdout().lock();
-    out.write_all(&reply).and_then(|()| out.flush()).map_err(|error| error.to_string())?;
+    out.write_all(&reply).and_then(|()| out.flush()).map_err(ChildError::Pipe)?;
     Ok(DONE)
 }

@@ -200,7 +200,7 @@ struct ConfigTable {
 }
 
 impl TryFrom<ConfigTable> for ConfigKey {
-    type Error = &'static str;
+    type Error = InvalidValue;
 
     fn try_from(ConfigTable { kind, default, doc }: ConfigTable) -> Result<Self, Self::Error> {
         match (kind, &default) {
@@ -210,10 +210,10 @@ impl TryFrom<ConfigTable> for ConfigKey {
             (ConfigType::String, Some(ConfigValue::Text(text)))
                 if text.len() > 4096 || text.contains(char::is_control) =>
             {
-                return Err("write a default of at most 4096 bytes without control characters");
+                return Err(InvalidValue::DefaultText);
             }
             (ConfigType::String, Some(ConfigValue::Text(_))) => {}
-            _ => return Err("write a default of the type that `type` names"),
+            _ => return Err(InvalidValue::DefaultType),
         }
         Ok(Self { kind, default: default.map(|value| value.to_string()), doc })
     }
@@ -225,12 +225,12 @@ impl TryFrom<ConfigTable> for ConfigKey {
 struct ConfigName(String);
 
 impl TryFrom<String> for ConfigName {
-    type Error = &'static str;
+    type Error = InvalidValue;
 
     fn try_from(name: String) -> Result<Self, Self::Error> {
         let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_.".contains(&byte);
         let fits = (1..=64).contains(&name.len()) && name.bytes().all(is_allowed);
-        if fits { Ok(Self(name)) } else { Err("choose a name of 1 to 64 bytes of a-z, 0-9, `-`, `_` and `.`") }
+        if fits { Ok(Self(name)) } else { Err(InvalidValue::ConfigName) }
     }
 }
 

@@ -48,6 +48,12 @@ pub enum InvalidValue {
     DurationUnit,
     #[error(transparent)]
     Duration(ValueError),
+    #[error("choose a name of 1 to 64 bytes of a-z, 0-9, `-`, `_` and `.`")]
+    ConfigName,
+    #[error("write a default of at most 4096 bytes without control characters")]
+    DefaultText,
+    #[error("write a default of the type that `type` names")]
+    DefaultType,
 }
 
 /// Parses an integer with a unit, such as `5s`, in the syntax that release 0.1 accepts.

@@ -2,7 +2,7 @@ use alloy_dyn_abi::{DynSolType, DynSolValue};
 use eigenshift_guest::alloy_primitives::{Address, I256};
 use eigenshift_guest::alloy_sol_types::SolValue;
 use eigenshift_guest::{B256, U256, sol};
-use http_bridge::abi::{decode, from_json, parse, to_json};
+use http_bridge::abi::{JsonError, decode, from_json, parse, to_json};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use serde_json::value::RawValue;
@@ -20,7 +20,7 @@ fn raw(json: &str) -> Box<RawValue> {
 }
 
 /// Reads JSON as a struct with one field, `x`.
-fn read(ty: &str, json: &str) -> Result<DynSolValue, String> {
+fn read(ty: &str, json: &str) -> Result<DynSolValue, JsonError> {
     from_json(&parse(&format!("({ty} x)")).unwrap(), &raw(&format!("{{\"x\":{json}}}")))
 }
 
@@ -129,7 +129,7 @@ fn numbers_are_read_as_languages_write_them_and_those_that_one_may_round_must_be
     assert_eq!(number(&format!("\"{}\"", U256::MAX)), Ok(U256::MAX));
     assert_eq!(number("9007199254740991"), Ok(U256::from(9_007_199_254_740_991_u64)));
     for json in ["9007199254740992", "9007199254740992.0"] {
-        assert!(number(json).unwrap_err().contains("above 2^53 as text"), "{json}");
+        assert!(number(json).unwrap_err().to_string().contains("above 2^53 as text"), "{json}");
     }
     assert!(read("int64", "-9007199254740992").is_err());
     assert!(read("int8", "-128").is_ok());
@@ -171,7 +171,7 @@ fn values_that_do_not_fit_their_type_are_refused() {
         ("(uint8 y)", "{\"z\":1}"),
         ("(uint8 y)", "[1]"),
     ] {
-        let error = read(ty, json).unwrap_err();
+        let error = read(ty, json).unwrap_err().to_string();
         assert!(error.starts_with("x: "), "{ty} {json}: {error}");
     }
 }

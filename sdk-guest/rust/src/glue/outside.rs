@@ -110,7 +110,7 @@ pub(crate) fn send(request: &Request) -> Result<Response, OutsideError> {
     let _ = write(body, &request.body);
     pending.subscribe().block();
     match pending.get() {
-        Some(Ok(Ok(response))) => read(&response).map_err(|why| failed(format!("{authority}: {why}"))),
+        Some(Ok(Ok(response))) => read(authority, &response),
         Some(Ok(Err(error))) => Err(refused(authority, &error)),
         _ => Err(failed(format!("{authority} gave no response"))),
     }
@@ -137,15 +137,18 @@ fn write(body: OutgoingBody, bytes: &[u8]) -> Option<()> {
     OutgoingBody::finish(body, None).ok()
 }
 
-fn read(response: &IncomingResponse) -> Result<Response, String> {
-    let body = response.consume().map_err(|()| "the response has no body".to_owned())?;
-    let stream = body.stream().map_err(|()| "the response has no body".to_owned())?;
+fn read(authority: &str, response: &IncomingResponse) -> Result<Response, OutsideError> {
+    let no_body = |()| failed(format!("{authority}: the response has no body"));
+    let body = response.consume().map_err(no_body)?;
+    let stream = body.stream().map_err(no_body)?;
     let mut bytes = Vec::new();
     loop {
         match stream.blocking_read(64 * 1024) {
             Ok(part) => bytes.extend(part),
             Err(StreamError::Closed) => break,
-            Err(StreamError::LastOperationFailed(error)) => return Err(error.to_debug_string()),
+            Err(StreamError::LastOperationFailed(error)) => {
+                return Err(failed(format!("{authority}: {}", error.to_debug_string())));
+            }
         }
     }
     Ok(Response { status: response.status(), headers: response.headers().entries(), body: bytes })
