@@ -9,8 +9,7 @@ use eigenshift_guest::{B256, U256};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-/// Length of a word, in bytes.
-const WORD: usize = 32;
+const WORD_BYTES: usize = 32;
 
 /// Why a text is not an ABI type.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -89,7 +88,7 @@ fn field(text: &str) -> Result<(String, DynSolType), TypeError> {
 
 /// Decodes `abi.encode(value)`. Refuses every other encoding of the value, and values that a contract refuses.
 ///
-/// alloy's decoder also takes lists whose items are all at the same place. A few bytes then become gigabytes.
+/// alloy's decoder also accepts lists whose items all have the same offset. A few bytes then become gigabytes.
 pub fn decode(ty: &DynSolType, bytes: &[u8]) -> Result<DynSolValue, DecodeError> {
     let value = sequence(&[ty], bytes).and_then(|(mut values, _)| values.pop());
     let value = value.filter(|value| fits(value) && value.abi_encode() == bytes);
@@ -100,12 +99,14 @@ pub fn decode(ty: &DynSolType, bytes: &[u8]) -> Result<DynSolValue, DecodeError>
 /// the others, in their order and without gaps.
 fn sequence(types: &[&DynSolType], data: &[u8]) -> Option<(Vec<DynSolValue>, usize)> {
     let head_words = |ty: &&DynSolType| if ty.is_dynamic() { 1 } else { ty.minimum_words() };
-    let (mut head, mut end) = (0, types.iter().map(head_words).sum::<usize>() * WORD);
+    let mut head = 0;
+    let mut end = types.iter().map(head_words).sum::<usize>() * WORD_BYTES;
     let mut values = Vec::with_capacity(types.len());
     for ty in types {
         let value = if ty.is_dynamic() {
             let (value, length) = single(ty, data.get(end..).filter(|_| number(data, head) == Some(end))?)?;
-            (head, end) = (head + WORD, end + length);
+            head += WORD_BYTES;
+            end += length;
             value
         } else {
             let (value, length) = single(ty, data.get(head..)?)?;
@@ -122,18 +123,18 @@ fn single(ty: &DynSolType, data: &[u8]) -> Option<(DynSolValue, usize)> {
     match ty {
         DynSolType::Bytes | DynSolType::String => {
             let length = number(data, 0)?;
-            let bytes = data.get(WORD..)?.get(..length)?.to_vec();
+            let bytes = data.get(WORD_BYTES..)?.get(..length)?.to_vec();
             let value = match ty {
                 DynSolType::Bytes => DynSolValue::Bytes(bytes),
                 _ => DynSolValue::String(String::from_utf8(bytes).ok()?),
             };
-            Some((value, WORD + length.next_multiple_of(WORD)))
+            Some((value, WORD_BYTES + length.next_multiple_of(WORD_BYTES)))
         }
         DynSolType::Array(element) => {
             // Every item takes a word or more.
-            let count = number(data, 0).filter(|count| *count <= data.len() / WORD)?;
-            let (items, length) = sequence(&vec![&**element; count], data.get(WORD..)?)?;
-            Some((DynSolValue::Array(items), WORD + length))
+            let count = number(data, 0).filter(|count| *count <= data.len() / WORD_BYTES)?;
+            let (items, length) = sequence(&vec![&**element; count], data.get(WORD_BYTES..)?)?;
+            Some((DynSolValue::Array(items), WORD_BYTES + length))
         }
         DynSolType::FixedArray(element, count) => {
             let (items, length) = sequence(&vec![&**element; *count], data)?;
@@ -143,13 +144,13 @@ fn single(ty: &DynSolType, data: &[u8]) -> Option<(DynSolValue, usize)> {
             let (tuple, length) = sequence(&tuple.iter().collect::<Vec<_>>(), data)?;
             Some((DynSolValue::CustomStruct { name: name.clone(), prop_names: prop_names.clone(), tuple }, length))
         }
-        word => Some((word.abi_decode(data.get(..WORD)?).ok()?, WORD)),
+        word => Some((word.abi_decode(data.get(..WORD_BYTES)?).ok()?, WORD_BYTES)),
     }
 }
 
-/// Reads the number at a place, if it can be a length or a place.
+/// Reads the word at an offset, if it is small enough to be a length or an offset.
 fn number(data: &[u8], at: usize) -> Option<usize> {
-    U256::from_be_bytes(*data.get(at..)?.first_chunk::<WORD>()?).try_into().ok()
+    U256::from_be_bytes(*data.get(at..)?.first_chunk::<WORD_BYTES>()?).try_into().ok()
 }
 
 /// Whether all words are as short as their types say. The decoder accepts longer ones.
@@ -194,9 +195,9 @@ pub fn to_json(value: &DynSolValue) -> Value {
 }
 
 /// Largest JSON number that no language rounds: 2^53 - 1.
-const MOST_EXACT: u64 = (1 << 53) - 1;
+const MAX_EXACT_NUMBER: u64 = (1 << 53) - 1;
 
-/// Whether two names differ only in the way of a language: `taskIndex`, `TaskIndex` and `task_index` are the same field.
+/// Whether two names differ only in their naming convention: `taskIndex`, `TaskIndex` and `task_index` are the same field.
 fn is_same(name: &str, other: &str) -> bool {
     let letters = |name: &str| name.replace('_', "").to_ascii_lowercase();
     letters(name) == letters(other)
@@ -229,8 +230,8 @@ pub fn from_json(ty: &DynSolType, json: &RawValue) -> Result<DynSolValue, JsonEr
             let value = scalar(simple, json.get());
             let value = value.ok_or_else(|| JsonError::WrongType { json: short(json), ty: simple.clone() })?;
             let is_exact = match &value {
-                DynSolValue::Uint(number, _) => *number <= U256::from(MOST_EXACT),
-                DynSolValue::Int(number, _) => number.unsigned_abs() <= U256::from(MOST_EXACT),
+                DynSolValue::Uint(number, _) => *number <= U256::from(MAX_EXACT_NUMBER),
+                DynSolValue::Int(number, _) => number.unsigned_abs() <= U256::from(MAX_EXACT_NUMBER),
                 _ => true,
             };
             if is_exact || json.get().starts_with('"') {
@@ -279,7 +280,7 @@ fn scalar(ty: &DynSolType, json: &str) -> Option<DynSolValue> {
     .filter(fits)
 }
 
-/// The beginning of a JSON text, for an error.
+/// Returns the start of a JSON text, for an error message.
 fn short(json: &RawValue) -> String {
     json.get().chars().take(40).collect()
 }

@@ -68,7 +68,8 @@ impl TaskManager {
 
     /// Returns the call that answers a task.
     pub fn response(&self, request: &Question, answer: &Answer, proof: &[u8]) -> Result<Vec<u8>, Malformed> {
-        let (request_type, answer_type) = (&self.settings.request, &self.settings.answer);
+        let request_type = &self.settings.request;
+        let answer_type = &self.settings.answer;
         let proof_type = abi::parse(PROOF).map_err(Malformed::new)?;
         let proof = abi::decode(&proof_type, proof).map_err(|_| {
             Malformed::new("the certificates are for another registry: set registry-kind = \"middleware\"")

@@ -3,7 +3,7 @@
 //! # Layout
 //! - `settings`: the values under `[config]` in `avs.toml`, and requests and answers of the types that they name.
 //! - `abi`: these types, and their values as bytes and as JSON.
-//! - `service`: the conversation with the service.
+//! - `service`: the request to the service, and its answers.
 //! - `contract`: tasks from a contract's event, and answers to the contract.
 //! - here: the callbacks that handle a task.
 //!
@@ -13,10 +13,10 @@
 //! - The digest is `keccak256(abi.encode(answer))`, as in EigenLayer's incredible-squaring example.
 //! - That digest does not cover the request. With `task-hash` and `created-block` in `avs.toml`, the service gets only
 //!   tasks that match the contract's record. Without `task-hash`, `on-task-request` never reads the chain.
-//! - When the service is down, slow or wrong, the host asks again until the task ends.
+//! - When the service is down, slow or returns an invalid answer, the host retries until the task ends.
 //!
 //! # Not here
-//! The truth of an answer: it counts when enough stake signed the same.
+//! Whether an answer is correct: it is accepted once enough stake has signed it.
 
 pub mod abi;
 pub mod contract;

@@ -1,4 +1,4 @@
-//! The conversation with the service: what it gets, and how its answers are read.
+//! Call the service: build its request, and parse its answers.
 
 use std::fmt::Arguments;
 
@@ -13,7 +13,7 @@ use crate::abi::{self, JsonError};
 use crate::settings::{Answer, Question, Settings};
 
 /// Longest answer that the host accepts, in bytes.
-const MAX_ANSWER: usize = 16 * 1024;
+const MAX_ANSWER_BYTES: usize = 16 * 1024;
 
 /// Why the service's reply cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -24,7 +24,7 @@ enum AnswerError {
     NoKey,
     #[error(transparent)]
     Json(#[from] JsonError),
-    #[error("the answer has {0} bytes, more than {MAX_ANSWER}")]
+    #[error("the answer has {0} bytes, more than {MAX_ANSWER_BYTES}")]
     TooLarge(usize),
     #[error(transparent)]
     Malformed(#[from] Malformed),
@@ -37,7 +37,7 @@ pub fn ask(settings: &Settings, task: &Task<Question>) -> Result<Vec<Answer>, Ta
     let request = Request::post(&settings.url, question(task)).header("content-type", "application/json");
     let response = request.send().map_err(|OutsideError { why, .. }| {
         let url = &settings.url;
-        later(
+        retry_later(
             "service-unreachable",
             format_args!(
                 "{url}: {why}; start the service, and allow its address with http-addresses in eigenshift.toml"
@@ -45,7 +45,7 @@ pub fn ask(settings: &Settings, task: &Task<Question>) -> Result<Vec<Answer>, Ta
         )
     })?;
     if !(200..300).contains(&response.status) {
-        return Err(later(
+        return Err(retry_later(
             "service-status",
             format_args!("the service returned the status {}; see its log", response.status),
         ));
@@ -53,7 +53,7 @@ pub fn ask(settings: &Settings, task: &Task<Question>) -> Result<Vec<Answer>, Ta
     answers(settings, task.index, &response.body)
 }
 
-/// Returns what the service gets.
+/// Returns the body of the request to the service.
 pub fn question(task: &Task<Question>) -> String {
     json!({
         "task": task.index,
@@ -67,7 +67,7 @@ pub fn question(task: &Task<Question>) -> String {
 
 /// Reads what the service returned: an answer, or a list of answers with different response keys.
 pub fn answers(settings: &Settings, task: u32, body: &[u8]) -> Result<Vec<Answer>, TaskError> {
-    let unusable = |why: AnswerError| later("service-answer", format_args!("{why}; correct the service"));
+    let unusable = |why: AnswerError| retry_later("service-answer", format_args!("{why}; correct the service"));
     let one = |json| answer(settings, task, json).map_err(unusable);
     match serde_json::from_slice::<Vec<&RawValue>>(body) {
         Ok(list) if list.is_empty() => Err(TaskError::NotApplicable("the service has no answer".to_owned())),
@@ -82,18 +82,18 @@ pub fn answers(settings: &Settings, task: u32, body: &[u8]) -> Result<Vec<Answer
 
 fn answer(settings: &Settings, task: u32, json: &RawValue) -> Result<Answer, AnswerError> {
     let bytes = abi::from_json(&settings.answer, json)?.abi_encode();
-    if bytes.len() > MAX_ANSWER {
+    if bytes.len() > MAX_ANSWER_BYTES {
         return Err(AnswerError::TooLarge(bytes.len()));
     }
     let answer = settings.answer(&bytes)?;
-    // The cluster would blame the plugin for an answer that it refuses, and take its version back.
+    // The cluster would blame the plugin for an answer that it rejects, and roll back its version.
     answer.check(task)?;
     Ok(answer)
 }
 
 /// Makes the host ask again, until the task ends. The host writes the reason only to detailed logs, so it is logged here
 /// too.
-fn later(code: &str, why: Arguments<'_>) -> TaskError {
+fn retry_later(code: &str, why: Arguments<'_>) -> TaskError {
     warn!("{code}: {why}");
     TaskError::Other(format!("{code}: {why}"))
 }

@@ -17,8 +17,8 @@ pub(crate) fn text(value: impl Fn(&str) -> Option<String>, name: &str) -> Result
     value(name).ok_or_else(|| wrong(name, "it is missing"))
 }
 
-/// The plugin's configuration. The callbacks that must be pure get the values of `avs.toml`, and `on-task-request` gets
-/// those of the operator.
+/// The plugin's configuration. The callbacks that sign and check answers get the defaults of `avs.toml`. The others get
+/// the operator's values.
 #[derive(Debug)]
 pub struct Settings {
     pub url: String,
@@ -60,7 +60,7 @@ impl Settings {
         Ok(Question { bytes: bytes.to_vec(), fields: abi::to_json(&value) })
     }
 
-    /// Decodes an answer. It may come from a hostile operator.
+    /// Decodes an answer. It may come from a malicious operator.
     pub fn answer(&self, bytes: &[u8]) -> Result<Answer, Malformed> {
         let value = abi::decode(&self.answer, bytes).map_err(Malformed::new)?;
         let index = abi::get(&value, &self.index).and_then(DynSolValue::as_uint);

@@ -369,7 +369,7 @@ fn call_error(error: &wasmtime::Error, state: &CallState, other: fn(String) -> C
         // The hint is probably a panic message, which is more useful than the addresses in a backtrace.
         Some(trap) if !state.log.hint.is_empty() => CallError::Trap(state.log.hint.explain(trap.to_string())),
         Some(trap) => match state.sources.as_ref().and_then(|sources| sources.place(&offsets(error))) {
-            Some(place) => CallError::Trap(format!("{trap}, at {place}")),
+            Some(location) => CallError::Trap(format!("{trap}, at {location}")),
             None => CallError::Trap(text()),
         },
         // The guest called WASI's `exit`.

@@ -60,20 +60,20 @@ impl Transactions {
             let known = known.map(|signature| format!(" ({signature})")).unwrap_or_default();
             format!("{to}, function 0x{}{known}", hex::encode(selector))
         };
-        let most = |rules: &[TransactionRule]| {
+        let max_value = |rules: &[TransactionRule]| {
             let allowing = rules.iter().filter(|rule| rule.is_for(to, service_manager, selector));
             allowing.map(|rule| rule.max_value).max()
         };
-        let listed = most(&self.listed);
-        let granted = most(&self.granted);
+        let listed = max_value(&self.listed);
+        let granted = max_value(&self.granted);
         if delegates_privileges(selector) && listed.is_none() {
             return Err(TransactionError::GivesRights { call: call() });
         }
         let listed = listed.ok_or_else(|| TransactionError::NotListed { call: call() })?;
         let granted = granted.ok_or_else(|| TransactionError::NotGranted { call: call() })?;
-        for (most, table) in [(listed, "transactions"), (granted, "avs.transactions")] {
-            if value > most {
-                return Err(TransactionError::Value { call: call(), value, most, table });
+        for (max, table) in [(listed, "transactions"), (granted, "avs.transactions")] {
+            if value > max {
+                return Err(TransactionError::Value { call: call(), value, most: max, table });
             }
         }
         Ok(())

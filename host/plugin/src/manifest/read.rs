@@ -27,8 +27,8 @@ pub(super) fn hint(key: &str, known: &str) -> String {
         ("under [http]", keys::<Http>()),
         ("under [keyvalue]", keys::<Keyvalue>()),
     ];
-    if let Some((place, _)) = sections.iter().find(|(_, keys)| keys.contains(&name)) {
-        return format!("`{name}` belongs {place}: move it there, or write one of {known}");
+    if let Some((section, _)) = sections.iter().find(|(_, keys)| keys.contains(&name)) {
+        return format!("`{name}` belongs {section}: move it there, or write one of {known}");
     }
     let nearest = nearest(name, &known.split(", ").collect::<Vec<_>>());
     nearest.map_or_else(|| format!("there are {known}"), |name| format!("did you mean `{name}`? There are {known}"))

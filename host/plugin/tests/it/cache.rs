@@ -72,21 +72,21 @@ async fn a_file_that_this_host_did_not_write_is_compiled_again() {
     let guest = Guest::default();
     load(directory.path(), &guest).await;
     let path = compiled(directory.path()).remove(0);
-    let good = fs::read(&path).unwrap();
+    let intact = fs::read(&path).unwrap();
     let engine = wasmtime::Engine::default();
     let forged = engine.precompile_component(&other().component()).unwrap();
     let flipped = |at: usize| {
-        let mut bytes = good.clone();
+        let mut bytes = intact.clone();
         bytes[at] ^= 1;
         bytes
     };
     for (what, bytes) in [
         ("flipped in the tag", flipped(0)),
-        ("flipped in the code", flipped(good.len() - 1)),
-        ("torn", good[..good.len() / 2].to_vec()),
+        ("flipped in the code", flipped(intact.len() - 1)),
+        ("torn", intact[..intact.len() / 2].to_vec()),
         ("empty", vec![]),
         ("another compiler's, without a tag", forged.clone()),
-        ("another compiler's, with this one's tag", [&good[..32], &forged].concat()),
+        ("another compiler's, with this one's tag", [&intact[..32], &forged].concat()),
     ] {
         fs::write(&path, bytes).unwrap();
         assert_eq!(load(directory.path(), &guest).await.origin(), Origin::Compiled, "{what}");

@@ -210,8 +210,8 @@ async fn the_operators_values_must_fit_the_declared_keys() {
     }
     let mut guest = asking();
     guest.manifest = manifest(&imports(), "[config.region]\ntype = \"boolean\"");
-    for (value, good) in [("true", true), ("false", true), ("yes", false), ("TRUE", false)] {
-        assert_eq!(load(&guest, &[("region", value)]).await.is_ok(), good, "{value}");
+    for (value, is_valid) in [("true", true), ("false", true), ("yes", false), ("TRUE", false)] {
+        assert_eq!(load(&guest, &[("region", value)]).await.is_ok(), is_valid, "{value}");
     }
     // Numbers are normalised.
     guest.manifest = manifest(&imports(), "[config.region]\ntype = \"integer\"");

@@ -186,8 +186,8 @@ fn type_bombs_inside_one_type_are_refused_too() {
 
 #[test]
 fn wrong_counts_are_refused() {
-    // A section that announces 2^32 - 1 types, a section with bytes after its last type, and an instance type that
-    // announces 2^32 - 1 declarations.
+    // A section that declares 2^32 - 1 types, a section with bytes after its last type, and an instance type that
+    // declares 2^32 - 1 declarations.
     let error = inspect(&types(u32::MAX as usize, &[0x73])).unwrap_err();
     assert_eq!(error.code(), "component-malformed", "{error}");
     let error = inspect(&types(1, &[0x73, 0x73])).unwrap_err();

@@ -51,11 +51,11 @@ fn spinning() -> Guest {
 #[tokio::test]
 async fn a_plugin_that_spins_does_not_stop_another_on_the_same_thread() {
     let host = Host::new(HostOptions { guest_threads: 1, ..options() }, &Env::real()).unwrap();
-    let good = host.load(Guest::default().bundle(), &Grants::all()).await.unwrap();
+    let healthy = host.load(Guest::default().bundle(), &Grants::all()).await.unwrap();
     let bad = host.load(spinning().bundle(), &Grants::all()).await.unwrap();
     let spin = tokio::spawn(async move { bad.on_task_request(&task(), chain()).await });
     for _ in 0..5 {
-        good.on_task_request(&task(), chain()).await.unwrap();
+        healthy.on_task_request(&task(), chain()).await.unwrap();
     }
     assert!(!spin.is_finished(), "it still spins");
     spin.abort();
@@ -79,7 +79,7 @@ async fn timing_a_long_call_ends_while_other_programs_keep_all_cores_busy() {
 /// Loads two plugins on a host and starts an endless call of the first. Returns both plugins and the call.
 async fn beside_spinning(options: HostOptions) -> (Plugin, Plugin, JoinHandle<Result<Vec<Bytes>, CallError>>) {
     let host = Host::new(options, &Env::real()).unwrap();
-    let good = host.load(Guest::default().bundle(), &Grants::all()).await.unwrap();
+    let healthy = host.load(Guest::default().bundle(), &Grants::all()).await.unwrap();
     let bad = host.load(spinning().bundle(), &Grants::all()).await.unwrap();
     let spin = tokio::spawn({
         let bad = bad.clone();
@@ -88,27 +88,27 @@ async fn beside_spinning(options: HostOptions) -> (Plugin, Plugin, JoinHandle<Re
     // A call takes its slot before it is counted.
     until("the call has its slot", || bad.totals().calls == 2 || spin.is_finished()).await;
     assert!(!spin.is_finished(), "{:?}", spin.await);
-    (good, bad, spin)
+    (healthy, bad, spin)
 }
 
 #[tokio::test]
 async fn a_call_waits_for_a_slot_and_then_fails_as_busy() {
     let one = HostOptions { call_slots: 1, slot_wait: Duration::from_millis(50), ..options() };
-    let (good, bad, spin) = beside_spinning(one).await;
-    assert_eq!(good.on_task_request(&task(), chain()).await, Err(CallError::Busy));
+    let (healthy, bad, spin) = beside_spinning(one).await;
+    assert_eq!(healthy.on_task_request(&task(), chain()).await, Err(CallError::Busy));
     // The slot is free when the caller stops waiting, although the guest would never end.
     spin.abort();
     assert!(spin.await.unwrap_err().is_cancelled());
     until("the slot is free", || bad.usage().calls_running == 0).await;
-    good.on_task_request(&task(), chain()).await.unwrap();
+    healthy.on_task_request(&task(), chain()).await.unwrap();
 }
 
 #[tokio::test]
 async fn a_plugin_cannot_hold_every_slot() {
     let shares = HostOptions { call_slots: 2, slots_per_tenant: 1, slot_wait: Duration::from_millis(50), ..options() };
-    let (good, bad, spin) = beside_spinning(shares).await;
+    let (healthy, bad, spin) = beside_spinning(shares).await;
     assert_eq!(bad.on_task_request(&task(), chain()).await, Err(CallError::Busy));
-    good.on_task_request(&task(), chain()).await.unwrap();
+    healthy.on_task_request(&task(), chain()).await.unwrap();
     spin.abort();
 }
 
@@ -122,10 +122,10 @@ async fn a_plugin_cannot_hold_all_memory() {
         slot_wait: Duration::from_millis(50),
         ..options()
     };
-    let (good, bad, spin) = beside_spinning(shares).await;
+    let (healthy, bad, spin) = beside_spinning(shares).await;
     // Each call reserves the 64 MiB of the default manifest, although it uses almost none of them.
     assert_eq!(bad.on_task_request(&task(), chain()).await, Err(CallError::Busy));
-    good.on_task_request(&task(), chain()).await.unwrap();
+    healthy.on_task_request(&task(), chain()).await.unwrap();
     spin.abort();
 }
 

@@ -77,7 +77,7 @@ fn cases() -> Vec<Case> {
         let signed = Expected::Exactly(Outcome::Signed(vec![signed]));
         case("own answer", &abi(&[number]), Call::Submit(vec![answer.clone()]), signed);
         let counted = Expected::Exactly(Outcome::Counted(AggregateKey { task_index: index, key: key(), digest }));
-        case("good answer", &abi(&[number]), Call::Process { payload: answer, extension: vec![] }, counted);
+        case("valid answer", &abi(&[number]), Call::Process { payload: answer, extension: vec![] }, counted);
     }
     let followed = Expected::Exactly(Outcome::Answers(vec![answer.clone().into()]));
     case("bytes behind the request", &small(&[12, 7]), Call::Request, followed);

@@ -264,7 +264,7 @@ fn errors_have_codes() {
     assert_eq!(code(&long), "manifest-too-large");
 }
 
-/// Returns the manifest that has every key, with another value in one place, such as `trigger.0.every`.
+/// Returns the manifest that has every key, with another value at one path, such as `trigger.0.every`.
 fn with(path: &str, value: impl Into<toml::Value>) -> String {
     let mut manifest: toml::Value = toml::from_str(EVERYTHING).unwrap();
     if path.starts_with("observe.") {
@@ -272,14 +272,14 @@ fn with(path: &str, value: impl Into<toml::Value>) -> String {
         tables.remove("golden");
         tables.insert("observe".to_owned(), toml::from_str(OBSERVE).unwrap());
     }
-    let mut place = &mut manifest;
+    let mut entry = &mut manifest;
     for part in path.split('.') {
-        place = match part.parse::<usize>() {
-            Ok(number) => place.get_mut(number).unwrap(),
-            Err(_) => place.as_table_mut().unwrap().entry(part).or_insert(toml::Value::Boolean(true)),
+        entry = match part.parse::<usize>() {
+            Ok(number) => entry.get_mut(number).unwrap(),
+            Err(_) => entry.as_table_mut().unwrap().entry(part).or_insert(toml::Value::Boolean(true)),
         };
     }
-    *place = value.into();
+    *entry = value.into();
     toml::to_string(&manifest).unwrap()
 }
 
@@ -304,8 +304,8 @@ fn every_number_may_be_as_large_and_small_as_the_schema_says() {
         let (Some(min), Some(max)) = (key["minimum"].as_i64(), key["maximum"].as_i64()) else { continue };
         count += 1;
         // No value of the store may be larger than the store.
-        let good = if path == "keyvalue.value-bytes" { [min, 8192] } else { [min, max] };
-        for number in good {
+        let valid = if path == "keyvalue.value-bytes" { [min, 8192] } else { [min, max] };
+        for number in valid {
             let text = with(&path, number);
             Manifest::parse(&text).unwrap_or_else(|error| panic!("{path}: {error}"));
         }
@@ -320,7 +320,7 @@ fn every_number_may_be_as_large_and_small_as_the_schema_says() {
 #[test]
 fn texts_and_lists_have_a_limit() {
     let hex = |bytes: usize| format!("0x{}", "ab".repeat(bytes));
-    for (path, good, bad) in [
+    for (path, valid, bad) in [
         ("name", "a".repeat(64), "a".repeat(65)),
         ("name", "a".to_owned(), String::new()),
         ("publisher", "a".repeat(128), "a".repeat(129)),
@@ -336,7 +336,7 @@ fn texts_and_lists_have_a_limit() {
         ("golden.0.digest", hex(32), hex(31)),
         ("transactions.1.max-value", format!("{}1 ether", "0".repeat(50)), format!("{}1 ether", "0".repeat(90))),
     ] {
-        Manifest::parse(&with(path, good)).unwrap_or_else(|error| panic!("{path}: {error}"));
+        Manifest::parse(&with(path, valid)).unwrap_or_else(|error| panic!("{path}: {error}"));
         assert!(Manifest::parse(&with(path, bad.clone())).is_err(), "{path} = {bad}");
     }
     for (path, item, max) in [

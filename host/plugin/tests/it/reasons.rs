@@ -66,7 +66,7 @@ async fn a_contracts_revert_is_named_in_words() {
 
 #[tokio::test]
 async fn a_trap_is_named_with_the_last_error_that_the_plugin_logged() {
-    // The SDK logs a panic's message and its place in the source before the plugin traps.
+    // The SDK logs a panic's message and its location in the source before the plugin traps.
     let mut guest =
         Guest::with("on-task-request", "(call $emit (i32.const 4) (i32.const 1024) (i32.const 5)) unreachable");
     guest.imports = IMPORT_LOG.to_owned();

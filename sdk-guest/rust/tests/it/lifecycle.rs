@@ -158,17 +158,17 @@ fn wrong_lengths_from_the_host_cause_an_error_and_no_panic() {
 
 #[test]
 fn each_kind_of_invalid_response_is_refused_with_its_own_code() {
-    let good = Reply { taskIndex: 5, number: 0 }.encode();
-    let mut trailing = good.clone();
+    let valid = Reply { taskIndex: 5, number: 0 }.encode();
+    let mut trailing = valid.clone();
     trailing.push(0);
     assert_eq!(rejected::<Plain>(peer(trailing, b"")), "non-canonical");
     assert_eq!(rejected::<Plain>(peer(vec![1, 2, 3], b"")), "malformed");
-    assert_eq!(rejected::<Plain>(peer(good.clone(), b"x")), "malformed-extension");
-    assert_eq!(rejected::<Keyed>(peer(good.clone(), b"{}")), "malformed-extension");
-    assert_eq!(rejected::<Keyed>(peer(good.clone(), br#"{"text":"evil"}"#)), "evil");
+    assert_eq!(rejected::<Plain>(peer(valid.clone(), b"x")), "malformed-extension");
+    assert_eq!(rejected::<Keyed>(peer(valid.clone(), b"{}")), "malformed-extension");
+    assert_eq!(rejected::<Keyed>(peer(valid.clone(), br#"{"text":"evil"}"#)), "evil");
     assert_eq!(rejected::<Keyed>(peer(Reply { taskIndex: 6, number: 0 }.encode(), b"")), "wrong-task");
     // A certificate has no extension, but its response must be accepted.
-    assert!(Adapter::<Keyed>::on_leader_process_task_response(asking(1), peer(good, b"")).is_ok());
+    assert!(Adapter::<Keyed>::on_leader_process_task_response(asking(1), peer(valid, b"")).is_ok());
 }
 
 #[test]

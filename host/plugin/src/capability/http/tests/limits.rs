@@ -42,8 +42,8 @@ async fn served(serve: Serve) -> Result<Fetched, Error> {
 
 #[tokio::test(start_paused = true)]
 async fn a_response_over_its_limit_fails_however_it_is_sent() {
-    let announced = replying(b"HTTP/1.1 200 OK\r\ncontent-length: 1001\r\n\r\n").0;
-    assert!(matches!(served(announced).await, Err(Error::HttpResponseBodySize(Some(1001)))));
+    let declared = replying(b"HTTP/1.1 200 OK\r\ncontent-length: 1001\r\n\r\n").0;
+    assert!(matches!(served(declared).await, Err(Error::HttpResponseBodySize(Some(1001)))));
     let head = b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n";
     let chunks = endless(head, b"10\r\n0123456789abcdef\r\n", TICK);
     assert!(matches!(served(chunks).await, Err(Error::HttpResponseBodySize(_))));
@@ -68,13 +68,13 @@ async fn head_and_reply(stream: &mut DuplexStream) {
 #[tokio::test(start_paused = true)]
 async fn a_request_that_a_limit_stops_is_explained_with_the_setting() {
     let long = endless(b"HTTP/1.1 200 OK\r\n\r\n", b"0123456789abcdef", TICK);
-    let mut announced = plain();
-    announced.headers_mut().insert("content-length", "1001".parse().unwrap());
+    let mut declared = plain();
+    declared.headers_mut().insert("content-length", "1001".parse().unwrap());
     let narrow = HttpPolicy { allow: Some(Vec::new()), ..HttpPolicy::default() };
     for (request, sent, policy, setting) in [
         (plain(), 8, HttpPolicy::default(), "`http.requests-per-call`"),
         (plain(), 0, narrow, "`http-allow`"),
-        (announced, 0, HttpPolicy::default(), "`http-request-bytes`"),
+        (declared, 0, HttpPolicy::default(), "`http-request-bytes`"),
         (plain(), 0, HttpPolicy::default(), "`http-response-bytes`"),
     ] {
         let hint = ErrorHint::default();
