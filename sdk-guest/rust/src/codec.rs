@@ -39,13 +39,13 @@ impl Malformed {
     #[doc(hidden)]
     #[must_use]
     pub fn of_json(name: &str, error: &json::Error) -> Self {
-        let (said, line, column) = (error.to_string(), error.line(), error.column());
-        // Only the messages about fields have no names of Rust's types.
-        let why = if said.starts_with("missing field") || said.starts_with("unknown field") {
-            said
+        let message = error.to_string();
+        // Only the messages about fields are shown: the others name Rust types.
+        let why = if message.starts_with("missing field") || message.starts_with("unknown field") {
+            message
         } else {
-            let what = if error.is_data() { "a value does not fit" } else { "the text is no JSON" };
-            format!("{what} at line {line} column {column}")
+            let what = if error.is_data() { "a value has the wrong type or is out of range" } else { "invalid JSON" };
+            format!("{what} at line {} column {}", error.line(), error.column())
         };
         Self(format!("expected {name} in JSON: {why}"))
     }

@@ -32,7 +32,7 @@ pub struct Response {
 
 /// Sends a `GET` request, and returns the response's body. A status other than 2xx is an error.
 pub fn get(url: &str) -> Result<Vec<u8>, OutsideError> {
-    Request::get(url).send()?.good()
+    Ok(Request::get(url).send()?.error_for_status()?.body)
 }
 
 impl Request {
@@ -65,11 +65,17 @@ impl Request {
 }
 
 impl Response {
-    /// Returns the body, or an error if the status is not 2xx.
-    pub fn good(self) -> Result<Vec<u8>, OutsideError> {
+    /// Returns the response, or an error if its status is not 2xx.
+    pub fn error_for_status(self) -> Result<Self, OutsideError> {
         if (200..300).contains(&self.status) {
-            return Ok(self.body);
+            return Ok(self);
         }
         Err(OutsideError::new("http", format!("the service answered with status {}", self.status)))
+    }
+
+    /// Kept for plugins written for release 0.2 or earlier. Use `error_for_status()?.body`.
+    #[doc(hidden)]
+    pub fn good(self) -> Result<Vec<u8>, OutsideError> {
+        Ok(self.error_for_status()?.body)
     }
 }

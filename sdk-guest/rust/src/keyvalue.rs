@@ -46,7 +46,7 @@ pub fn increment(key: &str, by: i64) -> Result<i64, OutsideError> {
         let number = std::str::from_utf8(value).ok().and_then(|text| text.parse::<i64>().ok());
         let sum = number.and_then(|number| number.checked_add(by));
         let sum =
-            sum.ok_or_else(|| OutsideError::new("keyvalue", "the value is no number, or the sum is too large"))?;
+            sum.ok_or_else(|| OutsideError::new("keyvalue", "the value is not a number, or the sum is too large"))?;
         outside.state.insert(key.to_owned(), sum.to_string().into_bytes());
         Ok(sum)
     })

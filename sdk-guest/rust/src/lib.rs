@@ -32,7 +32,7 @@
 //! # Layout
 //! - [`Avs`] (`avs`): the callbacks that handle a task. All but one have defaults.
 //! - [`TaskSource`], [`TaskSubmission`], [`Rotation`], [`OperatorDirectory`] (`optional`): optional interfaces.
-//! - [`Observe`], [`median`], [`most`], [`within`] (`observe`): for operators that see different values.
+//! - [`Observe`], [`median`], [`majority`], [`within`] (`observe`): for operators that see different values.
 //! - [`codec`]: encodes requests, responses and extensions as Solidity ABI or JSON.
 //! - [`types`]: tasks, blocks, response keys, certificates.
 //! - [`error`]: the errors that callbacks return.
@@ -81,7 +81,9 @@ pub use avs::Avs;
 pub use chain::Chain;
 pub use codec::Payload;
 pub use error::{ChainError, DirectoryError, OutsideError, Rejection, SourceError, SubmissionError, TaskError};
-pub use observe::{Integer, Observe, Observed, Question, median, most, observations_hash, within};
+#[doc(hidden)]
+pub use observe::most;
+pub use observe::{Integer, Observe, Observed, Question, majority, median, observations_hash, within};
 pub use optional::{OperatorDirectory, Rotation, TaskSource, TaskSubmission};
 pub use types::*;
 

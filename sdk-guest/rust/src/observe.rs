@@ -1,6 +1,6 @@
 //! Combine values that differ between operators into one result.
 //!
-//! [`median`], [`most`] and [`within`] weight each value by its operator's stake in the first quorum. Their guarantees hold while Byzantine
+//! [`median`], [`majority`] and [`within`] weight each value by its operator's stake in the first quorum. Their guarantees hold while Byzantine
 //! operators have less than half of the stake in `seen`. With a threshold of 67 %, that means less than a third of the quorum's stake.
 //! Never remove honest values from `seen`: Byzantine operators could be the majority of the rest.
 
@@ -8,7 +8,7 @@ use alloy_primitives::{Signed, U512, Uint};
 
 use crate::{Avs, B256, BlockId, Chain, Payload, Service, Task, TaskError, U256, keccak256};
 
-/// For operators that see different values. It takes the place of [`Avs::on_task_request`]. Write
+/// For operators that see different values. It replaces [`Avs::on_task_request`]. Write
 /// `export!(MyAvs; Observe)`, and add the table `[observe]` to `avs.toml`.
 pub trait Observe: Avs {
     /// What one operator sees. Its encoding has at most `observe.max-bytes`. Decoding must not panic for any bytes.
@@ -124,13 +124,19 @@ pub fn median<T, V: Ord>(seen: &[Observed<T>], value: impl Fn(&T) -> V) -> Resul
 ///
 /// # Errors
 /// [`TaskError::Other`] when there is none. A Byzantine minority can cause that only if honest operators disagree.
-pub fn most<T, V: Ord>(seen: &[Observed<T>], value: impl Fn(&T) -> V) -> Result<V, TaskError> {
+pub fn majority<T, V: Ord>(seen: &[Observed<T>], value: impl Fn(&T) -> V) -> Result<V, TaskError> {
     // A value with more than half of the stake is also the median.
     let middle = median(seen, &value)?;
     if is_majority(seen, |other| value(other) == middle) {
         return Ok(middle);
     }
     Err(TaskError::Other("no value has more than half of the observers' stake".to_owned()))
+}
+
+/// The earlier name of [`majority`], kept for existing plugins.
+#[doc(hidden)]
+pub fn most<T, V: Ord>(seen: &[Observed<T>], value: impl Fn(&T) -> V) -> Result<V, TaskError> {
+    majority(seen, value)
 }
 
 /// Returns the [`median`], if more than half of the observers' stake is within `basis_points` of it. 50 basis points are

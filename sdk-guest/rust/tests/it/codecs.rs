@@ -124,9 +124,9 @@ fn trimmed_keys_are_never_empty_and_differ_for_different_words() {
 #[test]
 fn json_that_does_not_fit_is_refused_with_its_place_and_without_the_names_of_types() {
     for (text, why) in [
-        (r#"{"pair":"a","cents":"1"}"#, "a value does not fit at line 1 column 23"),
+        (r#"{"pair":"a","cents":"1"}"#, "a value has the wrong type or is out of range at line 1 column 23"),
         (r#"{"pair":"a"}"#, "missing field `cents` at line 1 column 12"),
-        ("EUR", "the text is no JSON at line 1 column 1"),
+        ("EUR", "invalid JSON at line 1 column 1"),
     ] {
         assert_eq!(Quote::decode(text.as_bytes()).unwrap_err().to_string(), format!("expected Quote in JSON: {why}"));
     }

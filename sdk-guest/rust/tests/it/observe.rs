@@ -1,8 +1,8 @@
-//! What liars can do to `median`, `most` and `within`.
+//! What Byzantine operators can do to `median`, `majority` and `within`.
 
 use eigenshift_guest::alloy_primitives::I256;
 use eigenshift_guest::testing::observed;
-use eigenshift_guest::{Observed, U256, median, most, observations_hash, within};
+use eigenshift_guest::{Observed, U256, majority, median, observations_hash, within};
 
 /// Takes pairs of value and stake.
 fn staked(pairs: &[(i64, u64)]) -> Vec<Observed<i64>> {
@@ -15,13 +15,13 @@ fn staked(pairs: &[(i64, u64)]) -> Vec<Observed<i64>> {
 
 #[test]
 fn a_third_of_the_stake_neither_leaves_the_honest_values_nor_causes_an_error() {
-    for lie in [i64::MIN, -1000, 0, 999, 1002, 1005, i64::MAX] {
+    for forged in [i64::MIN, -1000, 0, 999, 1002, 1005, i64::MAX] {
         // The leader has left out 33 % of the stake, all of it honest.
-        let seen = staked(&[(1000, 17), (lie, 33), (1004, 17)]);
+        let seen = staked(&[(1000, 17), (forged, 33), (1004, 17)]);
         let middle = median(&seen, |value| *value).unwrap();
-        assert!((1000..=1004).contains(&middle), "{lie}");
+        assert!((1000..=1004).contains(&middle), "{forged}");
         assert_eq!(within(&seen, |value| *value, 40), Ok(middle));
-        assert_eq!(most(&staked(&[(7, 17), (lie, 33), (7, 17)]), |value| *value), Ok(7));
+        assert_eq!(majority(&staked(&[(7, 17), (forged, 33), (7, 17)]), |value| *value), Ok(7));
     }
 }
 
@@ -35,7 +35,7 @@ fn stake_counts_and_the_number_of_operators_does_not() {
 #[test]
 fn half_of_the_stake_is_no_majority() {
     let seen = staked(&[(1005, 1), (1000, 1)]);
-    assert!(most(&seen, |value| *value).is_err());
+    assert!(majority(&seen, |value| *value).is_err());
     assert!(within(&seen, |value| *value, 49).is_err());
     assert_eq!(within(&seen, |value| *value, 50), Ok(1000));
     assert!(within(&staked(&[(-5, 1), (5, 1)]), |value| *value, 50).is_err());
