@@ -3,6 +3,23 @@
 //! Choose one of two codecs for each type: [`abi_payload!`](crate::abi_payload) for types of [`sol!`](crate::sol), with
 //! the same bytes as `abi.encode` in a contract, or [`json_payload!`](crate::json_payload) for serde types. `()` has no
 //! bytes, and `Vec<u8>` is used as it is.
+//!
+//! ```
+//! use eigenshift_guest::{Payload, codec::DecodeError, json_payload};
+//!
+//! #[derive(Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+//! struct Price {
+//!     cents: u64,
+//! }
+//! json_payload!(Price);
+//!
+//! assert_eq!(Price { cents: 108 }.encode(), br#"{"cents":108}"#);
+//!
+//! // A request may contain spaces. A response may not, because it must have exactly one encoding.
+//! let spaced = br#"{ "cents": 108 }"#;
+//! assert_eq!(Price::decode(spaced), Ok(Price { cents: 108 }));
+//! assert_eq!(Price::decode_canonical(spaced), Err(DecodeError::NonCanonical));
+//! ```
 
 use std::fmt;
 

@@ -1,4 +1,17 @@
 //! The errors that callbacks return. The host reacts to each variant differently. The messages are only for humans.
+//!
+//! `?` converts a failed chain read into the callback's error:
+//!
+//! ```
+//! use eigenshift_guest::{Chain, TaskError, testing::FakeChain};
+//!
+//! fn timestamp(chain: &Chain) -> Result<u64, TaskError> {
+//!     Ok(chain.header(None)?.timestamp)
+//! }
+//!
+//! // The fake chain has no blocks. An unknown block is a transient error, so the host retries.
+//! assert!(matches!(timestamp(&FakeChain::new().chain()), Err(TaskError::RetryAfterMs(_))));
+//! ```
 
 use thiserror::Error;
 

@@ -3,6 +3,20 @@
 //!
 //! In `on_task_request`, all operators must get the same data. If a service returns a different value to each caller, implement
 //! [`Observe`](crate::Observe).
+//!
+//! ```
+//! use eigenshift_guest::{OutsideError, http::Request, testing::Outside};
+//!
+//! const URL: &str = "https://api.example.org/rate";
+//!
+//! fn rate() -> Result<Vec<u8>, OutsideError> {
+//!     let response = Request::get(URL).header("accept", "text/plain").send()?;
+//!     Ok(response.error_for_status()?.body)
+//! }
+//!
+//! assert_eq!(Outside::new().host(URL, 200, "1.08").run(rate).0, Ok(b"1.08".to_vec()));
+//! assert!(Outside::new().host(URL, 503, "").run(rate).0.is_err());
+//! ```
 
 use crate::OutsideError;
 

@@ -1,6 +1,6 @@
 //! Write the logic of an AVS as an EigenShift plugin: implement [`Avs`], call [`export!`], compile to WebAssembly.
 //!
-//! This is a complete plugin:
+//! This is a complete plugin, followed by a test that runs natively, without a host:
 //!
 //! ```
 //! use eigenshift_guest::{Avs, Chain, Task, TaskError, abi_payload, sol};
@@ -27,6 +27,19 @@
 //! }
 //!
 //! eigenshift_guest::export!(Doubling);
+//!
+//! use eigenshift_guest::{Address, B256, BlockId, Service, testing::FakeChain};
+//!
+//! let task = Task {
+//!     index: 7,
+//!     request: Question { number: 21 },
+//!     service: Service { avs: "doubling".to_owned(), chain_id: 1, service_manager: Address::ZERO },
+//!     reference_block: BlockId { number: 100, hash: B256::ZERO },
+//!     reference_time: 1_700_000_000,
+//! };
+//! let answers = Doubling::on_task_request(&task, &FakeChain::new().chain())?;
+//! assert_eq!(answers[0].doubled, 42);
+//! # Ok::<(), TaskError>(())
 //! ```
 //!
 //! # Layout
@@ -37,7 +50,8 @@
 //! - [`types`]: tasks, blocks, response keys, certificates.
 //! - [`error`]: the errors that callbacks return.
 //! - [`chain`]: reads contracts at the block of the call.
-//! - [`config`], [`http`], [`keyvalue`], [`secrets`]: what `on_task_request` and `observe` may use outside the sandbox.
+//! - [`config`]: reads the values that `avs.toml` declares and operators set.
+//! - [`http`], [`keyvalue`], [`secrets`]: what `on_task_request` and `observe` may use outside the sandbox.
 //! - [`log`]: writes to the operator's log.
 //! - [`testing`] (not in WebAssembly): a fake chain, and fakes of everything else outside, for `cargo test`.
 //! - `glue` and `wit`: connect the traits to the WIT package `eigenshift:avs@0.1.0`. Only [`export!`] uses them.

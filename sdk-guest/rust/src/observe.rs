@@ -104,6 +104,13 @@ fn is_majority<T>(seen: &[Observed<T>], agrees: impl Fn(&T) -> bool) -> bool {
 /// Returns the stake-weighted median: the lowest value with half of the observers' stake at or below it. Byzantine operators with less than
 /// half of that stake cannot move it outside the range of the honest values.
 ///
+/// ```
+/// use eigenshift_guest::{median, testing::observed};
+///
+/// let seen = observed([101_u64, 99, 100, u64::MAX]);
+/// assert_eq!(median(&seen, |price| *price), Ok(100));
+/// ```
+///
 /// # Errors
 /// [`TaskError::Other`] when no observer has stake.
 pub fn median<T, V: Ord>(seen: &[Observed<T>], value: impl Fn(&T) -> V) -> Result<V, TaskError> {
@@ -121,6 +128,13 @@ pub fn median<T, V: Ord>(seen: &[Observed<T>], value: impl Fn(&T) -> V) -> Resul
 }
 
 /// Returns the value reported by more than half of the observers' stake.
+///
+/// ```
+/// use eigenshift_guest::{majority, testing::observed};
+///
+/// assert_eq!(majority(&observed(["rain", "sun", "rain"]), |sky| *sky), Ok("rain"));
+/// assert!(majority(&observed(["rain", "sun"]), |sky| *sky).is_err());
+/// ```
 ///
 /// # Errors
 /// [`TaskError::Other`] when there is none. A Byzantine minority can cause that only if honest operators disagree.
@@ -141,6 +155,13 @@ pub fn most<T, V: Ord>(seen: &[Observed<T>], value: impl Fn(&T) -> V) -> Result<
 
 /// Returns the [`median`], if more than half of the observers' stake is within `basis_points` of it. 50 basis points are
 /// 0.5 % of the median, so only 0 is near a median of 0.
+///
+/// ```
+/// use eigenshift_guest::{testing::observed, within};
+///
+/// assert_eq!(within(&observed([1_000_u64, 1_004, 9_999]), |price| *price, 50), Ok(1_004));
+/// assert!(within(&observed([1_000_u64, 1_100, 9_999]), |price| *price, 50).is_err());
+/// ```
 ///
 /// # Errors
 /// [`TaskError::Other`] when the values are further apart. A Byzantine minority can cause that only if honest operators

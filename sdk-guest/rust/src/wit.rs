@@ -82,7 +82,7 @@ pub mod observer {
     });
 }
 
-/// The imports that only `on-task-request` and `observe` may use.
+/// Configuration, and the imports that only `on-task-request` and `observe` may use.
 pub mod outside {
     wit_bindgen::generate!({
         path: [
