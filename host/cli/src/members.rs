@@ -39,8 +39,8 @@ pub struct RemoveArgs {
 }
 
 /// Whether a rotation would change anything. The leader itself need not be healthy.
-pub(crate) fn has_successor(fit: &[NodeId], leader: Option<NodeId>, is_assignment: bool) -> bool {
-    if is_assignment { fit.len() > 1 } else { fit.iter().any(|node| Some(*node) != leader) }
+pub(crate) fn has_successor(healthy: &[NodeId], leader: Option<NodeId>, is_assignment: bool) -> bool {
+    if is_assignment { healthy.len() > 1 } else { healthy.iter().any(|node| Some(*node) != leader) }
 }
 
 pub async fn run(command: ClusterCommand) -> Result<(), CliError> {
@@ -52,9 +52,9 @@ pub async fn run(command: ClusterCommand) -> Result<(), CliError> {
             let (node, avs) = args.connect()?;
             let status: AvsStatus = node.get(&format!("/v1/avs/{avs}/status")).await?;
             let is_assignment = status.settings.is_some_and(|settings| settings.rotation.mode == Mode::Assignment);
-            let fit: Vec<NodeId> =
+            let healthy: Vec<NodeId> =
                 status.members.iter().filter(|member| member.fit).map(|member| member.node).collect();
-            if !has_successor(&fit, status.leader, is_assignment) {
+            if !has_successor(&healthy, status.leader, is_assignment) {
                 let why = "no other member can take over: `eigenshift cluster status` shows their health issues";
                 return Err(CliError::Message(why.to_owned()));
             }

@@ -231,10 +231,10 @@ fn changed(now: &Proposal, changes: &[String]) -> Result<Proposal, String> {
     let kept = all_keys(now).into_iter().filter(|(key, _)| stays(key)).map(|(key, value)| (key, value.to_string()));
     let text: String = given.iter().cloned().chain(kept).map(|(key, value)| format!("{key} = {value}\n")).collect();
     // The first lines are the arguments.
-    let explain = |mistake: &written::toml::TomlError| mistake.to_string().replacen("line", "argument", 1);
-    let config: ClusterConfig = written::toml::read(&text).map_err(|mistake| explain(&mistake))?;
-    if let Some(mistake) = written::mistyped_addresses(&text).first() {
-        return Err(explain(mistake));
+    let explain = |error: &written::toml::TomlError| error.to_string().replacen("line", "argument", 1);
+    let config: ClusterConfig = written::toml::read(&text).map_err(|error| explain(&error))?;
+    if let Some(error) = written::mistyped_addresses(&text).first() {
+        return Err(explain(error));
     }
     let Settings { ledger_version, max_request_bytes, max_response_bytes, fuel_schedule, registry, curve, .. } =
         now.settings.clone();

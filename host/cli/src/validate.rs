@@ -31,20 +31,20 @@ pub fn sections() -> [(&'static str, &'static [&'static str]); 5] {
 }
 
 /// Formats a parse error. For a key in the wrong section, names the right one.
-pub fn explain(mistake: &written::toml::TomlError) -> String {
-    let name = mistake.key.rsplit('.').next().unwrap_or_default();
+pub fn explain(error: &written::toml::TomlError) -> String {
+    let name = error.key.rsplit('.').next().unwrap_or_default();
     let home = sections()
         .into_iter()
-        .find(|(_, keys)| matches!(mistake.what, TomlErrorKind::Unknown(_)) && keys.contains(&name));
+        .find(|(_, keys)| matches!(error.what, TomlErrorKind::Unknown(_)) && keys.contains(&name));
     let heading = sections().into_iter().find(|(heading, _)| heading.trim_matches(['[', ']']) == format!("avs.{name}"));
     match (home, heading) {
         (Some(_), Some((heading, _))) => {
-            format!("line {}: write `{name}` as a section with the heading {heading}", mistake.line)
+            format!("line {}: write `{name}` as a section with the heading {heading}", error.line)
         }
         (Some((section, _)), _) => {
-            format!("line {}: the key `{name}` belongs under {section}: move it there", mistake.line)
+            format!("line {}: the key `{name}` belongs under {section}: move it there", error.line)
         }
-        (None, _) => mistake.to_string(),
+        (None, _) => error.to_string(),
     }
 }
 
@@ -210,7 +210,7 @@ pub fn find_legacy(text: &str, config: &Config, is_exempt: impl Fn(&AvsConfig) -
         found.extend(errors.map(|why| with_avs_line(text, index, avs, &why)));
         let section = format!("avs[{index}].");
         let addresses = written::mistyped_addresses(text).into_iter();
-        found.extend(addresses.filter(|mistake| mistake.key.starts_with(&section)).map(|mistake| mistake.to_string()));
+        found.extend(addresses.filter(|error| error.key.starts_with(&section)).map(|error| error.to_string()));
     }
     found
 }

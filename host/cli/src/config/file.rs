@@ -70,27 +70,27 @@ fn resolved(base: &Path, path: &Path) -> PathBuf {
 }
 
 /// Identifies the encoding or the character behind a parse error, if an editor would not show it.
-fn hidden_cause(text: &str, mistake: &TomlError) -> Option<String> {
+fn hidden_cause(text: &str, error: &TomlError) -> Option<String> {
     if is_utf16(text.as_bytes()) {
         return Some(not_utf8(text.as_bytes()));
     }
-    let line = mistake.line;
+    let line = error.line;
     let (column, lookalike) = Lookalike::find(text.lines().nth(line.checked_sub(1)?)?)?;
     // Comments and strings may contain any character, so blame this one only if the parser gets further without it.
-    let is_syntax = |mistake: &TomlError| matches!(mistake.what, TomlErrorKind::Syntax(_));
+    let is_syntax = |error: &TomlError| matches!(error.what, TomlErrorKind::Syntax(_));
     let repair = |(index, content): (usize, &str)| {
         if index + 1 == line { lookalikes::replaced(content) } else { content.to_owned() }
     };
     let repaired: String = text.split_inclusive('\n').enumerate().map(repair).collect();
     let is_cause = match written::toml::read::<Config>(&repaired) {
         Ok(_) => true,
-        Err(next) => next.line != line || (is_syntax(mistake) && !is_syntax(&next)),
+        Err(next) => next.line != line || (is_syntax(error) && !is_syntax(&next)),
     };
     is_cause.then(|| format!("line {line}, column {column} has {lookalike}"))
 }
 
 fn deserialize(text: &str) -> Result<Config, String> {
-    let explain = |mistake: TomlError| hidden_cause(text, &mistake).unwrap_or_else(|| validate::explain(&mistake));
+    let explain = |error: TomlError| hidden_cause(text, &error).unwrap_or_else(|| validate::explain(&error));
     let mut config: Config = written::toml::read(text).map_err(explain)?;
     // Add the scheme's default port to URLs that have none. The `validate` module reports invalid URLs.
     let complete = |url: &mut String, schemes: &[&str]| {

@@ -13,17 +13,17 @@ use serde_json::json;
 use crate::config::parse;
 use crate::members::has_successor;
 
-const GOOD: &str = include_str!("../../../../examples/price-oracle/operator-1.toml");
+const EXAMPLE: &str = include_str!("../../../../examples/price-oracle/operator-1.toml");
 
 /// The example with a line in the place of its key's line, or at the end of the section that begins with `[avs.cluster]`.
 fn with(line: &str) -> String {
     let key = line.split('=').next().unwrap_or_default().trim();
     let is_key = |known: &&str| known.split('=').next().is_some_and(|known| known.trim() == key);
-    match GOOD.lines().find(is_key) {
-        Some(known) => GOOD.replacen(known, line, 1),
-        None if NODE.contains(&key) => GOOD.replacen("[node]", &format!("[node]\n{line}"), 1),
-        None if AVS.contains(&key) => GOOD.replacen("[[avs]]", &format!("[[avs]]\n{line}"), 1),
-        None => format!("{GOOD}\n{line}\n"),
+    match EXAMPLE.lines().find(is_key) {
+        Some(known) => EXAMPLE.replacen(known, line, 1),
+        None if NODE.contains(&key) => EXAMPLE.replacen("[node]", &format!("[node]\n{line}"), 1),
+        None if AVS.contains(&key) => EXAMPLE.replacen("[[avs]]", &format!("[[avs]]\n{line}"), 1),
+        None => format!("{EXAMPLE}\n{line}\n"),
     }
 }
 
@@ -256,7 +256,7 @@ fn values_are_understood_as_their_writers_mean_them() {
 }
 
 #[test]
-fn what_cannot_be_understood_is_refused_with_its_place_and_the_fix() {
+fn what_cannot_be_understood_is_refused_with_its_line_and_the_fix() {
     let mut wrong = Vec::new();
     for (line, message) in REFUSED {
         let text = with(line);
@@ -342,11 +342,11 @@ fn line_ends_and_marks_of_editors_change_nothing() {
         std::fs::write(&path, text).unwrap();
         format!("{:?}", crate::config::read(&path).unwrap())
     };
-    let plain = read(GOOD.into());
-    for text in [GOOD.replace('\n', "\r\n"), format!("\u{feff}{GOOD}"), format!("{GOOD}\n\n\n")] {
+    let plain = read(EXAMPLE.into());
+    for text in [EXAMPLE.replace('\n', "\r\n"), format!("\u{feff}{EXAMPLE}"), format!("{EXAMPLE}\n\n\n")] {
         assert_eq!(read(text.into_bytes()), plain);
     }
-    let wide = ["\u{feff}", GOOD].concat().encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let wide = ["\u{feff}", EXAMPLE].concat().encode_utf16().flat_map(u16::to_le_bytes).collect();
     assert_eq!(read(wide), plain);
 }
 
@@ -381,9 +381,9 @@ fn a_path_may_begin_in_the_home_folder_unless_release_0_1_has_made_a_folder_with
 
 /// Replaces one line of the example, and returns the error with the line that it must name.
 fn config_error(from: &str, to: &str) -> (String, String) {
-    let at = GOOD.find(from).unwrap();
-    let line = GOOD.get(..at).unwrap().matches('\n').count() + 1;
-    (parse(&GOOD.replacen(from, to, 1)).unwrap_err(), format!("line {line}"))
+    let at = EXAMPLE.find(from).unwrap();
+    let line = EXAMPLE.get(..at).unwrap().matches('\n').count() + 1;
+    (parse(&EXAMPLE.replacen(from, to, 1)).unwrap_err(), format!("line {line}"))
 }
 
 #[test]
@@ -482,7 +482,7 @@ fn values_that_cannot_work_together_are_named_with_their_line_and_the_fix() {
         assert!(error.contains(expected) && error.contains(&line), "{expected}: {error}");
     }
     for key in ["service-manager", "registry"] {
-        let line = GOOD.lines().find(|line| line.starts_with(&format!("{key} ="))).unwrap();
+        let line = EXAMPLE.lines().find(|line| line.starts_with(&format!("{key} ="))).unwrap();
         let (error, number) = config_error(line, &format!("{key} = \"0x{}\"", "0".repeat(40)));
         assert!(error.contains(&format!("({key}): give the contract's address")) && error.contains(&number), "{error}");
     }
@@ -496,7 +496,7 @@ fn values_that_cannot_work_together_are_named_with_their_line_and_the_fix() {
     let timer = "[[avs.timer]]\nname = \"a\"\nevery = \"1s\"\n";
     let (error, _) = config_error("[avs.cluster]", &format!("{timer}{timer}[avs.cluster]"));
     let second =
-        format!("line {} (name): two timers", GOOD.lines().position(|line| line == "[avs.cluster]").unwrap() + 5);
+        format!("line {} (name): two timers", EXAMPLE.lines().position(|line| line == "[avs.cluster]").unwrap() + 5);
     assert!(error.contains(&second), "{error}");
     let (error, _) = config_error("expiry = \"60s\"", "expiry-blocks = 5\nreference-lag = 5");
     assert!(error.contains("make expiry-blocks larger than reference-lag"), "{error}");
@@ -513,7 +513,7 @@ fn an_error_that_release_0_1_ran_with_is_named_and_does_not_stop_a_new_node() {
             "(timer): give each timer a name",
         ),
     ] {
-        let text = GOOD.replacen(from, to, 1);
+        let text = EXAMPLE.replacen(from, to, 1);
         let found = crate::validate::find_minor(&text, &parse(&text).unwrap());
         assert!(matches!(found.as_slice(), [why] if why.starts_with("line ") && why.contains(expected)), "{found:?}");
     }
@@ -523,7 +523,7 @@ fn an_error_that_release_0_1_ran_with_is_named_and_does_not_stop_a_new_node() {
 fn a_development_account_is_flagged_as_publisher_except_on_a_development_chain() {
     let warning = |chain_id: u64, of_node: Address, of_cluster: Address| {
         let text =
-            GOOD.replacen("chain-id = 31337", &format!("chain-id = {chain_id}\npublishers = [\"{of_node}\"]"), 1);
+            EXAMPLE.replacen("chain-id = 31337", &format!("chain-id = {chain_id}\npublishers = [\"{of_node}\"]"), 1);
         let config = parse(&format!("{text}\npublishers = [\"{of_cluster}\"]\n")).unwrap();
         crate::check::public_publisher(&config.avss[0])
     };
@@ -562,7 +562,7 @@ fn keys_for_accounts_that_do_not_go_together_are_named_with_the_fix() {
     let sender = "sender = 0xe7f1725E7734CE288F8367e1Bb143E90bb3F0512";
     let sender_key = "sender-key = \"sender.key\"";
     let signer = "sender-signer = \"http://127.0.0.1:9000\"";
-    let read = |lines: &[&str]| parse(&GOOD.replacen(key, &lines.join("\n"), 1));
+    let read = |lines: &[&str]| parse(&EXAMPLE.replacen(key, &lines.join("\n"), 1));
     read(&[operator, sender_key]).unwrap();
     read(&[operator, sender, signer]).unwrap();
     let cases: &[(&[&str], &str)] = &[
@@ -602,7 +602,7 @@ fn an_unhealthy_leader_can_transfer_leadership_to_the_only_healthy_member() {
 
 #[test]
 fn the_doctor_advises_other_urls_only_to_a_running_node_that_others_do_not_reach() {
-    for (down, obstacle, is_running, advice) in [
+    for (down, issue, is_running, advice) in [
         (true, None, true, "; make raft-url and http-url reachable for all members"),
         (false, Some(HealthIssue::Unreachable), true, "; make raft-url and http-url reachable for all members"),
         (false, Some(HealthIssue::NoBundle), true, ""),
@@ -610,10 +610,10 @@ fn the_doctor_advises_other_urls_only_to_a_running_node_that_others_do_not_reach
         (false, None, true, ""),
         (true, None, false, "; start it with `eigenshift run`"),
     ] {
-        let obstacles: BTreeMap<NodeId, HealthIssue> = obstacle.map(|why| (NodeId(2), why)).into_iter().collect();
+        let issues: BTreeMap<NodeId, HealthIssue> = issue.map(|why| (NodeId(2), why)).into_iter().collect();
         let member = json!({
             "node": NodeId(1), "operator": Address::ZERO, "http_url": "", "voter": true, "down": down, "fit": false,
-            "obstacles": obstacles,
+            "obstacles": issues,
         });
         let member = serde_json::from_str(&member.to_string()).unwrap();
         assert_eq!(crate::doctor::remedy(&member, is_running), advice, "{member:?}");

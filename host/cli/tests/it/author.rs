@@ -40,7 +40,7 @@ fn names(folder: &Path) -> Vec<String> {
 
 /// Creates a project, and puts the built plugin into it.
 pub fn built(folder: &Path, name: &str) {
-    plugin(folder, &["new", name, "--lang", "rust"]).good();
+    plugin(folder, &["new", name, "--lang", "rust"]).success();
     std::fs::copy(components().join("incredible-squaring.wasm"), folder.join(name).join("plugin.wasm")).unwrap();
 }
 
@@ -54,19 +54,19 @@ fn handmade(folder: &Path, guest: &Guest) {
 
 #[test]
 fn a_project_is_made_whole_or_not_at_all() {
-    let place = tempfile::tempdir().unwrap();
+    let workspace = tempfile::tempdir().unwrap();
     for language in ["rust", "js", "python"] {
-        let said = plugin(place.path(), &["new", language, "--lang", language]).good();
+        let said = plugin(workspace.path(), &["new", language, "--lang", language]).success();
         assert!(said.contains("eigenshift plugin build"), "{said}");
         for file in ["avs.toml", "tasks.toml", "README.md", ".gitignore"] {
-            assert!(place.path().join(language).join(file).is_file(), "{language}: {file}");
+            assert!(workspace.path().join(language).join(file).is_file(), "{language}: {file}");
         }
     }
-    let elsewhere = place.path().join("a/b");
-    plugin(place.path(), &["new", "my-avs", "--lang", "js", "--path", elsewhere.to_str().unwrap()]).good();
+    let elsewhere = workspace.path().join("a/b");
+    plugin(workspace.path(), &["new", "my-avs", "--lang", "js", "--path", elsewhere.to_str().unwrap()]).success();
     assert!(elsewhere.join("package.json").is_file());
 
-    let before = names(place.path());
+    let before = names(workspace.path());
     for (words, code) in [
         (&["new", "rust", "--lang", "rust"][..], "folder-not-empty"),
         (&["new", "My_Avs", "--lang", "rust"], "name-invalid"),
@@ -74,89 +74,89 @@ fn a_project_is_made_whole_or_not_at_all() {
         (&["new", "async", "--lang", "rust"], "name-invalid"),
         (&["new", &"a".repeat(49), "--lang", "python"], "name-invalid"),
     ] {
-        failed(&plugin(place.path(), words), code);
+        failed(&plugin(workspace.path(), words), code);
     }
-    assert_eq!(names(place.path()), before);
+    assert_eq!(names(workspace.path()), before);
 }
 
 #[test]
 fn a_build_names_the_missing_tool_and_how_to_get_it() {
-    let place = tempfile::tempdir().unwrap();
-    failed(&plugin(place.path(), &["build"]), "no-project");
+    let workspace = tempfile::tempdir().unwrap();
+    failed(&plugin(workspace.path(), &["build"]), "no-project");
     for (language, advice) in [("rust", "rustup.rs"), ("js", "nodejs.org"), ("python", "python3-venv")] {
-        plugin(place.path(), &["new", language, "--lang", language]).good();
-        let mut command = eigenshift(place.path(), ["plugin", "build", language]);
-        command.env("PATH", place.path()).env_remove("CARGO");
+        plugin(workspace.path(), &["new", language, "--lang", language]).success();
+        let mut command = eigenshift(workspace.path(), ["plugin", "build", language]);
+        command.env("PATH", workspace.path()).env_remove("CARGO");
         let said = failed(&finish(&mut command, TIMEOUT), "tool-missing");
         assert!(said.contains(advice), "{said}");
-        let manifest = place.path().join(language).join("avs.toml");
+        let manifest = workspace.path().join(language).join("avs.toml");
         let text = std::fs::read_to_string(&manifest).unwrap();
         std::fs::write(&manifest, text.replace("imports", "import")).unwrap();
-        let said = failed(&plugin(place.path(), &["build", language]), "manifest-unknown-key");
+        let said = failed(&plugin(workspace.path(), &["build", language]), "manifest-unknown-key");
         assert!(said.contains("line 4"), "{said}");
     }
 }
 
 #[test]
 fn answers_are_compared_with_the_recorded_ones_and_can_be_recorded_again() {
-    let place = tempfile::tempdir().unwrap();
-    built(place.path(), "my-avs");
-    let out = plugin(place.path(), &["test", "my-avs"]).good();
+    let workspace = tempfile::tempdir().unwrap();
+    built(workspace.path(), "my-avs");
+    let out = plugin(workspace.path(), &["test", "my-avs"]).success();
     assert_eq!(out.matches("as recorded").count(), 3, "{out}");
     assert!(out.contains("fuel") && out.contains("KiB") && out.contains(" ms"), "{out}");
 
-    let path = place.path().join("my-avs/tasks.toml");
-    let good = std::fs::read_to_string(&path).unwrap();
+    let path = workspace.path().join("my-avs/tasks.toml");
+    let valid = std::fs::read_to_string(&path).unwrap();
     let write = |from: &str, to: &str| {
-        let text = good.replacen(from, to, 1);
-        assert_ne!(text, good, "{from}");
+        let text = valid.replacen(from, to, 1);
+        assert_ne!(text, valid, "{from}");
         std::fs::write(&path, text).unwrap();
     };
     write("00000090\"", "00000091\"");
-    let finished = plugin(place.path(), &["test", "my-avs"]);
+    let finished = plugin(workspace.path(), &["test", "my-avs"]);
     failed(&finished, "unexpected-answers");
     assert!(finished.out.contains("UNEXPECTED") && finished.out.matches("as recorded").count() == 2, "{finished:#?}");
-    plugin(place.path(), &["test", "my-avs", "--record"]).good();
-    assert_eq!(std::fs::read_to_string(&path).unwrap(), good);
+    plugin(workspace.path(), &["test", "my-avs", "--record"]).success();
+    assert_eq!(std::fs::read_to_string(&path).unwrap(), valid);
 
     write("refused = \"plugin-invalid-task\"", "refused = \"plugin-trap\"");
-    failed(&plugin(place.path(), &["test", "my-avs"]), "unexpected-answers");
+    failed(&plugin(workspace.path(), &["test", "my-avs"]), "unexpected-answers");
     write("\nindex = 7", "\nindexx = 7");
-    let said = failed(&plugin(place.path(), &["test", "my-avs"]), "tasks-invalid");
-    let line = good.lines().position(|line| line == "index = 7").unwrap() + 1;
+    let said = failed(&plugin(workspace.path(), &["test", "my-avs"]), "tasks-invalid");
+    let line = valid.lines().position(|line| line == "index = 7").unwrap() + 1;
     assert!(said.contains(&format!("line {line}:")) && said.contains("indexx"), "{said}");
     std::fs::write(&path, vec![b'#'; (1 << 20) + 1]).unwrap();
-    failed(&plugin(place.path(), &["test", "my-avs"]), "file");
+    failed(&plugin(workspace.path(), &["test", "my-avs"]), "file");
     std::fs::remove_file(&path).unwrap();
-    failed(&plugin(place.path(), &["test", "my-avs"]), "no-tasks");
-    std::fs::remove_file(place.path().join("my-avs/plugin.wasm")).unwrap();
-    let said = failed(&plugin(place.path(), &["test", "my-avs"]), "file");
+    failed(&plugin(workspace.path(), &["test", "my-avs"]), "no-tasks");
+    std::fs::remove_file(workspace.path().join("my-avs/plugin.wasm")).unwrap();
+    let said = failed(&plugin(workspace.path(), &["test", "my-avs"]), "file");
     assert!(said.contains("plugin build"), "{said}");
 }
 
 #[test]
 fn versions_that_answer_differently_are_shown_side_by_side() {
-    let place = tempfile::tempdir().unwrap();
-    built(place.path(), "one");
-    built(place.path(), "two");
-    plugin(place.path(), &["test", "one", "two/plugin.wasm"]).good();
+    let workspace = tempfile::tempdir().unwrap();
+    built(workspace.path(), "one");
+    built(workspace.path(), "two");
+    plugin(workspace.path(), &["test", "one", "two/plugin.wasm"]).success();
     // This is enough fuel to load the plugin, but too little for a task.
-    let manifest = place.path().join("two/avs.toml");
+    let manifest = workspace.path().join("two/avs.toml");
     let text = std::fs::read_to_string(&manifest).unwrap().replace("200_000_000", "20_000");
     std::fs::write(&manifest, text).unwrap();
     let tasks = "[[task]]\nname = \"twelve\"\nrequest = \"0x000000000000000000000000000000000000000000000000000000000000000c\"\n";
-    std::fs::write(place.path().join("tasks.toml"), tasks).unwrap();
-    let finished = plugin(place.path(), &["test", "one", "two", "--tasks", "tasks.toml"]);
+    std::fs::write(workspace.path().join("tasks.toml"), tasks).unwrap();
+    let finished = plugin(workspace.path(), &["test", "one", "two", "--tasks", "tasks.toml"]);
     failed(&finished, "tasks-failed");
     let (_, table) = finished.out.split_once("differ between versions").unwrap();
     assert!(table.contains("twelve") && table.contains("plugin-out-of-fuel"), "{table}");
     assert!(table.contains("taskIndex 0, numberSquared 144"), "{table}");
-    failed(&plugin(place.path(), &["test", "one", "two", "--record"]), "usage");
+    failed(&plugin(workspace.path(), &["test", "one", "two", "--record"]), "usage");
 }
 
 #[test]
 fn an_answer_that_depends_on_other_tasks_is_found() {
-    let place = tempfile::tempdir().unwrap();
+    let workspace = tempfile::tempdir().unwrap();
     const OUT: u32 = 8192;
     let mut guest = Guest { imports: IMPORT_KEYVALUE.to_owned(), ..Guest::default() };
     guest.extra = "(data (i32.const 9000) \"count\")".to_owned();
@@ -175,13 +175,13 @@ fn an_answer_that_depends_on_other_tasks_is_found() {
         OUT + 4
     );
     guest.body("on-task-request", &body);
-    handmade(place.path(), &guest);
+    handmade(workspace.path(), &guest);
     for words in [&["test"][..], &["test", "--record"]] {
-        let finished = plugin(place.path(), words);
+        let finished = plugin(workspace.path(), words);
         failed(&finished, "nondeterministic");
         assert!(finished.out.contains("TWO RESULTS") && finished.out.contains("plugin-trap"), "{finished:#?}");
     }
-    assert!(!std::fs::read_to_string(place.path().join("tasks.toml")).unwrap().contains("response"));
+    assert!(!std::fs::read_to_string(workspace.path().join("tasks.toml")).unwrap().contains("response"));
 
     // This plugin signs the number of its calls. The two runs differ only if the plugin keeps its instance between
     // calls.
@@ -192,24 +192,24 @@ fn an_answer_that_depends_on_other_tasks_is_found() {
     );
     let mut guest = Guest::with("on-submit-task-to-leader", &body);
     guest.extra = "(global $asked (mut i32) (i32.const 0))".to_owned();
-    handmade(place.path(), &guest);
-    failed(&plugin(place.path(), &["test"]), "not-recorded");
+    handmade(workspace.path(), &guest);
+    failed(&plugin(workspace.path(), &["test"]), "not-recorded");
     guest.manifest = eigenshift_testing::sandbox::guest::manifest("", "[runtime]\nreuse-calls = 5");
-    handmade(place.path(), &guest);
-    let finished = plugin(place.path(), &["test"]);
+    handmade(workspace.path(), &guest);
+    let finished = plugin(workspace.path(), &["test"]);
     failed(&finished, "nondeterministic");
     assert!(finished.out.contains("key k: 0x01") && finished.out.contains("key k: 0x02"), "{finished:#?}");
 }
 
 #[test]
 fn an_answer_that_the_plugin_itself_does_not_count_is_refused() {
-    let place = tempfile::tempdir().unwrap();
+    let workspace = tempfile::tempdir().unwrap();
     let index = format!("(i32.store (i32.const {}) (i32.load (local.get 0)))", SCRATCH + 4);
     // The plugin signs one digest, but counts the answer for another.
     let body = format!("{} {index}", result(&[0, 0, KEY, 1, DIGEST + 1, 32]));
-    handmade(place.path(), &Guest::with("on-leader-process-task-response", &body));
+    handmade(workspace.path(), &Guest::with("on-leader-process-task-response", &body));
     for words in [&["test"][..], &["test", "--record"]] {
-        let finished = plugin(place.path(), words);
+        let finished = plugin(workspace.path(), words);
         failed(&finished, "tasks-failed");
         assert!(finished.out.contains("own-answer-not-counted"), "{finished:#?}");
     }
@@ -217,7 +217,7 @@ fn an_answer_that_the_plugin_itself_does_not_count_is_refused() {
 
 #[test]
 fn chain_reads_are_answered_from_the_file_and_missing_entries_are_shown() {
-    let place = tempfile::tempdir().unwrap();
+    let workspace = tempfile::tempdir().unwrap();
     const OUT: u32 = 8192;
     let body = format!(
         "(call $call (i32.const {ADDRESS}) (i32.const 20) (i32.const {ANSWER}) (i32.const 4)
@@ -227,25 +227,25 @@ fn chain_reads_are_answered_from_the_file_and_missing_entries_are_shown() {
     );
     let mut guest = Guest::with("on-task-request", &body);
     guest.imports = IMPORT_CALL.to_owned();
-    handmade(place.path(), &guest);
-    let finished = plugin(place.path(), &["test", "--record"]);
+    handmade(workspace.path(), &guest);
+    let finished = plugin(workspace.path(), &["test", "--record"]);
     failed(&finished, "tasks-failed");
     let out = finished.out;
     assert!(out.contains("asked for data that is not recorded") && out.contains("plugin-trap"), "{out}");
     // The command prints the entry that `tasks.toml` lacks.
     let missing = missing(&out, "[[task.call]]");
     assert!(missing.contains("data = \"0x01020304\""), "{out}");
-    let text = recorded_with(place.path(), &missing);
+    let text = recorded_with(workspace.path(), &missing);
     assert!(text.contains("payload = \"0x01020304\"") && text.contains("[[task.call]]"), "{text}");
 
     // A real chain has the answer, too: nobody lives at this address.
-    handmade(place.path(), &guest);
+    handmade(workspace.path(), &guest);
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let anvil = runtime.block_on(AnvilNode::start(&AnvilOptions::new(anvil_program()), &Env::real())).unwrap();
-    plugin(place.path(), &["test", "--record", "--rpc", anvil.url()]).good();
-    let text = std::fs::read_to_string(place.path().join("tasks.toml")).unwrap();
+    plugin(workspace.path(), &["test", "--record", "--rpc", anvil.url()]).success();
+    let text = std::fs::read_to_string(workspace.path().join("tasks.toml")).unwrap();
     assert!(text.contains("returns = \"0x\"") && text.contains("block-hash = "), "{text}");
-    plugin(place.path(), &["test"]).good();
+    plugin(workspace.path(), &["test"]).success();
 }
 
 /// Returns the entry that the file lacks, from the command's output.
@@ -259,8 +259,8 @@ fn recorded_with(folder: &Path, missing: &str) -> String {
     let tasks = folder.join("tasks.toml");
     let text = format!("{}\n{missing}\n", std::fs::read_to_string(&tasks).unwrap());
     std::fs::write(&tasks, text).unwrap();
-    plugin(folder, &["test", "--record"]).good();
-    let out = plugin(folder, &["test"]).good();
+    plugin(folder, &["test", "--record"]).success();
+    let out = plugin(folder, &["test"]).success();
     assert!(out.contains("as recorded") && !out.contains("NOT RECORDED"), "{out}");
     std::fs::read_to_string(&tasks).unwrap()
 }
@@ -283,33 +283,33 @@ fn signing_answers_of(authority: &str) -> Guest {
 
 #[test]
 fn requests_are_answered_from_the_file_and_missing_entries_are_shown() {
-    let place = tempfile::tempdir().unwrap();
-    handmade(place.path(), &signing_answers_of("api.example.org"));
-    let finished = plugin(place.path(), &["test"]);
+    let workspace = tempfile::tempdir().unwrap();
+    handmade(workspace.path(), &signing_answers_of("api.example.org"));
+    let finished = plugin(workspace.path(), &["test"]);
     failed(&finished, "tasks-failed");
     let out = finished.out;
     assert!(out.contains("asked for data that is not recorded"), "{out}");
     let missing = missing(&out, "[[task.http]]");
     assert!(missing.contains("url = \"http://api.example.org/p?q\""), "{out}");
-    let text = recorded_with(place.path(), &missing.replace("returns = \"\"", "returns = \"{}\""));
+    let text = recorded_with(workspace.path(), &missing.replace("returns = \"\"", "returns = \"{}\""));
     assert!(text.contains("returns = \"{}\"") && text.contains("payload = \"{}\""), "{text}");
     // With another response in the file, the plugin signs something else.
     let other = text.replace("returns = \"{}\"", "fails = true");
-    std::fs::write(place.path().join("tasks.toml"), other).unwrap();
-    failed(&plugin(place.path(), &["test"]), "unexpected-answers");
+    std::fs::write(workspace.path().join("tasks.toml"), other).unwrap();
+    failed(&plugin(workspace.path(), &["test"]), "unexpected-answers");
 
-    handmade(place.path(), &signing_answers_of("evil.example.org"));
-    let out = plugin(place.path(), &["test"]).out;
+    handmade(workspace.path(), &signing_answers_of("evil.example.org"));
+    let out = plugin(workspace.path(), &["test"]).out;
     assert!(out.contains("a request was refused: http://evil.example.org:80 is not on the allow-list"), "{out}");
 }
 
 #[test]
 fn the_answers_of_real_hosts_are_written_down() {
-    let place = tempfile::tempdir().unwrap();
+    let workspace = tempfile::tempdir().unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let host = listener.local_addr().unwrap();
-    handmade(place.path(), &signing_answers_of(&host.to_string()));
-    let manifest = place.path().join("avs.toml");
+    handmade(workspace.path(), &signing_answers_of(&host.to_string()));
+    let manifest = workspace.path().join("avs.toml");
     let text = std::fs::read_to_string(&manifest).unwrap().replace("http://api.example.org", &format!("http://{host}"));
     std::fs::write(&manifest, text).unwrap();
     // Each further request gets another answer. The second run must not ask again.
@@ -320,55 +320,55 @@ fn the_answers_of_real_hosts_are_written_down() {
             write!(stream, "HTTP/1.1 200 OK\r\ncontent-length: 6\r\n\r\nrate {number}").unwrap();
         }
     });
-    plugin(place.path(), &["test", "--record", "--online"]).good();
-    let text = std::fs::read_to_string(place.path().join("tasks.toml")).unwrap();
+    plugin(workspace.path(), &["test", "--record", "--online"]).success();
+    let text = std::fs::read_to_string(workspace.path().join("tasks.toml")).unwrap();
     assert!(text.contains("returns = \"rate 0\"") && text.contains("payload = \"rate 0\""), "{text}");
-    plugin(place.path(), &["test"]).good();
+    plugin(workspace.path(), &["test"]).success();
 }
 
 /// Makes the project `my-avs` from the template that observes. Its plugin is built already.
 pub fn observing(folder: &Path) {
-    plugin(folder, &["new", "my-avs", "--lang", "rust", "--template", "observe"]).good();
+    plugin(folder, &["new", "my-avs", "--lang", "rust", "--template", "observe"]).success();
     std::fs::copy(components().join("median-weather.wasm"), folder.join("my-avs/plugin.wasm")).unwrap();
 }
 
 #[test]
 fn recorded_observations_are_combined_and_must_fit_the_manifest() {
-    let place = tempfile::tempdir().unwrap();
-    observing(place.path());
-    let out = plugin(place.path(), &["test", "my-avs"]).good();
+    let workspace = tempfile::tempdir().unwrap();
+    observing(workspace.path());
+    let out = plugin(workspace.path(), &["test", "my-avs"]).success();
     assert_eq!(out.matches("as recorded").count(), 3, "{out}");
-    let out = plugin(place.path(), &["inspect", "my-avs/plugin.wasm", "--manifest", "my-avs/avs.toml"]).good();
+    let out = plugin(workspace.path(), &["inspect", "my-avs/plugin.wasm", "--manifest", "my-avs/avs.toml"]).success();
     assert!(out.contains("observations: at most 16 bytes"), "{out}");
 
-    let path = place.path().join("my-avs/tasks.toml");
+    let path = workspace.path().join("my-avs/tasks.toml");
     let text = std::fs::read_to_string(&path).unwrap().replace("warm", &"a".repeat(17));
     std::fs::write(&path, text).unwrap();
-    let finished = plugin(place.path(), &["test", "my-avs"]);
+    let finished = plugin(workspace.path(), &["test", "my-avs"]);
     failed(&finished, "tasks-failed");
     assert!(finished.out.contains("observation-too-long"), "{finished:#?}");
 }
 
 #[test]
 fn a_combine_that_one_byzantine_operator_can_stop_is_never_recorded() {
-    let place = tempfile::tempdir().unwrap();
+    let workspace = tempfile::tempdir().unwrap();
     // A trap, and the error `other`.
     for stop in ["unreachable".to_owned(), result(&[1, 3, KEY, 1])] {
         // The condition holds when the first operator's value is empty.
         let combine = format!("(if (i32.eqz (i32.load offset=20 (local.get 12))) (then {stop} return))");
-        handmade(place.path(), &Guest::observing("", &combine));
-        let finished = plugin(place.path(), &["test", "--record"]);
+        handmade(workspace.path(), &Guest::observing("", &combine));
+        let finished = plugin(workspace.path(), &["test", "--record"]);
         failed(&finished, "tasks-failed");
         assert!(finished.out.contains("stopped-by-one-liar: one more operator sends 0x:"), "{finished:#?}");
     }
-    handmade(place.path(), &Guest::observing("", ""));
-    plugin(place.path(), &["test", "--record"]).good();
+    handmade(workspace.path(), &Guest::observing("", ""));
+    plugin(workspace.path(), &["test", "--record"]).success();
 }
 
 fn builds_and_answers_as_recorded(language: &str) {
-    let place = tempfile::tempdir().unwrap();
-    plugin(place.path(), &["new", "my-avs", "--lang", language, "--template", "observe"]).good();
-    let run = |step: &str| finish(&mut eigenshift(place.path(), ["plugin", step, "my-avs"]), 4 * TIMEOUT).good();
+    let workspace = tempfile::tempdir().unwrap();
+    plugin(workspace.path(), &["new", "my-avs", "--lang", language, "--template", "observe"]).success();
+    let run = |step: &str| finish(&mut eigenshift(workspace.path(), ["plugin", step, "my-avs"]), 4 * TIMEOUT).success();
     run("build");
     let out = run("test");
     assert_eq!(out.matches("as recorded").count(), 3, "{out}");

@@ -10,7 +10,7 @@ use eigenshift_testing::releases::{self, Release, V0_1};
 use eigenshift_testing::{components, root};
 
 use crate::cluster::Cluster;
-use crate::nodes::{OPERATORS, Place};
+use crate::nodes::{OPERATORS, Workspace};
 use crate::program::PROGRAM;
 
 const ALL: [usize; OPERATORS] = [1, 2, 3, 4];
@@ -35,24 +35,24 @@ struct Readers {
 
 impl Readers {
     async fn with_selected_release() -> Self {
-        let mut place = Place::new().await;
-        place.program = releases::program("eigenshift");
-        place.edit(1, |config| {
+        let mut workspace = Workspace::new().await;
+        workspace.program = releases::program("eigenshift");
+        workspace.edit(1, |config| {
             let settings = config["avs"][0]["cluster"].as_table_mut().unwrap();
             settings.insert("publishers".to_owned(), vec![account(OLD)].into());
         });
         for number in ALL {
-            place.set(number, "publishers", vec![account(OLD)]);
+            workspace.set(number, "publishers", vec![account(OLD)]);
         }
-        let folder = place.folder.path();
+        let folder = workspace.folder.path();
         std::fs::copy(components().join("price-oracle.wasm"), folder.join("plugin.wasm")).unwrap();
         for (name, key) in [("old.key", OLD), ("new.key", NEW)] {
             std::fs::write(folder.join(name), hex::encode([key; 32])).unwrap();
         }
         // The publisher changes `avs.toml` later. The nodes keep theirs.
-        ALL.iter().for_each(|number| place.save_manifest_again(*number, str::to_owned));
-        let mut cluster = Cluster::start_at(place).await;
-        cluster.place.program = PROGRAM.into();
+        ALL.iter().for_each(|number| workspace.save_manifest_again(*number, str::to_owned));
+        let mut cluster = Cluster::start_at(workspace).await;
+        cluster.workspace.program = PROGRAM.into();
         Self { cluster, done: BTreeSet::new(), digest: String::new() }
     }
 
@@ -60,14 +60,14 @@ impl Readers {
         self.done.insert(command);
         let line = command.replace("DIGEST", &self.digest).replace("NEW_ACCOUNT", &account(NEW));
         let line = line.replace("NAME", "price-oracle").replace('\'', "");
-        self.cluster.place.command(number, &line.split(' ').skip(1).collect::<Vec<_>>()).good()
+        self.cluster.workspace.command(number, &line.split(' ').skip(1).collect::<Vec<_>>()).success()
     }
 
     async fn until_all(&self, what: &str, holds: impl Fn(&AvsStatus) -> bool) {
-        let place = &self.cluster.place;
+        let workspace = &self.cluster.workspace;
         for number in ALL {
-            place
-                .until(&format!("{what}, at operator {number}"), async || place.status(number).await.filter(&holds))
+            workspace
+                .until(&format!("{what}, at operator {number}"), async || workspace.status(number).await.filter(&holds))
                 .await;
         }
     }
@@ -84,9 +84,9 @@ impl Readers {
     async fn upgrade_node(&mut self, number: usize) {
         self.cluster.ask().await;
         self.stop(number);
-        self.cluster.place.set(number, "settings-pause", "1s");
+        self.cluster.workspace.set(number, "settings-pause", "1s");
         self.cluster.restart(number).await;
-        self.cluster.until_fit(number).await;
+        self.cluster.until_healthy(number).await;
     }
 
     /// Operator 1 proposes, and operators 2 and 3 approve what they are shown.
@@ -99,55 +99,55 @@ impl Readers {
             said.split_once("cluster approve ").unwrap().1[..66].clone_into(&mut self.digest);
             self.run(number, "eigenshift cluster approve DIGEST");
         }
-        let place = &self.cluster.place;
-        let changed = async || place.status(1).await.filter(|status| status.settings_revision == revision);
-        let settings = place.until("the settings change", changed).await.settings;
+        let workspace = &self.cluster.workspace;
+        let changed = async || workspace.status(1).await.filter(|status| status.settings_revision == revision);
+        let settings = workspace.until("the settings change", changed).await.settings;
         self.until_all("the settings are equal", |status| status.settings == settings).await;
     }
 
     async fn replace_publisher(&mut self) {
         self.change("eigenshift cluster set 'publishers=[NEW_ACCOUNT]'", &account(NEW), 2).await;
-        let manifest = self.cluster.place.folder.path().join("avs.toml");
+        let manifest = self.cluster.workspace.folder.path().join("avs.toml");
         let mut next: toml::Table = std::fs::read_to_string(&manifest).unwrap().parse().unwrap();
         next["version"] = "9.0.0".into();
         std::fs::write(manifest, next.to_string()).unwrap();
         let theft = DEPLOY.replace("new.key", "old.key");
-        let said = self.cluster.place.command(4, &theft.split(' ').skip(1).collect::<Vec<_>>()).refused();
+        let said = self.cluster.workspace.command(4, &theft.split(' ').skip(1).collect::<Vec<_>>()).refused();
         assert!(said.contains("no publisher in the cluster settings"), "{said}");
         for number in ALL {
             self.cluster.ask().await;
-            self.cluster.place.set(number, "publishers", vec![account(OLD), account(NEW)]);
+            self.cluster.workspace.set(number, "publishers", vec![account(OLD), account(NEW)]);
             self.run(number, "eigenshift avs pause NAME");
             self.run(number, "eigenshift avs resume NAME");
-            self.cluster.until_fit(number).await;
+            self.cluster.until_healthy(number).await;
         }
         self.run(1, DEPLOY);
         self.until_all("the new key's version is active", |status| status.bundles.activations == 1).await;
-        ALL.iter().for_each(|number| self.cluster.place.set(*number, "publishers", vec![account(NEW)]));
+        ALL.iter().for_each(|number| self.cluster.workspace.set(*number, "publishers", vec![account(NEW)]));
     }
 
     /// Kills all nodes, and starts them with this value of `raft-urls`.
     fn start_all(&mut self, raft_urls: &BTreeMap<String, String>) {
         self.cluster.operators.clear();
         for number in ALL {
-            self.cluster.place.set(number, "raft-urls", raft_urls.clone());
-            self.cluster.operators.insert(number, self.cluster.place.start(number));
+            self.cluster.workspace.set(number, "raft-urls", raft_urls.clone());
+            self.cluster.operators.insert(number, self.cluster.workspace.start(number));
         }
     }
 
     async fn move_all(&mut self) {
         self.cluster.ask().await;
-        let Cluster { place, numbers, .. } = &mut self.cluster;
-        let raft_urls = numbers.iter().map(|(node, number)| (node.to_string(), place.relocate(*number))).collect();
+        let Cluster { workspace, numbers, .. } = &mut self.cluster;
+        let raft_urls = numbers.iter().map(|(node, number)| (node.to_string(), workspace.relocate(*number))).collect();
         self.start_all(&BTreeMap::new());
-        let place = &self.cluster.place;
-        place
+        let workspace = &self.cluster.workspace;
+        workspace
             .until("a node names the fix", async || {
-                place.page(1, "/readyz").await.filter(|page| page.contains("raft-urls"))
+                workspace.page(1, "/readyz").await.filter(|page| page.contains("raft-urls"))
             })
             .await;
         self.start_all(&raft_urls);
-        let urls = ALL.map(|number| self.cluster.place.url(number));
+        let urls = ALL.map(|number| self.cluster.workspace.url(number));
         self.until_all("all URLs are new", |status| {
             status.members.iter().all(|member| urls.contains(&member.http_url))
         })
@@ -155,20 +155,20 @@ impl Readers {
         self.cluster.ask().await;
         self.cluster.all_answered(1).await;
         ALL.iter()
-            .for_each(|number| self.cluster.place.set(*number, "join", vec![urls[usize::from(*number == 1)].clone()]));
+            .for_each(|number| self.cluster.workspace.set(*number, "join", vec![urls[usize::from(*number == 1)].clone()]));
         self.start_all(&BTreeMap::new());
         self.cluster.ask().await;
     }
 
     async fn deploy_again(&mut self) {
-        let before = self.cluster.place.status(1).await.unwrap();
+        let before = self.cluster.workspace.status(1).await.unwrap();
         let saved: toml::Table = self.run(1, "eigenshift cluster settings --toml").parse().unwrap();
-        self.cluster.place.deploy_again().await;
+        self.cluster.workspace.deploy_again().await;
         for number in ALL {
             self.run(number, "eigenshift avs pause NAME");
             self.run(number, "eigenshift avs remove NAME --force");
         }
-        self.cluster.place.set(1, "cluster", saved["avs"]["cluster"].clone());
+        self.cluster.workspace.set(1, "cluster", saved["avs"]["cluster"].clone());
         self.run(1, "eigenshift avs add NAME --bootstrap");
         for number in [2, 3, 4] {
             self.run(number, "eigenshift avs add NAME");
@@ -178,9 +178,9 @@ impl Readers {
             |status: &AvsStatus| status.cluster_id != before.cluster_id && thresholds(status) == thresholds(&before);
         self.until_all("the new cluster has all members", |status| is_new(status) && status.members.len() == OPERATORS)
             .await;
-        let place = &self.cluster.place;
-        place.send(2, "EUR/USD", "first").await;
-        place.until("the new contract has an answer", async || place.answers_on_chain().await.get(&0).copied()).await;
+        let workspace = &self.cluster.workspace;
+        workspace.send(2, "EUR/USD", "first").await;
+        workspace.until("the new contract has an answer", async || workspace.answers_on_chain().await.get(&0).copied()).await;
     }
 }
 
@@ -194,11 +194,11 @@ async fn operators_upgrade_and_change_threshold_publisher_and_all_addresses_as_t
     for number in [1, 2, 3] {
         readers.upgrade_node(number).await;
     }
-    let place = &readers.cluster.place;
+    let workspace = &readers.cluster.workspace;
     let old = |status: &AvsStatus| {
         status.members.iter().filter(|member| member.release.as_deref() != Some(env!("CARGO_PKG_VERSION"))).count()
     };
-    place.until("three releases are new", async || place.status(1).await.filter(|status| old(status) == 1)).await;
+    workspace.until("three releases are new", async || workspace.status(1).await.filter(|status| old(status) == 1)).await;
     let said = readers.run(1, "eigenshift cluster status");
     assert_eq!(said.matches(&format!("release {old_version}")).count(), 1, "{said}");
     assert!(said.contains("is active because the cluster began with it"), "{said}");
@@ -213,7 +213,7 @@ async fn operators_upgrade_and_change_threshold_publisher_and_all_addresses_as_t
         assert!(said.contains("does not support ledger version 3"), "{said}");
     } else {
         readers.until_ledger_version(3).await;
-        let said = readers.cluster.place.command(1, &["doctor"]).out;
+        let said = readers.cluster.workspace.command(1, &["doctor"]).out;
         assert!(said.contains("warn  price-oracle ledger: the cluster has ledger version 3"), "{said}");
         let said = readers.run(1, "eigenshift cluster upgrade");
         assert!(
@@ -221,11 +221,11 @@ async fn operators_upgrade_and_change_threshold_publisher_and_all_addresses_as_t
             "{said}"
         );
     }
-    let place = &readers.cluster.place;
+    let workspace = &readers.cluster.workspace;
     let waits = async || {
-        place.status(2).await?.proposed_settings.pop()?.waits.filter(|why| why.contains("supports the version"))
+        workspace.status(2).await?.proposed_settings.pop()?.waits.filter(|why| why.contains("supports the version"))
     };
-    place.until("the others wait for the old member", waits).await;
+    workspace.until("the others wait for the old member", waits).await;
     readers.upgrade_node(4).await;
     if release == V0_1 {
         readers.until_ledger_version(3).await;
@@ -236,11 +236,11 @@ async fn operators_upgrade_and_change_threshold_publisher_and_all_addresses_as_t
     readers.move_all().await;
     let tasks = readers.cluster.all_answered(1).await;
     assert_eq!(
-        readers.cluster.place.answers_on_chain().await,
+        readers.cluster.workspace.answers_on_chain().await,
         (0..readers.cluster.asked).map(|task| (task, 1)).collect()
     );
     assert_eq!(tasks.len(), readers.cluster.asked);
-    let trail = readers.cluster.place.audit(1);
+    let trail = readers.cluster.workspace.audit(1);
     let about = |event: &str, field: &str, text: &str| {
         trail.iter().filter(|line| line["event"] == event && line[field].to_string().contains(text)).count()
     };
@@ -259,7 +259,7 @@ async fn members_of_0_1_are_named_when_they_cannot_observe_or_take_a_statement_a
     let _alone = alone();
     let mut readers = Readers::with_selected_release().await;
     readers.upgrade_node(1).await;
-    let place = &readers.cluster.place;
+    let workspace = &readers.cluster.workspace;
     let node = |number| readers.cluster.numbers.iter().find(|(_, known)| **known == number).unwrap().0.to_string();
     let second = node(2);
     let third = node(3);
@@ -269,50 +269,50 @@ async fn members_of_0_1_are_named_when_they_cannot_observe_or_take_a_statement_a
             .any(|(_, list)| list.split([',', ' ']).any(|named| named == node))
     };
     let is_known = |status: &AvsStatus| status.members.iter().all(|member| member.release.is_some());
-    place.until("releases are known", async || place.status(1).await.filter(is_known)).await;
+    workspace.until("releases are known", async || workspace.status(1).await.filter(is_known)).await;
     let observer = components().join("price-oracle-live.wasm");
-    let said = place.command(1, &["plugin", "deploy", observer.to_str().unwrap(), "--publisher-key", "old.key"]).good();
+    let said = workspace.command(1, &["plugin", "deploy", observer.to_str().unwrap(), "--publisher-key", "old.key"]).success();
     assert!(names(&said, &second) && !names(&said, "1"), "{said}");
     let refused = async || {
-        let refused = place.status(1).await?.bundles.proposed.pop()?.refused;
+        let refused = workspace.status(1).await?.bundles.proposed.pop()?.refused;
         (refused.values().filter(|why| why.contains("observe")).count() == 3).then_some(())
     };
-    place.until("the old members refuse the plugin", refused).await;
+    workspace.until("the old members refuse the plugin", refused).await;
 
     // Operator 4 leaves, and comes back without its key. Of the three voters, one is new.
     readers.run(4, "eigenshift avs pause NAME");
     readers.run(4, "eigenshift avs remove NAME");
     readers.stop(4);
-    let place = &readers.cluster.place;
-    place.lose_disk(4);
+    let workspace = &readers.cluster.workspace;
+    workspace.lose_disk(4);
     let wallet =
-        Wallet::from_hex(&std::fs::read_to_string(place.folder.path().join("4.operator-key")).unwrap()).unwrap();
-    place.edit(4, |config| drop(config["avs"][0].as_table_mut().unwrap().remove("operator-key")));
+        Wallet::from_hex(&std::fs::read_to_string(workspace.folder.path().join("4.operator-key")).unwrap()).unwrap();
+    workspace.edit(4, |config| drop(config["avs"][0].as_table_mut().unwrap().remove("operator-key")));
     for (key, value) in
         [("operator", wallet.address().to_string().as_str()), ("operator-join", "join.json"), ("sender-key", "new.key")]
     {
-        place.set(4, key, value);
+        workspace.set(4, key, value);
     }
-    let said = place.command(4, &["operator", "authorize", "join.json"]).good();
+    let said = workspace.command(4, &["operator", "authorize", "join.json"]).success();
     let hash = said.split_once("signing hash  ").unwrap().1[..66].parse().unwrap();
-    place
+    workspace
         .command(
             4,
             &["operator", "authorize", "join.json", "--signature", &wallet.sign_hash(hash).unwrap().to_string()],
         )
-        .good();
-    let _newcomer = place.start(4);
-    let is_told = || std::fs::read_to_string(place.log(4)).ok().filter(|log| names(log, &second) && names(log, &third));
-    place.until("the newcomer is told who must upgrade", async || is_told()).await;
+        .success();
+    let _newcomer = workspace.start(4);
+    let is_told = || std::fs::read_to_string(workspace.log(4)).ok().filter(|log| names(log, &second) && names(log, &third));
+    workspace.until("the newcomer is told who must upgrade", async || is_told()).await;
     readers.stop(2);
-    let _upgraded = readers.cluster.place.start(2);
-    let place = &readers.cluster.place;
+    let _upgraded = readers.cluster.workspace.start(2);
+    let workspace = &readers.cluster.workspace;
     let joined = async || {
-        let status = place.status(3).await?;
+        let status = workspace.status(3).await?;
         if status.leads {
-            place.command(3, &["cluster", "rotate"]);
+            workspace.command(3, &["cluster", "rotate"]);
         }
         status.members.iter().any(|member| member.operator == wallet.address() && member.voter).then_some(())
     };
-    place.until("the member of release 0.1 knows the newcomer", joined).await;
+    workspace.until("the member of release 0.1 knows the newcomer", joined).await;
 }

@@ -8,7 +8,7 @@ use eigenshift_testing::process::{Running, alone};
 use eigenshift_types::{Certificate, NodeId, Outcome};
 use serde_json::Value;
 
-use crate::nodes::{OPERATORS, Operator, Place};
+use crate::nodes::{OPERATORS, Operator, Workspace};
 use crate::program::eigenshift;
 
 const FEEDS: [&str; 3] = ["EUR/USD", "EUR/GBP", "EUR/JPY"];
@@ -24,7 +24,7 @@ const MAX_TASK_LATENCY: Duration = Duration::from_secs(20);
 
 /// A running cluster, and the number of tasks that it must answer.
 pub struct Cluster {
-    pub place: Place,
+    pub workspace: Workspace,
     pub operators: BTreeMap<usize, Operator>,
     /// The operator of each node.
     pub numbers: BTreeMap<NodeId, usize>,
@@ -33,23 +33,23 @@ pub struct Cluster {
 
 impl Cluster {
     async fn start() -> Self {
-        Self::start_at(Place::new().await).await
+        Self::start_at(Workspace::new().await).await
     }
 
-    pub async fn start_at(place: Place) -> Self {
+    pub async fn start_at(workspace: Workspace) -> Self {
         // The bootstrap node starts last: until then the others keep retrying their joins.
-        let operators = (1..=OPERATORS).rev().map(|number| (number, place.start(number))).collect();
+        let operators = (1..=OPERATORS).rev().map(|number| (number, workspace.start(number))).collect();
         let mut numbers = BTreeMap::new();
         for number in 1..=OPERATORS {
             let probe = async || {
-                let status = place.status(number).await?;
+                let status = workspace.status(number).await?;
                 let voters = status.members.iter().filter(|member| member.voter).count();
                 (voters == OPERATORS).then_some(status.node)
             };
-            numbers.insert(place.until(&format!("operator {number} sees four voters"), probe).await, number);
+            numbers.insert(workspace.until(&format!("operator {number} sees four voters"), probe).await, number);
         }
         assert_eq!(numbers.len(), OPERATORS, "two operators with the same node id");
-        Self { place, operators, numbers, asked: 0 }
+        Self { workspace, operators, numbers, asked: 0 }
     }
 
     fn any_running(&self) -> usize {
@@ -63,7 +63,7 @@ impl Cluster {
     }
 
     async fn ask_through(&mut self, operator: usize) {
-        self.place.send(operator, FEEDS[self.asked % FEEDS.len()], &format!("request-{}", self.asked)).await;
+        self.workspace.send(operator, FEEDS[self.asked % FEEDS.len()], &format!("request-{}", self.asked)).await;
         self.asked += 1;
     }
 
@@ -71,12 +71,12 @@ impl Cluster {
     /// from 0.
     pub async fn all_answered(&self, number: usize) -> Vec<TaskStatus> {
         let probe = async || {
-            let tasks = self.place.tasks(number).await?;
+            let tasks = self.workspace.tasks(number).await?;
             let created = tasks.iter().map(|task| task.index as usize + 1).max().unwrap_or_default();
             (created >= self.asked && tasks.iter().all(|task| matches!(task.outcome, Some(Outcome::Finalized { .. }))))
                 .then_some(tasks)
         };
-        self.place.until(&format!("operator {number} sees the answers to {} tasks", self.asked), probe).await
+        self.workspace.until(&format!("operator {number} sees the answers to {} tasks", self.asked), probe).await
     }
 
     /// Creates a task, waits until it is in one of these phases, and kills its aggregator's process. No block brings the
@@ -86,55 +86,55 @@ impl Cluster {
         for _ in 0..MAX_MISSED_TASKS {
             self.ask().await;
             let probe = async || {
-                let tasks = self.place.tasks(observer).await?;
-                self.place.set_mining(tasks.iter().all(|task| task.phase != "open"));
+                let tasks = self.workspace.tasks(observer).await?;
+                self.workspace.set_mining(tasks.iter().all(|task| task.phase != "open"));
                 let is_missed =
                     tasks.iter().any(|task| task.index as usize + 1 == self.asked && task.outcome.is_some());
                 let found = tasks.into_iter().find(|task| phases.contains(&task.phase.as_str()));
                 (found.is_some() || is_missed).then_some(found)
             };
-            let found = self.place.until(&format!("a task is {phases:?}"), probe).await;
+            let found = self.workspace.until(&format!("a task is {phases:?}"), probe).await;
             let Some(task) = found else { continue };
             let leader = self.numbers[&task.aggregator];
             self.operators.remove(&leader).unwrap().kill();
-            self.place.set_mining(true);
+            self.workspace.set_mining(true);
             eprintln!("task {} was {}: operator {leader}, its leader, is killed", task.index, task.phase);
             return leader;
         }
-        panic!("none of {MAX_MISSED_TASKS} tasks was seen {phases:?}\n{}", self.place.report().await);
+        panic!("none of {MAX_MISSED_TASKS} tasks was seen {phases:?}\n{}", self.workspace.report().await);
     }
 
     /// The operator that leads now.
     async fn leader(&self) -> usize {
         let observer = self.any_running();
-        let leader = self.place.until("there is a leader", async || self.place.status(observer).await?.leader).await;
+        let leader = self.workspace.until("there is a leader", async || self.workspace.status(observer).await?.leader).await;
         self.numbers[&leader]
     }
 
     /// Waits until the others see that an operator can do its duty.
-    pub async fn until_fit(&self, number: usize) {
+    pub async fn until_healthy(&self, number: usize) {
         let observer = self.operators.keys().copied().find(|other| *other != number).unwrap();
         let probe = async || {
-            let status = self.place.status(observer).await?;
+            let status = self.workspace.status(observer).await?;
             status
                 .members
                 .iter()
                 .any(|member| self.numbers.get(&member.node) == Some(&number) && member.fit)
                 .then_some(())
         };
-        self.place.until(&format!("operator {number} is healthy"), probe).await;
+        self.workspace.until(&format!("operator {number} is healthy"), probe).await;
     }
 
     /// Waits until an operator that lost its place has joined again under a new node id, and completes a task.
     async fn until_joined_again(&mut self, number: usize) {
         let joined = async || {
-            let status = self.place.status(number).await?;
+            let status = self.workspace.status(number).await?;
             let all = status.members.len() == OPERATORS && status.members.iter().all(|member| member.voter);
             all.then_some(status.node)
         };
-        let node = self.place.until(&format!("operator {number} has joined again"), joined).await;
+        let node = self.workspace.until(&format!("operator {number} has joined again"), joined).await;
         assert_eq!(self.numbers.insert(node, number), None, "the node id is not new");
-        self.until_fit(number).await;
+        self.until_healthy(number).await;
         self.ask().await;
         self.all_answered(number).await;
     }
@@ -148,10 +148,10 @@ impl Cluster {
 
     /// Starts a killed operator again with the same data, and waits until its ledger is up to date.
     pub async fn restart(&mut self, number: usize) {
-        let before = self.place.status(self.any_running()).await.unwrap();
-        self.operators.insert(number, self.place.start(number));
-        let probe = async || self.place.status(number).await.filter(|status| status.applied >= before.applied);
-        let status = self.place.until(&format!("operator {number} is back"), probe).await;
+        let before = self.workspace.status(self.any_running()).await.unwrap();
+        self.operators.insert(number, self.workspace.start(number));
+        let probe = async || self.workspace.status(number).await.filter(|status| status.applied >= before.applied);
+        let status = self.workspace.until(&format!("operator {number} is back"), probe).await;
         assert_eq!(self.numbers[&status.node], number, "it came back as another node: {status:?}");
         assert_eq!(status.halted, None);
         let members = |members: &[eigenshift_engine::status::MemberStatus]| -> Vec<(NodeId, bool)> {
@@ -175,7 +175,7 @@ impl Cluster {
         }
         let once: BTreeMap<usize, usize> = (0..self.asked).map(|index| (index, 1)).collect();
         assert_eq!(
-            self.place.answers_on_chain().await,
+            self.workspace.answers_on_chain().await,
             once,
             "one task per accepted request, with one answer on chain"
         );
@@ -185,7 +185,7 @@ impl Cluster {
     /// Checks that the audit trails of all operators, also of killed ones, have the signatures, transactions and requests
     /// that made these tasks, the operators' joins, and the plugin that is active.
     async fn check_audit(&self, tasks: &[TaskStatus]) {
-        let trails: Vec<Vec<Value>> = (1..=OPERATORS).map(|number| self.place.audit(number)).collect();
+        let trails: Vec<Vec<Value>> = (1..=OPERATORS).map(|number| self.workspace.audit(number)).collect();
         let all = |event: &'static str| trails.iter().flatten().filter(move |line| line["event"] == event);
         for task in tasks {
             for Certificate { digest, signers, .. } in &task.certificates {
@@ -195,9 +195,9 @@ impl Cluster {
             }
             let Some(Outcome::Finalized { tx, .. }) = &task.outcome else { continue };
             let sent = all("transaction").find(|line| line["tx"] == tx.to_string());
-            assert_eq!(sent.map(|line| &line["calldata"]), Some(&self.place.transaction(*tx).await["input"]));
+            assert_eq!(sent.map(|line| &line["calldata"]), Some(&self.workspace.transaction(*tx).await["input"]));
         }
-        let active = self.place.status(self.any_running()).await.unwrap().bundles.active.to_string();
+        let active = self.workspace.status(self.any_running()).await.unwrap().bundles.active.to_string();
         for (number, trail) in (1..).zip(&trails) {
             let count = |event: &str| trail.iter().filter(|line| line["event"] == event).count();
             let nodes = self.numbers.values().filter(|joined| **joined == number).count();
@@ -221,21 +221,21 @@ impl Cluster {
 #[tokio::test(flavor = "multi_thread")]
 async fn operators_whose_manifests_differ_only_in_line_ends_give_an_answer_that_a_command_awaits_and_verifies() {
     let _alone = alone();
-    let place = Place::new().await;
-    place.save_manifest_again(2, |text| text.replace('\n', "\r\n"));
-    place.save_manifest_again(3, |text| format!("\u{feff}{text}\n\n"));
-    let mut cluster = Cluster::start_at(place).await;
-    let refused = cluster.place.command(4, &["task", "send", "eur/usd"]).refused();
+    let workspace = Workspace::new().await;
+    workspace.save_manifest_again(2, |text| text.replace('\n', "\r\n"));
+    workspace.save_manifest_again(3, |text| format!("\u{feff}{text}\n\n"));
+    let mut cluster = Cluster::start_at(workspace).await;
+    let refused = cluster.workspace.command(4, &["task", "send", "eur/usd"]).refused();
     assert!(refused.contains("creates the task: UnknownFeed; correct the request"), "{refused}");
-    let said = cluster.place.command(4, &["task", "send", "EUR/USD", "--wait"]).good();
+    let said = cluster.workspace.command(4, &["task", "send", "EUR/USD", "--wait"]).success();
     assert!(said.contains("\ntask 0\n"), "{said}");
     // Operator 1 verifies the answer below, and may learn of it later than operator 4.
     cluster.asked += 1;
     cluster.all_answered(1).await;
-    let is_said = |number| cluster.place.written(number).contains("differs from the cluster's only in line endings");
-    cluster.place.until("both nodes say so", async || (is_said(2) && is_said(3)).then_some(())).await;
+    let is_said = |number| cluster.workspace.written(number).contains("differs from the cluster's only in line endings");
+    cluster.workspace.until("both nodes say so", async || (is_said(2) && is_said(3)).then_some(())).await;
     let answer = said.lines().last().unwrap();
-    let verified = cluster.place.command(1, &["task", "verify", "0"]).good();
+    let verified = cluster.workspace.command(1, &["task", "verify", "0"]).success();
     assert!(verified.starts_with(answer) && verified.contains("signed by a stake of"), "{said}{verified}");
     for part in ["verified: the digest 0x", "Not verified: that each digest belongs"] {
         assert!(verified.contains(part), "{verified}");
@@ -275,7 +275,7 @@ async fn long_every_task_is_finalized_once_although_leaders_are_killed() {
     }
 
     cluster.check().await;
-    assert_eq!(cluster.place.waiting_transactions().await, 0, "no transaction waits behind a missing nonce");
+    assert_eq!(cluster.workspace.waiting_transactions().await, 0, "no transaction waits behind a missing nonce");
     for operator in cluster.operators.values_mut() {
         assert_eq!(operator.stop(), Some(0), "operator {} at SIGTERM", operator.number);
     }
@@ -292,19 +292,19 @@ async fn transfer_leadership_with_broken_links(turns: usize, limit: Option<Durat
         // Leadership moves after each task, so each operator's turn comes while nobody reaches it.
         let victim = turn * 3 % OPERATORS + 1;
         let witness = victim % OPERATORS + 1;
-        cluster.place.set_link(victim, false);
+        cluster.workspace.set_link(victim, false);
         let asked = Instant::now();
         cluster.ask_through(witness).await;
         cluster.all_answered(witness).await;
         let took = asked.elapsed();
         eprintln!("nobody reaches operator {victim}: answered after {:.1} s", took.as_secs_f64());
-        assert!(limit.is_none_or(|limit| took < limit), "turn {turn}: {took:?}\n{}", cluster.place.report().await);
-        cluster.place.set_link(victim, true);
+        assert!(limit.is_none_or(|limit| took < limit), "turn {turn}: {took:?}\n{}", cluster.workspace.report().await);
+        cluster.workspace.set_link(victim, true);
     }
     cluster.check().await;
 }
 
-/// Each operator is unreachable once. Only `cargo xtask endurance`, which asks for 100 hand-overs, checks how soon.
+/// Each operator is unreachable once. Only `cargo xtask endurance`, which asks for 100 leadership transfers, checks how soon.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long-running: `cargo xtask test long`"]
 async fn long_a_task_is_answered_soon_after_each_leadership_transfer_though_links_break_one_way() {
@@ -323,19 +323,19 @@ async fn timing_links_that_break_one_way_delay_no_task_for_long() {
 /// Runs a task for each operator while nobody reaches operator 1. With `limit`, each task must be answered within it.
 async fn answer_with_an_unreachable_bootstrap_node(limit: Option<Duration>) {
     let _alone = alone();
-    let place = Place::new().await;
-    place.hide(1);
-    let mut cluster = Cluster::start_at(place).await;
-    let log = cluster.place.log(1);
+    let workspace = Workspace::new().await;
+    workspace.hide(1);
+    let mut cluster = Cluster::start_at(workspace).await;
+    let log = cluster.workspace.log(1);
     let warning = "other operators may not reach this node: https://127.0.0.1:";
     let is_told = async || std::fs::read_to_string(&log).unwrap().contains(warning).then_some(());
-    cluster.place.until("operator 1 is told", is_told).await;
+    cluster.workspace.until("operator 1 is told", is_told).await;
     for _ in 0..OPERATORS {
         let asked = Instant::now();
         cluster.ask_through(2).await;
         cluster.all_answered(2).await;
         let took = asked.elapsed();
-        assert!(limit.is_none_or(|limit| took < limit), "{took:?}\n{}", cluster.place.report().await);
+        assert!(limit.is_none_or(|limit| took < limit), "{took:?}\n{}", cluster.workspace.report().await);
     }
 }
 
@@ -371,10 +371,10 @@ async fn a_task_whose_creation_was_sent_by_a_killed_leader_is_created_once() {
     let _alone = alone();
     let mut cluster = Cluster::start().await;
     // The leader has logged the transaction that creates the task on chain. It dies before a block has the transaction.
-    cluster.place.set_mining(false);
+    cluster.workspace.set_mining(false);
     cluster.ask().await;
     let killed = cluster.kill_leader().await;
-    cluster.place.set_mining(true);
+    cluster.workspace.set_mining(true);
     let survivor = cluster.any_running();
     cluster.all_answered(survivor).await;
     cluster.check().await;
@@ -388,27 +388,27 @@ async fn a_task_whose_creation_was_sent_by_a_killed_leader_is_created_once() {
 #[ignore = "long-running: `cargo xtask test long`"]
 async fn long_a_command_that_waits_follows_the_transaction_that_replaces_a_lost_one() {
     let _alone = alone();
-    let place = Place::new().await;
+    let workspace = Workspace::new().await;
     // The leader that sends the transaction must be the one that is killed, so a stall must not cause an election.
     for number in 1..=OPERATORS {
-        place.edit(number, |config| config["node"]["election"] = "1500ms".into());
+        workspace.edit(number, |config| config["node"]["election"] = "1500ms".into());
     }
-    let mut cluster = Cluster::start_at(place).await;
+    let mut cluster = Cluster::start_at(workspace).await;
     let follower = cluster.leader().await % OPERATORS + 1;
-    cluster.place.set_mining(false);
-    let log = cluster.place.folder.path().join("send.log");
+    cluster.workspace.set_mining(false);
+    let log = cluster.workspace.folder.path().join("send.log");
     let said = || std::fs::read_to_string(&log).unwrap();
-    let mut send = eigenshift(cluster.place.folder.path(), ["task", "send", "EUR/USD", "--wait", "--config"]);
-    let mut send = Running::start(send.arg(cluster.place.config(follower)), &log);
-    cluster.place.until("the transaction is sent", async || said().contains("planned").then_some(())).await;
+    let mut send = eigenshift(cluster.workspace.folder.path(), ["task", "send", "EUR/USD", "--wait", "--config"]);
+    let mut send = Running::start(send.arg(cluster.workspace.config(follower)), &log);
+    cluster.workspace.until("the transaction is sent", async || said().contains("planned").then_some(())).await;
     cluster.kill_leader().await;
-    cluster.place.drop_transactions().await;
-    cluster.place.set_mining(true);
-    let ended = cluster.place.until("the command ends", async || send.wait(Duration::ZERO)).await;
+    cluster.workspace.drop_transactions().await;
+    cluster.workspace.set_mining(true);
+    let ended = cluster.workspace.until("the command ends", async || send.wait(Duration::ZERO)).await;
     assert!(ended.success() && said().contains(" replaces it\ntask 0\n"), "{}", said());
 
     // The contract's refusal has its name.
-    let refused = cluster.place.command(follower, &["task", "send", "eur/usd"]).refused();
+    let refused = cluster.workspace.command(follower, &["task", "send", "eur/usd"]).refused();
     assert!(refused.contains("UnknownFeed") && !refused.contains("0x08a47fe2"), "{refused}");
 }
 
@@ -420,13 +420,13 @@ async fn long_no_task_is_lost_while_an_endpoint_dies_a_node_stops_and_the_bootst
     cluster.ask().await;
 
     let cut_off = cluster.leader().await;
-    cluster.place.set_chain(cut_off, false);
+    cluster.workspace.set_chain(cut_off, false);
     cluster.ask().await;
     cluster.ask().await;
     let other = cluster.operators.keys().copied().find(|number| *number != cut_off).unwrap();
     cluster.all_answered(other).await;
-    cluster.place.set_chain(cut_off, true);
-    cluster.until_fit(cut_off).await;
+    cluster.workspace.set_chain(cut_off, true);
+    cluster.until_healthy(cut_off).await;
 
     let leader = cluster.leader().await;
     cluster.ask().await;
@@ -434,12 +434,12 @@ async fn long_no_task_is_lost_while_an_endpoint_dies_a_node_stops_and_the_bootst
     cluster.ask().await;
     cluster.all_answered(cluster.any_running()).await;
     cluster.restart(leader).await;
-    cluster.until_fit(leader).await;
+    cluster.until_healthy(leader).await;
 
     assert_eq!(cluster.operators.remove(&1).unwrap().stop(), Some(0));
-    cluster.place.lose_disk(1);
+    cluster.workspace.lose_disk(1);
     cluster.ask().await;
-    cluster.operators.insert(1, cluster.place.start(1));
+    cluster.operators.insert(1, cluster.workspace.start(1));
     cluster.until_joined_again(1).await;
     cluster.check().await;
 }
@@ -449,7 +449,7 @@ async fn long_no_task_is_lost_while_an_endpoint_dies_a_node_stops_and_the_bootst
 async fn long_no_task_is_lost_while_stakes_change_all_the_time_and_a_node_loses_its_raft_log() {
     let _alone = alone();
     let mut cluster = Cluster::start().await;
-    let _changing = cluster.place.change_stakes().await;
+    let _changing = cluster.workspace.change_stakes().await;
     // The ledger holds 64 operator sets, and most tasks here bring their own.
     for _ in 0..11 {
         for _ in 0..6 {
@@ -463,14 +463,14 @@ async fn long_no_task_is_lost_while_stakes_change_all_the_time_and_a_node_loses_
     }
 
     assert_eq!(cluster.operators.get_mut(&4).unwrap().stop(), Some(0));
-    std::fs::remove_dir_all(cluster.place.data(4).join("raft")).unwrap();
-    cluster.operators.insert(4, cluster.place.start(4));
+    std::fs::remove_dir_all(cluster.workspace.data(4).join("raft")).unwrap();
+    cluster.operators.insert(4, cluster.workspace.start(4));
     let commands = "`eigenshift avs remove price-oracle --force`, then `eigenshift avs add price-oracle` joins again";
-    let refused = async || cluster.place.command(4, &["avs", "list"]).out.contains(commands).then_some(());
-    cluster.place.until("operator 4 may not vote again", refused).await;
+    let refused = async || cluster.workspace.command(4, &["avs", "list"]).out.contains(commands).then_some(());
+    cluster.workspace.until("operator 4 may not vote again", refused).await;
     cluster.ask_through(1).await;
-    cluster.place.command(4, &["avs", "remove", "price-oracle", "--force"]).good();
-    cluster.place.command(4, &["avs", "add", "price-oracle"]).good();
+    cluster.workspace.command(4, &["avs", "remove", "price-oracle", "--force"]).success();
+    cluster.workspace.command(4, &["avs", "add", "price-oracle"]).success();
     cluster.until_joined_again(4).await;
     cluster.check().await;
 }
@@ -478,28 +478,28 @@ async fn long_no_task_is_lost_while_stakes_change_all_the_time_and_a_node_loses_
 #[tokio::test(flavor = "multi_thread")]
 async fn a_data_directory_has_one_process_at_a_time() {
     let _alone = alone();
-    let place = Place::new().await;
-    let mut bootstrap_node = place.start(1);
-    let votes = async || place.status(1).await?.members.iter().any(|member| member.voter).then_some(());
-    place.until("the bootstrap node votes", votes).await;
-    let said = place.command(1, &["run"]).refused();
+    let workspace = Workspace::new().await;
+    let mut bootstrap_node = workspace.start(1);
+    let votes = async || workspace.status(1).await?.members.iter().any(|member| member.voter).then_some(());
+    workspace.until("the bootstrap node votes", votes).await;
+    let said = workspace.command(1, &["run"]).refused();
     assert!(said.contains("is in use by another process"), "{said}");
 
     // The first process still runs and answers.
-    let shown = place.command(1, &["status"]).good();
+    let shown = workspace.command(1, &["status"]).success();
     assert!(shown.contains("price-oracle on chain 31337") && shown.contains("voter"), "{shown}");
-    let json: Value = serde_json::from_str(&place.command(1, &["status", "--json"]).good()).unwrap();
+    let json: Value = serde_json::from_str(&workspace.command(1, &["status", "--json"]).success()).unwrap();
     assert_eq!(json["status"]["members"].as_array().map(Vec::len), Some(1));
     assert_eq!(bootstrap_node.stop(), Some(0));
 
     // The node has stopped, but its admin token still exists. The error asks whether the node is running.
     for words in [&["status"][..], &["task", "send", "EUR/USD"]] {
-        let said = place.command(1, words).refused();
+        let said = workspace.command(1, words).refused();
         assert!(said.contains("is the node running"), "{said}");
     }
     // A node must not start without its guard: it would not know what it has signed. With a damaged identity, it would
     // not know which node it is.
-    let avs = place.data(1).join("avs/price-oracle");
+    let avs = workspace.data(1).join("avs/price-oracle");
     for (name, damaged) in [("identity", Some("garbage")), ("guard.redb", Some("garbage")), ("guard.redb", None)] {
         let file = avs.join(name);
         let aside = avs.join("aside");
@@ -507,7 +507,7 @@ async fn a_data_directory_has_one_process_at_a_time() {
         if let Some(bytes) = damaged {
             std::fs::write(&file, bytes).unwrap();
         }
-        let said = place.command(1, &["run"]);
+        let said = workspace.command(1, &["run"]);
         let what = name.trim_end_matches(".redb");
         let reason = said.err.lines().find(|line| line.starts_with("eigenshift: "));
         assert!(said.code == Some(1) && reason.is_some_and(|line| line.contains(what)), "{said:#?}");
@@ -515,9 +515,9 @@ async fn a_data_directory_has_one_process_at_a_time() {
         std::fs::rename(&aside, &file).unwrap();
     }
     // Nothing in the directory was overwritten: the node comes back with the same id in the same cluster.
-    let _again = place.start(1);
-    let back = place
-        .until("the bootstrap node leads again", async || place.status(1).await.filter(|status| status.leads))
+    let _again = workspace.start(1);
+    let back = workspace
+        .until("the bootstrap node leads again", async || workspace.status(1).await.filter(|status| status.leads))
         .await;
     assert_eq!(
         serde_json::to_value((back.node, back.cluster_id)).unwrap(),
@@ -531,52 +531,52 @@ async fn a_node_tells_the_truth_about_a_half_dead_cluster_and_never_a_secret() {
     let mut cluster = Cluster::start().await;
     cluster.ask().await;
     cluster.all_answered(1).await;
-    let place = &cluster.place;
-    let answers = async |part: &str| place.page(1, "/readyz").await.filter(|answer| answer.contains(part));
-    place.until("operator 1 is ready", async || answers("\"ready\":true").await).await;
+    let workspace = &cluster.workspace;
+    let answers = async |part: &str| workspace.page(1, "/readyz").await.filter(|answer| answer.contains(part));
+    workspace.until("operator 1 is ready", async || answers("\"ready\":true").await).await;
     // On a busy machine, members are slow at times, and the doctor is right to call the disk slow.
     let is_healthy = async || {
-        let doctor = place.command(1, &["doctor"]);
+        let doctor = workspace.command(1, &["doctor"]);
         let has_only_a_slow_disk = doctor.out.matches("BAD ").count() == 1 && doctor.out.contains("use a local SSD");
         (doctor.code == Some(0) || has_only_a_slow_disk).then_some(doctor.out)
     };
-    let said = place.until("the doctor finds nothing bad", is_healthy).await;
+    let said = workspace.until("the doctor finds nothing bad", is_healthy).await;
     assert!(said.contains("the operator is registered") && said.contains("reaches this node"), "{said}");
 
-    let gone = place.status(4).await.unwrap().node;
+    let gone = workspace.status(4).await.unwrap().node;
     // A stall may have marked the operator as down before.
-    cluster.until_fit(4).await;
-    let log = || std::fs::read_to_string(place.log(1)).unwrap();
+    cluster.until_healthy(4).await;
+    let log = || std::fs::read_to_string(workspace.log(1)).unwrap();
     let killed_at = log().len();
     let since_kill = || log().split_off(killed_at);
     cluster.operators.remove(&4).unwrap().kill();
     let down = format!("node {gone} is down");
-    place.until("the log names the dead operator", async || since_kill().contains(&down).then_some(())).await;
+    workspace.until("the log names the dead operator", async || since_kill().contains(&down).then_some(())).await;
     cluster.operators.remove(&3).unwrap().kill();
-    place.until("operator 1 misses two voters", async || answers("it reaches 2 of 4 voters").await).await;
+    workspace.until("operator 1 misses two voters", async || answers("it reaches 2 of 4 voters").await).await;
     let is_shown = async || {
-        let said = place.command(1, &["status"]).good();
+        let said = workspace.command(1, &["status"]).success();
         let parts = ["there is no leader", "down: the leader does not hear from it", "it does not reply to this node"];
         parts.into_iter().all(|part| said.matches(part).count() == 1).then_some(said)
     };
     let said =
-        place.until("the status shows no leader, one member that is down and one that is silent", is_shown).await;
+        workspace.until("the status shows no leader, one member that is down and one that is silent", is_shown).await;
 
     // One line for each event, and the doctor of a dead operator finds what it cannot reach.
     assert_eq!(since_kill().matches(&down).count(), 1, "{}", log());
     assert_eq!(log().matches("answered on chain by transaction").count(), 1, "{}", log());
-    let doctor = place.command(3, &["doctor"]);
+    let doctor = workspace.command(3, &["doctor"]);
     assert_eq!(doctor.code, Some(1), "{doctor:#?}");
     assert!(doctor.out.contains("BAD ") && doctor.err.contains("bad"), "{doctor:#?}");
-    let _again = place.start(4);
+    let _again = workspace.start(4);
     let back = format!("node {gone} is back after ");
-    place.until("the log names the operator that is back", async || since_kill().contains(&back).then_some(())).await;
+    workspace.until("the log names the operator that is back", async || since_kill().contains(&back).then_some(())).await;
 
-    let mut shown = vec![said, place.command(1, &["avs", "logs", "price-oracle"]).good(), place.written(1)];
+    let mut shown = vec![said, workspace.command(1, &["avs", "logs", "price-oracle"]).success(), workspace.written(1)];
     for path in ["/", "/metrics", "/readyz", "/v1/avs/price-oracle/status", "/v1/avs/price-oracle/tasks"] {
-        shown.push(place.page(1, path).await.unwrap());
+        shown.push(workspace.page(1, path).await.unwrap());
     }
-    for secret in place.secrets(1) {
+    for secret in workspace.secrets(1) {
         assert!(secret.len() >= 32 && shown.iter().all(|text| !text.contains(&secret)), "a secret is shown");
     }
 }

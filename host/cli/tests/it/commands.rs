@@ -51,14 +51,14 @@ fn a_missing_configuration_is_named_and_nothing_is_created() {
 #[test]
 fn a_wrong_configuration_is_refused_with_its_line_and_the_fix_and_nothing_is_created() {
     let folder = tempfile::tempdir().unwrap();
-    let good = config();
+    let valid = config();
     std::fs::write(folder.path().join("short.key"), "1234\n").unwrap();
     std::fs::write(folder.path().join("zero.key"), "0".repeat(64)).unwrap();
     std::fs::write(folder.path().join("huge.wasm"), []).unwrap();
     std::fs::File::options().write(true).open(folder.path().join("huge.wasm")).unwrap().set_len(33 << 20).unwrap();
     let before = files(folder.path());
-    let line = |key: &str| good.lines().find(|line| line.starts_with(key)).unwrap().to_owned();
-    let number = |key: &str| format!("line {}", good.lines().position(|line| line.starts_with(key)).unwrap() + 1);
+    let line = |key: &str| valid.lines().find(|line| line.starts_with(key)).unwrap().to_owned();
+    let number = |key: &str| format!("line {}", valid.lines().position(|line| line.starts_with(key)).unwrap() + 1);
     let cases: [(&str, String, Vec<String>); 12] = [
         ("raft =", line("raft =").replace("raft", "rft"), vec![number("raft ="), "rft".into(), "`raft`".into()]),
         (
@@ -78,8 +78,8 @@ fn a_wrong_configuration_is_refused_with_its_line_and_the_fix_and_nothing_is_cre
         ("component", "component = \"huge.wasm\"".into(), vec!["huge.wasm".into(), "at most".into()]),
     ];
     for (key, changed, expected) in cases {
-        let text = good.replacen(&line(key), &changed, 1);
-        assert_ne!(text, good, "{key}");
+        let text = valid.replacen(&line(key), &changed, 1);
+        assert_ne!(text, valid, "{key}");
         let said = with(folder.path(), &text, &["run"]).refused();
         for part in expected {
             assert!(said.contains(&part), "{changed}: no {part:?} in {said}");
@@ -92,9 +92,9 @@ fn a_wrong_configuration_is_refused_with_its_line_and_the_fix_and_nothing_is_cre
 #[test]
 fn all_errors_of_a_configuration_and_its_files_are_shown_with_their_lines_and_nothing_is_created() {
     let folder = tempfile::tempdir().unwrap();
-    let good = config();
-    assert_eq!(with(folder.path(), &good, &["config", "check"]).good(), "The configuration is valid.\n");
-    let mut wrong = good.clone();
+    let valid = config();
+    assert_eq!(with(folder.path(), &valid, &["config", "check"]).success(), "The configuration is valid.\n");
+    let mut wrong = valid.clone();
     for (from, to) in [
         ("poll = \"200ms\"", "poll = \"0s\""),
         ("grants = [\"chain\", \"log\"]", "grants = []"),
@@ -114,7 +114,7 @@ fn all_errors_of_a_configuration_and_its_files_are_shown_with_their_lines_and_no
         ("bls-key", "(bls-key): file: "),
         ("[avs.cluster]", "(cluster): two answers can reach a threshold of 50 or less"),
     ] {
-        let number = good.lines().position(|content| content.starts_with(line)).unwrap() + 1;
+        let number = valid.lines().position(|content| content.starts_with(line)).unwrap() + 1;
         assert!(said.contains(&format!("eigenshift: line {number} {expected}")), "{expected}: {said}");
     }
     assert_eq!(said.lines().count(), 6, "{said}");
@@ -127,12 +127,12 @@ fn an_error_about_a_secret_s_file_never_shows_the_secret() {
     let secret = "feedfacefeedfacefeedfacefeedfacefeedfacefeedfacefeedfacefeedface99";
     let path = folder.path().join("long.key");
     std::fs::write(&path, secret).unwrap();
-    let good = config();
+    let valid = config();
     for key in ["operator-key", "bls-key"] {
-        let line = good.lines().find(|line| line.starts_with(key)).unwrap();
+        let line = valid.lines().find(|line| line.starts_with(key)).unwrap();
         for (mode, warned) in [(0o644, true), (0o600, false)] {
             std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).unwrap();
-            let text = good.replacen(line, &format!("{key} = \"long.key\""), 1);
+            let text = valid.replacen(line, &format!("{key} = \"long.key\""), 1);
             let finished = with(folder.path(), &text, &["run"]);
             assert_eq!(finished.err.contains("chmod 600 long.key"), warned, "{finished:?}");
             let said = finished.refused();
@@ -147,9 +147,9 @@ fn log_lines_are_json_on_request() {
     let path = folder.path().join("open.key");
     std::fs::write(&path, "no key").unwrap();
     std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644)).unwrap();
-    let good = config();
-    let key = good.lines().find(|line| line.starts_with("operator-key")).unwrap();
-    let text = good.replace(key, "operator-key = \"open.key\"").replace("[node]", "[node]\nlog-format = \"json\"");
+    let valid = config();
+    let key = valid.lines().find(|line| line.starts_with("operator-key")).unwrap();
+    let text = valid.replace(key, "operator-key = \"open.key\"").replace("[node]", "[node]\nlog-format = \"json\"");
     let said = with(folder.path(), &text, &["run"]).refused();
     let line: serde_json::Value = serde_json::from_str(said.lines().next().unwrap()).unwrap();
     assert_eq!(line["level"], "WARN", "{said}");
@@ -177,15 +177,15 @@ fn a_corrupt_data_directory_stops_the_node_and_is_not_overwritten() {
 #[test]
 fn a_command_without_a_running_node_says_what_to_do() {
     let folder = tempfile::tempdir().unwrap();
-    let good = config();
-    let said = with(folder.path(), &good, &["status"]).refused();
+    let valid = config();
+    let said = with(folder.path(), &valid, &["status"]).refused();
     assert!(said.contains("is the node running") && said.contains("eigenshift run"), "{said}");
-    let said = with(folder.path(), &good, &["task", "send", "EUR/USD"]).refused();
+    let said = with(folder.path(), &valid, &["task", "send", "EUR/USD"]).refused();
     assert!(said.contains("admin.token") && said.contains("the node creates it on its first start"), "{said}");
-    let said = with(folder.path(), &good, &["status", "--avs", "other"]).refused();
+    let said = with(folder.path(), &valid, &["status", "--avs", "other"]).refused();
     assert!(said.contains("\"other\"") && said.contains("price-oracle"), "{said}");
-    let admin = good.lines().find(|line| line.starts_with("admin")).unwrap();
-    let said = with(folder.path(), &good.replacen(admin, "", 1), &["task", "send", "EUR/USD"]).refused();
+    let admin = valid.lines().find(|line| line.starts_with("admin")).unwrap();
+    let said = with(folder.path(), &valid.replacen(admin, "", 1), &["task", "send", "EUR/USD"]).refused();
     assert!(said.contains("set admin in [node]"), "{said}");
     assert_eq!(files(folder.path()), ["eigenshift.toml"]);
 }
@@ -248,9 +248,9 @@ fn a_node_writes_no_core_dumps() {
 fn a_node_shows_the_access_key_of_its_endpoint_nowhere() {
     const KEY: &str = "0123456789abcdef0123456789abcdef";
     let folder = tempfile::tempdir().unwrap();
-    let good = config();
-    let line = good.lines().find(|line| line.starts_with("rpc")).unwrap();
-    let with = |url: &str| good.replacen(line, &format!("rpc = \"{url}\""), 1);
+    let valid = config();
+    let line = valid.lines().find(|line| line.starts_with("rpc")).unwrap();
+    let with = |url: &str| valid.replacen(line, &format!("rpc = \"{url}\""), 1);
 
     // An endpoint that does not answer.
     let text = with(&format!("http://user:{KEY}@127.0.0.1:{}/v3/{KEY}?key={KEY}", free_port()));
@@ -293,7 +293,7 @@ fn develop_without_a_chain_says_that_the_chain_is_missing() {
 #[test]
 fn the_hidden_compiler_command_explains_itself_when_a_user_calls_it() {
     let folder = tempfile::tempdir().unwrap();
-    assert!(!finish(&mut eigenshift(folder.path(), ["--help"]), TIMEOUT).good().contains("compile-child"));
+    assert!(!finish(&mut eigenshift(folder.path(), ["--help"]), TIMEOUT).success().contains("compile-child"));
     for words in
         [&["compile-child"][..], &["compile-child", "1", "x", "3"], &["compile-child", "1", "2", "3", "4", "5"]]
     {
@@ -309,7 +309,7 @@ fn inspecting_a_plugin_shows_what_it_may_call_and_spend() {
         let component = components().join(format!("{plugin}.wasm"));
         let manifest = components().join(format!("{plugin}.avs.toml"));
         let words = ["plugin", "inspect", component.to_str().unwrap(), "--manifest", manifest.to_str().unwrap()];
-        finish(&mut eigenshift(&root(), words), TIMEOUT).good()
+        finish(&mut eigenshift(&root(), words), TIMEOUT).success()
     };
     let usual = inspect("price-oracle");
     assert!(
@@ -335,7 +335,7 @@ fn inspecting_a_plugin_shows_which_hosts_and_secrets_it_may_use() {
     std::fs::write(&manifest, text).unwrap();
     let component = components().join("price-oracle.wasm");
     let words = ["plugin", "inspect", component.to_str().unwrap(), "--manifest", manifest.to_str().unwrap()];
-    let said = finish(&mut eigenshift(&root(), words), TIMEOUT).good();
+    let said = finish(&mut eigenshift(&root(), words), TIMEOUT).success();
     for asked in ["    the secret api-key\n", "    requests to https://api.example.org:443\n"] {
         assert!(said.contains(asked), "{said}");
     }

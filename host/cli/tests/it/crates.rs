@@ -35,17 +35,17 @@ const ORDER: [&str; 15] = [
 fn no_host_crate_depends_on_one_that_comes_after_it() {
     let mut cargo = Command::new(env!("CARGO"));
     cargo.args(["metadata", "--format-version", "1", "--no-deps", "--offline"]).current_dir(root());
-    let metadata: Value = serde_json::from_str(&finish(&mut cargo, TIMEOUT).good()).unwrap();
+    let metadata: Value = serde_json::from_str(&finish(&mut cargo, TIMEOUT).success()).unwrap();
     let host = root().join("host");
     // The crate's position in the order, or `None` for a path outside `host/`.
-    let place = |path: &Path| {
+    let position_of = |path: &Path| {
         let folder = path.strip_prefix(&host).ok()?.components().next()?.as_os_str().to_str()?.to_owned();
-        Some(ORDER.iter().position(|name| *name == folder).unwrap_or_else(|| panic!("host/{folder} has no place")))
+        Some(ORDER.iter().position(|name| *name == folder).unwrap_or_else(|| panic!("host/{folder} is not in the order")))
     };
     let mut found = BTreeSet::new();
     let mut edges = 0;
     for package in metadata["packages"].as_array().unwrap() {
-        let Some(own) = place(Path::new(package["manifest_path"].as_str().unwrap())) else { continue };
+        let Some(own) = position_of(Path::new(package["manifest_path"].as_str().unwrap())) else { continue };
         found.insert(own);
         let name = package["name"].as_str().unwrap();
         assert_eq!(
@@ -62,7 +62,7 @@ fn no_host_crate_depends_on_one_that_comes_after_it() {
             if ORDER[own] == "devkit" && Path::new(path) == root().join("testing/eigenlayer") {
                 continue;
             }
-            let needed = place(Path::new(path)).unwrap_or_else(|| panic!("{name} depends on {path}, not of the host"));
+            let needed = position_of(Path::new(path)).unwrap_or_else(|| panic!("{name} depends on {path}, not of the host"));
             assert!(needed < own, "{name} depends on {}, which comes after it", ORDER[needed]);
             edges += 1;
         }
@@ -80,7 +80,7 @@ fn the_library_without_its_features_needs_neither_wasmtime_nor_revm() {
     let packages = |features: &[&str]| {
         let mut cargo = Command::new(env!("CARGO"));
         cargo.args(["tree", "--package", "eigenshift-node", "--edges", "normal,build", "--prefix", "none", "--locked"]);
-        finish(cargo.args(features).current_dir(root()), TIMEOUT).good()
+        finish(cargo.args(features).current_dir(root()), TIMEOUT).success()
     };
     let all = packages(&[]);
     let few = packages(&["--no-default-features"]);

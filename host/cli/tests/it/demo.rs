@@ -1,4 +1,4 @@
-//! `eigenshift demo`: good runs, their picture, and arguments that it refuses.
+//! `eigenshift demo`: successful runs, their picture, and arguments that it refuses.
 
 use std::path::Path;
 use std::process::Command;
@@ -28,7 +28,7 @@ fn value<'a>(summary: &'a [(String, String)], name: &str) -> &'a str {
     &line.unwrap_or_else(|| panic!("no {name:?} in {summary:?}")).1
 }
 
-fn assert_good(out: &str, tasks: usize) {
+fn assert_passed(out: &str, tasks: usize) {
     let summary = summary(out);
     let all = format!("{tasks} of {tasks} tasks");
     assert_eq!(value(&summary, "confirmed once"), all, "{out}");
@@ -54,8 +54,8 @@ fn tasks(out: &str) -> Vec<(usize, String, String, String)> {
 fn one_operator_is_enough_for_a_demo() {
     let _alone = alone();
     let folder = tempfile::tempdir().unwrap();
-    let out = demo(folder.path(), &["--operators", "1", "--tasks", "2"]).good();
-    assert_good(&out, 2);
+    let out = demo(folder.path(), &["--operators", "1", "--tasks", "2"]).success();
+    assert_passed(&out, 2);
     assert!(out.contains("the leader is not killed"), "{out}");
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0, "it left files in the current folder");
 }
@@ -65,8 +65,8 @@ fn one_operator_is_enough_for_a_demo() {
 fn long_the_default_demo_stops_the_leader_after_the_tenth_task_and_finalizes_all_sixteen() {
     let _alone = alone();
     let folder = tempfile::tempdir().unwrap();
-    let out = demo(folder.path(), &[]).good();
-    assert_good(&out, 16);
+    let out = demo(folder.path(), &[]).success();
+    assert_passed(&out, 16);
     let summary = summary(&out);
     let stopped = value(&summary, "killed").trim_start_matches("operator ").trim_end_matches(", while it led");
     let led = value(&summary, "operators that led").strip_suffix(" (at least 3 wanted)").unwrap();
@@ -95,8 +95,8 @@ fn a_file_of_prices_gives_the_median_of_its_sources() {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("prices.csv"), SOURCES).unwrap();
     let out =
-        demo(folder.path(), &["--prices", "prices.csv", "--from", "1", "--tasks", "4", "--operators", "2"]).good();
-    assert_good(&out, 4);
+        demo(folder.path(), &["--prices", "prices.csv", "--from", "1", "--tasks", "4", "--operators", "2"]).success();
+    assert_passed(&out, 4);
     // The feeds alternate. The median of two sources is the lower price.
     let expected = [("BTC/USD", "20000.50"), ("ETH/USD", "1600.00"), ("BTC/USD", "2.00"), ("ETH/USD", "1600.00")];
     let expected = expected.map(|(feed, price)| (feed.to_owned(), price.to_owned(), price.to_owned()));
@@ -138,11 +138,11 @@ fn the_binary_alone_runs_the_demo() {
     let folder = tempfile::tempdir().unwrap();
     let binary = folder.path().join("eigenshift");
     // If this process wrote the copy, a child of another test could inherit the open file, and the copy would not start (ETXTBSY).
-    finish(Command::new("cp").arg(PROGRAM).arg(&binary), TIMEOUT).good();
+    finish(Command::new("cp").arg(PROGRAM).arg(&binary), TIMEOUT).success();
     let mut command = Command::new(&binary);
     command.args(["demo", "--every", "100ms", "--tasks", "2", "--operators", "2"]);
-    let out = finish(command.current_dir(folder.path()).env_clear(), TIMEOUT).good();
-    assert_good(&out, 2);
+    let out = finish(command.current_dir(folder.path()).env_clear(), TIMEOUT).success();
+    assert_passed(&out, 2);
 }
 
 #[test]
@@ -150,8 +150,8 @@ fn the_binary_alone_runs_the_demo() {
 fn long_the_picture_names_every_operator_and_marks_the_stopped_one() {
     let _alone = alone();
     let folder = tempfile::tempdir().unwrap();
-    let out = demo(folder.path(), &["--tasks", "6", "--picture", "run.svg"]).good();
-    assert_good(&out, 6);
+    let out = demo(folder.path(), &["--tasks", "6", "--picture", "run.svg"]).success();
+    assert_passed(&out, 6);
     let picture = std::fs::read_to_string(folder.path().join("run.svg")).unwrap();
     assert!(picture.starts_with("<svg") && picture.ends_with("</svg>\n"), "{picture}");
     // Returns the vertical position of a text in the picture. The text `killed` must be in the row of the stopped
@@ -173,8 +173,8 @@ fn the_demo_runs_on_anvil() {
     let folder = tempfile::tempdir().unwrap();
     let mut command = eigenshift(folder.path(), ["demo", "--every", "100ms", "--chain", "anvil"]);
     command.args(["--tasks", "2", "--operators", "2"]).env("ANVIL", anvil_program());
-    let out = finish(&mut command, TIMEOUT).good();
-    assert_good(&out, 2);
+    let out = finish(&mut command, TIMEOUT).success();
+    assert_passed(&out, 2);
     assert!(out.contains("on a local anvil"), "{out}");
 }
 
@@ -185,8 +185,8 @@ fn long_the_demo_runs_on_eigenlayers_contracts() {
     let folder = tempfile::tempdir().unwrap();
     let mut command = eigenshift(folder.path(), ["demo", "--every", "100ms", "--eigenlayer"]);
     command.args(["--tasks", "3", "--operators", "3"]).env("EIGENSHIFT_EIGENLAYER", eigenlayer_contracts());
-    let out = finish(&mut command, TIMEOUT).good();
-    assert_good(&out, 3);
+    let out = finish(&mut command, TIMEOUT).success();
+    assert_passed(&out, 3);
     assert!(out.contains("with EigenLayer's contracts"), "{out}");
 
     let refused = finish(command.env_remove("EIGENSHIFT_EIGENLAYER"), TIMEOUT);
@@ -200,7 +200,7 @@ fn long_differing_prices_give_an_honest_median_on_chain_also_after_a_crash() {
     let folder = tempfile::tempdir().unwrap();
     // Without the variable, the demo takes the plugin that is in the program.
     let mut command = eigenshift(folder.path(), ["demo", "--differing", "--every", "100ms", "--tasks", "6"]);
-    let out = finish(command.env_remove("EIGENSHIFT_COMPONENTS"), TIMEOUT).good();
+    let out = finish(command.env_remove("EIGENSHIFT_COMPONENTS"), TIMEOUT).success();
     assert_eq!(value(&summary(&out), "price = observed median"), "6 of 6 tasks", "{out}");
     assert!(out.ends_with(" passed\n") && out.contains("operator 4 saw "), "{out}");
     // The recorded price is 1.1561. Operator 2 has the median, or operator 3 if another one is late.

@@ -70,10 +70,10 @@ impl Dev {
 #[test]
 fn a_new_build_replaces_the_former_while_tasks_run_and_a_broken_one_does_not() {
     let _alone = alone();
-    let place = tempfile::tempdir().unwrap();
-    built(place.path(), "my-avs");
-    let project = place.path().join("my-avs");
-    let mut dev = Dev::start(place.path(), &[]);
+    let workspace = tempfile::tempdir().unwrap();
+    built(workspace.path(), "my-avs");
+    let project = workspace.path().join("my-avs");
+    let mut dev = Dev::start(workspace.path(), &[]);
     let first = dev.answered(0, "0.1.0");
 
     // Only the manifest changes: the digest is new, and nothing has to be compiled.
@@ -83,8 +83,8 @@ fn a_new_build_replaces_the_former_while_tasks_run_and_a_broken_one_does_not() {
     let answered = dev.answered(swapped, "0.2.0");
     let config = std::fs::read_to_string(root().join("examples/price-oracle/operator-1.toml")).unwrap();
     let config = config.replace("127.0.0.1:8101", after(&dev.said(), "operator 1 is node 1 at http://"));
-    std::fs::write(place.path().join("eigenshift.toml"), config.replace("\"price-oracle\"", "\"dev\"")).unwrap();
-    let list = finish(&mut eigenshift(place.path(), ["plugin", "list"]), TIMEOUT).good();
+    std::fs::write(workspace.path().join("eigenshift.toml"), config.replace("\"price-oracle\"", "\"dev\"")).unwrap();
+    let list = finish(&mut eigenshift(workspace.path(), ["plugin", "list"]), TIMEOUT).success();
     assert!(list.contains("active because ") && list.contains("on trial: "), "{list}");
 
     std::fs::write(project.join("plugin.wasm"), "not a component").unwrap();
@@ -110,14 +110,14 @@ fn a_new_build_replaces_the_former_while_tasks_run_and_a_broken_one_does_not() {
 #[test]
 fn it_stops_after_the_given_number_of_tasks_or_at_the_end_of_standard_input() {
     let _alone = alone();
-    let place = tempfile::tempdir().unwrap();
-    built(place.path(), "my-avs");
+    let workspace = tempfile::tempdir().unwrap();
+    built(workspace.path(), "my-avs");
     let word = |number: u64| format!("0x{number:064x}");
     let dev = |words: &[&str]| {
-        let mut command = eigenshift(place.path(), ["dev", "my-avs", "--every", "50ms"]);
+        let mut command = eigenshift(workspace.path(), ["dev", "my-avs", "--every", "50ms"]);
         finish(command.args(words), TIMEOUT)
     };
-    let out = dev(&["--tasks", "3", "--payload", &word(5), "--payload", &word(6)]).good();
+    let out = dev(&["--tasks", "3", "--payload", &word(5), "--payload", &word(6)]).success();
     // Two signatures are enough, and the third may be late.
     let answers = |square: u64| out.matches(&format!("numberSquared {square}  by ")).count();
     assert_eq!((answers(25), answers(36)), (2, 1), "{out}");
@@ -128,13 +128,13 @@ fn it_stops_after_the_given_number_of_tasks_or_at_the_end_of_standard_input() {
     {
         let contract = root().join(format!("{contract}.json"));
         let words = [&["--tasks", "1", "--contract", contract.to_str().unwrap()][..], arguments].concat();
-        let out = dev(&words).good();
+        let out = dev(&words).success();
         assert!(out.contains("(your contract)") && out.contains("/3 ("), "{out}");
     }
     let wrong = dev(&["--payload", "EUR"]).err;
     assert!(wrong.ends_with("or its encoding after 0x\n") && !wrong.contains("ERROR"), "{wrong}");
     // Standard input is empty here.
-    let out = dev(&["--stdin"]).good();
+    let out = dev(&["--stdin"]).success();
     assert!(out.contains("my-avs 0.1.0") && !out.contains("asked"), "{out}");
 }
 
@@ -143,11 +143,11 @@ fn it_stops_after_the_given_number_of_tasks_or_at_the_end_of_standard_input() {
 #[ignore = "long-running: `cargo xtask test long`"]
 fn long_a_task_that_every_operator_refuses_fails_the_run_with_their_reasons() {
     let _alone = alone();
-    let place = tempfile::tempdir().unwrap();
-    built(place.path(), "my-avs");
+    let workspace = tempfile::tempdir().unwrap();
+    built(workspace.path(), "my-avs");
     // No operator can square this number.
     let payload = format!("0x{}", "ff".repeat(32));
-    let mut command = eigenshift(place.path(), ["dev", "my-avs", "--every", "50ms", "--tasks", "1", "--payload"]);
+    let mut command = eigenshift(workspace.path(), ["dev", "my-avs", "--every", "50ms", "--tasks", "1", "--payload"]);
     let failed = finish(command.arg(payload), TIMEOUT);
     assert_eq!(failed.code, Some(1));
     assert!(failed.err.contains("1 of 1 tasks have no result"), "{failed:#?}");
@@ -160,11 +160,11 @@ fn long_a_task_that_every_operator_refuses_fails_the_run_with_their_reasons() {
 
 #[test]
 fn unusable_arguments_are_refused_before_anything_starts() {
-    let place = tempfile::tempdir().unwrap();
-    built(place.path(), "my-avs");
-    std::fs::write(place.path().join("contract.json"), "{\"abi\": []}").unwrap();
+    let workspace = tempfile::tempdir().unwrap();
+    built(workspace.path(), "my-avs");
+    std::fs::write(workspace.path().join("contract.json"), "{\"abi\": []}").unwrap();
     let refused = |words: &[&str]| {
-        let finished = finish(eigenshift(place.path(), ["dev"]).args(words), TIMEOUT);
+        let finished = finish(eigenshift(workspace.path(), ["dev"]).args(words), TIMEOUT);
         assert_eq!(finished.code, Some(1), "{finished:#?}");
         finished.err
     };
@@ -183,7 +183,7 @@ fn unusable_arguments_are_refused_before_anything_starts() {
 /// Makes the project `my-avs` from the template with a contract. Its plugin is built already.
 fn onchain(folder: &Path) {
     let mut command = eigenshift(folder, ["plugin", "new", "my-avs", "--lang", "rust", "--template", "onchain"]);
-    finish(&mut command, TIMEOUT).good();
+    finish(&mut command, TIMEOUT).success();
     std::fs::copy(components().join("onchain-squares.wasm"), folder.join("my-avs/plugin.wasm")).unwrap();
 }
 
@@ -197,13 +197,13 @@ fn after<'a>(said: &'a str, label: &str) -> &'a str {
 #[ignore = "long-running: `cargo xtask test long`"]
 async fn long_tools_can_use_its_chain_and_contracts_keep_their_addresses() {
     let _alone = alone();
-    let place = tempfile::tempdir().unwrap();
-    onchain(place.path());
+    let workspace = tempfile::tempdir().unwrap();
+    onchain(workspace.path());
     let mut addresses = Vec::new();
     for _ in 0..2 {
         // A second start would append to the log.
-        drop(std::fs::remove_file(place.path().join("log")));
-        let mut dev = Dev::start(place.path(), &[]);
+        drop(std::fs::remove_file(workspace.path().join("log")));
+        let mut dev = Dev::start(workspace.path(), &[]);
         // The first answer is to the plugin's own timer.
         dev.wait(0, "on chain) in");
         let said = dev.said();
@@ -228,14 +228,14 @@ async fn long_tools_can_use_its_chain_and_contracts_keep_their_addresses() {
 #[ignore = "long-running: `cargo xtask test long`"]
 fn long_a_contract_that_refuses_the_answer_is_quoted_with_its_own_error() {
     let _alone = alone();
-    let place = tempfile::tempdir().unwrap();
-    onchain(place.path());
-    let contract = place.path().join("my-avs/contract.json");
+    let workspace = tempfile::tempdir().unwrap();
+    onchain(workspace.path());
+    let contract = workspace.path().join("my-avs/contract.json");
     let compiled = std::fs::read_to_string(&contract).unwrap();
     // The contract demands 255 % of the stake, not 66 %: PUSH1 0x42 becomes PUSH1 0xff.
     assert!(compiled.contains("6042"));
     std::fs::write(&contract, compiled.replace("6042", "60ff")).unwrap();
-    let mut dev = Dev::start(place.path(), &[]);
+    let mut dev = Dev::start(workspace.path(), &[]);
     dev.wait(0, "answered; the contract refuses the answer: ThresholdNotMet(signedStake ");
 }
 
@@ -245,13 +245,13 @@ const SERVICE: &str = "127.0.0.1:8700";
 /// Runs the plugin `http-bridge`, which asks a service for the square of 12, and returns what the command prints.
 fn bridge(service: &str, tasks: &str, words: &[&str]) -> String {
     let _alone = alone();
-    let place = tempfile::tempdir().unwrap();
+    let workspace = tempfile::tempdir().unwrap();
     let manifest = std::fs::read_to_string(root().join("examples/http-bridge/avs.toml")).unwrap();
-    std::fs::write(place.path().join("avs.toml"), manifest.replace(SERVICE, service)).unwrap();
-    std::fs::write(place.path().join("tasks.toml"), tasks).unwrap();
-    std::fs::copy(components().join("http-bridge.wasm"), place.path().join("plugin.wasm")).unwrap();
-    let mut command = eigenshift(place.path(), ["dev", "--every", "50ms"]);
-    finish(command.args(words), TIMEOUT).good()
+    std::fs::write(workspace.path().join("avs.toml"), manifest.replace(SERVICE, service)).unwrap();
+    std::fs::write(workspace.path().join("tasks.toml"), tasks).unwrap();
+    std::fs::copy(components().join("http-bridge.wasm"), workspace.path().join("plugin.wasm")).unwrap();
+    let mut command = eigenshift(workspace.path(), ["dev", "--every", "50ms"]);
+    finish(command.args(words), TIMEOUT).success()
 }
 
 #[test]
@@ -307,13 +307,13 @@ fn long_one_of_three_operators_that_differs_stops_nobody() {
 #[test]
 fn observations_come_before_the_answer_and_a_run_without_any_fails() {
     let _alone = alone();
-    let place = tempfile::tempdir().unwrap();
-    observing(place.path());
+    let workspace = tempfile::tempdir().unwrap();
+    observing(workspace.path());
     let dev = |station: &str| {
         let words = ["dev", "my-avs", "--recorded", "--tasks", "1", "--payload", station];
-        finish(&mut eigenshift(place.path(), words), TIMEOUT)
+        finish(&mut eigenshift(workspace.path(), words), TIMEOUT)
     };
-    let out = dev("42").good();
+    let out = dev("42").success();
     let (before, answer) = out.split_once("asked station 42").unwrap_or_else(|| panic!("{out}"));
     assert!(before.matches(" saw 215").count() >= 2 && answer.contains("tenths 215"), "{out}");
 

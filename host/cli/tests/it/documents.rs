@@ -121,7 +121,7 @@ fn check_binary(words: &[String]) {
         [command, ..] if !command.starts_with('-') => vec![command],
         _ => Vec::new(),
     };
-    let help = finish(eigenshift(&root(), &path).arg("--help"), TIMEOUT).good();
+    let help = finish(eigenshift(&root(), &path).arg("--help"), TIMEOUT).success();
     for used in words.iter().filter(|word| word.starts_with('-')) {
         let listed = help.split_whitespace().any(|word| word.trim_end_matches(',') == used);
         assert!(listed, "eigenshift {} has no {used}:\n{help}", path.join(" "));
@@ -194,7 +194,7 @@ fn the_first_steps_of_the_guide_are_steps_that_are_run() {
 
 #[test]
 fn the_reference_of_the_command_line_is_the_help_of_the_binary() {
-    let mut help = |words: &[&str]| finish(eigenshift(&root(), words).arg("--help"), TIMEOUT).good();
+    let mut help = |words: &[&str]| finish(eigenshift(&root(), words).arg("--help"), TIMEOUT).success();
     let page = command_line::page(&mut help);
     let committed = std::fs::read_to_string(root().join(command_line::PAGE)).unwrap();
     assert!(page == committed, "{} is out of date: write it with `cargo xtask docs`", command_line::PAGE);
@@ -249,14 +249,14 @@ fn whole_configurations_and_manifests_in_the_documents_are_accepted() {
     for (path, text) in documents() {
         for block in markdown::blocks(&text).iter().filter(|block| block.info == "toml") {
             let text = block.lines.join("\n");
-            let place = format!("{}:{}", path.display(), block.line);
+            let location = format!("{}:{}", path.display(), block.line);
             if block.lines.contains(&"[node]") {
                 std::fs::write(folder.path().join("eigenshift.toml"), text).unwrap();
                 let said = finish(&mut eigenshift(folder.path(), ["status"]), TIMEOUT).refused();
-                assert!(said.contains("is the node running"), "{place}: {said}");
+                assert!(said.contains("is the node running"), "{location}: {said}");
                 seen.0 += 1;
             } else if block.lines.iter().any(|line| line.starts_with("world = ")) {
-                Manifest::parse(&text).unwrap_or_else(|error| panic!("{place}: {error}"));
+                Manifest::parse(&text).unwrap_or_else(|error| panic!("{location}: {error}"));
                 seen.1 += 1;
             }
         }

@@ -38,7 +38,7 @@ fn a_key_file_is_refused_with_its_encoding_character_or_line() {
         assert!(said.contains("not-hex") && said.contains(part) && !said.contains(SECRET), "{part}: {said}");
     }
     fs::write(folder.path().join("key"), format!("\n{SECRET}\u{a0}\n\n")).unwrap();
-    run(folder.path(), "keys show key").good();
+    run(folder.path(), "keys show key").success();
 }
 
 #[test]

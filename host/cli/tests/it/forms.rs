@@ -13,7 +13,7 @@ use crate::program::eigenshift;
 
 const IMPORTS: &str = r#"["log", "keyvalue", "secrets", "config"]"#;
 
-/// A file, its text, a command, its exit code, and a part of its output. A text after `+` is added to the good file.
+/// A file, its text, a command, its exit code, and a part of its output. A text after `+` is added to the valid file.
 const FORMS: &[(&str, &str, &str, i32, &str)] = &[
     // Manifests.
     (
@@ -167,7 +167,7 @@ const FORMS: &[(&str, &str, &str, i32, &str)] = &[
     ("none", "", "doctor", 1, "plugin: squares 1.0.0 loads"),
 ];
 
-/// Writes a good configuration and its plugin.
+/// Writes a valid configuration and its plugin.
 fn prepare(folder: &Path) {
     let oracle = components().join("price-oracle").display().to_string();
     let text = config().replace(&format!("{oracle}.wasm"), "plugin.wasm").replace(&format!("{oracle}."), "");
@@ -268,7 +268,7 @@ fn check_and_doctor_both_find_what_would_fail_after_the_start() {
     let folder = tempfile::tempdir().unwrap();
     prepare(folder.path());
     let path = folder.path().join("eigenshift.toml");
-    let good = fs::read_to_string(&path).unwrap().replace("plugin.wasm", "eigenshift.toml");
+    let valid = fs::read_to_string(&path).unwrap().replace("plugin.wasm", "eigenshift.toml");
     for (from, to, part) in [
         ("[node]", "[node]\nraft-url = \"http://localhost:7101\"", "line 4 (raft-url): members use TLS"),
         ("[node]", "[node]\nraft-url = \"https://localhost\"\ninsecure-dev = true", "line 4 (raft-url): insecure-dev"),
@@ -282,7 +282,7 @@ fn check_and_doctor_both_find_what_would_fail_after_the_start() {
         ("data/operator-1", "", "line 4 (data-dir): name a folder"),
         ("[node]", "[node]\nhttp-url = \"http://0.0.0.0\"", "line 4 (http-url): other members cannot reach"),
     ] {
-        write(&path, &good.replace(from, to));
+        write(&path, &valid.replace(from, to));
         for command in ["config check", "doctor"] {
             let (code, said) = run(folder.path(), command);
             assert!(code == Some(1) && said.contains(part), "{command} with {to}: {said}");
@@ -292,14 +292,14 @@ fn check_and_doctor_both_find_what_would_fail_after_the_start() {
 }
 
 #[test]
-fn check_and_doctor_both_find_a_bls_key_of_two_avss_and_a_missing_statement() {
+fn check_and_doctor_both_find_a_bls_key_of_two_avss_and_a_missing_join_authorization() {
     let folder = tempfile::tempdir().unwrap();
     prepare(folder.path());
     let path = folder.path().join("eigenshift.toml");
-    let good = fs::read_to_string(&path).unwrap();
-    let twice = good.clone() + &good[good.find("[[avs]]").unwrap()..].replace("id = \"price-oracle", "id = \"second");
+    let valid = fs::read_to_string(&path).unwrap();
+    let twice = valid.clone() + &valid[valid.find("[[avs]]").unwrap()..].replace("id = \"price-oracle", "id = \"second");
     let keyless =
-        good.replace("operator-key =", "operator = \"0x5FbDB2315678afecb367f032d93F642f64180aa3\"\nsender-key =");
+        valid.replace("operator-key =", "operator = \"0x5FbDB2315678afecb367f032d93F642f64180aa3\"\nsender-key =");
     for (text, part, is_said) in [
         (twice.clone(), "price-oracle has the same key", true),
         (twice.replace("[[avs]]", "[[avs]]\nshare-bls-key = true"), "same key", false),

@@ -2,17 +2,17 @@
 
 use eigenshift_testing::process::alone;
 
-use crate::nodes::Place;
+use crate::nodes::Workspace;
 
 const FIRST: &str = "price-oracle";
 const SECOND: &str = "second";
 
 /// Changes the `[[avs]]` sections of the configuration.
-fn change(place: &Place, change: impl FnOnce(&mut Vec<toml::Value>)) {
-    let text = std::fs::read_to_string(place.config(1)).unwrap();
+fn change(workspace: &Workspace, change: impl FnOnce(&mut Vec<toml::Value>)) {
+    let text = std::fs::read_to_string(workspace.config(1)).unwrap();
     let mut config: toml::Table = text.parse().unwrap();
     change(config["avs"].as_array_mut().unwrap());
-    std::fs::write(place.config(1), config.to_string()).unwrap();
+    std::fs::write(workspace.config(1), config.to_string()).unwrap();
 }
 
 fn set(avs: &mut toml::Value, key: &str, value: impl Into<toml::Value>) {
@@ -20,8 +20,8 @@ fn set(avs: &mut toml::Value, key: &str, value: impl Into<toml::Value>) {
 }
 
 /// Returns the words of an AVS's line in `eigenshift avs list`.
-fn listed(place: &Place, avs: &str) -> Vec<String> {
-    let list = place.command(1, &["avs", "list"]).good();
+fn listed(workspace: &Workspace, avs: &str) -> Vec<String> {
+    let list = workspace.command(1, &["avs", "list"]).success();
     let line = list.lines().find(|line| line.split(' ').next() == Some(avs));
     line.unwrap_or_default().split_whitespace().map(str::to_owned).collect()
 }
@@ -29,13 +29,13 @@ fn listed(place: &Place, avs: &str) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn avss_are_added_paused_resumed_and_removed_while_the_process_runs() {
     let _alone = alone();
-    let place = Place::new().await;
-    change(&place, |avss| set(&mut avss[0], "share-bls-key", true));
-    let mut operator = place.start(1);
-    place.until("the first runs", async || place.status(1).await.filter(|status| status.leads)).await;
-    place.until("the first has started", async || (started(&place) == 1).then_some(())).await;
-    assert_eq!(listed(&place, FIRST), [FIRST, "running"]);
-    let avs = |words: &[&str]| place.command(1, &[&["avs"], words].concat());
+    let workspace = Workspace::new().await;
+    change(&workspace, |avss| set(&mut avss[0], "share-bls-key", true));
+    let mut operator = workspace.start(1);
+    workspace.until("the first runs", async || workspace.status(1).await.filter(|status| status.leads)).await;
+    workspace.until("the first has started", async || (started(&workspace) == 1).then_some(())).await;
+    assert_eq!(listed(&workspace, FIRST), [FIRST, "running"]);
+    let avs = |words: &[&str]| workspace.command(1, &[&["avs"], words].concat());
     let refused = |words: &[&str], code: &str| {
         let said = avs(words).refused();
         assert!(said.contains(code), "no {code:?} in {said}");
@@ -45,7 +45,7 @@ async fn avss_are_added_paused_resumed_and_removed_while_the_process_runs() {
     refused(&["add", FIRST], "already-here");
     refused(&["pause", SECOND], "unknown-avs");
     // The second AVS has at first a missing file, then the BLS key of the first AVS.
-    change(&place, |avss| {
+    change(&workspace, |avss| {
         let mut second = avss[0].clone();
         set(&mut second, "id", SECOND);
         set(&mut second, "share-bls-key", false);
@@ -53,45 +53,45 @@ async fn avss_are_added_paused_resumed_and_removed_while_the_process_runs() {
         avss.push(second);
     });
     refused(&["add", SECOND, "--bootstrap"], "nowhere.wasm");
-    let line = listed(&place, SECOND).join(" ");
+    let line = listed(&workspace, SECOND).join(" ");
     assert!(line.starts_with("second failed configuration:"), "{line}");
-    change(&place, |avss| {
+    change(&workspace, |avss| {
         let component = avss[0]["component"].clone();
         set(&mut avss[1], "component", component);
     });
     refused(&["resume", SECOND], "shared-bls-key");
-    change(&place, |avss| set(&mut avss[1], "share-bls-key", true));
-    assert_eq!(avs(&["resume", SECOND]).good(), "second is running\n");
+    change(&workspace, |avss| set(&mut avss[1], "share-bls-key", true));
+    assert_eq!(avs(&["resume", SECOND]).success(), "second is running\n");
 
     // Each AVS has its own log.
-    let lines = avs(&["logs", SECOND]).good();
+    let lines = avs(&["logs", SECOND]).success();
     assert!(lines.contains("not started: ") && lines.contains("shared-bls-key"), "{lines}");
     assert!(lines.lines().any(|line| line.contains("INFO") && line.contains("running")), "{lines}");
-    let lines = avs(&["logs", FIRST]).good();
+    let lines = avs(&["logs", FIRST]).success();
     assert!(lines.contains("running") && !lines.contains("not started"), "{lines}");
 
-    assert_eq!(avs(&["pause", SECOND]).good(), "second is paused\n");
-    let paused = place.command(1, &["plugin", "pause", "--avs", FIRST]).good();
+    assert_eq!(avs(&["pause", SECOND]).success(), "second is paused\n");
+    let paused = workspace.command(1, &["plugin", "pause", "--avs", FIRST]).success();
     assert_eq!(paused, "price-oracle is paused\n");
-    assert_eq!((listed(&place, FIRST)[1].as_str(), listed(&place, SECOND)[1].as_str()), ("paused", "paused"));
+    assert_eq!((listed(&workspace, FIRST)[1].as_str(), listed(&workspace, SECOND)[1].as_str()), ("paused", "paused"));
     // An AVS stays paused after a restart.
     assert_eq!(operator.stop(), Some(0));
-    let mut operator = place.start(1);
-    place.until("both have started", async || (started(&place) == 2).then_some(())).await;
-    assert_eq!((listed(&place, FIRST)[1].as_str(), listed(&place, SECOND)[1].as_str()), ("paused", "paused"));
-    assert_eq!(avs(&["resume", FIRST]).good(), "price-oracle is running\n");
-    place.until("the first leads", async || place.status(1).await.filter(|status| status.leads)).await;
+    let mut operator = workspace.start(1);
+    workspace.until("both have started", async || (started(&workspace) == 2).then_some(())).await;
+    assert_eq!((listed(&workspace, FIRST)[1].as_str(), listed(&workspace, SECOND)[1].as_str()), ("paused", "paused"));
+    assert_eq!(avs(&["resume", FIRST]).success(), "price-oracle is running\n");
+    workspace.until("the first leads", async || workspace.status(1).await.filter(|status| status.leads)).await;
 
     refused(&["remove", FIRST], "not-paused");
     refused(&["remove", SECOND], "last-member");
-    assert!(avs(&["remove", SECOND, "--force"]).good().starts_with("second is removed"));
-    assert_eq!(listed(&place, SECOND), Vec::<String>::new());
+    assert!(avs(&["remove", SECOND, "--force"]).success().starts_with("second is removed"));
+    assert_eq!(listed(&workspace, SECOND), Vec::<String>::new());
     refused(&["add", SECOND, "--bootstrap"], "founded-before");
     assert_eq!(operator.stop(), Some(0));
 }
 
 /// Number of AVSs that a node lists and that are no longer starting; 0 while it does not answer.
-fn started(place: &Place) -> usize {
-    let said = place.command(1, &["avs", "list"]);
+fn started(workspace: &Workspace) -> usize {
+    let said = workspace.command(1, &["avs", "list"]);
     if said.code == Some(0) { said.out.lines().filter(|line| !line.contains("starting")).count() } else { 0 }
 }

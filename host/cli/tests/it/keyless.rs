@@ -65,7 +65,7 @@ fn has_key(bytes: &[u8]) -> bool {
         forms.extend(texts.map(String::into_bytes));
         forms.push(key.to_vec());
     }
-    // The databases have megabytes. Most places need no comparison.
+    // The databases have megabytes. Most offsets need no comparison.
     let mut is_first = [false; 256];
     for form in &forms {
         is_first[usize::from(form[0])] = true;
@@ -110,15 +110,15 @@ impl Machine {
         assert!(node.wait(STEP_TIMEOUT).is_some_and(|status| status.success()), "{}", self.read("log"));
     }
 
-    fn sign_statement(&self, more: &[&str]) {
-        let said = self.command(&[&["operator", "authorize", "join.json"], more].concat()).good();
+    fn authorize_join(&self, more: &[&str]) {
+        let said = self.command(&[&["operator", "authorize", "join.json"], more].concat()).success();
         let typed: Value = serde_json::from_str(&self.read("join.json")).unwrap();
         let domain = hash_struct(&typed, "EIP712Domain", &typed["domain"]);
         let message = hash_struct(&typed, typed["primaryType"].as_str().unwrap(), &typed["message"]);
         let hash = keccak256([b"\x19\x01".as_slice(), domain.as_slice(), message.as_slice()].concat());
         assert!([domain, message, hash].iter().all(|shown| said.contains(&shown.to_string())), "{said}");
         let signature = wallet(self.operator).sign_hash(hash).unwrap().to_string();
-        self.command(&["operator", "authorize", "join.json", "--signature", &signature]).good();
+        self.command(&["operator", "authorize", "join.json", "--signature", &signature]).success();
     }
 }
 
@@ -141,7 +141,7 @@ fn files_with_a_key(folder: &Path) -> Vec<PathBuf> {
 }
 
 /// The chain with the AVS, and the folder that holds all machines.
-struct Place {
+struct Workspace {
     env: Env,
     anvil: AnvilNode,
     chain: EthereumChain,
@@ -152,7 +152,7 @@ struct Place {
     folder: tempfile::TempDir,
 }
 
-impl Place {
+impl Workspace {
     async fn new() -> Self {
         let env = Env::real();
         let (node, chain, owner, _) = start_chain(&env).await;
@@ -311,26 +311,26 @@ impl Place {
 #[ignore = "long-running: `cargo xtask test long`"]
 async fn long_operators_register_join_answer_restart_move_and_leave_with_their_keys_on_no_node() {
     let _alone = alone();
-    let place = Place::new().await;
+    let workspace = Workspace::new().await;
     let ports = [(); 4].map(|()| free_port());
     let mut machines: Vec<Machine> = Vec::new();
     for (operator, port) in (1_u8..).zip(ports) {
-        let machine = place.machine(operator, port, if operator == 1 { ports[1] } else { ports[0] });
-        place.send_printed(&machine, &["register"], 2).await;
-        place.send_printed(&machine, &["name-sender", "--contract", &place.forwarder.to_string()], 1).await;
+        let machine = workspace.machine(operator, port, if operator == 1 { ports[1] } else { ports[0] });
+        workspace.send_printed(&machine, &["register"], 2).await;
+        workspace.send_printed(&machine, &["name-sender", "--contract", &workspace.forwarder.to_string()], 1).await;
         machines.push(machine);
     }
 
-    let _mining = place.mine();
-    machines[0].sign_statement(&["--bootstrap"]);
+    let _mining = workspace.mine();
+    machines[0].authorize_join(&["--bootstrap"]);
     machines[0].start(&["--bootstrap", "squares"]);
-    place.voters(&machines[..1]).await;
+    workspace.voters(&machines[..1]).await;
     for machine in &mut machines[1..] {
-        machine.sign_statement(&[]);
+        machine.authorize_join(&[]);
         machine.start(&[]);
     }
-    let ids = place.voters(&machines).await;
-    place.answer(&machines, 0).await;
+    let ids = workspace.voters(&machines).await;
+    workspace.answer(&machines, 0).await;
 
     // A member needs no join authorization, and an already used one is harmless.
     std::fs::remove_file(machines[0].folder.join("join.json")).unwrap();
@@ -338,33 +338,33 @@ async fn long_operators_register_join_answer_restart_move_and_leave_with_their_k
         machine.node.take().unwrap().kill();
         machine.start(&[]);
     }
-    assert_eq!(place.voters(&machines).await, ids);
-    place.answer(&machines, 1).await;
+    assert_eq!(workspace.voters(&machines).await, ids);
+    workspace.answer(&machines, 1).await;
 
     // Operator 3 moves. Its new node replaces the old one.
     machines[2].stop();
-    machines[2] = place.machine(3, free_port(), ports[0]);
+    machines[2] = workspace.machine(3, free_port(), ports[0]);
     let said = machines[2].command(&["doctor"]).out;
     assert!(said.contains("BAD   squares join authorization") && !said.contains("operator key"), "{said}");
-    place.send_printed(&machines[2], &["update-socket"], 1).await;
-    machines[2].sign_statement(&[]);
+    workspace.send_printed(&machines[2], &["update-socket"], 1).await;
+    machines[2].authorize_join(&[]);
     machines[2].start(&[]);
-    assert!(!ids.contains(&place.voters(&machines).await[2]), "the node id is not new");
-    place.answer(&machines, 2).await;
+    assert!(!ids.contains(&workspace.voters(&machines).await[2]), "the node id is not new");
+    workspace.answer(&machines, 2).await;
 
     let mut leaving = machines.pop().unwrap();
-    leaving.command(&["avs", "pause", "squares"]).good();
-    leaving.command(&["avs", "remove", "squares"]).good();
-    place.send_printed(&leaving, &["deregister"], 1).await;
+    leaving.command(&["avs", "pause", "squares"]).success();
+    leaving.command(&["avs", "remove", "squares"]).success();
+    workspace.send_printed(&leaving, &["deregister"], 1).await;
     leaving.stop();
-    place.voters(&machines).await;
-    place.answer(&machines, 3).await;
+    workspace.voters(&machines).await;
+    workspace.answer(&machines, 3).await;
 
     for machine in &mut machines {
         machine.node.take().unwrap().kill();
     }
-    assert_eq!(files(place.folder.path()).iter().filter(|path| path.ends_with("node.key")).count(), 5);
-    assert_eq!(files_with_a_key(place.folder.path()), Vec::<PathBuf>::new());
+    assert_eq!(files(workspace.folder.path()).iter().filter(|path| path.ends_with("node.key")).count(), 5);
+    assert_eq!(files_with_a_key(workspace.folder.path()), Vec::<PathBuf>::new());
 
     // The same search finds the key of a node with `operator-key`, and so does the doctor.
     let address = format!("operator = \"{}\"", wallet(1).address());
@@ -374,7 +374,7 @@ async fn long_operators_register_join_answer_restart_move_and_leave_with_their_k
     for machine in &mut machines {
         machine.start(&[]);
     }
-    place.voters(&machines).await;
+    workspace.voters(&machines).await;
     let said = machines[0].command(&["doctor"]).out;
     assert!(said.contains("note  squares operator key") && said.contains(&address), "{said}");
     machines[0].node.take().unwrap().kill();

@@ -42,10 +42,10 @@ fn a_new_key_is_encrypted_and_private_and_replaces_no_file() {
     std::fs::write(folder.join("password"), "correct horse\n").unwrap();
     for (key_type, public) in [("ecdsa", "address  0x"), ("bls", "public key  E(["), ("bls12-381", "public key  ")] {
         let name = format!("{key_type}.json");
-        let said = keys(folder, &format!("new {key_type} {name} --password-file password")).good();
+        let said = keys(folder, &format!("new {key_type} {name} --password-file password")).success();
         let public = said.lines().find(|line| line.starts_with(public)).unwrap();
         assert_eq!(folder.join(&name).metadata().unwrap().permissions().mode() & 0o777, 0o600);
-        let shown = keys(folder, &format!("show {name}")).good();
+        let shown = keys(folder, &format!("show {name}")).success();
         assert_eq!(shown, format!("encrypted  yes\ntype  {key_type}\n{public}\n"));
         let before = read(folder, &name);
         for command in ["new", "import"] {
@@ -54,10 +54,10 @@ fn a_new_key_is_encrypted_and_private_and_replaces_no_file() {
         }
         assert_eq!(read(folder, &name), before);
     }
-    let said = keys(folder, "new ecdsa plain.key --plain").good();
+    let said = keys(folder, "new ecdsa plain.key --plain").success();
     assert!(said.contains("address  0x") && !said.contains(read(folder, "plain.key").trim()), "{said}");
     assert_eq!(folder.join("plain.key").metadata().unwrap().permissions().mode() & 0o777, 0o600);
-    let shown = keys(folder, "show plain.key").good();
+    let shown = keys(folder, "show plain.key").success();
     assert!(shown.contains(said.lines().last().unwrap()) && shown.starts_with("encrypted  no"), "{shown}");
 }
 
@@ -69,7 +69,7 @@ fn an_imported_key_is_the_same_key_and_its_password_may_come_from_the_environmen
     let refused = keys(folder, "import ecdsa operator.json --from operator.key").refused();
     assert!(refused.contains("no-terminal") && refused.contains("--password-file"), "{refused}");
     let import = ["keys", "import", "ecdsa", "operator.json", "--from", "operator.key"];
-    let said = finish(eigenshift(folder, import).env("EIGENSHIFT_PASSWORD", "correct horse"), TIMEOUT).good();
+    let said = finish(eigenshift(folder, import).env("EIGENSHIFT_PASSWORD", "correct horse"), TIMEOUT).success();
     assert!(said.contains(ADDRESS), "{said}");
     let file = read(folder, "operator.json");
     assert!(!file.contains(SECRET), "{file}");
@@ -132,7 +132,7 @@ fn keys_and_passwords_are_asked_for_and_not_shown() {
     assert!(said.code == Some(1) && said.err.contains("passwords-differ"), "{said:?}");
     assert_eq!(shown, "end");
     let (said, shown) = on_terminal(folder.path(), &import, &[SECRET, "correct horse", "correct horse"]);
-    assert!(said.good().contains(ADDRESS));
+    assert!(said.success().contains(ADDRESS));
     assert_eq!(shown, "end");
 }
 
@@ -168,27 +168,27 @@ fn a_key_file_that_does_not_open_has_a_code_and_an_advice() {
     let account = Wallet::from_hex(SECRET).unwrap().to_key_file("correct horse", CHEAP, &env).unwrap();
     let bls = SecretKey::from_bytes(Curve::Bn254, &[3; 32]).unwrap();
     let bls = new_key_file(&bls, "correct horse", CHEAP, |bytes| env.random.fill(bytes)).unwrap();
-    for (name, text) in [("account", account.as_str()), ("bls", &bls), ("plain", SECRET), ("good", "correct horse\n")] {
+    for (name, text) in [("account", account.as_str()), ("bls", &bls), ("plain", SECRET), ("right", "correct horse\n")] {
         write(name, text);
     }
     write("wrong", "another\n");
-    let account = "operator-key = \"account\"\noperator-password = \"good\"";
+    let account = "operator-key = \"account\"\noperator-password = \"right\"";
     for (keys, code, advice) in [
         ("operator-key = \"account\"\nbls-key = \"bls\"".to_owned(), "password-missing", "`operator-password`"),
         (format!("{account}\nbls-key = \"bls\""), "password-missing", "`bls-password`"),
-        (account.replace("good", "wrong") + "\nbls-key = \"bls\"", "wrong-password", "try another password"),
+        (account.replace("right", "wrong") + "\nbls-key = \"bls\"", "wrong-password", "try another password"),
         (account.replace("account", "plain") + "\nbls-key = \"bls\"", "not-encrypted", "eigenshift keys import"),
         // No password is needed to see that it is the wrong file.
         ("operator-key = \"bls\"\nbls-key = \"bls\"".to_owned(), "not-an-account-keystore", "Ethereum account's key"),
         (format!("{account}\nbls-key = \"account\""), "not-a-bls-keystore", "specify the file of the BLS key"),
-        // The keys are good: the next file is missing.
-        (format!("{account}\nbls-key = \"bls\"\nbls-password = \"good\""), "none.toml", "no such file"),
+        // The keys are valid: the next file is missing.
+        (format!("{account}\nbls-key = \"bls\"\nbls-password = \"right\""), "none.toml", "no such file"),
     ] {
         write("eigenshift.toml", &config(&keys));
         for command in [&["run"][..], &["operator", "status"]] {
             let said = finish(&mut eigenshift(folder, command), TIMEOUT).refused();
-            let is_good = code == "none.toml" && command != ["run"];
-            assert!(is_good || said.contains(code) && said.contains(advice), "{keys}: {said}");
+            let is_valid = code == "none.toml" && command != ["run"];
+            assert!(is_valid || said.contains(code) && said.contains(advice), "{keys}: {said}");
         }
     }
 }

@@ -48,7 +48,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const TASK_ANSWERED: &str = "TaskAnswered(uint32,bytes32,int256,uint32)";
 
 /// The chain, and the operators' files.
-pub struct Place {
+pub struct Workspace {
     /// Makes the chain's blocks. It must end before the chain.
     _mining: JoinSet<()>,
     pub env: Env,
@@ -121,7 +121,7 @@ pub struct Operator {
     process: Running,
 }
 
-impl Place {
+impl Workspace {
     /// Starts a chain with the example's contracts, and writes a configuration file for each operator. After that, the
     /// chain makes blocks on a timer.
     pub async fn new() -> Self {
@@ -140,13 +140,13 @@ impl Place {
         let chain = anvil.connect(options, &env).await.unwrap();
         // The chain still makes a block for each transaction. So this takes a second instead of half a minute.
         let devnet = ["devnet", "--rpc", anvil.url(), "--keys", "examples/price-oracle/keys"];
-        let said = finish(&mut eigenshift(&root(), devnet), STEP_TIMEOUT).good();
+        let said = finish(&mut eigenshift(&root(), devnet), STEP_TIMEOUT).success();
         assert!(said.contains("EUR/USD@ecb"), "{said}");
         chain.raw_request("evm_setAutomine", serde_json::json!([false])).await.unwrap();
         let mines = watch::Sender::new(true);
         let mut mining = JoinSet::new();
         mining.spawn(mine(env.clone(), chain.clone(), interval, mines.subscribe()));
-        let mut place = Self {
+        let mut workspace = Self {
             http: HttpClient::new(&env),
             env,
             folder: tempfile::tempdir().unwrap(),
@@ -163,15 +163,15 @@ impl Place {
             is_bootstrapped: AtomicBool::new(false),
         };
         for _ in 0..OPERATORS {
-            place.gates.push(Gate::to(place.anvil.url()).await);
+            workspace.gates.push(Gate::to(workspace.anvil.url()).await);
         }
         for number in 1..=OPERATORS {
-            place.links.push(Gate::to(&format!("127.0.0.1:{}", place.port(0, number))).await);
+            workspace.links.push(Gate::to(&format!("127.0.0.1:{}", workspace.port(0, number))).await);
         }
         for number in 1..=OPERATORS {
-            place.configure(number);
+            workspace.configure(number);
         }
-        place
+        workspace
     }
 
     fn port(&self, listener: usize, number: usize) -> u16 {

@@ -57,7 +57,7 @@ fn config(rpc: &str, manager: Address, registry: &str, http: u16) -> String {
 }
 
 /// A chain with an AVS on EigenLayer's contracts, and the folder of an operator that is not registered yet.
-struct Place {
+struct Workspace {
     env: Env,
     node: AnvilNode,
     chain: EthereumChain,
@@ -125,7 +125,7 @@ fn page_commands(from: &str, to: &str) -> Vec<String> {
     part.lines().filter_map(|line| line.strip_prefix("eigenshift operator ")).map(str::to_owned).collect()
 }
 
-impl Place {
+impl Workspace {
     async fn new() -> Self {
         let env = Env::real();
         let (node, chain, owner, operator) = start_chain(&env).await;
@@ -135,10 +135,10 @@ impl Place {
         let core = Core::deploy(&deployer).await;
         let quorum = Quorum { multiplier: 10_u128.pow(18), minimum_stake: 10 };
         let avs = Middleware::deploy(&deployer, &core, &[quorum, quorum]).await;
-        let place = Self { env, node, chain, core, avs, operator, folder: tempfile::tempdir().unwrap() };
-        place.write("eigenshift.toml", &place.config(8101));
-        write_keys(place.folder.path());
-        place
+        let workspace = Self { env, node, chain, core, avs, operator, folder: tempfile::tempdir().unwrap() };
+        workspace.write("eigenshift.toml", &workspace.config(8101));
+        write_keys(workspace.folder.path());
+        workspace
     }
 
     fn write(&self, name: &str, text: &str) {
@@ -160,13 +160,13 @@ impl Place {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_registers_step_by_step_and_learns_what_is_missing() {
-    let place = Place::new().await;
-    let run = |words: &[&str]| place.run(words);
+    let workspace = Workspace::new().await;
+    let run = |words: &[&str]| workspace.run(words);
 
-    assert!(run(&["status"]).good().contains("to do: become an operator of EigenLayer"));
-    let dry = run(&["register", "--dry-run"]).good();
+    assert!(run(&["status"]).success().contains("to do: become an operator of EigenLayer"));
+    let dry = run(&["register", "--dry-run"]).success();
     assert!(dry.contains("become an operator of EigenLayer:") && dry.contains("data  0x"), "{dry}");
-    assert!(run(&["status"]).good().contains("operator of EigenLayer  no"), "a dry run sends nothing");
+    assert!(run(&["status"]).success().contains("operator of EigenLayer  no"), "a dry run sends nothing");
 
     // The first step works without stake, the second one does not. After the deposit, the same command continues with
     // the second step.
@@ -176,26 +176,26 @@ async fn an_operator_registers_step_by_step_and_learns_what_is_missing() {
         stopped.err.contains("quorum 0 needs a stake of 10, and the operator has 0: deposit tokens"),
         "{stopped:?}"
     );
-    assert!(run(&["status"]).good().contains("note: quorum 0 needs a stake of 10"));
-    place.deposit(100).await;
-    let said = run(&["register", "--quorums", "0,1"]).good();
+    assert!(run(&["status"]).success().contains("note: quorum 0 needs a stake of 10"));
+    workspace.deposit(100).await;
+    let said = run(&["register", "--quorums", "0,1"]).success();
     assert!(!said.contains("become an operator") && said.contains("register with the AVS: done"), "{said}");
-    assert_eq!(run(&["register", "--quorums", "0,1"]).good(), "The operator is registered.\n");
+    assert_eq!(run(&["register", "--quorums", "0,1"]).success(), "The operator is registered.\n");
 
     // When the node's URL has changed, the same command publishes the new one.
-    place.write("eigenshift.toml", &place.config(8102));
-    assert!(run(&["status"]).good().contains("to do: publish the node's URL"));
-    assert!(run(&["register"]).good().contains("publish the node's URL: done"));
-    let said = run(&["status", "--quorums", "0, 1"]).good();
+    workspace.write("eigenshift.toml", &workspace.config(8102));
+    assert!(run(&["status"]).success().contains("to do: publish the node's URL"));
+    assert!(run(&["register"]).success().contains("publish the node's URL: done"));
+    let said = run(&["status", "--quorums", "0, 1"]).success();
     assert!(said.contains("quorum 1  member: yes, stake 100, minimum 10\nnothing is missing"), "{said}");
 
     // The command refuses a BLS key that is not the registered one, before it sends a transaction.
-    place.write("bls.key", &"04".repeat(32));
+    workspace.write("bls.key", &"04".repeat(32));
     assert!(run(&["status"]).err.contains("registered with another BLS key"));
     assert!(run(&["register"]).err.contains("registered with another BLS key"));
-    place.write("bls.key", &"03".repeat(32));
-    assert!(run(&["deregister"]).good().contains("leave the AVS: done"));
-    assert_eq!(run(&["deregister"]).good(), "The operator is in none of these quorums.\n");
+    workspace.write("bls.key", &"03".repeat(32));
+    assert!(run(&["deregister"]).success().contains("leave the AVS: done"));
+    assert_eq!(run(&["deregister"]).success(), "The operator is in none of these quorums.\n");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -218,67 +218,67 @@ async fn a_step_that_stays_missing_after_its_transaction_is_paid_only_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_commands_of_the_page_about_registering_work_in_their_order() {
-    let place = Place::new().await;
-    place.deposit(100).await;
+    let workspace = Workspace::new().await;
+    workspace.deposit(100).await;
     let commands = page_commands("", "## With an operator set");
     assert!(commands.len() >= 6, "{commands:?}");
     for command in commands {
-        place.run(&command.split(' ').collect::<Vec<_>>()).good();
+        workspace.run(&command.split(' ').collect::<Vec<_>>()).success();
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn registering_leaves_the_socket_of_other_software_until_it_is_told_to_replace_it() {
-    let place = Place::new().await;
-    place.deposit(100).await;
-    assert!(place.run(&["update-socket"]).err.contains("not registered with the AVS"));
-    place.run(&["register"]).good();
-    let setup = setup(&place.chain, &place.env, &place.operator);
-    let head = place.chain.head().await.unwrap().block.hash;
-    let coordinator = Coordinator::find(&place.chain, place.avs.coordinator, head).await.unwrap();
+    let workspace = Workspace::new().await;
+    workspace.deposit(100).await;
+    assert!(workspace.run(&["update-socket"]).err.contains("not registered with the AVS"));
+    workspace.run(&["register"]).success();
+    let setup = setup(&workspace.chain, &workspace.env, &workspace.operator);
+    let head = workspace.chain.head().await.unwrap().block.hash;
+    let coordinator = Coordinator::find(&workspace.chain, workspace.avs.coordinator, head).await.unwrap();
     setup.run(&coordinator.update_socket("203.0.113.7:9000")).await.unwrap();
 
     // The second quorum is a new registration, which has a socket of its own.
-    place.run(&["register", "--quorums", "0,1"]).good();
-    let said = place.run(&["status", "--quorums", "0,1"]).good();
+    workspace.run(&["register", "--quorums", "0,1"]).success();
+    let said = workspace.run(&["status", "--quorums", "0,1"]).success();
     assert!(said.contains("\"203.0.113.7:9000\"") && said.contains("note: another program"), "{said}");
     assert!(said.contains("quorum 1  member: yes") && said.ends_with("nothing is missing\n"), "{said}");
-    assert!(place.run(&["update-socket", "--dry-run"]).good().contains("data  0x"));
-    assert!(place.run(&["update-socket"]).good().contains("publish the node's URL: done"));
-    assert!(place.run(&["status"]).good().contains("published URL  \"http://127.0.0.1:8101\""));
-    assert_eq!(place.run(&["update-socket"]).good(), "The URL is published.\n");
+    assert!(workspace.run(&["update-socket", "--dry-run"]).success().contains("data  0x"));
+    assert!(workspace.run(&["update-socket"]).success().contains("publish the node's URL: done"));
+    assert!(workspace.run(&["status"]).success().contains("published URL  \"http://127.0.0.1:8101\""));
+    assert_eq!(workspace.run(&["update-socket"]).success(), "The URL is published.\n");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long-running: `cargo xtask test long`"]
 async fn long_a_registration_that_a_reorg_took_back_can_be_repeated() {
-    let place = Place::new().await;
-    place.deposit(100).await;
-    place.run(&["register"]).good();
+    let workspace = Workspace::new().await;
+    workspace.deposit(100).await;
+    workspace.run(&["register"]).success();
     // Each of the command's two transactions has a block of its own.
-    place.chain.raw_request("anvil_reorg", json!([2, []])).await.unwrap();
-    assert!(place.run(&["status"]).good().contains("to do: become an operator of EigenLayer"));
-    place.run(&["register"]).good();
-    assert!(place.run(&["status"]).good().ends_with("nothing is missing\n"));
+    workspace.chain.raw_request("anvil_reorg", json!([2, []])).await.unwrap();
+    assert!(workspace.run(&["status"]).success().contains("to do: become an operator of EigenLayer"));
+    workspace.run(&["register"]).success();
+    assert!(workspace.run(&["status"]).success().ends_with("nothing is missing\n"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_registers_its_operator_when_it_starts() {
-    let place = Place::new().await;
-    place.deposit(100).await;
+    let workspace = Workspace::new().await;
+    workspace.deposit(100).await;
     let component = components().join("task-manager");
-    let text = place.config(free_port()).replace("127.0.0.1:7101", &format!("127.0.0.1:{}", free_port()));
+    let text = workspace.config(free_port()).replace("127.0.0.1:7101", &format!("127.0.0.1:{}", free_port()));
     let text = text.replace("\"plugin.wasm\"", &format!("\"{}.wasm\"", component.display()));
     let text = text.replace("\"avs.toml\"", &format!("\"{}.avs.toml\"", component.display()));
     let text = text.replace("bls-key", "register = [1]\nbls-key");
-    place.write("eigenshift.toml", &format!("{text}\n[[avs.transactions]]\ncontract = \"service-manager\"\n"));
-    let data = place.folder.path().join("data");
+    workspace.write("eigenshift.toml", &format!("{text}\n[[avs.transactions]]\ncontract = \"service-manager\"\n"));
+    let data = workspace.folder.path().join("data");
     private_folder(&data);
     std::os::unix::fs::symlink(compiled(), data.join("plugins")).unwrap();
-    let log = place.folder.path().join("log");
-    let node = Running::start(&mut eigenshift(place.folder.path(), ["run", "--bootstrap", "squares"]), &log);
+    let log = workspace.folder.path().join("log");
+    let node = Running::start(&mut eigenshift(workspace.folder.path(), ["run", "--bootstrap", "squares"]), &log);
     let start = std::time::Instant::now();
-    while !place.run(&["status", "--quorums", "1"]).good().ends_with("nothing is missing\n") {
+    while !workspace.run(&["status", "--quorums", "1"]).success().ends_with("nothing is missing\n") {
         assert!(start.elapsed() < TIMEOUT, "{}", std::fs::read_to_string(&log).unwrap());
     }
     drop(node);
@@ -332,11 +332,11 @@ async fn an_operator_that_must_wait_for_eigenlayer_learns_until_when() {
         mine(block - now).await;
     };
     wait("EigenLayer lets the operator allocate stake from block ").await;
-    let said = run(&["register"]).good();
+    let said = run(&["register"]).success();
     assert!(said.contains("allocate stake to the AVS: done"), "{said}");
-    run(&["deregister"]).good();
+    run(&["deregister"]).success();
     wait("the operator can join the operator set that it has left from block ").await;
-    assert!(run(&["register"]).good().ends_with("The operator is registered.\n"));
+    assert!(run(&["register"]).success().ends_with("The operator is registered.\n"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -359,78 +359,78 @@ async fn an_operator_joins_an_operator_set_and_sees_when_it_is_in_the_operator_t
     );
     write(folder.path(), "eigenshift.toml", &config(node.url(), set.avs, &registry, 8101));
     write_keys(folder.path());
-    assert!(run(&["status"]).good().contains("to do: become an operator of EigenLayer"));
-    let said = run(&["register"]).good();
+    assert!(run(&["status"]).success().contains("to do: become an operator of EigenLayer"));
+    let said = run(&["register"]).success();
     for step in ["become an operator", "register the BLS key", "allocate stake", "register with the AVS"] {
         assert!(said.contains(step), "{step}: {said}");
     }
-    assert_eq!(run(&["register"]).good(), "The operator is registered.\n");
-    let said = run(&["status"]).good();
+    assert_eq!(run(&["register"]).success(), "The operator is registered.\n");
+    let said = run(&["status"]).success();
     assert!(said.contains("member of operator set 5  yes") && said.contains("has no operator table yet"), "{said}");
 
     // EigenLayer signs the tables of both sets, and brings only the other one.
     let other = source.create_set(&deployer, verifier, 6, vec![source.core.strategy], 3600).await;
     transport(&chain, &[other], &[(&owner, verifier)]).await;
-    assert!(run(&["status"]).good().contains("has no operator table yet"));
+    assert!(run(&["status"]).success().contains("has no operator table yet"));
     for command in page_commands("## With an operator set", "\n## ") {
-        let said = run(&command.split(' ').collect::<Vec<_>>()).good();
+        let said = run(&command.split(' ').collect::<Vec<_>>()).success();
         assert!(said.contains("transport the operator table: done"), "{said}");
     }
-    assert_eq!(run(&["update-table"]).good(), "The AVS's chain has the newest operator table.\n");
-    let said = run(&["status"]).good();
+    assert_eq!(run(&["update-table"]).success(), "The AVS's chain has the newest operator table.\n");
+    let said = run(&["status"]).success();
     assert!(said.contains("newest operator table  0 hours old, valid\noperator in that table  yes"), "{said}");
     let refused = run(&["deregister", "--quorums", "5"]).refused();
     assert!(refused.contains("omit --quorums") && !refused.contains("warning"), "{refused}");
-    assert!(run(&["deregister"]).good().contains("leave the AVS: done"));
-    assert!(run(&["status"]).good().contains("member of operator set 5  no"));
+    assert!(run(&["deregister"]).success().contains("leave the AVS: done"));
+    assert!(run(&["status"]).success().contains("member of operator set 5  no"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_names_the_account_that_sends_its_transactions() {
-    let place = Place::new().await;
-    place.deposit(100).await;
-    place.run(&["register"]).good();
+    let workspace = Workspace::new().await;
+    workspace.deposit(100).await;
+    workspace.run(&["register"]).success();
     let owner = Wallet::from_bytes(&[1; 32]).unwrap();
-    let arguments = (place.avs.coordinator, place.avs.task_manager).abi_encode_params();
-    let forwarder = setup(&place.chain, &place.env, &owner).deploy(FORWARDER, &arguments).await.unwrap().to_string();
+    let arguments = (workspace.avs.coordinator, workspace.avs.task_manager).abi_encode_params();
+    let forwarder = setup(&workspace.chain, &workspace.env, &owner).deploy(FORWARDER, &arguments).await.unwrap().to_string();
     let naming = ["name-sender", "--contract", &forwarder];
-    assert!(place.run(&naming).err.contains("set sender-key"));
-    place.write("sender.key", &"05".repeat(32));
-    place.write("eigenshift.toml", &place.config(8101).replace("bls-key", "sender-key = \"sender.key\"\nbls-key"));
+    assert!(workspace.run(&naming).err.contains("set sender-key"));
+    workspace.write("sender.key", &"05".repeat(32));
+    workspace.write("eigenshift.toml", &workspace.config(8101).replace("bls-key", "sender-key = \"sender.key\"\nbls-key"));
     assert!(
-        place.run(&["name-sender"]).err.contains("choose another --contract"),
+        workspace.run(&["name-sender"]).err.contains("choose another --contract"),
         "the service manager knows no accounts"
     );
-    assert!(place.run(&naming).good().contains("name the account in sender-key: done"));
-    assert_eq!(place.run(&naming).good(), "The contract knows the account.\n");
+    assert!(workspace.run(&naming).success().contains("name the account in sender-key: done"));
+    assert_eq!(workspace.run(&naming).success(), "The contract knows the account.\n");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_the_key_transactions_are_printed_or_written_for_a_safe() {
-    let place = Place::new().await;
-    let folder = place.folder.path();
-    let account = place.operator.address();
-    let rpc = place.node.url().replace("://", "://user:key-of-the-endpoint@");
-    place.write("eigenshift.toml", &middleware_config(&rpc, &place.avs, 8101));
+    let workspace = Workspace::new().await;
+    let folder = workspace.folder.path();
+    let account = workspace.operator.address();
+    let rpc = workspace.node.url().replace("://", "://user:key-of-the-endpoint@");
+    workspace.write("eigenshift.toml", &middleware_config(&rpc, &workspace.avs, 8101));
     take_key_away(folder, account, "sender-key = \"sender.key\"");
-    let wallet = setup(&place.chain, &place.env, &place.operator);
+    let wallet = setup(&workspace.chain, &workspace.env, &workspace.operator);
 
-    let said = place.run(&["register", "--dry-run"]).good();
+    let said = workspace.run(&["register", "--dry-run"]).success();
     assert!(said.contains(&format!("--from {account} --chain 31337")) && !said.contains("key-of-the"), "{said}");
     wallet.run(&printed(&said)[0]).await.unwrap();
     // Nobody is asked to sign a transaction that reverts.
-    let said = place.run(&["register"]).refused();
+    let said = workspace.run(&["register"]).refused();
     assert!(said.contains("quorum 0 needs a stake of 10"), "{said}");
 
-    place.deposit(100).await;
-    assert!(place.run(&["register", "--safe", "bls.key"]).refused().contains("choose another name"));
+    workspace.deposit(100).await;
+    assert!(workspace.run(&["register", "--safe", "bls.key"]).refused().contains("choose another name"));
     for (words, registered) in [(vec!["register", "--dry-run"], "yes"), (vec!["deregister"], "no")] {
-        place.run(&[words, vec!["--safe", "batch.json"]].concat()).good();
+        workspace.run(&[words, vec!["--safe", "batch.json"]].concat()).success();
         let batch: Value = serde_json::from_slice(&std::fs::read(folder.join("batch.json")).unwrap()).unwrap();
         let field = |name: &str| batch["transactions"][0][name].as_str().unwrap().to_owned();
         assert!(batch["chainId"] == "31337" && field("value") == "0", "{batch}");
         wallet.send(field("to").parse().unwrap(), field("data").parse::<Bytes>().unwrap()).await.unwrap();
-        assert!(place.run(&["status"]).good().contains(&format!("registered with the AVS  {registered}")));
+        assert!(workspace.run(&["status"]).success().contains(&format!("registered with the AVS  {registered}")));
     }
 }
 
@@ -464,17 +464,17 @@ async fn without_the_key_the_sender_can_bring_the_operator_table() {
     let sender = Wallet::from_bytes(&[5; 32]).unwrap().address();
     anvil::fund(&chain, &[sender], U256::from(10_u64.pow(18))).await.unwrap();
     configure(&format!("sender = \"{sender}\"\nsender-signer = \"http://{}\"", dead.local_addr().unwrap()));
-    while let Some(request) = printed(&run(&["register", "--dry-run"]).good()).pop() {
+    while let Some(request) = printed(&run(&["register", "--dry-run"]).success()).pop() {
         wallet.run(&request).await.unwrap();
     }
     let other = source.create_set(&deployer, verifier, 6, vec![source.core.strategy], 3600).await;
     transport(&chain, &[other], &[(&owner, verifier)]).await;
 
-    assert_eq!(printed(&run(&["update-table"]).good()).len(), 1);
+    assert_eq!(printed(&run(&["update-table"]).success()).len(), 1);
     let said = run(&["update-table", "--from-sender"]).refused();
     assert!(said.contains("web3signer at http://127.0.0.1:") && said.contains("cannot be reached"), "{said}");
     configure("sender-key = \"sender.key\"");
     write(folder.path(), "sender.key", &"05".repeat(32));
-    assert!(run(&["update-table", "--from-sender"]).good().contains("transport the operator table: done"));
-    assert!(run(&["status"]).good().contains("operator in that table  yes"));
+    assert!(run(&["update-table", "--from-sender"]).success().contains("transport the operator table: done"));
+    assert!(run(&["status"]).success().contains("operator in that table  yes"));
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use eigenshift_testing::process::alone;
 
 use crate::cluster::Cluster;
-use crate::nodes::{OPERATORS, Place};
+use crate::nodes::{OPERATORS, Workspace};
 
 const HIDDEN: [usize; 2] = [3, 4];
 
@@ -13,27 +13,27 @@ const HIDDEN: [usize; 2] = [3, 4];
 #[ignore = "long-running: `cargo xtask test long`"]
 async fn long_operators_with_outbound_only_join_sign_and_restart_without_a_raft_listener() {
     let _alone = alone();
-    let place = Place::new().await;
+    let workspace = Workspace::new().await;
     for number in HIDDEN {
-        place.edit(number, |config| {
+        workspace.edit(number, |config| {
             let node = config["node"].as_table_mut().unwrap();
             node.remove("raft");
             node.remove("raft-url");
             node.insert("outbound-only".to_owned(), true.into());
         });
     }
-    let operators = (1..=OPERATORS).map(|number| (number, place.start(number))).collect();
+    let operators = (1..=OPERATORS).map(|number| (number, workspace.start(number))).collect();
     let mut numbers = BTreeMap::new();
     for number in 1..=OPERATORS {
         let probe = async || {
-            let status = place.status(number).await?;
+            let status = workspace.status(number).await?;
             let voters = status.members.iter().filter(|member| member.voter).count();
             let hidden = status.members.iter().filter(|member| member.is_outbound_only() && !member.voter).count();
             (voters == 2 && hidden == 2).then_some(status.node)
         };
-        numbers.insert(place.until(&format!("operator {number} sees all members"), probe).await, number);
+        numbers.insert(workspace.until(&format!("operator {number} sees all members"), probe).await, number);
     }
-    let mut cluster = Cluster { place, operators, numbers, asked: 0 };
+    let mut cluster = Cluster { workspace, operators, numbers, asked: 0 };
     for number in HIDDEN {
         assert_eq!(cluster.operators.remove(&number).unwrap().stop(), Some(0));
         cluster.restart(number).await;

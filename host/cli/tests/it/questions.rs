@@ -13,7 +13,7 @@ use eigenshift_testing::{components, root};
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
-use crate::nodes::{OPERATORS, Place};
+use crate::nodes::{OPERATORS, Workspace};
 
 const ALL: [usize; OPERATORS] = [1, 2, 3, 4];
 /// Questions in one transaction. They take about 14 million gas.
@@ -30,40 +30,40 @@ struct Squares {
 
 impl Squares {
     async fn start(settings: &str) -> Self {
-        Self::start_at(Place::new().await, settings).await
+        Self::start_at(Workspace::new().await, settings).await
     }
 
     async fn optimised() -> Self {
         // Anvil keeps the states of about 4,000 blocks, and a flood's last question needs that of its own block.
-        let mut place = Place::with_block_interval(Duration::from_secs(1)).await;
-        place.program = std::env::var_os("EIGENSHIFT_OPTIMISED").expect("run `cargo xtask test timing`").into();
-        Self::start_at(place, "").await
+        let mut workspace = Workspace::with_block_interval(Duration::from_secs(1)).await;
+        workspace.program = std::env::var_os("EIGENSHIFT_OPTIMISED").expect("run `cargo xtask test timing`").into();
+        Self::start_at(workspace, "").await
     }
 
-    async fn start_at(place: Place, settings: &str) -> Self {
+    async fn start_at(workspace: Workspace, settings: &str) -> Self {
         let code = std::fs::read_to_string(root().join("plugins/onchain-squares/contracts/out/Squares.json")).unwrap();
         let owner = development_wallet().unwrap();
         let contract =
-            setup(&place.chain, &place.env, &owner).deploy(&code, place.registry.into_word().as_slice()).await.unwrap();
+            setup(&workspace.chain, &workspace.env, &owner).deploy(&code, workspace.registry.into_word().as_slice()).await.unwrap();
         let mut manifest: toml::Table =
             std::fs::read_to_string(components().join("onchain-squares.avs.toml")).unwrap().parse().unwrap();
         // Only the test asks.
         manifest.remove("trigger");
-        let path = place.folder.path().join("squares.toml");
+        let path = workspace.folder.path().join("squares.toml");
         std::fs::write(&path, manifest.to_string()).unwrap();
         for number in ALL {
-            place.set(number, "service-manager", contract.to_string());
-            place.set(number, "component", components().join("onchain-squares.wasm").to_str().unwrap());
-            place.set(number, "manifest", path.to_str().unwrap());
-            place.set(number, "max-spending-per-day", "1000 ether");
-            place.edit(number, |config| drop(config["avs"][0].as_table_mut().unwrap().remove("secrets")));
+            workspace.set(number, "service-manager", contract.to_string());
+            workspace.set(number, "component", components().join("onchain-squares.wasm").to_str().unwrap());
+            workspace.set(number, "manifest", path.to_str().unwrap());
+            workspace.set(number, "max-spending-per-day", "1000 ether");
+            workspace.edit(number, |config| drop(config["avs"][0].as_table_mut().unwrap().remove("secrets")));
         }
-        place.set(1, "cluster", settings.parse::<toml::Table>().unwrap());
-        Self { cluster: Cluster::start_at(place).await, contract, asked: 0, answers: BTreeMap::new(), next_block: 0 }
+        workspace.set(1, "cluster", settings.parse::<toml::Table>().unwrap());
+        Self { cluster: Cluster::start_at(workspace).await, contract, asked: 0, answers: BTreeMap::new(), next_block: 0 }
     }
 
     async fn rpc(&self, method: &'static str, parameters: Value) -> Value {
-        self.cluster.place.chain.raw_request(method, parameters).await.unwrap()
+        self.cluster.workspace.chain.raw_request(method, parameters).await.unwrap()
     }
 
     /// Asks so many questions, with creation code that calls `ask` in a loop.
@@ -71,7 +71,7 @@ impl Squares {
         let selector = hex::encode(&keccak256("ask(uint256)")[..4]);
         let from = development_wallet().unwrap().address();
         // Anvil can choose a used nonce while it mines a block.
-        let next_nonce = self.cluster.place.chain.pending_count(from).await.unwrap();
+        let next_nonce = self.cluster.workspace.chain.pending_count(from).await.unwrap();
         for (first, nonce) in (0..count).step_by(PER_TRANSACTION).zip(next_nonce..) {
             let many = PER_TRANSACTION.min(count - first);
             let to = hex::encode(self.contract);
@@ -88,22 +88,22 @@ impl Squares {
 
     /// Waits until each question has its answer. It fails only if no further answer comes for a long time.
     async fn until_all_answered(&mut self) {
-        let Self { cluster: Cluster { place, .. }, contract, asked, answers, next_block } = self;
+        let Self { cluster: Cluster { workspace, .. }, contract, asked, answers, next_block } = self;
         while answers.len() < *asked {
             let what = format!("more than {} of {asked} questions are answered", answers.len());
             let more = async || {
-                let to = place.chain.head().await.unwrap().block.number;
+                let to = workspace.chain.head().await.unwrap().block.number;
                 let filter = LogFilter {
                     address: *contract,
                     topics0: vec![keccak256("Answered(uint32,uint256)")],
                     from: *next_block,
                     to,
                 };
-                let events = if *next_block <= to { place.chain.logs(&filter).await.unwrap() } else { Vec::new() };
+                let events = if *next_block <= to { workspace.chain.logs(&filter).await.unwrap() } else { Vec::new() };
                 *next_block = to + 1;
                 Some(events).filter(|events| !events.is_empty())
             };
-            for event in place.until(&what, more).await {
+            for event in workspace.until(&what, more).await {
                 *answers.entry(U256::from_be_bytes(event.topics[1].0).to()).or_default() += 1;
             }
         }
@@ -114,7 +114,7 @@ impl Squares {
     fn check_audit_trails(&self) {
         let mut transactions = 0;
         for number in ALL {
-            let lines = self.cluster.place.audit(number);
+            let lines = self.cluster.workspace.audit(number);
             let mut signed = BTreeMap::new();
             for line in lines.iter().filter(|line| line["event"] == "signature") {
                 let first = signed.entry(line["task"].to_string()).or_insert(&line["digest"]);
@@ -128,7 +128,7 @@ impl Squares {
     }
 
     async fn set_balances(&self, wei: &str) {
-        for member in self.cluster.place.status(1).await.unwrap().members {
+        for member in self.cluster.workspace.status(1).await.unwrap().members {
             self.rpc("anvil_setBalance", json!([member.operator, wei])).await;
         }
     }
@@ -151,22 +151,22 @@ async fn long_questions_wait_visibly_while_operators_have_no_ether_and_are_then_
     let mut squares = Squares::start("expiry = \"5s\"\ndeadline = \"1h\"").await;
     squares.set_balances("0x0").await;
     squares.ask(3).await;
-    let place = &squares.cluster.place;
+    let workspace = &squares.cluster.workspace;
     for number in ALL {
         let all_wait = async || {
-            place.status(number).await.filter(|status| status.questions.open == 3 && status.questions.waiting > 0)
+            workspace.status(number).await.filter(|status| status.questions.open == 3 && status.questions.waiting > 0)
         };
-        place.until(&format!("operator {number} shows the questions"), all_wait).await;
+        workspace.until(&format!("operator {number} shows the questions"), all_wait).await;
     }
-    let said = place.command(2, &["status"]).good();
+    let said = workspace.command(2, &["status"]).success();
     assert!(said.contains("questions: 3 open") && said.contains("no transaction could be sent"), "{said}");
     let is_shown = |page: &String| page.contains("eigenshift_questions_open{avs=\"price-oracle\"} 3");
-    place.until("the gauge shows them", async || place.page(3, "/metrics").await.filter(is_shown)).await;
-    assert!(place.command(2, &["task", "questions"]).good().contains("task 0"));
-    assert!(place.command(2, &["task", "abandon", "0"]).good().contains("2 more of the voters"));
-    assert!(place.command(2, &["task", "retry", "1:1"]).refused().contains("no such question is waiting"));
+    workspace.until("the gauge shows them", async || workspace.page(3, "/metrics").await.filter(is_shown)).await;
+    assert!(workspace.command(2, &["task", "questions"]).success().contains("task 0"));
+    assert!(workspace.command(2, &["task", "abandon", "0"]).success().contains("2 more of the voters"));
+    assert!(workspace.command(2, &["task", "retry", "1:1"]).refused().contains("no such question is waiting"));
     squares.set_balances("0x56bc75e2d63100000").await;
-    assert!(squares.cluster.place.command(3, &["task", "retry"]).good().contains("due now"));
+    assert!(squares.cluster.workspace.command(3, &["task", "retry"]).success().contains("due now"));
     squares.until_all_answered().await;
     squares.check_audit_trails();
 }
@@ -200,25 +200,25 @@ async fn long_a_survivor_recovers_as_the_page_says_and_each_question_is_answered
     squares.ask(2).await;
     squares.until_all_answered().await;
     for number in ALL {
-        let place = &squares.cluster.place;
-        let has_ended = async || place.status(number).await.filter(|status| status.ended_tasks == 2);
-        place.until("the ledger has both answers", has_ended).await;
+        let workspace = &squares.cluster.workspace;
+        let has_ended = async || workspace.status(number).await.filter(|status| status.ended_tasks == 2);
+        workspace.until("the ledger has both answers", has_ended).await;
     }
-    let refused = squares.cluster.place.command(3, &["cluster", "recover", "--bootstrap"]).refused();
+    let refused = squares.cluster.workspace.command(3, &["cluster", "recover", "--bootstrap"]).refused();
     assert!(refused.contains("has not lost its majority"), "{refused}");
     // Three operators lose their disks, and one of them gets its own back.
     for number in [1, 2, 4] {
         squares.cluster.operators.remove(&number).unwrap().kill();
     }
-    [1, 2].into_iter().for_each(|number| squares.cluster.place.lose_disk(number));
+    [1, 2].into_iter().for_each(|number| squares.cluster.workspace.lose_disk(number));
     squares.ask(2).await;
-    let Cluster { place, operators, .. } = &mut squares.cluster;
-    operators.insert(4, place.start(4));
+    let Cluster { workspace, operators, .. } = &mut squares.cluster;
+    operators.insert(4, workspace.start(4));
     let mut applied = Vec::new();
     for number in [3, 4] {
         let has_no_leader =
-            async || place.status(number).await.filter(|status| status.leader.is_none() && status.members.len() == 4);
-        applied.push((place.until("nobody leads", has_no_leader).await.applied, number));
+            async || workspace.status(number).await.filter(|status| status.leader.is_none() && status.members.len() == 4);
+        applied.push((workspace.until("nobody leads", has_no_leader).await.applied, number));
     }
     applied.sort_unstable();
     let other = applied[0].1;
@@ -228,24 +228,24 @@ async fn long_a_survivor_recovers_as_the_page_says_and_each_question_is_answered
     let mut run = |number: usize, command: &'static str, url: &str, id: &str| {
         done.insert(command.to_owned());
         let line = command.replace("URL", url).replace("ID", id);
-        place.command(number, &line.split(' ').skip(1).collect::<Vec<_>>())
+        workspace.command(number, &line.split(' ').skip(1).collect::<Vec<_>>())
     };
-    assert!(run(bootstrap_node, "eigenshift status", "", "").good().contains("there is no leader"));
+    assert!(run(bootstrap_node, "eigenshift status", "", "").success().contains("there is no leader"));
     let dry_run = async || {
         Some(run(bootstrap_node, "eigenshift cluster recover --bootstrap --dry-run", "", ""))
             .filter(|said| said.out.contains("open questions: 2."))
     };
-    place.until("the open questions are listed", dry_run).await;
-    let said = run(bootstrap_node, "eigenshift cluster recover --bootstrap", "", "").good();
-    let url = place.url(bootstrap_node);
+    workspace.until("the open questions are listed", dry_run).await;
+    let said = run(bootstrap_node, "eigenshift cluster recover --bootstrap", "", "").success();
+    let url = workspace.url(bootstrap_node);
     let id = said.split_once("--cluster-id ").unwrap().1[..66].to_owned();
     assert!(said.contains(&url) && said.contains("epoch 1"), "{said}");
-    let said = run(other, "eigenshift cluster recover --join URL --cluster-id ID", &url, &id).good();
+    let said = run(other, "eigenshift cluster recover --join URL --cluster-id ID", &url, &id).success();
     assert!(said.contains(&id), "{said}");
     for number in [1, 2] {
-        place.set(number, "join", vec![url.clone()]);
-        place.set(number, "cluster-id", id.clone());
-        operators.insert(number, place.start(number));
+        workspace.set(number, "join", vec![url.clone()]);
+        workspace.set(number, "cluster-id", id.clone());
+        operators.insert(number, workspace.start(number));
     }
     let page = std::fs::read_to_string(root().join("docs/lost-majority.md")).unwrap();
     let blocks = markdown::blocks(&page).into_iter().filter(|block| block.info == "sh");
@@ -254,7 +254,7 @@ async fn long_a_survivor_recovers_as_the_page_says_and_each_question_is_answered
     squares.ask(1).await;
     squares.until_all_answered().await;
     squares.check_audit_trails();
-    let tasks = squares.cluster.place.tasks(bootstrap_node).await.unwrap();
+    let tasks = squares.cluster.workspace.tasks(bootstrap_node).await.unwrap();
     assert!(tasks.iter().all(|task| task.index >= 2), "an answered question has a task again: {tasks:?}");
 }
 
@@ -263,27 +263,27 @@ async fn long_a_survivor_recovers_as_the_page_says_and_each_question_is_answered
 async fn long_a_successor_beside_the_living_cluster_creates_no_task_and_its_node_can_go_back() {
     let _alone = alone();
     let mut squares = Squares::start("").await;
-    let Cluster { place, operators, .. } = &mut squares.cluster;
-    let old_id = place.status(4).await.unwrap().cluster_id.to_string();
+    let Cluster { workspace, operators, .. } = &mut squares.cluster;
+    let old_id = workspace.status(4).await.unwrap().cluster_id.to_string();
     for number in [1, 2, 3] {
         operators.remove(&number).unwrap().kill();
     }
     let recover =
-        async || Some(place.command(4, &["cluster", "recover", "--bootstrap"])).filter(|said| said.out.contains("epoch 1"));
-    place.until("operator 4 bootstraps a successor", recover).await;
+        async || Some(workspace.command(4, &["cluster", "recover", "--bootstrap"])).filter(|said| said.out.contains("epoch 1"));
+    workspace.until("operator 4 bootstraps a successor", recover).await;
     for number in [1, 2, 3] {
-        operators.insert(number, place.start(number));
+        operators.insert(number, workspace.start(number));
     }
     squares.ask(2).await;
     squares.until_all_answered().await;
-    let place = &squares.cluster.place;
-    assert!(place.tasks(4).await.unwrap().is_empty());
+    let workspace = &squares.cluster.workspace;
+    assert!(workspace.tasks(4).await.unwrap().is_empty());
 
-    place.command(4, &["avs", "pause", "price-oracle"]).good();
-    place.command(4, &["avs", "remove", "price-oracle", "--force"]).good();
-    place.set(4, "cluster-id", old_id);
-    place.command(4, &["avs", "add", "price-oracle"]).good();
-    let is_back = async || place.status(4).await.filter(|status| status.members.len() == 4 && status.ended_tasks == 2);
-    place.until("operator 4 is back", is_back).await;
+    workspace.command(4, &["avs", "pause", "price-oracle"]).success();
+    workspace.command(4, &["avs", "remove", "price-oracle", "--force"]).success();
+    workspace.set(4, "cluster-id", old_id);
+    workspace.command(4, &["avs", "add", "price-oracle"]).success();
+    let is_back = async || workspace.status(4).await.filter(|status| status.members.len() == 4 && status.ended_tasks == 2);
+    workspace.until("operator 4 is back", is_back).await;
     squares.check_audit_trails();
 }

@@ -6,29 +6,29 @@ use eigenshift_testing::components;
 use eigenshift_testing::process::alone;
 
 use crate::cluster::Cluster;
-use crate::nodes::{OPERATORS, Place};
+use crate::nodes::{OPERATORS, Workspace};
 use crate::program::eigenshift;
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long-running: `cargo xtask test long`"]
 async fn long_a_bootstrap_node_on_the_usual_port_leads_and_commands_say_what_one_member_cannot_do() {
     let _alone = alone();
-    let place = Place::new().await;
-    place.edit(1, |config| config["node"]["raft-url"] = "https://127.4.4.3".into());
-    let _bootstrap_node = place.start(1);
-    place
-        .until("the bootstrap node leads", async || place.status(1).await.filter(|it| it.leader == Some(it.node)))
+    let workspace = Workspace::new().await;
+    workspace.edit(1, |config| config["node"]["raft-url"] = "https://127.4.4.3".into());
+    let _bootstrap_node = workspace.start(1);
+    workspace
+        .until("the bootstrap node leads", async || workspace.status(1).await.filter(|it| it.leader == Some(it.node)))
         .await;
-    let refused = place.command(1, &["cluster", "rotate"]).refused();
+    let refused = workspace.command(1, &["cluster", "rotate"]).refused();
     assert!(refused.contains("no other member can take over"), "{refused}");
 
     // As `eigenshift status | head -0` does.
     for words in [&["status"][..], &["avs", "list"], &["plugin", "list"]] {
-        assert!(!place.command(1, words).good().is_empty());
+        assert!(!workspace.command(1, words).success().is_empty());
         let (reader, writer) = std::io::pipe().unwrap();
         drop(reader);
-        let mut command = eigenshift(place.folder.path(), words);
-        let ended = command.arg("--config").arg(place.config(1)).stdout(writer).stderr(Stdio::piped()).output();
+        let mut command = eigenshift(workspace.folder.path(), words);
+        let ended = command.arg("--config").arg(workspace.config(1)).stdout(writer).stderr(Stdio::piped()).output();
         assert_eq!(String::from_utf8(ended.unwrap().stderr).unwrap(), "", "{words:?}");
     }
 }
@@ -36,21 +36,21 @@ async fn long_a_bootstrap_node_on_the_usual_port_leads_and_commands_say_what_one
 #[tokio::test(flavor = "multi_thread")]
 async fn a_typed_number_is_encoded_as_the_plugin_says_and_what_it_cannot_read_makes_no_task() {
     let _alone = alone();
-    let place = Place::new().await;
+    let workspace = Workspace::new().await;
     let file = |ending: &str| format!("{}/incredible-squaring.{ending}", components().display());
     for number in 1..=OPERATORS {
-        place.set(number, "component", file("wasm"));
-        place.set(number, "manifest", file("avs.toml"));
-        place.set(number, "secrets", toml::Table::new());
+        workspace.set(number, "component", file("wasm"));
+        workspace.set(number, "manifest", file("avs.toml"));
+        workspace.set(number, "secrets", toml::Table::new());
     }
-    let cluster = Cluster::start_at(place).await;
-    let send = |text| cluster.place.command(2, &["task", "send", text, "--wait"]);
+    let cluster = Cluster::start_at(workspace).await;
+    let send = |text| cluster.workspace.command(2, &["task", "send", text, "--wait"]);
     for (text, why) in [("twelve", "write (uint256 numberToBeSquared)"), ("0x", "uint256 numberToBeSquared")] {
         let refused = send(text).refused();
         assert!(refused.contains(why), "{refused}");
     }
     for (text, task) in [("12", "task 0\n"), ("0x0c", "task 1\n")] {
-        let said = send(text).good();
+        let said = send(text).success();
         assert!(said.starts_with(task) && said.contains("numberSquared 144"), "{said}");
     }
 }

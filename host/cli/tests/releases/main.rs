@@ -1,4 +1,4 @@
-//! What a release stored and answered is still good.
+//! What a release stored and answered is still valid.
 //!
 //! `cargo xtask freeze` writes the files in `testing/releases` with the ignored tests here, and with the release's program.
 #![allow(
@@ -53,16 +53,16 @@ async fn bootstrap(program: &Path, release: Release, folder: &Path, chain: &Chai
         node.set_ledger_version(2);
     }
     if release != V0_1 {
-        node.sign_statement();
+        node.authorize_join();
     }
     node.start(&["--found", "price-oracle"]).await;
     node.answer("request-0").await;
     if release != V0_1 {
-        node.command(&["cluster", "upgrade"]).good();
+        node.command(&["cluster", "upgrade"]).success();
         node.until("the ledger version rises", |node| (node.status()["settings"]["ledger_version"] == 3).then_some(()))
             .await;
         // The cooldown after the upgrade keeps this proposal open.
-        node.command(&["cluster", "set", "expiry=5m"]).good();
+        node.command(&["cluster", "set", "expiry=5m"]).success();
         node.until("the proposal is shown", proposal).await;
     }
     node
@@ -168,9 +168,9 @@ async fn goes_on(release: Release, archive: &str) {
         assert!(includes(&now, &before), "{now:#}\n{before:#}");
         assert_eq!(now["settings"]["ledger_version"], 3);
         assert!(now["observations"].as_array().unwrap().iter().all(|task| task[0]["value"].is_string()), "{now:#}");
-        // The node has another port now. Without the operator's key, its membership still rests on the statement.
-        let statement = read_json(&folder.join("join.json"));
-        assert_eq!(node.status()["members"][0]["http_url"], statement["message"]["httpUrl"]);
+        // The node has another port now. Without the operator's key, its membership still rests on the join authorization.
+        let authorization = read_json(&folder.join("join.json"));
+        assert_eq!(node.status()["members"][0]["http_url"], authorization["message"]["httpUrl"]);
     }
     node.stop();
 }
@@ -245,10 +245,10 @@ fn check_configuration(path: &Path) -> Finished {
     finish(check.arg(path), COMMAND_TIMEOUT)
 }
 
-/// The configuration has every key of the release. Two values were called good, although one is mistyped, and no node took the
+/// The configuration has every key of the release. Two values were accepted, although one is mistyped, and no node took the
 /// plugin with the other one.
 #[test]
-fn a_configuration_with_every_key_of_0_1_is_good() {
+fn a_configuration_with_every_key_of_0_1_is_valid_once_two_values_are_fixed() {
     let folder = tempfile::tempdir().unwrap();
     let path = copy_configuration(V0_1, folder.path());
     let said = check_configuration(&path).refused();
@@ -257,14 +257,14 @@ fn a_configuration_with_every_key_of_0_1_is_good() {
     let text = std::fs::read_to_string(&path).unwrap();
     let text = text.replace("7F9C33", "7f9C33").replace("max-value = \"0.1 ether\"", "max-value = \"0.5 ether\"");
     std::fs::write(&path, text).unwrap();
-    assert_eq!(check_configuration(&path).good(), "The configuration is valid.\n");
+    assert_eq!(check_configuration(&path).success(), "The configuration is valid.\n");
 }
 
 #[test]
 fn a_configuration_with_every_key_of_0_2_is_valid() {
     let folder = tempfile::tempdir().unwrap();
     let path = copy_configuration(V0_2, folder.path());
-    assert_eq!(check_configuration(&path).good(), "The configuration is valid.\n");
+    assert_eq!(check_configuration(&path).success(), "The configuration is valid.\n");
 }
 
 /// The folders of a release's plugins.
@@ -277,7 +277,7 @@ fn plugins(release: Release) -> Vec<PathBuf> {
 
 /// Runs a plugin's recorded tasks. Returns what is printed about them, without the time that each took: the answers and the fuel.
 fn tested(program: &Path, plugin: &Path) -> String {
-    let said = finish(&mut of_release(program, plugin, ["plugin", "test"]), COMMAND_TIMEOUT).good();
+    let said = finish(&mut of_release(program, plugin, ["plugin", "test"]), COMMAND_TIMEOUT).success();
     let lines = said.lines().map(|line| line.rsplit_once("  memory ").map_or(line, |(line, _)| line));
     lines.map(|line| format!("{line}\n")).collect()
 }
@@ -323,7 +323,7 @@ fn leaves_new_projects() {
     let folder = tempfile::tempdir().unwrap();
     for (path, language, template) in PROJECTS {
         let new = ["plugin", "new", "my-avs", "--lang", language, "--template", template, "--path", path];
-        finish(&mut of_release(&releases::program("eigenshift"), folder.path(), new), COMMAND_TIMEOUT).good();
+        finish(&mut of_release(&releases::program("eigenshift"), folder.path(), new), COMMAND_TIMEOUT).success();
     }
     pack(folder.path(), &PROJECTS.map(|(path, ..)| path), &Release::selected().frozen().join("projects.tar.gz"));
 }

@@ -1,5 +1,7 @@
 //! One operator's node with the example's plugin, and its chain.
 //!
+//! The commands have their old names, because the same code runs the programs of earlier releases.
+//!
 //! The node uses what its release has. From 0.2 on, its plugin observes, and the operator's key is not on the node.
 
 use std::io::{Read, Write};
@@ -47,7 +49,7 @@ impl Chain {
     pub async fn new(program: &Path) -> Self {
         let chain = Self::start().await;
         let develop = ["develop", "--rpc", chain.anvil.url(), "--keys", "examples/price-oracle/keys"];
-        finish(&mut of_release(program, &root(), develop), TIMEOUT).good();
+        finish(&mut of_release(program, &root(), develop), TIMEOUT).success();
         chain.leave_stake_only_to_the_first().await;
         chain
     }
@@ -174,12 +176,12 @@ impl Node {
         finish(&mut of_release(&self.program, &self.folder, words), TIMEOUT)
     }
 
-    /// Writes `join.json`, the statement with which the node bootstraps its cluster.
-    pub fn sign_statement(&self) {
-        let said = self.command(&["operator", "statement", "join.json", "--found"]).good();
+    /// Writes `join.json`, the join authorization with which the node bootstraps its cluster.
+    pub fn authorize_join(&self) {
+        let said = self.command(&["operator", "statement", "join.json", "--found"]).success();
         let hash: B256 = said.split_once("signing hash  ").unwrap().1[..66].parse().unwrap();
         let signature = operator().sign_hash(hash).unwrap().to_string();
-        self.command(&["operator", "statement", "join.json", "--signature", &signature]).good();
+        self.command(&["operator", "statement", "join.json", "--signature", &signature]).success();
     }
 
     /// Starts the node, and waits until it leads.
