@@ -17,9 +17,7 @@ use std::time::{Duration, Instant};
 
 use eigenshift_aggregation::core::{Admission, Core};
 use eigenshift_aggregation::operators::assemble;
-use eigenshift_aggregation::{
-    Event, Expiry, Handle, Operators, Options, Policy, Response, Service, TaskAggregation, batch,
-};
+use eigenshift_aggregation::{Event, Handle, Operators, Options, Policy, Response, Service, TaskAggregation, batch};
 use eigenshift_bls::any::{verify, verify_each};
 use eigenshift_bls::{Curve, PublicKey, SecretKey, Signature, bn254};
 use eigenshift_env::Env;
@@ -181,7 +179,6 @@ impl Cluster {
             operators: Arc::clone(&self.operators),
             quorums: Quorums { numbers: vec![0], thresholds: vec![threshold] },
             policy: Policy::AtQuorum,
-            expiry: Expiry::Never,
             max_keys: 1,
             certified: Vec::new(),
         }
@@ -207,7 +204,7 @@ fn certify(count: usize) -> f64 {
     let responses = cluster.responses(1);
     median(100, || {
         let mut core = Core::new(1);
-        core.open(cluster.task(1, 100), Duration::ZERO).unwrap();
+        core.open(cluster.task(1, 100)).unwrap();
         let ticket = |response: &Response| match core.admit(response) {
             Ok(Admission::Verify(ticket)) => *ticket,
             other => panic!("{other:?}"),

@@ -36,7 +36,7 @@
 //! # Not here
 //! - Responses to tasks that are not open yet, rate limits, senders' signatures, and the plugin's check of a payload:
 //!   `eigenshift-engine`.
-//! - The expiry of the ledger's tasks. The ledger decides it, and the engine calls [`service::Handle::close`].
+//! - Task expiry. The ledger decides it, and the engine calls [`service::Handle::close`].
 //! - Persistence of collected responses. Operators resend their responses to a new or restarted aggregator.
 
 pub mod batch;
@@ -60,4 +60,4 @@ pub use operators::Operators;
 pub use quorums::{QuorumStake, TaskQuorums};
 pub use response::{Accepted, Outcome, Response, ResponseError};
 pub use service::{Events, Handle, Options, Service};
-pub use task::{Event, Expiry, KeyProgress, KeyStage, Policy, TaskAggregation};
+pub use task::{Event, KeyProgress, KeyStage, Policy, TaskAggregation};

@@ -40,7 +40,7 @@ pub enum ResponseError {
     /// The aggregator does not collect responses for this task. The task has not started here yet, or it has ended.
     #[error("task {0} is not open on this aggregator: send the response again if the task has just started")]
     NotOpen(TaskIndex),
-    /// The response came after the task's expiry.
+    /// Reserved: no node returns this code. A response to an expired task is refused because the task is not open.
     #[error("task {0} has expired: answer the next task sooner")]
     Expired(TaskIndex),
     /// The signer was not registered at the task's block. Only operators in the task's operator set may sign.

@@ -13,7 +13,6 @@ pub struct TaskAggregation {
     pub operators: Arc<Operators>,
     pub quorums: Quorums,
     pub policy: Policy,
-    pub expiry: Expiry,
     /// Response keys that one operator may answer. The limit is per operator, so that an operator that invents keys
     /// takes no capacity from others.
     pub max_keys: usize,
@@ -44,28 +43,14 @@ impl Policy {
     }
 }
 
-/// When a task ends if nobody closes it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Expiry {
-    #[default]
-    Never,
-    /// This time after the task was opened.
-    After(Duration),
-    AtBlock(u64),
-}
-
 /// What the aggregator reports. Each key with a valid response gets one final event, `Certified` or `Expired`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     Certified(Certificate),
-    /// The task ended before any digest for this key reached the quorums. Keys without a valid response get no event.
+    /// The task was closed before any digest for this key reached the quorums. Keys without a valid response get no event.
     Expired {
         task: TaskIndex,
         key: ResponseKey,
-    },
-    /// The task expired. This event comes once, after the final events of the task's keys.
-    Ended {
-        task: TaskIndex,
     },
     /// An operator signed two digests for one key. Reported once per operator and key.
     Equivocation(Evidence),

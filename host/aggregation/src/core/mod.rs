@@ -14,7 +14,7 @@ mod key;
 mod task;
 
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use eigenshift_bls::{Curve, PublicKey, Signature};
@@ -117,28 +117,19 @@ pub enum Admission {
 
 /// The state machine.
 ///
-/// Invariants: a certified key stays certified while its task is open. `deadlines` and `blocks` have exactly the
-/// entries of the open tasks.
+/// Invariants: a certified key stays certified while its task is open. `deadlines` has one entry for each open task
+/// with a key in its window.
 #[derive(Debug)]
 pub struct Core {
     max_open_tasks: usize,
     generation: u64,
     tasks: BTreeMap<TaskIndex, Task>,
-    block: u64,
-    /// Expired tasks, each with the time at which it is forgotten, oldest first.
-    expired: VecDeque<(Duration, TaskIndex)>,
     /// Operators that sent a wrong signature recently, each with the number of valid responses that it must still send
     /// before it is trusted again. The number is never zero.
     suspects: BTreeMap<OperatorId, u32>,
     /// The next deadline of each task.
     deadlines: BTreeSet<(Duration, TaskIndex)>,
-    /// The blocks at which tasks expire.
-    blocks: BTreeSet<(u64, TaskIndex)>,
 }
-
-/// How long late responses to an expired task get [`ResponseError::Expired`]. Later they get
-/// [`ResponseError::NotOpen`].
-pub const REMEMBERED: Duration = Duration::from_secs(600);
 
 /// Valid responses that an operator must send after each wrong one before it is trusted again.
 const PROBATION: u32 = 8;
@@ -153,15 +144,12 @@ impl Core {
             max_open_tasks,
             generation: 0,
             tasks: BTreeMap::new(),
-            block: 0,
-            expired: VecDeque::new(),
             suspects: BTreeMap::new(),
             deadlines: BTreeSet::new(),
-            blocks: BTreeSet::new(),
         }
     }
 
-    pub fn open(&mut self, task: TaskAggregation, now: Duration) -> Result<(), Error> {
+    pub fn open(&mut self, task: TaskAggregation) -> Result<(), Error> {
         if self.tasks.contains_key(&task.task) {
             return Err(Error::AlreadyOpen { task: task.task });
         }
@@ -170,10 +158,7 @@ impl Core {
         }
         self.generation += 1;
         let index = task.task;
-        let task = Task::new(task, self.generation, now)?;
-        self.blocks.extend(task.end_block().map(|block| (block, index)));
-        self.tasks.insert(index, task);
-        self.schedule(index, None);
+        self.tasks.insert(index, Task::new(task, self.generation)?);
         Ok(())
     }
 
@@ -184,7 +169,7 @@ impl Core {
 
     /// Checks a response before its signature is decoded.
     pub fn precheck(&self, response: &Response) -> Result<Precheck, ResponseError> {
-        self.tasks.get(&response.task).ok_or_else(|| self.unknown(response.task))?.precheck(response)
+        self.tasks.get(&response.task).ok_or(ResponseError::NotOpen(response.task))?.precheck(response)
     }
 
     /// Checks everything about a response except the pairing. Decodes the signature on the calling thread.
@@ -197,7 +182,7 @@ impl Core {
 
     /// Checks everything about a response except the pairing.
     pub fn admit_decoded(&self, response: &Response, signature: Signature) -> Result<Admission, ResponseError> {
-        self.tasks.get(&response.task).ok_or_else(|| self.unknown(response.task))?.admit(response, signature)
+        self.tasks.get(&response.task).ok_or(ResponseError::NotOpen(response.task))?.admit(response, signature)
     }
 
     /// Returns whether a verdict on this response can change anything now: together with the `others` that wait for theirs, it
@@ -212,11 +197,6 @@ impl Core {
             task.incorrect(response.operator);
             self.suspect(response.operator);
         }
-    }
-
-    fn unknown(&self, task: TaskIndex) -> ResponseError {
-        let expired = self.expired.iter().any(|(_, expired)| *expired == task);
-        if expired { ResponseError::Expired(task) } else { ResponseError::NotOpen(task) }
     }
 
     /// Returns whether the operator sent a wrong signature recently. Verify the responses of suspects apart from the
@@ -255,7 +235,7 @@ impl Core {
         }
         let open = self.tasks.get_mut(&ticket.task).filter(|task| task.generation == ticket.generation);
         let Some(task) = open else {
-            return (Err(self.unknown(ticket.task)), events);
+            return (Err(ResponseError::NotOpen(ticket.task)), events);
         };
         let before = task.next_deadline();
         let outcome = task.count(ticket, verdict, now, &mut events);
@@ -277,8 +257,7 @@ impl Core {
         }
         let open = self.tasks.get_mut(&first.task).filter(|task| task.generation == first.generation);
         let Some(task) = open else {
-            let error = self.unknown(first.task);
-            return (Some(vec![Err(error); tickets.len()]), events);
+            return (Some(vec![Err(ResponseError::NotOpen(first.task)); tickets.len()]), events);
         };
         let before = task.next_deadline();
         let outcomes = task.count_sum(tickets, now, &mut events);
@@ -291,35 +270,16 @@ impl Core {
         (outcomes, events)
     }
 
-    /// Ends the windows and tasks whose time is over.
+    /// Certifies the keys whose window has elapsed.
     pub fn tick(&mut self, now: Duration) -> Vec<Event> {
         let mut events = Vec::new();
         while let Some((_, index)) = self.deadlines.first().filter(|(at, _)| *at <= now).copied() {
             let Some(task) = self.tasks.get_mut(&index) else { break };
             let before = task.next_deadline();
             task.tick(now, &mut events);
-            let expired = task.is_expired(now);
-            // `expire` removes the task's current deadline, so the deadline must be up to date.
             self.schedule(index, before);
-            if expired {
-                self.expire(index, now, &mut events);
-            }
-        }
-        while let Some((_, index)) = self.blocks.first().filter(|(block, _)| *block <= self.block).copied() {
-            self.expire(index, now, &mut events);
-        }
-        while self.expired.len() > self.max_open_tasks.saturating_mul(4)
-            || self.expired.front().is_some_and(|(until, _)| *until <= now)
-        {
-            self.expired.pop_front();
         }
         events
-    }
-
-    fn expire(&mut self, index: TaskIndex, now: Duration, events: &mut Vec<Event>) {
-        events.extend(self.close(index));
-        events.push(Event::Ended { task: index });
-        self.expired.push_back((now.saturating_add(REMEMBERED), index));
     }
 
     /// Updates `deadlines` after a change of the task. `before` is the task's deadline before the change.
@@ -329,12 +289,6 @@ impl Core {
             before.map(|before| self.deadlines.remove(&(before, index)));
             self.deadlines.extend(next.map(|next| (next, index)));
         }
-    }
-
-    /// Ends the tasks that expire at this block. Ignores a block that is older than the newest known one.
-    pub fn at_block(&mut self, number: u64, now: Duration) -> Vec<Event> {
-        self.block = self.block.max(number);
-        self.tick(now)
     }
 
     /// Returns when the caller must call [`Core::tick`] next.
@@ -358,7 +312,6 @@ impl Core {
         let mut events = Vec::new();
         if let Some(mut open) = self.tasks.remove(&task) {
             self.schedule(task, open.next_deadline());
-            open.end_block().map(|block| self.blocks.remove(&(block, task)));
             open.close(&mut events);
         }
         events

@@ -11,7 +11,7 @@ use super::key::{CountedResponse, KeyState};
 use super::{Admission, INCORRECT_LIMIT, Precheck, Ticket, Verdict};
 use crate::operators::Operator;
 use crate::{
-    Accepted, ConflictingResponse, Error, Event, Evidence, Expiry, KeyProgress, Operators, Outcome, Policy, Response,
+    Accepted, ConflictingResponse, Error, Event, Evidence, KeyProgress, Operators, Outcome, Policy, Response,
     ResponseError, TaskAggregation, TaskQuorums,
 };
 
@@ -22,7 +22,6 @@ pub(super) struct Task {
     operators: Arc<Operators>,
     quorums: TaskQuorums,
     policy: Policy,
-    end: End,
     max_keys: usize,
     /// Number of operators with stake in the task. When all of them have responded, waiting longer is useless.
     eligible: usize,
@@ -35,15 +34,8 @@ pub(super) struct Task {
     incorrect: BTreeMap<usize, u32>,
 }
 
-#[derive(Clone, Copy, Debug)]
-enum End {
-    Never,
-    At(Duration),
-    Block(u64),
-}
-
 impl Task {
-    pub(super) fn new(task: TaskAggregation, generation: u64, now: Duration) -> Result<Self, Error> {
+    pub(super) fn new(task: TaskAggregation, generation: u64) -> Result<Self, Error> {
         if task.max_keys == 0 {
             return Err(Error::NoKeys);
         }
@@ -55,11 +47,6 @@ impl Task {
             operators: task.operators,
             quorums,
             policy: task.policy,
-            end: match task.expiry {
-                Expiry::Never => End::Never,
-                Expiry::After(life) => End::At(now.saturating_add(life)),
-                Expiry::AtBlock(number) => End::Block(number),
-            },
             max_keys: task.max_keys,
             eligible,
             keys: task.certified.into_iter().map(|(key, digest)| (key, KeyState::certified(digest))).collect(),
@@ -67,18 +54,6 @@ impl Task {
             answered: BTreeMap::new(),
             incorrect: BTreeMap::new(),
         })
-    }
-
-    /// Returns whether the task's time is over. A task that expires at a block has no such time.
-    pub(super) fn is_expired(&self, now: Duration) -> bool {
-        matches!(self.end, End::At(end) if end <= now)
-    }
-
-    pub(super) fn end_block(&self) -> Option<u64> {
-        match self.end {
-            End::Block(block) => Some(block),
-            End::Never | End::At(_) => None,
-        }
     }
 
     /// Checks a response before its signature is decoded, because decoding needs expensive curve arithmetic.
@@ -310,12 +285,7 @@ impl Task {
     }
 
     pub(super) fn next_deadline(&self) -> Option<Duration> {
-        let window = self.windows.first().map(|(until, _)| *until);
-        let end = match self.end {
-            End::At(end) => Some(end),
-            End::Never | End::Block(_) => None,
-        };
-        window.into_iter().chain(end).min()
+        self.windows.first().map(|(until, _)| *until)
     }
 
     pub(super) fn mark_certified(&mut self, key: &ResponseKey, digest: B256) {

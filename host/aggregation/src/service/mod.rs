@@ -148,11 +148,7 @@ impl Handle {
 
     /// Starts to collect responses for a task.
     pub fn open(&self, task: TaskAggregation) -> Result<(), Error> {
-        let now = self.aggregator().env.clock.monotonic();
-        self.aggregator().state.lock().core.open(task, now)?;
-        // The driver's next deadline may be the end of this task.
-        self.aggregator().wake.notify_one();
-        Ok(())
+        self.aggregator().state.lock().core.open(task)
     }
 
     #[must_use]
@@ -227,14 +223,6 @@ impl Handle {
         let events = state.core.close(task);
         state.emit(events);
         reply(state.queue.purge(task), Err(ResponseError::NotOpen(task)));
-    }
-
-    /// Ends the tasks that expire at this block.
-    pub fn at_block(&self, number: u64) {
-        let now = self.aggregator().env.clock.monotonic();
-        let mut state = self.aggregator().state.lock();
-        let events = state.core.at_block(number, now);
-        state.emit(events);
     }
 
     /// Returns the progress of each key of a task. `None` if the task is not open.
@@ -397,7 +385,7 @@ impl Schedule {
     }
 }
 
-/// Verifies the waiting responses and ends windows and tasks in time.
+/// Verifies the waiting responses and ends windows on time.
 struct Driver {
     aggregator: Arc<Aggregator>,
     options: Options,
@@ -428,7 +416,7 @@ impl Driver {
         }
     }
 
-    /// Ends windows and tasks whose time is over. Returns the next batches to verify, and the next deadline. Returns
+    /// Ends elapsed windows. Returns the next batches to verify, and the next deadline. Returns
     /// `None` after the last handle was dropped.
     fn step(&self, now: Duration, schedule: &mut Schedule) -> Option<(Vec<Batch>, Option<Duration>)> {
         let mut state = self.aggregator.state.lock();

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use eigenshift_aggregation::core::Core;
 use eigenshift_aggregation::{
-    Accepted, Error, Event, Events, Evidence, Expiry, Handle, Options, Response, ResponseError, Service,
-    TaskAggregation,
+    Accepted, Error, Event, Events, Evidence, Handle, Options, Response, ResponseError, Service,
 };
 use eigenshift_bls::{Curve, SecretKey};
 use eigenshift_env::{Env, Pool, sim::World};
@@ -37,7 +36,7 @@ fn another_digest_in_the_window_does_not_replace_the_winner(curve: Curve) {
     let cluster = Cluster::on(curve, &[&[40], &[40], &[60]]);
     let mut core = Core::new(1);
     // The threshold is 40 percent, so the last response reaches it alone, but later.
-    core.open(cluster.task(1, &[40], ms(50)), ms(0)).unwrap();
+    core.open(cluster.task(1, &[40], ms(50))).unwrap();
     let mut events = Vec::new();
     for (operator, answer) in [(0, 1), (1, 1), (2, 2)] {
         let (counted, made) = give(&mut core, &cluster.response(1, "k", operator, answer), ms(1));
@@ -52,24 +51,17 @@ fn another_digest_in_the_window_does_not_replace_the_winner(curve: Curve) {
 }
 
 /// eigensdk-go reports the response, and then also that the task has expired.
-fn a_task_that_expires_in_its_window_is_certified_and_not_reported_as_expired(curve: Curve) {
+fn a_task_that_is_closed_in_its_window_is_certified_and_not_reported_as_expired(curve: Curve) {
     let cluster = Cluster::equal_on(curve, 3);
-    for expiry in [Expiry::Never, Expiry::After(ms(300)), Expiry::AtBlock(9)] {
-        let mut core = Core::new(1);
-        core.open(TaskAggregation { expiry, ..cluster.task(1, &[60], ms(500)) }, ms(0)).unwrap();
-        for operator in [0, 1] {
-            give(&mut core, &cluster.response(1, "k", operator, 1), ms(1)).0.unwrap();
-        }
-        let events = match expiry {
-            Expiry::Never => core.close(1),
-            Expiry::After(_) => core.tick(ms(300)),
-            Expiry::AtBlock(number) => core.at_block(number, ms(2)),
-        };
-        let ended = usize::from(expiry != Expiry::Never);
-        assert!(matches!(&events[0], Event::Certified(_)), "{events:?}");
-        assert_eq!(events[1..], vec![Event::Ended { task: 1 }; ended]);
-        assert!(core.tick(ms(1000)).is_empty() && core.close(1).is_empty());
+    let mut core = Core::new(1);
+    core.open(cluster.task(1, &[60], ms(500))).unwrap();
+    for operator in [0, 1] {
+        give(&mut core, &cluster.response(1, "k", operator, 1), ms(1)).0.unwrap();
     }
+    let events = core.close(1);
+    assert!(matches!(events.as_slice(), [Event::Certified(_)]), "{events:?}");
+    assert_eq!(core.next_deadline(), None);
+    assert!(core.tick(ms(1000)).is_empty() && core.close(1).is_empty());
 }
 
 /// In eigensdk-go, a late signature for a finished task blocks the whole service forever.
@@ -78,17 +70,16 @@ async fn a_late_signature_for_an_ended_task_is_answered_and_delays_nobody(curve:
     let (handle, mut events) = service();
     in_time(async {
         handle.open(cluster.task(1, &[50], ms(0))).unwrap();
-        let expiring = TaskAggregation { expiry: Expiry::AtBlock(9), ..cluster.task(2, &[100], ms(0)) };
-        handle.open(expiring).unwrap();
+        handle.open(cluster.task(2, &[100], ms(0))).unwrap();
         for task in [1, 2] {
             handle.add(cluster.response(task, "k", 0, 1)).await.unwrap();
         }
         handle.close(1);
-        handle.at_block(9);
+        handle.close(2);
         // Nobody has read an event so far.
         for _ in 0..3 {
             assert_eq!(handle.add(cluster.response(1, "k", 1, 1)).await, Err(ResponseError::NotOpen(1)));
-            assert_eq!(handle.add(cluster.response(2, "k", 1, 1)).await, Err(ResponseError::Expired(2)));
+            assert_eq!(handle.add(cluster.response(2, "k", 1, 1)).await, Err(ResponseError::NotOpen(2)));
         }
         handle.open(cluster.task(3, &[100], ms(0))).unwrap();
         for operator in [0, 1] {
@@ -96,7 +87,6 @@ async fn a_late_signature_for_an_ended_task_is_answered_and_delays_nobody(curve:
         }
         assert!(matches!(events.next().await, Some(Event::Certified(certificate)) if certificate.task == 1));
         assert_eq!(events.next().await, Some(Event::Expired { task: 2, key: key("k") }));
-        assert_eq!(events.next().await, Some(Event::Ended { task: 2 }));
         assert!(matches!(events.next().await, Some(Event::Certified(certificate)) if certificate.task == 3));
     })
     .await;
@@ -152,8 +142,8 @@ fn a_task_that_was_refused_can_be_opened_again(curve: Curve) {
     let mut core = Core::new(1);
     let mut task = cluster.task(1, &[100], ms(0));
     task.quorums.numbers = vec![7];
-    assert_eq!(core.open(task, ms(0)), Err(Error::UnknownQuorum { quorum: 7 }));
-    core.open(cluster.task(1, &[100], ms(0)), ms(0)).unwrap();
+    assert_eq!(core.open(task), Err(Error::UnknownQuorum { quorum: 7 }));
+    core.open(cluster.task(1, &[100], ms(0))).unwrap();
     assert_eq!(give(&mut core, &cluster.response(1, "k", 0, 1), ms(0)).0, Ok(Accepted::Counted));
 }
 
@@ -163,7 +153,7 @@ fn ended_tasks_leave_nothing_behind_and_their_indices_can_be_used_again(curve: C
     let mut core = Core::new(1);
     let response = cluster.response(1, "k", 0, 1);
     for _ in 0..50 {
-        core.open(cluster.task(1, &[100], ms(0)), ms(0)).unwrap();
+        core.open(cluster.task(1, &[100], ms(0))).unwrap();
         assert_eq!(give(&mut core, &response, ms(0)).1.len(), 1);
         assert!(core.close(1).is_empty());
         assert!(!core.is_open(1) && core.progress(1).is_none() && core.next_deadline().is_none());
@@ -244,11 +234,11 @@ fn each_wrong_threshold_or_quorum_gives_its_own_error(curve: Curve) {
     for (numbers, thresholds, expected) in cases {
         let mut task = cluster.task(1, &[50], ms(0));
         task.quorums = Quorums { numbers: numbers.to_vec(), thresholds: thresholds.to_vec() };
-        assert_eq!(core.open(task, ms(0)), Err(expected), "{numbers:?} {thresholds:?}");
+        assert_eq!(core.open(task), Err(expected), "{numbers:?} {thresholds:?}");
     }
     // Both ends of the range are valid.
     for threshold in [1, 100] {
-        core.open(cluster.task(1, &[threshold], ms(0)), ms(0)).unwrap();
+        core.open(cluster.task(1, &[threshold], ms(0))).unwrap();
         assert_eq!(give(&mut core, &cluster.response(1, "k", 0, 1), ms(0)).1.len(), 1);
         core.close(1);
     }
@@ -258,7 +248,7 @@ fn each_wrong_threshold_or_quorum_gives_its_own_error(curve: Curve) {
 fn a_certificate_has_the_signers_that_came_before_the_end_of_the_window(curve: Curve) {
     let cluster = Cluster::equal_on(curve, 3);
     let mut core = Core::new(1);
-    core.open(cluster.task(1, &[60], ms(20)), ms(0)).unwrap();
+    core.open(cluster.task(1, &[60], ms(20))).unwrap();
     for operator in [0, 1] {
         assert!(give(&mut core, &cluster.response(1, "k", operator, 1), ms(1)).1.is_empty());
     }
@@ -271,7 +261,7 @@ fn a_certificate_has_the_signers_that_came_before_the_end_of_the_window(curve: C
 fn summing_up_does_not_change_the_first_operators_signature(curve: Curve) {
     let cluster = Cluster::equal_on(curve, 3);
     let mut core = Core::new(1);
-    core.open(cluster.task(1, &[100], ms(0)), ms(0)).unwrap();
+    core.open(cluster.task(1, &[100], ms(0))).unwrap();
     let responses = [0, 1, 2].map(|operator| cluster.response(1, "k", operator, 1));
     let kept = responses[0].signature.to_vec();
     let events: Vec<Event> = responses.iter().flat_map(|response| give(&mut core, response, ms(0)).1).collect();
@@ -297,7 +287,7 @@ fn summing_up_does_not_change_the_first_operators_signature(curve: Curve) {
 fn each_malformed_signature_gives_its_own_error_and_changes_nothing(curve: Curve) {
     let cluster = Cluster::equal_on(curve, 1);
     let mut core = Core::new(1);
-    core.open(cluster.task(1, &[100], ms(0)), ms(0)).unwrap();
+    core.open(cluster.task(1, &[100], ms(0))).unwrap();
     let good = cluster.response(1, "k", 0, 1);
     for (what, bytes, expected) in malformed(curve, &good.signature) {
         let response = Response { signature: bytes.into(), ..good.clone() };
@@ -321,7 +311,7 @@ fn an_operators_id_is_the_hash_of_padded_coordinates() {
             // The operator is in the set under the id of the padded key only.
             let cluster = Cluster::of(vec![short], &[0], &[&[100]]);
             let mut core = Core::new(1);
-            core.open(cluster.task(1, &[100], ms(0)), ms(0)).unwrap();
+            core.open(cluster.task(1, &[100], ms(0))).unwrap();
             let response = cluster.response(1, "k", 0, 1);
             let bytes = cluster.secrets[0].contract_key().encode();
             let (x, y) = bytes.split_at(coordinate);
@@ -336,7 +326,7 @@ fn an_operators_id_is_the_hash_of_padded_coordinates() {
 
 both_curves! {
     another_digest_in_the_window_does_not_replace_the_winner,
-    a_task_that_expires_in_its_window_is_certified_and_not_reported_as_expired,
+    a_task_that_is_closed_in_its_window_is_certified_and_not_reported_as_expired,
     a_task_that_was_refused_can_be_opened_again,
     ended_tasks_leave_nothing_behind_and_their_indices_can_be_used_again,
     each_wrong_threshold_or_quorum_gives_its_own_error,

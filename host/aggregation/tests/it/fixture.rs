@@ -6,7 +6,7 @@ use std::time::Duration;
 use eigenshift_aggregation::core::{Admission, Core, Verdict};
 use eigenshift_aggregation::operators::assemble;
 use eigenshift_aggregation::{
-    Accepted, Event, Expiry, Handle, Operators, Policy, Response, ResponseError, TaskAggregation, check_certificate,
+    Accepted, Event, Handle, Operators, Policy, Response, ResponseError, TaskAggregation, check_certificate,
 };
 use eigenshift_bls::any::verify;
 use eigenshift_bls::{Curve, DecodeError, SecretKey, Signature};
@@ -109,21 +109,9 @@ impl Cluster {
             operators: Arc::clone(&self.operators),
             quorums: quorums(thresholds),
             policy: Policy::window(window),
-            expiry: Expiry::Never,
             max_keys: 2,
             certified: Vec::new(),
         }
-    }
-
-    /// Returns a task that expires `life` after it was opened.
-    pub fn expiring_task(
-        &self,
-        task: TaskIndex,
-        thresholds: &[u8],
-        window: Duration,
-        life: Duration,
-    ) -> TaskAggregation {
-        TaskAggregation { expiry: Expiry::After(life), ..self.task(task, thresholds, window) }
     }
 
     /// Returns a valid response of the operator. `answer` decides the payload and the digest.

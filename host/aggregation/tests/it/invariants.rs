@@ -80,7 +80,7 @@ fn holds(
     window: u64,
 ) -> Result<(), TestCaseError> {
     let mut core = Core::new(1);
-    core.open(cluster.task(1, &[threshold, threshold], ms(window)), ms(0)).unwrap();
+    core.open(cluster.task(1, &[threshold, threshold], ms(window))).unwrap();
     let mut now = 0;
     let mut events = Vec::new();
     // For each key, the first digest that was seen in its window.
@@ -115,7 +115,6 @@ fn holds(
                 cluster.signers(&quorums(&[threshold, threshold]), certificate);
                 prop_assert!(winners.get(&certificate.key).is_none_or(|winner| *winner == certificate.digest));
             }
-            Event::Ended { .. } => prop_assert!(false, "these tasks do not expire"),
             Event::Expired { key, .. } => *ended.entry(key.clone()).or_default() += 1,
             Event::Equivocation(_) => {}
         }

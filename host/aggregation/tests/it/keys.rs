@@ -10,7 +10,7 @@ use crate::fixture::{Cluster, both_curves, digest, give, key, malformed, ms};
 fn keys_of_a_task_are_certified_or_expire_independently(curve: Curve) {
     let cluster = Cluster::equal_on(curve, 3);
     let mut core = Core::new(1);
-    core.open(cluster.task(1, &[60], ms(0)), ms(0)).unwrap();
+    core.open(cluster.task(1, &[60], ms(0))).unwrap();
     let mut events = Vec::new();
     for (name, operator, answer) in [("a", 0, 1), ("b", 0, 2), ("a", 1, 1), ("b", 1, 3)] {
         let (result, new) = give(&mut core, &cluster.response(1, name, operator, answer), ms(0));
@@ -26,7 +26,7 @@ fn keys_of_a_task_are_certified_or_expire_independently(curve: Curve) {
 fn an_operator_that_invents_keys_takes_no_room_from_others(curve: Curve) {
     let cluster = Cluster::equal_on(curve, 2);
     let mut core = Core::new(1);
-    core.open(cluster.task(1, &[100], ms(0)), ms(0)).unwrap();
+    core.open(cluster.task(1, &[100], ms(0))).unwrap();
     for name in ["x", "y"] {
         assert_eq!(give(&mut core, &cluster.response(1, name, 0, 1), ms(0)).0, Ok(Accepted::Counted));
     }
@@ -39,7 +39,7 @@ fn an_operator_that_invents_keys_takes_no_room_from_others(curve: Curve) {
 fn malformed_signatures_and_unknown_operators_are_refused_before_any_pairing(curve: Curve) {
     let cluster = Cluster::equal_on(curve, 2);
     let mut core = Core::new(1);
-    core.open(cluster.task(1, &[100], ms(0)), ms(0)).unwrap();
+    core.open(cluster.task(1, &[100], ms(0))).unwrap();
     let good = cluster.response(1, "k", 0, 1);
     for (what, signature, expected) in malformed(curve, &good.signature) {
         let response = eigenshift_aggregation::Response { signature: signature.into(), ..good.clone() };
@@ -54,7 +54,7 @@ fn malformed_signatures_and_unknown_operators_are_refused_before_any_pairing(cur
 fn an_operator_may_send_only_a_few_wrong_signatures(curve: Curve) {
     let cluster = Cluster::equal_on(curve, 2);
     let mut core = Core::new(1);
-    core.open(cluster.task(1, &[50], ms(0)), ms(0)).unwrap();
+    core.open(cluster.task(1, &[50], ms(0))).unwrap();
     let mut forged = cluster.response(1, "k", 0, 1);
     forged.digest = digest(2);
     for _ in 0..INCORRECT_LIMIT {
@@ -67,7 +67,7 @@ fn an_operator_may_send_only_a_few_wrong_signatures(curve: Curve) {
 fn another_signature_over_a_counted_digest_is_refused_without_a_pairing(curve: Curve) {
     let cluster = Cluster::equal_on(curve, 2);
     let mut core = Core::new(1);
-    core.open(cluster.task(1, &[100], ms(0)), ms(0)).unwrap();
+    core.open(cluster.task(1, &[100], ms(0))).unwrap();
     let response = cluster.response(1, "k", 0, 1);
     give(&mut core, &response, ms(0)).0.unwrap();
     let other = eigenshift_aggregation::Response { signature: cluster.response(1, "k", 1, 1).signature, ..response };
@@ -79,7 +79,7 @@ fn keys_that_were_certified_before_the_task_was_opened_stay_certified(curve: Cur
     let mut core = Core::new(1);
     let mut task = cluster.task(1, &[50], ms(0));
     task.certified = vec![(key("old"), digest(1))];
-    core.open(task, ms(0)).unwrap();
+    core.open(task).unwrap();
     for answer in [1, 2] {
         let (result, events) = give(&mut core, &cluster.response(1, "old", 0, answer), ms(0));
         assert_eq!((result, events), (Ok(Accepted::AlreadyCertified { digest: digest(1) }), vec![]));
@@ -91,7 +91,7 @@ fn keys_that_were_certified_before_the_task_was_opened_stay_certified(curve: Cur
 fn a_certificate_in_the_ledger_ends_the_window_without_another_certificate(curve: Curve) {
     let cluster = Cluster::equal_on(curve, 3);
     let mut core = Core::new(1);
-    core.open(cluster.task(1, &[30], ms(100)), ms(0)).unwrap();
+    core.open(cluster.task(1, &[30], ms(100))).unwrap();
     give(&mut core, &cluster.response(1, "k", 0, 1), ms(0)).0.unwrap();
     assert_eq!(core.next_deadline(), Some(ms(100)));
     core.mark_certified(1, &key("k"), digest(2));
@@ -102,10 +102,10 @@ fn a_certificate_in_the_ledger_ends_the_window_without_another_certificate(curve
 fn a_verdict_from_before_the_task_was_reopened_does_not_count(curve: Curve) {
     let cluster = Cluster::equal_on(curve, 1);
     let mut core = Core::new(1);
-    core.open(cluster.task(1, &[100], ms(0)), ms(0)).unwrap();
+    core.open(cluster.task(1, &[100], ms(0))).unwrap();
     let Ok(Admission::Verify(ticket)) = core.admit(&cluster.response(1, "k", 0, 1)) else { panic!("unverified") };
     core.close(1);
-    core.open(cluster.task(1, &[100], ms(0)), ms(0)).unwrap();
+    core.open(cluster.task(1, &[100], ms(0))).unwrap();
     assert_eq!(core.count(&ticket, true, ms(0)), (Err(ResponseError::NotOpen(1)), vec![]));
     assert!(core.progress(1).unwrap().is_empty());
 }
@@ -113,7 +113,7 @@ fn a_verdict_from_before_the_task_was_reopened_does_not_count(curve: Curve) {
 fn two_verdicts_of_one_response_count_once(curve: Curve) {
     let cluster = Cluster::equal_on(curve, 2);
     let mut core = Core::new(1);
-    core.open(cluster.task(1, &[100], ms(0)), ms(0)).unwrap();
+    core.open(cluster.task(1, &[100], ms(0))).unwrap();
     let Ok(Admission::Verify(ticket)) = core.admit(&cluster.response(1, "k", 0, 1)) else { panic!("unverified") };
     assert_eq!(core.count(&ticket, true, ms(0)).0, Ok(Accepted::Counted));
     assert_eq!(core.count(&ticket, true, ms(0)).0, Ok(Accepted::Duplicate));
@@ -138,26 +138,26 @@ fn wrong_tasks_and_too_many_tasks_are_refused(curve: Curve) {
         (numbered(&[1], &[50]), Error::EmptyQuorum { quorum: 1 }),
     ];
     for (task, expected) in cases {
-        assert_eq!(core.open(task, ms(0)), Err(expected));
+        assert_eq!(core.open(task), Err(expected));
     }
     let mut no_keys = cluster.task(1, &[100], ms(0));
     no_keys.max_keys = 0;
-    assert_eq!(core.open(no_keys, ms(0)), Err(Error::NoKeys));
+    assert_eq!(core.open(no_keys), Err(Error::NoKeys));
 
     for task in [1, 2] {
-        core.open(cluster.task(task, &[100], ms(0)), ms(0)).unwrap();
+        core.open(cluster.task(task, &[100], ms(0))).unwrap();
     }
-    assert_eq!(core.open(cluster.task(1, &[100], ms(0)), ms(0)), Err(Error::AlreadyOpen { task: 1 }));
-    assert_eq!(core.open(cluster.task(3, &[100], ms(0)), ms(0)), Err(Error::TooManyTasks { max: 2 }));
+    assert_eq!(core.open(cluster.task(1, &[100], ms(0))), Err(Error::AlreadyOpen { task: 1 }));
+    assert_eq!(core.open(cluster.task(3, &[100], ms(0))), Err(Error::TooManyTasks { max: 2 }));
     core.close(1);
     assert!(!core.is_open(1));
-    core.open(cluster.task(1, &[100], ms(0)), ms(0)).unwrap();
+    core.open(cluster.task(1, &[100], ms(0))).unwrap();
 }
 
 fn progress_names_the_leading_digest_and_its_percentage_of_each_quorum(curve: Curve) {
     let cluster = Cluster::on(curve, &[&[10, 50], &[60, 25], &[30, 25]]);
     let mut core = Core::new(1);
-    core.open(cluster.task(1, &[67, 67], ms(50)), ms(0)).unwrap();
+    core.open(cluster.task(1, &[67, 67], ms(50))).unwrap();
     assert_eq!(core.progress(9), None);
     give(&mut core, &cluster.response(1, "k", 0, 1), ms(0)).0.unwrap();
     give(&mut core, &cluster.response(1, "k", 1, 2), ms(0)).0.unwrap();
@@ -170,7 +170,7 @@ fn progress_names_the_leading_digest_and_its_percentage_of_each_quorum(curve: Cu
 fn the_certificate_has_the_first_payload_of_the_winning_digest(curve: Curve) {
     let cluster = Cluster::equal_on(curve, 2);
     let mut core = Core::new(1);
-    core.open(cluster.task(1, &[100], ms(0)), ms(0)).unwrap();
+    core.open(cluster.task(1, &[100], ms(0))).unwrap();
     let mut first = cluster.response(1, "k", 1, 1);
     first.payload = Bytes::from_static(b"first");
     give(&mut core, &first, ms(0)).0.unwrap();

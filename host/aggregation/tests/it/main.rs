@@ -10,7 +10,6 @@
 mod cases;
 mod certificates;
 mod defects;
-mod endings;
 mod fixture;
 mod invariants;
 mod keyless;
@@ -21,3 +20,4 @@ mod service;
 mod sets;
 mod sums;
 mod table;
+mod windows;

@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use eigenshift_aggregation::core::{Core, INCORRECT_LIMIT, REMEMBERED};
+use eigenshift_aggregation::core::{Core, INCORRECT_LIMIT};
 use eigenshift_aggregation::{
-    Accepted, Error, Event, Events, Expiry, Handle, KeyStage, Operators, Options, Response, ResponseError, Service,
+    Accepted, Error, Event, Events, Handle, KeyStage, Operators, Options, Response, ResponseError, Service,
     TaskAggregation,
 };
 use eigenshift_bls::Curve;
@@ -28,29 +28,6 @@ async fn certificate(events: &mut Events) -> Certificate {
         Some(Event::Certified(certificate)) => certificate,
         other => panic!("{other:?}"),
     }
-}
-
-async fn late_signature_after_expiry_by_time_or_block(curve: Curve) {
-    let cluster = Cluster::equal_on(curve, 2);
-    let (handle, mut events, env) = service();
-    handle.open(cluster.expiring_task(1, &[100], ms(0), ms(100))).unwrap();
-    handle.open(TaskAggregation { expiry: Expiry::AtBlock(9), ..cluster.task(2, &[100], ms(0)) }).unwrap();
-    assert_eq!(in_time(events.next()).await, Some(Event::Ended { task: 1 }));
-    handle.at_block(9);
-    assert_eq!(in_time(events.next()).await, Some(Event::Ended { task: 2 }));
-    for task in [1, 2] {
-        let late = cluster.response(task, "k", 0, 1);
-        assert_eq!(in_time(handle.add(late)).await, Err(ResponseError::Expired(task)));
-        assert!(!handle.is_open(task) && handle.progress(task).is_none());
-    }
-    env.clock.sleep(REMEMBERED + ms(200)).await;
-    // The next input makes the state machine forget the tasks.
-    handle.at_block(10);
-    for task in [1, 2] {
-        let late = cluster.response(task, "k", 0, 1);
-        assert_eq!(in_time(handle.add(late)).await, Err(ResponseError::NotOpen(task)));
-    }
-    assert!(events.next().now_or_never().is_none());
 }
 
 /// All callers give up before there is a verdict.
@@ -177,7 +154,7 @@ async fn refused(curve: Curve, numbers: &[u8], thresholds: &[u8], expected: Erro
     let quorums = Quorums { numbers: numbers.to_vec(), thresholds: thresholds.to_vec() };
     let task = TaskAggregation { quorums, ..cluster.task(1, &[100], ms(0)) };
     let mut core = Core::new(1);
-    assert_eq!(core.open(task.clone(), ms(0)), Err(expected.clone()));
+    assert_eq!(core.open(task.clone()), Err(expected.clone()));
     let (handle, mut events, _) = service();
     assert_eq!(handle.open(task), Err(expected));
     assert!(!core.is_open(1) && !handle.is_open(1));
@@ -220,7 +197,6 @@ async fn quorum_that_is_not_in_the_set(curve: Curve) {
 
 both_curves! {
     ;
-    late_signature_after_expiry_by_time_or_block,
     responses_count_even_if_their_callers_give_up,
     registry_failure_that_leaves_no_operator_set,
     registry_failure_that_gives_a_wrong_operator_set,

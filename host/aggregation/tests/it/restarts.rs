@@ -62,7 +62,7 @@ fn a_state_machine_killed_at_any_step_loses_and_repeats_no_certificate(curve: Cu
             let when = format!("killed after {killed}, lost: {lost}, window: {window:?}");
             let mut ledger = Ledger::default();
             let mut core = Core::new(1);
-            core.open(task(&cluster, &ledger, window), ms(0)).unwrap();
+            core.open(task(&cluster, &ledger, window)).unwrap();
             for (number, response) in responses[..killed].iter().enumerate() {
                 let events = give(&mut core, response, ms(0)).1;
                 if !lost || number + 1 < killed {
@@ -70,7 +70,7 @@ fn a_state_machine_killed_at_any_step_loses_and_repeats_no_certificate(curve: Cu
                 }
             }
             let mut core = Core::new(1);
-            core.open(task(&cluster, &ledger, window), ms(5)).unwrap();
+            core.open(task(&cluster, &ledger, window)).unwrap();
             for response in &responses {
                 let (answer, events) = give(&mut core, response, ms(5));
                 assert!(answer.is_ok(), "{when}: {answer:?}");

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_aggregation::core::INCORRECT_LIMIT;
-use eigenshift_aggregation::{Accepted, Event, Events, Expiry, Handle, Options, Response, ResponseError, Service};
+use eigenshift_aggregation::{Accepted, Event, Events, Handle, Options, Response, ResponseError, Service};
 use eigenshift_bls::Curve;
 use eigenshift_env::threads::Job;
 use eigenshift_env::{Env, Pool, sim::World};
@@ -334,21 +334,6 @@ async fn many_tasks_at_once_on_real_threads_are_all_certified() {
     }
 }
 
-async fn a_task_expires_at_its_time_or_block(curve: Curve) {
-    let cluster = Cluster::equal_on(curve, 2);
-    let (handle, mut events, _) = start(Options::default(), Pool::inline());
-    for (task, expiry) in [(1, Expiry::After(ms(30))), (2, Expiry::AtBlock(9))] {
-        let mut opened = cluster.task(task, &[100], ms(0));
-        opened.expiry = expiry;
-        handle.open(opened).unwrap();
-    }
-    assert_eq!(events.next().await, Some(Event::Ended { task: 1 }));
-    assert!(handle.is_open(2));
-    handle.at_block(9);
-    assert_eq!(events.next().await, Some(Event::Ended { task: 2 }));
-    assert_eq!(handle.add(cluster.response(2, "k", 0, 1)).await, Err(ResponseError::Expired(2)));
-}
-
 #[tokio::test(start_paused = true)]
 async fn one_operator_cannot_fill_the_queue_with_invented_keys() {
     let cluster = Cluster::equal(2);
@@ -477,8 +462,7 @@ both_curves! {
     callers_are_refused_while_the_queue_is_full,
     one_operator_has_one_response_per_key_in_the_queue,
     callers_get_an_error_if_the_pool_drops_the_work,
-    a_key_certified_elsewhere_is_not_certified_here,
-    a_task_expires_at_its_time_or_block
+    a_key_certified_elsewhere_is_not_certified_here
 }
 
 #[tokio::test(start_paused = true)]

@@ -39,7 +39,7 @@ fn valid_alone(ticket: &Ticket) -> bool {
 fn a_valid_sum_gives_a_valid_certificate_even_if_its_parts_are_invalid(curve: Curve) {
     let cluster = Cluster::equal_on(curve, 4);
     let mut core = Core::new(1);
-    core.open(cluster.task(1, &[75], ms(0)), NOW).unwrap();
+    core.open(cluster.task(1, &[75], ms(0))).unwrap();
     let [first, second] = cancelling(&cluster, 0, 1);
     let tickets = [first, second, cluster.response(1, "k", 2, 1)].map(|response| ticket(&core, &response));
     assert!(!valid_alone(&tickets[0]) && !valid_alone(&tickets[1]));
@@ -56,7 +56,7 @@ fn a_valid_sum_gives_a_valid_certificate_even_if_its_parts_are_invalid(curve: Cu
 fn a_sum_is_not_counted_if_one_part_cannot_be_counted_any_more(curve: Curve) {
     let cluster = Cluster::equal_on(curve, 4);
     let mut core = Core::new(1);
-    core.open(cluster.task(1, &[50], ms(0)), NOW).unwrap();
+    core.open(cluster.task(1, &[50], ms(0))).unwrap();
     let tickets = cancelling(&cluster, 0, 1).map(|response| ticket(&core, &response));
     // Meanwhile another response of the first operator is counted.
     assert_eq!(give(&mut core, &cluster.response(1, "k", 0, 2), NOW).0, Ok(Accepted::Counted));
@@ -74,7 +74,7 @@ fn a_sum_needs_equal_weights_and_different_operators(curve: Curve) {
     // Operator 0 is in two quorums and operator 1 in one, so their signatures have different weights.
     let cluster = Cluster::on(curve, &[&[100, 100], &[100, 0], &[100, 100]]);
     let mut core = Core::new(1);
-    core.open(cluster.task(1, &[100, 100], ms(0)), NOW).unwrap();
+    core.open(cluster.task(1, &[100, 100], ms(0))).unwrap();
     let responses = [0, 1, 2].map(|operator| ticket(&core, &cluster.response(1, "k", operator, 1)));
     assert_eq!(core.count_sum(&responses, NOW).0, None, "two weights");
     let other = ticket(&core, &cluster.response(1, "k", 2, 2));
@@ -92,7 +92,7 @@ fn a_response_from_a_sum_is_evidence_only_after_it_was_verified_alone(curve: Cur
     let cluster = Cluster::equal_on(curve, 4);
     for honest in [true, false] {
         let mut core = Core::new(1);
-        core.open(cluster.task(1, &[100], ms(0)), NOW).unwrap();
+        core.open(cluster.task(1, &[100], ms(0))).unwrap();
         let responses = if honest {
             [0, 1].map(|operator| cluster.response(1, "k", operator, 1))
         } else {
@@ -122,7 +122,7 @@ fn a_response_from_a_sum_is_evidence_only_after_it_was_verified_alone(curve: Cur
 fn a_late_sum_gets_the_outcome_of_late_responses(curve: Curve) {
     let cluster = Cluster::equal_on(curve, 4);
     let mut core = Core::new(1);
-    core.open(cluster.task(1, &[50], ms(0)), NOW).unwrap();
+    core.open(cluster.task(1, &[50], ms(0))).unwrap();
     let tickets = [0, 1].map(|operator| ticket(&core, &cluster.response(1, "k", operator, 1)));
     let others = [2, 3].map(|operator| ticket(&core, &cluster.response(1, "k", operator, 1)));
     assert_eq!(core.count_sum(&others, NOW).1.len(), 1);

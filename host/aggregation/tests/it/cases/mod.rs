@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use eigenshift_aggregation::core::Core;
 use eigenshift_aggregation::{
-    Accepted, Event, Events, Evidence, Expiry, Handle, Options, Policy, Response, ResponseError, Service,
-    TaskAggregation, contract_parts,
+    Accepted, Event, Events, Evidence, Handle, Options, Policy, Response, ResponseError, Service, TaskAggregation,
+    contract_parts,
 };
 use eigenshift_bls::bn254::{G1, G2, matches};
 use eigenshift_bls::{ContractKey, Curve, PublicKey, SecretKey, Signature};
@@ -30,7 +30,6 @@ enum Expected {
     /// The key is certified already.
     Late,
     NotOpen,
-    Expired,
     NoStake,
     Unknown,
     Incorrect,
@@ -54,7 +53,6 @@ enum Do {
 enum Seen {
     Certified { task: TaskIndex, answer: u8, signers: Vec<usize>, non_signers: Vec<usize> },
     Expired(TaskIndex),
-    Ended(TaskIndex),
     Equivocation(usize),
 }
 
@@ -73,8 +71,6 @@ struct Case {
     tasks: TaskIndex,
     /// How long the aggregator waits for more signers, in milliseconds.
     window: u64,
-    /// Milliseconds until the tasks expire.
-    expiry: Option<u64>,
     steps: Vec<Do>,
     seen: Vec<Seen>,
 }
@@ -87,7 +83,6 @@ impl Default for Case {
             quorums: &[(0, 100)],
             tasks: 1,
             window: 0,
-            expiry: None,
             steps: Vec::new(),
             seen: Vec::new(),
         }
@@ -111,7 +106,7 @@ struct Pure {
 
 impl Aggregator for Pure {
     fn open(&mut self, task: TaskAggregation) {
-        self.core.open(task, self.now).unwrap();
+        self.core.open(task).unwrap();
     }
 
     async fn give(&mut self, response: &Response) -> Result<Accepted, ResponseError> {
@@ -200,7 +195,6 @@ impl Case {
             operators: cluster.operators.clone(),
             quorums: self.task_quorums(),
             policy: Policy::window(ms(self.window)),
-            expiry: self.expiry.map_or(Expiry::Never, |life| Expiry::After(ms(life))),
             max_keys: 2,
             certified: Vec::new(),
         }
@@ -243,7 +237,6 @@ impl Expected {
             Self::Is(accepted) => answer == Ok(accepted),
             Self::Late => matches!(answer, Ok(Accepted::AlreadyCertified { .. })),
             Self::NotOpen => matches!(answer, Err(ResponseError::NotOpen(_))),
-            Self::Expired => matches!(answer, Err(ResponseError::Expired(_))),
             Self::NoStake => matches!(answer, Err(ResponseError::NoStake(_))),
             Self::Unknown => matches!(answer, Err(ResponseError::UnknownOperator(_))),
             Self::Incorrect => answer == Err(ResponseError::Incorrect),
@@ -272,7 +265,6 @@ fn seen(cluster: &Cluster, quorums: &Quorums, event: Event) -> Seen {
             Seen::Certified { task: certificate.task, answer: certificate.payload[0], signers, non_signers }
         }
         Event::Expired { task, .. } => Seen::Expired(task),
-        Event::Ended { task } => Seen::Ended(task),
         Event::Equivocation(evidence) => {
             assert!(evidence.holds());
             let json = serde_json::to_string(&evidence).unwrap();

@@ -1,7 +1,7 @@
 //! Cases that the tests of eigensdk's aggregation services do not have.
 
 use super::Do::{At, Close, Forge, Sign, Stranger};
-use super::Seen::{Ended, Equivocation, Expired};
+use super::Seen::{Equivocation, Expired};
 use super::{COUNTED, Case, DUPLICATE, Expected, certified, run};
 
 const EQUAL: &[&[u128]] = &[&[100], &[100], &[100], &[100]];
@@ -96,23 +96,6 @@ fn after_a_wrong_signature_the_right_one_still_counts() {
         stakes: &[&[100]],
         steps: vec![Forge(1, 0, 5, 6, Expected::Incorrect), Sign(1, 0, 5, COUNTED)],
         seen: vec![certified(1, 5, &[0], &[])],
-        ..Case::default()
-    });
-}
-
-#[test]
-fn late_responses_learn_that_the_task_has_expired() {
-    run(&Case {
-        set: &[0],
-        stakes: &[&[100], &[100]],
-        expiry: Some(100),
-        steps: vec![
-            Sign(1, 0, 5, COUNTED),
-            At(110),
-            Sign(1, 1, 5, Expected::Expired),
-            Sign(1, 0, 5, Expected::Expired),
-        ],
-        seen: vec![Expired(1), Ended(1)],
         ..Case::default()
     });
 }

@@ -7,14 +7,13 @@ use eigenshift_bls::Curve;
 use eigenshift_env::{Env, Pool, sim::World};
 use eigenshift_types::Quorums;
 
-use super::Do::{At, Forge, Sign, Stranger};
-use super::Seen::{Ended, Expired};
+use super::Do::{At, Close, Forge, Sign, Stranger};
+use super::Seen::Expired;
 use super::{COUNTED, Case, DUPLICATE, Expected, certified, checked, run};
 use crate::fixture::{Cluster, both_curves, ms, quorums};
 
-/// The tasks expire after this many milliseconds.
-const LIFE: Option<u64> = Some(1000);
-const EXPIRED: super::Do = At(1000);
+/// eigensdk's services expire their tasks. Here the ledger decides that, and the engine closes the task.
+const EXPIRED: super::Do = Close(1);
 
 /// Stakes of eigensdk's tests. If a task needs quorum 0 only, the second column does not count.
 const ONE: &[&[u128]] = &[&[100, 200]];
@@ -24,9 +23,8 @@ const TWO: &[&[u128]] = &[&[100, 200], &[100, 200]];
 fn one_quorum_one_operator_one_correct_signature() {
     run(&Case {
         stakes: ONE,
-        expiry: LIFE,
         steps: vec![Sign(1, 0, 5, COUNTED), EXPIRED],
-        seen: vec![certified(1, 5, &[0], &[]), Ended(1)],
+        seen: vec![certified(1, 5, &[0], &[])],
         ..Case::default()
     });
 }
@@ -35,9 +33,8 @@ fn one_quorum_one_operator_one_correct_signature() {
 fn one_quorum_three_operators_three_correct_signatures() {
     run(&Case {
         stakes: &[&[100, 200], &[100, 200], &[300, 100]],
-        expiry: LIFE,
         steps: vec![Sign(1, 2, 5, COUNTED), Sign(1, 0, 5, COUNTED), Sign(1, 1, 5, COUNTED), EXPIRED],
-        seen: vec![certified(1, 5, &[0, 1, 2], &[]), Ended(1)],
+        seen: vec![certified(1, 5, &[0, 1, 2], &[])],
         ..Case::default()
     });
 }
@@ -47,9 +44,8 @@ fn two_quorums_two_operators_two_correct_signatures() {
     run(&Case {
         stakes: TWO,
         quorums: &[(0, 100), (1, 100)],
-        expiry: LIFE,
         steps: vec![Sign(1, 0, 5, COUNTED), Sign(1, 1, 5, COUNTED), EXPIRED],
-        seen: vec![certified(1, 5, &[0, 1], &[]), Ended(1)],
+        seen: vec![certified(1, 5, &[0, 1], &[])],
         ..Case::default()
     });
 }
@@ -60,15 +56,15 @@ fn two_concurrent_tasks_two_quorums_two_operators_two_correct_signatures() {
         stakes: TWO,
         quorums: &[(0, 100), (1, 100)],
         tasks: 2,
-        expiry: LIFE,
         steps: vec![
             Sign(1, 0, 5, COUNTED),
             Sign(2, 0, 6, COUNTED),
             Sign(2, 1, 6, COUNTED),
             Sign(1, 1, 5, COUNTED),
             EXPIRED,
+            Close(2),
         ],
-        seen: vec![certified(2, 6, &[0, 1], &[]), certified(1, 5, &[0, 1], &[]), Ended(1), Ended(2)],
+        seen: vec![certified(2, 6, &[0, 1], &[]), certified(1, 5, &[0, 1], &[])],
         ..Case::default()
     });
 }
@@ -79,7 +75,6 @@ fn two_concurrent_tasks_two_quorums_two_operators_two_correct_signatures() {
 fn one_quorum_two_operators_operator_1_double_sign() {
     run(&Case {
         stakes: TWO,
-        expiry: LIFE,
         steps: vec![
             Sign(1, 0, 5, COUNTED),
             Sign(1, 0, 5, DUPLICATE),
@@ -87,15 +82,15 @@ fn one_quorum_two_operators_operator_1_double_sign() {
             Sign(1, 1, 5, DUPLICATE),
             EXPIRED,
         ],
-        seen: vec![certified(1, 5, &[0, 1], &[]), Ended(1)],
+        seen: vec![certified(1, 5, &[0, 1], &[])],
         ..Case::default()
     });
 }
 
-/// The task expires as in eigensdk, with a single event.
+/// eigensdk reports "task expired". Without a valid response we report nothing.
 #[test]
 fn one_quorum_one_operator_no_signatures_task_expired() {
-    run(&Case { stakes: ONE, expiry: LIFE, steps: vec![EXPIRED, At(2000)], seen: vec![Ended(1)], ..Case::default() });
+    run(&Case { stakes: ONE, steps: vec![EXPIRED, At(2000)], ..Case::default() });
 }
 
 #[test]
@@ -103,9 +98,8 @@ fn one_quorum_two_operators_one_correct_signature_threshold_50_verified() {
     run(&Case {
         stakes: TWO,
         quorums: &[(0, 50)],
-        expiry: LIFE,
         steps: vec![Sign(1, 0, 5, COUNTED), EXPIRED],
-        seen: vec![certified(1, 5, &[0], &[1]), Ended(1)],
+        seen: vec![certified(1, 5, &[0], &[1])],
         ..Case::default()
     });
 }
@@ -115,9 +109,8 @@ fn one_quorum_two_operators_one_correct_signature_threshold_60_task_expired() {
     run(&Case {
         stakes: TWO,
         quorums: &[(0, 60)],
-        expiry: LIFE,
         steps: vec![Sign(1, 0, 5, COUNTED), EXPIRED],
-        seen: vec![Expired(1), Ended(1)],
+        seen: vec![Expired(1)],
         ..Case::default()
     });
 }
@@ -127,9 +120,8 @@ fn two_quorums_two_operators_which_just_stake_one_quorum_two_correct_signatures_
     run(&Case {
         stakes: &[&[100, 0], &[0, 200]],
         quorums: &[(0, 100), (1, 100)],
-        expiry: LIFE,
         steps: vec![Sign(1, 0, 5, COUNTED), Sign(1, 1, 5, COUNTED), EXPIRED],
-        seen: vec![certified(1, 5, &[0, 1], &[]), Ended(1)],
+        seen: vec![certified(1, 5, &[0, 1], &[])],
         ..Case::default()
     });
 }
@@ -142,9 +134,8 @@ fn two_quorums_three_operators_two_of_which_just_stake_one_quorum_threshold_50_v
     run(&Case {
         stakes: THREE,
         quorums: &[(0, 50), (1, 50)],
-        expiry: LIFE,
         steps: vec![Sign(1, 0, 5, COUNTED), Sign(1, 1, 5, COUNTED), EXPIRED],
-        seen: vec![certified(1, 5, &[0, 1], &[2]), Ended(1)],
+        seen: vec![certified(1, 5, &[0, 1], &[2])],
         ..Case::default()
     });
 }
@@ -154,9 +145,8 @@ fn two_quorums_three_operators_two_of_which_just_stake_one_quorum_threshold_60_t
     run(&Case {
         stakes: THREE,
         quorums: &[(0, 60), (1, 60)],
-        expiry: LIFE,
         steps: vec![Sign(1, 0, 5, COUNTED), Sign(1, 1, 5, COUNTED), EXPIRED],
-        seen: vec![Expired(1), Ended(1)],
+        seen: vec![Expired(1)],
         ..Case::default()
     });
 }
@@ -167,7 +157,7 @@ fn two_quorums_one_operator_which_just_stakes_one_quorum_is_refused_at_the_openi
     let both = Quorums { numbers: vec![0, 1], thresholds: vec![100, 100] };
     let task = TaskAggregation { quorums: both, ..cluster.task(1, &[100], ms(0)) };
     let mut core = Core::new(1);
-    assert_eq!(core.open(task, ms(0)), Err(Error::EmptyQuorum { quorum: 1 }));
+    assert_eq!(core.open(task), Err(Error::EmptyQuorum { quorum: 1 }));
     assert!(!core.is_open(1) && core.tick(ms(2000)).is_empty());
 }
 
@@ -179,9 +169,8 @@ fn two_quorums_two_operators_one_of_which_just_stakes_one_quorum_one_signature_t
         run(&Case {
             stakes,
             quorums: &[(0, 100), (1, 100)],
-            expiry: LIFE,
             steps: vec![Sign(1, 0, 5, COUNTED), EXPIRED],
-            seen: vec![Expired(1), Ended(1)],
+            seen: vec![Expired(1)],
             ..Case::default()
         });
     }
@@ -208,9 +197,8 @@ fn signature_while_nobody_listens_for_responses_is_answered_at_once() {
 fn one_quorum_two_operators_two_signatures_on_two_different_messages_task_expired() {
     run(&Case {
         stakes: TWO,
-        expiry: LIFE,
         steps: vec![Sign(1, 0, 5, COUNTED), Sign(1, 1, 6, COUNTED), EXPIRED],
-        seen: vec![Expired(1), Ended(1)],
+        seen: vec![Expired(1)],
         ..Case::default()
     });
 }
@@ -218,13 +206,7 @@ fn one_quorum_two_operators_two_signatures_on_two_different_messages_task_expire
 /// This is eigensdk's case "TaskResponseDigest does not match TaskResponse".
 #[test]
 fn one_quorum_one_operator_one_invalid_signature() {
-    run(&Case {
-        stakes: ONE,
-        expiry: LIFE,
-        steps: vec![Forge(1, 0, 5, 6, Expected::Incorrect), EXPIRED],
-        seen: vec![Ended(1)],
-        ..Case::default()
-    });
+    run(&Case { stakes: ONE, steps: vec![Forge(1, 0, 5, 6, Expected::Incorrect), EXPIRED], ..Case::default() });
 }
 
 #[test]
@@ -233,9 +215,8 @@ fn signatures_are_processed_during_window_after_quorum() {
         stakes: &[&[100, 200], &[100, 200], &[100, 200], &[100, 200]],
         quorums: &[(0, 50)],
         window: 100,
-        expiry: LIFE,
-        steps: vec![At(10), Sign(1, 0, 5, COUNTED), Sign(1, 1, 5, COUNTED), At(90), Sign(1, 2, 5, COUNTED), EXPIRED],
-        seen: vec![certified(1, 5, &[0, 1, 2], &[3]), Ended(1)],
+        steps: vec![At(10), Sign(1, 0, 5, COUNTED), Sign(1, 1, 5, COUNTED), At(90), Sign(1, 2, 5, COUNTED), At(1000)],
+        seen: vec![certified(1, 5, &[0, 1, 2], &[3])],
         ..Case::default()
     });
 }
@@ -247,9 +228,8 @@ fn if_quorum_has_been_reached_and_the_task_expires_during_window_the_response_is
         stakes: TWO,
         quorums: &[(0, 50)],
         window: 2000,
-        expiry: LIFE,
         steps: vec![Sign(1, 0, 5, COUNTED), At(900), EXPIRED, At(3000)],
-        seen: vec![certified(1, 5, &[0], &[1]), Ended(1)],
+        seen: vec![certified(1, 5, &[0], &[1])],
         ..Case::default()
     });
 }
@@ -259,9 +239,8 @@ fn if_window_duration_is_zero_no_signatures_are_aggregated_after_reaching_quorum
     run(&Case {
         stakes: TWO,
         quorums: &[(0, 50)],
-        expiry: LIFE,
         steps: vec![Sign(1, 0, 5, COUNTED), Sign(1, 1, 5, Expected::Late), EXPIRED],
-        seen: vec![certified(1, 5, &[0], &[1]), Ended(1)],
+        seen: vec![certified(1, 5, &[0], &[1])],
         ..Case::default()
     });
 }
@@ -272,9 +251,8 @@ fn no_signatures_are_aggregated_after_window() {
         stakes: TWO,
         quorums: &[(0, 50)],
         window: 100,
-        expiry: LIFE,
         steps: vec![Sign(1, 0, 5, COUNTED), At(110), Sign(1, 1, 5, Expected::Late), EXPIRED],
-        seen: vec![certified(1, 5, &[0], &[1]), Ended(1)],
+        seen: vec![certified(1, 5, &[0], &[1])],
         ..Case::default()
     });
 }
@@ -286,9 +264,8 @@ fn integration_one_quorum_one_operator() {
     run(&Case {
         set: &[0],
         stakes: &[&[100]],
-        expiry: LIFE,
         steps: vec![Sign(1, 0, 123, COUNTED), EXPIRED],
-        seen: vec![certified(1, 123, &[0], &[]), Ended(1)],
+        seen: vec![certified(1, 123, &[0], &[])],
         ..Case::default()
     });
 }
@@ -299,9 +276,8 @@ fn integration_one_quorum_two_operators() {
         set: &[1],
         stakes: &[&[100], &[100]],
         quorums: &[(1, 100)],
-        expiry: LIFE,
         steps: vec![Sign(1, 0, 123, COUNTED), Sign(1, 1, 123, COUNTED), EXPIRED],
-        seen: vec![certified(1, 123, &[0, 1], &[]), Ended(1)],
+        seen: vec![certified(1, 123, &[0, 1], &[])],
         ..Case::default()
     });
 }
@@ -312,9 +288,8 @@ fn integration_two_quorums_two_operators_separated() {
         set: &[1, 2],
         stakes: &[&[100, 0], &[0, 100]],
         quorums: &[(1, 100), (2, 100)],
-        expiry: LIFE,
         steps: vec![Sign(1, 0, 123, COUNTED), Sign(1, 1, 123, COUNTED), EXPIRED],
-        seen: vec![certified(1, 123, &[0, 1], &[]), Ended(1)],
+        seen: vec![certified(1, 123, &[0, 1], &[])],
         ..Case::default()
     });
 }
@@ -326,9 +301,8 @@ fn integration_two_quorums_two_operators_shared() {
         set: &[1, 2],
         stakes: &[&[100, 100], &[0, 100]],
         quorums: &[(1, 100), (2, 100)],
-        expiry: LIFE,
         steps: vec![Sign(1, 0, 123, COUNTED), Sign(1, 1, 123, COUNTED), EXPIRED],
-        seen: vec![certified(1, 123, &[0, 1], &[]), Ended(1)],
+        seen: vec![certified(1, 123, &[0, 1], &[])],
         ..Case::default()
     });
 }
@@ -340,9 +314,8 @@ fn integration_two_quorums_one_operator_staking_both() {
         set: &[1, 2],
         stakes: &[&[100, 100]],
         quorums: &[(1, 100), (2, 100)],
-        expiry: LIFE,
         steps: vec![Sign(1, 0, 123, COUNTED), EXPIRED],
-        seen: vec![certified(1, 123, &[0], &[]), Ended(1)],
+        seen: vec![certified(1, 123, &[0], &[])],
         ..Case::default()
     });
 }
