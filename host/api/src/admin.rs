@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
-use crate::error::{ApiResult, unknown_path, wrong_method};
+use crate::error::{ApiResult, ListenerError, unknown_path, wrong_method};
 use crate::hosting::{self, Hosting};
 use crate::{ApiError, Avss, Logs, body};
 
@@ -193,12 +193,7 @@ async fn authorize(State(admin): State<Admin>, request: Request, next: Next) -> 
             tracing::info!(target: "eigenshift::audit", event = "admin-call", %method, path, status);
             response
         }
-        _ => ApiError::new(
-            401,
-            "unauthorized",
-            "send the token from the file admin.token in this node's data directory as bearer token",
-        )
-        .into_response(),
+        _ => ApiError::from(ListenerError::Unauthorized).into_response(),
     }
 }
 
@@ -217,13 +212,7 @@ async fn create_task(
 ) -> ApiResult<Triggered> {
     let avs = avs_of(&admin, path)?;
     let key = headers.get("idempotency-key").and_then(|value| value.to_str().ok()).map(str::to_owned);
-    let key = key.filter(|key| (1..=128).contains(&key.len())).ok_or_else(|| {
-        ApiError::new(
-            400,
-            "no-idempotency-key",
-            "send an Idempotency-Key header of 1 to 128 ASCII characters: a repeated request with the same key does not create a second task",
-        )
-    })?;
+    let key = key.filter(|key| (1..=128).contains(&key.len())).ok_or(ListenerError::NoIdempotencyKey)?;
     let TaskRequest { payload } = body::json(&admin.env, body, MAX_TASK_BYTES).await?;
     if let Some(refusal) = admin.hosting.refusal(&avs, &payload).await {
         return Err(refusal);

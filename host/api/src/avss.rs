@@ -9,7 +9,7 @@ use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 
 use crate::ApiError;
-use crate::error::ErrorBody;
+use crate::error::{ErrorBody, ListenerError};
 
 /// The phase of an AVS on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -128,21 +128,10 @@ impl Avss {
     /// 404 `unknown-avs`, 503 `avs-not-running`.
     pub fn get(&self, id: &str) -> Result<AvsHandle, ApiError> {
         let state = id.parse().ok().and_then(|id| self.state(&id)).ok_or_else(unknown_avs)?;
-        state.handle().cloned().ok_or_else(|| {
-            ApiError::new(
-                503,
-                "avs-not-running",
-                "this AVS is not running on this node: send the request to another member; \
-                 this node's operator sees the reason with `eigenshift avs list`",
-            )
-        })
+        state.handle().cloned().ok_or_else(|| ListenerError::AvsNotRunning.into())
     }
 }
 
 pub(crate) fn unknown_avs() -> ApiError {
-    ApiError::new(
-        404,
-        "unknown-avs",
-        "this node has no AVS with that id; `eigenshift avs list` and GET /v1/avs name its AVSs",
-    )
+    ListenerError::UnknownAvs.into()
 }

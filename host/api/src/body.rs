@@ -7,7 +7,7 @@ use eigenshift_env::Env;
 use serde::de::DeserializeOwned;
 
 use crate::ApiError;
-use crate::error::field;
+use crate::error::{ListenerError, field};
 
 /// Timeout for receiving a body. A slow client must not hold a connection forever.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -20,10 +20,10 @@ pub async fn bytes(env: &Env, body: Body, max: usize) -> Result<Bytes, ApiError>
     let bytes = tokio::select! {
         bytes = to_bytes(body, max) => bytes,
         () = env.clock.sleep(BODY_TIMEOUT) => {
-            return Err(ApiError::new(408, "too-slow", "the body did not arrive within 10 seconds"));
+            return Err(ListenerError::TooSlow.into());
         }
     };
-    bytes.map_err(|_| ApiError::new(413, "too-large", format!("the body exceeds {max} bytes, or the connection broke")))
+    bytes.map_err(|_| ListenerError::TooLarge { max }.into())
 }
 
 /// Reads a JSON body of at most `max` bytes.

@@ -5,6 +5,7 @@ use std::error::Error;
 use axum::Json;
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::response::{IntoResponse, Response};
+use eigenshift_types::TaskIndex;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 
@@ -40,9 +41,83 @@ impl ApiError {
         &self.body.code
     }
 
-    /// 400: part of the request cannot be parsed.
     pub(crate) fn malformed(message: impl Into<String>) -> Self {
-        Self::new(400, "malformed", message)
+        ListenerError::Malformed(message.into()).into()
+    }
+}
+
+/// Why an HTTP listener rejects a request.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ListenerError {
+    /// The path, the query or the body cannot be parsed. The message says what to write.
+    #[error("{0}")]
+    Malformed(String),
+    /// The admin listener requires the node's admin token with every request.
+    #[error("send the token from the file admin.token in this node's data directory as bearer token")]
+    Unauthorized,
+    /// A task request has no valid `Idempotency-Key` header.
+    #[error(
+        "send an Idempotency-Key header of 1 to 128 ASCII characters: a repeated request with the same key does not create a second task"
+    )]
+    NoIdempotencyKey,
+    /// The path is misspelled, belongs to the other listener, or was added in a later release.
+    #[error("there is nothing at this path")]
+    UnknownPath,
+    /// The id in the path is misspelled, or the AVS was removed.
+    #[error("this node has no AVS with that id; `eigenshift avs list` and GET /v1/avs name its AVSs")]
+    UnknownAvs,
+    /// This node's copy of the ledger does not have the task.
+    #[error("this node has no task {index}: it does not exist yet, or ended long ago")]
+    UnknownTask { index: TaskIndex },
+    /// The path exists, but for another HTTP method.
+    #[error("this path does not support this method")]
+    WrongMethod,
+    /// The client sent the body too slowly.
+    #[error("the body did not arrive within 10 seconds")]
+    TooSlow,
+    /// The body exceeds the route's size limit, or the client disconnected while sending it.
+    #[error("the body exceeds {max} bytes, or the connection broke")]
+    TooLarge { max: usize },
+    /// The AVS is starting, paused or failed on this node.
+    #[error(
+        "this AVS is not running on this node: send the request to another member; \
+         this node's operator sees the reason with `eigenshift avs list`"
+    )]
+    AvsNotRunning,
+}
+
+impl ListenerError {
+    const fn code(&self) -> &'static str {
+        match self {
+            Self::Malformed(_) => "malformed",
+            Self::Unauthorized => "unauthorized",
+            Self::NoIdempotencyKey => "no-idempotency-key",
+            Self::UnknownPath => "unknown-path",
+            Self::UnknownAvs => "unknown-avs",
+            Self::UnknownTask { .. } => "unknown-task",
+            Self::WrongMethod => "wrong-method",
+            Self::TooSlow => "too-slow",
+            Self::TooLarge { .. } => "too-large",
+            Self::AvsNotRunning => "avs-not-running",
+        }
+    }
+
+    const fn status(&self) -> u16 {
+        match self {
+            Self::Malformed(_) | Self::NoIdempotencyKey => 400,
+            Self::Unauthorized => 401,
+            Self::UnknownPath | Self::UnknownAvs | Self::UnknownTask { .. } => 404,
+            Self::WrongMethod => 405,
+            Self::TooSlow => 408,
+            Self::TooLarge { .. } => 413,
+            Self::AvsNotRunning => 503,
+        }
+    }
+}
+
+impl From<ListenerError> for ApiError {
+    fn from(error: ListenerError) -> Self {
+        Self::new(error.status(), error.code(), error.to_string())
     }
 }
 
@@ -78,9 +153,9 @@ impl IntoResponse for ApiError {
 }
 
 pub(crate) async fn unknown_path() -> ApiError {
-    ApiError::new(404, "unknown-path", "there is nothing at this path")
+    ListenerError::UnknownPath.into()
 }
 
 pub(crate) async fn wrong_method() -> ApiError {
-    ApiError::new(405, "wrong-method", "this path does not support this method")
+    ListenerError::WrongMethod.into()
 }

@@ -23,7 +23,7 @@ use serde::Deserialize;
 use tokio::sync::Mutex;
 
 use crate::admin::AvsPath;
-use crate::error::{ApiResult, unknown_path, wrong_method};
+use crate::error::{ApiResult, ListenerError, unknown_path, wrong_method};
 use crate::health::{self, HealthChecker, HealthReport};
 use crate::{ApiError, Avss, body, metrics, page};
 
@@ -163,20 +163,15 @@ async fn tasks(State(public): State<Public>, avs: AvsPath, page: Page) -> ApiRes
 
 type TaskPath = Result<Path<(String, TaskIndex)>, PathRejection>;
 
-fn unknown_task(index: TaskIndex) -> ApiError {
-    let message = format!("this node has no task {index}: it does not exist yet, or ended long ago");
-    ApiError::new(404, "unknown-task", message)
-}
-
 async fn task(State(public): State<Public>, path: TaskPath) -> ApiResult<TaskStatus> {
     let Path((avs, index)) = path?;
-    public.avss.get(&avs)?.task(index).map(Json).ok_or_else(|| unknown_task(index))
+    Ok(Json(public.avss.get(&avs)?.task(index).ok_or(ListenerError::UnknownTask { index })?))
 }
 
 async fn observations(State(public): State<Public>, path: TaskPath) -> ApiResult<Vec<ObservationStatus>> {
     let Path((avs, index)) = path?;
     let avs = public.avss.get(&avs)?;
-    avs.task(index).ok_or_else(|| unknown_task(index))?;
+    avs.task(index).ok_or(ListenerError::UnknownTask { index })?;
     Ok(Json(avs.observations(index)))
 }
 
@@ -186,7 +181,7 @@ async fn answers(State(public): State<Public>, path: TaskPath) -> ApiResult<BTre
     let Path((avs, index)) = path?;
     let avs = public.avss.get(&avs)?;
     let _asking = public.asking.lock().await;
-    avs.task(index).ok_or_else(|| unknown_task(index))?;
+    avs.task(index).ok_or(ListenerError::UnknownTask { index })?;
     Ok(Json(avs.answers(index).await))
 }
 

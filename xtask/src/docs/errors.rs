@@ -1,8 +1,7 @@
 //! Write `docs/reference/errors.md` from the errors of the host's crates.
 //!
-//! An error enum counts when it has a `fn code` that gives string literals. A code's cause is the doc comment of its
-//! variant, its cure is in `#[error("...")]`, its HTTP status in `fn status`. [`in_place`] finds the codes that are in
-//! no enum.
+//! Every code is declared in an enum whose `fn code` returns string literals. A code's cause is the doc comment of its variant, its
+//! message is in `#[error("...")]`, and its HTTP status in `fn status`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -10,7 +9,6 @@ use std::path::Path;
 use anyhow::{Result, ensure};
 use syn::{Attribute, Expr, ImplItem, Item, ItemEnum, ItemImpl, Lit, Meta, Pat, Stmt, Type, Variant};
 
-use super::in_place;
 use super::message::{Constants, Field, constants, readable};
 use super::rust::{Source, doc, host, string};
 
@@ -19,7 +17,7 @@ Every error that you can act on has a code. Codes stay the same between releases
 
 | Where you see it | Form |
 |---|---|
-| the answer of an HTTP listener | `{\"code\": \"...\", \"message\": \"...\"}` with an HTTP status |
+| the reply of an HTTP listener | `{\"code\": \"...\", \"message\": \"...\"}` with an HTTP status |
 | `eigenshift plugin new`, `build`, `test`, and `eigenshift dev` | `eigenshift: CODE: message`, exit code 1 |
 | `eigenshift avs list` | beside an AVS that failed |
 | `eigenshift status`, `GET /metrics` | as the `code` of a counter |
@@ -28,50 +26,32 @@ Each entry has what fails, the HTTP status if it is fixed, the cause, and the me
 ";
 
 /// One meaning of a code. Different errors may share a code.
-pub struct Meaning {
+struct Meaning {
     /// What fails: the first sentence about the enum.
-    pub subject: String,
-    pub status: Option<u16>,
-    pub cause: String,
+    subject: String,
+    status: Option<u16>,
+    cause: String,
     /// Several when the code stands for all errors of an inner enum.
-    pub messages: Vec<String>,
+    messages: Vec<String>,
 }
 
-#[derive(Default)]
-pub struct Codes(BTreeMap<String, Vec<Meaning>>);
+/// The meanings of each code.
+type Codes = BTreeMap<String, Vec<Meaning>>;
 
-impl Codes {
-    /// Adds what a code means. Messages about the same cause come together.
-    pub fn add(&mut self, code: String, meaning: Meaning) {
-        let meanings = self.0.entry(code).or_default();
-        let same = |known: &&mut Meaning| {
-            (&known.subject, known.status, &known.cause) == (&meaning.subject, meaning.status, &meaning.cause)
-        };
-        match meanings.iter_mut().find(same) {
-            Some(known) => known.messages.extend(meaning.messages),
-            None => meanings.push(meaning),
-        }
-    }
-
-    pub fn has(&self, code: &str) -> bool {
-        self.0.contains_key(code)
-    }
-}
-
-/// If the search finds fewer codes, it does not understand the sources any more.
-const LEAST: usize = 150;
+/// If the search finds fewer codes, it no longer understands the sources.
+const MIN_CODES: usize = 150;
 
 /// Writes the page.
 pub fn page(root: &Path) -> Result<String> {
     let codes = codes(&host(root)?)?;
-    ensure!(codes.0.len() >= LEAST, "only {} error codes were found: mend the search in xtask/src/docs", codes.0.len());
+    ensure!(codes.len() >= MIN_CODES, "only {} error codes were found: fix the search in xtask/src/docs", codes.len());
     Ok(format!("# Error codes\n\n{HEAD}{}{}", index(&codes), entries(&codes)))
 }
 
 /// Lists the codes by what fails.
 fn index(codes: &Codes) -> String {
     let mut by_subject: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-    for (code, meanings) in &codes.0 {
+    for (code, meanings) in codes {
         for meaning in meanings {
             by_subject.entry(&meaning.subject).or_default().insert(code);
         }
@@ -86,15 +66,13 @@ fn index(codes: &Codes) -> String {
 
 fn entries(codes: &Codes) -> String {
     let mut text = String::new();
-    for (code, meanings) in &codes.0 {
+    for (code, meanings) in codes {
         text.push_str(&format!("\n## {code}\n"));
         for Meaning { subject, status, cause, messages } in meanings {
             let status = status.map(|status| format!(" · HTTP {status}")).unwrap_or_default();
             text.push_str(&format!("\n*{subject}{status}*\n"));
             if !cause.is_empty() {
                 text.push_str(&format!("\n{cause}\n"));
-            } else if messages.is_empty() {
-                text.push_str("\nThe message, where there is one, says what is wrong.\n");
             }
             for message in messages {
                 text.push_str(&format!("\n> {message}\n"));
@@ -105,43 +83,40 @@ fn entries(codes: &Codes) -> String {
 }
 
 /// All enums of the sources by name, and the constants that error texts use.
-struct Known<'a> {
+struct Declarations<'a> {
     enums: BTreeMap<String, &'a ItemEnum>,
     constants: Constants,
 }
 
 fn codes(sources: &[Source]) -> Result<Codes> {
-    let mut known = Known { enums: BTreeMap::new(), constants: Constants::new() };
+    let mut declared = Declarations { enums: BTreeMap::new(), constants: Constants::new() };
     for source in sources {
-        constants(source, &mut known.constants);
+        constants(source, &mut declared.constants);
         for item in &source.items {
             if let Item::Enum(item) = item {
-                known.enums.insert(item.ident.to_string(), item);
+                declared.enums.insert(item.ident.to_string(), item);
             }
         }
     }
-    let mut codes = Codes::default();
+    let mut codes = Codes::new();
     for source in sources {
         for item in &source.items {
             if let Item::Impl(item) = item {
-                of_enum(source, item, &known, &mut codes)?;
+                of_enum(source, item, &declared, &mut codes)?;
             }
         }
-    }
-    for source in sources {
-        in_place::find(source, &known.constants, &mut codes)?;
     }
     Ok(codes)
 }
 
 /// The first sentence, without its full stop.
-pub fn subject(lines: &[String]) -> String {
+fn subject(lines: &[String]) -> String {
     let text = lines.join(" ");
     text.split(". ").next().unwrap_or_default().trim_end_matches('.').to_owned()
 }
 
 /// The codes of an `impl` with a `fn code`.
-fn of_enum(source: &Source, item: &ItemImpl, known: &Known<'_>, codes: &mut Codes) -> Result<()> {
+fn of_enum(source: &Source, item: &ItemImpl, declared: &Declarations<'_>, codes: &mut Codes) -> Result<()> {
     let Type::Path(of) = &*item.self_ty else { return Ok(()) };
     let Some(name) = of.path.segments.last().map(|last| last.ident.to_string()) else { return Ok(()) };
     let Some(errors) = source.items.iter().find_map(|item| match item {
@@ -157,19 +132,19 @@ fn of_enum(source: &Source, item: &ItemImpl, known: &Known<'_>, codes: &mut Code
         // Other arms give the code of the error inside.
         let Some(code) = string(value) else { continue };
         ensure!(!subject.is_empty(), "{}: the enum {name} needs a doc comment that says what fails", source.path);
-        let inner = named.inner.as_ref().and_then(|(of, name)| variant(known.enums.get(of)?, name));
+        let inner = named.inner.as_ref().and_then(|(of, name)| variant(declared.enums.get(of)?, name));
         let Some(outer) = variant(errors, &named.name) else { continue };
         let cause = [inner, Some(outer)].into_iter().flatten().map(|variant| doc(&variant.attrs).join(" "));
         let cause = cause.into_iter().find(|cause| !cause.is_empty()).unwrap_or_default();
-        let messages = messages(inner.unwrap_or(outer), known);
+        let messages = messages(inner.unwrap_or(outer), declared);
         ensure!(
             !cause.is_empty() || !messages.is_empty(),
-            "{}: {name}::{} needs a doc comment with its cause: its message is that of another error",
+            "{}: {name}::{} needs a doc comment with its cause: it has no message of its own",
             source.path,
             outer.ident
         );
         let status = statuses.get(&named.name).copied();
-        codes.add(code, Meaning { subject: subject.clone(), status, cause, messages });
+        codes.entry(code).or_default().push(Meaning { subject: subject.clone(), status, cause, messages });
     }
     Ok(())
 }
@@ -236,7 +211,7 @@ fn number(value: &Expr) -> Option<u16> {
 }
 
 /// The texts of a variant: that of its `#[error("...")]` or, when it is transparent, those of the error inside.
-fn messages(variant: &Variant, known: &Known<'_>) -> Vec<String> {
+fn messages(variant: &Variant, declared: &Declarations<'_>) -> Vec<String> {
     let arguments = |attribute: &Attribute| match &attribute.meta {
         Meta::List(list) if list.path.is_ident("error") => Some(list.tokens.clone()),
         _ => None,
@@ -244,11 +219,11 @@ fn messages(variant: &Variant, known: &Known<'_>) -> Vec<String> {
     let fields: Vec<Field> = variant.fields.iter().map(field).collect();
     let Some(arguments) = variant.attrs.iter().find_map(arguments) else { return Vec::new() };
     if arguments.to_string() != "transparent" {
-        return readable(arguments, &fields, &known.constants).into_iter().collect();
+        return readable(arguments, &fields, &declared.constants).into_iter().collect();
     }
-    let inner = fields.first().and_then(|field| known.enums.get(&field.of));
+    let inner = fields.first().and_then(|field| declared.enums.get(&field.of));
     inner
-        .map(|errors| errors.variants.iter().flat_map(|variant| messages(variant, known)).collect())
+        .map(|errors| errors.variants.iter().flat_map(|variant| messages(variant, declared)).collect())
         .unwrap_or_default()
 }
 

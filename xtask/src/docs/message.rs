@@ -90,7 +90,7 @@ pub fn grouped(number: u64) -> String {
     text
 }
 
-/// Returns the readable text of `#[error(...)]` or `format!(...)`. The first argument is the text, the others are the
+/// Returns the readable text of `#[error(...)]`. The first argument is the text, the others are the
 /// values of its `{}`. Returns none if the first argument is no literal, or has no letters outside its placeholders.
 pub fn readable(arguments: TokenStream, fields: &[Field], constants: &Constants) -> Option<String> {
     let mut arguments = split(arguments, ',').into_iter();
@@ -142,7 +142,7 @@ fn escaped(text: &str) -> String {
 }
 
 /// The value of a string literal.
-pub fn literal(token: &TokenTree) -> Option<String> {
+fn literal(token: &TokenTree) -> Option<String> {
     match token {
         TokenTree::Literal(literal) => match Lit::new(literal.clone()) {
             Lit::Str(text) => Some(text.value()),
@@ -152,12 +152,12 @@ pub fn literal(token: &TokenTree) -> Option<String> {
     }
 }
 
-pub fn is_punct(token: &TokenTree, letter: char) -> bool {
+fn is_punct(token: &TokenTree, letter: char) -> bool {
     matches!(token, TokenTree::Punct(punct) if punct.as_char() == letter)
 }
 
 /// The tokens between separators.
-pub fn split(tokens: TokenStream, separator: char) -> Vec<Vec<TokenTree>> {
+fn split(tokens: TokenStream, separator: char) -> Vec<Vec<TokenTree>> {
     let mut parts = vec![Vec::new()];
     for token in tokens {
         if is_punct(&token, separator) {
@@ -175,7 +175,7 @@ mod tests {
     use super::*;
 
     fn shown(arguments: &str, fields: &[Field]) -> Option<String> {
-        let constants = Constants::from([("MOST".to_owned(), grouped(65_536))]);
+        let constants = Constants::from([("MAX_BYTES".to_owned(), grouped(65_536))]);
         readable(arguments.parse().unwrap_or_default(), fields, &constants)
     }
 
@@ -191,7 +191,7 @@ mod tests {
     fn placeholders_become_words_in_italics_and_constants_their_value() {
         let field = |of: &str| Field { name: None, of: of.to_owned() };
         let text = shown(
-            r#""node {0}: {reason:?} of {MOST}, {} too", path = path.display(), .1.display()"#,
+            r#""node {0}: {reason:?} of {MAX_BYTES}, {} too", path = path.display(), .1.display()"#,
             &[field("NodeId"), field("PathBuf")],
         );
         assert_eq!(text.as_deref(), Some("node *node*: *reason* of 65,536, *path* too"));

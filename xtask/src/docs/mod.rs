@@ -1,14 +1,12 @@
 //! The documentation: pages made from the sources, and checks of all pages.
 //!
-//! - `configuration`, `errors` with `in_place` and `message`, `manifest`, `interfaces`: a page of
-//!   `docs/reference` each.
+//! - `configuration`, `errors` with `message`, `manifest`, `interfaces`: a page of `docs/reference` each.
 //! - `links`: checks that everything exists that Markdown files refer to. `rust` reads the host's sources.
 //! - `guarantees`: checks that the tests exist that the security model names.
 
 mod configuration;
 mod errors;
 mod guarantees;
-mod in_place;
 mod interfaces;
 mod links;
 mod manifest;
@@ -48,7 +46,7 @@ pub fn write(place: &Place) -> Result<()> {
     for (path, page) in PAGES {
         put(place, path, &page(&place.root)?)?;
     }
-    // The tests' program: one with other features would be compiled anew.
+    // The tests' program: one with other features would be compiled again.
     Suite::build(place)?;
     let mut failure = None;
     let text = command_line::page(&mut |words| match help(place, words) {

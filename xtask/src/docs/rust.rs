@@ -9,7 +9,6 @@ use syn::{Attribute, Expr, Lit, Meta};
 pub struct Source {
     /// Its path in the repository.
     pub path: String,
-    pub text: String,
     pub items: Vec<syn::Item>,
 }
 
@@ -18,7 +17,7 @@ impl Source {
         let text =
             std::fs::read_to_string(root.join(path)).with_context(|| format!("cannot read {}", path.display()))?;
         let file = syn::parse_file(&text).with_context(|| format!("cannot parse {}", path.display()))?;
-        Ok(Self { path: path.display().to_string(), text, items: file.items })
+        Ok(Self { path: path.display().to_string(), items: file.items })
     }
 }
 

@@ -21,7 +21,7 @@ use super::statement::ProvenJoin;
 use crate::bundles::{activate, fetch};
 use crate::health::reaches;
 use crate::logic::refusals;
-use crate::rpc::requests::{self, RequestError, json, read, refusal};
+use crate::rpc::requests::{self, RequestCode, RequestError, json, read, refusal};
 use crate::settings::FIRST_RELEASE;
 use crate::tasks::create::planned;
 use crate::tasks::create::{TriggerError, Triggered};
@@ -122,7 +122,7 @@ impl AvsHandle {
             }
             if self.ctx.now() >= deadline {
                 let message = format!("no leader replied within {FIND_LEADER_TIMEOUT:?}; try again");
-                return Err(RequestError::new("no-leader", message));
+                return Err(RequestCode::NoLeader.error(message));
             }
             self.ctx.env.clock.sleep(self.ctx.timeouts.tick).await;
         }
@@ -132,7 +132,7 @@ impl AvsHandle {
     async fn ask<T: DeserializeOwned>(&self, node: NodeId, kind: &str, body: &impl Serialize) -> Result<T, AskError> {
         let internal = |refusal: Refusal| AskError::Refused { node, code: refusal.code, message: refusal.message };
         let reply = self.ctx.group.ask(node, kind, json(body).map_err(internal)?, LEADER_REPLY_TIMEOUT).await?;
-        serde_json::from_slice(&reply).map_err(|error| internal(refusal("internal", error)))
+        serde_json::from_slice(&reply).map_err(|error| internal(RequestCode::Internal.refusal(error)))
     }
 
     /// Removes another member whose operator is no longer registered with the AVS.
@@ -296,15 +296,15 @@ impl AvsHandle {
             requests::OPPOSES => json(&self.health.opposes(from, read(body)?)),
             requests::CAUSE => json(&self.creator.causes.trigger(&read(body)?)),
             requests::RESPONSE if body.len() > MAX_RESPONSE_BYTES => {
-                Err(refusal("too-large", "the response is too large"))
+                Err(RequestCode::TooLarge.refusal("the response is too large"))
             }
             requests::RESPONSE => {
-                let envelope = frame::from_canonical(body).map_err(|error| refusal("malformed", error))?;
+                let envelope = frame::from_canonical(body).map_err(|error| RequestCode::Malformed.refusal(error))?;
                 let ack = self.collector.receive(envelope, Some(from)).await;
                 json(&ack.map_err(|rejection| refusal(rejection.code(), &rejection))?)
             }
             requests::OBSERVE => {
-                let asked = frame::from_canonical(body).map_err(|error| refusal("malformed", error))?;
+                let asked = frame::from_canonical(body).map_err(|error| RequestCode::Malformed.refusal(error))?;
                 Ok(frame::canonical(&self.observing.give(from, &asked).await?).into())
             }
             requests::HEAD => json(&self.ctx.chain.heads().borrow().block.number),
@@ -324,7 +324,7 @@ impl AvsHandle {
                 json(&self.ballot.approval())
             }
             requests::DISK => json(&millis(self.ctx.group.write_time())),
-            other => Err(refusal("unknown-question", other)),
+            other => Err(RequestCode::UnknownRequest.refusal(other)),
         }
     }
 }

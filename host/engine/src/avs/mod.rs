@@ -42,7 +42,7 @@ use crate::health::Health;
 use crate::outbox::Funds;
 use crate::replication::ledger::{CommandError, Identity};
 use crate::replication::replica::Replica;
-use crate::rpc::requests::{RequestError, refusal};
+use crate::rpc::requests::{RequestCode, RequestError};
 use crate::settings::{Ballot, Proposal, SettingsError};
 use crate::signing::evidence::EvidenceStore;
 use crate::tasks::aggregate::collect::{Collector, Rejection};
@@ -192,8 +192,8 @@ impl AvsHandle {
     pub fn stop(&self) {
         self.ctx.stop.cancel();
         // Break a reference cycle: the request handler holds this handle, which holds the group, which holds the request handler.
-        self.ctx
-            .group
-            .on_ask(Arc::new(|_, _, _| async { Err(refusal("stopping", "the AVS is stopping here")) }.boxed()));
+        self.ctx.group.on_ask(Arc::new(|_, _, _| {
+            async { Err(RequestCode::Stopping.refusal("the AVS is stopping here")) }.boxed()
+        }));
     }
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::AvsHandle;
 use crate::replication::ledger::CommandError;
-use crate::rpc::requests::{self, RequestError};
+use crate::rpc::requests::{self, RequestCode, RequestError};
 use crate::status::{ClosedQuestion, QuestionStatus, Questions, QuestionsStatus};
 use crate::tasks::create::{TriggerError, lacks_funds, lacks_stake};
 
@@ -33,7 +33,7 @@ fn waiting(state: &State, name: QuestionName) -> Result<QuestionId, RequestError
     } else {
         "no such question is waiting; `eigenshift task questions` lists those that are. A closed question is never retried"
     };
-    found.map(|(id, _)| *id).ok_or_else(|| RequestError::new("unknown-question", why))
+    found.map(|(id, _)| *id).ok_or_else(|| RequestCode::UnknownQuestion.error(why))
 }
 
 /// The ledger's open questions, oldest first. `now` is the chain's time.

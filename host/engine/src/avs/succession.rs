@@ -14,7 +14,7 @@ use crate::Publication;
 use crate::chain::event_log::Pager;
 use crate::context::text;
 use crate::logic::{Callbacks, caught};
-use crate::rpc::requests::{self, RequestError};
+use crate::rpc::requests::{self, RequestCode, RequestError};
 use crate::tasks::common::assess::{Assessment, assess, filters, find_event, first_open, is_answered};
 
 /// Maximum number of questions in each list of a report.
@@ -50,7 +50,7 @@ pub struct OpenAtLoss {
 }
 
 fn refused(why: impl std::fmt::Display) -> RequestError {
-    RequestError::new("no-recovery", why)
+    RequestCode::NoRecovery.error(why)
 }
 
 /// The ledger's queue, with each unsettled task turned into a question that waits for a new task.

@@ -10,6 +10,8 @@ use http::{Method, Request, Uri, header};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::requests::RequestCode;
+
 /// Why a request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum PostError {
@@ -143,7 +145,7 @@ impl HttpClient {
                 return Ok(value);
             }
             let error_body = error_body.unwrap_or_else(|_| ErrorBody {
-                code: "unknown".to_owned(),
+                code: RequestCode::NoReason.code().to_owned(),
                 message: "the reply contains no reason".to_owned(),
             });
             let ErrorBody { code, message } = error_body;

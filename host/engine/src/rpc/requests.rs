@@ -2,6 +2,8 @@
 //!
 //! Bodies are JSON, except for responses, observations and parts of bundles. Requests without arguments ignore the body.
 
+use std::fmt::Display;
+
 use bytes::Bytes;
 use eigenshift_consensus::{AskError, Refusal};
 use serde::Serialize;
@@ -60,7 +62,137 @@ pub(crate) const REJECTS: &str = "rejects";
 pub(crate) const RETRY: &str = "retry";
 
 /// The error code with which a member rejects a request kind from a later release.
-pub(crate) const UNKNOWN: &str = "unknown-question";
+pub(crate) const UNKNOWN: &str = RequestCode::UnknownRequest.code();
+
+/// Why a node rejects a request of its operator or of another member.
+///
+/// A [`RequestError`] may also carry the code of another error type, or one from a later release.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RequestCode {
+    /// The chain endpoint, the cluster or the node's disk is unavailable, or the node has not caught up yet. Retry.
+    NotNow,
+    /// No leader replied within 30 seconds. Retry. If this persists, the cluster has lost its majority.
+    NoLeader,
+    /// The AVS is shutting down on the node that received the request. Retry.
+    Stopping,
+    /// The leader's Raft group stopped or timed out while it handled the request. Retry.
+    GroupStopped,
+    /// The aggregator has not loaded the task's bundle yet. The operator resends its response.
+    BundleNotLoaded,
+    /// A member cannot provide an observation for a new task. The message gives the reason.
+    NotObserved,
+    /// A member that was asked for an observation reports that its plugin rejects the task as invalid.
+    InvalidTask,
+    /// A voter cannot verify a change that the leader proposes for the question queue.
+    NotApproved,
+    /// A request or reply between two members cannot be decoded. One of them is faulty.
+    Malformed,
+    /// An operator sent the aggregator a response of more than 80 KiB.
+    TooLarge,
+    /// A node cannot encode its request or reply as JSON, or cannot decode the leader's reply. One of the nodes is faulty.
+    Internal,
+    /// A member runs an older release that does not support this kind of request. Upgrade that member.
+    UnknownRequest,
+    /// No such question is waiting, or the ledger version is below 4. `eigenshift task questions` lists the waiting questions.
+    UnknownQuestion,
+    /// This node cannot bootstrap or join a successor cluster. The message gives the reason.
+    NoRecovery,
+    /// The AVS has native logic, which cannot be replaced at runtime. Deploy a new build of the program instead.
+    Native,
+    /// A member requested a bundle from a node whose AVS has native logic.
+    NoBundles,
+    /// The body is not a bundle: a 4-byte manifest length, the manifest, then the component.
+    MalformedBundle,
+    /// A publisher that has since been removed proposed the same bundle. Raise `version` in its `avs.toml`.
+    RevokedBundle,
+    /// The node does not have the bundle, nobody proposed it, or it is not among the last 16 active bundles. Deploy it.
+    UnknownBundle,
+    /// An HTTP error reply has no code and message. It may come from a proxy, or from a server that is not an EigenShift node.
+    NoReason,
+}
+
+impl RequestCode {
+    pub const ALL: [Self; 20] = [
+        Self::NotNow,
+        Self::NoLeader,
+        Self::Stopping,
+        Self::GroupStopped,
+        Self::BundleNotLoaded,
+        Self::NotObserved,
+        Self::InvalidTask,
+        Self::NotApproved,
+        Self::Malformed,
+        Self::TooLarge,
+        Self::Internal,
+        Self::UnknownRequest,
+        Self::UnknownQuestion,
+        Self::NoRecovery,
+        Self::Native,
+        Self::NoBundles,
+        Self::MalformedBundle,
+        Self::RevokedBundle,
+        Self::UnknownBundle,
+        Self::NoReason,
+    ];
+
+    pub const fn code(self) -> &'static str {
+        match self {
+            Self::NotNow => "not-now",
+            Self::NoLeader => "no-leader",
+            Self::Stopping => "stopping",
+            // The consensus transport sends this code.
+            Self::GroupStopped => "stopped",
+            Self::BundleNotLoaded => "bundle-not-loaded",
+            Self::NotObserved => "not-observed",
+            Self::InvalidTask => "plugin-invalid-task",
+            Self::NotApproved => "not-approved",
+            Self::Malformed => "malformed",
+            Self::TooLarge => "too-large",
+            Self::Internal => "internal",
+            Self::UnknownRequest | Self::UnknownQuestion => "unknown-question",
+            Self::NoRecovery => "no-recovery",
+            Self::Native => "native",
+            Self::NoBundles => "no-bundles",
+            Self::MalformedBundle => "no-bundle",
+            Self::RevokedBundle => "invalid-bundle",
+            Self::UnknownBundle => "unknown-bundle",
+            Self::NoReason => "unknown",
+        }
+    }
+
+    pub const fn is_transient(self) -> bool {
+        match self {
+            Self::NotNow
+            | Self::NoLeader
+            | Self::Stopping
+            | Self::GroupStopped
+            | Self::BundleNotLoaded
+            | Self::NotObserved => true,
+            Self::InvalidTask
+            | Self::NotApproved
+            | Self::Malformed
+            | Self::TooLarge
+            | Self::Internal
+            | Self::UnknownRequest
+            | Self::UnknownQuestion
+            | Self::NoRecovery
+            | Self::Native
+            | Self::NoBundles
+            | Self::MalformedBundle
+            | Self::RevokedBundle
+            | Self::UnknownBundle
+            | Self::NoReason => false,
+        }
+    }
+
+    pub fn error(self, message: impl Display) -> RequestError {
+        RequestError::new(self.code(), message)
+    }
+
+    pub fn refusal(self, message: impl Display) -> Refusal {
+        self.error(message).into()
+    }
+}
 
 /// Why this node or the leader rejected an operator's request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -71,12 +203,17 @@ pub struct RequestError {
 }
 
 impl RequestError {
-    pub(crate) fn new(code: &str, message: impl std::fmt::Display) -> Self {
+    /// Wraps an error of another type, with that type's code. Other codes are declared in [`RequestCode`].
+    pub(crate) fn new(code: &str, message: impl Display) -> Self {
         Self { code: code.to_owned(), message: message.to_string() }
     }
 
-    pub(crate) fn not_now(why: impl std::fmt::Display) -> Self {
-        Self::new("not-now", why)
+    pub(crate) fn not_now(why: impl Display) -> Self {
+        RequestCode::NotNow.error(why)
+    }
+
+    pub(crate) fn is(&self, code: RequestCode) -> bool {
+        self.code == code.code()
     }
 
     /// Stable machine-readable name.
@@ -101,14 +238,14 @@ impl From<RequestError> for Refusal {
     }
 }
 
-pub(crate) fn refusal(code: &str, message: impl std::fmt::Display) -> Refusal {
+pub(crate) fn refusal(code: &str, message: impl Display) -> Refusal {
     RequestError::new(code, message).into()
 }
 
 pub(crate) fn json(value: &impl Serialize) -> Result<Bytes, Refusal> {
-    serde_json::to_vec(value).map(Bytes::from).map_err(|error| refusal("internal", error))
+    serde_json::to_vec(value).map(Bytes::from).map_err(|error| RequestCode::Internal.refusal(error))
 }
 
 pub(crate) fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
-    serde_json::from_slice(body).map_err(|error| refusal("malformed", error))
+    serde_json::from_slice(body).map_err(|error| RequestCode::Malformed.refusal(error))
 }

@@ -175,8 +175,31 @@ pub(super) fn info<T: Payload>(task: &Task) -> Result<TaskInfo<T>, CallError> {
     Ok(TaskInfo { index, request: decode_request(&request)?, service, reference_block, reference_time })
 }
 
-fn reject(code: &str, message: impl std::fmt::Display) -> ProcessError {
-    ProcessError::Rejected { code: code.to_owned(), message: message.to_string() }
+/// Why a node with native callbacks rejects a response.
+#[derive(Debug, thiserror::Error)]
+enum PayloadError {
+    /// The payload does not decode as the application's response type.
+    #[error("{0}")]
+    Malformed(frame::FrameError),
+    /// Decoding and encoding the payload yields different bytes. The sender is faulty, or the response type has no deterministic encoding,
+    /// for example because it contains a `HashMap`.
+    #[error("the response is not in its canonical encoding")]
+    NonCanonical,
+}
+
+impl PayloadError {
+    const fn code(&self) -> &'static str {
+        match self {
+            Self::Malformed(_) => "malformed",
+            Self::NonCanonical => "non-canonical",
+        }
+    }
+}
+
+impl From<PayloadError> for ProcessError {
+    fn from(error: PayloadError) -> Self {
+        Self::Rejected { code: error.code().to_owned(), message: error.to_string() }
+    }
 }
 
 #[async_trait]
@@ -219,11 +242,11 @@ impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> Callbacks for Brid
         response: &PeerResponse,
     ) -> Result<AggregateKey, ProcessError> {
         let info = info(task)?;
-        let answer: K = frame::from_canonical(&response.payload).map_err(|error| reject("malformed", error))?;
+        let answer: K = frame::from_canonical(&response.payload).map_err(PayloadError::Malformed)?;
         if frame::canonical(&answer) != response.payload {
-            return Err(reject("non-canonical", "the response is not in its canonical encoding"));
+            return Err(PayloadError::NonCanonical.into());
         }
-        let rejected = |rejection: Rejection| reject(&rejection.code, rejection.message);
+        let rejected = |Rejection { code, message }: Rejection| ProcessError::Rejected { code, message };
         let signed = S::from_parts(answer, &response.extension).map_err(rejected)?;
         let (task_index, key, digest) =
             (self.callbacks.on_leader_process_task_response)(&info, response.operator_id, &signed).map_err(rejected)?;
