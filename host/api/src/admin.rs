@@ -146,10 +146,7 @@ pub struct Abandoned {
 
 impl From<RequestError> for ApiError {
     fn from(error: RequestError) -> Self {
-        let status = match error.code() {
-            "not-leader" | "no-leader" | "no-room" | "no-operators" | "not-observed" | "not-now" => 503,
-            _ => 422,
-        };
+        let status = if error.is_transient() { 503 } else { 422 };
         Self::new(status, error.code(), error.to_string())
     }
 }
@@ -308,4 +305,27 @@ async fn abandon_question(State(admin): State<Admin>, path: AvsPath, body: Body)
 
 async fn rotate(State(admin): State<Admin>, path: AvsPath) -> ApiResult<()> {
     Ok(Json(avs_of(&admin, path)?.rotate().await?))
+}
+
+#[cfg(test)]
+mod tests {
+    use eigenshift_engine::TriggerError;
+    use eigenshift_types::logic::CallError;
+
+    use super::*;
+
+    #[test]
+    fn a_task_request_gets_503_only_if_a_retry_can_help() {
+        let cases = [
+            (TriggerError::Plugin(CallError::Busy), 503, "plugin-busy"),
+            (TriggerError::Plugin(CallError::RetryAfter(Duration::from_secs(1))), 503, "plugin-retry-after"),
+            (TriggerError::Plugin(CallError::Unavailable("timeout".to_owned())), 503, "plugin-chain-unavailable"),
+            (TriggerError::Plugin(CallError::OutOfFuel), 422, "plugin-out-of-fuel"),
+            (TriggerError::Reverted("Paused()".to_owned()), 422, "transaction-reverted"),
+        ];
+        for (error, status, code) in cases {
+            let expected = ApiError::new(status, code, error.to_string());
+            assert_eq!(ApiError::from(RequestError::from(error)), expected);
+        }
+    }
 }

@@ -23,7 +23,7 @@ use crate::leader::approvals;
 use crate::logic::caught;
 use crate::replication::ledger::CommandError;
 use crate::rpc::http::{HttpClient, PostError};
-use crate::rpc::requests;
+use crate::rpc::requests::{self, RequestCode};
 
 /// A node's request for a challenge. Nodes of release 0.1 send `null` instead.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -206,6 +206,9 @@ impl JoinError {
 impl From<AskError> for JoinError {
     fn from(error: AskError) -> Self {
         match error {
+            AskError::Refused { code, message, .. } if code == RequestCode::NotNow.code() => {
+                Self::not_now(message.trim_end_matches("; try again"))
+            }
             AskError::Refused { code, message, .. } => Self::Leader { code, message },
             error => Self::not_now(error),
         }
@@ -475,5 +478,12 @@ mod tests {
         let older = Join { block: block(4), ..new.clone() };
         let replayed = [new, url_change, older, current].map(|join| is_replayed(sim.state(), &join));
         assert_eq!(replayed, [false, true, true, true]);
+    }
+
+    #[test]
+    fn a_transient_rejection_by_the_leader_stays_transient() {
+        let error = JoinError::not_now("the chain endpoint is down");
+        let sent = AskError::Refused { node: NodeId(1), code: error.code().to_owned(), message: error.to_string() };
+        assert_eq!(JoinError::from(sent), error);
     }
 }

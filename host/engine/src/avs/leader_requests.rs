@@ -49,12 +49,6 @@ struct TaskRequest {
     payload: Bytes,
 }
 
-impl From<TriggerError> for RequestError {
-    fn from(error: TriggerError) -> Self {
-        Self::new(error.code(), error)
-    }
-}
-
 impl AvsHandle {
     /// Creates a task from a request, forwarding it to the leader if necessary. A repeated `key` creates no second task.
     pub async fn request_task(&self, key: String, payload: Bytes) -> Result<Triggered, RequestError> {
@@ -108,7 +102,7 @@ impl AvsHandle {
             let reply = match leader {
                 Some(leader) if leader == self.ctx.identity.node => local().await.map_err(RequestError::from),
                 Some(leader) => match self.ask(leader, kind, request).await {
-                    Err(AskError::Refused { code, message, .. }) => Err(RequestError { code, message }),
+                    Err(AskError::Refused { code, message, .. }) => Err(RequestError::from_leader(code, message)),
                     reply => reply.map_err(|error| {
                         self.health.suspect_leader();
                         not_leader(&error.to_string())

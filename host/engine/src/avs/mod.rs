@@ -4,6 +4,7 @@
 //! - this file: [`AvsHandle`].
 //! - `start`: constructs and wires up the parts. `host`: resources that all AVSs on a host share.
 //! - `leader_requests`: requests that only the leader can serve, and other members' requests to this node.
+//! - `request_errors`: whether a client should retry a rejected request.
 //! - [`join`]: how an operator becomes a member. `join_limits`: bounds the cost of unauthenticated join requests.
 //! - [`statement`]: joins with an authorization that the operator signed in a wallet. `urls`: publishes a member's new URLs.
 //! - `view`: the status that operators see. [`questions`]: the open questions.
@@ -15,6 +16,7 @@ pub mod join;
 mod join_limits;
 mod leader_requests;
 pub mod questions;
+mod request_errors;
 mod retire;
 mod start;
 pub mod statement;

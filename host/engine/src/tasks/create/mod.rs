@@ -97,11 +97,27 @@ impl TriggerError {
             Self::NotLeader => "not-leader",
             Self::NoRoom(_) => "no-room",
             Self::Plugin(error) => error.code(),
-            Self::NotNow(_) | Self::Chain(_) | Self::Reverted(_) => "not-now",
+            Self::NotNow(_) | Self::Chain(_) => "not-now",
             Self::NoOperators(_) => "no-operators",
             Self::NotObserved(_) => "not-observed",
             Self::Invalid(_) => "invalid-trigger",
+            Self::Reverted(_) => "transaction-reverted",
             Self::Transaction(error) => error.code(),
+        }
+    }
+
+    /// Whether a client should repeat the same request. A revert counts as permanent, because only the client can judge its reason.
+    #[must_use]
+    pub const fn is_transient(&self) -> bool {
+        match self {
+            Self::NotLeader
+            | Self::NoRoom(_)
+            | Self::NotNow(_)
+            | Self::Chain(_)
+            | Self::NoOperators(_)
+            | Self::NotObserved(_) => true,
+            Self::Plugin(error) => error.is_transient(),
+            Self::Invalid(_) | Self::Reverted(_) | Self::Transaction(_) => false,
         }
     }
 
@@ -120,16 +136,33 @@ const CAPACITY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Delay before retrying when another request took the last free capacity.
 const CONTENTION_DELAY: Duration = Duration::from_millis(5);
 
-/// Ledger error codes that are transient: too many open tasks, a leadership transfer, or a newly activated bundle.
-const TRANSIENT_CODES: [&str; 3] = ["too-many-open-tasks", "hand-over-due", "wrong-bundle"];
+/// The ledger's reason for refusing a new task or its operator set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LedgerRefusal {
+    /// Too many tasks are open, a leadership transfer is due, or another bundle was just activated.
+    Contention,
+    NotLeader,
+    IndexUsed,
+    /// The task breaks a rule, so a retry would also fail.
+    InvalidTask,
+    /// The operator set is inconsistent or empty.
+    InvalidOperatorSet,
+    Other,
+}
 
-/// Ledger error code for an operator set that is inconsistent or empty.
-const INVALID_SET: &str = "invalid-operator-set";
-
-/// Ledger error codes for a task that breaks a rule, so that a retry would also fail. If the cluster assigns the indexes, `index-used` is
-/// transient: the next attempt takes another index.
-const INVALID_TASK_CODES: [&str; 3] = [INDEX_USED, "invalid-task", "too-large"];
-const INDEX_USED: &str = "index-used";
+impl LedgerRefusal {
+    /// Parses an [`eigenshift_ledger::Refusal::code`]. The ledger's reply has only the code and a message.
+    fn of(code: &str) -> Self {
+        match code {
+            "too-many-open-tasks" | "hand-over-due" | "wrong-bundle" => Self::Contention,
+            "not-leader" => Self::NotLeader,
+            "index-used" => Self::IndexUsed,
+            "invalid-task" | "too-large" => Self::InvalidTask,
+            "invalid-operator-set" => Self::InvalidOperatorSet,
+            _ => Self::Other,
+        }
+    }
+}
 
 const EVENTS_ONLY: &str = "the leader has `events-only` set, so only contract events create tasks";
 
@@ -281,7 +314,7 @@ impl TaskCreator {
         if ctx.ledger.read(State::deadline_ms).is_none() {
             return Ok(());
         }
-        let asked = block_time(ctx, block).await.map_err(TriggerError::NotNow)?;
+        let asked = block_time(ctx, block).await.map_err(TriggerError::not_now)?;
         let now = ctx.chain.heads().borrow().timestamp;
         if ctx.ledger.read(|state| state.is_past_deadline(asked, now)) {
             return Err(TriggerError::Invalid("the question's deadline has passed"));
@@ -453,7 +486,9 @@ impl TaskCreator {
         }
         let logged = ledger.propose(&Command::OperatorSet(Box::new(set.clone()))).await;
         logged.map(drop).map_err(|error| match error {
-            CommandError::Refused { code, message } if code == INVALID_SET => {
+            CommandError::Refused { code, message }
+                if LedgerRefusal::of(&code) == LedgerRefusal::InvalidOperatorSet =>
+            {
                 tracing::warn!(%block, "no task can be created: {message}");
                 TriggerError::Invalid("the registry has no valid operator set at this block")
             }
@@ -498,7 +533,6 @@ impl TaskCreator {
             former.map(|former| former.spec.index)
         });
         let task = NewTask { index: task.index.or(former), ..task };
-        let refusals = if task.index.is_some() { &INVALID_TASK_CODES[..] } else { &INVALID_TASK_CODES[1..] };
         let mut spec = TaskSpec {
             index: task.index.unwrap_or_else(|| ctx.ledger.read(|state| state.next_index)),
             request: task.request,
@@ -550,33 +584,32 @@ impl TaskCreator {
         if let Some(index) = ctx.ledger.read(own) {
             return Ok(Triggered::Task { index });
         }
-        match logged {
-            Ok(_) => Err(TriggerError::not_now("whether the task was created is not known yet")),
+        let Err(error) = logged else {
+            return Err(TriggerError::not_now("whether the task was created is not known yet"));
+        };
+        let CommandError::Refused { code, message } = &error else { return Err(TriggerError::not_now(error)) };
+        if ctx.setting(|now| *now != settings) {
             // The settings changed while the task was being built, so its trigger is retried.
-            Err(CommandError::Refused { .. }) if ctx.setting(|now| *now != settings) => {
-                Err(TriggerError::NoRoom(CAPACITY_TIMEOUT))
-            }
+            return Err(TriggerError::NoRoom(CAPACITY_TIMEOUT));
+        }
+        Err(match LedgerRefusal::of(code) {
             // A malicious leader may have taken the event's index. It becomes free when that task ends.
-            Err(CommandError::Refused { code, message })
-                if code == INDEX_USED
-                    && matches!(trigger, Trigger::Event(_))
+            LedgerRefusal::IndexUsed
+                if matches!(trigger, Trigger::Event(_))
                     && ctx.ledger.read(|state| state.live_task(index).is_some()) =>
             {
-                Err(TriggerError::NotNow(message))
+                TriggerError::not_now(message)
             }
-            Err(CommandError::Refused { code, message }) if refusals.contains(&code.as_str()) => {
+            // The cluster assigned the index, so the next attempt takes another one.
+            LedgerRefusal::IndexUsed if task.index.is_none() => TriggerError::not_now(&error),
+            LedgerRefusal::IndexUsed | LedgerRefusal::InvalidTask => {
                 tracing::warn!(task = index, "the plugin's task breaks a rule: {message}");
-                Err(TriggerError::Invalid("the plugin's task breaks a rule of the cluster; see the leader's log"))
+                TriggerError::Invalid("the plugin's task breaks a rule of the cluster; see the leader's log")
             }
-            Err(CommandError::Refused { code, .. }) if TRANSIENT_CODES.contains(&code.as_str()) => {
-                Err(TriggerError::NoRoom(CAPACITY_TIMEOUT))
-            }
-            // This node lost leadership meanwhile.
-            Err(CommandError::Refused { code, .. }) if code == TriggerError::NotLeader.code() => {
-                Err(TriggerError::NotLeader)
-            }
-            Err(error) => Err(TriggerError::not_now(error)),
-        }
+            LedgerRefusal::Contention => TriggerError::NoRoom(CAPACITY_TIMEOUT),
+            LedgerRefusal::NotLeader => TriggerError::NotLeader,
+            LedgerRefusal::InvalidOperatorSet | LedgerRefusal::Other => TriggerError::not_now(&error),
+        })
     }
 }
 
