@@ -265,8 +265,10 @@ impl NodeError {
         }
     }
 
-    /// Whether an AVS that failed with this error may start later without intervention.
-    pub(crate) const fn may_pass(&self) -> bool {
+    /// Whether an AVS that failed with this error may start later without intervention. A node that has a [`Source`](crate::Source)
+    /// restarts such an AVS automatically.
+    #[must_use]
+    pub const fn is_transient(&self) -> bool {
         match self {
             Self::Directory { .. }
             | Self::Consensus(_)
@@ -278,8 +280,48 @@ impl NodeError {
             | Self::GroupStopped(_) => true,
             #[cfg(feature = "wasm")]
             Self::Keyvalue { .. } => true,
-            _ => false,
+            #[cfg(feature = "wasm")]
+            Self::PluginHost(_) | Self::Plugin(_) => false,
+            Self::InUse(_)
+            | Self::Removed { .. }
+            | Self::LogLost { .. }
+            | Self::OtherRecord
+            | Self::Listen { .. }
+            | Self::AdminOffLoopback(_)
+            | Self::Engine(_)
+            | Self::Settings(_)
+            | Self::Join(_)
+            | Self::OtherService { .. }
+            | Self::OtherCluster(_)
+            | Self::UntrustedMember { .. }
+            | Self::Duplicate
+            | Self::Unknown(_)
+            | Self::NotConfigured(_)
+            | Self::Configuration(_)
+            | Self::Busy
+            | Self::NotPaused(_)
+            | Self::Paused
+            | Self::Cancelled
+            | Self::Stopping
+            | Self::SharedKey { .. }
+            | Self::Left
+            | Self::FoundedBefore
+            | Self::OutboundOnlyBootstrap
+            | Self::NoRecovery(_)
+            | Self::NoCluster(_)
+            | Self::OtherChain(..)
+            | Self::ClusterExists(..)
+            | Self::LastMember
+            | Self::NotLeft(_)
+            | Self::Halted(_) => false,
         }
+    }
+
+    /// Former name of [`NodeError::is_transient`].
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn may_pass(&self) -> bool {
+        self.is_transient()
     }
 
     /// HTTP status of the admin listener's reply.
@@ -289,7 +331,35 @@ impl NodeError {
             Self::Duplicate | Self::Busy | Self::NotPaused(_) | Self::LastMember | Self::NoRecovery(_) => 409,
             Self::Configuration(_) | Self::SharedKey { .. } | Self::OutboundOnlyBootstrap => 422,
             Self::Stopping | Self::NotLeft(_) => 503,
-            _ => 500,
+            #[cfg(feature = "wasm")]
+            Self::PluginHost(_) | Self::Plugin(_) | Self::Keyvalue { .. } => 500,
+            Self::InUse(_)
+            | Self::Directory { .. }
+            | Self::Removed { .. }
+            | Self::LogLost { .. }
+            | Self::OtherRecord
+            | Self::Listen { .. }
+            | Self::AdminOffLoopback(_)
+            | Self::Consensus(_)
+            | Self::Engine(_)
+            | Self::Chain(_)
+            | Self::Settings(_)
+            | Self::Join(_)
+            | Self::OtherService { .. }
+            | Self::OtherCluster(_)
+            | Self::NoStatement(_)
+            | Self::UntrustedMember { .. }
+            | Self::Threads(_)
+            | Self::Paused
+            | Self::Cancelled
+            | Self::Left
+            | Self::FoundedBefore
+            | Self::OutboundOnlyUnsupported
+            | Self::NoCluster(_)
+            | Self::OtherChain(..)
+            | Self::ClusterExists(..)
+            | Self::Halted(_)
+            | Self::GroupStopped(_) => 500,
         }
     }
 }

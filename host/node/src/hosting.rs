@@ -281,7 +281,7 @@ impl Inner {
     /// Marks an AVS as failed. If the error is transient, schedules a restart, unless the operator intervenes first.
     fn fail(self: &Arc<Self>, slot: &Arc<Slot>, why: &NodeError) {
         self.avss.set(&slot.avs, failed(why));
-        let Some(source) = self.source.get().cloned().filter(|_| why.may_pass()) else { return };
+        let Some(source) = self.source.get().cloned().filter(|_| why.is_transient()) else { return };
         let clock = Arc::clone(&self.env.clock);
         let recent = slot.last_retry.lock().filter(|last| clock.monotonic() < last.at + MAX_RESTART_BACKOFF * 2);
         let after = recent.map_or(MIN_RESTART_BACKOFF, |last| (last.after * 2).min(MAX_RESTART_BACKOFF));

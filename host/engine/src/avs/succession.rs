@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 use super::AvsHandle;
 use crate::Publication;
 use crate::chain::event_log::Pager;
-use crate::context::text;
 use crate::logic::{Callbacks, caught};
 use crate::rpc::requests::{self, RequestCode, RequestError};
 use crate::tasks::common::assess::{Assessment, assess, filters, find_event, first_open, is_answered};
@@ -150,7 +149,7 @@ impl AvsHandle {
             ));
         }
         let mut open = OpenAtLoss::default();
-        let newest = self.list_open(&plan.queue, head.number, &mut open).await.map_err(RequestError::not_now)?;
+        let newest = self.list_open(&plan.queue, head.number, &mut open).await?;
         let are_answered = self.recognizes_answers(logic.as_ref(), newest, head).await?;
         open.are_answered = are_answered;
         if !are_answered {
@@ -206,7 +205,12 @@ impl AvsHandle {
 
     /// Lists the waiting questions, and the events up to block `to` that have no task. The plugin is consulted only for the first
     /// [`MAX_LISTED`]. Returns the last of those.
-    async fn list_open(&self, queue: &Queue, to: u64, open: &mut OpenAtLoss) -> Result<Option<QuestionId>, String> {
+    async fn list_open(
+        &self,
+        queue: &Queue,
+        to: u64,
+        open: &mut OpenAtLoss,
+    ) -> Result<Option<QuestionId>, RequestError> {
         let ctx = &self.ctx;
         let mut last = None;
         let mut add = |id: QuestionId| {
@@ -216,11 +220,11 @@ impl AvsHandle {
             open.count
         };
         let mut count = queue.waiting.keys().copied().map(&mut add).last().unwrap_or_default();
-        let filters = filters(ctx).await?;
+        let filters = filters(ctx).await.map_err(RequestError::not_now)?;
         let mut pager = Pager::default();
         let mut from = queue.cursor.unwrap_or_default();
         while from.block <= to && !filters.is_empty() {
-            let page = pager.read(&*ctx.chain, &filters, from, to).await.map_err(text)?;
+            let page = pager.read(&*ctx.chain, &filters, from, to).await.map_err(RequestError::not_now)?;
             for event in page.events {
                 let id = QuestionId::of_event(&event);
                 let head = ctx.chain.heads().borrow().block;

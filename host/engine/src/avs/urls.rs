@@ -8,12 +8,22 @@ use eigenshift_ledger::{Command, State};
 use eigenshift_types::{B256, Join, NodeId, SignedJoin};
 
 use super::join::{JoinError, Urls, probe};
-use crate::context::{AvsContext, Backoff, text};
+use crate::context::{AvsContext, Backoff};
 use crate::health::Health;
+use crate::replication::ledger::CommandError;
 use crate::rpc::http::HttpClient;
 
 pub(super) const UNSIGNED_URLS_WARNING: &str = "the cluster has outdated URLs for this node: sign the new ones with `eigenshift operator statement`, \
     and restart the node";
+
+/// Why an attempt to publish the URLs failed.
+#[derive(Debug, thiserror::Error)]
+enum PublishError {
+    #[error(transparent)]
+    Signing(#[from] eigenshift_chain::Error),
+    #[error(transparent)]
+    Ledger(CommandError),
+}
 
 /// This node's URLs, and the means to authorize them.
 #[derive(Clone)]
@@ -72,9 +82,9 @@ pub(super) async fn publish(ctx: Arc<AvsContext>, health: Arc<Health>, http: Htt
         let published = async {
             let join = match statement {
                 Some(statement) => statement.clone(),
-                None => sign(&ctx, wallet.as_ref(), wanted).await.map_err(text)?,
+                None => sign(&ctx, wallet.as_ref(), wanted).await?,
             };
-            ctx.ledger.propose(&Command::ChangeUrls { join: Box::new(join) }).await.map_err(text)
+            ctx.ledger.propose(&Command::ChangeUrls { join: Box::new(join) }).await.map_err(PublishError::Ledger)
         };
         match published.await {
             Ok(_) => {

@@ -18,6 +18,11 @@ pub enum PostError {
     /// The URL has no host, or is not `http://`.
     #[error("{0:?} is not an http:// URL with a host; the operator's published URL is wrong")]
     Url(String),
+    #[error("the request body cannot be encoded as JSON: {0}")]
+    Encode(serde_json::Error),
+    /// A header's name or value has a character that HTTP does not allow.
+    #[error("a request header is invalid: {0}")]
+    Header(http::Error),
     #[error("{url}: {why}")]
     Unreachable { url: String, why: String },
     #[error("{url} did not reply within {timeout:?}")]
@@ -83,7 +88,7 @@ impl HttpClient {
         body: &impl Serialize,
         timeout: Duration,
     ) -> Result<A, PostError> {
-        let body = serde_json::to_vec(body).map_err(|_| PostError::Url(url(base, path)))?;
+        let body = serde_json::to_vec(body).map_err(PostError::Encode)?;
         self.post_bytes(base, path, headers, body.into(), timeout).await
     }
 
@@ -173,5 +178,26 @@ fn request(url: &str, method: Method, headers: &[(&str, &str)], body: Bytes) -> 
     for (name, value) in headers {
         request = request.header(*name, *value);
     }
-    request.body(body).map_err(|_| invalid())
+    request.body(body).map_err(PostError::Header)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_body_that_cannot_be_encoded_is_not_blamed_on_the_url() {
+        // The keys of a JSON object must be strings.
+        let body = BTreeMap::from([((1, 2), 3)]);
+        let posted = HttpClient::new(&Env::real()).post::<()>("", "/", &body, Duration::ZERO).await;
+        assert!(matches!(posted, Err(PostError::Encode(_))), "{posted:?}");
+    }
+
+    #[test]
+    fn an_invalid_header_is_not_blamed_on_the_url() {
+        let built = request("http://node.invalid/", Method::POST, &[("idempotency-key", "a\nb")], Bytes::new());
+        assert!(matches!(built, Err(PostError::Header(_))), "{built:?}");
+    }
 }
