@@ -89,8 +89,8 @@ impl GuardedSigner<'_> {
     /// Signs a response under a response key. Returns the BLS signature, uncompressed. The node sends only responses
     /// that were signed here.
     ///
-    /// Fails if the operator has already signed a different digest for the key, or if `on_leader_process_task_response` returns a different
-    /// digest for the response.
+    /// Fails if the response cannot be serialized, if the operator has already signed a different digest for the key, or if
+    /// `on_leader_process_task_response` returns a different digest for the response.
     pub async fn sign<S: SignedResponse>(
         &self,
         key: ResponseKey,
@@ -99,7 +99,7 @@ impl GuardedSigner<'_> {
     ) -> Result<Bytes, SignError> {
         let signable = Signable {
             key,
-            payload: frame::canonical(response.response()).into(),
+            payload: encode(response.response()).map_err(SignError::Call)?,
             digest,
             extension: response.extension().into(),
         };
@@ -166,6 +166,11 @@ impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> Bridge<T, K, S> {
     }
 }
 
+/// Encodes a value that a callback returned. The application's `Serialize` may fail.
+pub(super) fn encode<P: Payload>(value: &P) -> Result<Bytes, CallError> {
+    frame::try_canonical(value).map(Bytes::from).map_err(|error| CallError::BadOutput(error.to_string()))
+}
+
 pub(super) fn decode_request<T: Payload>(request: &[u8]) -> Result<T, CallError> {
     frame::from_canonical(request).map_err(|error| CallError::InvalidTask(error.to_string()))
 }
@@ -214,7 +219,7 @@ impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> Callbacks for Brid
 
     async fn on_task_request(&self, task: &Task) -> Result<Vec<Bytes>, CallError> {
         let answers = (self.callbacks.on_task_request)(info(task)?).await?;
-        Ok(answers.iter().map(|answer| frame::canonical(answer).into()).collect())
+        answers.iter().map(encode).collect()
     }
 
     async fn on_submit_task_to_leader(
@@ -243,7 +248,7 @@ impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> Callbacks for Brid
     ) -> Result<AggregateKey, ProcessError> {
         let info = info(task)?;
         let answer: K = frame::from_canonical(&response.payload).map_err(PayloadError::Malformed)?;
-        if frame::canonical(&answer) != response.payload {
+        if encode(&answer)? != response.payload {
             return Err(PayloadError::NonCanonical.into());
         }
         let rejected = |Rejection { code, message }: Rejection| ProcessError::Rejected { code, message };
@@ -274,5 +279,34 @@ impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> OperatorDirectory 
 
     async fn fetch_operator_url(&self, block: BlockRef, operator: Address) -> Result<Option<String>, CallError> {
         (self.callbacks.fetch_operator_url)(block, operator).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Clone, serde::Serialize, serde::Deserialize)]
+    enum Unserializable {
+        #[serde(skip_serializing)]
+        Value,
+    }
+
+    struct SignsEverything;
+
+    #[async_trait]
+    impl Signer for SignsEverything {
+        async fn sign(&self, _: &Signable) -> Result<Bytes, SignError> {
+            Ok(Bytes::new())
+        }
+    }
+
+    #[tokio::test]
+    async fn a_response_that_cannot_be_serialized_is_not_signed() {
+        let guarded = GuardedSigner { signer: &SignsEverything, signed: Default::default() };
+        let key = ResponseKey::new(b"key".to_vec()).unwrap();
+        let signed = guarded.sign(key, &SignedTaskResponse { response: Unserializable::Value }, B256::ZERO).await;
+        assert!(matches!(signed, Err(SignError::Call(CallError::BadOutput(_)))), "{signed:?}");
+        assert!(guarded.signed.into_inner().is_empty());
     }
 }

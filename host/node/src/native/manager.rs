@@ -70,9 +70,12 @@ pub enum ManagerError {
         /// Number of the block that the caller knows.
         latest: u64,
     },
-    /// The leader rejected the request, or there is no leader.
+    /// The leader rejected the request, or there is no leader. [`RequestError::is_transient`] says whether a retry can help.
     #[error(transparent)]
     Request(#[from] RequestError),
+    /// The request's `Serialize` implementation failed.
+    #[error(transparent)]
+    Encode(#[from] frame::EncodeError),
     /// The ledger rejected the command, or there is no leader.
     #[error(transparent)]
     Command(#[from] CommandError),
@@ -237,7 +240,7 @@ impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> TaskConsensusManag
         request: &T,
     ) -> Result<TaskIndex, ManagerError> {
         let handle = self.handle().await?;
-        match handle.request_task(key.to_owned(), frame::canonical(request).into()).await? {
+        match handle.request_task(key.to_owned(), frame::try_canonical(request)?.into()).await? {
             Triggered::Task { index } => Ok(index),
             Triggered::Used => Err(ManagerError::Order("this key has already created a task")),
             Triggered::Planned { .. } | Triggered::Ignored { .. } => {

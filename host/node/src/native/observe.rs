@@ -6,7 +6,7 @@ use eigenshift_types::logic::{CallError, Observation, ObserveSettings, Question,
 use eigenshift_types::{BlockRef, Bytes, OperatorId, U256, frame};
 use futures::future::BoxFuture;
 
-use super::callbacks::{Payload, TaskInfo, decode_request, info};
+use super::callbacks::{Payload, TaskInfo, decode_request, encode, info};
 
 /// One operator's observation, in the application's type. The operator may be Byzantine.
 #[derive(Clone, Debug)]
@@ -56,7 +56,7 @@ impl<T: Payload, K: Payload, O: Payload> Observer for ObserveCallbacks<T, K, O> 
 
     async fn observe(&self, question: &Question) -> Result<Bytes, CallError> {
         let value = (self.observe)(decode_request(&question.request)?, question.reference_block).await?;
-        Ok(frame::canonical(&value).into())
+        encode(&value)
     }
 
     async fn combine(&self, task: &Task, seen: &[Observation]) -> Result<Vec<Bytes>, CallError> {
@@ -68,6 +68,6 @@ impl<T: Payload, K: Payload, O: Payload> Observer for ObserveCallbacks<T, K, O> 
             })
         };
         let answers = (self.combine)(&info(task)?, &seen.iter().filter_map(decode).collect::<Vec<_>>())?;
-        Ok(answers.iter().map(|answer| frame::canonical(answer).into()).collect())
+        answers.iter().map(encode).collect()
     }
 }
