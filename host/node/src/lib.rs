@@ -2,6 +2,73 @@
 //!
 //! For the `eigenshift` binary, and for Rust teams that embed the node in their own program.
 //!
+//! # Example
+//! One operator starts a node on an embedded chain, bootstraps a cluster, and certifies the square of 7.
+//! [`native::TaskConsensusCallbacks`] describes each callback.
+//!
+//! ```
+//! use std::sync::Arc;
+//! use std::time::Duration;
+//!
+//! use eigenshift_chain::{Chain, EmbeddedChain, EmbeddedOptions};
+//! use eigenshift_ledger::Settings;
+//! use eigenshift_node::local::{deploy_registry, loopback, register_operators, setup};
+//! use eigenshift_node::native::{NativeAvs, OperatorRaftConfig, SignedTaskResponse, TaskConsensusCallbacks, new_avs_consensus_engine};
+//! use eigenshift_node::{Curve, NodeOptions, OperatorKeys};
+//! use eigenshift_types::{ResponseKey, Service, keccak256};
+//! use futures::{FutureExt, StreamExt};
+//!
+//! # #[tokio::main(worker_threads = 2)]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! fn key() -> ResponseKey {
+//!     ResponseKey::new(b"square".to_vec()).expect("the key has 1 to 64 bytes")
+//! }
+//! let digest = |task: u32, square: u64| keccak256(format!("{task}:{square}"));
+//! let callbacks = TaskConsensusCallbacks::<u32, u64> {
+//!     version: "squares 1".into(),
+//!     max_keys: 1,
+//!     on_task_request: Box::new(|task| async move { Ok(vec![u64::from(task.request).pow(2)]) }.boxed()),
+//!     on_submit_task_to_leader: Box::new(move |task, squares, signer| {
+//!         let signed = SignedTaskResponse { response: squares[0] };
+//!         async move { signer.sign(key(), &signed, digest(task.index, signed.response)).await.map(drop) }.boxed()
+//!     }),
+//!     on_leader_process_task_response: Box::new(move |task, _, signed| Ok((task.index, key(), digest(task.index, signed.response)))),
+//!     // A real AVS asks its operator registry.
+//!     is_registered_operator: Box::new(|_, _| async { Ok(true) }.boxed()),
+//!     fetch_operator_url: Box::new(|_, _| async { Ok(None) }.boxed()),
+//!     reports_submissions: false,
+//! };
+//!
+//! // Start a chain, and register the operator on it.
+//! let env = eigenshift_env::Env::real();
+//! let keys = OperatorKeys::random(&env, Curve::Bn254)?;
+//! let operator = keys.wallet.address();
+//! let options = EmbeddedOptions { funded: vec![operator], block_interval: Duration::from_millis(50), ..Default::default() };
+//! let chain: Arc<dyn Chain> = Arc::new(EmbeddedChain::start(options, &env)?);
+//! let owner = setup(chain.as_ref(), &env, &keys.wallet);
+//! let registry = deploy_registry(&owner, Curve::Bn254).await?;
+//! register_operators(&owner, registry, &[keys.clone()]).await?;
+//!
+//! // Start the node, and bootstrap its cluster.
+//! let directory = tempfile::tempdir()?;
+//! let NodeOptions { raft, http, data_dir, timing, timeouts, .. } = loopback(directory.path());
+//! let config = OperatorRaftConfig { raft, http, storage: data_dir, timing, timeouts };
+//! let service = Service { avs: "squares".parse()?, chain_id: chain.chain_id(), service_manager: registry };
+//! // Tasks read the newest block, because the operator has only just registered.
+//! let avs = NativeAvs { service, settings: Settings { reference_lag: 0, ..Settings::new(registry) } };
+//! let manager = new_avs_consensus_engine(env.clone(), callbacks, config, avs, keys.clone(), Arc::clone(&chain));
+//! manager.initialize_raft_rpc_server(true, operator).await?;
+//!
+//! manager.leader_send_task_request_to_followers("first", &7).await?;
+//! let mut certificates = manager.certificates().await?.boxed();
+//! let certified = tokio::time::timeout(Duration::from_secs(60), certificates.next()).await?;
+//! assert_eq!(certified.and_then(|certified| certified.response), Some(49));
+//! drop(certificates);
+//! manager.shutdown().await;
+//! # Ok(())
+//! # }
+//! ```
+//!
 //! # Layout
 //! - [`node`]: options and startup: listeners, stores, threads. `setup`: advanced options.
 //! - `hosting`: adds, pauses, resumes and removes AVSs. `launch` starts one AVS. `leave` takes this node out of an

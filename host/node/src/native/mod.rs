@@ -3,6 +3,8 @@
 //! [`new_avs_consensus_engine`] takes the callbacks, the listeners and the keys, and returns a
 //! [`TaskConsensusManager`]. Requests and responses are the application's own types. Between operators they are encoded as MessagePack with
 //! field names.
+//!
+//! The [crate documentation](crate#example) has a complete example.
 
 mod callbacks;
 mod manager;

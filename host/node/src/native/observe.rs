@@ -26,6 +26,25 @@ pub type Observe<T, O> = Box<dyn Fn(T, BlockRef) -> BoxFuture<'static, Result<O,
 pub type Combine<T, K, O> = Box<dyn Fn(&TaskInfo<T>, &[Observed<O>]) -> Result<Vec<K>, CallError> + Send + Sync>;
 
 /// The callbacks that take the place of `on_task_request`. `O` is an observation.
+///
+/// Pass them to [`TaskConsensusManager::observing`](super::TaskConsensusManager::observing).
+///
+/// ```
+/// use eigenshift_node::native::{CallError, ObserveCallbacks, median};
+/// use futures::FutureExt;
+///
+/// async fn fetch_price(pair: String) -> Result<u64, CallError> {
+///     if pair == "ETH/USD" { Ok(3_000) } else { Err(CallError::InvalidTask(format!("unknown pair {pair}"))) }
+/// }
+///
+/// let callbacks = ObserveCallbacks::<String, u64, u64> {
+///     settings: Default::default(),
+///     observe: Box::new(|pair, _block| fetch_price(pair).boxed()),
+///     combine: Box::new(|_task, seen| Ok(median(seen, |price| *price).into_iter().collect())),
+/// };
+/// let observed = futures::executor::block_on((callbacks.observe)("ETH/USD".into(), Default::default()));
+/// assert_eq!(observed, Ok(3_000));
+/// ```
 pub struct ObserveCallbacks<T, K, O> {
     /// The maximum size of an observation, and how long the leader waits for slow observers.
     pub settings: ObserveSettings,
@@ -36,6 +55,19 @@ pub struct ObserveCallbacks<T, K, O> {
 }
 
 /// Returns the median, weighted by stake in the first quorum. Returns `None` without observations.
+///
+/// ```
+/// use eigenshift_node::native::{Observed, median};
+/// use eigenshift_types::U256;
+///
+/// let seen = [(100, 40), (101, 40), (9_999, 20)].map(|(price, stake): (u64, u64)| Observed {
+///     operator_id: Default::default(),
+///     stakes: vec![U256::from(stake)],
+///     value: price,
+/// });
+/// // An outlier with a minority of the stake does not move the result outside the honest values.
+/// assert_eq!(median(&seen, |price| *price), Some(101));
+/// ```
 pub fn median<O, V: Ord>(seen: &[Observed<O>], value: impl Fn(&O) -> V) -> Option<V> {
     let stake = |seen: &Observed<O>| seen.stakes.first().copied().unwrap_or_default();
     let mut values: Vec<(V, U256)> = seen.iter().map(|seen| (value(&seen.value), stake(seen))).collect();
