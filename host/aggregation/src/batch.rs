@@ -25,13 +25,13 @@ pub struct Sums {
     pub unproven: Vec<Ticket>,
 }
 
-/// Adds up the signatures that belong together, and verifies the sums.
+/// Aggregates the signatures that belong to the same certificate, and verifies the sums.
 #[must_use]
 pub fn verify_sums(tickets: Vec<Ticket>) -> Sums {
     let mut unproven = Vec::new();
     let mut groups: BTreeMap<SumId, Vec<Ticket>> = BTreeMap::new();
     for ticket in tickets {
-        // A second response of an operator may become evidence, so it needs a verdict of its own.
+        // A second response of an operator may become evidence, so it is verified individually.
         if ticket.first.is_some() {
             unproven.push(ticket);
         } else {
@@ -58,7 +58,7 @@ fn sum(group: &[Ticket]) -> Option<(PublicKey, B256, Signature)> {
     Some((key, first.digest, signature))
 }
 
-/// Verifies each ticket alone. A single ticket uses its operator's prepared key; several share a product of pairings.
+/// Gives each ticket its own verdict. A single ticket uses its operator's prepared key; several share a product of pairings.
 #[must_use]
 pub fn verify_alone(tickets: Vec<Ticket>, keys: &PreparedKeys) -> Vec<(Ticket, Verdict)> {
     if let [ticket] = tickets.as_slice()

@@ -14,7 +14,7 @@ use crate::{Error, Operators, TaskQuorums};
 pub enum CertificateError {
     #[error(transparent)]
     Quorums(#[from] Error),
-    /// The bitmap has another length than the set, or a bit beyond its end.
+    /// The bitmap's length differs from the set's, or a bit is set beyond its end.
     #[error("the signer bitmap does not fit a set of {operators} operators")]
     Bitmap { operators: usize },
     /// The signer has no stake in the task's quorums. Its bit would change nothing, so one certificate would have
@@ -32,10 +32,10 @@ pub enum CertificateError {
     IdentityKey,
 }
 
-/// A certificate that passed all checks but the last, slow one: [`verifies`](Self::verifies) checks the signature.
+/// A certificate that passed every check except the slow signature check, which is [`verifies`](Self::verifies).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateCheck {
-    /// Sum of the signers' verification keys, each as often as [`TaskQuorums::multiplicity`] says.
+    /// Sum of the signers' verification keys, each weighted by its [`TaskQuorums::multiplicity`].
     pub aggregate_key: PublicKey,
     pub digest: B256,
     pub signature: Signature,
@@ -57,8 +57,8 @@ impl CertificateCheck {
     }
 }
 
-/// Checks everything about a certificate except the signature itself, which needs a slow pairing. The bitmap must fit
-/// the set, every signer must have stake in the task's quorums, the thresholds must be reached in exact integer
+/// Checks everything about a certificate except the signature itself, which needs a slow pairing. The bitmap must match the set, every
+/// signer must have stake in the task's quorums, the thresholds must be reached in exact integer
 /// arithmetic, and the signature must be a point. The public keys come from the set, not from the certificate.
 pub fn check_certificate(
     operators: &Operators,
@@ -116,10 +116,10 @@ pub struct ContractParts {
     pub quorum_aggregate_keys: Vec<Bytes>,
     /// Numbers of the task's quorums, ascending.
     pub quorums: Vec<u8>,
-    /// Sum of the signers' verification keys, each as often as [`TaskQuorums::multiplicity`] says. Over BN254 the
+    /// Sum of the signers' verification keys, each weighted by its [`TaskQuorums::multiplicity`]. Over BN254 the
     /// imaginary parts come first.
     pub signers_aggregate_key: Bytes,
-    /// Sum of the signatures, each added as often as its signer's key.
+    /// Sum of the signatures, with the same weights as the keys.
     pub signature: Bytes,
 }
 

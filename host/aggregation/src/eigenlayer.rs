@@ -54,7 +54,7 @@ pub enum EigenLayerError {
     Curve,
     #[error("the certificate has no signers")]
     NoSigner,
-    /// The number of indices does not fit the non-signers or the quorums.
+    /// The number of indices does not match the number of non-signers or quorums.
     #[error("{found} {what}, not {expected}: get them for the task's block, with its quorums and non-signers")]
     Length { what: &'static str, expected: usize, found: usize },
 }

@@ -32,7 +32,7 @@ pub enum Error {
     /// An operator's G1 and G2 keys have different secrets. With such a set, certificates could be forged.
     #[error("an operator's G1 and G2 keys do not belong together: do not use this registry")]
     KeysDiffer,
-    /// The total is not the sum of the stakes, or the sum is larger than a stake can be.
+    /// The total is not the sum of the stakes, or the sum overflows the stake type.
     #[error("quorum {quorum}: the total stake is not the sum of the operators' stakes")]
     StakeSum { quorum: u8 },
     #[error("quorum {quorum}: the aggregate key is not the sum of the keys of the operators with stake")]

@@ -5,7 +5,7 @@ use eigenshift_bls::{Curve, PublicKey, Signature};
 use eigenshift_types::{B256, Bytes, OperatorId, ResponseKey, TaskIndex};
 use serde::{Deserialize, Serialize};
 
-/// One of two responses that contradict each other.
+/// One of two conflicting responses.
 ///
 /// The signature proves only that the operator signed the digest. To check that the digest belongs to the task and the
 /// key, run the AVS's `on-leader-process-task-response` with payload and extension.
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 pub struct ConflictingResponse {
     pub digest: B256,
     pub signature: Bytes,
-    /// A payload (`K`) that gives this digest. It may come from another operator that signed the same digest.
+    /// A payload (`K`) that produces this digest. It may come from another operator that signed the same digest.
     pub payload: Bytes,
     /// The extension that came with that payload.
     pub extension: Bytes,

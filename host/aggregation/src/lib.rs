@@ -27,7 +27,7 @@
 //! - A certificate adds a signature once for each quorum in which the signer has stake. Contracts that add up the
 //!   quorums' keys require this. Over an operator table each signature counts once.
 //! - If signatures were verified only as a sum, either all of them count or none. A signature becomes evidence only
-//!   after it was verified alone.
+//!   after it was verified individually.
 //! - If an operator sends an invalid signature, its next responses are verified separately, after those of the others.
 //! - An invalid signature does not affect valid ones. A caller that stops waiting, a slow reader of events or a late
 //!   response delays nobody. Waiting responses are limited in number and bytes.

@@ -7,7 +7,7 @@ use eigenshift_types::{B256, BlockRef, OperatorId, OperatorRecord, OperatorSet, 
 use crate::Error;
 use crate::error::Group;
 
-/// The largest number of operators in a set. It bounds the time of a certificate check, which is proportional to it.
+/// Maximum number of operators in a set. It bounds the time of a certificate check, which is proportional to it.
 pub const MAX_OPERATORS: usize = 1024;
 
 #[derive(Clone, Debug)]
@@ -57,8 +57,7 @@ pub struct Operators {
 
 impl Operators {
     /// Decodes and checks a set: its size, its order, the number of stakes, the keys, the ids, the totals, the
-    /// aggregate keys and the digest. Each operator's G1 and G2 keys must have the same secret. Equal sets give equal
-    /// results on every node.
+    /// aggregate keys and the digest. Each operator's G1 and G2 keys must have the same secret. The result is deterministic across nodes.
     ///
     /// Takes about 0.3 ms per operator, most of it for the subgroup check of the G2 key.
     pub fn from_set(set: &OperatorSet) -> Result<Self, Error> {
@@ -68,7 +67,7 @@ impl Operators {
         if set.quorums.is_empty() || !set.quorums.is_sorted_by(|a, b| a.number < b.number) {
             return Err(Error::SetQuorumOrder);
         }
-        // This comes before the slow checks, because a wrong digest costs an attacker nothing.
+        // This comes before the slow checks, because a set with a wrong digest costs an attacker nothing to make.
         if set.digest != set.compute_digest() {
             return Err(Error::Digest);
         }
@@ -131,7 +130,7 @@ impl Operators {
     }
 }
 
-/// Makes an operator set from the records of a block. Sorts the records, checks them, and computes totals, aggregate
+/// Builds an operator set from the records of a block. Sorts the records, checks them, and computes totals, aggregate
 /// keys and the digest.
 ///
 /// `numbers` are the numbers of the quorums, ascending. Each record must have its stakes in that order.
@@ -157,13 +156,13 @@ pub fn assemble(block: BlockRef, numbers: &[u8], mut records: Vec<OperatorRecord
     Ok(set)
 }
 
-/// Returns the curve that fits the length of the first key. [`decode`] refuses keys of the other curve.
+/// Returns the curve that matches the length of the first key. [`decode`] refuses keys of the other curve.
 fn curve_of(records: &[OperatorRecord]) -> Curve {
     let length = records.first().map_or(0, |record| record.g1.len());
     if length == bls12381::PublicKey::LEN { Curve::Bls12381 } else { Curve::Bn254 }
 }
 
-/// Returns whether no operator has a table index, or each number from 0 belongs to one operator.
+/// Returns whether no operator has a table index, or the indices are a permutation of `0..len` and the curve is BN254.
 fn has_whole_table(curve: Curve, records: &[OperatorRecord]) -> bool {
     let mut indices: Vec<u32> = records.iter().filter_map(|record| record.table_index).collect();
     indices.sort_unstable();

@@ -22,11 +22,11 @@ impl PreparedKeys {
         {
             return prepared.clone();
         }
-        // Preparing takes a tenth of a millisecond, so do not hold the lock during it.
+        // Preparing takes a tenth of a millisecond, so it runs outside the lock.
         let prepared = PreparedKey::new(key);
         let mut cache = self.0.lock();
         if cache.len() >= MAX_OPERATORS && !cache.contains_key(&operator) {
-            // Some of the keys may belong to operators that have left. The other keys are prepared again when needed.
+            // Evict everything: some keys may belong to operators that have left, and the others are prepared again on demand.
             cache.clear();
         }
         cache.insert(operator, (key, prepared.clone()));

@@ -39,8 +39,7 @@ impl TaskQuorums {
             return Err(Error::NoQuorum);
         }
         if quorums.numbers.len() != quorums.thresholds.len() {
-            let (quorums, thresholds) = (quorums.numbers.len(), quorums.thresholds.len());
-            return Err(Error::ThresholdCount { quorums, thresholds });
+            return Err(Error::ThresholdCount { quorums: quorums.numbers.len(), thresholds: quorums.thresholds.len() });
         }
         let mut resolved: Vec<TaskQuorum> = Vec::with_capacity(quorums.numbers.len());
         for (&number, &threshold) in quorums.numbers.iter().zip(&quorums.thresholds) {
@@ -69,7 +68,7 @@ impl TaskQuorums {
         self.0.iter().map(|quorum| quorum.index)
     }
 
-    /// Returns how often a certificate adds the operator's key and signature: once for each of the task's quorums in
+    /// Returns how many times a certificate adds the operator's key and signature: once for each of the task's quorums in
     /// which the operator has stake. In an operator table it is only once.
     #[must_use]
     pub fn multiplicity(&self, operator: &Operator) -> u64 {
@@ -103,7 +102,7 @@ impl TaskQuorums {
         self.0.iter().zip(signed).map(|(quorum, signed)| QuorumStake { signed: *signed, total: quorum.total })
     }
 
-    /// Returns the signed part of each quorum in whole percent, rounded down.
+    /// Returns the signed share of each quorum in whole percent, rounded down.
     pub(crate) fn percent(&self, signed: &[Stake]) -> Vec<u8> {
         self.stakes(signed).map(|stake| stake.signed.percent_of(stake.total)).collect()
     }

@@ -8,7 +8,7 @@ use eigenshift_types::{B256, Bytes, OperatorId, ResponseKey, TaskIndex};
 pub struct Response {
     pub task: TaskIndex,
     pub key: ResponseKey,
-    /// The answer of the AVS's logic (`K`), in its own encoding. The certificate gets the payload of the first response
+    /// The output of the AVS's logic (`K`), in its own encoding. The certificate gets the payload of the first response
     /// that counts for the winning digest.
     pub payload: Bytes,
     /// Data that the AVS's logic sends with `K`. The signature does not cover it.
@@ -52,8 +52,7 @@ pub enum ResponseError {
     /// The operator registered before EigenLayer's contracts stored G2 keys. Nobody can check its signatures.
     #[error("operator {0} has no G2 key on chain: the owner of the registry coordinator must add it")]
     NoKey(OperatorId),
-    /// The bytes of the signature are not a point of the signature's group. The usual reason is another curve or
-    /// encoding.
+    /// The bytes of the signature are not a point of the signature's group. The usual cause is the wrong curve or encoding.
     #[error("the signature is not valid: {0}")]
     Malformed(#[from] DecodeError),
     /// The signature is a valid point, but the operator's key did not sign this digest with it. The usual reason is a
@@ -67,15 +66,15 @@ pub enum ResponseError {
         /// The digest that counts.
         first: B256,
     },
-    /// The operator sent responses for more keys than one operator may answer in this task. The limit stops an operator
+    /// The operator sent responses for more keys than this task allows per operator. The limit stops an operator
     /// from filling the aggregator's memory with invented keys.
     #[error("the operator has answered {max} keys of this task, which is the limit: answer fewer keys")]
     TooManyKeys { max: usize },
     /// The operator sent so many invalid signatures for this task that the aggregator ignores its further responses. Each
-    /// wrong signature costs expensive checks.
+    /// invalid signature costs expensive checks.
     #[error("the operator sent {limit} invalid signatures for this task: check its BLS key; it can sign the next task")]
     TooManyIncorrect { limit: u32 },
-    /// The aggregator has too many responses to verify, or it still verifies another response of this operator for the
+    /// The aggregator has too many responses to verify, or is still verifying another response of this operator for the
     /// same key.
     #[error("the aggregator is busy: send the response again later")]
     Busy,
@@ -85,7 +84,7 @@ pub enum ResponseError {
 }
 
 impl ResponseError {
-    /// Returns the stable name of the error. Texts may change, names do not.
+    /// Returns the error code. Codes are stable across releases; messages are not.
     #[must_use]
     pub const fn code(&self) -> &'static str {
         match self {

@@ -63,7 +63,7 @@ impl Tree {
         self.layers.last().and_then(|nodes| nodes.first()).copied().unwrap_or_default()
     }
 
-    /// Returns the siblings on the way from a leaf to the root.
+    /// Returns the Merkle proof of a leaf: the siblings on its path to the root.
     #[must_use]
     pub fn proof(&self, leaf: usize) -> Bytes {
         let sibling = |(height, nodes): (usize, &Vec<B256>)| nodes.get((leaf >> height) ^ 1).copied();
@@ -71,7 +71,7 @@ impl Tree {
     }
 }
 
-/// Returns what the contract stores of an operator: a leaf of the operator table.
+/// Returns the contract's record of an operator: a leaf of the operator table.
 #[must_use]
 pub fn leaf(operator: &BN254OperatorInfo) -> B256 {
     const SALT: u8 = 0x75;
@@ -113,7 +113,7 @@ pub(crate) fn witnesses(operators: &Operators, signers: &Bitmap) -> Vec<BN254Ope
 /// [`certificate_digest`](eigenshift_types::certificate_digest).
 pub fn certificate(parts: &ContractParts, table_time: u32, message: B256) -> Result<BN254Certificate, EigenLayerError> {
     let signature = g1(&parts.signature)?;
-    // The contract accepts a certificate of nobody when the threshold rounds to zero.
+    // The contract accepts a certificate without signers when the threshold rounds to zero.
     if signature == G1Point::from(&G1::identity()) {
         return Err(EigenLayerError::NoSigner);
     }

@@ -13,7 +13,7 @@ pub struct TaskAggregation {
     pub operators: Arc<Operators>,
     pub quorums: Quorums,
     pub policy: Policy,
-    /// Response keys that one operator may answer. The limit is per operator, so that an operator that invents keys
+    /// Maximum number of response keys per operator. The limit is not shared, so a malicious operator that invents keys
     /// takes no capacity from others.
     pub max_keys: usize,
     /// Keys that an earlier aggregator certified, with their digests.
@@ -23,7 +23,7 @@ pub struct TaskAggregation {
 /// When to certify a key after one digest has reached the task's quorums.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Policy {
-    /// Certify at once. This is fastest, but leaves the most non-signers.
+    /// Certify immediately. This is fastest, but leaves the most non-signers.
     #[default]
     AtQuorum,
     /// Wait for more signers, because each non-signer costs gas on chain.

@@ -32,7 +32,7 @@ impl fmt::Display for Curve {
     }
 }
 
-/// The secret half of an operator's key. Zeroised on drop.
+/// An operator's secret key. Zeroised on drop.
 #[derive(Debug)]
 pub enum SecretKey {
     Bn254(bn254::SecretKey),
@@ -68,7 +68,7 @@ impl From<bn254::SecretKey> for SecretKey {
 }
 
 impl SecretKey {
-    /// Makes a key from its number, 32 bytes big-endian.
+    /// Creates a key from its scalar, 32 bytes big-endian.
     pub fn from_bytes(curve: Curve, bytes: &[u8; 32]) -> Result<Self, DecodeError> {
         match curve {
             Curve::Bn254 => bn254::SecretKey::from_bytes(bytes).map(Self::Bn254),
@@ -76,7 +76,7 @@ impl SecretKey {
         }
     }
 
-    /// Makes a new key. `fill` must fill its buffer with secure random bytes.
+    /// Generates a key. `fill` must fill its buffer with secure random bytes.
     #[must_use]
     pub fn generate(curve: Curve, fill: impl FnMut(&mut [u8])) -> Self {
         match curve {
@@ -93,7 +93,7 @@ impl SecretKey {
         }
     }
 
-    /// Returns the secret number, 32 bytes big-endian. Use it only to write a key file.
+    /// Returns the secret scalar, 32 bytes big-endian. Use it only to write a key file.
     #[must_use]
     pub fn to_bytes(&self) -> Zeroizing<[u8; 32]> {
         match self {
@@ -169,7 +169,7 @@ macro_rules! points {
                 }
             }
 
-            /// Adds up the points of a curve, each multiplied by its weight. Skips points of the other curve.
+            /// Returns the weighted sum of the points of `curve`. Skips points of the other curve.
             #[must_use]
             pub fn weighted_sum(curve: Curve, points: impl IntoIterator<Item = (Self, u64)>) -> Self {
                 let points = points.into_iter();
@@ -206,7 +206,7 @@ impl ContractKey {
     }
 }
 
-/// Returns whether in every pair both keys have the same secret. False if a pair mixes curves or has an identity.
+/// Returns whether the two keys of every pair share a secret. False if a pair mixes curves or has an identity.
 #[must_use]
 pub fn all_match(keys: &[(ContractKey, PublicKey)]) -> bool {
     let mut pairs = Vec::new();
@@ -220,7 +220,7 @@ pub fn all_match(keys: &[(ContractKey, PublicKey)]) -> bool {
     bn254::all_match(&pairs)
 }
 
-/// A key that verifies many signatures one by one. A BN254 key carries 12 KiB of precomputed values, which make each
+/// A key prepared for repeated single verifications. A BN254 key carries 12 KiB of precomputed values, which make each
 /// verification cheaper. Over BLS12-381 nothing can be precomputed for a key, because keys are in G1. Cheap to clone.
 #[derive(Clone, Debug)]
 pub enum PreparedKey {

@@ -12,7 +12,7 @@ pub(crate) struct Item<K, S> {
 }
 
 /// Returns one verdict per signature. If the key or the signature is the identity, the verdict is false. `all_valid`
-/// checks a group of the other signatures at once. A group that fails is halved until the invalid signatures are found.
+/// checks a group of the other signatures at once. A group that fails is bisected until the invalid signatures are found.
 pub(crate) fn verdicts<K: Copy, S: Copy>(
     signatures: &[(K, B256, S)],
     has_identity: impl Fn(&K, &S) -> bool,
@@ -24,7 +24,7 @@ pub(crate) fn verdicts<K: Copy, S: Copy>(
             items.push(Item { position, key, digest, signature });
         }
     }
-    // Items with equal digests share a pairing. Sorting keeps them together when the batch is halved.
+    // Items with equal digests share a pairing. Sorting keeps them together when the batch is bisected.
     items.sort_by_key(|item| item.digest);
     let mut verdicts = vec![false; signatures.len()];
     check(&items, &all_valid, &mut verdicts);

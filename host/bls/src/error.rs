@@ -11,10 +11,10 @@ pub enum DecodeError {
     NotCanonical,
     #[error("the coordinates are not a point of the curve: check their order")]
     NotOnCurve,
-    /// The point is on the curve but outside the prime-order group. Such points can make wrong signatures verify.
+    /// The point is on the curve but outside the prime-order group. Such points can make invalid signatures verify.
     #[error("the point is outside the prime-order group: reject it")]
     NotInSubgroup,
-    /// The identity is no operator's key or signature.
+    /// The identity is never a valid key or signature.
     #[error("the point is the identity, which is neither a key nor a signature: reject it")]
     Identity,
     #[error("a secret key has 64 hexadecimal digits, with or without 0x")]

@@ -1,5 +1,5 @@
 //! The random coefficients for checking a batch of signatures or of keys at once. They come from a hash of the whole
-//! batch, so that nobody who sends a part of it can choose them.
+//! batch, so that no contributor can choose them (Fiat-Shamir).
 
 use alloy_primitives::Keccak256;
 
@@ -14,7 +14,7 @@ impl Transcript {
         Self(hasher)
     }
 
-    /// Adds a part. Parts must have fixed lengths, so that two different batches never give the same bytes.
+    /// Adds a part. Parts must have fixed lengths, so that two different batches never have the same encoding.
     pub(crate) fn absorb(&mut self, part: &[u8]) {
         self.0.update(part);
     }

@@ -15,8 +15,7 @@ use crate::{ConflictingResponse, KeyProgress, KeyStage, TaskQuorums};
 pub(super) struct CountedResponse {
     pub(super) digest: B256,
     pub(super) signature: Signature,
-    /// Whether the signature was verified alone and is valid. A signature that was verified only in a sum is no
-    /// evidence.
+    /// Whether the signature was verified individually and is valid. A signature that was verified only in a sum cannot serve as evidence.
     pub(super) valid_alone: bool,
     /// Whether a second digest of the operator was handled. Evidence is reported only once.
     pub(super) equivocated: bool,
@@ -98,7 +97,7 @@ impl KeyState {
         quorums.add(&mut group.stakes, operator);
     }
 
-    /// Returns whether this digest has reached the quorums, and no other digest did before.
+    /// Returns whether this digest is the first to reach the quorums.
     pub(super) fn is_first_with_quorums(&self, digest: B256, quorums: &TaskQuorums) -> bool {
         let group = self.groups.get(&digest).filter(|_| matches!(self.stage, Stage::Collecting));
         group.is_some_and(|group| quorums.unreached(&group.stakes).is_none())
@@ -115,7 +114,7 @@ impl KeyState {
         self.groups.get(&digest).map_or(0, |group| group.signers)
     }
 
-    /// Records the verdict on the operator's first response. It was verified alone because the operator signed a second
+    /// Records the verdict on the operator's first response. It was verified individually because the operator signed a second
     /// digest.
     pub(super) fn judge_first(&mut self, position: usize, valid: bool) {
         if let Some(first) = self.responses.get_mut(&position) {
@@ -138,7 +137,7 @@ impl KeyState {
         self.stage = Stage::Window { winner, until };
     }
 
-    /// Ends collecting. The responses are kept, to recognise duplicates and conflicts.
+    /// Stops collection. The responses are kept, to recognise duplicates and conflicts.
     pub(super) fn end(&mut self, digest: B256) {
         self.stage = Stage::Certified { digest };
     }

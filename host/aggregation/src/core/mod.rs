@@ -23,7 +23,7 @@ use eigenshift_types::{B256, Bytes, OperatorId, ResponseKey, TaskIndex};
 use crate::{Accepted, Error, Event, KeyProgress, Outcome, Response, ResponseError, TaskAggregation};
 use task::Task;
 
-/// Number of wrong signatures after which an operator's further responses to the task are ignored. Each check costs
+/// After this many invalid signatures, an operator's further responses to the task are ignored. Each check costs
 /// pairings.
 pub const INCORRECT_LIMIT: u32 = 8;
 
@@ -31,7 +31,7 @@ pub const INCORRECT_LIMIT: u32 = 8;
 #[derive(Clone, Debug)]
 pub struct Ticket {
     pub task: TaskIndex,
-    /// Counts how often tasks were opened. A verdict does not count if its task was closed and opened again meanwhile.
+    /// Distinguishes openings of the same task index, so that a verdict is discarded if its task was closed and reopened.
     pub(crate) generation: u64,
     /// The signer's position in the operator set.
     pub position: usize,
@@ -42,14 +42,14 @@ pub struct Ticket {
     pub digest: B256,
     pub public_key: PublicKey,
     pub signature: Signature,
-    /// How often a certificate adds the signature.
+    /// The signature's multiplicity in a certificate.
     pub weight: u64,
-    /// The operator's first response for this key, if it has another digest and was not verified alone. If both
+    /// The operator's first response for this key, if it has another digest and was not verified individually. If both
     /// signatures are valid, they are evidence.
     pub first: Option<(B256, Signature)>,
 }
 
-/// The verdicts on a ticket's signatures, each verified alone.
+/// The results of verifying a ticket's signatures individually.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Verdict {
     pub valid: bool,
@@ -124,17 +124,18 @@ pub struct Core {
     max_open_tasks: usize,
     generation: u64,
     tasks: BTreeMap<TaskIndex, Task>,
-    /// Operators that sent a wrong signature recently, each with the number of valid responses that it must still send
-    /// before it is trusted again. The number is never zero.
+    /// Operators that sent an invalid signature recently, each with the number of valid responses (never zero) that it must still send to
+    /// be
+    /// trusted again.
     suspects: BTreeMap<OperatorId, u32>,
     /// The next deadline of each task.
     deadlines: BTreeSet<(Duration, TaskIndex)>,
 }
 
-/// Valid responses that an operator must send after each wrong one before it is trusted again.
-const PROBATION: u32 = 8;
+/// Valid responses that an operator must send for each invalid one before it is trusted again.
+const PROBATION_RESPONSES: u32 = 8;
 
-/// The largest number of suspects. At this limit, a new suspect replaces the one that is closest to being trusted.
+/// Maximum number of suspects. At this limit, a new suspect replaces the one that is closest to being trusted.
 const MAX_SUSPECTS: usize = 4096;
 
 impl Core {
@@ -185,13 +186,13 @@ impl Core {
         self.tasks.get(&response.task).ok_or(ResponseError::NotOpen(response.task))?.admit(response, signature)
     }
 
-    /// Returns whether a verdict on this response can change anything now: together with the `others` that wait for theirs, it
-    /// reaches the quorums, or it is about a key that has reached them.
+    /// Returns whether verifying this response now could have an effect: it reaches the quorums together with the pending `others`, its key
+    /// has reached them already, or it may be evidence of equivocation.
     pub fn may_settle<'a>(&self, ticket: &'a Ticket, others: impl Iterator<Item = &'a Ticket>) -> bool {
         self.tasks.get(&ticket.task).is_none_or(|task| task.may_settle(ticket, others))
     }
 
-    /// Records that the signature of a response cannot be decoded. It counts as a wrong signature.
+    /// Records that the signature of a response cannot be decoded. It counts as an invalid signature.
     pub fn malformed(&mut self, response: &Response) {
         if let Some(task) = self.tasks.get_mut(&response.task) {
             task.incorrect(response.operator);
@@ -199,7 +200,7 @@ impl Core {
         }
     }
 
-    /// Returns whether the operator sent a wrong signature recently. Verify the responses of suspects apart from the
+    /// Returns whether the operator sent an invalid signature recently. Verify the responses of suspects apart from the
     /// others.
     #[must_use]
     pub fn is_suspect(&self, operator: OperatorId) -> bool {
@@ -212,7 +213,7 @@ impl Core {
             least.map(|least| self.suspects.remove(&least));
         }
         let missing = self.suspects.entry(operator).or_default();
-        *missing = missing.saturating_add(PROBATION);
+        *missing = missing.saturating_add(PROBATION_RESPONSES);
     }
 
     /// Records a valid response. After enough of them, a suspect is trusted again.
@@ -225,8 +226,7 @@ impl Core {
         }
     }
 
-    /// Counts a response after its verification. First ends the windows that are over, so that a late response does not
-    /// get into their certificates.
+    /// Counts a response after its verification. Elapsed windows end first, so that their certificates exclude a late response.
     pub fn count(&mut self, ticket: &Ticket, verdict: impl Into<Verdict>, now: Duration) -> (Outcome, Vec<Event>) {
         let verdict = verdict.into();
         let mut events = self.tick(now);
@@ -247,8 +247,7 @@ impl Core {
     }
 
     /// Counts responses whose plain sum is valid. Counts all or none, because a valid sum does not prove that each
-    /// response is valid. Returns `None` if they cannot all be counted any more. The caller must then verify each of
-    /// them alone.
+    /// response is valid. Returns `None` if some can no longer be counted; the caller must then verify each individually.
     pub fn count_sum(&mut self, tickets: &[Ticket], now: Duration) -> (Option<Vec<Outcome>>, Vec<Event>) {
         let mut events = self.tick(now);
         let Some(first) = tickets.first() else { return (Some(Vec::new()), events) };
@@ -297,8 +296,8 @@ impl Core {
         self.deadlines.first().map(|(at, _)| *at)
     }
 
-    /// Records that the ledger has a certificate for this key, perhaps from another aggregator. Collecting ends, and
-    /// the key gets no final event.
+    /// Records that the ledger has a certificate for this key, perhaps from another aggregator. Collection stops, and the key gets no final
+    /// event.
     pub fn mark_certified(&mut self, task: TaskIndex, key: &ResponseKey, digest: B256) {
         if let Some(open) = self.tasks.get_mut(&task) {
             let before = open.next_deadline();

@@ -26,11 +26,11 @@ pub(super) struct Task {
     /// Number of operators with stake in the task. When all of them have responded, waiting longer is useless.
     eligible: usize,
     keys: BTreeMap<ResponseKey, KeyState>,
-    /// The keys in their window, with its end.
+    /// The keys that are in their window, ordered by its deadline.
     windows: BTreeSet<(Duration, ResponseKey)>,
-    /// Number of keys that each operator has answered. Operators are named by their position in the set.
+    /// Number of keys that each operator has responded to, by position in the set.
     answered: BTreeMap<usize, usize>,
-    /// Number of wrong signatures of each operator.
+    /// Number of invalid signatures of each operator.
     incorrect: BTreeMap<usize, u32>,
 }
 
@@ -65,7 +65,7 @@ impl Task {
         if !operator.can_sign() {
             return Err(ResponseError::NoKey(operator.id));
         }
-        // A counted response is acknowledged again, even if the operator has sent too many wrong ones since.
+        // A counted response is acknowledged again, even if the operator has sent too many invalid ones since.
         let counted = self.counted(position, &response.key);
         if counted.is_some_and(|own| own.digest == response.digest && own.signature.encode() == response.signature) {
             return Ok(Precheck::Known(Accepted::Duplicate));
@@ -96,7 +96,7 @@ impl Task {
     }
 
     pub(super) fn admit(&self, response: &Response, signature: Signature) -> Result<Admission, ResponseError> {
-        // Checks again, because the task may have been closed and opened again since the first check.
+        // Repeat the precheck: the task may have been closed and reopened since the first check.
         if let Precheck::Known(accepted) = self.precheck(response)? {
             return Ok(Admission::Known(accepted));
         }
@@ -125,7 +125,7 @@ impl Task {
     fn known_outcome(&self, position: usize, key: &ResponseKey, digest: B256, signature: Signature) -> Option<Outcome> {
         match self.counted(position, key) {
             Some(first) if first.digest == digest => {
-                // An operator has one signature per digest, so any other point is wrong.
+                // An operator has one signature per digest, so any other point is invalid.
                 let same = first.signature == signature;
                 Some(if same { Ok(Accepted::Duplicate) } else { Err(ResponseError::Incorrect) })
             }
@@ -201,12 +201,12 @@ impl Task {
             return None;
         }
         let outcomes = tickets.iter().map(|ticket| self.add(ticket, false).map(|()| Accepted::Counted)).collect();
-        // Certify only after all are added: a certificate must have the whole sum or nothing of it.
+        // Certify only after all are added: a certificate must contain all of the sum or none of it.
         self.settle(&first.key, first.digest, now, events);
         Some(outcomes)
     }
 
-    /// Handles an operator's second digest for a key. Reports evidence if the first response is valid alone.
+    /// Handles an operator's second digest for a key. Reports evidence if the first response is individually valid.
     fn equivocation(
         &mut self,
         ticket: &Ticket,
@@ -217,7 +217,7 @@ impl Task {
         let valid = match first_valid {
             _ if first.valid_alone => true,
             Some(valid) if ticket.first == Some((first.digest, first.signature)) => valid,
-            // The first response was counted during this verification. If the operator sends the second one again, both
+            // The first response was counted during this verification. When the operator resends the second, both
             // are verified.
             _ => return ResponseError::Busy,
         };

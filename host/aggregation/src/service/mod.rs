@@ -1,7 +1,7 @@
 //! The async service around the state machine, [`Core`].
 //!
 //! Responses wait in a queue. A driver takes them in batches, verifies each batch on a pool of threads, and gives the
-//! verdicts to the state machine. A single response is verified at once, or after [`Options::batch_delay`]. Under load, more
+//! verdicts to the state machine. A single response is verified immediately, or after [`Options::batch_delay`]. Under load, more
 //! responses wait while a batch is verified, so the next batch is larger and each response costs less. A batch may have
 //! responses to several tasks.
 
@@ -31,16 +31,16 @@ use queue::{Capacity, Lane, Queue, Waiter};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
     pub max_open_tasks: usize,
-    /// Largest number of responses that are verified together. A larger batch makes each response cheaper, but one
-    /// wrong response delays more others.
+    /// Maximum number of responses that are verified together. A larger batch makes each response cheaper, but an invalid response delays
+    /// more valid ones.
     pub max_batch: usize,
-    /// Responses that may wait for their verdict. Beyond this limit, callers get [`ResponseError::Busy`].
+    /// Maximum number of responses pending verification. Beyond this limit, callers get [`ResponseError::Busy`].
     pub max_waiting: usize,
-    /// Bytes of payloads and keys that may wait. Beyond this limit, callers get [`ResponseError::Busy`] too.
+    /// Maximum total size of their payloads and keys. Beyond this limit, callers get [`ResponseError::Busy`] too.
     pub max_waiting_bytes: usize,
-    /// Batches that are verified at the same time. Use the number of the pool's threads.
+    /// Number of batches that are verified concurrently. Use the pool's thread count.
     pub concurrency: usize,
-    /// How long responses may wait until they can reach the quorums together. One check then does for all.
+    /// How long verification may be deferred while the pending responses cannot reach the quorums yet, so that one check covers them all.
     pub batch_delay: Duration,
 }
 
@@ -61,8 +61,8 @@ impl Default for Options {
 pub struct Service;
 
 impl Service {
-    /// Starts a service on the current runtime. It ends when the last handle is dropped. Callers that still wait then
-    /// get [`ResponseError::Closed`].
+    /// Starts a service on the current runtime. It ends when the last handle is dropped. Pending callers then get
+    /// [`ResponseError::Closed`].
     #[must_use]
     pub fn start(options: Options, env: &Env, pool: Pool) -> (Handle, Events) {
         let (events, receiver) = mpsc::unbounded_channel();
@@ -79,7 +79,7 @@ impl Service {
         let batch_delay = options.batch_delay;
         let aggregator = Arc::new(Aggregator { state, wake, batch_delay, env: env.clone(), pool });
         let driver = Driver { aggregator: Arc::clone(&aggregator), options, keys: Arc::default() };
-        // Nobody needs to wait for the driver, because it ends after the last handle.
+        // Detach the driver: it exits when the last handle is dropped.
         drop(env.spawn(driver.run()));
         (Handle(Arc::new(CloseOnDrop(aggregator))), Events(receiver))
     }
@@ -109,14 +109,14 @@ impl AggregatorState {
     fn emit(&self, events: Vec<Event>) {
         for event in events {
             // The channel is unbounded, so that a slow reader does not delay signatures. It stays small: there are only
-            // a few events for each key that operators with stake have answered. A missing reader is no error.
+            // a few events for each key that operators with stake have responded to. A dropped receiver is not an error.
             let _ = self.events.send(event);
         }
     }
 }
 
-/// With so many waiting responses, batches are large without [`Options::batch_delay`].
-const FEW: usize = 64;
+/// [`Options::batch_delay`] applies only below this queue length. A longer queue yields large batches anyway.
+const DEFER_BELOW_QUEUE_LEN: usize = 64;
 
 /// Ends the driver when the last handle is dropped.
 struct CloseOnDrop(Arc<Aggregator>);
@@ -131,7 +131,7 @@ impl Drop for CloseOnDrop {
     }
 }
 
-/// Controls the service. Cheap to clone. Only [`Handle::add`] waits; the other functions return at once.
+/// Controls the service. Cheap to clone. Only [`Handle::add`] waits; the other methods return immediately.
 #[derive(Clone)]
 pub struct Handle(Arc<CloseOnDrop>);
 
@@ -146,7 +146,7 @@ impl Handle {
         &self.0.0
     }
 
-    /// Starts to collect responses for a task.
+    /// Starts collecting responses for a task.
     pub fn open(&self, task: TaskAggregation) -> Result<(), Error> {
         self.aggregator().state.lock().core.open(task)
     }
@@ -166,8 +166,8 @@ impl Handle {
         match curve {
             // Decoding takes a microsecond, so it needs no other thread.
             Curve::Bn254 => self.verify(&response, Signature::decode(curve, &response.signature)).await,
-            // Decoding takes a hundred microseconds, for the subgroup check. So the pool does it, in a task that goes
-            // on even if the caller stops waiting.
+            // Decoding takes a hundred microseconds, for the subgroup check. So the pool does it, in a task that survives the caller's
+            // cancellation.
             Curve::Bls12381 => {
                 let handle = self.clone();
                 let decode_and_verify = async move {
@@ -197,12 +197,12 @@ impl Handle {
                 Admission::Known(accepted) => return Ok(accepted),
                 Admission::Verify(ticket) => {
                     let lane = if state.core.is_suspect(ticket.operator) { Lane::Suspect } else { Lane::Trusted };
-                    let rests = lane == Lane::Trusted
+                    let defer = lane == Lane::Trusted
                         && !self.aggregator().batch_delay.is_zero()
-                        && state.queue.len() < FEW
+                        && state.queue.len() < DEFER_BELOW_QUEUE_LEN
                         && !state.core.may_settle(&ticket, state.queue.of_task(ticket.task));
                     let until = || self.aggregator().env.clock.monotonic() + self.aggregator().batch_delay;
-                    state.queue.push(*ticket, lane, rests.then(until))?
+                    state.queue.push(*ticket, lane, defer.then(until))?
                 }
             }
         };
@@ -210,14 +210,14 @@ impl Handle {
         outcome.await.unwrap_or(Err(ResponseError::Closed))
     }
 
-    /// Records that the ledger has a certificate for this key, perhaps from another aggregator. Collecting ends, and
-    /// the key gets no final event.
+    /// Records that the ledger has a certificate for this key, perhaps from another aggregator. Collection stops, and the key gets no final
+    /// event.
     pub fn mark_certified(&self, task: TaskIndex, key: &ResponseKey, digest: B256) {
         self.aggregator().state.lock().core.mark_certified(task, key, digest);
     }
 
-    /// Ends a task. Certifies the keys that are in their window, and reports the others as expired. Callers that still
-    /// wait get [`ResponseError::NotOpen`]. Does nothing if the task is not open.
+    /// Ends a task. Certifies the keys that are in their window, and reports the others as expired. Pending callers get
+    /// [`ResponseError::NotOpen`]. Does nothing if the task is not open.
     pub fn close(&self, task: TaskIndex) {
         let mut state = self.aggregator().state.lock();
         let events = state.core.close(task);
@@ -231,18 +231,17 @@ impl Handle {
         self.aggregator().state.lock().core.progress(task)
     }
 
-    /// Returns the number of responses that wait for their verdict.
+    /// Returns the number of responses pending verification.
     #[must_use]
     pub fn waiting(&self) -> usize {
         self.aggregator().state.lock().queue.len()
     }
 }
 
-/// Largest number of signatures of one operator that the pool decodes at the same time. The limit keeps the pool free
-/// for other operators.
+/// Maximum number of signatures of one operator that the pool decodes concurrently, so that one operator cannot monopolise the pool.
 const MAX_DECODING: usize = 4;
 
-/// Allows to decode one signature of an operator.
+/// Permission to decode one signature of an operator.
 struct DecodingPermit<'a> {
     aggregator: &'a Aggregator,
     operator: OperatorId,
@@ -284,23 +283,22 @@ impl Events {
     }
 }
 
-/// Largest number of responses in a batch of suspects.
+/// Maximum number of responses in a batch of suspects.
 const MAX_SUSPECTS_PER_BATCH: usize = 8;
 
-/// Number of other batches after which a waiting batch of suspects gets its turn. Without this limit, suspects could
-/// wait forever under load.
+/// Number of other batches after which a waiting batch of suspects gets its turn. Without this limit, suspects could starve under load.
 const BATCHES_BEFORE_SUSPECTS: u32 = 16;
 
-/// Largest number of responses in a batch of responses without a valid sum. Finding the wrong ones among them is slow.
-const MAX_ALONE_PER_BATCH: usize = 64;
+/// Maximum number of responses in a [`Batch::Unproven`]. Finding the invalid ones among them is slow.
+const MAX_UNPROVEN_PER_BATCH: usize = 64;
 
 /// Responses that are verified together.
 enum Batch {
     /// New responses. Their sums are verified first.
     New(Vec<Ticket>),
-    /// Responses without a valid sum. Each needs a verdict of its own.
+    /// Responses without a valid sum. Each is verified individually.
     Unproven(Vec<Ticket>),
-    /// Responses of suspects. Each needs a verdict of its own.
+    /// Responses of suspects. Each is verified individually.
     Suspect(Vec<Ticket>),
 }
 
@@ -327,7 +325,7 @@ impl Batch {
         let is_new = matches!(self, Self::New(_));
         let work = move || {
             let sums = if is_new { batch::verify_sums(tickets) } else { Sums { unproven: tickets, ..Sums::default() } };
-            // Valid sums are counted at once. The driver verifies the other responses in a later batch.
+            // Valid sums are counted immediately. The driver verifies the other responses in a later batch.
             if sums.valid.is_empty() {
                 Verdicts { sums: Sums::default(), alone: batch::verify_alone(sums.unproven, &keys) }
             } else {
@@ -338,8 +336,8 @@ impl Batch {
     }
 }
 
-/// Decides which batch comes next. New responses and responses without a valid sum take turns. Suspects come when
-/// nothing else waits, or after [`BATCHES_BEFORE_SUSPECTS`] other batches.
+/// Decides which batch comes next. New responses and responses without a valid sum take turns. Suspects run when nothing else is pending,
+/// or after [`BATCHES_BEFORE_SUSPECTS`] other batches.
 #[derive(Default)]
 struct Schedule {
     running: usize,
@@ -381,7 +379,7 @@ impl Schedule {
     }
 
     fn add_unproven(&mut self, tickets: &[Ticket]) {
-        self.unproven.extend(tickets.chunks(MAX_ALONE_PER_BATCH).map(<[Ticket]>::to_vec));
+        self.unproven.extend(tickets.chunks(MAX_UNPROVEN_PER_BATCH).map(<[Ticket]>::to_vec));
     }
 }
 
@@ -432,7 +430,7 @@ impl Driver {
         Some((batches, state.core.next_deadline().into_iter().chain(next_turn).min()))
     }
 
-    /// Counts the responses that have a verdict. Schedules those that must be verified alone.
+    /// Counts the responses that have a verdict. Schedules those that must be verified individually.
     fn finish(&self, verified: VerifiedBatch, schedule: &mut Schedule) {
         schedule.end(&verified.batch);
         let now = self.aggregator.env.clock.monotonic();
@@ -464,7 +462,7 @@ impl Driver {
     }
 }
 
-/// Tells the outcome to all callers that added the same response. If it was counted, the second and later callers get
+/// Sends the outcome to all callers that added the same response. If it was counted, the second and later callers get
 /// [`Accepted::Duplicate`].
 fn reply(waiters: Vec<Waiter>, mut outcome: Outcome) {
     for waiter in waiters {

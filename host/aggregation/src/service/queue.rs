@@ -1,4 +1,4 @@
-//! Responses that wait for their verdict.
+//! The queue of responses pending verification.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
@@ -13,14 +13,14 @@ use crate::{Outcome, ResponseError};
 /// Tells a caller the outcome of its response.
 pub(super) type Waiter = oneshot::Sender<Outcome>;
 
-/// Largest number of callers that wait for the outcome of the same response. An operator that retries needs few.
+/// Maximum number of callers that wait for the outcome of the same response. An operator that retries needs few.
 const MAX_WAITERS: usize = 8;
 
-/// Largest number of waiting responses per operator and task. Without this limit, an operator could fill the queue with
+/// Maximum number of waiting responses per operator and task. Without this limit, an operator could fill the queue with
 /// response keys that it invents.
 const MAX_PER_OPERATOR: usize = 32;
 
-/// The place of a response in the queue. An operator has one place per key, so that its retries cost no second
+/// Identifies a response in the queue. An operator has one slot per key, so that its retries cost no second
 /// verification.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Slot {
@@ -44,7 +44,7 @@ struct Waiting {
     taken: bool,
 }
 
-/// Suspects are operators that sent a wrong signature recently. Their responses are verified separately, after the
+/// Suspects are operators that sent an invalid signature recently. Their responses are verified separately, after the
 /// others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Lane {
@@ -52,34 +52,34 @@ pub(super) enum Lane {
     Suspect,
 }
 
-/// Slots in the order of verification. Tasks take turns, so that a task with many responses does not delay the others.
+/// Slots in the order of verification. Tasks are served round-robin, so that a task with many responses does not delay the others.
 ///
-/// Invariant: each task of `slots` is once in `turns` or in `resting`, and no list is empty.
+/// Invariant: each task of `slots` appears exactly once in `turns` or `deferred`, and no list is empty.
 #[derive(Default)]
 struct FairQueue {
     turns: VecDeque<TaskIndex>,
-    /// Tasks whose turn comes later, and when.
-    resting: BTreeMap<TaskIndex, Duration>,
+    /// Tasks whose turn is deferred, with the time at which it is due.
+    deferred: BTreeMap<TaskIndex, Duration>,
     slots: BTreeMap<TaskIndex, VecDeque<Slot>>,
 }
 
 impl FairQueue {
-    /// Adds a slot. A task without a turn gets one now, or at `rests_until`. A slot without `rests_until` ends its task's rest.
-    fn push(&mut self, slot: Slot, rests_until: Option<Duration>) {
+    /// Adds a slot. A task without a turn gets one now, or at `defer_until`. A slot without `defer_until` ends its task's deferral.
+    fn push(&mut self, slot: Slot, defer_until: Option<Duration>) {
         let task = slot.task;
         let own = self.slots.entry(task).or_default();
-        match rests_until {
-            Some(until) if own.is_empty() => drop(self.resting.insert(task, until)),
-            None if own.is_empty() || self.resting.remove(&task).is_some() => self.turns.push_back(task),
+        match defer_until {
+            Some(until) if own.is_empty() => drop(self.deferred.insert(task, until)),
+            None if own.is_empty() || self.deferred.remove(&task).is_some() => self.turns.push_back(task),
             _ => {}
         }
         own.push_back(slot);
     }
 
-    /// Gives a turn to the tasks that have rested long enough. Returns when the next one has.
+    /// Schedules the deferred tasks that are due. Returns the time at which the next one is due.
     fn wake(&mut self, now: Duration) -> Option<Duration> {
-        self.turns.extend(self.resting.extract_if(.., |_, until| *until <= now).map(|(task, _)| task));
-        self.resting.values().min().copied()
+        self.turns.extend(self.deferred.extract_if(.., |_, until| *until <= now).map(|(task, _)| task));
+        self.deferred.values().min().copied()
     }
 
     /// Takes up to `max` slots: first the oldest ones of the next task, then those of the tasks after it. A task that
@@ -102,7 +102,7 @@ impl FairQueue {
     }
 
     fn forget(&mut self, task: TaskIndex) {
-        if self.slots.remove(&task).is_some() && self.resting.remove(&task).is_none() {
+        if self.slots.remove(&task).is_some() && self.deferred.remove(&task).is_none() {
             self.turns.retain(|turn| *turn != task);
         }
     }
@@ -158,23 +158,23 @@ impl Queue {
         }
     }
 
-    /// The responses to a task that have no verdict yet.
+    /// Returns a task's responses that have no verdict yet.
     pub(super) fn of_task(&self, task: TaskIndex) -> impl Iterator<Item = &Ticket> {
         self.waiting.values().map(|waiting| &waiting.ticket).filter(move |ticket| ticket.task == task)
     }
 
-    /// Gives a turn to the tasks that have rested long enough. Returns when the next one has.
+    /// Schedules the deferred tasks that are due. Returns the time at which the next one is due.
     pub(super) fn wake(&mut self, now: Duration) -> Option<Duration> {
         self.trusted.wake(now)
     }
 
-    /// Adds a response to a lane. If the same response waits already, the caller gets its outcome. With `rests_until`, a trusted
+    /// Adds a response to a lane. If the same response is already queued, the caller shares its outcome. With `defer_until`, a trusted
     /// response may wait for others until then.
     pub(super) fn push(
         &mut self,
         ticket: Ticket,
         lane: Lane,
-        rests_until: Option<Duration>,
+        defer_until: Option<Duration>,
     ) -> Result<oneshot::Receiver<Outcome>, ResponseError> {
         let (waiter, outcome) = oneshot::channel();
         let slot = Slot::of(&ticket);
@@ -199,7 +199,7 @@ impl Queue {
         }
         self.per_operator.insert(operator, own + 1);
         self.bytes += size;
-        self.lane(lane).push(slot.clone(), rests_until);
+        self.lane(lane).push(slot.clone(), defer_until);
         self.waiting.insert(slot, Waiting { ticket, waiters: vec![waiter], taken: false });
         Ok(outcome)
     }
@@ -253,7 +253,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tasks_take_turns_and_a_short_one_leaves_its_room_to_the_next() {
+    fn tasks_take_turns_and_a_short_one_leaves_its_capacity_to_the_next() {
         let mut queue = FairQueue::default();
         let slot = |task: TaskIndex, operator: usize| {
             let key = ResponseKey::new(&b"k"[..]).unwrap();

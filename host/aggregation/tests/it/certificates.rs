@@ -15,7 +15,7 @@ fn cluster(curve: Curve) -> Cluster {
     Cluster::on(curve, &[&[100, 0], &[100, 100], &[100, 100], &[0, 0], &[0, 50]])
 }
 
-fn good(cluster: &Cluster) -> Certificate {
+fn valid(cluster: &Cluster) -> Certificate {
     cluster.certificate(&[(0, 1), (1, 2), (4, 1)], 5)
 }
 
@@ -25,7 +25,7 @@ fn stake(value: u128) -> Stake {
 
 fn a_valid_certificate_verifies_and_its_check_has_the_stakes(curve: Curve) {
     let cluster = cluster(curve);
-    let check = check_certificate(&cluster.operators, &quorums(&[66, 60]), &good(&cluster)).unwrap();
+    let check = check_certificate(&cluster.operators, &quorums(&[66, 60]), &valid(&cluster)).unwrap();
     assert!(check.verifies());
     let quorum = |signed, total| QuorumStake { signed: stake(signed), total: stake(total) };
     assert_eq!(check.stakes, [quorum(200, 300), quorum(150, 250)]);
@@ -37,9 +37,9 @@ fn a_valid_certificate_verifies_and_its_check_has_the_stakes(curve: Curve) {
 
 fn a_batch_of_certificates_names_the_invalid_one(curve: Curve) {
     let cluster = cluster(curve);
-    let mut wrong = good(&cluster);
+    let mut wrong = valid(&cluster);
     wrong.digest = digest(6);
-    let checks: Vec<_> = [good(&cluster), wrong, cluster.certificate(&[(1, 2), (2, 2)], 7)]
+    let checks: Vec<_> = [valid(&cluster), wrong, cluster.certificate(&[(1, 2), (2, 2)], 7)]
         .iter()
         .map(|certificate| check_certificate(&cluster.operators, &quorums(&[66, 60]), certificate).unwrap().item())
         .collect();
@@ -52,28 +52,28 @@ fn a_bitmap_that_does_not_fit_the_set_is_refused(curve: Curve) {
     for signers in
         [Bitmap::from_fn(0, |_| false), all(9), Bitmap::from_fn(6, |position| [0, 1, 4, 5].contains(&position))]
     {
-        let certificate = Certificate { signers, ..good(&cluster) };
+        let certificate = Certificate { signers, ..valid(&cluster) };
         let result = check_certificate(&cluster.operators, &quorums(&[66, 60]), &certificate);
         assert_eq!(result, Err(CertificateError::Bitmap { operators: 5 }));
     }
-    assert_eq!(all(5), good(&cluster).signers);
+    assert_eq!(all(5), valid(&cluster).signers);
 }
 
 fn a_bit_of_an_operator_without_stake_in_the_task_is_refused(curve: Curve) {
     let cluster = cluster(curve);
     let signers = Bitmap::from_fn(5, |position| position != 2);
-    let certificate = Certificate { signers, ..good(&cluster) };
+    let certificate = Certificate { signers, ..valid(&cluster) };
     let result = check_certificate(&cluster.operators, &quorums(&[66, 60]), &certificate);
     assert_eq!(result, Err(CertificateError::SignerWithoutStake { position: 3 }));
     // If the task has the first quorum only, operator 4 has no stake either.
-    let result = check_certificate(&cluster.operators, &quorums(&[66]), &good(&cluster));
+    let result = check_certificate(&cluster.operators, &quorums(&[66]), &valid(&cluster));
     assert_eq!(result, Err(CertificateError::SignerWithoutStake { position: 4 }));
 }
 
 fn a_bit_of_an_operator_that_did_not_sign_fails_the_pairing(curve: Curve) {
     let cluster = cluster(curve);
     let signers = Bitmap::from_fn(5, |position| position != 3);
-    let certificate = Certificate { signers, ..good(&cluster) };
+    let certificate = Certificate { signers, ..valid(&cluster) };
     assert!(!check_certificate(&cluster.operators, &quorums(&[66, 60]), &certificate).unwrap().verifies());
 }
 
@@ -82,25 +82,25 @@ fn stake_below_the_threshold_of_any_quorum_is_refused(curve: Curve) {
     let refused = |quorum, signed, total, threshold| {
         Err(CertificateError::BelowThreshold { quorum, signed: stake(signed), total: stake(total), threshold })
     };
-    let check = |thresholds| check_certificate(&cluster.operators, &quorums(thresholds), &good(&cluster));
+    let check = |thresholds| check_certificate(&cluster.operators, &quorums(thresholds), &valid(&cluster));
     assert_eq!(check(&[67, 60]), refused(0, 200, 300, 67));
     assert_eq!(check(&[66, 61]), refused(1, 150, 250, 61));
-    let nobody = Certificate { signers: Bitmap::from_fn(5, |_| false), ..good(&cluster) };
+    let nobody = Certificate { signers: Bitmap::from_fn(5, |_| false), ..valid(&cluster) };
     assert_eq!(check_certificate(&cluster.operators, &quorums(&[1]), &nobody), refused(0, 0, 300, 1));
 }
 
 fn a_sum_with_wrong_multiplicity_or_of_other_signers_fails_the_pairing(curve: Curve) {
     let cluster = cluster(curve);
     for signers in [[(0, 1), (1, 1), (4, 1)], [(0, 2), (1, 2), (4, 1)], [(2, 1), (1, 2), (4, 1)]] {
-        let certificate = Certificate { signature: cluster.certificate(&signers, 5).signature, ..good(&cluster) };
+        let certificate = Certificate { signature: cluster.certificate(&signers, 5).signature, ..valid(&cluster) };
         assert!(!check_certificate(&cluster.operators, &quorums(&[66, 60]), &certificate).unwrap().verifies());
     }
 }
 
 fn a_signature_that_is_no_point_is_refused(curve: Curve) {
     let cluster = cluster(curve);
-    for (what, signature, expected) in malformed(curve, &good(&cluster).signature) {
-        let certificate = Certificate { signature: Bytes::from(signature), ..good(&cluster) };
+    for (what, signature, expected) in malformed(curve, &valid(&cluster).signature) {
+        let certificate = Certificate { signature: Bytes::from(signature), ..valid(&cluster) };
         let result = check_certificate(&cluster.operators, &quorums(&[66, 60]), &certificate);
         assert_eq!(result, Err(CertificateError::Signature(expected)), "{what}");
     }
@@ -147,7 +147,7 @@ fn signers_whose_keys_add_up_to_the_identity_are_refused() {
 #[test]
 fn the_contract_parts_fit_the_contracts_own_sum() {
     let cluster = cluster(Curve::Bn254);
-    let parts = contract_parts(&cluster.operators, &quorums(&[66, 60]), &good(&cluster)).unwrap();
+    let parts = contract_parts(&cluster.operators, &quorums(&[66, 60]), &valid(&cluster)).unwrap();
     assert_eq!(parts.quorums, [0, 1]);
     // Operator 2 did not sign. Operator 3 has no stake, so the contract does not need it.
     assert_eq!(parts.non_signers, [cluster.secrets[2].contract_key().encode()]);
@@ -156,7 +156,7 @@ fn the_contract_parts_fit_the_contracts_own_sum() {
     let absent: G1 = parts.non_signers.iter().map(|key| G1::decode(key).unwrap().mul_small(2)).sum();
     let signers = G2::decode(&parts.signers_aggregate_key).unwrap();
     assert!(matches(&(quorum_keys + -absent), &signers));
-    assert_eq!(parts.signature, good(&cluster).signature);
+    assert_eq!(parts.signature, valid(&cluster).signature);
 }
 
 fn non_signers_ascend_by_operator_id(curve: Curve) {
@@ -174,7 +174,7 @@ fn non_signers_ascend_by_operator_id(curve: Curve) {
 #[test]
 fn the_arguments_for_eigenlayers_contract_need_fitting_indices() {
     let cluster = cluster(Curve::Bn254);
-    let parts = contract_parts(&cluster.operators, &quorums(&[66, 60]), &good(&cluster)).unwrap();
+    let parts = contract_parts(&cluster.operators, &quorums(&[66, 60]), &valid(&cluster)).unwrap();
     let indices = || CheckSignaturesIndices {
         nonSignerQuorumBitmapIndices: vec![4],
         quorumApkIndices: vec![1, 2],

@@ -97,18 +97,18 @@ async fn every_refused_signature_is_answered(curve: Curve) {
     let cluster = Cluster::equal_on(curve, 2);
     let (handle, _events) = service();
     handle.open(cluster.task(1, &[100], ms(0))).unwrap();
-    let good = cluster.response(1, "k", 0, 1);
+    let valid = cluster.response(1, "k", 0, 1);
     let refused = [
-        (Response { task: 9, ..good.clone() }, "not-open"),
-        (Response { operator: OperatorId::default(), ..good.clone() }, "unknown-operator"),
-        (Response { signature: Bytes::from_static(&[1]), ..good.clone() }, "malformed-signature"),
-        (Response { digest: digest(2), ..good.clone() }, "incorrect-signature"),
-        (Response { operator: cluster.operators.all()[1].id, ..good.clone() }, "incorrect-signature"),
+        (Response { task: 9, ..valid.clone() }, "not-open"),
+        (Response { operator: OperatorId::default(), ..valid.clone() }, "unknown-operator"),
+        (Response { signature: Bytes::from_static(&[1]), ..valid.clone() }, "malformed-signature"),
+        (Response { digest: digest(2), ..valid.clone() }, "incorrect-signature"),
+        (Response { operator: cluster.operators.all()[1].id, ..valid.clone() }, "incorrect-signature"),
     ];
     for (response, code) in refused {
         assert_eq!(in_time(handle.add(response)).await.unwrap_err().code(), code);
     }
-    assert_eq!(in_time(handle.add(good)).await, Ok(Accepted::Counted));
+    assert_eq!(in_time(handle.add(valid)).await, Ok(Accepted::Counted));
 }
 
 /// A caller that gives up blocks the task in eigensdk-go. In eigensdk-rs it ends the task without a response.
@@ -288,12 +288,12 @@ fn each_malformed_signature_gives_its_own_error_and_changes_nothing(curve: Curve
     let cluster = Cluster::equal_on(curve, 1);
     let mut core = Core::new(1);
     core.open(cluster.task(1, &[100], ms(0))).unwrap();
-    let good = cluster.response(1, "k", 0, 1);
-    for (what, bytes, expected) in malformed(curve, &good.signature) {
-        let response = Response { signature: bytes.into(), ..good.clone() };
+    let valid = cluster.response(1, "k", 0, 1);
+    for (what, bytes, expected) in malformed(curve, &valid.signature) {
+        let response = Response { signature: bytes.into(), ..valid.clone() };
         assert_eq!(core.admit(&response).unwrap_err(), ResponseError::Malformed(expected), "{what}");
     }
-    assert_eq!(give(&mut core, &good, ms(0)).0, Ok(Accepted::Counted));
+    assert_eq!(give(&mut core, &valid, ms(0)).0, Ok(Accepted::Counted));
 }
 
 /// eigensdk-rs's eigen-cli hashes the coordinates without their leading zeros, which gives another id.

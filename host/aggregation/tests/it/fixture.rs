@@ -209,15 +209,15 @@ pub fn give(core: &mut Core, response: &Response, now: Duration) -> (Result<Acce
 }
 
 /// Returns bytes that are no signature of this curve, each with a name and the expected error.
-pub fn malformed(curve: Curve, good: &[u8]) -> Vec<(&'static str, Vec<u8>, DecodeError)> {
-    let length = good.len();
+pub fn malformed(curve: Curve, valid: &[u8]) -> Vec<(&'static str, Vec<u8>, DecodeError)> {
+    let length = valid.len();
     let resized = |found: usize| {
-        let mut bytes = good.to_vec();
+        let mut bytes = valid.to_vec();
         bytes.resize(found, 0);
         (bytes, DecodeError::Length { expected: length, found })
     };
     let changed = |change: fn(&mut [u8])| {
-        let mut bytes = good.to_vec();
+        let mut bytes = valid.to_vec();
         change(&mut bytes);
         bytes
     };
@@ -236,8 +236,8 @@ pub fn malformed(curve: Curve, good: &[u8]) -> Vec<(&'static str, Vec<u8>, Decod
             cases.push(("the identity", vec![0; length], DecodeError::Identity));
             let modulus = "21888242871839275222246405745257275088696311157297823662689037894645226208583";
             let modulus = U256::from_str_radix(modulus, 10).unwrap();
-            let x = U256::from_be_slice(&good[..32]) + modulus;
-            let second = [&x.to_be_bytes::<32>(), &good[32..]].concat();
+            let x = U256::from_be_slice(&valid[..32]) + modulus;
+            let second = [&x.to_be_bytes::<32>(), &valid[32..]].concat();
             cases.push(("x not reduced", second, DecodeError::NotCanonical));
         }
         Curve::Bls12381 => {

@@ -37,9 +37,9 @@ fn an_operator_without_a_verification_key_stops_nobody_and_signs_nothing() {
             .to_vec()
             .into(),
     };
-    let good = certificate(&[1, 2, 3]);
-    assert!(check_certificate(&operators, &quorums, &good).unwrap().verifies());
-    assert_eq!(contract_parts(&operators, &quorums, &good).unwrap().non_signers, [set.operators[0].g1.clone()]);
+    let valid = certificate(&[1, 2, 3]);
+    assert!(check_certificate(&operators, &quorums, &valid).unwrap().verifies());
+    assert_eq!(contract_parts(&operators, &quorums, &valid).unwrap().non_signers, [set.operators[0].g1.clone()]);
     let refused = check_certificate(&operators, &quorums, &certificate(&[0, 1, 2])).unwrap_err();
     assert_eq!(refused, CertificateError::SignerWithoutKey { position: 0 });
 }

@@ -23,7 +23,7 @@ fn keys_of_a_task_are_certified_or_expire_independently(curve: Curve) {
     assert_eq!(events[1], Event::Expired { task: 1, key: key("b") });
 }
 
-fn an_operator_that_invents_keys_takes_no_room_from_others(curve: Curve) {
+fn an_operator_that_invents_keys_takes_no_capacity_from_others(curve: Curve) {
     let cluster = Cluster::equal_on(curve, 2);
     let mut core = Core::new(1);
     core.open(cluster.task(1, &[100], ms(0))).unwrap();
@@ -40,15 +40,15 @@ fn malformed_signatures_and_unknown_operators_are_refused_before_any_pairing(cur
     let cluster = Cluster::equal_on(curve, 2);
     let mut core = Core::new(1);
     core.open(cluster.task(1, &[100], ms(0))).unwrap();
-    let good = cluster.response(1, "k", 0, 1);
-    for (what, signature, expected) in malformed(curve, &good.signature) {
-        let response = eigenshift_aggregation::Response { signature: signature.into(), ..good.clone() };
+    let valid = cluster.response(1, "k", 0, 1);
+    for (what, signature, expected) in malformed(curve, &valid.signature) {
+        let response = eigenshift_aggregation::Response { signature: signature.into(), ..valid.clone() };
         assert_eq!(core.admit(&response).unwrap_err(), ResponseError::Malformed(expected), "{what}");
     }
-    let stranger = OperatorId(B256::repeat_byte(9));
-    let response = eigenshift_aggregation::Response { operator: stranger, ..good.clone() };
-    assert_eq!(core.admit(&response).unwrap_err(), ResponseError::UnknownOperator(stranger));
-    assert!(matches!(core.admit(&good), Ok(Admission::Verify(_))));
+    let outsider = OperatorId(B256::repeat_byte(9));
+    let response = eigenshift_aggregation::Response { operator: outsider, ..valid.clone() };
+    assert_eq!(core.admit(&response).unwrap_err(), ResponseError::UnknownOperator(outsider));
+    assert!(matches!(core.admit(&valid), Ok(Admission::Verify(_))));
 }
 
 fn an_operator_may_send_only_a_few_wrong_signatures(curve: Curve) {
@@ -181,7 +181,7 @@ fn the_certificate_has_the_first_payload_of_the_winning_digest(curve: Curve) {
 both_curves! {
     malformed_signatures_and_unknown_operators_are_refused_before_any_pairing,
     keys_of_a_task_are_certified_or_expire_independently,
-    an_operator_that_invents_keys_takes_no_room_from_others,
+    an_operator_that_invents_keys_takes_no_capacity_from_others,
     an_operator_may_send_only_a_few_wrong_signatures,
     another_signature_over_a_counted_digest_is_refused_without_a_pairing,
     keys_that_were_certified_before_the_task_was_opened_stay_certified,

@@ -115,13 +115,13 @@ async fn malformed_signatures(curve: Curve) {
     let cluster = Cluster::equal_on(curve, 3);
     let (handle, mut events, _) = service();
     handle.open(cluster.task(1, &[60], ms(0))).unwrap();
-    let good = cluster.response(1, "k", 0, 1);
-    let cases = malformed(curve, &good.signature);
+    let valid = cluster.response(1, "k", 0, 1);
+    let cases = malformed(curve, &valid.signature);
     assert!(cases.len() > INCORRECT_LIMIT as usize);
     for (number, (what, signature, expected)) in cases.into_iter().enumerate() {
         // One operator may send only a few wrong signatures, so a second one sends the rest.
         let operator = cluster.operators.all()[usize::from(number >= INCORRECT_LIMIT as usize)].id;
-        let response = Response { signature: signature.into(), operator, ..good.clone() };
+        let response = Response { signature: signature.into(), operator, ..valid.clone() };
         assert_eq!(in_time(handle.add(response)).await, Err(ResponseError::Malformed(expected)), "{what}");
     }
     for operator in [1, 2] {
@@ -134,11 +134,11 @@ async fn unknown_operator_and_operator_without_stake(curve: Curve) {
     let cluster = Cluster::on(curve, &[&[100, 0], &[0, 100], &[100, 0]]);
     let (handle, mut events, _) = service();
     handle.open(cluster.task(1, &[100], ms(0))).unwrap();
-    let stranger = OperatorId(B256::repeat_byte(9));
-    let unknown = Response { operator: stranger, ..cluster.response(1, "k", 0, 1) };
+    let outsider = OperatorId(B256::repeat_byte(9));
+    let unknown = Response { operator: outsider, ..cluster.response(1, "k", 0, 1) };
     let without = cluster.response(1, "k", 1, 1);
     for _ in 0..=INCORRECT_LIMIT {
-        assert_eq!(in_time(handle.add(unknown.clone())).await, Err(ResponseError::UnknownOperator(stranger)));
+        assert_eq!(in_time(handle.add(unknown.clone())).await, Err(ResponseError::UnknownOperator(outsider)));
         let refused = Err(ResponseError::NoStake(without.operator));
         assert_eq!(in_time(handle.add(without.clone())).await, refused);
     }

@@ -254,7 +254,7 @@ async fn callers_are_refused_while_the_queue_is_full(curve: Curve) {
         answers,
         [Ok(Accepted::Counted), Ok(Accepted::Counted), Err(ResponseError::Busy), Err(ResponseError::Busy)]
     );
-    // When the queue is empty, there is room again.
+    // When the queue is empty, there is capacity again.
     assert_eq!(handle.add(cluster.response(1, "k", 2, 1)).await, Ok(Accepted::Counted));
     assert_eq!(handle.waiting(), 0);
 }

@@ -258,11 +258,11 @@ const fn length(expected: usize, found: usize) -> DecodeError {
 #[test]
 fn a_key_of_another_curve_is_refused_at_any_position() {
     for other in 0..3 {
-        for [most, one] in [CURVES, [CURVES[1], CURVES[0]]] {
+        for [majority, one] in [CURVES, [CURVES[1], CURVES[0]]] {
             // Finds three operators, one with a key of the other curve. Sorted by id, it is at position `other`.
             let ids = |n: u64| (1..=3).map(move |part| n * 3 + part);
             let mixed = |n: u64| {
-                let mut secrets: Vec<_> = ids(n).map(|n| secret(most, n)).collect();
+                let mut secrets: Vec<_> = ids(n).map(|n| secret(majority, n)).collect();
                 secrets[0] = secret(one, n + 1);
                 secrets.sort_by_key(SecretKey::operator_id);
                 (secrets[other].curve() == one).then_some(secrets)
@@ -276,7 +276,7 @@ fn a_key_of_another_curve_is_refused_at_any_position() {
             let found = secrets[position].curve();
             let expected = Error::OperatorKey { position, group: Group::G1, source: length(len(of_set), len(found)) };
             assert_eq!(assemble(block(), &[0], records()).unwrap_err(), expected);
-            let mut set = Cluster::equal_on(most, 3).set;
+            let mut set = Cluster::equal_on(majority, 3).set;
             set.operators = records();
             set.digest = set.compute_digest();
             assert_eq!(Operators::from_set(&set).unwrap_err(), expected);

@@ -1,15 +1,15 @@
 //! The encoding of points that the precompiles of EIP-2537 use.
 //!
-//! Each number has 64 bytes, and the first 16 are zero. The real part of a signature's coordinate comes first; in
+//! Each field element has 64 bytes, and the first 16 are zero. The real part of a signature's coordinate comes first; in
 //! ZCash's encoding it comes last. The identity is all zeros.
 
 use super::points::length;
 use super::{PublicKey, Signature};
 use crate::DecodeError;
 
-/// Bytes of a number.
+/// Length of a field element in bytes.
 const NUMBER: usize = 48;
-/// Bytes of a number with its padding.
+/// Length of a field element in bytes, with its padding.
 const PADDED: usize = 64;
 const PADDING: usize = PADDED - NUMBER;
 
@@ -65,7 +65,7 @@ macro_rules! eip2537 {
                 if numbers.iter().all(|byte| *byte == 0) { Ok(Self::identity()) } else { Self::decode(&numbers) }
             }
 
-            /// Encodes the point as EIP-2537 says.
+            /// Encodes the point as EIP-2537 specifies.
             #[must_use]
             pub fn encode_eip2537(&self) -> [u8; Self::EIP2537_LEN] {
                 // ZCash's encoding marks the identity with a flag. Here it is all zeros.

@@ -20,7 +20,7 @@ pub use secret::SecretKey;
 pub use verify::{verify, verify_each};
 
 /// Domain separation tag of signatures.
-const SIGNATURES: &[u8] = b"BLS_SIG_BLS12381G2_XMD:SHA-256_SSWU_RO_POP_";
+const SIGNATURE_DST: &[u8] = b"BLS_SIG_BLS12381G2_XMD:SHA-256_SSWU_RO_POP_";
 
 /// Returns the id of the operator that has this key: keccak256 of the uncompressed key, which has 96 bytes.
 #[must_use]

@@ -1,4 +1,4 @@
-//! Keys and signatures, which are points.
+//! Keys and signatures as curve points.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -28,9 +28,9 @@ macro_rules! point {
         pub struct $name(pub(super) $inner);
 
         impl $name {
-            /// Bytes of the uncompressed encoding.
+            /// Length in bytes of the uncompressed encoding.
             pub const LEN: usize = $len;
-            /// Bytes of the compressed encoding.
+            /// Length in bytes of the compressed encoding.
             pub const COMPRESSED_LEN: usize = $compressed;
 
             /// Decodes an uncompressed point. Refuses the identity.
@@ -74,7 +74,7 @@ macro_rules! point {
                 *self == Self::identity()
             }
 
-            /// Adds up points, each multiplied by its weight.
+            /// Returns the weighted sum of points.
             #[must_use]
             pub fn weighted_sum(points: impl IntoIterator<Item = (Self, u64)>) -> Self {
                 // There are few different weights, so points of equal weight are added up first and multiplied once.
@@ -95,9 +95,9 @@ macro_rules! point {
                 if points.is_empty() { Self::identity() } else { Self(<$inner>::from_aggregate(&points.add())) }
             }
 
-            /// Multiplies each point by its number and returns the sum. Each number has `bits` bits, little-endian.
+            /// Multi-scalar multiplication. Each scalar has `bits` bits, little-endian.
             pub(super) fn combine(points: &[$inner], numbers: &[u8], bits: usize) -> Self {
-                // blst panics if the lengths do not fit.
+                // blst panics if the lengths do not match.
                 if points.is_empty() || bits == 0 || numbers.len() < points.len() * bits.div_ceil(8) {
                     return Self::identity();
                 }

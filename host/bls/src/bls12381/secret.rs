@@ -1,4 +1,4 @@
-//! The secret half of an operator's key.
+//! An operator's secret key.
 
 use std::fmt;
 
@@ -6,10 +6,10 @@ use blst::min_pk;
 use eigenshift_types::{B256, OperatorId};
 use zeroize::Zeroizing;
 
-use super::{PublicKey, SIGNATURES, Signature, operator_id};
+use super::{PublicKey, SIGNATURE_DST, Signature, operator_id};
 use crate::DecodeError;
 
-/// A number from 1 to the group order minus 1. Zeroised on drop.
+/// A scalar from 1 to the group order minus 1. Zeroised on drop.
 ///
 /// Use one key per AVS. If two AVSs share a key, a signature for one of them also counts for the other.
 pub struct SecretKey(min_pk::SecretKey);
@@ -21,25 +21,25 @@ impl fmt::Debug for SecretKey {
 }
 
 impl SecretKey {
-    /// Makes a key from its number, 32 bytes big-endian.
+    /// Creates a key from its scalar, 32 bytes big-endian.
     pub fn from_bytes(bytes: &[u8; 32]) -> Result<Self, DecodeError> {
         min_pk::SecretKey::from_bytes(bytes).map(Self).map_err(|_| DecodeError::SecretOutOfRange)
     }
 
-    /// Makes a new key. `fill` must fill its buffer with secure random bytes.
+    /// Generates a key. `fill` must fill its buffer with secure random bytes.
     #[must_use]
     pub fn generate(mut fill: impl FnMut(&mut [u8])) -> Self {
         let mut material = Zeroizing::new([0; 48]);
         loop {
             fill(material.as_mut_slice());
-            // `key_gen` fails only if the material is too short, so this loop ends at once.
+            // `key_gen` fails only if the material is too short, so this loop runs once.
             if let Ok(secret) = min_pk::SecretKey::key_gen(material.as_slice(), &[]) {
                 return Self(secret);
             }
         }
     }
 
-    /// Returns the secret number, 32 bytes big-endian. Use it only to write a key file.
+    /// Returns the secret scalar, 32 bytes big-endian. Use it only to write a key file.
     #[must_use]
     pub fn to_bytes(&self) -> Zeroizing<[u8; 32]> {
         Zeroizing::new(self.0.to_bytes())
@@ -57,6 +57,6 @@ impl SecretKey {
 
     #[must_use]
     pub fn sign(&self, digest: B256) -> Signature {
-        Signature(self.0.sign(digest.as_slice(), SIGNATURES, &[]))
+        Signature(self.0.sign(digest.as_slice(), SIGNATURE_DST, &[]))
     }
 }

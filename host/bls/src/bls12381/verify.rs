@@ -6,7 +6,7 @@
 use blst::{BLST_ERROR, Pairing, blst_p1_affine, blst_p2_affine, min_pk};
 use eigenshift_types::B256;
 
-use super::{PublicKey, SIGNATURES, Signature};
+use super::{PublicKey, SIGNATURE_DST, Signature};
 use crate::batch::{self, Item};
 use crate::transcript::Transcript;
 
@@ -16,7 +16,7 @@ pub fn verify(key: &PublicKey, digest: B256, signature: &Signature) -> bool {
     // Decoding has checked that both points are in their groups, so blst need not check it again.
     !key.is_identity()
         && !signature.is_identity()
-        && signature.0.verify(false, digest.as_slice(), SIGNATURES, &[], &key.0, false) == BLST_ERROR::BLST_SUCCESS
+        && signature.0.verify(false, digest.as_slice(), SIGNATURE_DST, &[], &key.0, false) == BLST_ERROR::BLST_SUCCESS
 }
 
 /// Returns for each signature whether it is valid. The digests may differ.
@@ -44,7 +44,7 @@ fn all_valid(items: &[Item<PublicKey, Signature>]) -> bool {
     let signatures: Vec<min_pk::Signature> = items.iter().map(|item| item.signature.0).collect();
     let sum = Signature::combine(&signatures, coefficients.as_flattened(), BITS);
 
-    let mut pairing = Pairing::new(true, SIGNATURES);
+    let mut pairing = Pairing::new(true, SIGNATURE_DST);
     let mut rest = coefficients.as_slice();
     let mut signature = Some(blst_p2_affine::from(sum.0));
     for group in items.chunk_by(|a, b| a.digest == b.digest) {

@@ -1,6 +1,6 @@
-//! Multiply points by random coefficients and add them up. This is the expensive part of checking a batch.
+//! Multi-scalar multiplication by random coefficients. This is the expensive part of checking a batch.
 //!
-//! A coefficient is `low + high * w`. `low` and `high` have 64 bits; `w` is a cube root of one modulo the group order.
+//! A coefficient is `low + high * w`. `low` and `high` have 64 bits; `w` is a cube root of unity modulo the group order.
 //! Multiplying a point by `w` takes one field multiplication (the curve's endomorphism), so a coefficient of 128 random
 //! bits needs only the doublings of a 64-bit number. Different pairs `(low, high)` give different coefficients: if
 //! `a + b * w = 0` modulo the order `r`, then `r` divides the norm `a^2 - a*b + b^2`. For `|a|, |b| < 2^64` the norm is
@@ -40,13 +40,13 @@ impl Endomorphism for g2::Config {
     }
 }
 
-/// Terms that are added up at a time. This bounds the memory.
-const CHUNK: usize = 1 << 12;
+/// Number of terms summed at a time, which bounds memory use.
+const CHUNK_TERMS: usize = 1 << 12;
 
 /// With fewer pairs of points, sharing an inversion saves nothing.
 const MIN_PAIRS: usize = 24;
 
-/// Multiplies each point by its coefficient and returns the sum. If one slice is longer, ignores its rest.
+/// Multiplies each point by its coefficient and returns the sum. Ignores the excess of the longer slice.
 pub(super) fn combine<P: Endomorphism>(points: &[Affine<P>], coefficients: &[Coefficient]) -> Projective<P> {
     let beta = P::beta();
     let pairs = points.iter().zip(coefficients).filter(|(point, _)| !point.is_zero());
@@ -56,7 +56,7 @@ pub(super) fn combine<P: Endomorphism>(points: &[Affine<P>], coefficients: &[Coe
             [(*point, coefficient.low), (times_w, coefficient.high)]
         })
         .collect();
-    terms.chunks(CHUNK).map(sum_of_products).sum()
+    terms.chunks(CHUNK_TERMS).map(sum_of_products).sum()
 }
 
 fn sum_of_products<P: SWCurveConfig>(terms: &[(Affine<P>, u64)]) -> Projective<P> {
@@ -69,7 +69,7 @@ fn sum_of_products<P: SWCurveConfig>(terms: &[(Affine<P>, u64)]) -> Projective<P
         for _ in 0..width {
             sum.double_in_place();
         }
-        // A point must count as often as its digit says. `running` sums the buckets from the highest digit down, and
+        // Each bucket must be weighted by its digit. `running` sums the buckets from the highest digit down, and
         // `total` sums `running` after each bucket. So the bucket of digit 3 is in `total` three times.
         let mut running = Projective::<P>::ZERO_BUCKET;
         let mut total = Projective::<P>::ZERO_BUCKET;
@@ -92,7 +92,7 @@ struct Buckets<P: SWCurveConfig> {
 }
 
 impl<P: SWCurveConfig> Buckets<P> {
-    /// In each window, puts each point into the bucket of its number's digit. A negative digit negates the point.
+    /// In each window, puts each point into the bucket of its scalar's digit. A negative digit negates the point.
     fn fill(terms: &[(Affine<P>, u64)], width: usize) -> Self {
         let per_window = 1 << (width - 1);
         let mut lists = vec![Vec::new(); windows(width) * per_window];
@@ -267,7 +267,7 @@ mod tests {
 
     #[test]
     fn more_terms_than_one_chunk_are_all_added_up() {
-        let count = CHUNK;
+        let count = CHUNK_TERMS;
         let points = vec![G1Affine::generator(); count];
         let coefficients: Vec<Coefficient> = (0..count as u64).map(|low| Coefficient { low, high: 0 }).collect();
         let sum = (count * (count - 1) / 2) as u64;

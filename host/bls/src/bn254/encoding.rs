@@ -121,7 +121,7 @@ pub(super) fn decode_arkworks<P: Group, const LEN: usize>(bytes: &[u8]) -> Resul
     x.reverse();
     y.reverse();
     let point = points::checked(read(x)?, read(y)?)?;
-    // arkworks accepts flags that do not fit y. This decoder refuses them: a point must have only one encoding.
+    // arkworks accepts flags that do not match y. This decoder refuses them: a point must have only one encoding.
     if flags(&point) == found { Ok(point) } else { Err(DecodeError::NotCanonical) }
 }
 

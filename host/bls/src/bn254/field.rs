@@ -20,13 +20,13 @@ pub(super) struct Fq([u64; 4]);
 
 const MODULUS: [u64; 4] = [0x3c20_8c16_d87c_fd47, 0x9781_6a91_6871_ca8d, 0xb850_45b6_8181_585d, 0x3064_4e72_e131_a029];
 
-/// The modulus and, in the last word, the negative of its inverse modulo 2^64.
+/// The modulus `p`, followed by the Montgomery constant `-p^-1 mod 2^64`.
 static REDUCTION: [u64; 5] = {
     let [a, b, c, d] = MODULUS;
     [a, b, c, d, 0x87d2_0782_e486_6389]
 };
 
-/// `a + b`, without what does not fit.
+/// Returns `a + b`, wrapping at 2^256.
 #[inline(always)]
 fn plus([a0, a1, a2, a3]: [u64; 4], [b0, b1, b2, b3]: [u64; 4]) -> [u64; 4] {
     let (c0, carry) = a0.carrying_add(b0, false);
@@ -35,10 +35,9 @@ fn plus([a0, a1, a2, a3]: [u64; 4], [b0, b1, b2, b3]: [u64; 4]) -> [u64; 4] {
     [c0, c1, c2, a3.wrapping_add(b3).wrapping_add(u64::from(carry))]
 }
 
-/// Subtracts the modulus, unless the number is less.
+/// Subtracts the modulus if the number is not below it.
 ///
-/// In assembly, because the compiler makes branches of it. The processor cannot predict them, and a pairing would take
-/// half as long again.
+/// Written in assembly, because the compiler emits unpredictable branches for it, which make a pairing 50 % slower.
 #[inline(always)]
 fn reduced([mut a, mut b, mut c, mut d]: [u64; 4]) -> [u64; 4] {
     // SAFETY: it reads four words of the modulus, and writes registers.
@@ -56,8 +55,7 @@ fn reduced([mut a, mut b, mut c, mut d]: [u64; 4]) -> [u64; 4] {
     [a, b, c, d]
 }
 
-/// Returns `a - b` and 0, or a number that is more by 2^256 and all ones if that is negative. In assembly for the same
-/// reason.
+/// Returns `a - b`, wrapping at 2^256, and a borrow mask: all ones if `a < b`, else zero. In assembly for the same reason as `reduced`.
 #[inline(always)]
 fn difference([mut a0, mut a1, mut a2, mut a3]: [u64; 4], [b0, b1, b2, b3]: [u64; 4]) -> ([u64; 4], u64) {
     let borrow;
@@ -115,19 +113,19 @@ impl Neg for Fq {
     }
 }
 
-// The sum has six words, in registers that change their places: after each word of `y`, the lowest word of the sum is
-// zero and becomes the highest. `adcx` and `adox` add with a carry of their own each.
+// The sum has six words, in rotating registers: after each word of `y`, the lowest word of the sum is
+// zero and becomes the highest. `adcx` and `adox` use separate carry flags.
 
 /// Adds the product of element `$from` and the word in `rdx` to the sum.
 macro_rules! add_product {
-    ($room:ident, $from:expr, [$t0:literal $t1:literal $t2:literal $t3:literal $t4:literal $t5:literal]) => {
+    ($words:ident, $from:expr, [$t0:literal $t1:literal $t2:literal $t3:literal $t4:literal $t5:literal]) => {
         concat!(
             "xor {lo:e}, {lo:e}\n",
             "mulx {hi}, {lo}, [", $from, "]\n adcx ", $t0, ", {lo}\n adox ", $t1, ", {hi}\n",
             "mulx {hi}, {lo}, [", $from, " + 8]\n adcx ", $t1, ", {lo}\n adox ", $t2, ", {hi}\n",
             "mulx {hi}, {lo}, [", $from, " + 16]\n adcx ", $t2, ", {lo}\n adox ", $t3, ", {hi}\n",
             "mulx {hi}, {lo}, [", $from, " + 24]\n adcx ", $t3, ", {lo}\n adox ", $t4, ", {hi}\n",
-            "mov {lo:e}, 0\n adcx ", $t4, ", {lo}\n", add_product!($room $t5),
+            "mov {lo:e}, 0\n adcx ", $t4, ", {lo}\n", add_product!($words $t5),
         )
     };
     // Each word of `y` adds less than the modulus for each pair, and once more to reduce. Five times the modulus has four
@@ -139,31 +137,31 @@ macro_rules! add_product {
 /// Adds the products of all elements of `x` with one word of `y`, then a multiple of the modulus that makes the lowest
 /// word of the sum zero.
 macro_rules! add_products {
-    ($room:ident, $word:literal, [$($pair:literal)*], $lowest:literal, $sum:tt) => {
+    ($words:ident, $word:literal, [$($pair:literal)*], $lowest:literal, $sum:tt) => {
         concat!(
             $(
                 "mov rdx, [{y} + 32*", $pair, " + 8*", $word, "]\n",
-                add_product!($room, concat!("{x} + 32*", $pair), $sum),
+                add_product!($words, concat!("{x} + 32*", $pair), $sum),
             )*
             "mov rdx, [{p} + 32]\n imul rdx, ", $lowest, "\n",
-            add_product!($room, "{p}", $sum),
+            add_product!($words, "{p}", $sum),
         )
     };
 }
 
 /// Defines the function that multiplies `$count` pairs of elements and adds the products up.
 macro_rules! dot {
-    ($name:ident, $room:ident, $count:literal, $pairs:tt) => {
+    ($name:ident, $words:ident, $count:literal, $pairs:tt) => {
         fn $name(x: [Fq; $count], y: [Fq; $count]) -> Fq {
             let (r0, r1, r2, r3);
             // SAFETY: it reads the arrays and the modulus, and writes registers.
             unsafe {
                 asm!(
                     concat!(
-                        add_products!($room, 0, $pairs, "{t0}", ["{t0}" "{t1}" "{t2}" "{t3}" "{t4}" "{t5}"]),
-                        add_products!($room, 1, $pairs, "{t1}", ["{t1}" "{t2}" "{t3}" "{t4}" "{t5}" "{t0}"]),
-                        add_products!($room, 2, $pairs, "{t2}", ["{t2}" "{t3}" "{t4}" "{t5}" "{t0}" "{t1}"]),
-                        add_products!($room, 3, $pairs, "{t3}", ["{t3}" "{t4}" "{t5}" "{t0}" "{t1}" "{t2}"]),
+                        add_products!($words, 0, $pairs, "{t0}", ["{t0}" "{t1}" "{t2}" "{t3}" "{t4}" "{t5}"]),
+                        add_products!($words, 1, $pairs, "{t1}", ["{t1}" "{t2}" "{t3}" "{t4}" "{t5}" "{t0}"]),
+                        add_products!($words, 2, $pairs, "{t2}", ["{t2}" "{t3}" "{t4}" "{t5}" "{t0}" "{t1}"]),
+                        add_products!($words, 3, $pairs, "{t3}", ["{t3}" "{t4}" "{t5}" "{t0}" "{t1}" "{t2}"]),
                     ),
                     x = in(reg) x.as_ptr(),
                     y = in(reg) y.as_ptr(),
@@ -201,7 +199,7 @@ fn nine_times_plus(a: Fq, b: Fq) -> Fq {
     let (c1, carry) = a1.carrying_mul_add(9, b1, carry);
     let (c2, carry) = a2.carrying_mul_add(9, b2, carry);
     let (c3, carry) = a3.carrying_mul_add(9, b3, carry);
-    // The modulus is 3.02 * 2^252. A third of the number's highest bits is the quotient, or one less.
+    // The modulus is 3.02 * 2^252. Dividing the number's top bits by three gives the quotient, or one less.
     let quotient = ((carry << 4 | c3 >> 60) * 85) >> 8;
     let [p0, p1, p2, p3] = MODULUS;
     let (m0, carry) = p0.carrying_mul(quotient, 0);
@@ -451,11 +449,11 @@ mod tests {
 
     use super::*;
 
-    /// Elements at the edges, where a carry could get lost, and some between.
+    /// Boundary values, where a carry could get lost, and some ordinary ones.
     fn elements() -> Vec<ark_bn254::Fq> {
         let one = ark_bn254::Fq::ONE;
         let two = ark_bn254::Fq::from(2_u64);
-        // In Montgomery's form, this one is a single 1.
+        // Its Montgomery representation is 1.
         let least = ark_bn254::Fq::new_unchecked(ark_ff::BigInt([1, 0, 0, 0]));
         let half = ark_bn254::Fq::from(ark_bn254::Fq::MODULUS_MINUS_ONE_DIV_TWO);
         let some = (1_u64..9).map(|n| two.pow([n * 1_000_003]) + one);

@@ -84,7 +84,7 @@ mod fast {
         offset: Fq2,
     }
 
-    /// The lines of a G2 point, in the order in which the loop needs them.
+    /// The lines of a G2 point, in the order of the Miller loop.
     #[derive(Clone)]
     pub(super) struct Lines(Vec<Line>);
 
@@ -102,7 +102,7 @@ mod fast {
         one: Fq2,
     }
 
-    /// The signed digits of the loop's length after the first one, the highest first.
+    /// The signed digits of the Miller loop's length, most significant first, without the leading one.
     fn digits() -> impl Iterator<Item = i8> {
         Config::ATE_LOOP_COUNT.iter().rev().skip_while(|digit| **digit == 0).skip(1).copied()
     }
@@ -224,7 +224,7 @@ mod fast {
     }
 
     /// Returns whether the element is one when it is raised to a multiple of `(modulus^12 - 1) / order`. The multiple's
-    /// factor has no common divisor with the order, so it changes no verdict. The formula for it is by Fuentes-Castaneda,
+    /// factor is coprime to the order, so it changes no verdict. The formula for it is by Fuentes-Castaneda,
     /// Knapp and Rodriguez-Henriquez.
     fn is_one_after_exponentiation(element: Fq12) -> bool {
         let Some(inverse) = element.ark().inverse() else { return false };
@@ -256,7 +256,8 @@ mod fast {
         power
     }
 
-    /// Returns the digits to base 2, the lowest first. They are odd and from -7 to 7, with at least three zeros between.
+    /// Returns the width-4 non-adjacent form, least significant first: nonzero digits are odd, from -7 to 7, and at least three zeros
+    /// apart.
     fn signed_digits(mut rest: u64) -> Vec<i8> {
         let mut digits = Vec::with_capacity(64);
         while rest > 0 {

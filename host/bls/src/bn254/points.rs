@@ -22,7 +22,7 @@ pub(super) fn checked<P: SWCurveConfig>(x: P::BaseField, y: P::BaseField) -> Res
     }
 }
 
-/// Adds up points, each multiplied by its weight. Converts to affine coordinates once, at the end, because that is the
+/// Returns the weighted sum of points. Converts to affine coordinates once, at the end, because that is the
 /// expensive step.
 fn weighted_sum<P: SWCurveConfig>(points: impl Iterator<Item = (Affine<P>, u64)>) -> Affine<P> {
     // There are few different weights, so points of equal weight are added up first and multiplied once.
@@ -42,9 +42,9 @@ macro_rules! point {
         pub struct $name(pub(super) $affine);
 
         impl $name {
-            /// Bytes of an uncompressed encoding.
+            /// Length in bytes of the uncompressed encoding.
             pub const LEN: usize = 2 * Self::COMPRESSED_LEN;
-            /// Bytes of the compressed encoding.
+            /// Length in bytes of the compressed encoding.
             pub const COMPRESSED_LEN: usize = $compressed;
 
             /// Returns the identity, which is the sum of no points.
@@ -69,7 +69,7 @@ macro_rules! point {
                 Self::weighted_sum([(*self, times)])
             }
 
-            /// Adds up points, each multiplied by its weight. Much faster than adding one by one.
+            /// Returns the weighted sum of points. Much faster than adding one by one.
             #[must_use]
             pub fn weighted_sum(points: impl IntoIterator<Item = (Self, u64)>) -> Self {
                 Self(weighted_sum(points.into_iter().map(|(point, weight)| (point.0, weight))))

@@ -1,4 +1,4 @@
-//! The secret half of an operator's key.
+//! An operator's secret key.
 
 use std::fmt;
 
@@ -12,7 +12,7 @@ use super::encoding::integer;
 use super::{G1, G2, hash_to_g1, operator_id};
 use crate::DecodeError;
 
-/// A number from 1 to the group order minus 1. Zeroised on drop.
+/// A scalar from 1 to the group order minus 1. Zeroised on drop.
 ///
 /// Use one key per AVS. If two AVSs share a key, a signature for one of them also counts for the other.
 pub struct SecretKey(Fr);
@@ -30,8 +30,8 @@ impl fmt::Debug for SecretKey {
 }
 
 impl SecretKey {
-    /// Makes a key from its number, 32 bytes big-endian. Refuses zero and numbers that are not below the group order:
-    /// reducing them silently would give another key than their owner expects.
+    /// Creates a key from its scalar, 32 bytes big-endian. Refuses zero and numbers that are not below the group order:
+    /// reducing them silently would give a key that its owner does not expect.
     pub fn from_bytes(bytes: &[u8; 32]) -> Result<Self, DecodeError> {
         match Fr::from_bigint(integer(bytes)) {
             Some(scalar) if !scalar.is_zero() => Ok(Self(scalar)),
@@ -39,7 +39,7 @@ impl SecretKey {
         }
     }
 
-    /// Makes a key from its number, 64 hexadecimal digits with or without `0x`.
+    /// Creates a key from its scalar, 64 hexadecimal digits with or without `0x`.
     pub fn from_hex(text: &str) -> Result<Self, DecodeError> {
         let digits = text.strip_prefix("0x").unwrap_or(text);
         let mut bytes = Zeroizing::new([0; 32]);
@@ -47,8 +47,8 @@ impl SecretKey {
         Self::from_bytes(&bytes)
     }
 
-    /// Makes a new key. `fill` must fill its buffer with secure random bytes. It is called again if the number is zero,
-    /// which happens once in 2^254 times.
+    /// Generates a key. `fill` must fill its buffer with secure random bytes. It is called again if the number is zero,
+    /// which has a probability of about 2^-254.
     #[must_use]
     pub fn generate(mut fill: impl FnMut(&mut [u8])) -> Self {
         // 384 random bits, reduced to 254: the probabilities of any two numbers differ by less than one part in 2^130.
@@ -62,7 +62,7 @@ impl SecretKey {
         }
     }
 
-    /// Returns the secret number, 32 bytes big-endian. Use it only to write a key file.
+    /// Returns the secret scalar, 32 bytes big-endian. Use it only to write a key file.
     #[must_use]
     pub fn to_bytes(&self) -> Zeroizing<[u8; 32]> {
         let mut bytes = Zeroizing::new([0; 32]);

@@ -1,13 +1,13 @@
 //! Verify signatures, alone and in batches.
 //!
 //! A batch is checked with one product of pairings. Each signature gets a random coefficient `r`, and the check is
-//! `e(sum r*sig, -g2) * product over digests e(H(digest), sum r*key) = 1`. Without coefficients, two wrong signatures
+//! `e(sum r*sig, -g2) * product over digests e(H(digest), sum r*key) = 1`. Without coefficients, two invalid signatures
 //! could cancel out.
 //!
 //! The coefficients have 128 bits and come from a hash of the whole batch (Fiat-Shamir). So every node reaches the same
 //! verdict, which the ledger's `apply` requires. It is also secure. Keys and signatures are points of groups of prime
-//! order, so a batch with a wrong signature passes for at most a fraction of 2^-128 of all coefficients. An attacker
-//! learns the coefficients only after fixing every byte of the batch. Each try costs a hash of the batch, and 2^k tries
+//! order, so a batch with an invalid signature passes for at most a fraction of 2^-128 of all coefficients. An attacker
+//! learns the coefficients only after fixing every byte of the batch. Each attempt costs a hash of the batch, and 2^k attempts
 //! succeed with probability 2^(k-128).
 
 use std::collections::BTreeMap;
@@ -74,7 +74,7 @@ pub fn matches(g1: &G1, g2: &G2) -> bool {
     all_match(&[(*g1, *g2)])
 }
 
-/// Returns whether in every pair both keys have the same secret. False if a pair has an identity; true if there are no
+/// Returns whether the two keys of every pair share a secret. False if a pair has an identity; true if there are no
 /// pairs. This takes two pairings for any number of pairs.
 #[must_use]
 pub fn all_match(keys: &[(G1, G2)]) -> bool {
@@ -96,7 +96,7 @@ pub fn all_match(keys: &[(G1, G2)]) -> bool {
 /// Returns for each signature whether it is valid. The digests may differ.
 ///
 /// If all are valid, this takes one pairing per distinct digest (or per distinct key, if there are fewer) and one more.
-/// Each wrong signature adds about `2 * log2(n)` checks of parts of the batch.
+/// Each invalid signature adds about `2 * log2(n)` checks of parts of the batch.
 #[must_use]
 pub fn verify_each(signatures: &[(G2, B256, G1)]) -> Vec<bool> {
     batch::verdicts(signatures, |key, signature| key.is_identity() || signature.is_identity(), all_valid)

@@ -20,7 +20,7 @@ pub struct AccountKeystore {
 }
 
 impl fmt::Debug for AccountKeystore {
-    /// Leaves out the encrypted secret, which is enough to guess a weak password.
+    /// Omits the encrypted secret, which would allow offline guessing of a weak password.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("AccountKeystore")
             .field("address", &self.address)

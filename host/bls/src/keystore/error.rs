@@ -8,7 +8,7 @@ pub enum KeystoreError {
     /// The password does not match the checksum in the key file.
     ///
     /// Key files that EigenShift writes have a seal, which shows whether the file was changed. If such a file gives
-    /// this error, the password is wrong. In a file of another tool, one checksum covers the password and the encrypted
+    /// this error, the password is wrong. In a file written by another tool, one checksum covers the password and the encrypted
     /// key. The same error can then also mean that the file was changed.
     #[error("the password does not open the key file: try another password{hint}", hint = changed_file_hint(*.sealed))]
     WrongPassword {
@@ -19,7 +19,7 @@ pub enum KeystoreError {
     /// in it.
     #[error("the key file is damaged: {0}; use another copy of the file")]
     Damaged(#[from] Damage),
-    /// The key file holds a key of another curve than the AVS uses. BN254 is EigenLayer's curve, BLS12-381 the beacon
+    /// The key file holds a key for a different curve than the AVS uses. BN254 is EigenLayer's curve, BLS12-381 the beacon
     /// chain's.
     #[error("the key file holds a {found} key, but a {needed} key is needed: choose another key file")]
     WrongCurve { found: Curve, needed: Curve },
@@ -42,14 +42,14 @@ pub enum KeystoreError {
     /// The key derivation asks for so much memory or time that it could exhaust the machine, or for so little that it
     /// would not protect the key. EigenShift checks the parameters before it starts to compute.
     #[error(
-        "the key derivation's {parameter} is {found}, not {least} to {most}: write the key file again with another value"
+        "the key derivation's {parameter} is {found}, not {min} to {max}: write the key file again with another value"
     )]
-    OutOfBounds { parameter: &'static str, found: u64, least: u64, most: u64 },
+    OutOfBounds { parameter: &'static str, found: u64, min: u64, max: u64 },
     /// The password for a new key file is empty, or has only control characters, which key files ignore. Anybody could
     /// open the file.
     #[error("the password is empty or has only control characters: choose another password")]
     EmptyPassword,
-    /// The key file would have a content that the tools for its format cannot read. The message names the reason.
+    /// The tools for this format could not read the resulting key file. The message names the reason.
     #[error("the key file cannot be written: {0}")]
     Unwritable(&'static str),
     /// A file that should hold a secret key as text has neither 64 hexadecimal digits nor a decimal number of 65 to 78 digits.
@@ -60,7 +60,7 @@ pub enum KeystoreError {
 }
 
 impl KeystoreError {
-    /// Returns the stable name of the error. Texts may change, names do not.
+    /// Returns the error code. Codes are stable across releases; messages are not.
     #[must_use]
     pub const fn code(&self) -> &'static str {
         match self {
@@ -87,7 +87,7 @@ const fn changed_file_hint(sealed: bool) -> &'static str {
 pub enum Damage {
     #[error("it has {0} bytes, but a key file has at most {max}", max = super::MAX_LEN)]
     TooLarge(usize),
-    /// The file is not JSON, or has a member twice. One tool could then read the first value, another the second.
+    /// The file is not JSON, or has a duplicate member. One tool could then read the first value, another the second.
     #[error("it is not JSON, or it has a member twice")]
     NotJson,
     #[error("its {0} is missing or has the wrong type")]

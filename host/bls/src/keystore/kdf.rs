@@ -9,7 +9,7 @@ use zeroize::Zeroizing;
 use super::KeystoreError;
 
 /// The key derivation function and its cost. The default is that of EIP-2335 and go-ethereum: 256 MiB and about a
-/// second for each password that somebody tries.
+/// second per password attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kdf {
     /// scrypt, RFC 7914.
@@ -18,7 +18,7 @@ pub enum Kdf {
         n: u32,
         /// Block size, 1 to 16.
         r: u32,
-        /// Repetitions, 1 to 16.
+        /// Parallelisation, 1 to 16.
         p: u32,
     },
     /// PBKDF2 with HMAC-SHA-256, RFC 8018. It needs little memory, so attackers with special hardware try passwords
@@ -35,8 +35,8 @@ impl Default for Kdf {
     }
 }
 
-const MAX_MEMORY: u64 = 512 << 20;
-/// The largest `n * r * p`: 16 times the default, about ten seconds. The limit for memory does not bound the time,
+const MAX_MEMORY_BYTES: u64 = 512 << 20;
+/// The largest `n * r * p`: 16 times the default, about ten seconds. The memory limit does not bound the time,
 /// because `p` repeats the work in the same memory.
 const MAX_WORK: u64 = 1 << 25;
 
@@ -46,16 +46,11 @@ impl Kdf {
         let n_32 = within("n", n, 2, 1 << 20)?;
         let r_32 = within("r", r, 1, 16)?;
         let p_32 = within("p", p, 1, 16)?;
-        // RFC 7914 also wants n below 2^(16 * r), which is an error in it (5971). Nethereum writes files with n = 2^18 and r = 1.
+        // RFC 7914 also requires n below 2^(16 * r), but that is an error (erratum 5971). Nethereum writes files with n = 2^18 and r = 1.
         if !n.is_power_of_two() {
-            return Err(KeystoreError::OutOfBounds {
-                parameter: "n (a power of two)",
-                found: n,
-                least: 2,
-                most: 1 << 20,
-            });
+            return Err(KeystoreError::OutOfBounds { parameter: "n (a power of two)", found: n, min: 2, max: 1 << 20 });
         }
-        within("memory in bytes", 128 * n * r, 1, MAX_MEMORY)?;
+        within("memory in bytes", 128 * n * r, 1, MAX_MEMORY_BYTES)?;
         within("n * r * p", n * r * p, 1, MAX_WORK)?;
         Ok(Self::Scrypt { n: n_32, r: r_32, p: p_32 })
     }
@@ -78,7 +73,7 @@ impl Kdf {
         let mut key = Zeroizing::new([0; 32]);
         match self.checked()? {
             Self::Scrypt { n, r, p } => {
-                let refused = KeystoreError::OutOfBounds { parameter: "n", found: n.into(), least: 2, most: 1 << 20 };
+                let refused = KeystoreError::OutOfBounds { parameter: "n", found: n.into(), min: 2, max: 1 << 20 };
                 u8::try_from(n.trailing_zeros())
                     .ok()
                     .and_then(|log_n| scrypt::Params::new(log_n, r, p).ok())
@@ -91,12 +86,12 @@ impl Kdf {
     }
 }
 
-fn within(parameter: &'static str, found: u64, least: u64, most: u64) -> Result<u32, KeystoreError> {
-    u32::try_from(found).ok().filter(|_| (least..=most).contains(&found)).ok_or(KeystoreError::OutOfBounds {
+fn within(parameter: &'static str, found: u64, min: u64, max: u64) -> Result<u32, KeystoreError> {
+    u32::try_from(found).ok().filter(|_| (min..=max).contains(&found)).ok_or(KeystoreError::OutOfBounds {
         parameter,
         found,
-        least,
-        most,
+        min,
+        max,
     })
 }
 
@@ -122,7 +117,7 @@ impl DerivedKeys {
     }
 }
 
-/// Normalises a password as EIP-2335 says: NFKD, without control characters (C0, C1 and Delete), in UTF-8.
+/// Normalises a password as EIP-2335 specifies: NFKD, without control characters (C0, C1 and Delete), in UTF-8.
 pub(super) fn normalised(password: &str) -> Zeroizing<String> {
     let characters = || password.nfkd().filter(|character| !character.is_control());
     // Reserves the exact size first. A buffer that grows would leave copies of the password in memory.

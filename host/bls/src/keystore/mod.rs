@@ -58,7 +58,7 @@ pub use error::{Damage, KeystoreError};
 pub use kdf::Kdf;
 pub use write::NewKeystore;
 
-/// Bytes of the longest key file that can be read.
+/// Maximum size of a key file, in bytes.
 pub const MAX_LEN: usize = 64 << 10;
 
 /// The layout of a key file.
@@ -75,7 +75,7 @@ pub enum Format {
 /// A key file that is parsed but not decrypted.
 pub struct Keystore {
     pub format: Format,
-    /// The curve that the file names, or else the one that fits its public key.
+    /// The curve that the file names, or else the one that its public key implies.
     pub curve: Curve,
     /// The public key in the form that the file has it.
     pub public_key: Option<String>,
@@ -98,7 +98,7 @@ struct EncryptedSecret {
 }
 
 impl EncryptedSecret {
-    /// Encrypts a secret. `fill` makes the salt and the initialisation vector.
+    /// Encrypts a secret. `fill` generates the salt and the initialisation vector.
     fn new(
         format: Format,
         kdf: Kdf,
@@ -128,7 +128,7 @@ impl EncryptedSecret {
         }
         let mut secret = Zeroizing::new([0; 32]);
         let damaged = Damage::Length { member: "ciphertext", found: self.ciphertext.len() };
-        // A shorter number fills the end, because it is big-endian.
+        // The scalar is big-endian, so a shorter one is padded on the left.
         let zeros = secret.len().checked_sub(self.ciphertext.len()).ok_or(damaged)?;
         let (_, number) = secret.split_at_mut_checked(zeros).ok_or(damaged)?;
         number.copy_from_slice(&self.ciphertext);
@@ -138,7 +138,7 @@ impl EncryptedSecret {
 }
 
 impl fmt::Debug for Keystore {
-    /// Leaves out the encrypted secret, which is enough to guess a weak password.
+    /// Omits the encrypted secret, which would allow offline guessing of a weak password.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Keystore")
             .field("format", &self.format)
@@ -263,7 +263,7 @@ pub fn secret_from_text(text: &str) -> Result<Zeroizing<[u8; 32]>, KeystoreError
     let text = text.trim();
     let digits = text.strip_prefix("0x").unwrap_or(text);
     match digits.len() {
-        // A shorter one has lost more than zeros.
+        // Anything shorter is truncated, not just stripped of leading zeros.
         60..=64 => secret_from_hex(&Zeroizing::new(format!("{digits:0>64}"))),
         65..=78 if text.bytes().all(|digit| digit.is_ascii_digit()) => {
             let mut secret = Zeroizing::new([0; 32]);

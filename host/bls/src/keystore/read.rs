@@ -132,11 +132,11 @@ fn derivation(function: &str, params: &Value) -> Result<(Kdf, Vec<u8>), Keystore
         }
         other => return Err(unsupported("key derivation", other)),
     };
-    let least = 32;
-    let most = 64;
+    let min = 32;
+    let max = 64;
     match need_number(params, "dklen")? {
-        length if (least..=most).contains(&length) => {}
-        found => return Err(KeystoreError::OutOfBounds { parameter: "dklen", found, least, most }),
+        length if (min..=max).contains(&length) => {}
+        found => return Err(KeystoreError::OutOfBounds { parameter: "dklen", found, min, max }),
     }
     Ok((kdf, bytes("salt", need_text(params, "salt")?, 8, 64)?))
 }
@@ -146,7 +146,7 @@ fn check_version(file: &Value, known: &[u64]) -> Result<(), KeystoreError> {
         None => Ok(()),
         Some(version) if version.as_u64().is_some_and(|version| known.contains(&version)) => Ok(()),
         Some(version @ Value::Number(_)) => Err(unsupported("version", &version.to_string())),
-        // go-ethereum's first version is text.
+        // go-ethereum's first format has its version as a string.
         Some(Value::String(version)) => Err(unsupported("version", version)),
         Some(_) => Err(Damage::Member("version").into()),
     }
@@ -183,8 +183,8 @@ fn named_curve(file: &Value) -> Result<Option<Curve>, KeystoreError> {
     Ok(curve)
 }
 
-/// Returns the curve that fits the length of the public key. Coordinates have 32 bytes over BN254 and 48 over
-/// BLS12-381, so no length fits both. A plain EIP-2335 file without a known public key is for BLS12-381.
+/// Returns the curve that matches the length of the public key. Coordinates have 32 bytes over BN254 and 48 over
+/// BLS12-381, so no length matches both. A plain EIP-2335 file without a known public key is for BLS12-381.
 fn implied_curve(format: Format, public_key: Option<&str>) -> Result<Curve, KeystoreError> {
     let Some(text) = public_key else { return Ok(Curve::Bls12381) };
     match text.strip_prefix("0x").unwrap_or(text).len() {
@@ -213,13 +213,13 @@ fn unsupported(part: &'static str, found: &str) -> KeystoreError {
     KeystoreError::Unsupported { part, found: found.chars().take(40).collect() }
 }
 
-fn bytes(member: &'static str, digits: &str, least: usize, most: usize) -> Result<Vec<u8>, Damage> {
+fn bytes(member: &'static str, digits: &str, min: usize, max: usize) -> Result<Vec<u8>, Damage> {
     let length = Damage::Length { member, found: digits.len() / 2 };
-    if digits.len() > 2 * most {
+    if digits.len() > 2 * max {
         return Err(length);
     }
     let bytes = hex::decode(digits).map_err(|_| Damage::NotHex(member))?;
-    if bytes.len() < least { Err(length) } else { Ok(bytes) }
+    if bytes.len() < min { Err(length) } else { Ok(bytes) }
 }
 
 fn member<const N: usize>(parent: &Value, member: &'static str) -> Result<[u8; N], Damage> {

@@ -20,7 +20,7 @@ const DIGITS: usize = 64;
 
 /// How many bytes of the mark may be wrong. Otherwise a sealed file with a damaged mark would pass as a file without a
 /// seal. Random text differs from the mark in at least a dozen bytes.
-const TOLERANCE: usize = 3;
+const MAX_DAMAGED_MARK_BYTES: usize = 3;
 
 /// Returns the text of the file with a seal after its description.
 pub(super) fn close(mut file: Value, description: &str) -> String {
@@ -31,7 +31,7 @@ pub(super) fn close(mut file: Value, description: &str) -> String {
     file.to_string()
 }
 
-/// Returns whether the file has a seal. Fails if the seal does not fit the content.
+/// Returns whether the file has a seal. Fails if the seal does not match the content.
 pub(super) fn check(json: &[u8], file: &Value) -> Result<bool, Damage> {
     if !is_marked(json) {
         return Ok(false);
@@ -54,7 +54,7 @@ fn parts(description: &str) -> Option<(&str, &str)> {
     before.ends_with(MARK).then_some((before, digits))
 }
 
-/// Sets the description. Sorts the members, so that equal files give equal texts.
+/// Sets the description. Sorts the members, so that the serialisation is canonical.
 fn describe(file: &mut Value, text: String) {
     if let Value::Object(members) = file {
         members.insert("description".to_owned(), text.into());
@@ -71,6 +71,6 @@ fn digest(file: &Value, before: &str) -> String {
 fn is_marked(json: &[u8]) -> bool {
     json.windows(MARK.len()).any(|window| {
         let wrong = window.iter().zip(MARK.as_bytes()).filter(|(found, expected)| found != expected).count();
-        wrong <= TOLERANCE
+        wrong <= MAX_DAMAGED_MARK_BYTES
     })
 }

@@ -11,7 +11,7 @@ pub struct NewKeystore<'a> {
     pub curve: Curve,
     /// The public key in the form that the format needs, see [the table](crate::keystore#formats).
     pub public_key: &'a str,
-    /// A name for people; may be empty. Other tools ignore it in [`Format::Web3`].
+    /// A human-readable name; may be empty. Other tools ignore it in [`Format::Web3`].
     pub description: &'a str,
     /// The key's path in a tree of keys (EIP-2334); may be empty. [`Format::Web3`] leaves it out.
     pub path: &'a str,
@@ -21,7 +21,7 @@ pub struct NewKeystore<'a> {
 
 impl NewKeystore<'_> {
     /// Encrypts the secret and returns the text of the key file, with a seal. `fill` must fill its buffer with secure
-    /// random bytes; it makes the salt and the initialisation vector.
+    /// random bytes; it generates the salt and the initialisation vector.
     pub fn encrypt(
         &self,
         secret: &[u8; 32],
@@ -41,7 +41,7 @@ impl NewKeystore<'_> {
 
     /// Checks that the tools for this format can read the file.
     fn check(&self) -> Result<(), KeystoreError> {
-        let plain = |text: &str, most: usize| text.len() <= most && !text.chars().any(char::is_control);
+        let plain = |text: &str, max: usize| text.len() <= max && !text.chars().any(char::is_control);
         let refused = match (self.format, self.curve) {
             (Format::Eip2335, Curve::Bn254) => Some("plain EIP-2335 is for BLS12-381: choose EIP-2335 with the curve"),
             (Format::Web3, Curve::Bls12381) => Some("eigensdk-go's format is for BN254: choose EIP-2335"),

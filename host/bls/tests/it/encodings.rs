@@ -43,7 +43,7 @@ const SIGNATURE_ENCODINGS: [Encoding<bls12381::Signature>; 2] = [
 fn check<P: Debug + PartialEq>(
     encodings: &[Encoding<P>],
     point: &P,
-    (place, change): (usize, u8),
+    (location, change): (usize, u8),
 ) -> Result<(), TestCaseError> {
     for (name, length, encode, decode) in encodings {
         let bytes = encode(point);
@@ -57,7 +57,7 @@ fn check<P: Debug + PartialEq>(
             prop_assert_eq!(decode(other), Err(error), "{}", name);
         }
         let mut changed = bytes.clone();
-        changed[place % length] ^= change;
+        changed[location % length] ^= change;
         if let Ok(other) = decode(&changed) {
             prop_assert_eq!(encode(&other), changed, "{}", name);
             prop_assert_ne!(&other, point, "{}", name);

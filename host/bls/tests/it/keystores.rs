@@ -386,14 +386,19 @@ fn every_truncation_of_our_files_is_damage() {
 #[test]
 fn every_changed_byte_of_our_files_is_damage() {
     for (_, _, file, _) in written() {
-        for place in 0..file.len() {
+        for location in 0..file.len() {
             let mut changed = file.clone().into_bytes();
-            let whole = changed[place];
+            let whole = changed[location];
             let flips = (0..8).map(|bit| whole ^ (1 << bit));
             for byte in flips.chain([0, b' ', b'"', b'0', 0xff]).filter(|byte| *byte != whole) {
-                changed[place] = byte;
+                changed[location] = byte;
                 let outcome = Keystore::parse(&changed).map_err(|error| error.code());
-                assert_eq!(outcome.err(), Some("damaged-keystore"), "{place}: {}", String::from_utf8_lossy(&changed));
+                assert_eq!(
+                    outcome.err(),
+                    Some("damaged-keystore"),
+                    "{location}: {}",
+                    String::from_utf8_lossy(&changed)
+                );
             }
         }
     }
@@ -406,13 +411,13 @@ fn a_missing_or_added_byte_of_our_files_is_damage_or_changes_nothing() {
             Ok(opened) => assert_eq!(*opened, expected, "{}", String::from_utf8_lossy(changed)),
             Err(error) => assert_eq!(error.code(), "damaged-keystore", "{}", String::from_utf8_lossy(changed)),
         };
-        for place in 0..file.len() {
+        for location in 0..file.len() {
             let mut shorter = file.clone().into_bytes();
-            shorter.remove(place);
+            shorter.remove(location);
             check(&shorter);
             for byte in [b' ', b'0', b'"', b'}'] {
                 let mut longer = file.clone().into_bytes();
-                longer.insert(place, byte);
+                longer.insert(location, byte);
                 check(&longer);
             }
         }
@@ -628,53 +633,53 @@ fn unknown_functions_versions_and_curves_are_unsupported() {
         (eigensdk_go(), &["pubKey"], json!("O")),
         (eigensdk_go(), &["pubKey"], json!("1234")),
     ];
-    for (mut file, place, value) in changes {
-        *place.iter().fold(&mut file, |value, name| &mut value[*name]) = value;
+    for (mut file, location, value) in changes {
+        *location.iter().fold(&mut file, |value, name| &mut value[*name]) = value;
         let error = parse(&file).unwrap_err();
-        assert_eq!(error.code(), "unsupported-keystore", "{place:?}: {error}");
+        assert_eq!(error.code(), "unsupported-keystore", "{location:?}: {error}");
         assert!(error.to_string().len() < 200);
     }
 }
 
 #[test]
 fn missing_members_wrong_types_and_wrong_lengths_are_damage() {
-    fn leaves(value: &Value, place: &mut Vec<String>, found: &mut Vec<Vec<String>>) {
+    fn leaves(value: &Value, location: &mut Vec<String>, found: &mut Vec<Vec<String>>) {
         for (name, inner) in value.as_object().into_iter().flatten() {
-            place.push(name.clone());
-            if name == "crypto" || place.first().is_some_and(|first| first == "crypto") {
-                found.push(place.clone());
+            location.push(name.clone());
+            if name == "crypto" || location.first().is_some_and(|first| first == "crypto") {
+                found.push(location.clone());
             }
-            leaves(inner, place, found);
-            place.pop();
+            leaves(inner, location, found);
+            location.pop();
         }
     }
-    fn at<'a>(file: &'a mut Value, place: &[String]) -> &'a mut Value {
-        place.iter().fold(file, |value, name| &mut value[name.as_str()])
+    fn at<'a>(file: &'a mut Value, location: &[String]) -> &'a mut Value {
+        location.iter().fold(file, |value, name| &mut value[name.as_str()])
     }
     // No reader uses these two members.
     let unread: [&[&str]; 2] = [&["crypto", "kdf", "message"], &["crypto", "checksum", "params"]];
     for whole in [eip_2335_scrypt(), eip_2335_pbkdf2(), hourglass(), eigensdk_go()] {
         let mut places = Vec::new();
         leaves(&whole, &mut Vec::new(), &mut places);
-        for place in places
+        for location in places
             .iter()
-            .filter(|place| !unread.contains(&place.iter().map(String::as_str).collect::<Vec<_>>().as_slice()))
+            .filter(|location| !unread.contains(&location.iter().map(String::as_str).collect::<Vec<_>>().as_slice()))
         {
-            let (name, parent) = place.split_last().unwrap();
+            let (name, parent) = location.split_last().unwrap();
             let mut file = whole.clone();
             at(&mut file, parent).as_object_mut().unwrap().remove(name);
-            assert_eq!(parse(&file).unwrap_err().code(), "damaged-keystore", "without {place:?}");
+            assert_eq!(parse(&file).unwrap_err().code(), "damaged-keystore", "without {location:?}");
             for wrong in [json!(null), json!(true), json!([1, 2]), json!(-1), json!(0.5)] {
                 let mut file = whole.clone();
-                *at(&mut file, place) = wrong.clone();
-                assert_eq!(parse(&file).unwrap_err().code(), "damaged-keystore", "{place:?} {wrong}");
+                *at(&mut file, location) = wrong.clone();
+                assert_eq!(parse(&file).unwrap_err().code(), "damaged-keystore", "{location:?} {wrong}");
             }
-            let old = at(&mut whole.clone(), place).clone();
+            let old = at(&mut whole.clone(), location).clone();
             if let Some(digits) = old.as_str().filter(|text| text.len() >= 32) {
                 for wrong in ["", "zz", &digits[1..], &"00".repeat(100), &"0".repeat(10_000)] {
                     let mut file = whole.clone();
-                    *at(&mut file, place) = json!(wrong);
-                    assert_eq!(parse(&file).unwrap_err().code(), "damaged-keystore", "{place:?} {wrong}");
+                    *at(&mut file, location) = json!(wrong);
+                    assert_eq!(parse(&file).unwrap_err().code(), "damaged-keystore", "{location:?} {wrong}");
                 }
             }
         }
@@ -790,16 +795,16 @@ fn two_files_with_the_same_key_and_password_have_different_ciphertexts() {
         let file = bn254_keystore(&secret(7), Format::Web3, "", PASSWORD, CHEAP, &mut fill).unwrap();
         serde_json::from_str::<Value>(&file).unwrap()
     });
-    for place in ["/crypto/ciphertext", "/crypto/mac", "/crypto/kdfparams/salt", "/crypto/cipherparams/iv"] {
-        assert_ne!(one.pointer(place).unwrap(), two.pointer(place).unwrap(), "{place}");
+    for location in ["/crypto/ciphertext", "/crypto/mac", "/crypto/kdfparams/salt", "/crypto/cipherparams/iv"] {
+        assert_ne!(one.pointer(location).unwrap(), two.pointer(location).unwrap(), "{location}");
     }
 }
 
 #[test]
 fn hexadecimal_secrets_may_have_a_prefix_and_white_space_around_them() {
     let digits = EIP_2335_SECRET;
-    for good in [digits.to_owned(), format!("0x{digits}"), format!(" \t0x{digits}\r\n"), digits.to_uppercase()] {
-        assert_eq!(*secret_from_hex(&good).unwrap(), from_hex(digits), "{good}");
+    for valid in [digits.to_owned(), format!("0x{digits}"), format!(" \t0x{digits}\r\n"), digits.to_uppercase()] {
+        assert_eq!(*secret_from_hex(&valid).unwrap(), from_hex(digits), "{valid}");
     }
     for bad in ["", "0x", &digits[1..], &format!("{digits}0"), &format!("0x0x{digits}"), &format!("0x {digits}")] {
         assert_eq!(secret_from_hex(bad).unwrap_err().code(), "not-hex", "{bad}");

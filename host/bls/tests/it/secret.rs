@@ -21,8 +21,8 @@ fn only_numbers_below_the_group_order_and_above_zero_are_keys() {
 #[test]
 fn hexadecimal_may_have_a_prefix_and_nothing_else_around_it() {
     let digits = format!("{:064x}", 0x1234_u64);
-    for good in [digits.clone(), format!("0x{digits}")] {
-        assert_eq!(SecretKey::from_hex(&good).unwrap().to_bytes(), secret(0x1234).to_bytes());
+    for valid in [digits.clone(), format!("0x{digits}")] {
+        assert_eq!(SecretKey::from_hex(&valid).unwrap().to_bytes(), secret(0x1234).to_bytes());
     }
     for bad in
         ["", "0x", "1234", &digits[1..], &format!("0x0x{digits}"), &format!("{digits}0"), &format!(" {}", &digits[1..])]

@@ -164,7 +164,7 @@ async fn eigenlayers_middleware_accepts_certificates_with_and_without_non_signer
     assert_eq!(avs.check(&one).await, Ok(vec![(2_000, 3_000)]), "one quorum alone");
 
     // Each case has the expected error and a change after which the contract must refuse the certificate.
-    let good = avs.question(at, &[0, 1], &[0, 1]).await;
+    let valid = avs.question(at, &[0, 1], &[0, 1]).await;
     type Damage = fn(&mut checkSignaturesCall);
     let cases: [(&str, Damage); 4] = [
         ("InvalidBLSSignature", |call| call.digest = B256::ZERO),
@@ -173,7 +173,7 @@ async fn eigenlayers_middleware_accepts_certificates_with_and_without_non_signer
         ("InvalidReferenceBlocknumber", |call| call.referenceBlock += 1_000_000),
     ];
     for (name, damage) in cases {
-        let mut call = good.clone();
+        let mut call = valid.clone();
         damage(&mut call);
         let refused = avs.check(&call).await.unwrap_err();
         assert!(refused.contains(name), "{name}: {refused}");

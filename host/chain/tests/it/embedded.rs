@@ -163,9 +163,9 @@ async fn an_endless_loop_ends_when_its_gas_is_used_up() {
 async fn bytes_after_a_transaction_are_refused() {
     let world = World::embedded(Blocks::OnDemand).await;
     let feed = world.feed().await;
-    let good = world.prepare(&world.owner, &price(feed, 1), 0).await.unwrap();
-    let raw = [good.raw.as_ref(), &[0]].concat();
-    let longer = SignedTransaction { hash: keccak256(&raw), raw: raw.into(), ..good };
+    let valid = world.prepare(&world.owner, &price(feed, 1), 0).await.unwrap();
+    let raw = [valid.raw.as_ref(), &[0]].concat();
+    let longer = SignedTransaction { hash: keccak256(&raw), raw: raw.into(), ..valid };
     assert!(matches!(world.chain().send(&longer).await, Err(Error::Refused { .. })));
 }
 

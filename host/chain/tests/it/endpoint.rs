@@ -495,7 +495,7 @@ impl Clock for FirstAttemptExpires {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_good_endpoint_answers_whatever_the_first_one_does() {
+async fn a_healthy_endpoint_answers_whatever_the_first_one_does() {
     let faults: [(&str, Fault); 14] = [
         ("its quota is used up, as JSON", |_| {
             Reply::Error(json!({"code": -32005, "message": "daily request count exceeded"}))
@@ -565,18 +565,18 @@ async fn an_endpoint_whose_blocks_are_old_is_used_last() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn logs_are_read_in_the_spans_that_the_endpoint_takes() {
-    for most in [1, 5, 10, 1_000] {
+    for max in [1, 5, 10, 1_000] {
         let chain = chain(idle(), move |method, params| {
             let number = |field: &str| u64::from_str_radix(params[0][field].as_str()?.strip_prefix("0x")?, 16).ok();
             (method == "eth_getLogs").then(|| {
                 let blocks = number("toBlock").unwrap() - number("fromBlock").unwrap() + 1;
-                let refusal = json!({"code": -32600, "message": format!("up to a {most} block range")});
-                if blocks > most { Reply::Error(refusal) } else { Reply::Result(json!([])) }
+                let refusal = json!({"code": -32600, "message": format!("up to a {max} block range")});
+                if blocks > max { Reply::Error(refusal) } else { Reply::Result(json!([])) }
             })
         })
         .await;
         let filter = LogFilter { address: Address::ZERO, topics0: vec![], from: 1, to: 100 };
-        assert_eq!(chain.logs(&filter).await, Ok(Vec::new()), "{most} blocks");
+        assert_eq!(chain.logs(&filter).await, Ok(Vec::new()), "{max} blocks");
     }
 }
 

@@ -147,8 +147,8 @@ async fn a_refused_request_does_not_wait_for_a_spare_that_is_known_to_hang() {
     let hangs = Arc::new(AtomicBool::new(false));
     let is_hanging = Arc::clone(&hangs);
     let (hanging, asked) = recorded(move |_| is_hanging.load(Ordering::SeqCst).then_some(Reply::Silence)).await;
-    let (good, _) = recorded(|method| if method == "eth_getBalance" { error(-32000, "no") } else { None }).await;
-    let (chain, clock) = hurried(&hanging, good).await;
+    let (working, _) = recorded(|method| if method == "eth_getBalance" { error(-32000, "no") } else { None }).await;
+    let (chain, clock) = hurried(&hanging, working).await;
     until("the first comparison", || count(&asked, "eth_getBlockByNumber") == 2).await;
     hangs.store(true, Ordering::SeqCst);
     clock.hurries.store(true, Ordering::SeqCst);

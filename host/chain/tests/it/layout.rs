@@ -71,14 +71,14 @@ pub fn secret(curve: Curve, rng: &mut StdRng) -> SecretKey {
 }
 
 fn stake(rng: &mut StdRng) -> Stake {
-    // 64 operators may have the most, so that the sum of all stakes fits.
-    let most = (1 << 96) / 64 - 1;
+    // 64 operators may have the maximum, so that the sum of all stakes fits.
+    let max_stake = (1 << 96) / 64 - 1;
     let value: u128 = match rng.random_range(0..6) {
         0 | 1 => 0,
         2 => 1,
         3 => rng.random_range(1..=10),
-        4 => most,
-        _ => rng.random_range(1..=most),
+        4 => max_stake,
+        _ => rng.random_range(1..=max_stake),
     };
     Stake::from(value)
 }

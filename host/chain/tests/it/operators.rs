@@ -89,9 +89,12 @@ pub async fn the_operator_set_holds_the_registered_operators(world: World) {
         own.send(registry, key.registration(digest)).await.unwrap();
     }
     let stake = Stake::from;
-    let most = stake((1_u128 << 96) - 1);
+    let max_stake = stake((1_u128 << 96) - 1);
     let before_stakes = head(chain).await;
-    setup.send(registry, registry::set_stakes_calldata(addresses[0], &[(0, stake(100)), (2, most)])).await.unwrap();
+    setup
+        .send(registry, registry::set_stakes_calldata(addresses[0], &[(0, stake(100)), (2, max_stake)]))
+        .await
+        .unwrap();
     setup.send(registry, registry::set_stakes_calldata(addresses[1], &[(0, stake(50))])).await.unwrap();
     let full = head(chain).await;
 
@@ -103,14 +106,14 @@ pub async fn the_operator_set_holds_the_registered_operators(world: World) {
         assert_eq!((record.address, record.id, &record.g1[..]), (*address, OperatorId(keccak256(g1)), &g1[..]));
     }
     assert_eq!(set.operators.len(), 2);
-    assert_eq!(set.by_address(addresses[0]).unwrap().stakes, [stake(100), most]);
+    assert_eq!(set.by_address(addresses[0]).unwrap().stakes, [stake(100), max_stake]);
     assert_eq!(set.by_address(addresses[1]).unwrap().stakes, [stake(50), Stake::default()]);
     assert_eq!(
         set.by_address(addresses[0]).unwrap().g2[..],
         g2_bytes(G2Projective::generator() * Fr::from(11_u64))[..]
     );
     let totals: Vec<_> = set.quorums.iter().map(|quorum| (quorum.number, quorum.total_stake)).collect();
-    assert_eq!(totals, [(0, stake(150)), (2, most)]);
+    assert_eq!(totals, [(0, stake(150)), (2, max_stake)]);
     assert_eq!(set.quorums[0].aggregate_g1[..], g1_bytes(operators[0].1.g1() + operators[1].1.g1())[..]);
     assert_eq!(set.quorums[1].aggregate_g1[..], g1_bytes(operators[0].1.g1())[..]);
 

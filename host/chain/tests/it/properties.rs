@@ -254,23 +254,23 @@ async fn waiting_for_a_block_that_never_comes_ends(world: World) {
 async fn a_transaction_that_is_not_valid_on_this_chain_is_refused(world: World) {
     let chain = world.chain();
     let feed = world.feed().await;
-    let good = world.prepare(&world.owner, &price(feed, 1), 0).await.unwrap();
-    let shorter = good.raw[..good.raw.len() - 1].to_vec();
+    let valid = world.prepare(&world.owner, &price(feed, 1), 0).await.unwrap();
+    let shorter = valid.raw[..valid.raw.len() - 1].to_vec();
     for (name, raw) in [("nothing", vec![]), ("noise", vec![0xff; 100]), ("cut", shorter)] {
-        let garbage = SignedTransaction { hash: keccak256(&raw), raw: raw.into(), ..good.clone() };
+        let garbage = SignedTransaction { hash: keccak256(&raw), raw: raw.into(), ..valid.clone() };
         assert!(matches!(chain.send(&garbage).await, Err(Error::Refused { .. })), "{name}");
     }
-    let mislabelled = SignedTransaction { hash: B256::ZERO, ..good.clone() };
+    let mislabelled = SignedTransaction { hash: B256::ZERO, ..valid.clone() };
     assert!(matches!(chain.send(&mislabelled).await, Err(Error::InvalidInput(_))));
 
     let owner = world.owner.address();
     let options = EmbeddedOptions { chain_id: 5, funded: vec![owner], ..EmbeddedOptions::default() };
     let elsewhere = EmbeddedChain::start(options, &world.env).unwrap();
     let request = TransactionRequest { gas: Some(100_000), ..price(feed, 1) };
-    let foreign = elsewhere.prepare(&world.owner, &request, good.nonce, 0).await.unwrap();
+    let foreign = elsewhere.prepare(&world.owner, &request, valid.nonce, 0).await.unwrap();
     assert!(matches!(chain.send(&foreign).await, Err(Error::Refused { .. })));
     world.mine().await;
-    assert_eq!(chain.transaction_count(owner).await.unwrap(), good.nonce, "none of them was accepted");
+    assert_eq!(chain.transaction_count(owner).await.unwrap(), valid.nonce, "none of them was accepted");
 }
 
 async fn an_account_without_funds_is_refused(world: World) {

@@ -32,7 +32,7 @@ const HALF: u64 = 5 * 10_u64.pow(17);
 /// Tokens of each operator.
 const DEPOSIT: u128 = 1_000_000;
 
-/// The maximal staleness of tables that are good for ever.
+/// The maximal staleness of tables that never go stale.
 const NEVER_STALE: u32 = 0;
 
 /// Operators and an AVS on EigenLayer's contracts.
@@ -224,7 +224,7 @@ async fn tables_are_read_from_an_endpoint_too() {
 }
 
 #[tokio::test]
-async fn a_certificate_is_good_on_every_chain_and_after_the_next_table() {
+async fn a_certificate_is_valid_on_every_chain_and_after_the_next_table() {
     let avs = Avs::start(4).await;
     let far = World::embedded_on(8453, Blocks::OnTimer, []).await;
     let near_owner = avs.world.setup();
@@ -248,7 +248,7 @@ async fn a_certificate_is_good_on_every_chain_and_after_the_next_table() {
     avs.register(&set, 3).await;
     let next = avs.transport(&[set]).await;
     assert_eq!(avs.table(&set).await.time, next);
-    assert_eq!(avs.check(&set, &certificate, 6_000).await, Ok(true), "the old table is still good");
+    assert_eq!(avs.check(&set, &certificate, 6_000).await, Ok(true), "the old table is still valid");
     assert_eq!(avs.check(&set, &avs.certificate(&set, &[1]).await, 7_500).await, Ok(true), "and so is the new one");
 
     // The operators of the old table are not those of the newest block.
@@ -267,8 +267,8 @@ async fn a_refused_certificate_gets_the_contracts_error_and_what_it_means() {
     let avs = Avs::start(4).await;
     let set = avs.set(0, 4, NEVER_STALE).await;
     let time = avs.transport(&[set]).await;
-    let good = avs.certificate(&set, &[0, 2]).await;
-    assert_eq!(avs.check(&set, &good, 5_000).await, Ok(true));
+    let valid = avs.certificate(&set, &[0, 2]).await;
+    assert_eq!(avs.check(&set, &valid, 5_000).await, Ok(true));
     type Damage = fn(&mut abi::Certificate);
     let cases: [(&str, Damage); 7] = [
         ("VerificationFailed: the aggregated signature", |call| {
@@ -284,7 +284,7 @@ async fn a_refused_certificate_gets_the_contracts_error_and_what_it_means() {
         ("ReferenceTimestampDoesNotExist: the contract has no", |call| call.referenceTimestamp -= 1),
     ];
     for (error, damage) in cases {
-        let mut certificate = good.clone();
+        let mut certificate = valid.clone();
         damage(&mut certificate);
         let refused = avs.check(&set, &certificate, 5_000).await.unwrap_err();
         assert!(refused.contains(error), "{error}: {refused}");
@@ -292,7 +292,7 @@ async fn a_refused_certificate_gets_the_contracts_error_and_what_it_means() {
 
     avs.verifier.disable(&avs.world.setup(), time).await;
     assert!(avs.table(&set).await.is_disabled);
-    let refused = avs.check(&set, &good, 5_000).await.unwrap_err();
+    let refused = avs.check(&set, &valid, 5_000).await.unwrap_err();
     assert!(refused.contains("RootDisabled: EigenLayer has disabled"), "{refused}");
 }
 

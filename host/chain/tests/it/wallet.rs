@@ -70,8 +70,8 @@ fn an_invalid_key_is_refused_and_not_printed() {
         assert!(matches!(error, Error::InvalidInput(_)), "{text:?}");
         assert!(text.len() < 6 || !error.to_string().contains(text));
     }
-    let good = format!(" 0x{}\n", "ab".repeat(32));
-    let shown = format!("{:?}", Wallet::from_hex(&good).unwrap());
+    let valid = format!(" 0x{}\n", "ab".repeat(32));
+    let shown = format!("{:?}", Wallet::from_hex(&valid).unwrap());
     assert!(!shown.contains("abababab"), "{shown}");
 }
 

@@ -43,7 +43,7 @@ enum Do {
     /// (task, operator, stated, signed): the operator signs another digest than its response states.
     Forge(TaskIndex, usize, u8, u8, Expected),
     /// (task, answer): somebody outside the operator set sends a response.
-    Stranger(TaskIndex, u8, Expected),
+    Outsider(TaskIndex, u8, Expected),
     /// Time passes. The number is in milliseconds since the tasks were opened.
     At(u64),
     Close(TaskIndex),
@@ -211,7 +211,9 @@ impl Case {
                     let response = cluster.response(task, "k", operator, signed);
                     (Response { digest: digest(stated), ..response }, expected)
                 }
-                Do::Stranger(task, answer, expected) => (strange(cluster.operators.curve(), task, answer), expected),
+                Do::Outsider(task, answer, expected) => {
+                    (outsider_response(cluster.operators.curve(), task, answer), expected)
+                }
                 Do::At(time) => {
                     aggregator.at(ms(time)).await;
                     continue;
@@ -245,16 +247,16 @@ impl Expected {
     }
 }
 
-fn strange(curve: Curve, task: TaskIndex, answer: u8) -> Response {
-    let stranger: SecretKey = secret(curve, 99);
+fn outsider_response(curve: Curve, task: TaskIndex, answer: u8) -> Response {
+    let outsider: SecretKey = secret(curve, 99);
     Response {
         task,
         key: key("k"),
         payload: Bytes::copy_from_slice(&[answer]),
         extension: Bytes::new(),
         digest: digest(answer),
-        operator: stranger.operator_id(),
-        signature: stranger.sign(digest(answer)).encode(),
+        operator: outsider.operator_id(),
+        signature: outsider.sign(digest(answer)).encode(),
     }
 }
 

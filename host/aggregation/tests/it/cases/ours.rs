@@ -1,6 +1,6 @@
 //! Cases that the tests of eigensdk's aggregation services do not have.
 
-use super::Do::{At, Close, Forge, Sign, Stranger};
+use super::Do::{At, Close, Forge, Outsider, Sign};
 use super::Seen::{Equivocation, Expired};
 use super::{COUNTED, Case, DUPLICATE, Expected, certified, run};
 
@@ -72,7 +72,7 @@ fn an_unknown_operator_is_refused_and_the_task_goes_on() {
         set: &[0],
         stakes: EQUAL,
         quorums: &[(0, 25)],
-        steps: vec![Stranger(1, 5, Expected::Unknown), Sign(1, 0, 5, COUNTED), Stranger(1, 5, Expected::Unknown)],
+        steps: vec![Outsider(1, 5, Expected::Unknown), Sign(1, 0, 5, COUNTED), Outsider(1, 5, Expected::Unknown)],
         seen: vec![certified(1, 5, &[0], &[1, 2, 3])],
         ..Case::default()
     });

@@ -7,7 +7,7 @@ use eigenshift_bls::Curve;
 use eigenshift_env::{Env, Pool, sim::World};
 use eigenshift_types::Quorums;
 
-use super::Do::{At, Close, Forge, Sign, Stranger};
+use super::Do::{At, Close, Forge, Outsider, Sign};
 use super::Seen::Expired;
 use super::{COUNTED, Case, DUPLICATE, Expected, certified, checked, run};
 use crate::fixture::{Cluster, both_curves, ms, quorums};
@@ -187,7 +187,7 @@ fn signature_of_a_task_that_is_not_initialized_task_not_found() {
 fn signature_while_nobody_listens_for_responses_is_answered_at_once() {
     run(&Case {
         stakes: ONE,
-        steps: vec![Sign(1, 0, 5, COUNTED), Stranger(1, 6, Expected::Unknown), Sign(1, 0, 5, DUPLICATE)],
+        steps: vec![Sign(1, 0, 5, COUNTED), Outsider(1, 6, Expected::Unknown), Sign(1, 0, 5, DUPLICATE)],
         seen: vec![certified(1, 5, &[0], &[])],
         ..Case::default()
     });

@@ -15,7 +15,7 @@ pub fn seeds() -> Seeds {
             let payload = Bytes::copy_from_slice(&[n]);
             ConflictingResponse { digest, signature: secret.sign(digest).encode(), payload, extension: Bytes::new() }
         };
-        let good = Evidence {
+        let valid = Evidence {
             task: 7,
             key: ResponseKey::new("EUR/USD").expect("it has 1 to 64 bytes"),
             operator: secret.operator_id(),
@@ -24,16 +24,16 @@ pub fn seeds() -> Seeds {
             first: signed(1),
             second: signed(2),
         };
-        let zeros = Bytes::from(vec![0; good.public_key.len()]);
+        let zeros = Bytes::from(vec![0; valid.public_key.len()]);
         let other_curve = if curve == Curve::Bn254 { Curve::Bls12381 } else { Curve::Bn254 };
-        let json = to_json(&good);
+        let json = to_json(&valid);
         let wrong = ConflictingResponse { digest: B256::repeat_byte(3), ..signed(2) };
         for (kind, text) in [
-            ("same-digest", to_json(&Evidence { second: signed(1), ..good.clone() })),
-            ("wrong-signature", to_json(&Evidence { second: wrong, ..good.clone() })),
-            ("zeros-as-key", to_json(&Evidence { public_key: zeros, ..good.clone() })),
-            ("empty-key", to_json(&Evidence { public_key: Bytes::new(), ..good.clone() })),
-            ("other-curve", to_json(&Evidence { curve: other_curve, ..good.clone() })),
+            ("same-digest", to_json(&Evidence { second: signed(1), ..valid.clone() })),
+            ("wrong-signature", to_json(&Evidence { second: wrong, ..valid.clone() })),
+            ("zeros-as-key", to_json(&Evidence { public_key: zeros, ..valid.clone() })),
+            ("empty-key", to_json(&Evidence { public_key: Bytes::new(), ..valid.clone() })),
+            ("other-curve", to_json(&Evidence { curve: other_curve, ..valid.clone() })),
             ("unknown-curve", json.replacen("bls12-381", "p256", 1).replacen("bn254", "p256", 1)),
             ("unknown-member", json.replacen('{', r#"{"extra": 1,"#, 1)),
             ("missing-member", json.replacen(r#""task": 7,"#, "", 1)),

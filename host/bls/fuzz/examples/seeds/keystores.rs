@@ -30,9 +30,10 @@ pub fn seeds() -> Seeds {
     for (name, file) in layouts() {
         add(name, file.to_string());
     }
-    for (name, place, value) in changes() {
-        let mut file = unsealed(&bn254(Format::Eip2335WithCurve, if place.ends_with("/c") { PBKDF2 } else { SCRYPT }));
-        *file.pointer_mut(place).expect("the member is in every file") = value;
+    for (name, pointer, value) in changes() {
+        let mut file =
+            unsealed(&bn254(Format::Eip2335WithCurve, if pointer.ends_with("/c") { PBKDF2 } else { SCRYPT }));
+        *file.pointer_mut(pointer).expect("the member is in every file") = value;
         add(name, file.to_string());
     }
 
