@@ -17,7 +17,7 @@ const CLUSTER: &str = "host/cli/src/config/cluster.rs";
 
 const HEAD: &str = "\
 `eigenshift run` reads one TOML file: `eigenshift.toml` in the current folder, or the file that `--config` names. An unknown key
-is an error. [Run a node](../run-a-node.md) shows a whole file. `eigenshift config check` finds the mistakes in yours, and in the files
+is an error. [Run a node](../run-a-node.md) shows a whole file. `eigenshift config check` finds the errors in yours, and in the files
 that it names.
 
 | Value | How to write it |

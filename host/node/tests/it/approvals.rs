@@ -55,8 +55,8 @@ async fn nothing_of_an_unapproved_bundle_runs_even_when_it_is_active_and_after_t
     assert_eq!((cluster.signers(&task), outcome), (vec![0, 1], Outcome::Done));
     assert_eq!(calls(&cluster), before, "not even `describe` ran");
     let node = cluster.handle(2).identity().node;
-    let obstacle = |state: &State| state.members[&node].obstacles.get(&node).copied();
-    let unhealthy = |state: &State| (obstacle(state) == Some(HealthIssue::NoBundle)).then_some(());
+    let issue = |state: &State| state.members[&node].obstacles.get(&node).copied();
+    let unhealthy = |state: &State| (issue(state) == Some(HealthIssue::NoBundle)).then_some(());
     wait(cluster.handle(0), "operator 2 is unhealthy", unhealthy).await;
 
     cluster.stop(2).await;
@@ -64,7 +64,7 @@ async fn nothing_of_an_unapproved_bundle_runs_even_when_it_is_active_and_after_t
     until("it waits again after a restart", || waits(&cluster)).await;
     assert!(!is_loaded(&cluster, 2, &second));
     approve(&cluster, 2, &second).await;
-    wait(cluster.handle(0), "operator 2 is healthy", |state| obstacle(state).is_none().then_some(())).await;
+    wait(cluster.handle(0), "operator 2 is healthy", |state| issue(state).is_none().then_some(())).await;
     // Now the quorum needs operator 2.
     cluster.stop(1).await;
     let index = cluster.request("with operator 2", [7; 32]).await;

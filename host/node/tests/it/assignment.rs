@@ -110,7 +110,7 @@ async fn a_task_that_is_reassigned_is_recounted_and_gets_its_responses_at_once()
     let handle = cluster.handle(leader);
     let late = &cluster.operators[(leader + 1) % 3].probe;
     late.hold_answers();
-    let index = cluster.request("anew", *b"task").await;
+    let index = cluster.request("again", *b"task").await;
     let counted = || handle.counters().get("response", "counted");
     eigenshift_testing::cluster::until("two are counted", || counted() >= 2).await;
     let aggregator = handle.identity().node;

@@ -142,7 +142,7 @@ async fn a_malicious_service_does_not_change_the_result() {
         Service::start(&env, wrong_square).await,
     ];
     run(&mut cluster, "http-bridge", &services).await;
-    let index = cluster.request("one lies", seven()).await;
+    let index = cluster.request("one is Byzantine", seven()).await;
     assert_eq!(signers_of_49(&cluster, index).await, [0, 1]);
     cluster.end().await;
 }

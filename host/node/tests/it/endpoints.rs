@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 
 use crate::events::EMITTER;
 
-/// How much longer a task may take while a good endpoint is in the list.
+/// How much longer a task may take while a healthy endpoint is in the list.
 const LATER: Duration = Duration::from_secs(5);
 /// How long a task may take while the only endpoint is bad. Another operator must take over.
 const ALONE: Duration = Duration::from_secs(30);
@@ -133,7 +133,7 @@ async fn ask(chain: &EmbeddedChain, method: &str, params: &Value) -> Reply {
 }
 
 impl Rig {
-    /// Starts four operators. The first one leads, and its endpoint will have a fault. With `beside`, it has a good one, too.
+    /// Starts four operators. The first one leads, and its endpoint will have a fault. With `beside`, it has a healthy one, too.
     async fn start(beside: bool) -> Self {
         // Timers and blocks do not slow down with the machine. At higher rates, they alone saturate a loaded one.
         let timers = vec![Timer { name: "slot".to_owned(), every: Duration::from_secs(3) }];

@@ -18,11 +18,11 @@ pub fn take_turns(settings: &mut Settings) {
 }
 
 /// Waits until the ledger says that a member has this health issue, or that it is healthy.
-pub async fn until_seen(cluster: &Cluster, number: usize, obstacle: Option<HealthIssue>) {
+pub async fn until_seen(cluster: &Cluster, number: usize, issue: Option<HealthIssue>) {
     let node = cluster.handle(number).identity().node;
-    let seen = |state: &State| (state.members[&node].obstacles.get(&node).copied() == obstacle).then_some(());
+    let seen = |state: &State| (state.members[&node].obstacles.get(&node).copied() == issue).then_some(());
     for at in cluster.live() {
-        wait(cluster.handle(at), &format!("{obstacle:?} of operator {number}"), seen).await;
+        wait(cluster.handle(at), &format!("{issue:?} of operator {number}"), seen).await;
     }
 }
 

@@ -249,14 +249,14 @@ async fn long_one_that_does_not_start_says_why_leaves_nothing_open_and_starts_wh
         logic: Logic::plugin(bundle, Grants::all()),
         ..found(&cluster, 0).await
     };
-    let good = squaring();
-    let bad = Bundle::new(good.component().clone(), "name = 1");
+    let valid = squaring();
+    let bad = Bundle::new(valid.component().clone(), "name = 1");
     for _ in 0..2 {
         let refused = within("a start", node.resume(with(bad.clone()).await)).await;
         assert!(matches!(refused, Err(NodeError::Plugin(_))));
         assert_eq!(failure(&cluster, 0, SECOND), "plugin-refused");
     }
-    let handle = within_long("a start", node.resume(with(good).await)).await.unwrap();
+    let handle = within_long("a start", node.resume(with(valid).await)).await.unwrap();
     assert_eq!(phase(&cluster, 0, SECOND), Some(Phase::Running));
     let refused = node.resume(found(&cluster, 0).await).await;
     assert!(matches!(refused, Err(NodeError::NotPaused("running"))));

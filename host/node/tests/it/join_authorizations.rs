@@ -62,7 +62,7 @@ async fn members_accept_an_authorization_once_within_a_week_from_its_own_node_fo
     let last_month = statement(&cluster, 0, |_| {}).await;
     pass(30).await;
     let revoked = statement(&cluster, 0, |_| {}).await;
-    let good = statement(&cluster, 0, |_| {}).await;
+    let valid = statement(&cluster, 0, |_| {}).await;
     pass(6).await;
     let key = node_key(&env, &cluster.operators[1].directory).unwrap();
     let prove = async |statement: &SignedJoin, key: &NodeKey, attempt: u8| {
@@ -88,22 +88,22 @@ async fn members_accept_an_authorization_once_within_a_week_from_its_own_node_fo
         refused(prove(&statement(&cluster, 0, change).await, &key, 1).await, words).await;
     }
     refused(prove(&last_month, &key, 1).await, "older than seven days").await;
-    refused(prove(&good, &NodeKey::from_seed(&[9; 32]), 1).await, "bad-proof").await;
+    refused(prove(&valid, &NodeKey::from_seed(&[9; 32]), 1).await, "bad-proof").await;
     refused(
-        prove(&SignedJoin { signature: revoked.signature.clone(), ..good.clone() }, &key, 1).await,
+        prove(&SignedJoin { signature: revoked.signature.clone(), ..valid.clone() }, &key, 1).await,
         "bad-signature",
     )
     .await;
-    let fresh = prove(&good, &key, 1).await;
-    refused(ProvenJoin::new(good.clone(), &key, B256::ZERO, fresh.block, fresh.attempt), "unknown-challenge").await;
-    refused(ProvenJoin::new(good.clone(), &key, fresh.challenge, last_month.join.block, fresh.attempt), "stale-block")
+    let fresh = prove(&valid, &key, 1).await;
+    refused(ProvenJoin::new(valid.clone(), &key, B256::ZERO, fresh.block, fresh.attempt), "unknown-challenge").await;
+    refused(ProvenJoin::new(valid.clone(), &key, fresh.challenge, last_month.join.block, fresh.attempt), "stale-block")
         .await;
     assert_eq!(cluster.handle(0).read(|state| state.members.len()), 1);
 
     let joined = send(fresh).await;
     assert!(joined["node"].is_u64(), "{joined}");
-    assert_eq!(send(prove(&good, &key, 1).await).await, joined, "the same attempt gets its answer again");
-    refused(prove(&good, &key, 2).await, "already joined with it").await;
+    assert_eq!(send(prove(&valid, &key, 1).await).await, joined, "the same attempt gets its answer again");
+    refused(prove(&valid, &key, 2).await, "already joined with it").await;
     refused(prove(&revoked, &key, 2).await, "has a newer one").await;
     cluster.end().await;
 }

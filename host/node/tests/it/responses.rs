@@ -49,7 +49,7 @@ impl Sender {
         }
     }
 
-    fn good(&self, task: TaskIndex, request: &[u8]) -> ResponseEnvelope {
+    fn valid(&self, task: TaskIndex, request: &[u8]) -> ResponseEnvelope {
         self.plain(task, logic::payload(task, 0, request)).signed(&self.node_key)
     }
 
@@ -92,14 +92,14 @@ async fn every_bad_response_has_its_code_and_is_counted_and_the_task_is_done() {
 
     // The aggregator may not know the task yet. Then it keeps the response, but its signature does not count yet. Send
     // the response until it counts.
-    let honest = other.good(task, b"task");
+    let honest = other.valid(task, b"task");
     within("the honest response counts", async { while send(&honest).await.body["counted"] != json!(true) {} }).await;
     accepted(&send(&honest).await, true);
     accepted(&send(&honest).await, true);
 
     let outsider = ResponseEnvelope { node: NodeId(1 << 40), ..bad.plain(task, logic::payload(task, 0, b"task")) };
     let forged = bad.plain(task, logic::payload(task, 0, b"task")).signed(&third.node_key);
-    let mut tampered = bad.good(task, b"task");
+    let mut tampered = bad.valid(task, b"task");
     tampered.extension = vec![1].into();
     let unsigned = bad.plain(task, logic::payload(task, 0, b"task"));
     let wrong_key = ResponseKey::new(b"other".to_vec()).unwrap();
@@ -112,8 +112,8 @@ async fn every_bad_response_has_its_code_and_is_counted_and_the_task_is_done() {
         ("unsigned envelope", unsigned, 403, "bad-envelope"),
         ("other cluster", bad.with(task, |e| e.cluster_id = ClusterId(B256::repeat_byte(9))), 409, "wrong-cluster"),
         ("other epoch", bad.with(task, |e| e.epoch = Epoch(1)), 409, "wrong-cluster"),
-        ("forgotten task", bad.good(forgotten, b"task"), 410, "task-ended"),
-        ("ended task", bad.good(ended, b"task"), 410, "task-ended"),
+        ("forgotten task", bad.valid(forgotten, b"task"), 410, "task-ended"),
+        ("ended task", bad.valid(ended, b"task"), 410, "task-ended"),
         // `wrong-digest` also means that the logic counts the payload for another key or task.
         ("wrong digest", bad.with(task, |e| e.digest = B256::repeat_byte(1)), 422, "wrong-digest"),
         ("other key", bad.with(task, |e| e.key = wrong_key), 422, "wrong-digest"),
@@ -174,10 +174,10 @@ async fn every_bad_response_has_its_code_and_is_counted_and_the_task_is_done() {
     }
 
     // The signature in a response to a task that does not exist yet does not count.
-    accepted(&send(&bad.good(task + 1, b"task")).await, false);
+    accepted(&send(&bad.valid(task + 1, b"task")).await, false);
     // A node that does not aggregate the task refuses the response.
     let elsewhere = (aggregator + 1) % 4;
-    let answer = post(env, &cluster.http_url(elsewhere), &path, &third.good(task, b"task")).await;
+    let answer = post(env, &cluster.http_url(elsewhere), &path, &third.valid(task, b"task")).await;
     assert_eq!(answer.refusal(), (409, "not-aggregator".to_owned()));
 
     for (body, status, code) in [
@@ -211,7 +211,7 @@ async fn evidence_is_written_once_the_disk_takes_it() {
     cluster.hold_answers();
     let task = cluster.request("open", *b"task").await;
     let receive = async |envelope| cluster.handle(aggregator).receive(envelope).await;
-    let first = byzantine.good(task, b"task");
+    let first = byzantine.valid(task, b"task");
     let counts =
         async { while !matches!(receive(first.clone()).await, Ok(eigenshift_engine::Ack { counted: true, .. })) {} };
     within("the first answer counts", counts).await;
