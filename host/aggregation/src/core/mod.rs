@@ -124,9 +124,8 @@ pub struct Core {
     max_open_tasks: usize,
     generation: u64,
     tasks: BTreeMap<TaskIndex, Task>,
-    /// Operators that sent an invalid signature recently, each with the number of valid responses (never zero) that it must still send to
-    /// be
-    /// trusted again.
+    /// Operators that sent an invalid signature recently, each with the number of valid responses (never zero) that it must still send
+    /// to be trusted again.
     suspects: BTreeMap<OperatorId, u32>,
     /// The next deadline of each task.
     deadlines: BTreeSet<(Duration, TaskIndex)>,
