@@ -31,6 +31,17 @@ pub struct AuthorizeArgs {
     avs: AvsArgs,
 }
 
+/// Why the command cannot write or sign a join authorization.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum AuthorizeError {
+    #[error("--signature: give 0x and 130 hexadecimal digits, as the wallet shows them")]
+    MalformedSignature,
+    #[error("with operator-key, the node needs no join authorization; write `operator` instead")]
+    HasOperatorKey,
+    #[error("a join authorization contains the node's URLs: give raft and http in [node] ports other than 0")]
+    EphemeralPort,
+}
+
 /// Name and type of each field that a wallet signs, and its JSON pointer in a [`Join`].
 const DOMAIN: [(&str, &str, &str); 4] = [
     ("name", "string", "/name"),
@@ -142,10 +153,8 @@ pub async fn run(args: AuthorizeArgs) -> Result<(), CliError> {
         return Ok(());
     };
     // Some devices return 0 or 1 for `v`, or a high `s`. The ledger accepts only the normalized form.
-    let wrong =
-        |_| CliError::Message("--signature: give 0x and 130 hexadecimal digits, as the wallet shows them".to_owned());
-    let signature =
-        signature.trim().parse::<alloy_primitives::Signature>().map_err(wrong)?.normalized_s().as_bytes().into();
+    let signature = signature.trim().parse::<alloy_primitives::Signature>().map_err(|_| AuthorizeError::MalformedSignature)?;
+    let signature = signature.normalized_s().as_bytes().into();
     let authorization = checked(avs, path, SignedJoin { join: read(path)?.0, signature })?;
     write(path, &authorization.join, Some(&authorization.signature))?;
     let is_configured = configured(avs).is_ok_and(|configured| configured == Some(authorization));
@@ -154,19 +163,14 @@ pub async fn run(args: AuthorizeArgs) -> Result<(), CliError> {
 }
 
 async fn draft(node: &NodeConfig, avs: &AvsConfig, is_bootstrap: bool) -> Result<Join, CliError> {
-    let refuse = |why: &str| CliError::Message(why.to_owned());
-    let operator = avs
-        .operator
-        .ok_or_else(|| refuse("with operator-key, the node needs no join authorization; write `operator` instead"))?;
+    let operator = avs.operator.ok_or(AuthorizeError::HasOperatorKey)?;
     let scheme = if node.insecure_dev { "http" } else { "https" };
     let urls = Urls {
         raft: node.raft_url.clone().unwrap_or_else(|| format!("{scheme}://{}", node.raft)),
         http: node.http_url.clone().unwrap_or_else(|| format!("http://{}", node.http)),
     };
     if urls.raft.ends_with(":0") || urls.http.ends_with(":0") {
-        return Err(refuse(
-            "a join authorization contains the node's URLs: give raft and http in [node] ports other than 0",
-        ));
+        return Err(AuthorizeError::EphemeralPort.into());
     }
     let env = Env::real();
     let chain = avs.connect(&avs.rpc, Some(avs.chain_id), &env).await?;

@@ -72,6 +72,16 @@ pub struct LogsArgs {
     follow: bool,
 }
 
+/// Why an AVS that was added or resumed does not run.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StartError {
+    #[error("{0} was removed during startup")]
+    Removed(AvsId),
+    /// The code and the message are the node's.
+    #[error("{avs} failed ({code}): {message}")]
+    Failed { avs: AvsId, code: String, message: String },
+}
+
 /// Interval between requests for an AVS's phase or for new log lines.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -129,11 +139,11 @@ pub async fn until_started(admin: &AdminClient, avs: &AvsId) -> Result<bool, Cli
     loop {
         let entries: Vec<AvsEntry> = admin.get("/v1/avs").await?;
         let Some(entry) = entries.into_iter().find(|entry| entry.avs == *avs) else {
-            return Err(CliError::Message(format!("{avs} was removed during startup")));
+            return Err(StartError::Removed(avs.clone()).into());
         };
         match (entry.phase, entry.failure) {
             (Phase::Failed, Some(failure)) => {
-                return Err(CliError::Message(format!("{avs} failed ({}): {}", failure.code, failure.message)));
+                return Err(StartError::Failed { avs: avs.clone(), code: failure.code, message: failure.message }.into());
             }
             (Phase::Starting, _) if clock.monotonic() < deadline => clock.sleep(POLL_INTERVAL).await,
             (Phase::Starting, _) => {

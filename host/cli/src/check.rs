@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use clap::Subcommand;
-use eigenshift_devkit::author;
+use eigenshift_devkit::author::{self, AuthorError};
 use eigenshift_env::Env;
 use eigenshift_env::files::{FileError, exposed, file};
 use eigenshift_plugin::inspect::{Interface, inspect};
-use eigenshift_plugin::{Manifest, files, written};
-use eigenshift_types::OperatorId;
+use eigenshift_plugin::{Import, LoadError, Manifest, files};
+use eigenshift_types::{AvsId, OperatorId};
 
 use crate::client::NodeArgs;
 use crate::config::{AvsConfig, Config, NodeConfig};
@@ -46,7 +46,7 @@ pub(crate) fn node(text: &str, node: &NodeConfig) -> Vec<String> {
         (is_wildcard(&node.raft_url), "raft-url", WILDCARD_ERROR),
         (is_wildcard(&node.http_url), "http-url", WILDCARD_ERROR),
     ];
-    let line = |key| written::toml::line_of(text, &format!("node.{key}")).unwrap_or_default();
+    let line = |key| eigenshift_config::toml::line_of(text, &format!("node.{key}")).unwrap_or_default();
     errors
         .into_iter()
         .filter(|(applies, ..)| *applies)
@@ -54,17 +54,37 @@ pub(crate) fn node(text: &str, node: &NodeConfig) -> Vec<String> {
         .collect()
 }
 
-/// Reads the files of all AVSs, as `eigenshift run` does. Each error is prefixed with its configuration key.
-/// Blocks: decrypting the keys takes seconds.
-pub(crate) fn files(config: &Config) -> Vec<Result<AvsFiles, Vec<String>>> {
+/// Why the files of an AVS cannot be used. Each message begins with its configuration key.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FilesError {
+    #[error("{key}: {error}")]
+    Unusable { key: &'static str, error: Box<CliError> },
+    #[error("grants: the plugin needs {0}: add it to grants")]
+    MissingGrant(Import),
+    #[error("bls-key: {0} has the same key: give each AVS its own, or set share-bls-key = true for both")]
+    SharedBlsKey(AvsId),
+    /// Holds the diagnosis of [`files::structural_error`].
+    #[error("component: {0}")]
+    Malformed(&'static str),
+    #[error("manifest: {0}")]
+    NoHost(Box<AuthorError>),
+    #[error("manifest: {0}")]
+    Refused(Box<LoadError>),
+}
+
+fn unusable(key: &'static str, error: impl Into<CliError>) -> FilesError {
+    FilesError::Unusable { key, error: Box::new(error.into()) }
+}
+
+/// Reads the files of all AVSs, as `eigenshift run` does. Blocks: decrypting the keys takes seconds.
+pub(crate) fn files(config: &Config) -> Vec<Result<AvsFiles, Vec<FilesError>>> {
     let mut keys: Vec<(&AvsConfig, OperatorId)> = Vec::new();
     let read = |avs| {
         let files = files_of(avs)?;
         let key = files.keys().1.operator_id();
         let sharing = keys.iter().find(|(other, known)| *known == key && !(other.share_bls_key && avs.share_bls_key));
         if let Some((other, _)) = sharing {
-            let fix = "give each AVS its own, or set share-bls-key = true for both";
-            return Err(vec![format!("bls-key: {} has the same key: {fix}", other.id)]);
+            return Err(vec![FilesError::SharedBlsKey(other.id.clone())]);
         }
         keys.push((avs, key));
         Ok(files)
@@ -106,16 +126,16 @@ pub(crate) fn public_publisher(avs: &AvsConfig) -> Option<String> {
     ))
 }
 
-fn files_of(avs: &AvsConfig) -> Result<AvsFiles, Vec<String>> {
+fn files_of(avs: &AvsConfig) -> Result<AvsFiles, Vec<FilesError>> {
     let mut errors = Vec::new();
     match manifest(&avs.manifest) {
         Ok(manifest) => {
             let missing = manifest.imports.iter().filter(|import| !avs.grants.contains(import));
-            errors.extend(missing.map(|import| format!("grants: the plugin needs {import}: add it to grants")));
+            errors.extend(missing.map(|import| FilesError::MissingGrant(*import)));
         }
-        Err(why) => errors.push(format!("manifest: {why}")),
+        Err(why) => errors.push(unusable("manifest", why)),
     }
-    errors.extend(authorize::configured(avs).err().map(|why| format!("operator-join: {why}")));
+    errors.extend(authorize::configured(avs).err().map(|why| unusable("operator-join", why)));
     let files = match AvsFiles::read(avs) {
         Ok(files) => files,
         Err(_) => {
@@ -123,21 +143,21 @@ fn files_of(avs: &AvsConfig) -> Result<AvsFiles, Vec<String>> {
             return Err(errors);
         }
     };
-    errors.extend(files::structural_error(files.bundle.component()).map(|why| format!("component: {why}")));
+    errors.extend(files::structural_error(files.bundle.component()).map(FilesError::Malformed));
     if errors.is_empty() {
-        errors.extend(refusal(avs, &files).map(|why| format!("manifest: {why}")));
+        errors.extend(refusal(avs, &files));
     }
     if errors.is_empty() { Ok(files) } else { Err(errors) }
 }
 
 /// Returns the reason why a node would reject the plugin with this configuration. Compiles and runs nothing.
-fn refusal(avs: &AvsConfig, files: &AvsFiles) -> Option<String> {
+fn refusal(avs: &AvsConfig, files: &AvsFiles) -> Option<FilesError> {
     let host = match author::host(&Env::real()) {
         Ok(host) => host,
-        Err(error) => return Some(error.to_string()),
+        Err(error) => return Some(FilesError::NoHost(Box::new(error))),
     };
     let tenant = host.tenant_with(files.provided());
-    host.check_manifest(&tenant, files.bundle.manifest(), &provided::grants(avs)).err().map(|error| error.to_string())
+    host.check_manifest(&tenant, files.bundle.manifest(), &provided::grants(avs)).err().map(|error| FilesError::Refused(Box::new(error)))
 }
 
 fn manifest(path: &Path) -> Result<Manifest, FileError> {
@@ -145,11 +165,11 @@ fn manifest(path: &Path) -> Result<Manifest, FileError> {
 }
 
 /// Reads each file separately, so that one error does not hide another.
-fn unreadable(avs: &AvsConfig) -> Vec<String> {
+fn unreadable(avs: &AvsConfig) -> Vec<FilesError> {
     // The `validate` module reports a section that names no operator.
     let operator = keys::account_of_operator(avs).err().filter(|_| avs.operator_key.is_some());
     let sender = if avs.sender_signer.is_some() { "sender-signer" } else { "sender-key" };
-    let read: [(&str, Option<CliError>); 5] = [
+    let read: [(&'static str, Option<CliError>); 5] = [
         ("component", files::component(&avs.component).err().map(Into::into)),
         ("operator-key", operator.map(Into::into)),
         (sender, keys::of_sender(avs).err().map(Into::into)),
@@ -157,7 +177,7 @@ fn unreadable(avs: &AvsConfig) -> Vec<String> {
         ("secrets", provided::secrets(&avs.secrets).err().map(Into::into)),
     ];
     let of_endpoints = avs.endpoints().map(|(key, list)| (key, avs.connection(list, None).err().map(Into::into)));
-    read.into_iter().chain(of_endpoints).filter_map(|(key, why)| Some(format!("{key}: {}", why?))).collect()
+    read.into_iter().chain(of_endpoints).filter_map(|(key, why)| Some(unusable(key, why?))).collect()
 }
 
 /// Validates the configuration without starting the node. Blocks.
@@ -175,7 +195,7 @@ pub fn run(command: &ConfigCommand) -> Result<(), CliError> {
         warnings.extend(public_publisher(avs).map(|why| format!("{}: {why}", avs.id)));
         let of_plugin = files.iter().flat_map(|files| [idle_timers(avs, files), no_events(avs, files)]).flatten();
         warnings.extend(of_plugin.map(|why| format!("{}: {why}", avs.id)));
-        let wrong = files.err().into_iter().flatten().chain(missing_join_authorization(avs, &config.node));
+        let wrong = files.err().into_iter().flatten().map(|error| error.to_string()).chain(missing_join_authorization(avs, &config.node));
         found.extend(wrong.map(|why| validate::with_avs_line(&text, index, avs, &why)));
     }
     warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
@@ -183,5 +203,5 @@ pub fn run(command: &ConfigCommand) -> Result<(), CliError> {
         say("The configuration is valid.");
         return Ok(());
     }
-    Err(CliError::Message(found.join("\neigenshift: ")))
+    Err(CliError::InvalidConfig(found))
 }

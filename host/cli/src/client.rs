@@ -21,6 +21,24 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(75);
 
 const MAX_TOKEN_BYTES: u64 = 1024;
 
+/// Why a command cannot reach its node or AVS.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ClientError {
+    #[error("the configuration has no AVS {id:?}; it has {}", known.join(", "))]
+    UnknownAvs { id: String, known: Vec<String> },
+    #[error("the node has several AVSs, choose one with --avs: {}", .0.join(", "))]
+    SeveralAvss(Vec<String>),
+    #[error("the configuration has no AVS {0}")]
+    NoSection(AvsId),
+    #[error("the node has no admin listener: set admin in [node], and restart the node")]
+    NoAdminListener,
+    #[error("{error}; is the node running (`eigenshift run`), and does it use the same `{listener}` address in [node]?")]
+    NoReply { error: PostError, listener: &'static str },
+    /// The node may still execute the request.
+    #[error("{error}; retry with `--key {key}` to avoid a duplicate task")]
+    OutcomeUnknown { error: PostError, key: String },
+}
+
 #[derive(Args, Debug)]
 pub struct NodeArgs {
     /// The configuration file that the node was started with.
@@ -51,11 +69,10 @@ impl AvsArgs {
             let id = avs.id.clone();
             return Ok((node, id));
         }
-        let ids: Vec<&str> = avss.iter().map(|avs| avs.id.as_str()).collect();
-        let ids = ids.join(", ");
-        Err(CliError::Message(match &self.avs {
-            Some(id) => format!("the configuration has no AVS {id:?}; it has {ids}"),
-            None => format!("the node has several AVSs, choose one with --avs: {ids}"),
+        let known = avss.iter().map(|avs| avs.id.to_string()).collect();
+        Err(CliError::Client(match &self.avs {
+            Some(id) => ClientError::UnknownAvs { id: id.clone(), known },
+            None => ClientError::SeveralAvss(known),
         }))
     }
 }
@@ -74,7 +91,7 @@ impl NodeClient {
     /// The AVS's section of the configuration.
     pub fn section(&self, avs: &AvsId) -> Result<&AvsConfig, CliError> {
         let section = self.config.avss.iter().find(|section| section.id == *avs);
-        section.ok_or_else(|| CliError::Message(format!("the configuration has no AVS {avs}")))
+        section.ok_or_else(|| ClientError::NoSection(avs.clone()).into())
     }
 
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, CliError> {
@@ -85,9 +102,7 @@ impl NodeClient {
     /// Reads the admin token from the node's data directory.
     pub fn admin(self) -> Result<AdminClient, CliError> {
         let NodeConfig { admin, data_dir, .. } = self.config.node;
-        let admin = admin.ok_or_else(|| {
-            CliError::Message("the node has no admin listener: set admin in [node], and restart the node".to_owned())
-        })?;
+        let admin = admin.ok_or(ClientError::NoAdminListener)?;
         let path = data_dir.join("admin.token");
         if !path.exists() {
             return Err(file(&path, "there is no such file: the node creates it on its first start").into());
@@ -129,9 +144,8 @@ impl AdminClient {
     ) -> Result<T, CliError> {
         let headers = [self.header(), ("idempotency-key", key)];
         match self.http.post_with(&self.base, path, &headers, body, REQUEST_TIMEOUT).await {
-            // The node may still execute the request.
             Err(error @ (PostError::Timeout { .. } | PostError::Refused { status: 503, .. })) => {
-                Err(CliError::Message(format!("{error}; retry with `--key {key}` to avoid a duplicate task")))
+                Err(ClientError::OutcomeUnknown { error, key: key.to_owned() }.into())
             }
             reply => reply.map_err(|error| failed(error, "admin")),
         }
@@ -158,11 +172,9 @@ impl AdminClient {
 }
 
 /// Passes on the node's message if it refused the request. Adds a troubleshooting hint if it did not reply.
-fn failed(error: PostError, listener: &str) -> CliError {
+fn failed(error: PostError, listener: &'static str) -> CliError {
     match error {
-        PostError::Unreachable { .. } | PostError::Timeout { .. } => CliError::Message(format!(
-            "{error}; is the node running (`eigenshift run`), and does it use the same `{listener}` address in [node]?"
-        )),
+        PostError::Unreachable { .. } | PostError::Timeout { .. } => ClientError::NoReply { error, listener }.into(),
         _ => CliError::Refused(error),
     }
 }

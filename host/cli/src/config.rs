@@ -23,13 +23,13 @@ use eigenshift_node::Approval;
 use eigenshift_plugin::Import;
 use eigenshift_plugin::egress::Rule;
 use eigenshift_plugin::manifest::{ConfigValue, Function, Receiver};
-use eigenshift_plugin::written;
+use eigenshift_config::{ValueError, listener_url, text};
 use eigenshift_types::join::{OUTBOUND_HTTP_URL, OUTBOUND_RAFT_URL};
 use eigenshift_types::{Address, Amount, AvsId, ClusterId, NodeId, Registry, RegistryKind, Service, TableRegistry};
 use serde::{Deserialize, Deserializer, de};
 
 use crate::provided::AddressException;
-pub use cluster::{ClusterConfig, contradiction};
+pub use cluster::{ClusterConfig, ClusterError, contradiction};
 pub use connections::{Endpoints, ProxySetting};
 #[cfg(test)]
 pub(crate) use file::parse;
@@ -40,7 +40,7 @@ const DEVELOPMENT_CHAINS: [u64; 2] = [31_337, 1337];
 
 /// A duration in the configuration: `2s`, `500ms`, `1m`, `1h`, `1d`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-pub struct Span(#[serde(with = "written")] pub Duration);
+pub struct Span(#[serde(with = "text")] pub Duration);
 
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
@@ -90,18 +90,18 @@ pub struct NodeConfig {
     /// `outbound-only` does not listen there, and may leave this key out.
     /// Required.
     /// Example: `raft = "0.0.0.0:7101"`
-    #[serde(default = "no_listener", with = "written")]
+    #[serde(default = "no_listener", with = "text")]
     pub raft: SocketAddr,
     /// Address and port of the public HTTP listener: status, tasks, joining and the operators' responses.
     /// Required.
     /// Example: `http = "0.0.0.0:8101"`
-    #[serde(with = "written")]
+    #[serde(with = "text")]
     pub http: SocketAddr,
     /// Address and port of the admin HTTP listener. It must be a loopback address. Commands that change state need it, and
     /// authenticate with the token in `data-dir/admin.token`.
     /// Default: no admin listener.
     /// Example: `admin = "127.0.0.1:9101"`
-    #[serde(default, with = "written")]
+    #[serde(default, with = "text")]
     pub admin: Option<SocketAddr>,
     /// URL at which the other members reach the Raft listener. Set it when they cannot use the address in `raft`.
     /// Default: `https://` and the address in `raft`.
@@ -195,13 +195,13 @@ pub struct AvsConfig {
     /// Address of the contract that the plugin works with: usually the AVS's service manager, or its task manager.
     /// Required.
     /// Example: `service-manager = "0xe7f1725E7734CE288F8367e1Bb143E90bb3F0512"`
-    #[serde(with = "written")]
+    #[serde(with = "text")]
     pub service_manager: Address,
     /// Address of the contract that holds the operators' keys and stakes: this project's operator registry, the
     /// `SlashingRegistryCoordinator` of EigenLayer's middleware, or EigenLayer's `CrossChainRegistry`.
     /// Required.
     /// Example: `registry = "0x5FbDB2315678afecb367f032d93F642f64180aa3"`
-    #[serde(with = "written")]
+    #[serde(with = "text")]
     pub registry: Address,
     /// What `registry` is: `operator-registry` (this project's), `middleware` (EigenLayer's), or `operator-set` (an operator
     /// set of EigenLayer, with the four keys below).
@@ -212,7 +212,7 @@ pub struct AvsConfig {
     /// Address of EigenLayer's `BN254CertificateVerifier` on the AVS's chain. Only for an operator set, and required there.
     /// Default: none.
     /// Example: `verifier = "0x3F55654b2b2b86bB11bE2f72657f9C33bf88120A"`
-    #[serde(default, with = "written")]
+    #[serde(default, with = "text")]
     pub verifier: Option<Address>,
     /// Number of the operator set within the AVS.
     /// Default: `0`.
@@ -222,7 +222,7 @@ pub struct AvsConfig {
     /// Address that EigenLayer knows as the AVS of the operator set.
     /// Default: the value of `service-manager`.
     /// Example: `eigenlayer-avs = "0xe7f1725E7734CE288F8367e1Bb143E90bb3F0512"`
-    #[serde(default, with = "written")]
+    #[serde(default, with = "text")]
     pub eigenlayer_avs: Option<Address>,
     /// JSON-RPC endpoint, or list of endpoints, of the chain where operators register with EigenLayer, if that is not the AVS's
     /// chain. It must be an archive node, because EigenLayer transports operator tables to other chains only once a week.
@@ -278,13 +278,13 @@ pub struct AvsConfig {
     /// too.
     /// Default: all that the manifest lists.
     /// Example: `http-allow = ["https://api.example.org"]`
-    #[serde(default, with = "written")]
+    #[serde(default, with = "text")]
     pub http_allow: Option<Vec<Rule>>,
     /// Private address ranges that a host name may resolve to. The plugin's requests to all other private addresses are
     /// refused.
     /// Default: none.
     /// Example: `http-addresses = ["api.internal=10.1.0.0/16"]`
-    #[serde(default, with = "written")]
+    #[serde(default, with = "text")]
     pub http_addresses: Vec<AddressException>,
     /// HTTP proxy for the plugin's requests, written like `proxy`. The node still resolves each name and checks its addresses.
     /// Default: none.
@@ -310,7 +310,7 @@ pub struct AvsConfig {
     /// `operator-key`, not both.
     /// Default: none.
     /// Example: `operator = "0x70997970C51812dc3A010C7d01b50e0d17dc79C8"`
-    #[serde(default, with = "written")]
+    #[serde(default, with = "text")]
     pub operator: Option<Address>,
     /// File with the signed join authorization from `eigenshift operator authorize`. The node needs it to join, and to change its
     /// URLs.
@@ -344,19 +344,19 @@ pub struct AvsConfig {
     /// Address of the account in that web3signer. Only with `sender-signer`, and required there.
     /// Default: none.
     /// Example: `sender = "0x90F79bf6EB2c4f870365E785982E1f101E93b906"`
-    #[serde(default, with = "written")]
+    #[serde(default, with = "text")]
     pub sender: Option<Address>,
     /// The highest fee that this node pays for gas. While gas costs more, other members send the transactions.
     /// Default: `1000 gwei`.
     /// Example: `max-fee-per-gas = "100 gwei"`
-    #[serde(default, with = "written")]
+    #[serde(default, with = "text")]
     max_fee_per_gas: Option<Amount>,
     /// Daily (UTC) limit on the cost of the AVS's transactions, including their value. Once it is reached, other members send them.
     /// A transaction without a receipt counts at its maximum gas cost. A rollup's L1 data fee counts when the node reads the
     /// receipt.
     /// Default: `1 ether`.
     /// Example: `max-spending-per-day = "0.2 ether"`
-    #[serde(default, with = "written")]
+    #[serde(default, with = "text")]
     pub max_spending_per_day: Option<Amount>,
     /// File with the operator's BLS key: a key file (EIP-2335, or EigenLayer's format) when `bls-password` is set,
     /// otherwise 64 hexadecimal digits.
@@ -383,7 +383,7 @@ pub struct AvsConfig {
     /// cluster's settings allow it.
     /// Default: those of `[avs.cluster]`; without them, the node runs only the plugin in `component`.
     /// Example: `publishers = ["0x1111111111111111111111111111111111111111"]`
-    #[serde(default, with = "written")]
+    #[serde(default, with = "text")]
     publishers: Option<Vec<Address>>,
     /// Public URLs of members. A node with an empty data directory joins the cluster through one of them. The bootstrap node needs
     /// them too, to rejoin after losing its disk.
@@ -395,7 +395,7 @@ pub struct AvsConfig {
     /// after losing its disk.
     /// Default: none; the node joins the cluster of the first member in `join` that admits it.
     /// Example: `cluster-id = "0x7c5e3f0b9a1d4c6e8f2a0b3d5c7e9f1a2b4c6d8e0f1a3b5c7d9e1f2a4b6c8d0e"`
-    #[serde(default, with = "written")]
+    #[serde(default, with = "text")]
     pub cluster_id: Option<ClusterId>,
     /// Overrides the URLs of members' Raft listeners, by node id. Use it after a majority of members changed their addresses at
     /// once.
@@ -438,23 +438,32 @@ pub struct TransactionConfig {
     /// The contract to call: an address, or `service-manager`.
     /// Required.
     /// Example: `contract = "0x5FbDB2315678afecb367f032d93F642f64180aa3"`
-    #[serde(with = "written")]
+    #[serde(with = "text")]
     pub contract: Receiver,
     /// The functions to call, with the types of their arguments.
     /// Default: all that `avs.toml` lists, except those that delegate the account's permissions to another account.
     /// Example: `functions = ["respond(uint32,bytes)"]`
-    #[serde(default, with = "written")]
+    #[serde(default, with = "text")]
     pub functions: Option<Vec<Function>>,
     /// Maximum value of one transaction.
     /// Default: `0 ether`.
     /// Example: `max-value = "0.1 ether"`
-    #[serde(default, with = "written")]
+    #[serde(default, with = "text")]
     pub max_value: Amount,
 }
 
 fn signer_url<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<RpcUrl>, D::Error> {
     let wrong = |_| de::Error::custom("write the URL of a web3signer, like http://127.0.0.1:9000");
     String::deserialize(deserializer)?.parse().map(Some).map_err(wrong)
+}
+
+/// An invalid entry of `raft-urls`.
+#[derive(Debug, thiserror::Error)]
+pub enum RaftUrlError {
+    #[error("{0:?} is not a node id: write a number, as `eigenshift status` shows it")]
+    NodeId(String),
+    #[error(transparent)]
+    Url(#[from] ValueError),
 }
 
 impl AvsConfig {
@@ -478,11 +487,11 @@ impl AvsConfig {
         publishers.find(|publisher| DEVELOPMENT_ACCOUNTS.contains(publisher))
     }
 
-    /// Parses `raft-urls`. The error includes the fix.
-    pub fn raft_urls(&self) -> Result<BTreeMap<NodeId, String>, String> {
+    /// Parses `raft-urls`.
+    pub fn raft_urls(&self) -> Result<BTreeMap<NodeId, String>, RaftUrlError> {
         let read = |(node, url): (&String, &String)| {
-            let wrong = |_| format!("{node:?} is not a node id: write a number, as `eigenshift status` shows it");
-            Ok((NodeId(node.parse().map_err(wrong)?), written::listener_url(url, &["https", "http"])?))
+            let wrong = |_| RaftUrlError::NodeId(node.clone());
+            Ok((NodeId(node.parse().map_err(wrong)?), listener_url(url, &["https", "http"])?))
         };
         self.raft_urls.iter().map(read).collect()
     }

@@ -128,11 +128,34 @@ pub(crate) enum CliError {
     /// The node refused a request, or sent an unexpected reply.
     #[error(transparent)]
     Refused(eigenshift_engine::http::PostError),
-    #[error("{0}")]
-    Message(String),
-    /// The next step is not possible yet.
-    #[error("{0}")]
-    NotYet(String),
+    #[error(transparent)]
+    Client(#[from] client::ClientError),
+    #[error(transparent)]
+    Run(#[from] run::RunError),
+    #[error(transparent)]
+    Start(#[from] avs::StartError),
+    #[error(transparent)]
+    Task(#[from] task::TaskError),
+    #[error(transparent)]
+    Change(#[from] settings::ChangeError),
+    #[error(transparent)]
+    Authorize(#[from] authorize::AuthorizeError),
+    #[error(transparent)]
+    Operator(#[from] operator::OperatorError),
+    #[error(transparent)]
+    NotYet(#[from] operator::NotYet),
+    /// Holds one line for each configuration error.
+    #[error("{}", .0.join("\neigenshift: "))]
+    InvalidConfig(Vec<String>),
+    /// Holds the reasons that the node reported.
+    #[error("{}", .0.join("\neigenshift: "))]
+    NotReady(Vec<String>),
+    #[error("{count} {} failed", if *count == 1 { "check" } else { "checks" })]
+    ChecksFailed { count: usize },
+    #[error("no other member can take over: `eigenshift cluster status` shows their health issues")]
+    NoHealthyMember,
+    #[error("there is no previous version to roll back to")]
+    NoPreviousVersion,
 }
 
 fn main() -> ExitCode {

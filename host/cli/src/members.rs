@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 use eigenshift_api::admin::RemoveMemberRequest;
 use eigenshift_engine::status::AvsStatus;
 use eigenshift_ledger::settings::Mode;
-use eigenshift_plugin::written;
+use eigenshift_config::number_parser;
 use eigenshift_types::NodeId;
 
 use crate::client::AvsArgs;
@@ -32,7 +32,7 @@ pub enum ClusterCommand {
 #[derive(Args, Debug)]
 pub struct RemoveArgs {
     /// The member's node id, as `eigenshift cluster status` shows it.
-    #[arg(value_parser = written::number::<u64>(0, None))]
+    #[arg(value_parser = number_parser::<u64>(0, None))]
     node: u64,
     #[command(flatten)]
     avs: AvsArgs,
@@ -55,8 +55,7 @@ pub async fn run(command: ClusterCommand) -> Result<(), CliError> {
             let healthy: Vec<NodeId> =
                 status.members.iter().filter(|member| member.fit).map(|member| member.node).collect();
             if !has_successor(&healthy, status.leader, is_assignment) {
-                let why = "no other member can take over: `eigenshift cluster status` shows their health issues";
-                return Err(CliError::Message(why.to_owned()));
+                return Err(CliError::NoHealthyMember);
             }
             let () = node.admin()?.post(&format!("/v1/avs/{avs}/rotate"), &()).await?;
             say(if is_assignment { "the next task goes to the next operator" } else { "the next operator takes over" });

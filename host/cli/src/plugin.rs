@@ -11,7 +11,8 @@ use eigenshift_engine::logic::versions::Asks;
 use eigenshift_engine::status::{AvsStatus, BundlesStatus, ProposedStatus, ShadowStatus};
 use eigenshift_env::files::file;
 use eigenshift_ledger::command::{Shadow, activation_hash, shadow_hash};
-use eigenshift_plugin::{Manifest, files, written};
+use eigenshift_config::{FromText, number_parser};
+use eigenshift_plugin::{Manifest, files};
 use eigenshift_types::{AvsId, B256, Bytes};
 
 use crate::client::{AvsArgs, NodeClient};
@@ -47,10 +48,10 @@ pub struct DeployArgs {
     publisher: Publisher,
     /// First run the new version alongside the active one for this many tasks, and compare the responses. The new version's
     /// responses do not count.
-    #[arg(long, value_name = "TASKS", value_parser = written::number::<u32>(0, None))]
+    #[arg(long, value_name = "TASKS", value_parser = number_parser::<u32>(0, None))]
     shadow: Option<u32>,
     /// Number of --shadow tasks in which the responses may differ. An operator that sees more differences rejects the new version.
-    #[arg(long, value_name = "TASKS", requires = "shadow", default_value_t = 0, value_parser = written::number::<u32>(0, None))]
+    #[arg(long, value_name = "TASKS", requires = "shadow", default_value_t = 0, value_parser = number_parser::<u32>(0, None))]
     differences: u32,
 }
 
@@ -68,7 +69,7 @@ pub struct RollbackArgs {
     #[command(flatten)]
     avs: AvsArgs,
     /// The digest of the previous version, as `eigenshift plugin list` shows it. [default: the version before the active one]
-    #[arg(value_parser = <B256 as written::Written>::read)]
+    #[arg(value_parser = B256::from_text)]
     digest: Option<B256>,
     #[command(flatten)]
     publisher: Publisher,
@@ -79,7 +80,7 @@ pub struct ApproveArgs {
     #[command(flatten)]
     avs: AvsArgs,
     /// The digest of the version. `eigenshift plugin list` shows it, and what the version asks for.
-    #[arg(value_parser = <B256 as written::Written>::read)]
+    #[arg(value_parser = B256::from_text)]
     digest: B256,
 }
 
@@ -222,7 +223,7 @@ async fn rollback(args: RollbackArgs) -> Result<(), CliError> {
     let (node, avs) = args.avs.connect()?;
     let status = avs_status(&node, &avs).await?;
     let digest = args.digest.or_else(|| status.bundles.former.last().copied());
-    let digest = digest.ok_or_else(|| CliError::Message("there is no previous version to roll back to".to_owned()))?;
+    let digest = digest.ok_or(CliError::NoPreviousVersion)?;
     let signature = sign(&args.publisher, &status, digest, None)?;
     let request = RollbackRequest { digest, sequence: status.bundles.activations, signature };
     let () = node.admin()?.post(&format!("/v1/avs/{avs}/bundles/rollback"), &request).await?;

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use eigenshift_env::files::{FileError, file, read_private, without_bom};
 use eigenshift_plugin::capability::secrets::MAX_SECRET_BYTES;
-use eigenshift_plugin::egress::{Network, Pattern, Policy, Rule};
+use eigenshift_plugin::egress::{Network, NetworkError, Pattern, Policy, Rule};
 use eigenshift_plugin::manifest::{Receiver, TransactionRule};
-use eigenshift_plugin::written::Written;
+use eigenshift_config::{FromText, InvalidText};
 use eigenshift_plugin::{Grants, HttpPolicy, Import, Roots, SecretValue, Secrets, TenantOptions};
 
 use crate::config::{AvsConfig, Span, TransactionConfig};
@@ -20,16 +20,27 @@ const MIN_HTTP_TIMEOUT: Duration = Duration::from_millis(100);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddressException(Pattern, Network);
 
-impl Written for AddressException {
-    fn read(text: &str) -> Result<Self, String> {
-        let wrong = || format!("{text:?}: write a host, = and a range of addresses, like api.internal=10.1.0.0/16");
+#[derive(Debug, thiserror::Error)]
+pub enum ExceptionError {
+    #[error("write a host, = and a range of addresses, like api.internal=10.1.0.0/16")]
+    Syntax,
+    #[error(transparent)]
+    Range(NetworkError),
+}
+
+impl FromText for AddressException {
+    type Error = InvalidText<ExceptionError>;
+
+    fn from_text(text: &str) -> Result<Self, Self::Error> {
+        let wrong = || InvalidText::new(text, ExceptionError::Syntax);
         let (host, range) = text.split_once('=').ok_or_else(wrong)?;
         // `Rule` parses a whole URL. So put a scheme before the host, and refuse a host that has a port.
         let rule: Rule = format!("https://{host}").parse().map_err(|_| wrong())?;
         if rule.port != 443 || host.ends_with(":443") {
             return Err(wrong());
         }
-        Ok(Self(rule.pattern, range.parse().map_err(|error| format!("{text:?}: {error}"))?))
+        let range = range.parse().map_err(|error| InvalidText::new(text, ExceptionError::Range(error)))?;
+        Ok(Self(rule.pattern, range))
     }
 }
 
@@ -64,23 +75,38 @@ pub(crate) fn grants(avs: &AvsConfig) -> Grants {
     Grants { config, transactions, ..avs.grants.iter().copied().collect() }
 }
 
+/// A permission or limit that the host does not allow. A variant's value is the maximum.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LimitError {
+    #[error("[[avs.transactions]]: give the contract's address")]
+    AnyContract,
+    #[error("http-concurrency: give 1 to {0}")]
+    Concurrency(u32),
+    #[error("http-timeout: give {}ms to {}s", MIN_HTTP_TIMEOUT.as_millis(), .0.as_secs())]
+    Timeout(Duration),
+    #[error("http-request-bytes: give {0} at most")]
+    RequestBytes(u64),
+    #[error("http-response-bytes: give 1 to {0}")]
+    ResponseBytes(u64),
+}
+
 /// Checks `[[avs.transactions]]` and the `http-` limits. No limit may exceed the host's own, which is also the default.
-pub(crate) fn check(avs: &AvsConfig) -> Result<(), String> {
+pub(crate) fn check(avs: &AvsConfig) -> Result<(), LimitError> {
     if avs.transactions.iter().any(|rule| rule.contract == Receiver::Any) {
-        return Err("[[avs.transactions]]: give the contract's address".to_owned());
+        return Err(LimitError::AnyContract);
     }
     let max = HttpPolicy::default();
     if avs.http_concurrency.is_some_and(|given| given == 0 || given > max.concurrency) {
-        return Err(format!("http-concurrency: give 1 to {}", max.concurrency));
+        return Err(LimitError::Concurrency(max.concurrency));
     }
     if avs.http_timeout.is_some_and(|Span(given)| given < MIN_HTTP_TIMEOUT || given > max.timeout) {
-        return Err(format!("http-timeout: give {}ms to {}s", MIN_HTTP_TIMEOUT.as_millis(), max.timeout.as_secs()));
+        return Err(LimitError::Timeout(max.timeout));
     }
     if avs.http_request_bytes.is_some_and(|given| given > max.request_bytes) {
-        return Err(format!("http-request-bytes: give {} at most", max.request_bytes));
+        return Err(LimitError::RequestBytes(max.request_bytes));
     }
     if avs.http_response_bytes.is_some_and(|given| given == 0 || given > max.response_bytes) {
-        return Err(format!("http-response-bytes: give 1 to {}", max.response_bytes));
+        return Err(LimitError::ResponseBytes(max.response_bytes));
     }
     Ok(())
 }
@@ -107,14 +133,12 @@ pub(crate) fn options(avs: &AvsConfig, secrets: Secrets) -> Result<TenantOptions
 
 #[cfg(test)]
 mod tests {
-    use eigenshift_plugin::written;
-
     use super::*;
 
     #[test]
     fn exceptions_name_a_host_and_a_range() {
         for valid in ["api.internal.example=10.1.0.0/16", "*.internal.example=fd12::/16", "10.1.2.3=10.1.2.3"] {
-            assert!(AddressException::read(valid).is_ok(), "{valid}");
+            assert!(AddressException::from_text(valid).is_ok(), "{valid}");
         }
         for invalid in [
             "",
@@ -129,14 +153,14 @@ mod tests {
             "*=10.0.0.0/8",
             "*.com=10.0.0.0/8",
         ] {
-            assert!(AddressException::read(invalid).is_err(), "{invalid}");
+            assert!(AddressException::from_text(invalid).is_err(), "{invalid}");
         }
     }
 
     #[test]
     fn a_plugin_may_not_call_the_registry_unless_the_operator_allows_it() {
         let text = include_str!("../../../examples/price-oracle/operator-1.toml");
-        let mut config: crate::config::Config = written::toml::read(text).unwrap();
+        let mut config: crate::config::Config = eigenshift_config::toml::from_str(text).unwrap();
         let avs = config.avss.first_mut().unwrap();
         assert!(grants(avs).transactions.is_empty(), "the plugin host's default rule counts");
         avs.registry = avs.service_manager;
@@ -153,7 +177,7 @@ mod tests {
         let given =
             "http-concurrency = 2\nhttp-timeout = \"3s\"\nhttp-request-bytes = 4\nhttp-response-bytes = 5\ngrants = [";
         let http = |text: &str| {
-            let config: crate::config::Config = written::toml::read(text).unwrap();
+            let config: crate::config::Config = eigenshift_config::toml::from_str(text).unwrap();
             options(config.avss.first().unwrap(), Secrets::default()).unwrap().http
         };
         let limits = |http: HttpPolicy| (http.concurrency, http.timeout, http.request_bytes, http.response_bytes);

@@ -36,14 +36,16 @@ pub struct AbandonArgs {
     avs: AvsArgs,
 }
 
-fn name(text: &str) -> Result<QuestionName, &'static str> {
+#[derive(Debug, thiserror::Error)]
+#[error("write a task's index like 7, or an event like 21000000:3, as `eigenshift task questions` lists them")]
+struct InvalidName;
+
+fn name(text: &str) -> Result<QuestionName, InvalidName> {
     let name = match text.split_once(':') {
         Some((block, index)) => block.parse().and_then(|block| Ok(QuestionName::Event(block, index.parse()?))),
         None => text.parse().map(QuestionName::Task),
     };
-    name.map_err(
-        |_| "write a task's index like 7, or an event like 21000000:3, as `eigenshift task questions` lists them",
-    )
+    name.map_err(|_| InvalidName)
 }
 
 pub async fn run(command: QuestionCommand) -> Result<(), CliError> {

@@ -14,5 +14,5 @@ pub async fn run(args: &NodeArgs) -> Result<(), CliError> {
         say("The node is ready.");
         return Ok(());
     }
-    Err(CliError::Message(problems.join("\neigenshift: ")))
+    Err(CliError::NotReady(problems))
 }

@@ -4,7 +4,7 @@ use clap::{ArgGroup, Args};
 use eigenshift_api::hosting::{RecoverRequest, Recovering};
 use eigenshift_engine::avs::succession::OpenAtLoss;
 use eigenshift_engine::status::AvsStatus;
-use eigenshift_plugin::written::Written;
+use eigenshift_config::FromText;
 use eigenshift_types::{B256, ClusterId};
 
 use crate::CliError;
@@ -21,7 +21,7 @@ pub struct RecoverArgs {
     #[arg(long, value_name = "URL", group = "role")]
     join: Option<String>,
     /// Join only a successor with this id.
-    #[arg(long, value_name = "ID", conflicts_with = "bootstrap", value_parser = <B256 as Written>::read)]
+    #[arg(long, value_name = "ID", conflicts_with = "bootstrap", value_parser = B256::from_text)]
     cluster_id: Option<B256>,
     /// Run the checks and list the open questions, but change nothing.
     #[arg(long)]

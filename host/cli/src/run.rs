@@ -42,6 +42,20 @@ pub struct RunArgs {
     pub bootstrap: Vec<AvsId>,
 }
 
+/// Why `eigenshift run` cannot start the node, or stops it.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RunError {
+    #[error("cannot handle signals: {0}")]
+    Signals(std::io::Error),
+    #[error("--bootstrap {0}: the configuration has no AVS with that id")]
+    UnknownAvs(AvsId),
+    #[error("cannot find the path of this program: {0}")]
+    OwnPath(std::io::Error),
+    /// Holds the reason that the node gave.
+    #[error("{0}")]
+    Fatal(String),
+}
+
 fn node_options(config: &NodeConfig, compiler: Compiler, logs: Logs) -> NodeOptions {
     let timing = Timing::default();
     let timeouts = Timeouts::default();
@@ -209,7 +223,7 @@ async fn avs_options(avs: &AvsConfig, files: AvsFiles, shared: &Shared) -> Resul
             Some(block) => block,
             None => chain.head().await.map_err(|error| NodeError::Chain(error.to_string()))?.block.number,
         };
-        let settings = cluster.settings(avs.registry(), avs.curve).map_err(NodeError::Configuration)?;
+        let settings = cluster.settings(avs.registry(), avs.curve).map_err(invalid)?;
         Entrance::Found { settings: Box::new(settings), start_block }
     } else {
         Entrance::Join { urls: avs.join.clone(), registry: avs.registry() }
@@ -395,12 +409,12 @@ async fn start_all(node: &Node, avss: Vec<(AvsConfig, Result<AvsFiles, CliError>
 
 /// Runs the node until the process receives a signal or a fatal error occurs.
 pub async fn run(args: RunArgs) -> Result<(), CliError> {
-    ignore_hangups().map_err(|error| CliError::Message(format!("cannot handle signals: {error}")))?;
+    ignore_hangups().map_err(RunError::Signals)?;
     // Start before decrypting the keys: with many AVSs, that takes longer than the watchdog timeout.
     systemd::start_watchdog();
     let config = config::read(&args.config)?;
     if let Some(unknown) = args.bootstrap.iter().find(|id| config.avss.iter().all(|avs| avs.id != **id)) {
-        return Err(CliError::Message(format!("--bootstrap {unknown}: the configuration has no AVS with that id")));
+        return Err(RunError::UnknownAvs(unknown.clone()).into());
     }
     if let Some(known) = args.bootstrap.iter().find(|id| has_run(&config.node.data_dir, id)) {
         return Err(NodeError::ClusterExists(known.clone(), "this node's data directory".to_owned()).into());
@@ -428,7 +442,7 @@ pub async fn run(args: RunArgs) -> Result<(), CliError> {
     let shutdown = Shutdown::on_signal().await.map_err(NodeError::Threads)?;
     let env = Env::real();
     let compiler = Compiler::this_executable([compile::CHILD.into()])
-        .map_err(|error| CliError::Message(format!("cannot find the path of this program: {error}")))?;
+        .map_err(RunError::OwnPath)?;
     let node = Node::start(env.clone(), node_options(&config.node, compiler, logs)).await?;
     let files = env.threads.pool("files", READER_THREADS, READER_QUEUE_CAPACITY).map_err(NodeError::Threads)?;
     let shared = Shared {
@@ -452,7 +466,7 @@ pub async fn run(args: RunArgs) -> Result<(), CliError> {
             let why = why.ok().and_then(|why| why.clone()).unwrap_or_default();
             shutdown.begin();
             node.kill();
-            return Err(CliError::Message(why));
+            return Err(RunError::Fatal(why).into());
         }
     };
     shutdown.stop(&shared.env, node, ended.is_none(), termination()).await;

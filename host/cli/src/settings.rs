@@ -6,12 +6,13 @@ use eigenshift_engine::settings::{FIRST_RELEASE, Proposal, SettingsError, deadli
 use eigenshift_engine::status::{AvsStatus, MemberStatus, ProposedSettings};
 use eigenshift_ledger::Settings;
 use eigenshift_ledger::settings::LEDGER_VERSIONS;
-use eigenshift_plugin::written;
+use eigenshift_config::toml::{TomlError, from_str};
+use eigenshift_config::{FromText, mistyped_addresses};
 use eigenshift_types::B256;
 
 use crate::CliError;
 use crate::client::AvsArgs;
-use crate::config::{ClusterConfig, contradiction};
+use crate::config::{ClusterConfig, ClusterError, contradiction};
 
 /// The prefix of each earlier release's version, and the newest ledger version that it supports.
 const EARLIER_RELEASES: [(&str, u32); 2] = [("0.1.", 2), ("0.2.", 3)];
@@ -37,7 +38,7 @@ pub enum SettingsCommand {
     /// Approve settings that another operator has proposed, in place of your earlier proposal or approval.
     Approve {
         /// The proposal's digest, as `eigenshift cluster settings` shows it.
-        #[arg(value_parser = <B256 as eigenshift_plugin::written::Written>::read)]
+        #[arg(value_parser = B256::from_text)]
         digest: B256,
         #[command(flatten)]
         avs: AvsArgs,
@@ -46,6 +47,31 @@ pub enum SettingsCommand {
     Withdraw(AvsArgs),
     /// Propose the next ledger version. Members whose release does not support it halt until they are upgraded.
     Upgrade(AvsArgs),
+}
+
+/// Why the command cannot propose a settings change.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ChangeError {
+    #[error("the node has not received the cluster's settings yet; try again")]
+    NoSettings,
+    #[error("the cluster has ledger version {0}, and this release supports no newer one")]
+    NewestVersion(u32),
+    #[error("{0:?} is not a valid change: write KEY=VALUE, like expiry=5m")]
+    Syntax(String),
+    #[error("ledger-version rises one version at a time: run `eigenshift cluster upgrade`")]
+    LedgerVersion,
+    #[error("{0} is given twice: give it once")]
+    DuplicateKey(String),
+    /// The arguments are the first lines of the TOML text, so a line number is an argument's position.
+    #[error("{}", .0.to_string().replacen("line", "argument", 1))]
+    Argument(#[from] TomlError),
+    #[error(transparent)]
+    Settings(#[from] SettingsError),
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
+    /// Holds the diagnosis of [`contradiction`].
+    #[error("{0}")]
+    Contradiction(&'static str),
 }
 
 pub async fn run(command: SettingsCommand) -> Result<(), CliError> {
@@ -112,8 +138,7 @@ fn section(now: &Proposal) -> String {
 async fn current(args: &AvsArgs) -> Result<(AvsStatus, Proposal), CliError> {
     let (node, avs) = args.connect()?;
     let status: AvsStatus = node.get(&format!("/v1/avs/{avs}/status")).await?;
-    let missing = || CliError::Message("the node has not received the cluster's settings yet; try again".to_owned());
-    let settings = status.settings.clone().ok_or_else(missing)?;
+    let settings = status.settings.clone().ok_or(ChangeError::NoSettings)?;
     let deadline_ms = Some(status.questions.deadline_ms.unwrap_or_default());
     let now = Proposal { revision: status.settings_revision, settings, deadline_ms };
     Ok((status, now))
@@ -122,9 +147,9 @@ async fn current(args: &AvsArgs) -> Result<(AvsStatus, Proposal), CliError> {
 /// Returns the proposed settings.
 async fn propose(
     args: &AvsArgs,
-    change: impl FnOnce(&Proposal) -> Result<Proposal, String>,
+    change: impl FnOnce(&Proposal) -> Result<Proposal, ChangeError>,
 ) -> Result<Settings, CliError> {
-    let proposal = change(&current(args).await?.1).map_err(CliError::Message)?;
+    let proposal = change(&current(args).await?.1)?;
     let (node, avs) = args.connect()?;
     let ApproveRequest { digest } = node.admin()?.post(&format!("/v1/avs/{avs}/settings"), &proposal).await?;
     report(args, digest).await?;
@@ -188,10 +213,10 @@ fn list<'a>(members: impl Iterator<Item = &'a MemberStatus>) -> Option<String> {
     members.map(|member| member.node.to_string()).reduce(|list, node| format!("{list}, {node}"))
 }
 
-fn upgraded(now: &Settings) -> Result<Settings, String> {
+fn upgraded(now: &Settings) -> Result<Settings, ChangeError> {
     let version = now.ledger_version;
     if version >= *LEDGER_VERSIONS.end() {
-        return Err(format!("the cluster has ledger version {version}, and this release supports no newer one"));
+        return Err(ChangeError::NewestVersion(version));
     }
     Ok(Settings { ledger_version: version + 1, ..now.clone() })
 }
@@ -206,42 +231,40 @@ const REPLACES: [(&str, &str); 5] = [
 ];
 
 /// Applies arguments like `expiry=5m`. They go through the reader of `[avs.cluster]`, so they mean the same as there.
-fn changed(now: &Proposal, changes: &[String]) -> Result<Proposal, String> {
+fn changed(now: &Proposal, changes: &[String]) -> Result<Proposal, ChangeError> {
     let mut given: Vec<(&str, String)> = Vec::new();
     for change in changes {
         let parts = change.split_once('=').filter(|_| !change.contains('\n'));
         let (key, value) =
-            parts.ok_or_else(|| format!("{change:?} is not a valid change: write KEY=VALUE, like expiry=5m"))?;
+            parts.ok_or_else(|| ChangeError::Syntax(change.clone()))?;
         let key = key.trim();
         let value = value.trim();
         if let Some(fixed) =
             ["start-block", "rotation-mode", "curve", "registry"].into_iter().find(|fixed| *fixed == key)
         {
-            return Err(SettingsError::Fixed(fixed).to_string());
+            return Err(SettingsError::Fixed(fixed).into());
         }
         if key == "ledger-version" {
-            return Err("ledger-version rises one version at a time: run `eigenshift cluster upgrade`".to_owned());
+            return Err(ChangeError::LedgerVersion);
         }
         if given.iter().any(|(earlier, _)| *earlier == key) {
-            return Err(format!("{key} is given twice: give it once"));
+            return Err(ChangeError::DuplicateKey(key.to_owned()));
         }
         given.push((key, quoted(value)));
     }
     let stays = |old: &str| given.iter().all(|(key, _)| *key != old && !REPLACES.contains(&(key, old)));
     let kept = all_keys(now).into_iter().filter(|(key, _)| stays(key)).map(|(key, value)| (key, value.to_string()));
     let text: String = given.iter().cloned().chain(kept).map(|(key, value)| format!("{key} = {value}\n")).collect();
-    // The first lines are the arguments.
-    let explain = |error: &written::toml::TomlError| error.to_string().replacen("line", "argument", 1);
-    let config: ClusterConfig = written::toml::read(&text).map_err(|error| explain(&error))?;
-    if let Some(error) = written::mistyped_addresses(&text).first() {
-        return Err(explain(error));
+    let config: ClusterConfig = from_str(&text)?;
+    if let Some(error) = mistyped_addresses(&text).into_iter().next() {
+        return Err(error.into());
     }
     let Settings { ledger_version, max_request_bytes, max_response_bytes, fuel_schedule, registry, curve, .. } =
         now.settings.clone();
     let deadline = config.deadline();
     let new = config.settings(registry, curve)?;
     if let Some(why) = contradiction(&new).filter(|_| contradiction(&now.settings).is_none()) {
-        return Err(why.to_owned());
+        return Err(ChangeError::Contradiction(why));
     }
     let deadline_ms = Some(deadline.millis(&new));
     let settings = Settings { ledger_version, max_request_bytes, max_response_bytes, fuel_schedule, ..new };
@@ -274,7 +297,7 @@ mod tests {
 
     fn propose(now: &Settings, deadline_ms: u64, changes: &str) -> Result<Proposal, String> {
         let now = Proposal { revision: 0, settings: now.clone(), deadline_ms: Some(deadline_ms) };
-        changed(&now, &changes.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
+        changed(&now, &changes.split_whitespace().map(str::to_owned).collect::<Vec<_>>()).map_err(|error| error.to_string())
     }
 
     #[test]
@@ -314,7 +337,7 @@ mod tests {
             let settings = Settings { ledger_version, ..Settings::new(Address::repeat_byte(1)) };
             let text = section(&Proposal { revision: 0, settings: settings.clone(), deadline_ms: Some(0) });
             assert_eq!(text.contains("ledger-version"), ledger_version < *LEDGER_VERSIONS.end(), "{text}");
-            let config: ClusterConfig = written::toml::read(text.strip_prefix("[avs.cluster]\n").unwrap()).unwrap();
+            let config: ClusterConfig = from_str(text.strip_prefix("[avs.cluster]\n").unwrap()).unwrap();
             assert_eq!(config.settings(settings.registry, settings.curve), Ok(settings));
         }
     }

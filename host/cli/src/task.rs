@@ -5,17 +5,17 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use eigenshift_aggregation::{Operators, check_certificate};
+use eigenshift_aggregation::{CertificateError, Operators, check_certificate};
 use eigenshift_api::admin::TaskRequest;
 use eigenshift_chain::Chain;
 use eigenshift_chain::registry::{self, table};
-use eigenshift_devkit::author::Schema;
+use eigenshift_devkit::author::{InputError, Schema};
 use eigenshift_devkit::author::tasks::TextOrHex;
 use eigenshift_engine::Triggered;
 use eigenshift_engine::http::PostError;
 use eigenshift_engine::status::{AvsStatus, TaskStatus};
 use eigenshift_env::Env;
-use eigenshift_plugin::written::{self, Written};
+use eigenshift_config::{FromText, number_parser, verify_checksums};
 use eigenshift_types::logic::CallError;
 use eigenshift_types::{AvsId, B256, Bytes, Certificate, OperatorSet, Outcome, Registry, TaskIndex};
 
@@ -51,13 +51,13 @@ pub struct SendArgs {
     #[arg(long)]
     wait: bool,
     /// Timeout for the task to start, and again for it to end.
-    #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = <Duration as Written>::read)]
+    #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = Duration::from_text)]
     timeout: Duration,
 }
 
 impl SendArgs {
     /// Returns the payload to send, and the one to retry with if the plugin cannot read it.
-    pub(crate) fn payloads(&self, schema: &Schema, has_source: bool) -> Result<(Bytes, Option<Bytes>), String> {
+    pub(crate) fn payloads(&self, schema: &Schema, has_source: bool) -> Result<(Bytes, Option<Bytes>), InputError> {
         if self.raw {
             // Scripts written for release 0.1 rely on exactly these bytes.
             let TextOrHex(bytes) = self.payload.parse::<TextOrHex>()?;
@@ -72,15 +72,55 @@ pub struct VerifyArgs {
     #[command(flatten)]
     avs: AvsArgs,
     /// Index of the task.
-    #[arg(value_parser = written::number::<TaskIndex>(0, None))]
+    #[arg(value_parser = number_parser::<TaskIndex>(0, None))]
     task: TaskIndex,
 }
 
+/// Why a task was not created, has no result, or does not verify.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TaskError {
+    #[error(transparent)]
+    Payload(#[from] InputError),
+    /// Holds the plugin's reason.
+    #[error("the plugin ignored the request: {0}")]
+    Ignored(String),
+    #[error("after {} s, {late}: `eigenshift status` and `eigenshift avs logs` say why", limit.as_secs_f64())]
+    Timeout { limit: Duration, late: &'static str },
+    #[error("transaction {tx} reverted: see `eigenshift avs logs {avs}`")]
+    Reverted { tx: B256, avs: AvsId },
+    #[error("the task expired without a result: `eigenshift status` says why, and whether it will be retried")]
+    Expired,
+    /// Holds the reason that the ledger recorded.
+    #[error("the task failed: {0}")]
+    Failed(String),
+    #[error("the cluster is not initialized yet")]
+    NotInitialized,
+    #[error("task {task} has no result: it is {phase}")]
+    NoResult { task: TaskIndex, phase: String },
+    #[error("the result of task {task} is not valid: {why}")]
+    InvalidResult { task: TaskIndex, why: Box<InvalidResult> },
+}
+
+/// Why a certificate does not verify against the operators on chain.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InvalidResult {
+    #[error(transparent)]
+    Operators(eigenshift_aggregation::Error),
+    #[error(transparent)]
+    Certificate(CertificateError),
+    #[error("the signature does not match the operators' keys")]
+    Signature,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("write 1 to 128 ASCII characters")]
+struct InvalidKey;
+
 /// The key travels in an HTTP header.
-fn key(text: &str) -> Result<String, &'static str> {
+fn key(text: &str) -> Result<String, InvalidKey> {
     let fits =
         (1..=128).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic() || b" \t".contains(&byte));
-    fits.then(|| text.to_owned()).ok_or("write 1 to 128 ASCII characters")
+    fits.then(|| text.to_owned()).ok_or(InvalidKey)
 }
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -98,7 +138,7 @@ async fn send(args: SendArgs) -> Result<(), CliError> {
     let admin = args.avs.connect()?.0.admin()?;
     let AvsStatus { bundles, applied, .. } = node.get::<AvsStatus>(&format!("/v1/avs/{avs}/status")).await?;
     let schema = Schema::of(bundles.schema.as_deref().unwrap_or_default());
-    let payloads = args.payloads(&schema, bundles.reads_input).map_err(CliError::Message)?;
+    let payloads = args.payloads(&schema, bundles.reads_input).map_err(TaskError::from)?;
     let key = args.key.unwrap_or_else(|| hex::encode(Env::real().random_32()));
     let task = match request(&admin, &avs, &key, payloads).await? {
         Triggered::Task { index } => index,
@@ -122,7 +162,7 @@ async fn send(args: SendArgs) -> Result<(), CliError> {
             }
         }
         Triggered::Ignored { reason } => {
-            return Err(CliError::Message(format!("the plugin ignored the request: {reason}")));
+            return Err(TaskError::Ignored(reason).into());
         }
         Triggered::Used => {
             say("a task was already created with this key");
@@ -139,8 +179,8 @@ async fn send(args: SendArgs) -> Result<(), CliError> {
 
 /// Returns the interpretations of the user's input: its encoding by the schema, then the raw bytes after `0x`. A plugin may expect
 /// different bytes than its schema declares.
-pub(crate) fn payloads(schema: &Schema, text: &str, has_source: bool) -> Result<(Bytes, Option<Bytes>), String> {
-    let raw = text.parse().ok().filter(|_| text.starts_with("0x") && written::checksums("address", text).is_ok());
+pub(crate) fn payloads(schema: &Schema, text: &str, has_source: bool) -> Result<(Bytes, Option<Bytes>), InputError> {
+    let raw = text.parse().ok().filter(|_| text.starts_with("0x") && verify_checksums("address", text).is_ok());
     let encoded = schema.input(text, has_source).or_else(|why| raw.clone().ok_or(why))?;
     Ok((encoded.clone(), raw.filter(|raw| *raw != encoded)))
 }
@@ -162,15 +202,13 @@ pub(crate) async fn request(
 
 pub(crate) async fn within<T>(
     limit: Duration,
-    late: &str,
+    late: &'static str,
     work: impl Future<Output = Result<T, CliError>>,
 ) -> Result<T, CliError> {
     let env = Env::real();
     tokio::select! {
         done = work => done,
-        () = env.clock.sleep(limit) => {
-            Err(CliError::Message(format!("after {} s, {late}: `eigenshift status` and `eigenshift avs logs` say why", limit.as_secs_f64())))
-        }
+        () = env.clock.sleep(limit) => Err(TaskError::Timeout { limit, late }.into()),
     }
 }
 
@@ -208,7 +246,7 @@ pub(crate) async fn created(
         let known = txs.borrow().clone();
         for tx in known {
             if has_reverted(tx).await {
-                return Err(CliError::Message(format!("transaction {tx} reverted: see `eigenshift avs logs {avs}`")));
+                return Err(TaskError::Reverted { tx, avs: avs.clone() }.into());
             }
         }
         before = TaskIndex::MAX;
@@ -231,13 +269,8 @@ pub(crate) async fn wait(node: &NodeClient, avs: &AvsId, task: TaskIndex, schema
                 }
                 return Ok(());
             }
-            Some(Outcome::Expired) => {
-                return Err(CliError::Message(
-                    "the task expired without a result: `eigenshift status` says why, and whether it will be retried"
-                        .to_owned(),
-                ));
-            }
-            Some(Outcome::Failed { reason }) => return Err(CliError::Message(format!("the task failed: {reason}"))),
+            Some(Outcome::Expired) => return Err(TaskError::Expired.into()),
+            Some(Outcome::Failed { reason }) => return Err(TaskError::Failed(reason).into()),
         }
     }
 }
@@ -247,22 +280,22 @@ async fn verify(args: &VerifyArgs) -> Result<(), CliError> {
     let (node, id) = args.avs.connect()?;
     let status: AvsStatus = node.get(&format!("/v1/avs/{id}/status")).await?;
     let task: TaskStatus = node.get(&format!("/v1/avs/{id}/tasks/{}", args.task)).await?;
-    let settings = status.settings.ok_or_else(|| CliError::Message("the cluster is not initialized yet".to_owned()))?;
+    let settings = status.settings.ok_or(TaskError::NotInitialized)?;
     if task.certificates.is_empty() {
-        return Err(CliError::Message(format!("task {} has no result: it is {}", args.task, task.phase)));
+        return Err(TaskError::NoResult { task: args.task, phase: task.phase }.into());
     }
     let avs = node.section(&id)?;
     // Releases that do not report a task's quorums cannot change quorums either.
     let quorums = task.quorums.as_ref().unwrap_or(&settings.quorums);
     let set = operators(avs, &quorums.numbers, &task).await?;
-    let failed = |why: String| CliError::Message(format!("the result of task {} is not valid: {why}", args.task));
-    let operators = Operators::from_set(&set).map_err(|error| failed(error.to_string()))?;
+    let failed = |why| TaskError::InvalidResult { task: args.task, why: Box::new(why) };
+    let operators = Operators::from_set(&set).map_err(|error| failed(InvalidResult::Operators(error)))?;
     let schema = Schema::of(status.bundles.schema.as_deref().unwrap_or_default());
     for certificate in &task.certificates {
         let checked = check_certificate(&operators, quorums, certificate);
-        let checked = checked.map_err(|error| failed(error.to_string()))?;
+        let checked = checked.map_err(|error| failed(InvalidResult::Certificate(error)))?;
         if !checked.verifies() {
-            return Err(failed("the signature does not match the operators' keys".to_owned()));
+            return Err(failed(InvalidResult::Signature).into());
         }
         let stakes = checked.stakes.iter().zip(&quorums.numbers);
         let stakes: Vec<String> =

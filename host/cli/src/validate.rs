@@ -11,8 +11,8 @@ use std::path::Path;
 use eigenshift_bls::Curve;
 use eigenshift_consensus::Timing;
 use eigenshift_ledger::settings::Expiry;
-use eigenshift_plugin::written;
-use eigenshift_plugin::written::toml::{TomlErrorKind, keys};
+use eigenshift_config::{listener_url, mistyped_addresses};
+use eigenshift_config::toml::{TomlError, TomlErrorKind, keys};
 use eigenshift_types::{Address, RegistryKind};
 use tracing_subscriber::filter::EnvFilter;
 
@@ -31,11 +31,11 @@ pub fn sections() -> [(&'static str, &'static [&'static str]); 5] {
 }
 
 /// Formats a parse error. For a key in the wrong section, names the right one.
-pub fn explain(error: &written::toml::TomlError) -> String {
+pub fn explain(error: &TomlError) -> String {
     let name = error.key.rsplit('.').next().unwrap_or_default();
     let home = sections()
         .into_iter()
-        .find(|(_, keys)| matches!(error.what, TomlErrorKind::Unknown(_)) && keys.contains(&name));
+        .find(|(_, keys)| matches!(error.kind, TomlErrorKind::Unknown(_)) && keys.contains(&name));
     let heading = sections().into_iter().find(|(heading, _)| heading.trim_matches(['[', ']']) == format!("avs.{name}"));
     match (home, heading) {
         (Some(_), Some((heading, _))) => {
@@ -171,7 +171,7 @@ pub fn find_legacy(text: &str, config: &Config, is_exempt: impl Fn(&AvsConfig) -
         let urls = [("raft-url", &node.raft_url, &["https", "http"][..]), ("http-url", &node.http_url, &["http"])];
         let wrong = |(key, url, schemes): (&str, &Option<String>, &[&str])| {
             let url = url.as_ref().filter(|url| is_url(url, schemes))?;
-            Some(format!("{key}: {}", written::listener_url(url, schemes).err()?))
+            Some(format!("{key}: {}", listener_url(url, schemes).err()?))
         };
         let log = node
             .log
@@ -200,7 +200,7 @@ pub fn find_legacy(text: &str, config: &Config, is_exempt: impl Fn(&AvsConfig) -
             .chain(avs.secrets.values().map(|path| ("secrets", path)))
             .filter_map(|(key, path)| unexpanded_variable(key, path));
         let joined = avs.join.iter().filter(|url| is_url(url, &["http"]));
-        let of_join = joined.filter_map(|url| Some(format!("join: {}", written::listener_url(url, &["http"]).err()?)));
+        let of_join = joined.filter_map(|url| Some(format!("join: {}", listener_url(url, &["http"]).err()?)));
         let of_endpoints = avs
             .endpoints()
             .filter(|(_, list)| list.0.iter().any(|endpoint| endpoint.url.has_variable()))
@@ -209,7 +209,7 @@ pub fn find_legacy(text: &str, config: &Config, is_exempt: impl Fn(&AvsConfig) -
         let errors = of_function.chain(of_files).chain(of_join).chain(of_endpoints).chain(of_cluster);
         found.extend(errors.map(|why| with_avs_line(text, index, avs, &why)));
         let section = format!("avs[{index}].");
-        let addresses = written::mistyped_addresses(text).into_iter();
+        let addresses = mistyped_addresses(text).into_iter();
         found.extend(addresses.filter(|error| error.key.starts_with(&section)).map(|error| error.to_string()));
     }
     found
@@ -323,7 +323,7 @@ fn avs_errors(avs: &AvsConfig) -> Vec<ConfigError> {
     if avs.publishers().len() > 64 {
         found.push("publishers: give 64 at most".to_owned());
     }
-    found.extend(provided::check(avs).err());
+    found.extend(provided::check(avs).err().map(|error| error.to_string()));
     // The curve is checked above.
     let settings = avs.cluster.clone().unwrap_or_default().settings(avs.registry(), Curve::Bn254);
     found.extend(settings.err().map(|why| format!("cluster: {why}")));

@@ -8,7 +8,7 @@ use eigenshift_engine::settings::deadline_problem;
 use eigenshift_ledger::Settings;
 use eigenshift_ledger::settings::{Expiry, LEDGER_VERSIONS, Mode, Order, Policy};
 use eigenshift_node::Deadline;
-use eigenshift_plugin::written::{self, Written};
+use eigenshift_config::{FromText, ValueError, text};
 use eigenshift_types::{Address, Registry};
 use serde::Deserialize;
 
@@ -111,7 +111,7 @@ pub struct ClusterConfig {
     /// Accounts that may publish new versions of the plugin, at most 64.
     /// Default: empty; the plugin cannot be replaced while the cluster runs.
     /// Example: `publishers = ["0x1111111111111111111111111111111111111111"]`
-    #[serde(default, with = "written")]
+    #[serde(default, with = "text")]
     pub(super) publishers: Option<Vec<Address>>,
     /// Length of a new version's trial, in tasks, at most 1024. If a third of the stake responds differently during the trial, the
     /// cluster rolls back to the previous version. `0` disables the trial.
@@ -168,15 +168,19 @@ enum PolicyName {
 #[serde(try_from = "toml::Value")]
 struct Confirmations(Option<u64>);
 
+#[derive(Debug, thiserror::Error)]
+#[error("confirmations is a number of blocks, or \"finalized\"")]
+struct InvalidConfirmations;
+
 impl TryFrom<toml::Value> for Confirmations {
-    type Error = &'static str;
+    type Error = InvalidConfirmations;
 
     fn try_from(value: toml::Value) -> Result<Self, Self::Error> {
         let blocks = value.as_integer().and_then(|blocks| u64::try_from(blocks).ok());
         match (blocks, value.as_str()) {
             (Some(blocks), _) => Ok(Self(Some(blocks))),
             (None, Some("finalized")) => Ok(Self(None)),
-            _ => Err("confirmations is a number of blocks, or \"finalized\""),
+            _ => Err(InvalidConfirmations),
         }
     }
 }
@@ -186,16 +190,18 @@ impl TryFrom<toml::Value> for Confirmations {
 #[serde(try_from = "String")]
 struct DeadlineKey(Deadline);
 
-impl TryFrom<String> for DeadlineKey {
-    type Error = String;
+#[derive(Debug, thiserror::Error)]
+#[error("{0}; or \"expiry\" for one attempt")]
+struct InvalidDeadline(ValueError);
 
-    fn try_from(text: String) -> Result<Self, String> {
+impl TryFrom<String> for DeadlineKey {
+    type Error = InvalidDeadline;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
         if text == "expiry" {
             return Ok(Self(Deadline::Expiry));
         }
-        Duration::read(&text)
-            .map(|time| Self(Deadline::After(time)))
-            .map_err(|why| format!("{why}; or \"expiry\" for one attempt"))
+        Duration::from_text(&text).map(|time| Self(Deadline::After(time))).map_err(InvalidDeadline)
     }
 }
 
@@ -223,6 +229,20 @@ pub fn contradiction(settings: &Settings) -> Option<&'static str> {
     }
 }
 
+/// Why the keys of `[avs.cluster]` do not give valid settings.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ClusterError {
+    #[error("give expiry or expiry-blocks, not both")]
+    TwoExpiries,
+    #[error(
+        "rotation = \"every\" needs rotation-every, and rotation = \"interval\" needs rotation-interval; other rotations take neither key"
+    )]
+    RotationKeys,
+    /// The settings break a rule of the ledger or of deadlines, which the text states.
+    #[error("{0}")]
+    Rule(&'static str),
+}
+
 impl ClusterConfig {
     pub fn deadline(&self) -> Deadline {
         let has_expiry = self.expiry.is_some() || self.expiry_blocks.is_some();
@@ -230,8 +250,8 @@ impl ClusterConfig {
             .map_or(if has_expiry { Deadline::Expiry } else { Deadline::Default }, |DeadlineKey(deadline)| deadline)
     }
 
-    /// Returns the settings for a new cluster. The error says which keys are wrong.
-    pub fn settings(self, registry: Registry, curve: Curve) -> Result<Settings, String> {
+    /// Returns the settings for a new cluster.
+    pub fn settings(self, registry: Registry, curve: Curve) -> Result<Settings, ClusterError> {
         let deadline = self.deadline();
         let mut settings = Settings { curve, ..Settings::new(registry) };
         set(&mut settings.ledger_version, self.ledger_version.map(|LedgerVersion(version)| version));
@@ -241,7 +261,7 @@ impl ClusterConfig {
         set(&mut settings.window_ms, self.window.map(ms));
         set(&mut settings.window_non_signers, self.window_non_signers);
         if self.expiry.is_some() && self.expiry_blocks.is_some() {
-            return Err("give expiry or expiry-blocks, not both".to_owned());
+            return Err(ClusterError::TwoExpiries);
         }
         set(&mut settings.expiry, self.expiry.map(|span| Expiry::Ms(ms(span))));
         set(&mut settings.expiry, self.expiry_blocks.map(Expiry::Blocks));
@@ -253,11 +273,7 @@ impl ClusterConfig {
             (Some(PolicyName::Sticky), None, None) => Policy::Sticky,
             (Some(PolicyName::Every), Some(tasks), None) => Policy::Every(tasks),
             (Some(PolicyName::Interval), None, Some(span)) => Policy::IntervalMs(ms(span)),
-            _ => {
-                let fix = "rotation = \"every\" needs rotation-every, and rotation = \"interval\" needs rotation-interval; \
-                           other rotations take neither key";
-                return Err(fix.to_owned());
-            }
+            _ => return Err(ClusterError::RotationKeys),
         };
         let default_mode = if self.rotation_order == Some(Order::Plugin) { Mode::Leadership } else { Mode::Assignment };
         settings.rotation.mode = self.rotation_mode.unwrap_or(default_mode);
@@ -273,7 +289,7 @@ impl ClusterConfig {
         set(&mut settings.trial.tasks, self.trial_tasks);
         set(&mut settings.trial.disagreements, self.trial_disagreements);
         match settings.problem().or(deadline_problem(&settings, deadline.millis(&settings))) {
-            Some(problem) => Err(problem.to_owned()),
+            Some(problem) => Err(ClusterError::Rule(problem)),
             None => Ok(settings),
         }
     }
@@ -292,7 +308,7 @@ mod tests {
             ("rotation-mode = \"leadership\"", Mode::Leadership, 1),
             ("rotation-order = \"plugin\"", Mode::Leadership, 1),
         ] {
-            let config: ClusterConfig = written::toml::read(text).unwrap();
+            let config: ClusterConfig = eigenshift_config::toml::from_str(text).unwrap();
             let settings = config.settings(Address::repeat_byte(1).into(), Curve::Bn254).unwrap();
             assert_eq!((settings.rotation.mode, settings.max_open_tasks), (mode, open), "{text}");
         }
@@ -301,7 +317,7 @@ mod tests {
     #[test]
     fn a_new_cluster_has_the_newest_ledger_version_unless_it_names_an_older_one() {
         let version = |text: &str| {
-            let config: ClusterConfig = written::toml::read(text).unwrap();
+            let config: ClusterConfig = eigenshift_config::toml::from_str(text).unwrap();
             config.settings(Address::repeat_byte(1).into(), Curve::Bn254).unwrap().ledger_version
         };
         assert_eq!(version(""), *LEDGER_VERSIONS.end());

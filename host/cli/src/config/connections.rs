@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use eigenshift_chain::{Error, EthereumChain, EthereumOptions, RpcUrl};
 use eigenshift_env::Env;
 use eigenshift_env::files::{read_private, without_bom};
-use eigenshift_env::proxy::{self, Proxies, Proxy};
+use eigenshift_env::proxy::{self, InvalidProxy, Proxies, Proxy};
 use serde::Deserialize;
 use toml::Value;
 
@@ -30,11 +30,21 @@ impl fmt::Debug for Endpoint {
     }
 }
 
-impl TryFrom<Value> for Endpoint {
-    type Error = String;
+/// An invalid value of `rpc` or `source-rpc`. No variant includes the value, which may contain an access key.
+#[derive(Debug, thiserror::Error)]
+pub enum EndpointError {
+    #[error("{NO_URL}")]
+    NoUrl,
+    #[error("write an endpoint with headers like {{ url = \"...\", header-files = {{ Authorization = \"rpc.token\" }} }}")]
+    Table,
+    #[error(transparent)]
+    Url(#[from] Error),
+}
 
-    /// Errors never include the value, which may contain an access key.
-    fn try_from(value: Value) -> Result<Self, String> {
+impl TryFrom<Value> for Endpoint {
+    type Error = EndpointError;
+
+    fn try_from(value: Value) -> Result<Self, Self::Error> {
         #[derive(Deserialize)]
         #[serde(deny_unknown_fields, rename_all = "kebab-case")]
         struct Table {
@@ -43,12 +53,10 @@ impl TryFrom<Value> for Endpoint {
         }
         let Table { url, header_files } = match value {
             Value::String(url) => Table { url, header_files: BTreeMap::new() },
-            Value::Table(table) => table.try_into().map_err(
-                |_| "write an endpoint with headers like { url = \"...\", header-files = { Authorization = \"rpc.token\" } }",
-            )?,
-            _ => return Err(NO_URL.to_owned()),
+            Value::Table(table) => table.try_into().map_err(|_| EndpointError::Table)?,
+            _ => return Err(EndpointError::NoUrl),
         };
-        Ok(Self { url: url.parse().map_err(|error: Error| error.to_string())?, header_files })
+        Ok(Self { url: url.parse()?, header_files })
     }
 }
 
@@ -75,14 +83,14 @@ const NO_URL: &str = "give a URL, or a list of URLs";
 pub struct Endpoints(pub Vec<Endpoint>);
 
 impl TryFrom<Value> for Endpoints {
-    type Error = String;
+    type Error = EndpointError;
 
-    fn try_from(value: Value) -> Result<Self, String> {
+    fn try_from(value: Value) -> Result<Self, Self::Error> {
         let values = match value {
             Value::String(list) if list.split(',').all(|url| url.trim().starts_with("http")) => {
                 list.split(',').map(|url| url.trim().into()).collect()
             }
-            Value::Array(values) if values.is_empty() => return Err(NO_URL.to_owned()),
+            Value::Array(values) if values.is_empty() => return Err(EndpointError::NoUrl),
             Value::Array(values) => values,
             value => vec![value],
         };
@@ -98,14 +106,23 @@ pub enum ProxySetting {
     Url(Proxy),
 }
 
-impl TryFrom<String> for ProxySetting {
-    type Error = String;
+/// An invalid value of `proxy` or `http-proxy`.
+#[derive(Debug, thiserror::Error)]
+pub enum ProxyError {
+    #[error("write a URL like http://proxy.example.org:3128, or \"environment\"")]
+    NoScheme,
+    #[error(transparent)]
+    Url(#[from] InvalidProxy),
+}
 
-    fn try_from(text: String) -> Result<Self, String> {
+impl TryFrom<String> for ProxySetting {
+    type Error = ProxyError;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
         match text.as_str() {
             "environment" => Ok(Self::Environment),
-            url if url.contains("://") => url.parse::<Proxy>().map(Self::Url).map_err(|error| error.to_string()),
-            _ => Err("write a URL like http://proxy.example.org:3128, or \"environment\"".to_owned()),
+            url if url.contains("://") => Ok(Self::Url(url.parse()?)),
+            _ => Err(ProxyError::NoScheme),
         }
     }
 }

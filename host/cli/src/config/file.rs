@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use eigenshift_env::files::{FileError, file, is_utf16, not_utf8, read_text};
-use eigenshift_plugin::written;
-use eigenshift_plugin::written::toml::{TomlError, TomlErrorKind};
+use eigenshift_config::listener_url;
+use eigenshift_config::toml::{TomlError, TomlErrorKind, from_str};
 use eigenshift_types::AvsId;
 
 use super::Config;
@@ -12,6 +12,21 @@ use crate::lookalikes::{self, Lookalike};
 use crate::validate;
 
 const MAX_CONFIG_BYTES: u64 = 1024 * 1024;
+
+/// Why the text of a configuration file is rejected.
+#[derive(Debug, thiserror::Error)]
+enum ParseError {
+    /// Holds the diagnosis of [`not_utf8`].
+    #[error("{0}")]
+    Encoding(String),
+    #[error("line {line}, column {column} has {lookalike}")]
+    Lookalike { line: usize, column: usize, lookalike: Lookalike },
+    #[error("{}", validate::explain(.0))]
+    Toml(TomlError),
+    /// Holds one line for each configuration error.
+    #[error("{}", .0.join("\n"))]
+    Invalid(Vec<String>),
+}
 
 /// Reads and validates a configuration file. For an AVS that has already run on this node, it tolerates the errors that earlier
 /// releases accepted.
@@ -70,31 +85,31 @@ fn resolved(base: &Path, path: &Path) -> PathBuf {
 }
 
 /// Identifies the encoding or the character behind a parse error, if an editor would not show it.
-fn hidden_cause(text: &str, error: &TomlError) -> Option<String> {
+fn hidden_cause(text: &str, error: &TomlError) -> Option<ParseError> {
     if is_utf16(text.as_bytes()) {
-        return Some(not_utf8(text.as_bytes()));
+        return Some(ParseError::Encoding(not_utf8(text.as_bytes())));
     }
     let line = error.line;
     let (column, lookalike) = Lookalike::find(text.lines().nth(line.checked_sub(1)?)?)?;
     // Comments and strings may contain any character, so blame this one only if the parser gets further without it.
-    let is_syntax = |error: &TomlError| matches!(error.what, TomlErrorKind::Syntax(_));
+    let is_syntax = |error: &TomlError| matches!(error.kind, TomlErrorKind::Syntax(_));
     let repair = |(index, content): (usize, &str)| {
         if index + 1 == line { lookalikes::replaced(content) } else { content.to_owned() }
     };
     let repaired: String = text.split_inclusive('\n').enumerate().map(repair).collect();
-    let is_cause = match written::toml::read::<Config>(&repaired) {
+    let is_cause = match from_str::<Config>(&repaired) {
         Ok(_) => true,
         Err(next) => next.line != line || (is_syntax(error) && !is_syntax(&next)),
     };
-    is_cause.then(|| format!("line {line}, column {column} has {lookalike}"))
+    is_cause.then_some(ParseError::Lookalike { line, column, lookalike })
 }
 
-fn deserialize(text: &str) -> Result<Config, String> {
-    let explain = |error: TomlError| hidden_cause(text, &error).unwrap_or_else(|| validate::explain(&error));
-    let mut config: Config = written::toml::read(text).map_err(explain)?;
+fn deserialize(text: &str) -> Result<Config, ParseError> {
+    let explain = |error: TomlError| hidden_cause(text, &error).unwrap_or(ParseError::Toml(error));
+    let mut config: Config = from_str(text).map_err(explain)?;
     // Add the scheme's default port to URLs that have none. The `validate` module reports invalid URLs.
     let complete = |url: &mut String, schemes: &[&str]| {
-        if let Ok(whole) = written::listener_url(url, schemes) {
+        if let Ok(whole) = listener_url(url, schemes) {
             *url = whole;
         }
     };
@@ -104,11 +119,11 @@ fn deserialize(text: &str) -> Result<Config, String> {
     Ok(config)
 }
 
-/// Returns the configuration if it is valid. Otherwise the message has one line for each error.
-fn checked(text: &str, config: Config) -> Result<Config, String> {
+/// Returns the configuration if it is valid.
+fn checked(text: &str, config: Config) -> Result<Config, ParseError> {
     let mut errors = validate::find(text, &config);
     errors.extend(validate::find_legacy(text, &config, |avs| has_run(&config.node.data_dir, &avs.id)));
-    if errors.is_empty() { Ok(config) } else { Err(errors.join("\n")) }
+    if errors.is_empty() { Ok(config) } else { Err(ParseError::Invalid(errors)) }
 }
 
 /// Whether the data directory holds, or once held, a cluster of the AVS.
@@ -119,7 +134,7 @@ pub fn has_run(data_dir: &Path, avs: &AvsId) -> bool {
 /// Parses and checks the text of a configuration file.
 #[cfg(test)]
 pub(crate) fn parse(text: &str) -> Result<Config, String> {
-    checked(text, deserialize(text)?)
+    deserialize(text).and_then(|config| checked(text, config)).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

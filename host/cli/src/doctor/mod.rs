@@ -2,6 +2,7 @@
 
 mod report;
 
+use std::fmt::Display;
 use std::net::{SocketAddr, TcpListener};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -20,6 +21,7 @@ use eigenshift_ledger::settings::LEDGER_VERSIONS;
 use eigenshift_plugin::Manifest;
 use eigenshift_types::Address;
 
+use self::Finding::{Failed, Passed};
 use crate::client::NodeArgs;
 use crate::config::{self, AvsConfig, Config, NodeConfig};
 use crate::operator::{Operator, sorted};
@@ -43,8 +45,36 @@ const SYNC_SAMPLES: usize = 9;
 const MAX_CLOCK_SKEW_SECS: u64 = 60;
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The outcome of a check: a fact, or a problem with its fix.
-type Finding = Result<String, String>;
+/// The outcome of a check, with its line of the report.
+enum Finding {
+    /// A fact.
+    Passed(String),
+    /// A problem, with its fix.
+    Failed(String),
+}
+
+impl<E: Display> From<Result<String, E>> for Finding {
+    fn from(result: Result<String, E>) -> Self {
+        result.map_or_else(|error| Failed(error.to_string()), Passed)
+    }
+}
+
+/// Why the disk of the data directory is unsuitable.
+#[derive(Debug, thiserror::Error)]
+enum DiskError {
+    #[error("{} cannot be used: {error}; set data-dir to another folder", path.display())]
+    Unusable { path: PathBuf, error: std::io::Error },
+    #[error("others can read {shown}: run `chmod 700 {shown}` as the node's user", shown = .0.display())]
+    Exposed(PathBuf),
+    #[error("{} has only {} MiB left: free up disk space", path.display(), free_bytes >> 20)]
+    Full { path: PathBuf, free_bytes: u64 },
+    #[error("{}, and each task waits for several: use a local SSD for data-dir", sync_time(.0))]
+    Slow(Duration),
+}
+
+fn sync_time(median: &Duration) -> String {
+    format!("a sync takes {:.1} ms", median.as_secs_f64() * 1e3)
+}
 
 #[derive(Default)]
 struct Report {
@@ -55,10 +85,10 @@ struct Report {
 impl Report {
     fn add(&mut self, about: &str, finding: Finding) {
         let (verdict, text) = match &finding {
-            Ok(text) => ("good", text),
-            Err(text) => ("BAD ", text),
+            Passed(text) => ("good", text),
+            Failed(text) => ("BAD ", text),
         };
-        self.failures += usize::from(finding.is_err());
+        self.failures += usize::from(matches!(finding, Failed(_)));
         self.line(verdict, about, text);
     }
 
@@ -70,17 +100,16 @@ impl Report {
 }
 
 /// Measures the disk of the data directory, which may not exist yet.
-fn disk(env: &Env, data_dir: &Path) -> Finding {
+fn disk(env: &Env, data_dir: &Path) -> Result<String, DiskError> {
     let existing = data_dir.ancestors().find(|path| path.is_dir()).unwrap_or(Path::new("."));
-    let shown = existing.display();
-    let unusable = |error: std::io::Error| format!("{shown} cannot be used: {error}; set data-dir to another folder");
+    let unusable = |error| DiskError::Unusable { path: existing.to_owned(), error };
     // Group permissions are allowed, because Kubernetes sets them on its volumes.
     if existing == data_dir && existing.metadata().map_err(unusable)?.mode() & 0o007 != 0 {
-        return Err(format!("others can read {shown}: run `chmod 700 {shown}` as the node's user"));
+        return Err(DiskError::Exposed(existing.to_owned()));
     }
     let free = env.disk.free(existing).map_err(unusable)?;
     if let Some(free) = free.filter(|free| *free < MIN_FREE_BYTES) {
-        return Err(format!("{shown} has only {} MiB left: free up disk space", free >> 20));
+        return Err(DiskError::Full { path: existing.to_owned(), free_bytes: free });
     }
     let file = tempfile::NamedTempFile::new_in(existing).map_err(unusable)?;
     let sync = |number: usize| {
@@ -92,19 +121,18 @@ fn disk(env: &Env, data_dir: &Path) -> Finding {
     let mut times = (0..SYNC_SAMPLES).map(sync).collect::<Result<Vec<Duration>, _>>().map_err(unusable)?;
     times.sort_unstable();
     let median = times.get(SYNC_SAMPLES / 2).copied().unwrap_or_default();
-    let text = format!("a sync takes {:.1} ms", median.as_secs_f64() * 1e3);
     if median > MAX_SYNC_TIME {
-        return Err(format!("{text}, and each task waits for several: use a local SSD for data-dir"));
+        return Err(DiskError::Slow(median));
     }
     let free = free.map_or(String::new(), |free| format!("; {} GiB are free", free >> 30));
-    Ok(text + &free)
+    Ok(sync_time(&median) + &free)
 }
 
 /// Whether the node can listen at an address.
 fn port(key: &str, address: SocketAddr) -> Finding {
     match TcpListener::bind(address) {
-        Ok(_) => Ok(format!("{address} is free")),
-        Err(error) => Err(format!("{address} cannot be used: {error}; stop the other program, or change `{key}`")),
+        Ok(_) => Passed(format!("{address} is free")),
+        Err(error) => Failed(format!("{address} cannot be used: {error}; stop the other program, or change `{key}`")),
     }
 }
 
@@ -112,16 +140,16 @@ fn port(key: &str, address: SocketAddr) -> Finding {
 fn clock(now: u64, block: u64) -> Finding {
     if block > now.saturating_add(MAX_CLOCK_SKEW_SECS) {
         let behind = block - now;
-        return Err(format!("it is {behind} s behind the newest block: synchronise it, for example with chrony"));
+        return Failed(format!("it is {behind} s behind the newest block: synchronise it, for example with chrony"));
     }
     let age = now.saturating_sub(block);
     if age > MAX_CLOCK_SKEW_SECS {
-        return Ok(format!(
+        return Passed(format!(
             "the newest block is {age} s old. Unless this chain makes blocks only on demand, the clock is ahead, or the endpoint or the \
              chain has stopped"
         ));
     }
-    Ok(format!("it matches the newest block, which is {age} s old"))
+    Passed(format!("it matches the newest block, which is {age} s old"))
 }
 
 /// Loads the plugin as the node will.
@@ -135,7 +163,7 @@ async fn plugin(env: &Env, avs: &AvsConfig, files: &AvsFiles) -> Finding {
         host.load_for(&tenant, files.bundle.clone(), &provided::grants(avs)).await.map_err(AuthorError::Load)?;
         Ok::<_, AuthorError>(format!("{} {} loads", manifest.name, manifest.version))
     };
-    loading.await.map_err(|error| error.to_string())
+    loading.await.into()
 }
 
 /// Suggests a fix for a health issue that another member reports about this node. Empty if the issue already names its cause.
@@ -157,18 +185,18 @@ async fn check_peers(env: &Env, avs: &AvsConfig, account: Address, is_running: b
         let path = format!("/v1/avs/{}/status", avs.id);
         findings.push(match http.get::<AvsStatus>(url, &path, REPLY_TIMEOUT).await {
             Err(error @ PostError::Refused { .. }) => {
-                Err(format!("{url} in `join` refused the request: {error}; check the URL"))
+                Failed(format!("{url} in `join` refused the request: {error}; check the URL"))
             }
-            Err(error) => Err(format!("a member in `join` does not respond: {error}; check the URL and the firewalls")),
+            Err(error) => Failed(format!("a member in `join` does not respond: {error}; check the URL and the firewalls")),
             Ok(status) => match status.members.iter().find(|member| member.operator == account) {
                 Some(member) => match &member.trouble {
                     Some(trouble) => {
-                        Err(format!("{url} reports an issue with this node: {trouble}{}", remedy(member, is_running)))
+                        Failed(format!("{url} reports an issue with this node: {trouble}{}", remedy(member, is_running)))
                     }
-                    None => Ok(format!("{url} reaches this node")),
+                    None => Passed(format!("{url} reaches this node")),
                 },
-                None if is_running => Err(format!("{url} does not know this node: its log says why it has not joined")),
-                None => Ok(format!("{url} responds; this node has not joined yet")),
+                None if is_running => Failed(format!("{url} does not know this node: its log says why it has not joined")),
+                None => Passed(format!("{url} responds; this node has not joined yet")),
             },
         });
     }
@@ -235,23 +263,23 @@ async fn signer(avs: &AvsConfig) -> Option<Finding> {
     let url = avs.sender_signer.as_ref()?;
     let sender = keys::of_sender(avs).ok().flatten()?;
     let health = sender.health().await?;
-    Some(health.map(|()| format!("{url} has the key of {}", sender.address())))
+    Some(health.map(|()| format!("{url} has the key of {}", sender.address())).into())
 }
 
 async fn check_avs(
     env: &Env,
     avs: &AvsConfig,
-    files: Result<AvsFiles, Vec<String>>,
+    files: Result<AvsFiles, Vec<check::FilesError>>,
     node: &NodeConfig,
     is_running: bool,
     report: &mut Report,
 ) {
     let about = |what: &str| format!("{} {what}", avs.id);
     for finding in exposed_secrets(avs) {
-        report.add(&about("files"), Err(finding));
+        report.add(&about("files"), Failed(finding));
     }
     if let Some(why) = check::public_publisher(avs) {
-        report.add(&about("publishers"), Err(why));
+        report.add(&about("publishers"), Failed(why));
     }
     if let Some(note) = avs.unused_proxy_variables(|name| proxy::variable(name).is_some()) {
         report.line("note", &about("proxy"), &note);
@@ -260,12 +288,12 @@ async fn check_avs(
         Ok(files) => files,
         Err(errors) => {
             for error in errors {
-                report.add(&about("files"), Err(error));
+                report.add(&about("files"), Failed(error.to_string()));
             }
             return;
         }
     };
-    report.add(&about("files"), Ok("keys, plugin and secrets are readable".to_owned()));
+    report.add(&about("files"), Passed("keys, plugin and secrets are readable".to_owned()));
     if let Some(advice) = key_on_machine(avs, files.keys().0.address()) {
         report.line("note", &about("operator key"), &advice);
     }
@@ -276,7 +304,7 @@ async fn check_avs(
         report.line("warn", &about("events-only"), why);
     }
     if let Some(why) = check::missing_join_authorization(avs, node) {
-        report.add(&about("join authorization"), Err(why));
+        report.add(&about("join authorization"), Failed(why));
     }
     if let Some(finding) = signer(avs).await {
         report.add(&about("signer"), finding);
@@ -286,7 +314,7 @@ async fn check_avs(
     let operator = match Operator::connect(env, avs.clone(), files.keys(), node, quorums).await {
         Ok(operator) => operator,
         Err(error) => {
-            report.add(&about("chain"), Err(format!("{error}; check `rpc` and `chain-id`")));
+            report.add(&about("chain"), Failed(format!("{error}; check `rpc` and `chain-id`")));
             return;
         }
     };
@@ -294,15 +322,15 @@ async fn check_avs(
     report.add(
         &about("chain"),
         match &head {
-            Ok(head) => Ok(format!("the endpoint is at block {}", head.block.number)),
-            Err(error) => Err(format!("{error}; check `rpc`")),
+            Ok(head) => Passed(format!("the endpoint is at block {}", head.block.number)),
+            Err(error) => Failed(format!("{error}; check `rpc`")),
         },
     );
     operator.chain.compare_endpoints().await;
     let endpoints = operator.chain.endpoints();
     for endpoint in endpoints.iter().filter(|_| endpoints.len() > 1) {
-        let healthy = || Ok("healthy".to_owned());
-        report.add(&about(&format!("endpoint {}", endpoint.url)), endpoint.trouble().map_or_else(healthy, Err));
+        let healthy = || Passed("healthy".to_owned());
+        report.add(&about(&format!("endpoint {}", endpoint.url)), endpoint.trouble().map_or_else(healthy, Failed));
     }
     if let Ok(head) = head {
         report.add(&about("clock"), clock(env.clock.unix_ms() / 1000, head.timestamp));
@@ -319,9 +347,9 @@ async fn check_avs(
     report.add(
         &about("registration"),
         match operator.missing_step().await {
-            Ok(None) => Ok("the operator is registered".to_owned()),
-            Ok(Some(what)) => Err(format!("the next step is to {what}: run `eigenshift operator register`")),
-            Err(error) => Err(error.to_string()),
+            Ok(None) => Passed("the operator is registered".to_owned()),
+            Ok(Some(what)) => Failed(format!("the next step is to {what}: run `eigenshift operator register`")),
+            Err(error) => Failed(error.to_string()),
         },
     );
     for finding in check_peers(env, avs, operator.wallet.address(), is_running).await {
@@ -335,15 +363,15 @@ pub async fn run(args: &DoctorArgs) -> Result<(), CliError> {
     let Config { node, avss } = config.clone();
     let env = Env::real();
     let mut report = Report::default();
-    report.add("configuration", Ok(format!("{} can be read", path.display())));
+    report.add("configuration", Passed(format!("{} can be read", path.display())));
     for error in config::tolerated(path).into_iter().chain(check::node(&config::read_unchecked(path)?.0, &node)) {
-        report.add("configuration", Err(error));
+        report.add("configuration", Failed(error));
     }
-    report.add("disk", tokio::task::block_in_place(|| disk(&env, &node.data_dir)));
+    report.add("disk", tokio::task::block_in_place(|| disk(&env, &node.data_dir)).into());
     let own = format!("http://{}", node.http);
     let is_running = HttpClient::new(&env).get::<serde_json::Value>(&own, "/eigen/node", REPLY_TIMEOUT).await.is_ok();
     if is_running {
-        report.add("ports", Ok(format!("the node is running at {}", node.http)));
+        report.add("ports", Passed(format!("the node is running at {}", node.http)));
     } else {
         let raft = (!node.outbound_only).then_some(node.raft);
         for (key, address) in [("raft", raft), ("http", Some(node.http)), ("admin", node.admin)] {
@@ -370,8 +398,7 @@ pub async fn run(args: &DoctorArgs) -> Result<(), CliError> {
     }
     match report.failures {
         0 => Ok(()),
-        1 => Err(CliError::Message("1 check failed".to_owned())),
-        failures => Err(CliError::Message(format!("{failures} checks failed"))),
+        count => Err(CliError::ChecksFailed { count }),
     }
 }
 
@@ -446,9 +473,9 @@ mod tests {
     #[test]
     fn a_clock_may_differ_from_the_newest_block_by_a_minute() {
         for (now, block, part) in [(1000, 1000, "matches"), (1000, 940, "60 s old"), (1000, 1060, "matches")] {
-            assert!(clock(now, block).is_ok_and(|text| text.contains(part)), "{now} {block}");
+            assert!(matches!(clock(now, block), Passed(text) if text.contains(part)), "{now} {block}");
         }
-        assert!(clock(1000, 1061).is_err_and(|why| why.contains("61 s behind")));
-        assert!(clock(1000, 939).is_ok_and(|text| text.contains("61 s old. Unless")));
+        assert!(matches!(clock(1000, 1061), Failed(why) if why.contains("61 s behind")));
+        assert!(matches!(clock(1000, 939), Passed(text) if text.contains("61 s old. Unless")));
     }
 }

@@ -13,8 +13,8 @@ use zeroize::Zeroizing;
 
 use super::{KeyError, Password, PasswordArgs};
 use crate::config::AvsConfig;
-use crate::logs;
 use crate::lookalikes::Lookalike;
+use crate::{CliError, logs};
 
 /// The content of a key file.
 pub(super) enum Content {
@@ -148,13 +148,10 @@ pub(crate) fn of_sender(avs: &AvsConfig) -> Result<Option<Arc<dyn Signer>>, KeyE
 }
 
 /// Opens the keys of an operator in the example. The command asks for passwords.
-pub(crate) fn of_example(operator: &Path, bls_key: &Path) -> Result<OperatorKeys, String> {
+pub(crate) fn of_example(operator: &Path, bls_key: &Path) -> Result<OperatorKeys, CliError> {
     let args = PasswordArgs::default();
-    let open = || {
-        let wallet = account(operator, Password::Command(&args))?;
-        Ok(OperatorKeys { wallet, bls: Arc::new(bls(bls_key, Curve::Bn254, Password::Command(&args))?) })
-    };
-    open().map_err(|error: KeyError| format!("{}: {error}", error.code()))
+    let wallet = account(operator, Password::Command(&args))?;
+    Ok(OperatorKeys { wallet, bls: Arc::new(bls(bls_key, Curve::Bn254, Password::Command(&args))?) })
 }
 
 #[cfg(test)]

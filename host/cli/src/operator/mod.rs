@@ -1,7 +1,9 @@
 //! `eigenshift operator`: register the operator of a configuration with EigenLayer and with its AVS.
 //!
 //! `steps` finds the next transaction, `send` sends or prints it, `safe` writes it for a Safe, `status` shows what is done.
+//! `error` says why a step is not possible.
 
+mod error;
 mod safe;
 mod send;
 mod status;
@@ -14,9 +16,10 @@ use clap::{Args, Subcommand};
 use eigenshift_bls::SecretKey;
 use eigenshift_chain::{EthereumChain, Signer};
 use eigenshift_env::Env;
-use eigenshift_plugin::written;
+use eigenshift_config::parse_address;
 use eigenshift_types::{Address, AvsId, RegistryKind};
 
+pub(crate) use self::error::{NotYet, OperatorError};
 use self::steps::PUBLISH;
 use crate::config::{self, AvsConfig, NodeConfig};
 use crate::{CliError, authorize, keys, say};
@@ -57,7 +60,7 @@ pub enum OperatorCommand {
         step: StepArgs,
         /// The contract that receives the transactions: a price oracle or a forwarder of this project, or another one with the
         /// function `nameSubmitter`. [default: the service manager]
-        #[arg(long, value_name = "ADDRESS", value_parser = written::address)]
+        #[arg(long, value_name = "ADDRESS", value_parser = parse_address)]
         contract: Option<Address>,
     },
 }
@@ -93,8 +96,12 @@ pub struct OperatorArgs {
     quorums: Vec<u8>,
 }
 
-fn quorum(text: &str) -> Result<u8, String> {
-    text.trim().parse().map_err(|_| "write numbers from 0 to 255 with commas between them, like 0,1".to_owned())
+#[derive(Debug, thiserror::Error)]
+#[error("write numbers from 0 to 255 with commas between them, like 0,1")]
+struct InvalidQuorum;
+
+fn quorum(text: &str) -> Result<u8, InvalidQuorum> {
+    text.trim().parse().map_err(|_| InvalidQuorum)
 }
 
 /// Sorts and deduplicates quorum numbers, as the contracts require.
@@ -111,10 +118,6 @@ impl OperatorArgs {
         }
         self
     }
-}
-
-fn message(text: impl Into<String>) -> CliError {
-    CliError::Message(text.into())
 }
 
 /// An operator and its AVS, as the configuration describes them.
@@ -143,11 +146,11 @@ impl Operator {
         let names: Vec<String> = config.avss.iter().map(|avs| avs.id.to_string()).collect();
         let mut chosen = config.avss.into_iter().filter(|avs| args.avs.as_ref().is_none_or(|id| *id == avs.id));
         let (Some(avs), None) = (chosen.next(), chosen.next()) else {
-            return Err(message(format!("choose an AVS with --avs; the configuration has {}", names.join(", "))));
+            return Err(OperatorError::NoAvsChosen(names).into());
         };
         if avs.registry_kind != RegistryKind::Middleware && args.quorums.iter().any(|quorum| *quorum != 0) {
             if leaves {
-                return Err(message("with this registry, an operator leaves the whole AVS or nothing: omit --quorums"));
+                return Err(OperatorError::PartialLeave.into());
             }
             eprintln!("warning: --quorums has an effect only with EigenLayer's middleware");
         }
@@ -175,7 +178,7 @@ impl Operator {
     /// Returns the account that sends the AVS's transactions.
     fn sender(&self) -> Result<Arc<dyn Signer>, CliError> {
         let sender = tokio::task::block_in_place(|| keys::of_sender(&self.avs))?;
-        sender.ok_or_else(|| message("set sender-key or sender-signer in the configuration first"))
+        Ok(sender.ok_or(OperatorError::NoSender)?)
     }
 }
 

@@ -9,11 +9,11 @@ use eigenshift_chain::{Chain, Elsewhere, Error, EthereumChain, TransactionReques
 use eigenshift_types::RegistryKind;
 
 use super::steps::REGISTER;
-use super::{Delivery, Operator, message, safe};
+use super::{Delivery, Operator, OperatorError, safe};
 use crate::{CliError, say};
 
 /// Timeout for one transaction to be mined. Ethereum produces a block every 12 seconds.
-const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(300);
+pub(super) const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The steps that one run of a registration has taken.
 #[derive(Default)]
@@ -25,10 +25,7 @@ impl TakenSteps {
         if self.0.insert(what) {
             return Ok(());
         }
-        Err(message(format!(
-            "the transaction to {what} was mined, but the endpoint still shows this step as missing; it is not sent \
-             again: check the endpoint, and run `eigenshift operator status`"
-        )))
+        Err(OperatorError::RepeatedStep(what).into())
     }
 }
 
@@ -50,17 +47,15 @@ impl Operator {
             } else {
                 self.send(what, &self.source, &request).await
             };
+            let Err(error) = sent else { continue };
             // The usual reason for a failure here is too little stake. Then add the missing amount to the error.
-            if what == REGISTER
-                && self.avs.registry_kind == RegistryKind::Middleware
-                && let Err(error) = &sent
-            {
+            if what == REGISTER && self.avs.registry_kind == RegistryKind::Middleware {
                 let enrolment = self.coordinator().await?.enrolment(self.wallet.address(), &self.quorums).await?;
-                if let Some(stake) = self.missing_stake(&enrolment) {
-                    return Err(message(format!("{error}\n{stake}")));
+                if let Some(shortfall) = self.missing_stake(&enrolment) {
+                    return Err(OperatorError::TooLittleStake { error: Box::new(error), shortfall }.into());
                 }
             }
-            sent?;
+            return Err(error);
         }
     }
 
@@ -71,10 +66,7 @@ impl Operator {
         // Some endpoints do not report pending transactions.
         while self.source.waiting(account).await.is_ok_and(|waiting| waiting > 0) {
             if self.env.clock.monotonic() >= deadline {
-                return Err(message(format!(
-                    "a transaction of {account} has been pending for over {} s: speed it up or cancel it in the account's wallet",
-                    TRANSACTION_TIMEOUT.as_secs()
-                )));
+                return Err(OperatorError::StuckTransaction { account }.into());
             }
             say("waiting for an earlier transaction of the account");
             self.env.clock.sleep(Duration::from_secs(2)).await;

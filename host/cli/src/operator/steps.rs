@@ -8,7 +8,7 @@ use eigenshift_chain::registry::waits::{Allocations, Wait};
 use eigenshift_chain::{Chain, TransactionRequest, registry};
 use eigenshift_types::{Address, Bytes, OperatorId, Registry, TableRegistry};
 
-use super::{Operator, message};
+use super::{NotYet, Operator, OperatorError};
 use crate::CliError;
 
 sol! {
@@ -22,14 +22,6 @@ pub(super) const PUBLISH: &str = "publish the node's URL";
 const MAY_ALLOCATE: &str = "EigenLayer lets the operator allocate stake";
 const MAY_JOIN: &str = "the operator can join the operator set that it has left";
 
-/// The error for a step that is not possible yet, when the endpoint cannot tell how long the wait is.
-fn unknown_wait(what: &str) -> CliError {
-    CliError::NotYet(format!(
-        "the endpoint cannot tell when {what}: it ignores block overrides in `eth_call`, as Besu does; run `eigenshift \
-         operator register` with an endpoint of another client in `source-rpc`, or in `rpc` if that is not set"
-    ))
-}
-
 /// Returns whether another program published this socket: nodes of this project publish URLs.
 pub(super) fn is_foreign(socket: &str) -> bool {
     !(socket.is_empty() || socket.starts_with("http://") || socket.starts_with("https://"))
@@ -39,7 +31,7 @@ impl Operator {
     /// Returns the URL to publish.
     fn public_url(&self) -> Result<&str, CliError> {
         if ["http://0.0.0.0:", "http://[::]:"].iter().any(|wildcard| self.url.starts_with(wildcard)) {
-            return Err(message("set http-url in the configuration: other members cannot reach a wildcard address"));
+            return Err(OperatorError::WildcardUrl.into());
         }
         Ok(&self.url)
     }
@@ -89,17 +81,13 @@ impl Operator {
     /// Returns the transaction that publishes the node's URL. Returns `None` if it is published.
     pub(super) async fn publish_request(&self) -> Result<Option<TransactionRequest>, CliError> {
         let Registry::Middleware { .. } = self.avs.registry() else {
-            return Err(message(
-                "only EigenLayer's middleware publishes sockets; the nodes of this AVS exchange their URLs directly",
-            ));
+            return Err(OperatorError::NoSockets.into());
         };
         let url = self.public_url()?;
         let coordinator = self.coordinator().await?;
         let enrolment = coordinator.enrolment(self.wallet.address(), &[]).await?;
         if !enrolment.is_registered {
-            return Err(message(
-                "the operator is not registered with the AVS; run `eigenshift operator register` first",
-            ));
+            return Err(OperatorError::NotRegistered.into());
         }
         Ok((enrolment.socket != url).then(|| coordinator.update_socket(url)))
     }
@@ -107,7 +95,7 @@ impl Operator {
     /// Returns the transaction that transports the newest operator table. Returns `None` if the AVS's chain has it.
     pub(super) async fn table_update_request(&self) -> Result<Option<TransactionRequest>, CliError> {
         let Registry::OperatorSet(set) = self.avs.registry() else {
-            return Err(message("this AVS has no operator tables: its registry-kind is not operator-set"));
+            return Err(OperatorError::NoTables.into());
         };
         Ok(table::update(&self.source, &self.chain, &set).await?)
     }
@@ -150,7 +138,7 @@ impl Operator {
             return Ok(Some(("register the BLS key", contracts.register_key(account, &self.bls).await?)));
         }
         if enrolment.allocations.is_empty() {
-            return Err(message("the operator set has no strategies yet: ask the AVS's team"));
+            return Err(OperatorError::NoStrategies.into());
         }
         let is_allocated = |part: &Allocation| part.magnitude > 0 || part.pending > 0;
         let manager = contracts.allocation_manager();
@@ -159,7 +147,7 @@ impl Operator {
             match allocations.until_allocating().await? {
                 Wait::No => {}
                 Wait::Until(block) => return Err(self.not_before(block, MAY_ALLOCATE).await?),
-                Wait::Unknown => return Err(unknown_wait(MAY_ALLOCATE)),
+                Wait::Unknown => return Err(NotYet::Unknown { what: MAY_ALLOCATE }.into()),
                 Wait::Forever => return Ok(Some((SET_DELAY, allocations.set_delay()))),
             }
             return Ok(Some(("allocate stake to the AVS", contracts.allocate(account, percent).await?)));
@@ -170,7 +158,7 @@ impl Operator {
         match allocations.until_joining(&set).await? {
             Wait::No | Wait::Forever => {}
             Wait::Until(block) => return Err(self.not_before(block, MAY_JOIN).await?),
-            Wait::Unknown => return Err(unknown_wait(MAY_JOIN)),
+            Wait::Unknown => return Err(NotYet::Unknown { what: MAY_JOIN }.into()),
         }
         // EigenLayer registrars that store sockets decode one from this data. The others ignore it.
         let socket = Bytes::from((self.url.clone(),).abi_encode_params());
@@ -178,13 +166,11 @@ impl Operator {
     }
 
     /// Returns the error for a step that is not possible before `block`.
-    async fn not_before(&self, block: u64, what: &str) -> Result<CliError, CliError> {
+    async fn not_before(&self, block: u64, what: &'static str) -> Result<CliError, CliError> {
         let left = block.saturating_sub(self.source.head().await?.block.number);
         // Operators register on Ethereum, which has a block every 12 seconds.
         let days = (left * 12).div_ceil(24 * 3600);
-        Ok(CliError::NotYet(format!(
-            "{what} from block {block} on, in about {days} days; run `eigenshift operator register` then"
-        )))
+        Ok(NotYet::Until { what, block, days }.into())
     }
 
     /// Returns the transaction with which the operator leaves its quorums. Returns `None` if it is in none of them.
@@ -221,9 +207,7 @@ impl Operator {
             Err(eigenshift_chain::Error::Reverted(_)) => None,
             Err(error) => return Err(error.into()),
         };
-        let known = known.ok_or_else(|| {
-            message(format!("{contract} has no function operatorOf(address): choose another --contract"))
-        })?;
+        let known = known.ok_or(OperatorError::NoOperatorOf(contract))?;
         let name_sender_request = nameSubmitterCall { submitter, allowed: true }.abi_encode();
         Ok((known != self.wallet.address()).then(|| TransactionRequest::call(contract, name_sender_request)))
     }
@@ -232,9 +216,7 @@ impl Operator {
     fn check_key(&self, registered: Option<OperatorId>) -> Result<(), CliError> {
         match registered.filter(|key| *key != self.bls.contract_key().operator_id()) {
             None => Ok(()),
-            Some(key) => Err(message(format!(
-                "the operator is registered with another BLS key ({key}); configure that key in bls-key"
-            ))),
+            Some(key) => Err(OperatorError::OtherBlsKey(key).into()),
         }
     }
 

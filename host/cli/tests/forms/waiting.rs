@@ -58,7 +58,7 @@ fn serve(status: u16, mut answer: impl FnMut(&str) -> Value + Send + 'static) ->
 #[test]
 fn a_request_is_sent_as_the_schema_says_and_other_bytes_as_they_are() {
     let sent = |types: &str, text| {
-        let (first, second) = payloads(&Schema::of(&format!("({types}) -> ()")), text, false)?;
+        let (first, second) = payloads(&Schema::of(&format!("({types}) -> ()")), text, false).map_err(|error| error.to_string())?;
         Ok::<_, String>([first].into_iter().chain(second).map(hex::encode).collect::<Vec<_>>())
     };
     let twelve = format!("{:064x}", 12);
@@ -83,7 +83,7 @@ fn a_raw_payload_is_sent_once_with_the_bytes_of_release_0_1() {
         assert_eq!(second, None, "{text}");
     }
     for text in ["0xc", "0xzz"] {
-        let why = sent(text).unwrap_err();
+        let why = sent(text).unwrap_err().to_string();
         assert!(why.contains("write two digits from 0 to f for each byte"), "{why}");
     }
 }
