@@ -155,15 +155,15 @@ impl LeadershipWatcher {
         }
     }
 
-    /// Returns once no quorum has acknowledged this leader for `patience`, counted from `since` (monotonic) at the earliest.
-    async fn until_silent(&self, since: Duration, patience: Duration) {
+    /// Returns once no quorum has acknowledged this leader for `timeout`, counted from `since` (monotonic) at the earliest.
+    async fn until_silent(&self, since: Duration, timeout: Duration) {
         loop {
             let waited = self.env.clock.monotonic().saturating_sub(since);
             let silence = quorum_silence(&self.raft.metrics().borrow_watched()).unwrap_or(waited).min(waited);
-            if silence >= patience {
+            if silence >= timeout {
                 return;
             }
-            self.env.clock.sleep(patience - silence).await;
+            self.env.clock.sleep(timeout - silence).await;
         }
     }
 

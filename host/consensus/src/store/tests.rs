@@ -404,7 +404,7 @@ async fn a_group_continues_without_disk_space_for_a_snapshot_and_takes_one_later
     assert_eq!(group.health().purged, None, "the log must stay");
     machine.disk.set_fault(None);
     while group.health().purged.is_none() {
-        group.propose(Bytes::from_static(b"there is room")).await.unwrap();
+        group.propose(Bytes::from_static(b"there is disk space")).await.unwrap();
     }
     assert!(!machine.disk.list(Path::new("/raft/snapshots")).unwrap().is_empty());
 }

@@ -41,9 +41,9 @@ pub(crate) async fn run(health: Arc<Health>, funds: Arc<Funds>) {
             health.clocks.record_block(&head, ctx.env.clock.as_ref());
         }
         health.compare_clocks().await;
-        let obstacle = judge.own_issue(&health, &funds).await;
-        health.own.lock().obstacle = obstacle;
-        report(ctx, ctx.identity.node, obstacle).await;
+        let issue = judge.own_issue(&health, &funds).await;
+        health.own.lock().issue = issue;
+        report(ctx, ctx.identity.node, issue).await;
         judge_others(&health).await;
         tokio::select! {
             () = ctx.env.clock.sleep(CHECK_INTERVAL) => {}
@@ -128,10 +128,9 @@ async fn judge_others(health: &Health) {
     suspects.extend(health.own.lock().unreachable(now));
     let suspended = health.accusations.lock().suspended();
     // Older ledger versions have no more accurate variant.
-    let obstacle =
-        if ctx.ledger.read(State::version) >= 4 { HealthIssue::Obstructive } else { HealthIssue::Unreachable };
+    let issue = if ctx.ledger.read(State::version) >= 4 { HealthIssue::Obstructive } else { HealthIssue::Unreachable };
     for node in suspended.iter().filter(|_| is_voter) {
-        report(ctx, *node, Some(obstacle)).await;
+        report(ctx, *node, Some(issue)).await;
     }
     for node in suspects.difference(&suspended).copied() {
         let reached = ctx.group.ask(node, requests::HEAD, bytes::Bytes::new(), REPLY_TIMEOUT).await.is_ok();
@@ -145,22 +144,22 @@ async fn judge_others(health: &Health) {
 }
 
 /// Records this node's report about a member, unless the ledger already has it.
-async fn report(ctx: &AvsContext, node: NodeId, obstacle: Option<HealthIssue>) {
+async fn report(ctx: &AvsContext, node: NodeId, issue: Option<HealthIssue>) {
     let own = ctx.identity.node;
     let known = ctx.ledger.read(|state| Some(state.members.get(&node)?.obstacles.get(&own).copied()));
-    if known.is_none_or(|known| known == obstacle) {
+    if known.is_none_or(|known| known == issue) {
         return;
     }
-    let proposed = ctx.ledger.propose(&Command::Fitness { node, obstacle }).await;
-    trace_report(node, obstacle, proposed.map(drop));
+    let proposed = ctx.ledger.propose(&Command::Fitness { node, obstacle: issue }).await;
+    trace_report(node, issue, proposed.map(drop));
 }
 
 /// Tells the operator about a report only once it is committed. Until then it has no effect, and is retried.
-fn trace_report(node: NodeId, obstacle: Option<HealthIssue>, proposed: Result<(), CommandError>) {
-    match (proposed, obstacle) {
-        (Ok(()), Some(obstacle)) => tracing::warn!("node {node} can neither lead nor aggregate: {obstacle}"),
+fn trace_report(node: NodeId, issue: Option<HealthIssue>, proposed: Result<(), CommandError>) {
+    match (proposed, issue) {
+        (Ok(()), Some(issue)) => tracing::warn!("node {node} can neither lead nor aggregate: {issue}"),
         (Ok(()), None) => tracing::info!("node {node} can lead and aggregate again"),
-        (Err(error), _) => tracing::debug!(?obstacle, "the health of node {node} is not logged yet: {error}"),
+        (Err(error), _) => tracing::debug!(?issue, "the health of node {node} is not logged yet: {error}"),
     }
 }
 
@@ -202,8 +201,8 @@ mod tests {
         let levels = |proposed: Result<(), CommandError>| {
             let seen = Arc::new(Mutex::new(Vec::new()));
             tracing::subscriber::with_default(Levels(Arc::clone(&seen)), || {
-                for obstacle in [Some(HealthIssue::Stopping), None] {
-                    trace_report(NodeId(1), obstacle, proposed.clone());
+                for issue in [Some(HealthIssue::Stopping), None] {
+                    trace_report(NodeId(1), issue, proposed.clone());
                 }
             });
             seen.lock().clone()

@@ -121,7 +121,7 @@ impl Health {
 
     /// Whether this node knows of no reason why it could not lead.
     pub fn is_healthy(&self) -> bool {
-        self.own.lock().obstacle.is_none()
+        self.own.lock().issue.is_none()
     }
 
     pub fn accuses(&self, node: NodeId) -> bool {
@@ -200,9 +200,9 @@ impl Health {
         }
         problems.extend(self.outbound_only_error.lock().clone());
         let complaint = self.clocks.complaint(ctx.env.clock.as_ref());
-        let obstacle = self.own.lock().obstacle;
-        let is_named = |obstacle: &HealthIssue| *obstacle == HealthIssue::ChainBehind && complaint.is_some();
-        problems.extend(obstacle.filter(|obstacle| !is_named(obstacle)).map(|obstacle| obstacle.to_string()));
+        let issue = self.own.lock().issue;
+        let is_named = |issue: &HealthIssue| *issue == HealthIssue::ChainBehind && complaint.is_some();
+        problems.extend(issue.filter(|issue| !is_named(issue)).map(|issue| issue.to_string()));
         problems.extend(complaint);
         // Some chains produce blocks only on demand, so an old head is a fault only if others have newer blocks.
         let head = ctx.chain.heads().borrow().block.number;

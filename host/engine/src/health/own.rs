@@ -24,7 +24,7 @@ pub(crate) struct OwnHealth {
     /// Whether the operator is stopping the AVS on this node.
     pub is_stopping: bool,
     /// Why this node can neither lead nor aggregate, as it last reported.
-    pub obstacle: Option<HealthIssue>,
+    pub issue: Option<HealthIssue>,
     /// Whether a request of this node or of another member did not reach the leader.
     pub leader_is_suspect: bool,
     /// The remote signers, each with its current error, if any.
@@ -56,7 +56,7 @@ impl OwnHealth {
             ),
             (self.read_failure.is_some(), HealthIssue::ChainSilent),
         ];
-        issues.into_iter().find_map(|(holds, obstacle)| holds.then_some(obstacle))
+        issues.into_iter().find_map(|(holds, issue)| holds.then_some(issue))
     }
 
     /// Records the outcome of a chain read. Returns whether it caused a new health issue.

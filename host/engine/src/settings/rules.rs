@@ -212,7 +212,7 @@ mod tests {
     fn verdict(sim: &Sim, revision: u64, change: impl FnOnce(&mut Settings)) -> &'static str {
         let mut settings = sim.state().settings.clone().unwrap();
         change(&mut settings);
-        Proposal::new(revision, settings).check(sim.state()).map_or_else(|error| error.code(), |_| "good")
+        Proposal::new(revision, settings).check(sim.state()).map_or_else(|error| error.code(), |_| "valid")
     }
 
     #[test]
@@ -226,7 +226,7 @@ mod tests {
                 let quorums = Quorums { numbers: vec![quorum], thresholds: vec![threshold] };
                 verdict(&sim, 1, |settings| (settings.quorums, settings.window_ms) = (quorums, 1))
             };
-            assert_eq!([least - 1, least, 100].map(to), ["threshold-too-low", "good", "good"], "from {before}");
+            assert_eq!([least - 1, least, 100].map(to), ["threshold-too-low", "valid", "valid"], "from {before}");
         }
     }
 
@@ -243,7 +243,7 @@ mod tests {
     fn a_proposal_is_for_the_next_revision_and_changes_only_what_operators_are_shown() {
         let sim = Sim::with(|_| {});
         let revisions = [0, 1, 2].map(|revision| verdict(&sim, revision, |settings| settings.window_ms = 1));
-        assert_eq!(revisions, ["outdated-proposal", "good", "outdated-proposal"]);
+        assert_eq!(revisions, ["outdated-proposal", "valid", "outdated-proposal"]);
         type Change = fn(&mut Settings);
         let cases: [(Change, &str); 11] = [
             (|_| {}, "settings-unchanged"),
@@ -254,7 +254,7 @@ mod tests {
             (|settings| settings.max_request_bytes = 0, "fixed-setting"),
             (|settings| settings.max_response_bytes = 0, "fixed-setting"),
             (|settings| settings.retention = 0, "invalid-settings"),
-            (|settings| settings.ledger_version += 1, "good"),
+            (|settings| settings.ledger_version += 1, "valid"),
             (|settings| settings.ledger_version += 2, "invalid-settings"),
             (|settings| (settings.ledger_version, settings.window_ms) = (3, 1), "invalid-settings"),
         ];

@@ -75,8 +75,8 @@ fn ready(sim: &mut Sim, digest: B256, operators: usize) {
 #[test]
 fn a_proposal_needs_a_publishers_signature_for_the_next_activation() {
     let mut sim = with_publisher();
-    let good = proposal(&sim, NEW, 3, 0);
-    let Command::ProposeBundle(bundle) = &good else { unreachable!() };
+    let valid = proposal(&sim, NEW, 3, 0);
+    let Command::ProposeBundle(bundle) = &valid else { unreachable!() };
     let with = |change: fn(&mut ProposeBundle)| {
         let mut bundle = bundle.clone();
         change(&mut bundle);
@@ -115,8 +115,8 @@ fn a_proposal_needs_a_publishers_signature_for_the_next_activation() {
     }
     assert!(sim.state().proposals.is_empty());
     // Every member may log the proposal, even if it was logged before.
-    must(&mut sim, 1, &good);
-    must(&mut sim, 2, &good);
+    must(&mut sim, 1, &valid);
+    must(&mut sim, 2, &valid);
     assert_eq!(sim.state().proposals.len(), 1);
     let other = with_shadow(&sim, SHADOW);
     assert_eq!(outcome(&sim.log_as(1, &other)), "invalid-bundle", "it is proposed already, without a shadow test");

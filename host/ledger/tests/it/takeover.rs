@@ -17,8 +17,8 @@ fn number() -> impl Strategy<Value = u64> {
 
 #[derive(Clone, Debug)]
 enum Attack {
-    Create { kind: u8, index: u64, place: u64, block: u64, submits: bool },
-    Plan { kind: u8, place: u64, nonce: u64 },
+    Create { kind: u8, index: u64, position: u64, block: u64, submits: bool },
+    Plan { kind: u8, position: u64, nonce: u64 },
     Certify { index: u64 },
     Close { index: u64, outcome: u8, block: u64 },
     Assign { index: u64, node: u64 },
@@ -34,8 +34,8 @@ enum Attack {
 fn attack() -> impl Strategy<Value = Attack> {
     prop_oneof![
         6 => (0..3_u8, number(), number(), number(), any::<bool>())
-            .prop_map(|(kind, index, place, block, submits)| Attack::Create { kind, index, place, block, submits }),
-        3 => (0..3_u8, number(), number()).prop_map(|(kind, place, nonce)| Attack::Plan { kind, place, nonce }),
+            .prop_map(|(kind, index, position, block, submits)| Attack::Create { kind, index, position, block, submits }),
+        3 => (0..3_u8, number(), number()).prop_map(|(kind, position, nonce)| Attack::Plan { kind, position, nonce }),
         2 => number().prop_map(|index| Attack::Certify { index }),
         4 => (number(), 0..4_u8, number()).prop_map(|(index, outcome, block)| Attack::Close { index, outcome, block }),
         1 => (number(), 0..9_u64).prop_map(|(index, node)| Attack::Assign { index, node }),
@@ -49,16 +49,16 @@ fn attack() -> impl Strategy<Value = Attack> {
     ]
 }
 
-fn trigger(kind: u8, place: u64) -> TriggerId {
+fn trigger(kind: u8, position: u64) -> TriggerId {
     match kind {
-        0 => TriggerId::Timer { name: "hourly".into(), start: place },
+        0 => TriggerId::Timer { name: "hourly".into(), start: position },
         1 => TriggerId::Event {
             chain_id: service().chain_id,
-            block_hash: B256::left_padding_from(&place.to_be_bytes()),
+            block_hash: B256::left_padding_from(&position.to_be_bytes()),
             tx: B256::ZERO,
             log_index: 0,
         },
-        _ => TriggerId::Request { key: place.to_string() },
+        _ => TriggerId::Request { key: position.to_string() },
     }
 }
 
@@ -73,14 +73,18 @@ fn command(sim: &Sim, attack: Attack) -> Command {
         tasks.get((index % 7) as usize).copied().unwrap_or(index as u32)
     };
     match attack {
-        Attack::Create { kind, index, place, block: number, submits } => {
+        Attack::Create { kind, index, position, block: number, submits } => {
             let mut spec = sim.spec(index as u32);
             spec.reference_block = block(number);
             spec.set_digest = sim.state().latest_set.unwrap();
-            Command::CreateTask(Box::new(CreateTask { trigger: trigger(kind, place), spec, submits }))
+            Command::CreateTask(Box::new(CreateTask { trigger: trigger(kind, position), spec, submits }))
         }
-        Attack::Plan { kind, place, nonce } => Command::PlanTask(Box::new(PlanTask {
-            cause: Cause { id: trigger(kind, place), trigger: Trigger::Request(Bytes::new()), block: block(place) },
+        Attack::Plan { kind, position, nonce } => Command::PlanTask(Box::new(PlanTask {
+            cause: Cause {
+                id: trigger(kind, position),
+                trigger: Trigger::Request(Bytes::new()),
+                block: block(position),
+            },
             sender: Address::ZERO,
             nonce,
             tx: B256::left_padding_from(&nonce.to_be_bytes()),
@@ -152,9 +156,9 @@ fn finish_a_task(sim: &mut Sim) -> Result<(), TestCaseError> {
     let reply = sim.log_as(leader, &set);
     prop_assert!(matches!(outcome(&reply), "accepted" | "no-op"), "{:?}", reply);
     // A timer and an event of today, and a request.
-    for (kind, place) in [(0, 1_800_000_000_000), (1, 123_456), (2, 777)] {
+    for (kind, position) in [(0, 1_800_000_000_000), (1, 123_456), (2, 777)] {
         let index = if kind == 1 { 100 } else { sim.state().free_index(0) };
-        let create = CreateTask { trigger: trigger(kind, place), spec: sim.spec(index), submits: false };
+        let create = CreateTask { trigger: trigger(kind, position), spec: sim.spec(index), submits: false };
         let leader = sim.leader_operator();
         accept(sim, leader, &Command::CreateTask(Box::new(create)))?;
         let aggregator = sim.state().tasks[&index].aggregator;

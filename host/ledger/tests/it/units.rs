@@ -36,8 +36,8 @@ proptest! {
 
 #[test]
 fn settings_out_of_range_are_refused() {
-    let good = Settings::new(alloy_primitives::Address::ZERO);
-    assert_eq!(good.problem(), None);
+    let valid = Settings::new(alloy_primitives::Address::ZERO);
+    assert_eq!(valid.problem(), None);
     type Change = fn(&mut Settings);
     let changes: [Change; 16] = [
         |settings| settings.ledger_version = 1,
@@ -61,7 +61,7 @@ fn settings_out_of_range_are_refused() {
         |settings| settings.trial.disagreements = 0,
     ];
     for (index, change) in changes.iter().enumerate() {
-        let mut settings = good.clone();
+        let mut settings = valid.clone();
         change(&mut settings);
         assert!(settings.problem().is_some(), "change {index}");
     }

@@ -147,9 +147,9 @@ fn a_frame_that_is_not_whole_is_refused() {
 
 #[test]
 fn an_envelope_is_bound_to_every_field_and_to_its_sender() {
-    let good = envelope();
-    assert!(good.is_signed_by(&key().public()));
-    assert!(!good.is_signed_by(&NodeKey::from_seed(&[8; 32]).public()));
+    let valid = envelope();
+    assert!(valid.is_signed_by(&key().public()));
+    assert!(!valid.is_signed_by(&NodeKey::from_seed(&[8; 32]).public()));
     type Change = fn(&mut ResponseEnvelope);
     let changes: [Change; 9] = [
         |e| e.cluster_id = ClusterId(B256::repeat_byte(2)),
@@ -163,12 +163,12 @@ fn an_envelope_is_bound_to_every_field_and_to_its_sender() {
         |e| e.extension = Bytes::from_static(b"x"),
     ];
     for change in changes {
-        let mut changed = good.clone();
+        let mut changed = valid.clone();
         change(&mut changed);
         assert!(!changed.is_signed_by(&key().public()));
     }
-    let json = serde_json::to_string(&good).unwrap();
-    assert_eq!(serde_json::from_str::<ResponseEnvelope>(&json).unwrap(), good);
+    let json = serde_json::to_string(&valid).unwrap();
+    assert_eq!(serde_json::from_str::<ResponseEnvelope>(&json).unwrap(), valid);
 }
 
 #[test]
@@ -182,17 +182,17 @@ fn a_join_is_authentic_only_under_its_operators_signature() {
         bytes.push(27 + recovery.to_byte());
         Bytes::from(bytes)
     };
-    let good = SignedJoin { join: join(), signature: sign(&join()) };
-    assert!(good.is_authentic());
-    let mut other = good.clone();
+    let valid = SignedJoin { join: join(), signature: sign(&join()) };
+    assert!(valid.is_authentic());
+    let mut other = valid.clone();
     other.join.raft_url.push('9');
     assert!(!other.is_authentic());
-    let mut other = good.clone();
+    let mut other = valid.clone();
     other.join.operator = Address::repeat_byte(1);
     assert!(!other.is_authentic());
     assert!(!SignedJoin { join: join(), signature: Bytes::from_static(b"short") }.is_authentic());
     // The same signature with s negated recovers to the same account, but is a second encoding of it.
-    let signature = alloy_primitives::Signature::from_raw(&good.signature).unwrap();
+    let signature = alloy_primitives::Signature::from_raw(&valid.signature).unwrap();
     let order = U256::from_be_bytes(hex!("fffffffffffffffffffffffffffffffebaaedce6af48a03bbfd25e8cd0364141"));
     let malleated = alloy_primitives::Signature::new(signature.r(), order - signature.s(), !signature.v());
     assert_eq!(malleated.recover_address_from_prehash(&join().signing_hash()).unwrap(), join().operator);
@@ -208,8 +208,8 @@ fn a_node_key_never_prints_its_secret() {
 
 #[test]
 fn ids_are_checked() {
-    for good in ["a", "price-oracle", "a1-"] {
-        good.parse::<AvsId>().unwrap();
+    for valid in ["a", "price-oracle", "a1-"] {
+        valid.parse::<AvsId>().unwrap();
     }
     for bad in ["", "1a", "A", "a/b", "a b", &"a".repeat(65)] {
         assert!(bad.parse::<AvsId>().is_err(), "{bad:?}");
