@@ -324,7 +324,7 @@ impl Endpoint {
         let request = AppendEntriesRequest::<Types> {
             vote: call.vote.into(),
             prev_log_id: call.prev.map(Into::into),
-            entries: entries.map_err(|error| malformed(&error.0))?,
+            entries: entries.map_err(|error| malformed(&error.to_string()))?,
             leader_commit: commit.map(Into::into),
         };
         let reply = match self.raft.append_entries(request).await.map_err(stopped)? {
@@ -372,7 +372,7 @@ impl Endpoint {
         }
         let Some(snapshot) = self.assemble(from, chunk)? else { return Ok(CallReply::More) };
         let members = membership.clone();
-        let last_membership = membership.try_into().map_err(|error: Invalid| malformed(&error.0))?;
+        let last_membership = membership.try_into().map_err(|error: Invalid| malformed(&error.to_string()))?;
         self.log.check_snapshot(&self.elections, from, last, &members, snapshot.clone()).await?;
         let meta = SnapshotMeta { last_log_id: last.map(Into::into), last_membership };
         let response =

@@ -47,7 +47,7 @@ pub use endpoint::AskHandler;
 pub use error::HandOverError;
 pub use error::{AskError, Error, MembershipError, ProposeError, TransferError};
 pub use group::{Applied, Group, GroupOptions, Health, Leadership, PeerHealth, Role, Timing};
-pub use machine::{CommittedEntry, EntryPayload, StateMachine};
+pub use machine::{CommittedEntry, EntryPayload, MachineError, StateMachine};
 pub use peers::{Peer, PeerBook};
 pub use store::{MAX_SNAPSHOT_BYTES, Store};
 pub use transport::rpc::Refusal;

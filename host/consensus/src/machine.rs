@@ -11,6 +11,9 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::peers::Peer;
 
+/// A state machine's own error, boxed. The group only reports it, and never inspects its type.
+pub type MachineError = Box<dyn std::error::Error + Send + Sync>;
+
 /// The state that a group replicates. The group calls it on one thread, which runs nothing else.
 ///
 /// Implementations must be deterministic: two machines that applied the same entries return the same replies and the same snapshot.
@@ -18,7 +21,7 @@ use crate::peers::Peer;
 pub trait StateMachine: Send + 'static {
     /// Rejects a command that is invalid in every state, such as one that cannot be decoded. The leader does not log such a command. A
     /// faulty leader still can, so `apply` must refuse it too.
-    fn check(command: &[u8]) -> Result<(), String>
+    fn check(command: &[u8]) -> Result<(), MachineError>
     where
         Self: Sized;
 
@@ -29,7 +32,7 @@ pub trait StateMachine: Send + 'static {
     fn snapshot(&self) -> Vec<u8>;
 
     /// Replaces the whole state with the one in a snapshot. After an error, the group stops on this node.
-    fn restore(&mut self, bytes: &[u8]) -> Result<(), String>;
+    fn restore(&mut self, bytes: &[u8]) -> Result<(), MachineError>;
 
     /// Returns the index of the last applied entry, if the state tracks it. The group uses it to refuse a snapshot with missing entries.
     fn applied(&self) -> Option<u64> {
@@ -43,7 +46,7 @@ pub trait StateMachine: Send + 'static {
     fn approved_digest(&self) -> B256;
 
     /// Returns that digest for the state in a snapshot. Fails if the snapshot is invalid.
-    fn approved_digest_in(snapshot: &[u8]) -> Result<B256, String>
+    fn approved_digest_in(snapshot: &[u8]) -> Result<B256, MachineError>
     where
         Self: Sized;
 }
@@ -76,6 +79,13 @@ type Job = Box<dyn FnOnce(&mut dyn StateMachine) + Send>;
 /// A handle to the state machine's thread. The thread ends when all handles are dropped.
 #[derive(Clone)]
 pub(crate) struct Machine(mpsc::Sender<Job>);
+
+/// A snapshot that ends before the log position it claims. A node of release 0.1 could write one after it had halted.
+#[derive(Debug, thiserror::Error)]
+#[error("it lacks entries from {first} on; run `eigenshift avs remove NAME --force`, then `eigenshift avs add NAME`")]
+struct MissingEntries {
+    first: u64,
+}
 
 fn ended<E>(_: E) -> io::Error {
     io::Error::other("the state machine's thread ended: it panicked, or the group is stopping")
@@ -133,14 +143,10 @@ impl Machine {
 
     /// Restores a snapshot that covers the log up to index `last`.
     pub(crate) async fn restore(&self, bytes: Bytes, last: Option<u64>) -> io::Result<()> {
-        let restore = move |machine: &mut dyn StateMachine| {
+        let restore = move |machine: &mut dyn StateMachine| -> Result<(), MachineError> {
             machine.restore(&bytes)?;
             match machine.applied() {
-                // A node of release 0.1 could write such a snapshot after it had halted.
-                applied @ Some(_) if applied < last => Err(format!(
-                    "it lacks entries from {} on; run `eigenshift avs remove NAME --force`, then `eigenshift avs add NAME`",
-                    applied.unwrap_or_default() + 1
-                )),
+                Some(applied) if Some(applied) < last => Err(MissingEntries { first: applied + 1 }.into()),
                 _ => Ok(()),
             }
         };
@@ -159,7 +165,7 @@ mod tests {
     struct Counter(u64);
 
     impl StateMachine for Counter {
-        fn check(_: &[u8]) -> Result<(), String> {
+        fn check(_: &[u8]) -> Result<(), MachineError> {
             Ok(())
         }
 
@@ -171,7 +177,7 @@ mod tests {
             self.0.to_be_bytes().to_vec()
         }
 
-        fn restore(&mut self, bytes: &[u8]) -> Result<(), String> {
+        fn restore(&mut self, bytes: &[u8]) -> Result<(), MachineError> {
             self.0 = u64::from_be_bytes(bytes.try_into().unwrap());
             Ok(())
         }
@@ -188,7 +194,7 @@ mod tests {
             B256::ZERO
         }
 
-        fn approved_digest_in(_: &[u8]) -> Result<B256, String> {
+        fn approved_digest_in(_: &[u8]) -> Result<B256, MachineError> {
             Ok(B256::ZERO)
         }
     }

@@ -17,8 +17,12 @@ pub(crate) const DISK_VERSION: u8 = 1;
 
 /// The record decodes, but its content is not valid. No version of this software writes such a record.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("{0}")]
-pub(crate) struct Invalid(pub(crate) String);
+pub(crate) enum Invalid {
+    #[error("a member's URL is too long")]
+    UrlTooLong,
+    #[error("the membership is not valid: {0}")]
+    Membership(#[from] openraft::errors::MembershipError<u64>),
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct LogIdRecord {
@@ -97,10 +101,9 @@ impl TryFrom<MembershipRecord> for Membership {
 
     fn try_from(record: MembershipRecord) -> Result<Self, Invalid> {
         if record.nodes.values().any(|member| member.url.len() > MAX_URL_BYTES) {
-            return Err(Invalid("a member's URL is too long".into()));
+            return Err(Invalid::UrlTooLong);
         }
-        Self::new(record.configs, record.nodes)
-            .map_err(|error| Invalid(format!("the membership is not valid: {error}")))
+        Self::new(record.configs, record.nodes).map_err(Invalid::Membership)
     }
 }
 

@@ -15,7 +15,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
 
 use super::ElectionCheck;
-use crate::machine::Machine;
+use crate::machine::{Machine, MachineError};
 use crate::raft::{LogId, Member, Raft, Types};
 use crate::record::{LogIdRecord, MembershipRecord, StoredMembershipRecord};
 use crate::transport::Lane;
@@ -32,11 +32,26 @@ pub(crate) struct LogCheck {
     pub(super) applied: watch::Receiver<Option<u64>>,
     pub(super) env: Env,
     /// [`StateMachine::approved_digest_in`](crate::StateMachine::approved_digest_in) of the group's state machine.
-    pub(super) approved_digest_in: fn(&[u8]) -> Result<B256, String>,
+    pub(super) approved_digest_in: fn(&[u8]) -> Result<B256, MachineError>,
 }
 
 fn stopped(error: impl std::fmt::Display) -> Refusal {
     Refusal::new(code::STOPPED, error.to_string())
+}
+
+/// Why a leader may not make a membership change on its own.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum UnapprovedChange {
+    #[error("it skips joint consensus with the old voters")]
+    SkipsJointConsensus,
+    #[error("nobody approved node {0} with this address and key")]
+    Addition(u64),
+    #[error("nobody approved the removal of node {0}")]
+    Removal(u64),
+    #[error("node {0} is outbound-only, and would get a vote")]
+    OutboundOnlyVoter(u64),
+    #[error("node {0} is alive, and would lose its vote")]
+    DemotesLiveVoter(u64),
 }
 
 /// Fails if the change from `before` to `next` contains something that the members have not approved. Otherwise returns the demoted voters
@@ -45,23 +60,23 @@ fn demoted_voters(
     before: &MembershipRecord,
     next: &MembershipRecord,
     approved: &BTreeMap<u64, Member>,
-) -> Result<BTreeSet<u64>, String> {
+) -> Result<BTreeSet<u64>, UnapprovedChange> {
     let (Some(voters), Some(later)) = (before.configs.last(), next.configs.last()) else { return Ok(BTreeSet::new()) };
     // The first step of a change has the old and the new voters, the second one only the new ones.
     if next.configs.first() != Some(voters) {
-        return Err("it skips joint consensus with the old voters".to_owned());
+        return Err(UnapprovedChange::SkipsJointConsensus);
     }
     let is_new = |(node, member): &(&u64, &Member)| before.nodes.get(node) != Some(member);
     if let Some((node, _)) = next.nodes.iter().filter(is_new).find(|(node, member)| approved.get(node) != Some(member))
     {
-        return Err(format!("nobody approved node {node} with this address and key"));
+        return Err(UnapprovedChange::Addition(*node));
     }
     if let Some(node) = before.nodes.keys().find(|node| !next.nodes.contains_key(node) && approved.contains_key(node)) {
-        return Err(format!("nobody approved the removal of node {node}"));
+        return Err(UnapprovedChange::Removal(*node));
     }
     let is_outbound_only = |node: u64| next.nodes.get(&node).is_some_and(Member::is_outbound_only);
     if let Some(node) = later.difference(voters).copied().find(|node| is_outbound_only(*node)) {
-        return Err(format!("node {node} is outbound-only, and would get a vote"));
+        return Err(UnapprovedChange::OutboundOnlyVoter(node));
     }
     Ok(voters
         .difference(later)
@@ -139,7 +154,7 @@ impl LogCheck {
         let approved = approved.into_iter().map(|peer| (peer.node.0, Member::from(peer))).collect();
         let problem = match demoted_voters(&before.membership, next, &approved) {
             Ok(lost) => match self.find_alive(elections, &lost, next).await {
-                Some(node) => format!("node {node} is alive, and would lose its vote"),
+                Some(node) => UnapprovedChange::DemotesLiveVoter(node),
                 None => return Ok(()),
             },
             Err(problem) => problem,
@@ -177,7 +192,7 @@ impl LogCheck {
         self.check_committed(last.into_iter()).await?;
         let digest_in = self.approved_digest_in;
         let claimed = self.machine.compute(move || digest_in(&snapshot)).await.map_err(stopped)?;
-        let claimed = claimed.map_err(|why| Refusal::new(code::MALFORMED, why))?;
+        let claimed = claimed.map_err(|error| Refusal::new(code::MALFORMED, error.to_string()))?;
         let is_same = |reply| match reply {
             CallReply::Approved { applied: Some(applied), digest, members } => {
                 let is_caught_up = last.is_none_or(|last| applied >= last.index);

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 
 use super::Applied;
 use crate::error::ProposeError;
+use crate::machine::MachineError;
 use crate::raft::{Command, Raft};
 
 #[derive(Clone)]
@@ -20,7 +21,7 @@ pub(crate) struct Proposer {
     /// True during a leadership transfer. Proposals wait meanwhile, so that the target can catch up.
     pub(super) paused: watch::Receiver<bool>,
     /// [`StateMachine::check`](crate::StateMachine::check) of the group's state machine.
-    pub(super) check: fn(&[u8]) -> Result<(), String>,
+    pub(super) check: fn(&[u8]) -> Result<(), MachineError>,
 }
 
 impl Proposer {
@@ -28,7 +29,7 @@ impl Proposer {
         if command.len() > crate::MAX_COMMAND_BYTES {
             return Err(ProposeError::TooLarge { bytes: command.len() });
         }
-        (self.check)(&command).map_err(|why| ProposeError::Invalid { why })?;
+        (self.check)(&command).map_err(|error| ProposeError::Invalid { why: error.to_string() })?;
         let mut paused = self.paused.clone();
         match self.env.timeout(self.timeout, paused.wait_for(|paused| !*paused)).await {
             None => return Err(ProposeError::NotLeader { leader: None }),

@@ -20,7 +20,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::{Group, GroupOptions, Leadership, Timing};
-use crate::machine::{CommittedEntry, StateMachine};
+use crate::machine::{CommittedEntry, MachineError, StateMachine};
 use crate::network::Network;
 use crate::peers::{Peer, PeerBook};
 use crate::raft::Member;
@@ -49,7 +49,7 @@ struct Approved {
 pub(crate) struct Told(Arc<Mutex<Approved>>);
 
 impl StateMachine for Told {
-    fn check(_: &[u8]) -> Result<(), String> {
+    fn check(_: &[u8]) -> Result<(), MachineError> {
         Ok(())
     }
 
@@ -61,7 +61,7 @@ impl StateMachine for Told {
         self.0.lock().digest.to_vec()
     }
 
-    fn restore(&mut self, _bytes: &[u8]) -> Result<(), String> {
+    fn restore(&mut self, _bytes: &[u8]) -> Result<(), MachineError> {
         Ok(())
     }
 
@@ -73,8 +73,8 @@ impl StateMachine for Told {
         self.0.lock().digest
     }
 
-    fn approved_digest_in(snapshot: &[u8]) -> Result<B256, String> {
-        B256::try_from(snapshot).map_err(|error| error.to_string())
+    fn approved_digest_in(snapshot: &[u8]) -> Result<B256, MachineError> {
+        Ok(B256::try_from(snapshot)?)
     }
 }
 

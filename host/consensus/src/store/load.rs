@@ -1,7 +1,8 @@
 //! Reads and validates a group's records at startup.
 
 use eigenshift_env::database::Journaled;
-use eigenshift_types::{AvsId, ClusterId, Epoch, NodeId, frame};
+use eigenshift_types::frame::{self, FrameError};
+use eigenshift_types::{AvsId, ClusterId, Epoch, NodeId};
 use openraft::entry::RaftEntry;
 use redb::{ReadableTable, TableError};
 use serde::de::DeserializeOwned;
@@ -11,7 +12,7 @@ use super::log::LogView;
 use super::{LOG, META, key};
 use crate::error::Error;
 use crate::raft::{LogEntry, LogId};
-use crate::record::{DISK_VERSION, EntryRecord, LogIdRecord, VoteRecord};
+use crate::record::{DISK_VERSION, EntryRecord, Invalid, LogIdRecord, VoteRecord};
 
 /// The largest record in the database: an entry with the largest command, or with a membership.
 pub(super) const MAX_RECORD_BYTES: usize = crate::MAX_COMMAND_BYTES + (64 << 10);
@@ -30,13 +31,24 @@ impl std::fmt::Display for Identity {
     }
 }
 
-pub(super) fn decode_entry(bytes: &[u8], index: u64) -> Result<LogEntry, String> {
+/// Why a stored log entry cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CorruptEntry {
+    #[error("entry {index}: {source}")]
+    Frame { index: u64, source: FrameError },
+    #[error("entry {index} contains the index {found}")]
+    WrongIndex { index: u64, found: u64 },
+    #[error("entry {index}: {source}")]
+    Content { index: u64, source: Invalid },
+}
+
+pub(super) fn decode_entry(bytes: &[u8], index: u64) -> Result<LogEntry, CorruptEntry> {
     let record: EntryRecord =
-        frame::decode(DISK_VERSION, bytes, MAX_RECORD_BYTES).map_err(|error| format!("entry {index}: {error}"))?;
+        frame::decode(DISK_VERSION, bytes, MAX_RECORD_BYTES).map_err(|source| CorruptEntry::Frame { index, source })?;
     if record.id.index != index {
-        return Err(format!("entry {index} contains the index {}", record.id.index));
+        return Err(CorruptEntry::WrongIndex { index, found: record.id.index });
     }
-    record.into_entry().map_err(|error| format!("entry {index}: {error}"))
+    record.into_entry().map_err(|source| CorruptEntry::Content { index, source })
 }
 
 /// Reads a group's records. Checks every entry, so that the host learns about a corrupt log at the start.
@@ -62,7 +74,7 @@ pub(super) fn load(db: &Journaled, group: &AvsId) -> Result<(Option<Identity>, L
         if index != expected {
             return Err(corrupt(format!("entry {expected} is missing, the next one is {index}")));
         }
-        last = Some(decode_entry(value.value(), index).map_err(corrupt)?.log_id());
+        last = Some(decode_entry(value.value(), index).map_err(|error| corrupt(error.to_string()))?.log_id());
     }
     Ok((identity, LogView { vote, committed, purged, former, first: first.unwrap_or(0), last, ..LogView::default() }))
 }

@@ -235,7 +235,7 @@ fn read_older(
             return Ok((entries, total));
         }
         total += bytes.len();
-        entries.push(load::decode_entry(bytes, index).map_err(corrupt)?);
+        entries.push(load::decode_entry(bytes, index).map_err(|error| corrupt(error.to_string()))?);
         expected = index.saturating_add(1);
     }
     if expected != range.end {

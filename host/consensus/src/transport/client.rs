@@ -20,6 +20,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio_rustls::TlsConnector;
 
+use super::error::ConnectionError;
 use super::reverse::Reversed;
 use super::rpc::{CallReply, CallResult, HEARTBEATS_PATH, MAX_BODY_BYTES, PATH, Refusal, Request, WIRE_VERSION};
 use super::tls::{self, Credentials};
@@ -68,7 +69,7 @@ pub(crate) enum CallError {
 
 pub(super) type Sender = SendRequest<Full<Bytes>>;
 /// A connection that is being opened, or is open. Several callers can wait for it.
-type Connection = Shared<BoxFuture<'static, Result<Sender, String>>>;
+type Connection = Shared<BoxFuture<'static, Result<Sender, Arc<ConnectionError>>>>;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Destination {
@@ -204,7 +205,8 @@ impl Client {
         }
         // The existing connection may turn out to be closed. The second attempt opens a new one.
         for _ in 0..2 {
-            let mut sender = self.connection(to, lane).await.map_err(CallError::Unreachable)?;
+            let connected = self.connection(to, lane).await;
+            let mut sender = connected.map_err(|error| CallError::Unreachable(error.to_string()))?;
             if sender.ready().await.is_ok() {
                 return Ok(sender);
             }
@@ -254,17 +256,15 @@ impl Client {
         let credentials = self.credentials.clone();
         let task = self.env.spawn(async move {
             let connected = env.timeout(CONNECT_TIMEOUT, connect(&env, credentials.as_deref(), &to)).await;
-            connected.unwrap_or_else(|| Err(format!("no connection within {CONNECT_TIMEOUT:?}")))
+            connected.unwrap_or(Err(ConnectionError::ConnectTimeout))
         });
-        async move { task.await.unwrap_or_else(|error| Err(error.to_string())) }.boxed().shared()
+        async move { task.await.unwrap_or_else(|error| Err(ConnectionError::Task(error))).map_err(Arc::new) }
+            .boxed()
+            .shared()
     }
 }
 
-fn text(error: impl std::fmt::Display) -> String {
-    error.to_string()
-}
-
-async fn connect(env: &Env, credentials: Option<&Credentials>, to: &Member) -> Result<Sender, String> {
+async fn connect(env: &Env, credentials: Option<&Credentials>, to: &Member) -> Result<Sender, ConnectionError> {
     let stream = dial(env, credentials, to, tls::DIRECT).await?;
     let (sender, connection) = handshake(stream).await?;
     env.spawn(async move {
@@ -281,37 +281,36 @@ pub(super) async fn dial(
     credentials: Option<&Credentials>,
     to: &Member,
     protocol: &[u8],
-) -> Result<Box<dyn Stream>, String> {
-    let uri: http::Uri = to.url.parse().map_err(text)?;
-    let authority = uri.authority().ok_or("the URL names no host")?.as_str().to_owned();
+) -> Result<Box<dyn Stream>, ConnectionError> {
+    let uri: http::Uri = to.url.parse()?;
+    let authority = uri.authority().ok_or(ConnectionError::NoHost)?.as_str().to_owned();
     let stream: Box<dyn Stream> = match (credentials, uri.scheme_str()) {
         (Some(credentials), Some("https")) => {
-            let connector = TlsConnector::from(credentials.client(to.key, protocol).map_err(text)?);
-            let name = tls::server_name().map_err(text)?;
-            let plain = env.net.connect(&authority).await.map_err(text)?;
-            Box::new(connector.connect(name, plain).await.map_err(text)?)
+            let connector = TlsConnector::from(credentials.client(to.key, protocol)?);
+            let name = tls::server_name()?;
+            let plain = env.net.connect(&authority).await?;
+            Box::new(connector.connect(name, plain).await?)
         }
-        (None, Some("http")) if is_loopback(uri.host()) => env.net.connect(&authority).await.map_err(text)?,
-        (Some(_), _) => return Err(format!("{} is not https", to.url)),
-        (None, _) => return Err(format!("{}: plain text is allowed only for http:// on loopback", to.url)),
+        (None, Some("http")) if is_loopback(uri.host()) => env.net.connect(&authority).await?,
+        (Some(_), _) => return Err(ConnectionError::NotHttps(to.url.clone())),
+        (None, _) => return Err(ConnectionError::PlainText(to.url.clone())),
     };
     Ok(stream)
 }
 
 /// Drives a connection until it ends.
-type Driver = BoxFuture<'static, Result<(), String>>;
+type Driver = BoxFuture<'static, Result<(), ConnectionError>>;
 
 /// Becomes the HTTP/2 client on a stream.
-pub(super) async fn handshake(stream: Box<dyn Stream>) -> Result<(Sender, Driver), String> {
+pub(super) async fn handshake(stream: Box<dyn Stream>) -> Result<(Sender, Driver), ConnectionError> {
     let (sender, connection) = http2::Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
         .keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_TIMEOUT)
         .keep_alive_while_idle(true)
         .handshake(TokioIo::new(stream))
-        .await
-        .map_err(text)?;
-    Ok((sender, async move { connection.await.map_err(text) }.boxed()))
+        .await?;
+    Ok((sender, async move { connection.await.map_err(ConnectionError::Http) }.boxed()))
 }
 
 fn is_loopback(host: Option<&str>) -> bool {

@@ -1,6 +1,7 @@
 //! HTTP/2 over mutual TLS 1.3 between hosts. All groups of a host share one listener and its connections.
 
 mod client;
+mod error;
 mod reverse;
 pub(crate) mod rpc;
 mod server;

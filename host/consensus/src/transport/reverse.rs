@@ -16,6 +16,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tracing::Instrument;
 
 use super::client::{self, CONNECT_TIMEOUT, Sender};
+use super::error::ConnectionError;
 use super::server::{self, Server};
 use super::tls::Credentials;
 use super::{Routes, tls};
@@ -42,13 +43,13 @@ impl Reversed {
     }
 
     /// Uses a connection for calls to the owner of `key`, until it ends or a newer one replaces it.
-    pub(super) async fn keep(&self, key: NodePublicKey, stream: Box<dyn Stream>) -> Result<(), String> {
+    pub(super) async fn keep(&self, key: NodePublicKey, stream: Box<dyn Stream>) -> Result<(), ConnectionError> {
         let (sender, connection) = client::handshake(stream).await?;
         let (keep_open, replaced) = oneshot::channel();
         self.insert(key, Accepted { sender, _keep_open: keep_open });
         tokio::select! {
             biased;
-            _ = replaced => Err("a newer connection of the same host replaces it".to_owned()),
+            _ = replaced => Err(ConnectionError::Replaced),
             ended = connection => ended,
         }
     }
@@ -108,17 +109,17 @@ impl Dialer {
         }
     }
 
-    async fn serve_at(&self, member: &Member) -> Result<(), String> {
+    async fn serve_at(&self, member: &Member) -> Result<(), ConnectionError> {
         let opened = self.env.timeout(CONNECT_TIMEOUT, self.open(member)).await;
-        let stream = opened.ok_or_else(|| format!("no connection within {CONNECT_TIMEOUT:?}"))??;
+        let stream = opened.ok_or(ConnectionError::ConnectTimeout)??;
         self.server.serve_http(stream, Some(member.key), server::REVERSED).await
     }
 
-    async fn open(&self, member: &Member) -> Result<Box<dyn Stream>, String> {
+    async fn open(&self, member: &Member) -> Result<Box<dyn Stream>, ConnectionError> {
         let stream = client::dial(&self.env, Some(self.credentials.as_ref()), member, tls::REVERSED).await?;
         // An HTTP/2 server begins its pings only after the other side's preface, and would wait for that without a timeout.
         let mut stream = BufReader::new(stream);
-        stream.fill_buf().await.map_err(|error| error.to_string())?;
+        stream.fill_buf().await?;
         Ok(Box::new(stream))
     }
 }

@@ -21,6 +21,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 
+use super::error::ConnectionError;
 use super::reverse::Reversed;
 use super::rpc::{CallResult, HEARTBEATS_PATH, MAX_BODY_BYTES, PATH, Refusal, Request, WIRE_VERSION, code};
 use super::{Routes, client, tls};
@@ -50,6 +51,35 @@ const DIRECT: Limits =
 /// One connection carries all lanes. Only this side can replace it, so it must notice a stall as soon as a caller does.
 pub(super) const REVERSED: Limits =
     Limits { streams: 256, ping_interval: client::PING_INTERVAL, ping_timeout: client::PING_TIMEOUT };
+
+/// Why an HTTP request was refused before it reached a group.
+#[derive(Debug, thiserror::Error)]
+enum InvalidRequest {
+    #[error("only {} and {} are served", PATH, HEARTBEATS_PATH)]
+    Path,
+    #[error("only POST is served")]
+    Method,
+    #[error("the body took too long")]
+    BodyTimeout,
+    #[error("at most {} bytes are allowed", MAX_BODY_BYTES)]
+    TooLarge,
+    #[error("{0}")]
+    Body(Box<dyn std::error::Error + Send + Sync>),
+    #[error(transparent)]
+    Frame(#[from] FrameError),
+}
+
+impl InvalidRequest {
+    const fn status(&self) -> StatusCode {
+        match self {
+            Self::Path => StatusCode::NOT_FOUND,
+            Self::Method => StatusCode::METHOD_NOT_ALLOWED,
+            Self::BodyTimeout => StatusCode::REQUEST_TIMEOUT,
+            Self::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+            Self::Body(_) | Self::Frame(_) => StatusCode::BAD_REQUEST,
+        }
+    }
+}
 
 pub(super) struct Server {
     env: Env,
@@ -93,18 +123,18 @@ impl Server {
         self: &Arc<Self>,
         stream: Box<dyn Stream>,
         handshake_permit: ConnectionPermit<Origin>,
-    ) -> Result<(), String> {
+    ) -> Result<(), ConnectionError> {
         let (stream, key, is_reversed) = match &self.tls {
             None => (stream, None, false),
             Some(acceptor) => {
                 let handshake = self.env.timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await;
-                let stream = handshake.ok_or("the handshake took too long")?.map_err(|error| error.to_string())?;
+                let stream = handshake.ok_or(ConnectionError::HandshakeTimeout)??;
                 let key = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).and_then(tls::key_of);
                 let is_reversed = stream.get_ref().1.alpn_protocol() == Some(tls::REVERSED);
-                (Box::new(stream) as Box<dyn Stream>, Some(key.ok_or("the peer has no Ed25519 key")?), is_reversed)
+                (Box::new(stream) as Box<dyn Stream>, Some(key.ok_or(ConnectionError::NoPeerKey)?), is_reversed)
             }
         };
-        let host = self.hosts.take(key).ok_or("there are too many connections")?;
+        let host = self.hosts.take(key).ok_or(ConnectionError::TooManyConnections)?;
         drop(handshake_permit);
         let serving = async move {
             match key {
@@ -113,7 +143,7 @@ impl Server {
             }
         };
         tokio::select! {
-            () = host.closed() => Err("evicted to admit another host".into()),
+            () = host.closed() => Err(ConnectionError::Evicted),
             ended = serving => ended,
         }
     }
@@ -123,7 +153,7 @@ impl Server {
         stream: Box<dyn Stream>,
         key: Option<NodePublicKey>,
         limits: Limits,
-    ) -> Result<(), String> {
+    ) -> Result<(), ConnectionError> {
         let service = service_fn(|request| {
             let server = Arc::clone(self);
             async move { Ok::<_, Infallible>(server.respond(key, request).await) }
@@ -136,7 +166,7 @@ impl Server {
             .keep_alive_timeout(limits.ping_timeout)
             .serve_connection(TokioIo::new(stream), service)
             .await
-            .map_err(|error| error.to_string())
+            .map_err(ConnectionError::Http)
     }
 
     async fn respond(
@@ -146,9 +176,9 @@ impl Server {
     ) -> hyper::Response<Full<Bytes>> {
         let (status, body) = match self.handle(key, request).await {
             Ok(body) => (StatusCode::OK, body),
-            Err((status, why)) => {
-                let refused: CallResult = Err(Refusal::new(code::MALFORMED, why));
-                (status, frame::encode(WIRE_VERSION, &refused))
+            Err(error) => {
+                let refused: CallResult = Err(Refusal::new(code::MALFORMED, error.to_string()));
+                (error.status(), frame::encode(WIRE_VERSION, &refused))
             }
         };
         let mut response = hyper::Response::new(Full::new(Bytes::from(body)));
@@ -156,36 +186,32 @@ impl Server {
         response
     }
 
-    /// Handles the request or heartbeat batch in a body, and returns the response body. For an invalid request, returns an HTTP status and
-    /// a message.
+    /// Handles the request or heartbeat batch in a body, and returns the response body.
     async fn handle(
         &self,
         key: Option<NodePublicKey>,
         request: hyper::Request<Incoming>,
-    ) -> Result<Vec<u8>, (StatusCode, String)> {
+    ) -> Result<Vec<u8>, InvalidRequest> {
         let are_heartbeats = match request.uri().path() {
             PATH => false,
             HEARTBEATS_PATH => true,
-            _ => return Err((StatusCode::NOT_FOUND, format!("only {PATH} and {HEARTBEATS_PATH} are served"))),
+            _ => return Err(InvalidRequest::Path),
         };
         if request.method() != Method::POST {
-            return Err((StatusCode::METHOD_NOT_ALLOWED, "only POST is served".into()));
+            return Err(InvalidRequest::Method);
         }
         let body = Limited::new(request.into_body(), MAX_BODY_BYTES).collect();
         let body = match self.env.timeout(BODY_TIMEOUT, body).await {
-            None => return Err((StatusCode::REQUEST_TIMEOUT, "the body took too long".into())),
-            Some(Err(error)) if error.is::<LengthLimitError>() => {
-                return Err((StatusCode::PAYLOAD_TOO_LARGE, format!("at most {MAX_BODY_BYTES} bytes are allowed")));
-            }
-            Some(Err(error)) => return Err((StatusCode::BAD_REQUEST, error.to_string())),
+            None => return Err(InvalidRequest::BodyTimeout),
+            Some(Err(error)) if error.is::<LengthLimitError>() => return Err(InvalidRequest::TooLarge),
+            Some(Err(error)) => return Err(InvalidRequest::Body(error)),
             Some(Ok(body)) => body.to_bytes(),
         };
-        let unreadable = |error: FrameError| (StatusCode::BAD_REQUEST, error.to_string());
         if are_heartbeats {
-            let heartbeats: Vec<Request> = frame::decode(WIRE_VERSION, &body, MAX_BODY_BYTES).map_err(unreadable)?;
+            let heartbeats: Vec<Request> = frame::decode(WIRE_VERSION, &body, MAX_BODY_BYTES)?;
             return Ok(frame::encode(WIRE_VERSION, &self.dispatch_heartbeats(key.as_ref(), heartbeats).await));
         }
-        let request: Request = frame::decode(WIRE_VERSION, &body, MAX_BODY_BYTES).map_err(unreadable)?;
+        let request: Request = frame::decode(WIRE_VERSION, &body, MAX_BODY_BYTES)?;
         drop(body);
         Ok(frame::encode(WIRE_VERSION, &self.dispatch(key.as_ref(), request).await))
     }

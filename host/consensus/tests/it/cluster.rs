@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use eigenshift_consensus::{
-    CommittedEntry, EntryPayload, Group, GroupOptions, Leadership, MembershipError, Peer, PeerBook, Security,
-    StateMachine, Store, Timing, Transport, TransportOptions,
+    CommittedEntry, EntryPayload, Group, GroupOptions, Leadership, MachineError, MembershipError, Peer, PeerBook,
+    Security, StateMachine, Store, Timing, Transport, TransportOptions,
 };
 use eigenshift_env::Env;
 use eigenshift_env::sim::{Slowness, World};
@@ -68,8 +68,8 @@ struct Recorder {
 }
 
 impl StateMachine for Recorder {
-    fn check(command: &[u8]) -> Result<(), String> {
-        if command == INVALID { Err("this command is not valid".to_owned()) } else { Ok(()) }
+    fn check(command: &[u8]) -> Result<(), MachineError> {
+        if command == INVALID { Err("this command is not valid".into()) } else { Ok(()) }
     }
 
     fn apply(&mut self, entries: Vec<CommittedEntry>) -> Vec<Bytes> {
@@ -96,9 +96,9 @@ impl StateMachine for Recorder {
         frame::encode(1, &self.history.lock().commands)
     }
 
-    fn restore(&mut self, bytes: &[u8]) -> Result<(), String> {
+    fn restore(&mut self, bytes: &[u8]) -> Result<(), MachineError> {
         let mut history = self.history.lock();
-        history.commands = frame::decode(1, bytes, 64 << 20).map_err(|error| error.to_string())?;
+        history.commands = frame::decode(1, bytes, 64 << 20)?;
         history.restores += 1;
         Ok(())
     }
@@ -111,7 +111,7 @@ impl StateMachine for Recorder {
         B256::ZERO
     }
 
-    fn approved_digest_in(_snapshot: &[u8]) -> Result<B256, String> {
+    fn approved_digest_in(_snapshot: &[u8]) -> Result<B256, MachineError> {
         Ok(B256::ZERO)
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use eigenshift_consensus::{Peer, StateMachine};
+use eigenshift_consensus::{MachineError, Peer, StateMachine};
 use eigenshift_ledger::{Halt, LedgerEntry, Machine, Member, Payload, SignedCommand, State};
 use eigenshift_types::{B256, Certificate, NodeId};
 use parking_lot::RwLock;
@@ -49,9 +49,9 @@ impl Replica {
 }
 
 impl StateMachine for Replica {
-    fn check(command: &[u8]) -> Result<(), String> {
-        let decoded = SignedCommand::decode(command).and_then(|signed| signed.command());
-        decoded.map(drop).map_err(|error| error.to_string())
+    fn check(command: &[u8]) -> Result<(), MachineError> {
+        SignedCommand::decode(command)?.command()?;
+        Ok(())
     }
 
     fn apply(&mut self, entries: Vec<eigenshift_consensus::CommittedEntry>) -> Vec<Bytes> {
@@ -74,10 +74,10 @@ impl StateMachine for Replica {
         self.machine.read().snapshot()
     }
 
-    fn restore(&mut self, bytes: &[u8]) -> Result<(), String> {
+    fn restore(&mut self, bytes: &[u8]) -> Result<(), MachineError> {
         let applied = {
             let mut machine = self.machine.write();
-            machine.restore(bytes).map_err(|error| error.to_string())?;
+            machine.restore(bytes)?;
             machine.state().applied
         };
         self.applied.send_replace(applied);
@@ -100,8 +100,8 @@ impl StateMachine for Replica {
         self.read(State::approved_digest)
     }
 
-    fn approved_digest_in(snapshot: &[u8]) -> Result<B256, String> {
-        State::restore(snapshot).map(|state| state.approved_digest()).map_err(|error| error.to_string())
+    fn approved_digest_in(snapshot: &[u8]) -> Result<B256, MachineError> {
+        Ok(State::restore(snapshot)?.approved_digest())
     }
 }
 
