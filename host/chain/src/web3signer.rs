@@ -41,6 +41,38 @@ impl fmt::Debug for Web3Signer {
     }
 }
 
+/// Why a request to the signer failed.
+#[derive(Debug, thiserror::Error)]
+enum Web3SignerError {
+    #[error(transparent)]
+    Url(Error),
+    #[error("{}", describe(.0))]
+    Http(#[from] HttpError),
+    #[error("it did not reply within {} s", SIGN_TIMEOUT.as_secs())]
+    Timeout,
+    #[error("HTTP status 403; add the URL's host to its --http-host-allowlist")]
+    Forbidden,
+    #[error("HTTP status 404; check that it runs in mode eth1, and has the key")]
+    NotFound,
+    #[error("HTTP status {0}")]
+    Status(u16),
+    #[error("its reply is not a list of keys; check the URL")]
+    MalformedKeys,
+    #[error("it has no key of {0}; load the key, or correct the address")]
+    MissingKey(Address),
+    #[error("its reply is not a 65-byte signature")]
+    MalformedSignature,
+    #[error("its signature is not from {0}, or is for another message")]
+    WrongSignature(Address),
+}
+
+fn describe(error: &HttpError) -> String {
+    match error {
+        HttpError::Connection(cause) => format!("it cannot be reached: {}", shortened(cause)),
+        error => shortened(&error.to_string()),
+    }
+}
+
 fn failure(url: &RpcUrl, why: impl fmt::Display) -> Error {
     Error::Signer(format!("web3signer at {url}: {why}"))
 }
@@ -58,43 +90,37 @@ impl Web3Signer {
     }
 
     /// Returns the body of a reply with status 200.
-    async fn ask(&self, route: &str, json: Option<Value>) -> Result<Vec<u8>, String> {
+    async fn ask(&self, route: &str, json: Option<Value>) -> Result<Vec<u8>, Web3SignerError> {
         let json = json.map(|json| json.to_string().into_bytes());
-        let request = self.url.request(&format!("/api/v1/eth1/{route}"), json).map_err(|error| error.to_string())?;
-        let reply = self.client.send(request, MAX_REPLY_BYTES).await.map_err(|error| match error {
-            HttpError::Connection(cause) => format!("it cannot be reached: {}", shortened(&cause)),
-            error => shortened(&error.to_string()),
-        })?;
+        let request = self.url.request(&format!("/api/v1/eth1/{route}"), json).map_err(Web3SignerError::Url)?;
+        let reply = self.client.send(request, MAX_REPLY_BYTES).await?;
         match reply.status().as_u16() {
             200 => Ok(reply.into_body().into()),
-            403 => Err("HTTP status 403; add the URL's host to its --http-host-allowlist".to_owned()),
-            404 => Err("HTTP status 404; check that it runs in mode eth1, and has the key".to_owned()),
-            status => Err(format!("HTTP status {status}")),
+            403 => Err(Web3SignerError::Forbidden),
+            404 => Err(Web3SignerError::NotFound),
+            status => Err(Web3SignerError::Status(status)),
         }
     }
 
-    async fn with_timeout<T>(&self, work: impl Future<Output = Result<T, String>>) -> Result<T, Error> {
+    async fn with_timeout<T>(&self, work: impl Future<Output = Result<T, Web3SignerError>>) -> Result<T, Error> {
         match select(Box::pin(work), self.clock.sleep(SIGN_TIMEOUT)).await {
             Either::Left((done, _)) => done.map_err(|why| failure(&self.url, why)),
-            Either::Right(_) => {
-                Err(failure(&self.url, format!("it did not reply within {} s", SIGN_TIMEOUT.as_secs())))
-            }
+            Either::Right(_) => Err(failure(&self.url, Web3SignerError::Timeout)),
         }
     }
 
-    async fn find_key(&self) -> Result<B512, String> {
+    async fn find_key(&self) -> Result<B512, Web3SignerError> {
         let reply = self.ask("publicKeys", None).await?;
-        let keys: Vec<String> =
-            serde_json::from_slice(&reply).map_err(|_| "its reply is not a list of keys; check the URL".to_owned())?;
+        let keys: Vec<String> = serde_json::from_slice(&reply).map_err(|_| Web3SignerError::MalformedKeys)?;
         let key = keys
             .iter()
             .filter_map(|key| key.parse::<B512>().ok())
             .find(|key| Address::from_raw_public_key(key.as_slice()) == self.address)
-            .ok_or_else(|| format!("it has no key of {}; load the key, or correct the address", self.address))?;
+            .ok_or(Web3SignerError::MissingKey(self.address))?;
         Ok(*self.key.get_or_init(|| key))
     }
 
-    async fn signature(&self, message: &[u8]) -> Result<Signature, String> {
+    async fn signature(&self, message: &[u8]) -> Result<Signature, Web3SignerError> {
         let key = match self.key.get() {
             Some(key) => *key,
             None => self.find_key().await?,
@@ -104,9 +130,9 @@ impl Web3Signer {
         let reply = self.ask(&format!("sign/{key}"), Some(body)).await?;
         let signature = hex::decode(reply.trim_ascii()).ok().and_then(|bytes| Signature::from_raw(&bytes).ok());
         // Ethereum refuses a transaction with a high s (EIP-2).
-        let signature = signature.ok_or_else(|| "its reply is not a 65-byte signature".to_owned())?.normalized_s();
+        let signature = signature.ok_or(Web3SignerError::MalformedSignature)?.normalized_s();
         if signature.recover_address_from_prehash(&keccak256(message)).ok() != Some(self.address) {
-            return Err(format!("its signature is not from {}, or is for another message", self.address));
+            return Err(Web3SignerError::WrongSignature(self.address));
         }
         Ok(signature)
     }

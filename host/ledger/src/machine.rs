@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use alloy_primitives::{B256, Bytes, keccak256};
-use eigenshift_aggregation::{Operators, check_certificate};
+use eigenshift_aggregation::{CertificateError, Operators, check_certificate};
 use eigenshift_bls::{Curve, any};
 use eigenshift_types::{Certificate, NodeId, OperatorSet, TaskSpec, frame};
 
@@ -64,6 +64,26 @@ pub enum RestoreError {
     UnknownRules(String),
 }
 
+/// Why an operator set is refused.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InvalidSet {
+    #[error(transparent)]
+    Content(#[from] eigenshift_aggregation::Error),
+    #[error("its keys are over {found}, but the cluster's curve is {expected}")]
+    Curve { found: Curve, expected: Curve },
+}
+
+/// Why a certificate is refused.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InvalidCertificate {
+    #[error("its operator set is not known")]
+    UnknownSet,
+    #[error(transparent)]
+    Content(#[from] CertificateError),
+    #[error("the aggregate signature is wrong")]
+    Signature,
+}
+
 /// Results of expensive curve arithmetic. They can be dropped at any time and recomputed from the state and the log entries.
 #[derive(Default)]
 pub struct Cache {
@@ -87,30 +107,35 @@ impl Cache {
     }
 
     /// Validates a new operator set, whose keys must be on `curve`. The error text becomes part of the reply.
-    pub(crate) fn check(&mut self, set: &OperatorSet, curve: Curve) -> Result<(), String> {
+    pub(crate) fn check(&mut self, set: &OperatorSet, curve: Curve) -> Result<(), InvalidSet> {
         // The cached set has the same content only if the new set's digest is correct.
         let known = self.operators.get(&set.digest).filter(|_| set.compute_digest() == set.digest);
         let decoded = match known {
             Some(known) => Arc::clone(known),
-            None => Arc::new(Operators::from_set(set).map_err(|error| error.to_string())?),
+            None => Arc::new(Operators::from_set(set)?),
         };
         if decoded.curve() != curve {
-            return Err(format!("its keys are over {}, but the cluster's curve is {curve}", decoded.curve()));
+            return Err(InvalidSet::Curve { found: decoded.curve(), expected: curve });
         }
         self.operators.insert(set.digest, decoded);
         Ok(())
     }
 
     /// Verifies a certificate for a task. The error text becomes part of the reply.
-    pub(crate) fn verify(&mut self, state: &State, spec: &TaskSpec, certificate: &Certificate) -> Result<(), String> {
+    pub(crate) fn verify(
+        &mut self,
+        state: &State,
+        spec: &TaskSpec,
+        certificate: &Certificate,
+    ) -> Result<(), InvalidCertificate> {
         let id = certificate_id(spec, certificate);
         if self.verified.contains(&id) {
             return Ok(());
         }
-        let operators = self.operators(state, spec.set_digest).ok_or("its operator set is not known")?;
-        let check = check_certificate(&operators, &spec.quorums, certificate).map_err(|error| error.to_string())?;
+        let operators = self.operators(state, spec.set_digest).ok_or(InvalidCertificate::UnknownSet)?;
+        let check = check_certificate(&operators, &spec.quorums, certificate)?;
         if !check.verifies() {
-            return Err("the aggregate signature is wrong".to_owned());
+            return Err(InvalidCertificate::Signature);
         }
         self.verified.insert(id);
         Ok(())

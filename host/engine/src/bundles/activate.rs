@@ -452,10 +452,19 @@ pub(crate) async fn approve(bundles: &Bundles, digest: B256) -> Result<NodeSigna
     Ok(approvals::sign(ctx, claim))
 }
 
+/// Why the current operator set could not be read.
+#[derive(Debug, thiserror::Error)]
+enum OperatorSetError {
+    #[error("the ledger has no settings yet")]
+    NoSettings,
+    #[error(transparent)]
+    Chain(#[from] eigenshift_chain::Error),
+}
+
 /// Reads the operator set at the head of the chain.
-async fn operator_set(ctx: &AvsContext) -> Result<Arc<OperatorSet>, String> {
-    let settings = ctx.ledger.read(|state| state.settings.clone()).ok_or("the ledger has no settings yet")?;
-    ctx.operator_sets.newest(&settings).await.map_err(|error| error.to_string())
+async fn operator_set(ctx: &AvsContext) -> Result<Arc<OperatorSet>, OperatorSetError> {
+    let settings = ctx.ledger.read(|state| state.settings.clone()).ok_or(OperatorSetError::NoSettings)?;
+    Ok(ctx.operator_sets.newest(&settings).await?)
 }
 
 async fn log_operator_set(ctx: &AvsContext) -> bool {

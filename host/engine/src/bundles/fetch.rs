@@ -1,7 +1,7 @@
 //! Fetches bundles from other members in parts, and serves parts to them.
 
 use bytes::{BufMut, BytesMut};
-use eigenshift_consensus::Refusal;
+use eigenshift_consensus::{AskError, Refusal};
 use eigenshift_ledger::apply::bundles::{MAX_COMPONENT_BYTES, MAX_MANIFEST_BYTES};
 use eigenshift_types::{B256, Bytes, NodeId};
 use serde::{Deserialize, Serialize};
@@ -18,6 +18,19 @@ struct PartRequest {
 
 /// Each reply starts with the length of the whole bundle, big-endian. The requested part follows.
 const LENGTH_BYTES: usize = 8;
+
+/// Why one member did not deliver a bundle.
+#[derive(Debug, thiserror::Error)]
+enum FetchError {
+    #[error(transparent)]
+    Encode(#[from] serde_json::Error),
+    #[error(transparent)]
+    Ask(#[from] AskError),
+    #[error("invalid reply: missing length prefix")]
+    MissingLength,
+    #[error("invalid reply: not a valid bundle part")]
+    InvalidPart,
+}
 
 /// Serves another member's request for a part of a bundle.
 pub(crate) async fn serve(store: Option<&dyn BundleStore>, body: &[u8]) -> Result<bytes::Bytes, Refusal> {
@@ -52,19 +65,18 @@ pub(super) async fn fetch(ctx: &AvsContext, digest: B256) -> Result<Bytes, LoadF
     Err(LoadFailure::NotNow(why))
 }
 
-async fn fetch_from(ctx: &AvsContext, node: NodeId, digest: B256) -> Result<Bytes, String> {
+async fn fetch_from(ctx: &AvsContext, node: NodeId, digest: B256) -> Result<Bytes, FetchError> {
     let max_length = u64::from(MAX_COMPONENT_BYTES) + u64::from(MAX_MANIFEST_BYTES) + LENGTH_BYTES as u64;
     let mut bytes = BytesMut::new();
     loop {
         let request = PartRequest { digest, offset: bytes.len() as u64 };
-        let request = serde_json::to_vec(&request).map_err(|error| error.to_string())?;
-        let reply = ctx.group.ask(node, requests::BUNDLE_PART, request.into(), ctx.timeouts.request).await;
-        let reply = reply.map_err(|error| error.to_string())?;
-        let (length, part) = reply.split_first_chunk::<LENGTH_BYTES>().ok_or("invalid reply: missing length prefix")?;
+        let request = serde_json::to_vec(&request)?;
+        let reply = ctx.group.ask(node, requests::BUNDLE_PART, request.into(), ctx.timeouts.request).await?;
+        let (length, part) = reply.split_first_chunk::<LENGTH_BYTES>().ok_or(FetchError::MissingLength)?;
         let length = u64::from_be_bytes(*length);
         let received = bytes.len() as u64 + part.len() as u64;
         if length > max_length || part.len() > PART_BYTES || part.is_empty() || received > length {
-            return Err("invalid reply: not a valid bundle part".to_owned());
+            return Err(FetchError::InvalidPart);
         }
         bytes.put_slice(part);
         if received == length {

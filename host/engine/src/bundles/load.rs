@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use eigenshift_types::B256;
+use eigenshift_types::{Address, B256};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
@@ -60,10 +60,23 @@ impl Loads {
     }
 }
 
+/// Why this node's operator does not trust a bundle.
+#[derive(Debug, thiserror::Error)]
+enum UntrustedBundle {
+    #[error("publisher {0} is not among the publishers in this node's configuration")]
+    UnknownPublisher(Address),
+    #[error("its publisher's signature is not valid")]
+    InvalidSignature,
+    #[error(
+        "no publisher signed it: it is the cluster's first bundle, and this node is configured with a different one; configure the cluster's bundle"
+    )]
+    FirstBundleMismatch,
+}
+
 /// Checks that the operator configured the bundle, or that a publisher trusted by the operator signed it. The ledger's list of publishers
 /// is ignored, because other members wrote it. Returns false for the cluster's first bundle, which is unsigned and must therefore match the
 /// configured one.
-fn check_publisher(bundles: &Bundles, digest: B256) -> Result<bool, String> {
+fn check_publisher(bundles: &Bundles, digest: B256) -> Result<bool, UntrustedBundle> {
     let ctx = &bundles.ctx;
     if digest == bundles.configured {
         return Ok(true);
@@ -71,23 +84,19 @@ fn check_publisher(bundles: &Bundles, digest: B256) -> Result<bool, String> {
     let publication = ctx.ledger.read(|state| state.publication(digest).cloned());
     match publication.map(|publication| publication.publisher(&ctx.service, digest)) {
         Some(Some(publisher)) if bundles.publishers.contains(&publisher) => Ok(true),
-        Some(Some(publisher)) => {
-            Err(format!("publisher {publisher} is not among the publishers in this node's configuration"))
-        }
-        Some(None) => Err("its publisher's signature is not valid".to_owned()),
+        Some(Some(publisher)) => Err(UntrustedBundle::UnknownPublisher(publisher)),
+        Some(None) => Err(UntrustedBundle::InvalidSignature),
         None => Ok(false),
     }
 }
 
-const FIRST_BUNDLE_MISMATCH: &str = "no publisher signed it: it is the cluster's first bundle, and this node is configured with a different one; configure the cluster's bundle";
-
 /// Retries until the bundle is loaded, is refused, awaits approval, or is no longer needed.
 async fn load(bundles: &Bundles, store: &dyn BundleStore, one_at_a_time: &Semaphore, digest: B256) -> Loaded {
     let ctx = &bundles.ctx;
-    let untrusted = |why: String| {
+    let untrusted = |why: UntrustedBundle| {
         ctx.counters.count("bundle-load", "untrusted");
         tracing::error!(bundle = %digest, "bundle refused: {why}");
-        Loaded::Refused(why)
+        Loaded::Refused(why.to_string())
     };
     let is_trusted = match check_publisher(bundles, digest) {
         Ok(is_trusted) => is_trusted,
@@ -102,7 +111,7 @@ async fn load(bundles: &Bundles, store: &dyn BundleStore, one_at_a_time: &Semaph
             }
             if !is_trusted {
                 if !store.is_configured(digest).await? {
-                    return Ok(untrusted(FIRST_BUNDLE_MISMATCH.to_owned()));
+                    return Ok(untrusted(UntrustedBundle::FirstBundleMismatch));
                 }
                 tracing::info!(bundle = %digest, "avs.toml differs from the cluster's only in line endings: this node runs the cluster's");
                 store.approve(digest).await?;

@@ -168,19 +168,19 @@ pub(crate) struct Rules<'a> {
 
 impl Rules<'_> {
     /// Validates one observation.
-    pub fn check_one(&self, entry: &Entry, (operator, key): Author) -> Result<(), &'static str> {
+    pub fn check_one(&self, entry: &Entry, (operator, key): Author) -> Result<(), ObservationError> {
         let SignedObservation { at, value, signature } = &entry.given;
         if self.set.operators.get(entry.position).is_none_or(|record| record.address != operator) {
-            return Err("it has the position of another operator");
+            return Err(ObservationError::Position);
         }
         if value.len() > self.max_bytes as usize {
-            return Err("its value is longer than max-bytes");
+            return Err(ObservationError::TooLong);
         }
         if Duration::from_millis(self.now.abs_diff(*at)) > self.oldest {
-            return Err("its value is too old, or a clock is wrong");
+            return Err(ObservationError::Stale);
         }
         if !key.verifies(&signed(self.question, entry.node, *at, value), signature) {
-            return Err("its signature does not match the task");
+            return Err(ObservationError::Signature);
         }
         Ok(())
     }
@@ -192,19 +192,55 @@ impl Rules<'_> {
     }
 
     /// Validates all observations of a task.
-    pub fn check(&self, entries: &[Entry], author: impl Fn(NodeId) -> Option<Author>) -> Result<(), String> {
+    pub fn check(
+        &self,
+        entries: &[Entry],
+        author: impl Fn(NodeId) -> Option<Author>,
+    ) -> Result<(), InvalidObservations> {
         if !entries.is_sorted_by(|one, next| one.position < next.position) {
-            return Err("an operator is listed twice, or out of order".to_owned());
+            return Err(InvalidObservations::Order);
         }
         if let Some(missing) = self.missing(entries) {
-            return Err(format!("there are too few observers: {missing}"));
+            return Err(InvalidObservations::TooLittleStake(missing));
         }
         entries.iter().try_for_each(|entry| {
             let checked =
-                author(entry.node).ok_or("it is not a member").and_then(|author| self.check_one(entry, author));
-            checked.map_err(|why| format!("node {}: {why}", entry.node))
+                author(entry.node).ok_or(ObservationError::NotMember).and_then(|author| self.check_one(entry, author));
+            checked.map_err(|source| InvalidObservations::Entry { node: entry.node, source })
         })
     }
+}
+
+/// Why one observation is invalid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ObservationError {
+    #[error("it is not a member")]
+    NotMember,
+    #[error("it has the position of another operator")]
+    Position,
+    #[error("its value is longer than max-bytes")]
+    TooLong,
+    #[error("its value is too old, or a clock is wrong")]
+    Stale,
+    #[error("its signature does not match the task")]
+    Signature,
+}
+
+/// Why the observations of a task are invalid as a whole.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum InvalidObservations {
+    /// The task's request does not decode as [`Observed`].
+    #[error("there are none")]
+    Missing,
+    #[error("an operator is listed twice, or out of order")]
+    Order,
+    /// Describes the quorum that lacks stake.
+    #[error("there are too few observers: {0}")]
+    TooLittleStake(String),
+    #[error("node {node}: {source}")]
+    Entry { node: NodeId, source: ObservationError },
 }
 
 #[cfg(test)]
@@ -249,7 +285,7 @@ mod tests {
             (vec![changed(SignedObservation { value: Bytes::new(), ..valid(2).given })], "signature"),
         ] {
             let error = rules.check(&[vec![valid(0), valid(1)], third].concat(), author).unwrap_err();
-            assert!(error.contains(why), "{why}: {error}");
+            assert!(error.to_string().contains(why), "{why}: {error}");
         }
     }
 

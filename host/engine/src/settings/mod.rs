@@ -35,6 +35,7 @@ use crate::status::ProposedSettings;
 use crate::util::json_file::JsonFile;
 use keys::differences;
 pub use keys::{deadline_key, keys};
+use rules::UpgradeBlocker;
 pub use rules::{Proposal, SettingsError, deadline_problem};
 
 /// Default cooldown: after a settings change, a node signs no further change for this long.
@@ -125,7 +126,7 @@ impl Ballot {
         let file = self.file.lock().await;
         let mut own = self.known.lock().own.clone();
         change(&mut own);
-        file.write(&own).await.map_err(SettingsError::NotNow)?;
+        file.write(&own).await.map_err(|error| SettingsError::NotNow(error.to_string()))?;
         self.known.lock().own = own;
         Ok(())
     }
@@ -371,11 +372,11 @@ impl Ballot {
     }
 
     /// Approves the next ledger version if that would halt no live member. Installing a release counts as the operator's consent.
-    async fn approve_upgrade(&self, upgrade: Proposal) -> Result<(), String> {
+    async fn approve_upgrade(&self, upgrade: Proposal) -> Result<(), UpgradeBlocker> {
         let replied = self.survey().await.into_iter();
         let knows = |approval: &SettingsApproval| approval.ledger.contains(&upgrade.settings.ledger_version);
         let knowing = replied.map(|node| (node, self.known.lock().by_member.get(&node).is_some_and(knows))).collect();
-        let set = self.ctx.operator_sets.newest(&upgrade.settings).await.map_err(|error| error.to_string())?;
+        let set = self.ctx.operator_sets.newest(&upgrade.settings).await?;
         if let Some(why) = self.ctx.ledger.read(|state| rules::auto_upgrade_blocker(state, &set, &knowing)) {
             return Err(why);
         }
@@ -386,7 +387,7 @@ impl Ballot {
                 own.approves = Some(upgrade);
             }
         };
-        self.store(approve).await.map_err(|error| error.to_string())?;
+        self.store(approve).await?;
         self.survey().await;
         Ok(())
     }

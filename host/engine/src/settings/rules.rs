@@ -79,6 +79,22 @@ impl SettingsError {
     }
 }
 
+/// Why a voter does not approve the next ledger version automatically.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum UpgradeBlocker {
+    #[error("node {0} has not reported that it supports the version")]
+    Unsupported(NodeId),
+    /// Describes the quorum that lacks stake.
+    #[error("too few members support the version: {0}")]
+    TooLittleStake(String),
+    /// The operators' stakes could not be read.
+    #[error(transparent)]
+    Chain(#[from] eigenshift_chain::Error),
+    /// The approval could not be persisted.
+    #[error(transparent)]
+    Store(#[from] SettingsError),
+}
+
 /// The settings that a cluster should have next.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposal {
@@ -187,9 +203,13 @@ fn check_thresholds(now: &Settings, next: &Settings) -> Result<(), SettingsError
 
 /// Returns the reason why a voter does not approve the next ledger version automatically. `knows` maps the members that have just replied
 /// to whether they support the version. They count as up, even if the leader has marked them as down.
-pub(super) fn auto_upgrade_blocker(state: &State, set: &OperatorSet, knows: &BTreeMap<NodeId, bool>) -> Option<String> {
+pub(super) fn auto_upgrade_blocker(
+    state: &State,
+    set: &OperatorSet,
+    knows: &BTreeMap<NodeId, bool>,
+) -> Option<UpgradeBlocker> {
     if let Some((node, _)) = state.members.iter().find(|(node, member)| !knows.get(node).unwrap_or(&member.down)) {
-        return Some(format!("node {node} has not reported that it supports the version"));
+        return Some(UpgradeBlocker::Unsupported(*node));
     }
     let mut quorums = state.settings.as_ref()?.quorums.clone();
     quorums
@@ -197,7 +217,7 @@ pub(super) fn auto_upgrade_blocker(state: &State, set: &OperatorSet, knows: &BTr
         .iter_mut()
         .for_each(|threshold| *threshold = threshold.saturating_add(UPGRADE_STAKE_MARGIN).min(100));
     let operators = knows.keys().filter_map(|node| Some(state.members.get(node)?.operator()));
-    missing_stake(set, &quorums, operators).map(|missing| format!("too few members support the version: {missing}"))
+    missing_stake(set, &quorums, operators).map(UpgradeBlocker::TooLittleStake)
 }
 
 #[cfg(test)]

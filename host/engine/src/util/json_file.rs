@@ -1,5 +1,6 @@
 //! A small JSON file for node-local state.
 
+use std::io;
 use std::path::PathBuf;
 
 use eigenshift_env::{Env, Pool};
@@ -7,6 +8,14 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 const MAX_BYTES: u64 = 1 << 20;
+
+/// Why a file was not replaced.
+#[derive(Debug, thiserror::Error)]
+#[error("{}: {source}", path.display())]
+pub(crate) struct WriteError {
+    path: PathBuf,
+    source: io::Error,
+}
 
 #[derive(Clone)]
 pub(crate) struct JsonFile {
@@ -27,12 +36,12 @@ impl JsonFile {
     }
 
     /// Replaces the file durably.
-    pub async fn write(&self, note: &(impl Serialize + Sync)) -> Result<(), String> {
-        let failed = |error: &dyn std::fmt::Display| format!("{}: {error}", self.path.display());
-        let bytes = serde_json::to_vec(note).map_err(|error| failed(&error))?;
+    pub async fn write(&self, note: &(impl Serialize + Sync)) -> Result<(), WriteError> {
+        let failed = |source: io::Error| WriteError { path: self.path.clone(), source };
+        let bytes = serde_json::to_vec(note).map_err(|error| failed(error.into()))?;
         let disk = self.env.disk.clone();
         let path = self.path.clone();
         let written = self.pool.run(move || disk.write_atomic(&path, &bytes)).await;
-        written.map_err(|error| failed(&error))?.map_err(|error| failed(&error))
+        written.unwrap_or_else(|closed| Err(io::Error::other(closed))).map_err(failed)
     }
 }

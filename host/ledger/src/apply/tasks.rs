@@ -36,7 +36,7 @@ pub(super) fn operator_set(
     }
     context.leader_only()?;
     let (settings, _) = agreed(state)?;
-    cache.check(&set, settings.curve).map_err(|why| Refusal::InvalidOperatorSet { why })?;
+    cache.check(&set, settings.curve).map_err(|error| Refusal::InvalidOperatorSet { why: error.to_string() })?;
     // Every stake change on chain yields a new set, and every retained task pins its set. Evict the oldest ended tasks to free a slot.
     while state.sets.len() >= MAX_SETS && forget_oldest_task(state) {}
     if state.sets.len() >= MAX_SETS {
@@ -415,7 +415,9 @@ pub(super) fn certify(
     if certificate.payload.len() > settings.max_response_bytes as usize {
         return Err(Refusal::TooLarge { what: "the payload" });
     }
-    cache.verify(state, &task.spec, &certificate).map_err(|why| Refusal::InvalidCertificate { why })?;
+    cache
+        .verify(state, &task.spec, &certificate)
+        .map_err(|error| Refusal::InvalidCertificate { why: error.to_string() })?;
     if known.is_some() {
         let Certificate { task, key, digest, .. } = certificate;
         let fault = Fault::ConflictingCertificate { author: context.author, task, key, digest };
