@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::context::AvsContext;
 use crate::logic::versions::{BundleStore, LoadFailure, PART_BYTES};
-use crate::rpc::requests::{self, refusal};
+use crate::rpc::requests::{self, RequestCode};
 
 #[derive(Serialize, Deserialize)]
 struct PartRequest {
@@ -35,9 +35,10 @@ enum FetchError {
 /// Serves another member's request for a part of a bundle.
 pub(crate) async fn serve(store: Option<&dyn BundleStore>, body: &[u8]) -> Result<bytes::Bytes, Refusal> {
     let PartRequest { digest, offset } = requests::read(body)?;
-    let store = store.ok_or_else(|| refusal("no-bundles", "this AVS has native logic"))?;
+    let store = store.ok_or_else(|| RequestCode::NoBundles.refusal("this AVS has native logic"))?;
     let part = store.part(digest, offset).await;
-    let (length, part) = part.ok_or_else(|| refusal("unknown-bundle", "this node does not have the bundle"))?;
+    let (length, part) =
+        part.ok_or_else(|| RequestCode::UnknownBundle.refusal("this node does not have the bundle"))?;
     let mut reply = BytesMut::with_capacity(LENGTH_BYTES + part.len());
     reply.put_u64(length);
     reply.put_slice(&part);

@@ -9,10 +9,10 @@ use eigenshift_types::{B256, Bundle, Bytes};
 use super::{Bundles, wanted};
 use crate::logic::versions::BundleStore;
 use crate::replication::ledger::{CommandError, LedgerClient};
-use crate::rpc::requests::RequestError;
+use crate::rpc::requests::{RequestCode, RequestError};
 
 fn store(bundles: &Bundles) -> Result<&Arc<dyn BundleStore>, RequestError> {
-    let native = || RequestError::new("native", "this AVS has native logic, which cannot be replaced at runtime");
+    let native = || RequestCode::Native.error("this AVS has native logic, which cannot be replaced at runtime");
     bundles.store.as_ref().ok_or_else(native)
 }
 
@@ -21,7 +21,7 @@ async fn log(ledger: &LedgerClient, proposal: ProposeBundle) -> Result<(), Reque
     let digest = proposal.digest;
     if ledger.read(|state| state.proposals.contains_key(&digest) && super::is_revoked(state, digest)) {
         let message = "a publisher that was removed has proposed this bundle; raise `version` in its avs.toml";
-        return Err(RequestError::new("invalid-bundle", message));
+        return Err(RequestCode::RevokedBundle.error(message));
     }
     match ledger.propose(&Command::ProposeBundle(Box::new(proposal))).await {
         Ok(_) => Ok(()),
@@ -34,10 +34,8 @@ async fn log(ledger: &LedgerClient, proposal: ProposeBundle) -> Result<(), Reque
 /// digest.
 pub(crate) async fn propose(bundles: &Bundles, bytes: Bytes, publication: Publication) -> Result<B256, RequestError> {
     let bundle = Bundle::from_bytes(&bytes).ok_or_else(|| {
-        RequestError::new(
-            "no-bundle",
-            "invalid bundle: expected a 4-byte manifest length, the manifest, then the component",
-        )
+        RequestCode::MalformedBundle
+            .error("invalid bundle: expected a 4-byte manifest length, the manifest, then the component")
     })?;
     let store = store(bundles)?;
     let digest = bundle.digest();
@@ -63,7 +61,7 @@ pub(crate) async fn propose_former(
 ) -> Result<(), RequestError> {
     if !ledger.read(|state| state.former_bundles.contains(&digest)) {
         let message = format!("bundle {digest} is not among the last 16 active bundles: deploy it");
-        return Err(RequestError::new("unknown-bundle", message));
+        return Err(RequestCode::UnknownBundle.error(message));
     }
     let proposal = ProposeBundle { digest, component_bytes: 0, manifest_bytes: 0, publication };
     log(ledger, proposal).await
@@ -75,7 +73,7 @@ pub(crate) async fn approve(bundles: &Bundles, digest: B256) -> Result<(), Reque
     let ctx = &bundles.ctx;
     let store = store(bundles)?;
     if !ctx.ledger.read(|state| wanted(state).contains(&digest)) {
-        return Err(RequestError::new("unknown-bundle", format!("nobody proposed bundle {digest}")));
+        return Err(RequestCode::UnknownBundle.error(format!("nobody proposed bundle {digest}")));
     }
     if !store.has(digest).await {
         return Err(RequestError::not_now(format_args!("this node has not fetched bundle {digest} yet: try again")));
