@@ -39,17 +39,37 @@ pub enum FrameError {
     Content(#[from] rmp_serde::decode::Error),
 }
 
+/// Why a value cannot be encoded: its `Serialize` implementation failed.
+#[derive(Debug, thiserror::Error)]
+#[error("the value cannot be encoded: {0}")]
+pub struct EncodeError(#[from] rmp_serde::encode::Error);
+
 const HEADER_BYTES: usize = 5;
 
-/// Encodes a value as MessagePack with field names. Equal values give equal bytes.
+/// Encodes a value as MessagePack with field names. Equal values give equal bytes. Use this for types that users define.
 ///
-/// Every type in this project can be serialised. If serialisation fails anyway, the result is the error's text, which no reader can decode.
-#[must_use]
-pub fn canonical<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
-    rmp_serde::to_vec_named(value).unwrap_or_else(|error| error.to_string().into_bytes())
+/// # Errors
+/// If the value's `Serialize` implementation fails, as it does for a path that is not UTF-8.
+pub fn try_canonical<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, EncodeError> {
+    Ok(rmp_serde::to_vec_named(value)?)
 }
 
-/// Encodes a value and puts it into a frame.
+/// Like [`try_canonical`], for this project's own types, whose serialization cannot fail for any value.
+///
+/// Such a type must not contain a `PathBuf`, a `SystemTime`, a skipped enum variant or a fallible `Serialize` implementation.
+///
+/// # Panics
+/// If serialization fails. That is a bug, and no bytes may be hashed, signed or written in place of the value.
+#[must_use]
+#[allow(clippy::expect_used, reason = "a broken invariant must not become data")]
+pub fn canonical<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
+    try_canonical(value).expect("the project's own types always serialize")
+}
+
+/// Encodes one of this project's own values and puts it into a frame.
+///
+/// # Panics
+/// As [`canonical`] does.
 #[must_use]
 pub fn encode<T: Serialize + ?Sized>(version: u8, value: &T) -> Vec<u8> {
     let content = canonical(value);

@@ -129,6 +129,27 @@ fn golden_encodings_of_registries() {
     }
 }
 
+struct Unserializable;
+
+impl serde::Serialize for Unserializable {
+    fn serialize<S: serde::Serializer>(&self, _: S) -> Result<S::Ok, S::Error> {
+        Err(serde::ser::Error::custom("not representable"))
+    }
+}
+
+#[test]
+fn a_failed_serialization_never_becomes_bytes() {
+    let error = frame::try_canonical(&(1, Unserializable)).unwrap_err();
+    assert_eq!(error.to_string(), "the value cannot be encoded: not representable");
+    assert!(std::panic::catch_unwind(|| frame::canonical(&Unserializable)).is_err());
+    assert!(std::panic::catch_unwind(|| frame::encode(1, &Unserializable)).is_err());
+}
+
+#[test]
+fn the_fallible_encoding_is_the_canonical_one() {
+    assert_eq!(frame::try_canonical(&certificate()).unwrap(), frame::canonical(&certificate()));
+}
+
 #[test]
 fn a_frame_that_is_not_whole_is_refused() {
     let bytes = frame::encode(1, &certificate());
