@@ -93,6 +93,10 @@ pub enum MembershipError {
     /// The node id is in use. Node ids are never reused.
     #[error("node {0} is already a member")]
     AlreadyMember(NodeId),
+    #[error("node {0} is already a voter")]
+    AlreadyVoter(NodeId),
+    #[error("node {0} is already a learner")]
+    AlreadyLearner(NodeId),
     #[error("node {0} is the only voter; promote another member first")]
     LastVoter(NodeId),
     /// The peer's URL is empty or too long, or Raft does not allow the change.

@@ -68,7 +68,7 @@ impl Group {
             return Err(MembershipError::Unknown(node));
         }
         if metrics.membership_config.voter_ids().any(|voter| voter == node.0) {
-            return Err(MembershipError::AlreadyMember(node));
+            return Err(MembershipError::AlreadyVoter(node));
         }
         if metrics.membership_config.get_node(&node.0).is_some_and(Member::is_outbound_only) {
             return Err(MembershipError::Invalid(format!("node {node} is outbound-only, and cannot vote")));
@@ -85,9 +85,12 @@ impl Group {
     /// Demotes a voter to learner.
     pub async fn demote(&self, node: NodeId) -> Result<(), MembershipError> {
         let (_changing, metrics) = self.begin_change().await?;
+        if metrics.membership_config.get_node(&node.0).is_none() {
+            return Err(MembershipError::Unknown(node));
+        }
         let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
         if !voters.contains(&node.0) {
-            return Err(MembershipError::Unknown(node));
+            return Err(MembershipError::AlreadyLearner(node));
         }
         if voters.len() == 1 {
             return Err(MembershipError::LastVoter(node));

@@ -41,6 +41,16 @@ async fn a_node_joins_as_learner_and_becomes_a_voter() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_refused_promotion_or_demotion_names_the_role_that_the_node_has() {
+    let cluster = Cluster::new(ClusterOptions::simulated());
+    let first = cluster.first().await;
+    let _second = cluster.learner(2, &first).await;
+    assert_eq!(first.group.promote(NodeId(1)).await, Err(MembershipError::AlreadyVoter(NodeId(1))));
+    assert_eq!(first.group.demote(NodeId(2)).await, Err(MembershipError::AlreadyLearner(NodeId(2))));
+    assert_eq!(first.group.demote(NodeId(9)).await, Err(MembershipError::Unknown(NodeId(9))));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_learner_that_is_down_is_not_promoted() {
     let cluster = Cluster::new(ClusterOptions::simulated());
     let first = cluster.first().await;
