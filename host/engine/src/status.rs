@@ -58,20 +58,24 @@ impl MemberStatus {
 }
 
 /// Describes a member's problem, if it has one.
-fn trouble(node: NodeId, member: &Member, is_healthy: bool, contacts: &Contacts) -> Option<String> {
+fn trouble(node: NodeId, member: &Member, state: &State, contacts: &Contacts) -> Option<String> {
     if member.down {
         return Some("down: the leader does not hear from it, or it cannot be elected".to_owned());
     }
     if !contacts.is_responsive(node) {
         return Some("it does not reply to this node".to_owned());
     }
-    let mut reasons: Vec<String> = member.obstacles.values().map(ToString::to_string).collect();
+    let mut reasons: Vec<&str> = member.obstacles.values().map(|issue| issue.describe(state.version())).collect();
     reasons.dedup();
     if reasons.is_empty() {
         return contacts.slowness(node);
     }
     let reasons = reasons.join("; ");
-    Some(if is_healthy { format!("some members report: {reasons}") } else { format!("it cannot lead: {reasons}") })
+    Some(if state.is_healthy(node) {
+        format!("some members report: {reasons}")
+    } else {
+        format!("it cannot lead: {reasons}")
+    })
 }
 
 /// The status of each member, including how responsive it is.
@@ -96,7 +100,7 @@ pub(crate) fn members(
         fit: state.is_healthy(*node),
         obstacles: member.obstacles.clone(),
         stake_percent: stake(member.operator()),
-        trouble: trouble(*node, member, state.is_healthy(*node), contacts),
+        trouble: trouble(*node, member, state, contacts),
         silent_ms: contacts.silence(*node, now).map(millis),
         release: release(*node),
     };

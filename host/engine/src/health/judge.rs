@@ -13,6 +13,7 @@ use super::heads::lacks_blocks;
 use super::{Health, REPLY_TIMEOUT};
 use crate::context::AvsContext;
 use crate::outbox::Funds;
+use crate::outbox::spending::PaymentError;
 use crate::replication::ledger::CommandError;
 use crate::rpc::requests;
 use crate::signing::bls_key::BlsSigner;
@@ -42,7 +43,10 @@ pub(crate) async fn run(health: Arc<Health>, funds: Arc<Funds>) {
         }
         health.compare_clocks().await;
         let issue = judge.own_issue(&health, &funds).await;
-        health.own.lock().issue = issue;
+        let previous = std::mem::replace(&mut health.own.lock().issue, issue);
+        if let Some(issue) = issue.filter(|issue| Some(*issue) != previous) {
+            ctx.counters.count("health-issue", issue.name());
+        }
         report(ctx, ctx.identity.node, issue).await;
         judge_others(&health).await;
         tokio::select! {
@@ -85,15 +89,18 @@ impl Judge {
         if known.is_some() {
             return known;
         }
-        if !funds.can_pay().await {
-            return Some(HealthIssue::NoFunds);
+        if !funds.can_pay().await
+            && let Some(error) = funds.last_error()
+        {
+            return Some(payment_issue(&error));
         }
         if self.checks.is_multiple_of(CHECKS_PER_COMPARISON) {
             self.compare_chains(health).await;
         }
-        // Members of release 0.1 have no separate variant for a wrong clock.
-        let is_wrong = health.clocks.error(ctx.env.clock.as_ref()).is_some();
-        (self.is_behind || is_wrong).then_some(HealthIssue::ChainBehind)
+        if self.is_behind {
+            return Some(HealthIssue::ChainBehind);
+        }
+        health.clocks.error(ctx.env.clock.as_ref()).map(|_| HealthIssue::WrongClock)
     }
 
     /// Compares this node's head with the others' heads at the previous comparison, so that differences in polling frequency do not matter.
@@ -115,6 +122,17 @@ impl Judge {
     }
 }
 
+const fn payment_issue(error: &PaymentError) -> HealthIssue {
+    match error {
+        PaymentError::NoFunds { .. } => HealthIssue::NoFunds,
+        PaymentError::Signer(_) => HealthIssue::SignerFails,
+        PaymentError::Endpoint(_) => HealthIssue::EndpointRefuses,
+        PaymentError::FeeLimit { .. } | PaymentError::DayLimit { .. } | PaymentError::NotAllowed(_) => {
+            HealthIssue::ConfigurationRefuses
+        }
+    }
+}
+
 /// Reports the members that this node cannot reach or has suspended, and withdraws reports that no longer hold.
 async fn judge_others(health: &Health) {
     let ctx = &health.ctx;
@@ -127,10 +145,8 @@ async fn judge_others(health: &Health) {
     });
     suspects.extend(health.own.lock().unreachable(now));
     let suspended = health.accusations.lock().suspended();
-    // Older ledger versions have no more accurate variant.
-    let issue = if ctx.ledger.read(State::version) >= 4 { HealthIssue::Obstructive } else { HealthIssue::Unreachable };
     for node in suspended.iter().filter(|_| is_voter) {
-        report(ctx, *node, Some(issue)).await;
+        report(ctx, *node, Some(HealthIssue::Obstructive)).await;
     }
     for node in suspects.difference(&suspended).copied() {
         let reached = ctx.group.ask(node, requests::HEAD, bytes::Bytes::new(), REPLY_TIMEOUT).await.is_ok();
@@ -143,14 +159,16 @@ async fn judge_others(health: &Health) {
     }
 }
 
-/// Records this node's report about a member, unless the ledger already has it.
+/// Records this node's report about a member, in a variant that the ledger version has, unless the ledger already has it.
 async fn report(ctx: &AvsContext, node: NodeId, issue: Option<HealthIssue>) {
     let own = ctx.identity.node;
+    let version = ctx.ledger.read(State::version);
+    let reported = issue.map(|issue| issue.on_version(version));
     let known = ctx.ledger.read(|state| Some(state.members.get(&node)?.obstacles.get(&own).copied()));
-    if known.is_none_or(|known| known == issue) {
+    if known.is_none_or(|known| known == reported) {
         return;
     }
-    let proposed = ctx.ledger.propose(&Command::Fitness { node, obstacle: issue }).await;
+    let proposed = ctx.ledger.propose(&Command::Fitness { node, obstacle: reported }).await;
     trace_report(node, issue, proposed.map(drop));
 }
 
@@ -165,6 +183,7 @@ fn trace_report(node: NodeId, issue: Option<HealthIssue>, proposed: Result<(), C
 
 #[cfg(test)]
 mod tests {
+    use eigenshift_types::{Address, Amount};
     use parking_lot::Mutex;
     use tracing::span::{Attributes, Id, Record};
     use tracing::{Event, Level, Metadata, Subscriber};
@@ -194,6 +213,20 @@ mod tests {
         fn enter(&self, _: &Id) {}
 
         fn exit(&self, _: &Id) {}
+    }
+
+    #[test]
+    fn only_insufficient_funds_are_reported_as_no_funds() {
+        let zero = Amount::default();
+        for (error, issue) in [
+            (PaymentError::NoFunds { account: Address::ZERO, have: zero, need: zero }, HealthIssue::NoFunds),
+            (PaymentError::Signer("it does not reply".to_owned()), HealthIssue::SignerFails),
+            (PaymentError::Endpoint(eigenshift_chain::Error::NotFinalized), HealthIssue::EndpointRefuses),
+            (PaymentError::FeeLimit { fee: zero, max: zero }, HealthIssue::ConfigurationRefuses),
+            (PaymentError::DayLimit { spent: zero, next: zero, limit: zero }, HealthIssue::ConfigurationRefuses),
+        ] {
+            assert_eq!(payment_issue(&error), issue, "{error}");
+        }
     }
 
     #[test]

@@ -201,7 +201,7 @@ impl Health {
         problems.extend(self.outbound_only_error.lock().clone());
         let complaint = self.clocks.complaint(ctx.env.clock.as_ref());
         let issue = self.own.lock().issue;
-        let is_named = |issue: &HealthIssue| *issue == HealthIssue::ChainBehind && complaint.is_some();
+        let is_named = |issue: &HealthIssue| *issue == HealthIssue::WrongClock && complaint.is_some();
         problems.extend(issue.filter(|issue| !is_named(issue)).map(|issue| issue.to_string()));
         problems.extend(complaint);
         // Some chains produce blocks only on demand, so an old head is a fault only if others have newer blocks.

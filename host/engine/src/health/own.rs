@@ -23,7 +23,7 @@ pub(crate) enum ChainRead {
 pub(crate) struct OwnHealth {
     /// Whether the operator is stopping the AVS on this node.
     pub is_stopping: bool,
-    /// Why this node can neither lead nor aggregate, as it last reported.
+    /// Why this node can neither lead nor aggregate. Older ledger versions record a less specific variant.
     pub issue: Option<HealthIssue>,
     /// Whether a request of this node or of another member did not reach the leader.
     pub leader_is_suspect: bool,

@@ -4,7 +4,7 @@ use eigenshift_ledger::command::HealthIssue;
 use eigenshift_ledger::settings::Mode;
 use eigenshift_ledger::{Command, Payload};
 use eigenshift_testing::ledger::{Sim, outcome};
-use eigenshift_types::NodeId;
+use eigenshift_types::{NodeId, frame};
 
 use crate::table::{must, open};
 
@@ -16,6 +16,55 @@ fn report(sim: &mut Sim, author: usize, about: usize, obstacle: Option<HealthIss
 fn due(sim: &Sim) -> Option<usize> {
     let due = sim.state().rotation.due?;
     sim.operators.iter().position(|operator| operator.node == due)
+}
+
+/// Each issue, and the variant that stands for it on ledger versions 2 and 3.
+const ISSUES: [(HealthIssue, HealthIssue); 11] = [
+    (HealthIssue::Stopping, HealthIssue::Stopping),
+    (HealthIssue::ChainSilent, HealthIssue::ChainSilent),
+    (HealthIssue::ChainBehind, HealthIssue::ChainBehind),
+    (HealthIssue::NoFunds, HealthIssue::NoFunds),
+    (HealthIssue::NoBundle, HealthIssue::NoBundle),
+    (HealthIssue::Unreachable, HealthIssue::Unreachable),
+    (HealthIssue::Obstructive, HealthIssue::Unreachable),
+    (HealthIssue::WrongClock, HealthIssue::ChainBehind),
+    (HealthIssue::SignerFails, HealthIssue::NoFunds),
+    (HealthIssue::EndpointRefuses, HealthIssue::NoFunds),
+    (HealthIssue::ConfigurationRefuses, HealthIssue::NoFunds),
+];
+
+#[test]
+fn an_issue_maps_to_a_variant_that_the_ledger_version_has() {
+    for (issue, older) in ISSUES {
+        assert_eq!([2, 3, 4].map(|version| issue.on_version(version)), [older, older, issue]);
+        assert_eq!(issue.prevents_payment(), older == HealthIssue::NoFunds, "{issue:?}");
+        assert_eq!(frame::canonical(&issue), frame::canonical(issue.name()), "{issue:?}");
+    }
+}
+
+#[test]
+fn a_newer_issue_is_an_unknown_command_before_version_4() {
+    for version in [2, 3, 4] {
+        for (issue, _) in ISSUES {
+            let mut sim = Sim::with(|settings| settings.ledger_version = version);
+            let node = sim.operators[1].node;
+            let is_known = issue.on_version(version) == issue;
+            let reply = sim.log_as(1, &Command::Fitness { node, obstacle: Some(issue) });
+            assert_eq!(
+                outcome(&reply),
+                if is_known { "accepted" } else { "unknown-command" },
+                "{issue:?} on {version}"
+            );
+            assert_eq!(sim.state().is_healthy(node), !is_known, "{issue:?} on {version}");
+        }
+    }
+}
+
+#[test]
+fn a_description_names_every_cause_that_the_variant_has_on_the_ledger_version() {
+    for (issue, other_cause) in [(HealthIssue::ChainBehind, "clock"), (HealthIssue::NoFunds, "signer")] {
+        assert_eq!([2, 3, 4].map(|version| issue.describe(version).contains(other_cause)), [true, true, false]);
+    }
 }
 
 #[test]
