@@ -6,7 +6,8 @@
 //!
 //! # Layout
 //! The roles, in the order in which a task passes through them:
-//! - [`create`] (leader): turns timers, events and requests into tasks.
+//! - [`triggers`] (leader): watches timers and contract events.
+//! - [`create`] (leader): turns those triggers, and requests, into tasks.
 //! - [`respond`] (every operator): validates a task, signs a response, and delivers it.
 //! - [`aggregate`] (aggregator): collects responses, and logs certificates.
 //! - [`submit`] (aggregator): submits the result on chain, and closes the task.
@@ -17,6 +18,9 @@
 //! - [`common`]: rules and checks that several roles share.
 //! - [`runner`], `workers`: start and cancel the workers.
 //! - `outcomes`: logs and counts how tasks end.
+//!
+//! A folder imports only from folders before it in this order: `common`, `aggregate`, `submit`, `create`, `queue`, `verify`, `respond`,
+//! `triggers`.
 
 pub(crate) mod aggregate;
 pub(crate) mod common;
@@ -25,6 +29,7 @@ pub(crate) mod queue;
 pub(crate) mod respond;
 pub(crate) mod runner;
 pub(crate) mod submit;
+pub(crate) mod triggers;
 pub(crate) mod verify;
 
 mod outcomes;

@@ -38,7 +38,7 @@ impl Runner {
         let mut aggregating = Workers::default();
         let mut submitting = Workers::default();
         let mut following = Workers::default();
-        let mut verifier = Verifier::new(responder);
+        let mut verifier = Verifier::new(&responder.audit, &responder.origins);
         // None until this node has caught up, so that it does not report tasks that ended while it was offline.
         let mut outcomes: Option<Outcomes> = None;
         loop {

@@ -15,10 +15,21 @@ use eigenshift_types::{
     signed_digest,
 };
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 
 use crate::context::{AvsContext, text};
 use crate::logic::caught;
-use crate::tasks::respond::deliver::Ack;
+
+/// An aggregator's reply to a response that it did not reject.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Ack {
+    /// Random for each start of the aggregator. A changed value means that the aggregator has lost earlier responses. Senders may ignore
+    /// it, because they resend a response until its key is certified.
+    pub boot_id: B256,
+    /// False if the aggregator has not opened the task yet. It then keeps the response for a minute.
+    pub counted: bool,
+}
 
 /// Why an aggregator rejected a response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

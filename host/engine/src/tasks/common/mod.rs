@@ -9,8 +9,11 @@
 //! - [`complaints`]: logs complaints about the leader or an aggregator.
 //! - [`new_certificates`]: certificates that are not in the ledger yet.
 //! - [`proofs`]: encodes certificates for the contract.
+//! - [`certificate`]: checks a certificate against this node's own plugin.
+//! - [`slots`]: the slots of timers.
 
 pub(crate) mod assess;
+pub(crate) mod certificate;
 pub(crate) mod check;
 pub(crate) mod complaints;
 pub(crate) mod duties;
@@ -18,3 +21,4 @@ pub(crate) mod new_certificates;
 pub(crate) mod observe;
 pub(crate) mod origin;
 pub(crate) mod proofs;
+pub(crate) mod slots;

@@ -10,6 +10,7 @@ use eigenshift_types::logic::SubmissionDecision;
 use eigenshift_types::{BlockRef, NodeId};
 use futures::future::join_all;
 
+use super::MIN_CREATION_TIMEOUT;
 use crate::chain::operator_sets::missing_stake;
 use crate::context::blocks::{MAX_ENDPOINT_LAG_BLOCKS, confirmed_number};
 use crate::context::{AvsContext, text};
@@ -17,10 +18,9 @@ use crate::logic::caught;
 use crate::logic::refusals::Refusal;
 use crate::rpc::requests;
 use crate::tasks::common::assess::{Assessment, assess, block_time, filters, find_event, is_answered};
+use crate::tasks::common::certificate::certificate_fault;
 use crate::tasks::common::check::{check_index, task_of_event};
 use crate::tasks::common::proofs::{NOT_LOADED, certificates};
-use crate::tasks::create::events::MIN_CREATION_TIMEOUT;
-use crate::tasks::verify::certificate_fault;
 
 /// Timeout for asking a member whether its plugin rejects a question.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);

@@ -17,6 +17,7 @@ mod schedule;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use eigenshift_ledger::Command;
 use eigenshift_ledger::command::Claim;
@@ -36,6 +37,8 @@ use crate::tasks::common::assess::{block_time, find_event};
 use cursor::CursorProgress;
 use schedule::Schedule;
 
+/// Without a deadline, an event waits at least this long for its task to be created.
+pub(crate) const MIN_CREATION_TIMEOUT: Duration = Duration::from_secs(1800);
 /// Maximum number of questions checked against chain and plugin concurrently.
 const MAX_CONCURRENT_CHECKS: usize = 8;
 /// When this many failed questions are not logged yet, the leader stops reading events.

@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_consensus::AskError;
-use eigenshift_types::{B256, NodeSignature, ResponseEnvelope, TaskIndex, frame};
-use serde::{Deserialize, Serialize};
+use eigenshift_types::{NodeSignature, ResponseEnvelope, TaskIndex, frame};
 use tokio::sync::watch;
 
 use crate::context::{AvsContext, Backoff};
@@ -13,20 +12,9 @@ use crate::health::Health;
 use crate::rpc::http::{HttpClient, PostError};
 use crate::rpc::requests;
 use crate::signing::guard::SignedResponse;
-use crate::tasks::aggregate::collect::Collector;
+use crate::tasks::aggregate::collect::{Ack, Collector};
 use crate::tasks::common::duties::Destination;
 use crate::telemetry::answers::Answers;
-
-/// An aggregator's reply to a response that it did not reject.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Ack {
-    /// Random for each start of the aggregator. A changed value means that the aggregator has lost earlier responses. Senders may ignore
-    /// it, because they resend a response until its key is certified.
-    pub boot_id: B256,
-    /// False if the aggregator has not opened the task yet. It then keeps the response for a minute.
-    pub counted: bool,
-}
 
 /// Timeout for delivery over the peer connection. After it, the response goes to the aggregator's public listener.
 const DIRECT_TIMEOUT: Duration = Duration::from_secs(3);

@@ -50,7 +50,7 @@ pub(crate) struct Responder {
     pub bundles: Arc<Bundles>,
     pub observing: Arc<ObservationService>,
     pub answers: Arc<Answers>,
-    pub origins: OriginChecker,
+    pub origins: Arc<OriginChecker>,
     pub audit: Arc<Audit>,
     pub queue: Arc<Queue>,
 }

@@ -18,8 +18,8 @@ use crate::context::AvsContext;
 use crate::context::blocks::confirmed_number;
 use crate::health::Health;
 use crate::logic::{TaskSource, caught};
+use crate::tasks::common::slots::{newest_slot, slot_at};
 use crate::tasks::create::free_capacity;
-use crate::tasks::create::triggers::{newest_slot, slot_at};
 use crate::tasks::submit::submission::is_complete;
 
 /// Number of checks per [`Timeouts::overdue`](crate::Timeouts::overdue). At most one signed task is sampled between two checks.

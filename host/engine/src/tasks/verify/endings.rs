@@ -18,9 +18,9 @@ use crate::logic::caught;
 use crate::outbox::Outbox;
 use crate::rpc::requests::RequestError;
 use crate::tasks::common::assess::is_past_deadline;
+use crate::tasks::common::certificate::certificate_fault;
 use crate::tasks::common::proofs::{NOT_LOADED, certificates};
 use crate::tasks::submit::submission::{expires_soon, is_complete};
-use crate::tasks::verify::certificate_fault;
 
 /// How much later than the leader a voter may have seen a task.
 const MAX_LAG: Duration = Duration::from_secs(1);

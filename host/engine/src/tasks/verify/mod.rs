@@ -21,7 +21,6 @@ use eigenshift_ledger::command::{Command, ComplaintKind};
 use eigenshift_ledger::rotation::Choice;
 use eigenshift_ledger::state::TaskId;
 use eigenshift_ledger::{Phase, State, Task, TriggerId};
-use eigenshift_types::logic::{AggregateKey, Blame, CallError, ProcessError};
 use eigenshift_types::{
     B256, BlockRef, Certificate, NodeId, OperatorSet, Outcome, ResponseKey, TaskSpec, signed_digest,
 };
@@ -31,11 +30,12 @@ use crate::context::blocks::{MAX_ENDPOINT_LAG_BLOCKS, final_number};
 use crate::context::{AvsContext, Backoff};
 use crate::leader::rotation;
 use crate::logic::signer::DryRunSigner;
-use crate::logic::{Callbacks, answer, of_certified};
+use crate::logic::{Callbacks, answer};
 use crate::replication::ledger::LedgerClient;
+use crate::tasks::common::certificate::certificate_fault;
 use crate::tasks::common::check::{NoResponse, check_index, check_operator_set};
 use crate::tasks::common::complaints::complain;
-use crate::tasks::respond::Responder;
+use crate::tasks::common::origin::OriginChecker;
 use crate::tasks::submit::holds_answer;
 use crate::tasks::verify::audit::Audit;
 
@@ -144,16 +144,16 @@ fn subjects(task: &Task) -> impl Iterator<Item = (TaskId, Subject)> {
 pub(crate) struct Verifier<'a> {
     ctx: &'a Arc<AvsContext>,
     audit: &'a Arc<Audit>,
-    responder: &'a Arc<Responder>,
+    origins: &'a Arc<OriginChecker>,
     checked: Checked,
     /// Digests of operator sets that this node has found on its chain.
     genuine_sets: Arc<Mutex<BTreeSet<B256>>>,
 }
 
 impl<'a> Verifier<'a> {
-    pub fn new(responder: &'a Arc<Responder>) -> Self {
-        let Responder { ctx, audit, .. } = &**responder;
-        Self { ctx, audit, responder, checked: ctx.ledger.read(Checked::all_of), genuine_sets: Arc::default() }
+    pub fn new(audit: &'a Arc<Audit>, origins: &'a Arc<OriginChecker>) -> Self {
+        let ctx = &audit.ctx;
+        Self { ctx, audit, origins, checked: ctx.ledger.read(Checked::all_of), genuine_sets: Arc::default() }
     }
 
     pub fn check_new_entries(&mut self) {
@@ -181,8 +181,8 @@ impl<'a> Verifier<'a> {
         if is_own || subjects.is_empty() {
             return;
         }
-        if matches!(task.trigger, TriggerId::Event { .. }) && !self.responder.origins.has_confirmed(task) {
-            ctx.spawn(check_question(Arc::clone(self.responder), task.clone()));
+        if matches!(task.trigger, TriggerId::Event { .. }) && !self.origins.has_confirmed(task) {
+            ctx.spawn(check_question(Arc::clone(ctx), Arc::clone(self.origins), task.clone()));
         }
         for subject in subjects {
             match subject {
@@ -231,8 +231,8 @@ async fn check_set(ctx: Arc<AvsContext>, genuine: Arc<Mutex<BTreeSet<B256>>>, sp
 
 /// A leader could consume a question by giving its event the index, certificate and receipt of an answered task, and ending that task
 /// before any operator has validated it.
-async fn check_question(responder: Arc<Responder>, task: Task) {
-    let ctx = &responder.ctx;
+async fn check_question(ctx: Arc<AvsContext>, origins: Arc<OriginChecker>, task: Task) {
+    let ctx = &*ctx;
     let index = task.spec.index;
     let Some(logic) = ctx.logic_of(&task.spec).filter(|_| ctx.ledger.read(State::version) >= 4) else { return };
     let mut backoff = Backoff::new(&ctx.timeouts);
@@ -240,7 +240,7 @@ async fn check_question(responder: Arc<Responder>, task: Task) {
     // Until then, this node's endpoint may simply have missed a reorg.
     let suspect_at = ctx.now() + ctx.timeouts.overdue / 2;
     let why = loop {
-        let checked = match responder.origins.check_request(&task, logic.as_ref()).await {
+        let checked = match origins.check_request(&task, logic.as_ref()).await {
             // If the cluster assigns the indexes, only the signers know that this one belongs to another question.
             Ok(()) => match check_index(ctx, &task.spec).await {
                 Err(NoResponse::Unconfirmed(why)) if ctx.now() >= suspect_at => Err(NoResponse::Invalid(why)),
@@ -277,50 +277,6 @@ async fn check_certificate(audit: Arc<Audit>, task: Task, key: ResponseKey) {
     };
     audit.doubt(&task);
     complain(ctx, ComplaintKind::Certificate, Some(spec.index), problem).await;
-}
-
-/// The fault that this node's plugin finds in a certificate, if any. The ledger checks only that enough stake signed the digest, not which
-/// task it belongs to.
-pub(crate) async fn certificate_fault(
-    ctx: &AvsContext,
-    logic: &dyn Callbacks,
-    spec: &TaskSpec,
-    certificate: &Certificate,
-) -> Result<Option<String>, CallError> {
-    let task = ctx.task(spec);
-    let derived = of_certified(logic, &task, &certificate.payload).await;
-    if let Err(ProcessError::Call(error)) = &derived
-        && error.blame() != Blame::Plugin
-    {
-        return Err(error.clone());
-    }
-    // A certificate names no single operator and has no extension. A plugin that needs these rejects honest payloads, too.
-    if derived.is_err()
-        && let Ok(own) = answer(logic, &task, &ctx.seen(spec), &DryRunSigner).await
-        && let Some(own) = own.first()
-        && of_certified(logic, &task, &own.payload).await.is_err()
-    {
-        return Ok(None);
-    }
-    Ok(fault(spec, certificate, &derived))
-}
-
-/// What is wrong with a certificate, given what this node's plugin derives from its payload.
-fn fault(spec: &TaskSpec, certificate: &Certificate, derived: &Result<AggregateKey, ProcessError>) -> Option<String> {
-    let key = &certificate.key;
-    match derived {
-        Ok(derived) => {
-            let digest = signed_digest(spec.table_time, derived.digest);
-            ((derived.task_index, &derived.key, digest) != (spec.index, key, certificate.digest))
-                .then(|| format!("the payload of key {key} yields key {} and digest {digest}", derived.key))
-        }
-        Err(ProcessError::Rejected { code, .. }) => Some(format!("the payload of key {key} is rejected: {code}")),
-        Err(ProcessError::Call(error)) if error.blame() == Blame::Plugin => {
-            Some(format!("the payload of key {key} makes the plugin fail: {}", error.code()))
-        }
-        // The plugin call failed locally, which says nothing about the certificate.
-        Err(ProcessError::Call(_)) => None,
-    }
 }
 
 /// Whether this node's logic derives a different result from a task's observations. Skipped if this operator signed the certificate.
@@ -396,7 +352,7 @@ async fn check_choice(ctx: Arc<AvsContext>, choice: Choice, set: OperatorSet) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use eigenshift_testing::ledger::{Sim, digest, key};
+    use eigenshift_testing::ledger::{Sim, key};
 
     #[test]
     fn each_certificate_is_checked_once_and_none_from_before_the_start() {
@@ -476,22 +432,5 @@ mod tests {
         assert_eq!([19, 20].map(|number| receipts_after(&state, number).len()), [1, 0]);
         state.tasks.get_mut(&0).unwrap().disputed = true;
         assert!(receipts_after(&state, 19).is_empty());
-    }
-
-    #[test]
-    fn a_certificate_is_wrong_if_the_plugin_says_so_and_not_if_its_call_fails() {
-        let mut sim = Sim::with(|_| {});
-        sim.log_as(0, &sim.create(0, false));
-        let spec = sim.spec(0);
-        let certificate = sim.certificate(0, "k", &[0, 1, 2], 1);
-        let is_wrong = |derived| fault(&spec, &certificate, &derived).is_some();
-        let derived =
-            |task_index, name, answer| Ok(AggregateKey { task_index, key: key(name), digest: digest(answer) });
-        assert_eq!(
-            [derived(0, "k", 1), derived(1, "k", 1), derived(0, "j", 1), derived(0, "k", 2)].map(is_wrong),
-            [false, true, true, true]
-        );
-        assert!(is_wrong(Err(ProcessError::Rejected { code: "stale".to_owned(), message: String::new() })));
-        assert!(!is_wrong(Err(ProcessError::Call(CallError::Busy))));
     }
 }

@@ -15,15 +15,12 @@ use crate::context::{AvsContext, Backoff, text};
 use crate::health::{ChainRead, Health};
 use crate::logic::caught;
 use crate::tasks::common::assess::{first_open, window_floor};
-use crate::tasks::create::concurrent::{ConcurrentCreator, RESULT_POLL_INTERVAL};
-use crate::tasks::create::triggers::{MAX_RETRY_DELAY, retry_delay};
 use crate::tasks::create::{TriggerError, Triggered};
-use crate::tasks::queue::Queue;
+use crate::tasks::queue::{MIN_CREATION_TIMEOUT, Queue};
+use crate::tasks::triggers::concurrent::{ConcurrentCreator, RESULT_POLL_INTERVAL};
+use crate::tasks::triggers::{MAX_RETRY_DELAY, retry_delay};
 use crate::tasks::verify::backlog::Backlog;
 use crate::telemetry::counters::Counters;
-
-/// Without a deadline, an event waits at least this long for its task to be created.
-pub(crate) const MIN_CREATION_TIMEOUT: Duration = Duration::from_secs(1800);
 
 /// Maximum number of events handled before timers get a turn.
 const MAX_BATCH: usize = 256;

@@ -1,4 +1,12 @@
-//! Watches timers and contract events. Runs on the leader.
+//! The leader's loop over timers and contract events. It passes each trigger to [`create`](super::create).
+//!
+//! # Layout
+//! - this file: the loop, and timers.
+//! - `events`: scans the chain for events.
+//! - `concurrent`: runs creations that wait for observations in the background.
+
+mod concurrent;
+mod events;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,15 +22,12 @@ use crate::health::Health;
 use crate::logic::Timer;
 use crate::replication::ledger::LedgerClient;
 use crate::tasks::common::origin::MAX_EARLY_MS;
-use crate::tasks::create::concurrent::{ConcurrentCreator, RESULT_POLL_INTERVAL};
-use crate::tasks::create::events::Events;
+use crate::tasks::common::slots::{CLOCK_CHECK_INTERVAL, newest_slot, slot_at};
 use crate::tasks::create::{TaskCreator, TriggerError, has_capacity};
 use crate::tasks::queue::Queue;
+use crate::tasks::triggers::concurrent::{ConcurrentCreator, RESULT_POLL_INTERVAL};
+use crate::tasks::triggers::events::Events;
 use crate::tasks::verify::backlog::Backlog;
-use crate::telemetry::times::millis;
-
-/// Maximum sleep before a timer's next slot, because the system clock may be adjusted meanwhile.
-const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum delay between two attempts for a trigger.
 pub(crate) const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
@@ -148,26 +153,7 @@ pub(crate) fn retry_delay(error: &TriggerError, tick: Duration, backoff: &mut Ba
     }
 }
 
-/// Start time of a timer's latest slot that has a task or a plan.
-pub(crate) fn newest_slot(state: &State, name: &str) -> Option<u64> {
-    let starts = state.triggers.iter().chain(state.plans.keys()).filter_map(|trigger| match trigger {
-        TriggerId::Timer { name: other, start } if other == name => Some(*start),
-        _ => None,
-    });
-    starts.max()
-}
-
-/// A timer's slot at `unix_ms`: its number, its start time, and the delay until the next check.
-pub(crate) fn slot_at(every: Duration, unix_ms: u64) -> (u64, u64, Duration) {
-    let every = millis(every).max(1);
-    (
-        unix_ms / every,
-        unix_ms - unix_ms % every,
-        Duration::from_millis(every - unix_ms % every).min(CLOCK_CHECK_INTERVAL),
-    )
-}
-
-/// The leader's in-memory state for timer slots. A slot is one period of a timer, counted from the Unix epoch so that all leaders agree.
+/// The leader's in-memory state for timer slots.
 struct Slots {
     /// Each timer's last slot that needs no further attempt, whether or not it created a task.
     served: BTreeMap<String, u64>,
@@ -251,13 +237,5 @@ mod tests {
             [1, 2, 4, 4].map(|seconds| Some(second * seconds))
         );
         assert_eq!(delay(TriggerError::Invalid("the same would fail again")), None);
-    }
-
-    #[test]
-    fn slots_count_from_1970_and_the_leader_checks_the_clock_every_second() {
-        let hour = Duration::from_secs(3600);
-        let ms = Duration::from_millis;
-        assert_eq!(slot_at(hour, 7_200_000), (2, 7_200_000, ms(1000)));
-        assert_eq!(slot_at(hour, 10_799_800), (2, 7_200_000, ms(200)));
     }
 }

@@ -1,0 +1,75 @@
+//! Checks a certificate's payload against this node's own plugin.
+
+use eigenshift_types::logic::{AggregateKey, Blame, CallError, ProcessError};
+use eigenshift_types::{Certificate, TaskSpec, signed_digest};
+
+use crate::context::AvsContext;
+use crate::logic::signer::DryRunSigner;
+use crate::logic::{Callbacks, answer, of_certified};
+
+/// The fault that this node's plugin finds in a certificate, if any. The ledger checks only that enough stake signed the digest, not which
+/// task it belongs to.
+pub(crate) async fn certificate_fault(
+    ctx: &AvsContext,
+    logic: &dyn Callbacks,
+    spec: &TaskSpec,
+    certificate: &Certificate,
+) -> Result<Option<String>, CallError> {
+    let task = ctx.task(spec);
+    let derived = of_certified(logic, &task, &certificate.payload).await;
+    if let Err(ProcessError::Call(error)) = &derived
+        && error.blame() != Blame::Plugin
+    {
+        return Err(error.clone());
+    }
+    // A certificate names no single operator and has no extension. A plugin that needs these rejects honest payloads, too.
+    if derived.is_err()
+        && let Ok(own) = answer(logic, &task, &ctx.seen(spec), &DryRunSigner).await
+        && let Some(own) = own.first()
+        && of_certified(logic, &task, &own.payload).await.is_err()
+    {
+        return Ok(None);
+    }
+    Ok(fault(spec, certificate, &derived))
+}
+
+/// What is wrong with a certificate, given what this node's plugin derives from its payload.
+fn fault(spec: &TaskSpec, certificate: &Certificate, derived: &Result<AggregateKey, ProcessError>) -> Option<String> {
+    let key = &certificate.key;
+    match derived {
+        Ok(derived) => {
+            let digest = signed_digest(spec.table_time, derived.digest);
+            ((derived.task_index, &derived.key, digest) != (spec.index, key, certificate.digest))
+                .then(|| format!("the payload of key {key} yields key {} and digest {digest}", derived.key))
+        }
+        Err(ProcessError::Rejected { code, .. }) => Some(format!("the payload of key {key} is rejected: {code}")),
+        Err(ProcessError::Call(error)) if error.blame() == Blame::Plugin => {
+            Some(format!("the payload of key {key} makes the plugin fail: {}", error.code()))
+        }
+        // The plugin call failed locally, which says nothing about the certificate.
+        Err(ProcessError::Call(_)) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use eigenshift_testing::ledger::{Sim, digest, key};
+
+    #[test]
+    fn a_certificate_is_wrong_if_the_plugin_says_so_and_not_if_its_call_fails() {
+        let mut sim = Sim::with(|_| {});
+        sim.log_as(0, &sim.create(0, false));
+        let spec = sim.spec(0);
+        let certificate = sim.certificate(0, "k", &[0, 1, 2], 1);
+        let is_wrong = |derived| fault(&spec, &certificate, &derived).is_some();
+        let derived =
+            |task_index, name, answer| Ok(AggregateKey { task_index, key: key(name), digest: digest(answer) });
+        assert_eq!(
+            [derived(0, "k", 1), derived(1, "k", 1), derived(0, "j", 1), derived(0, "k", 2)].map(is_wrong),
+            [false, true, true, true]
+        );
+        assert!(is_wrong(Err(ProcessError::Rejected { code: "stale".to_owned(), message: String::new() })));
+        assert!(!is_wrong(Err(ProcessError::Call(CallError::Busy))));
+    }
+}
