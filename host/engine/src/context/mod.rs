@@ -251,11 +251,6 @@ fn leads(node: NodeId, leadership: &Leadership) -> bool {
     leadership.ready && leadership.leader == Some(node)
 }
 
-/// Converts an error to a string, for callers that only log it and retry.
-pub(crate) fn text(error: impl std::fmt::Display) -> String {
-    error.to_string()
-}
-
 /// Exponential backoff: each delay is twice the previous one, up to a maximum.
 pub(crate) struct Backoff {
     next: Duration,

@@ -47,7 +47,7 @@ impl Certifier {
     async fn open(&self, index: TaskIndex, epoch: u64) -> Option<Counting<'_>> {
         let (code, why) = match aggregation_of(&self.ctx, index).await.map(|task| self.collector.open(task, epoch)) {
             Some(Ok(counting)) => return Some(counting),
-            Some(Err(why)) => ("error", why),
+            Some(Err(error)) => ("error", error.to_string()),
             // The task has ended, so this worker is about to be cancelled.
             None if self.ctx.ledger.read(|state| state.live_task(index).is_none()) => return None,
             None => ("operator-set", "the task's bundle or operator set is not available on this node".to_owned()),

@@ -17,8 +17,9 @@ use eigenshift_types::{
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::context::{AvsContext, text};
+use crate::context::AvsContext;
 use crate::logic::caught;
+use crate::rpc::requests::RequestCode;
 
 /// An aggregator's reply to a response that it did not reject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -405,7 +406,10 @@ impl Collector {
         };
         let task = self.ctx.task(spec);
         let Some(logic) = self.ctx.logic_of(spec) else {
-            return Err(Rejection::Unprocessed { code: "bundle-not-loaded".to_owned(), payload: false });
+            return Err(Rejection::Unprocessed {
+                code: RequestCode::BundleNotLoaded.code().to_owned(),
+                payload: false,
+            });
         };
         let derived = match caught(logic.on_leader_process_task_response(&task, &response)).await {
             Ok(derived) => Ok(AggregateKey { digest: signed_digest(spec.table_time, derived.digest), ..derived }),
@@ -432,9 +436,13 @@ impl Collector {
     }
 
     /// Accepts responses to a task until the returned guard is dropped. Also processes the task's parked responses.
-    pub fn open(&self, aggregation: TaskAggregation, assignment_epoch: u64) -> Result<Counting<'_>, String> {
+    pub fn open(
+        &self,
+        aggregation: TaskAggregation,
+        assignment_epoch: u64,
+    ) -> Result<Counting<'_>, eigenshift_aggregation::Error> {
         let task = aggregation.task;
-        self.aggregation.open(aggregation).map_err(text)?;
+        self.aggregation.open(aggregation)?;
         let counting = Counting { collector: self, task };
         let early: Vec<ResponseEnvelope> = {
             let mut tasks = self.tasks.lock();

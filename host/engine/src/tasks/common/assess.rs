@@ -7,9 +7,10 @@ use eigenshift_types::logic::{self, Blame, CallError, EventFilter, NewTask, Trig
 use eigenshift_types::{BlockRef, EventLog};
 
 use crate::chain::event_log::{OVERLAP, is_selected};
+use crate::context::AvsContext;
 use crate::context::blocks::final_number;
-use crate::context::{AvsContext, text};
 use crate::logic::{Callbacks, caught};
+use crate::tasks::common::errors::StepError;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Assessment {
@@ -23,16 +24,16 @@ pub(crate) enum Assessment {
 }
 
 /// The active plugin's event filters.
-pub(crate) async fn filters(ctx: &AvsContext) -> Result<Vec<EventFilter>, String> {
-    let logic = ctx.active_logic().ok_or("the active bundle is not loaded here yet")?;
+pub(crate) async fn filters(ctx: &AvsContext) -> Result<Vec<EventFilter>, StepError> {
+    let logic = ctx.active_logic().ok_or(StepError::ActiveBundleNotLoaded)?;
     let Some(source) = logic.source() else { return Ok(Vec::new()) };
-    caught(source.event_filters()).await.map_err(text)
+    Ok(caught(source.event_filters()).await?)
 }
 
 /// Returns an event if it is on this node's chain and matches the active plugin's filters.
-pub(crate) async fn find_event(ctx: &AvsContext, id: &QuestionId) -> Result<Option<EventLog>, String> {
+pub(crate) async fn find_event(ctx: &AvsContext, id: &QuestionId) -> Result<Option<EventLog>, StepError> {
     let filters = filters(ctx).await?;
-    let event = ctx.events.find(&*ctx.chain, &filters, id, ctx.now()).await.map_err(text)?;
+    let event = ctx.events.find(&*ctx.chain, &filters, id, ctx.now()).await?;
     Ok(event.filter(|event| is_selected(&filters, event)))
 }
 
@@ -68,7 +69,7 @@ pub(crate) async fn is_answered_before(
         request: new.request.clone(),
         service: ctx.service.clone(),
         reference_block: block,
-        reference_time: block_time(ctx, block).await.map_err(CallError::Unavailable)?,
+        reference_time: block_time(ctx, block).await.map_err(|error| CallError::Unavailable(error.to_string()))?,
     };
     if !is_answered(logic, &task, at).await? {
         return Ok(false);
@@ -96,9 +97,9 @@ pub(crate) fn is_past_deadline(ctx: &AvsContext, task: &Task) -> bool {
 }
 
 /// The timestamp of a block on this node's chain.
-pub(crate) async fn block_time(ctx: &AvsContext, block: BlockRef) -> Result<u64, String> {
-    let header = ctx.chain.header_by_hash(block.hash).await.map_err(text)?.filter(|header| header.block == block);
-    header.map(|header| header.timestamp).ok_or_else(|| format!("block {block} is not known"))
+pub(crate) async fn block_time(ctx: &AvsContext, block: BlockRef) -> Result<u64, StepError> {
+    let header = ctx.chain.header_by_hash(block.hash).await?.filter(|header| header.block == block);
+    header.map(|header| header.timestamp).ok_or(StepError::UnknownBlock(block))
 }
 
 /// The position from which questions may be unknown to the ledger.

@@ -11,12 +11,14 @@
 //! - [`proofs`]: encodes certificates for the contract.
 //! - [`certificate`]: checks a certificate against this node's own plugin.
 //! - [`slots`]: the slots of timers.
+//! - [`errors`]: why a step failed.
 
 pub(crate) mod assess;
 pub(crate) mod certificate;
 pub(crate) mod check;
 pub(crate) mod complaints;
 pub(crate) mod duties;
+pub(crate) mod errors;
 pub(crate) mod new_certificates;
 pub(crate) mod observe;
 pub(crate) mod origin;

@@ -18,7 +18,7 @@ use crate::logic::observed::{
     Author, MAX_LOGGED_AGE, ObservationRequest, Observed, Rules, SignedObservation, VALUE_LIFETIME, signed,
 };
 use crate::logic::{Observer, caught};
-use crate::rpc::requests::RequestError;
+use crate::rpc::requests::{RequestCode, RequestError};
 use crate::tasks::common::check::{NoResponse, check_block, task_of_event};
 use crate::tasks::common::complaints::complain;
 
@@ -30,8 +30,6 @@ const MAX_KEPT: usize = 4096;
 const MAX_AUTHORS: usize = 2048;
 /// The ledger's limit for a timer name or request key.
 const MAX_NAME_BYTES: usize = 128;
-/// Error code for a question that the member's plugin rejects as invalid.
-pub(crate) const INVALID_TASK_CODE: &str = "plugin-invalid-task";
 
 /// This operator's value for one trigger.
 struct CachedObservation {
@@ -60,7 +58,7 @@ pub(crate) struct ObservationService {
 }
 
 fn refused(why: impl std::fmt::Display) -> RequestError {
-    RequestError::new("not-observed", why)
+    RequestCode::NotObserved.error(why)
 }
 
 impl From<NoResponse> for RequestError {
@@ -144,7 +142,7 @@ impl ObservationService {
             return Err(refused(CallError::RetryAfter(Duration::from_secs(delay.as_secs() + 1))));
         }
         if refusals.is_invalid(trigger, self.ctx.timeouts.overdue * 5, now) {
-            return Err(RequestError::new(INVALID_TASK_CODE, "its plugin rejected the question as invalid"));
+            return Err(RequestCode::InvalidTask.error("its plugin rejected the question as invalid"));
         }
         Ok(())
     }
@@ -206,7 +204,7 @@ impl ObservationService {
         self.ctx.refusals.note(&asked.trigger, value.as_ref().err(), self.ctx.now());
         let explain = |error| match error {
             CallError::Busy => RequestError::not_now(error),
-            CallError::InvalidTask(_) => RequestError::new(INVALID_TASK_CODE, error),
+            CallError::InvalidTask(_) => RequestCode::InvalidTask.error(error),
             error => refused(error),
         };
         Ok((self.time(), value.map_err(explain)?))
@@ -260,12 +258,12 @@ impl ObservationService {
         let trigger = task.trigger.clone();
         let identity = ctx.identity;
         let checking = move || {
-            let Observed { request, entries } = observed.ok_or("there are none")?;
+            let Some(Observed { request, entries }) = observed else { return Some("there are none".to_owned()) };
             let question = ObservationRequest::of(&trigger, &spec, request).digest(identity);
             let rules = Rules { question, set: &set, quorums: &spec.quorums, max_bytes, now, oldest: MAX_LOGGED_AGE };
-            rules.check(&entries, |node| authors.get(&node).copied())
+            rules.check(&entries, |node| authors.get(&node).copied()).err().map(|fault| fault.to_string())
         };
-        let Err(why) = ctx.bls_pool.run(checking).await.map_err(NoResponse::never)? else { return Ok(()) };
+        let Some(why) = ctx.bls_pool.run(checking).await.map_err(NoResponse::never)? else { return Ok(()) };
         let why = format!("the task's observations are invalid: {why}");
         if is_question && !is_witness {
             return Err(NoResponse::Final(why));

@@ -8,14 +8,13 @@ use eigenshift_ledger::Task;
 use eigenshift_types::logic::SubmissionCertificate;
 use eigenshift_types::{B256, Bytes, Certificate};
 
-use crate::context::{AvsContext, text};
+use crate::context::AvsContext;
 use crate::logic::of_certified;
-
-pub(crate) const NOT_LOADED: &str = "the task's bundle is not loaded here yet";
+use crate::tasks::common::errors::StepError;
 
 /// The task's certificates in the form that contracts need.
-pub(crate) async fn certificates(ctx: &Arc<AvsContext>, task: &Task) -> Result<Vec<SubmissionCertificate>, String> {
-    let settings = ctx.ledger.read(|state| state.settings.clone()).ok_or("the ledger has no settings yet")?;
+pub(crate) async fn certificates(ctx: &Arc<AvsContext>, task: &Task) -> Result<Vec<SubmissionCertificate>, StepError> {
+    let settings = ctx.ledger.read(|state| state.settings.clone()).ok_or(StepError::NoSettings)?;
     let own = Arc::clone(ctx);
     let spec = task.spec.clone();
     let certified = task.certificates.clone();
@@ -24,8 +23,8 @@ pub(crate) async fn certificates(ctx: &Arc<AvsContext>, task: &Task) -> Result<V
         let operators = own.operator_sets.decoded(&set)?;
         certified.values().map(|certificate| contract_parts(&operators, &spec.quorums, certificate).ok()).collect()
     };
-    let parts = ctx.bls_pool.run(work).await.map_err(text)?;
-    let parts = parts.ok_or("a certificate does not match its operator set")?;
+    let parts = ctx.bls_pool.run(work).await?;
+    let parts = parts.ok_or(StepError::CertificateMismatch)?;
     let mut unencoded = Vec::with_capacity(parts.len());
     for (parts, certificate) in parts.into_iter().zip(task.certificates.values()) {
         let form = match task.spec.table_time {
@@ -33,14 +32,13 @@ pub(crate) async fn certificates(ctx: &Arc<AvsContext>, task: &Task) -> Result<V
             None => {
                 let chain = ctx.chain.as_ref();
                 let block = task.spec.reference_block;
-                let form = ProofForm::read(chain, settings.registry, settings.curve, &parts, block);
-                form.await.map_err(text)?
+                ProofForm::read(chain, settings.registry, settings.curve, &parts, block).await?
             }
         };
         unencoded.push((form, parts));
     }
     let encode = move || unencoded.into_iter().map(|(form, parts)| form.encode(&parts)).collect();
-    let proofs: Result<Vec<Bytes>, _> = ctx.bls_pool.run(encode).await.map_err(text)?;
+    let proofs: Result<Vec<Bytes>, _> = ctx.bls_pool.run(encode).await?;
     let certificate = |(certificate, proof): (&Certificate, Bytes)| SubmissionCertificate {
         key: certificate.key.clone(),
         payload: certificate.payload.clone(),
@@ -48,12 +46,12 @@ pub(crate) async fn certificates(ctx: &Arc<AvsContext>, task: &Task) -> Result<V
         quorums: task.spec.quorums.numbers.clone(),
         proof,
     };
-    Ok(task.certificates.values().zip(proofs.map_err(text)?).map(certificate).collect())
+    Ok(task.certificates.values().zip(proofs?).map(certificate).collect())
 }
 
 /// The digest that the logic derives from a certified payload. The operators signed it together with the table's timestamp.
-async fn message(ctx: &AvsContext, task: &Task, certificate: &Certificate) -> Result<B256, String> {
-    let logic = ctx.logic_of(&task.spec).ok_or(NOT_LOADED)?;
+async fn message(ctx: &AvsContext, task: &Task, certificate: &Certificate) -> Result<B256, StepError> {
+    let logic = ctx.logic_of(&task.spec).ok_or(StepError::BundleNotLoaded)?;
     let derived = of_certified(logic.as_ref(), &ctx.task(&task.spec), &certificate.payload).await;
-    derived.map(|derived| derived.digest).map_err(text)
+    Ok(derived?.digest)
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use eigenshift_consensus::Group;
 use eigenshift_ledger::TriggerId;
-use eigenshift_types::logic::{self, ObserveSettings};
+use eigenshift_types::logic::{self, CallError, ObserveSettings};
 use eigenshift_types::{Bytes, NodeId, OperatorSet, TaskSpec, frame};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -14,8 +14,8 @@ use crate::chain::operator_sets::missing_stake;
 use crate::context::{AvsContext, Backoff};
 use crate::logic::observed::{Author, Entry, MAX_GATHERED_AGE, ObservationRequest, Observed, Rules, SignedObservation};
 use crate::logic::{Observer, caught};
-use crate::rpc::requests::{self, RequestError};
-use crate::tasks::common::observe::{INVALID_TASK_CODE, ObservationService};
+use crate::rpc::requests::{self, RequestCode, RequestError};
+use crate::tasks::common::observe::ObservationService;
 
 /// How long the leader waits for observers with enough stake.
 const GATHER_TIMEOUT: Duration = Duration::from_secs(12);
@@ -23,16 +23,29 @@ const GATHER_TIMEOUT: Duration = Duration::from_secs(12);
 const MAX_REASONS: usize = 4;
 const MAX_REASON_CHARS: usize = 200;
 
-/// Why gathering failed.
-pub(crate) struct NotGathered {
-    pub why: String,
-    /// Whether operators whose stake meets the thresholds reject the question as invalid.
-    pub is_invalid: bool,
+/// Why the leader has no usable observations for a task.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum GatherError {
+    #[error("too few operators provided an observation: {missing}{reasons}")]
+    TooFewObservers {
+        /// The stake that is missing, and what the members replied.
+        missing: String,
+        reasons: String,
+        /// Whether operators whose stake meets the thresholds reject the question as invalid.
+        is_invalid: bool,
+    },
+    #[error(
+        "only {count} values fit into a request of {max_request_bytes} bytes: {missing}; shorten the request, or lower max-bytes in [observe]"
+    )]
+    TooLarge { count: usize, max_request_bytes: usize, missing: String },
+    #[error("combine returned no result: {0}")]
+    Combine(CallError),
 }
 
-impl From<String> for NotGathered {
-    fn from(why: String) -> Self {
-        Self { why, is_invalid: false }
+impl GatherError {
+    /// Whether the operators reject the question itself.
+    pub const fn is_invalid(&self) -> bool {
+        matches!(self, Self::TooFewObservers { is_invalid: true, .. })
     }
 }
 
@@ -44,7 +57,7 @@ pub(crate) async fn gather(
     trigger: &TriggerId,
     spec: &TaskSpec,
     set: &OperatorSet,
-) -> Result<Bytes, NotGathered> {
+) -> Result<Bytes, GatherError> {
     let ObserveSettings { max_bytes, wait } = observer.settings();
     let asked = ObservationRequest::of(trigger, spec, spec.request.clone());
     let question = asked.digest(ctx.identity);
@@ -55,14 +68,12 @@ pub(crate) async fn gather(
     let observed = Observed::fitting(asked.request, entries, set, max_request_bytes);
     if let Some(missing) = rules.missing(&observed.entries) {
         let count = observed.entries.len();
-        return Err(format!(
-            "only {count} values fit into a request of {max_request_bytes} bytes: {missing}; shorten the request, or lower max-bytes in [observe]"
-        ).into());
+        return Err(GatherError::TooLarge { count, max_request_bytes, missing });
     }
     // A task that cannot produce a result would occupy capacity until it expires.
     let task = logic::Task { request: spec.request.clone(), ..ctx.task(spec) };
     let combined = caught(observer.combine(&task, &observed.seen(set, &spec.quorums))).await;
-    combined.map_err(|error| format!("combine returned no result: {error}"))?;
+    combined.map_err(GatherError::Combine)?;
     Ok(observed.encode())
 }
 
@@ -73,7 +84,7 @@ async fn collect(
     asked: &ObservationRequest,
     rules: &Rules<'_>,
     wait: Duration,
-) -> Result<Vec<Entry>, NotGathered> {
+) -> Result<Vec<Entry>, GatherError> {
     let positions: BTreeMap<_, _> = rules.set.operators.iter().map(|record| record.address).zip(0..).collect();
     let members: Vec<(NodeId, usize, Author)> = ctx.ledger.read(|state| {
         let up = state.members.iter().filter(|(_, member)| !member.down);
@@ -108,12 +119,13 @@ async fn collect(
     {
         let (node, position, author) = member;
         // The member may briefly lack the latest block or log entry.
-        if given.as_ref().is_err_and(|error| error.code == "not-now") && ctx.leads() {
+        if given.as_ref().is_err_and(|error| error.is(RequestCode::NotNow)) && ctx.leads() {
             asking.push(ask(member, backoff.or_else(|| Some(Backoff::up_to(Duration::from_secs(1), &ctx.timeouts)))));
         }
-        rejecting.extend(given.as_ref().is_err_and(|error| error.code == INVALID_TASK_CODE).then_some(author.0));
+        rejecting.extend(given.as_ref().is_err_and(|error| error.is(RequestCode::InvalidTask)).then_some(author.0));
         let entry = given.map(|given| Entry { node, position, given }).map_err(|error| error.message);
-        match entry.and_then(|entry| Ok(rules.check_one(&entry, author).map(|()| entry)?)) {
+        match entry.and_then(|entry| rules.check_one(&entry, author).map(|()| entry).map_err(|fault| fault.to_string()))
+        {
             Ok(entry) => {
                 reasons.remove(&node);
                 entries.push(entry);
@@ -131,11 +143,11 @@ async fn collect(
     let Some(missing) = missing else { return Ok(entries) };
     let reasons: String = reasons.iter().take(MAX_REASONS).map(|(node, why)| format!("; node {node}: {why}")).collect();
     let is_invalid = missing_stake(rules.set, rules.quorums, rejecting.into_iter()).is_none();
-    Err(NotGathered { why: format!("too few operators provided an observation: {missing}{reasons}"), is_invalid })
+    Err(GatherError::TooFewObservers { missing, reasons, is_invalid })
 }
 
 async fn ask_other(group: &Group, node: NodeId, body: bytes::Bytes) -> Result<SignedObservation, RequestError> {
     // The caller's timeout expires first.
     let reply = group.ask(node, requests::OBSERVE, body, GATHER_TIMEOUT * 2).await?;
-    frame::from_canonical(&reply).map_err(|_| RequestError::new("malformed", "its reply is not a valid observation"))
+    frame::from_canonical(&reply).map_err(|_| RequestCode::Malformed.error("its reply is not a valid observation"))
 }

@@ -9,14 +9,16 @@ use eigenshift_ledger::state::{MAX_INTENTS, PlannedTask};
 use eigenshift_types::logic::{Trigger, TriggerPlan};
 use eigenshift_types::{B256, NodeSignature};
 
+use crate::context::AvsContext;
 use crate::context::blocks::is_confirmed;
-use crate::context::{AvsContext, text};
 use crate::leader::approvals::{self, Approvals};
 use crate::logic::caught;
 use crate::outbox::{AllowedCall, IntentError, Outbox, PendingTx, ReplacedTx, TxStatus};
 use crate::replication::ledger::LedgerClient;
 use crate::rpc::requests::{self, RequestError};
 use crate::tasks::common::assess::{Assessment, assess, find_event};
+use crate::tasks::common::errors::{StepError, SubmitError};
+use crate::telemetry::failures::Failures;
 use eigenshift_ledger::queue::QuestionId;
 
 /// A plan is closed after this many blocks if the plugin still cannot produce its transaction.
@@ -40,13 +42,15 @@ pub(crate) async fn follow(outbox: Arc<Outbox>, trigger: TriggerId) {
     let ctx = &outbox.ctx;
     let mut heads = ctx.chain.heads();
     let mut memory = PlanState::default();
+    let mut failures = Failures::new("plan-failure", "failed to track the transaction that creates the task");
     loop {
         heads.mark_unchanged();
-        if let Some(plan) = ctx.ledger.read(|state| state.plans.get(&trigger).cloned())
-            && let Err(why) = act(&outbox, &plan, &mut memory).await
-        {
-            ctx.counters.count("plan", "failed");
-            tracing::debug!(?trigger, "failed to track the transaction that creates the task: {why}");
+        if let Some(plan) = ctx.ledger.read(|state| state.plans.get(&trigger).cloned()) {
+            let acted = act(&outbox, &plan, &mut memory).await;
+            failures.record(&ctx.counters, ctx.now(), &acted);
+            if acted.is_err() {
+                ctx.counters.count("plan", "failed");
+            }
         }
         // Nothing changes before the next block, but the endpoint may report that block late.
         tokio::select! {
@@ -57,7 +61,7 @@ pub(crate) async fn follow(outbox: Arc<Outbox>, trigger: TriggerId) {
 }
 
 /// Closes a plan once one of its transactions is confirmed. Until then, executes the steps from [`next`].
-async fn act(outbox: &Arc<Outbox>, plan: &PlannedTask, memory: &mut PlanState) -> Result<(), String> {
+async fn act(outbox: &Arc<Outbox>, plan: &PlannedTask, memory: &mut PlanState) -> Result<(), SubmitError> {
     let ctx = &outbox.ctx;
     let latest = &plan.latest;
     let trigger = &plan.latest.cause.id;
@@ -67,14 +71,14 @@ async fn act(outbox: &Arc<Outbox>, plan: &PlannedTask, memory: &mut PlanState) -
     }
     if let Some(receipt) = receipt(&*ctx.chain, plan).await? {
         *memory = PlanState::default();
-        if !is_confirmed(ctx, receipt.block).await.map_err(text)? {
+        if !is_confirmed(ctx, receipt.block).await? {
             return Ok(());
         }
         let own_approval = approve_mined(ctx, trigger);
         let approvals =
             approvals::collect(ctx, Claim::Mined(trigger), requests::APPROVE_MINED, trigger, own_approval).await;
         let own = Arc::clone(ctx);
-        let closing = close(ctx.ledger.clone(), trigger.clone(), approvals.map_err(text)?);
+        let closing = close(ctx.ledger.clone(), trigger.clone(), approvals.map_err(StepError::Cluster)?);
         // Closing the plan cancels this worker, so update the counter in a separate job.
         let closed = ctx.spawn(async move {
             closing.await?;
@@ -84,16 +88,16 @@ async fn act(outbox: &Arc<Outbox>, plan: &PlannedTask, memory: &mut PlanState) -
             }
             Ok(())
         });
-        return closed.await.map_err(text)?.unwrap_or(Ok(()));
+        return closed.await.map_err(StepError::Job)?.unwrap_or(Ok(()));
     }
-    let is_own_intent = outbox.pending_tx(latest.tx).is_some()
-        || outbox.may_have_planned(latest.sender, latest.nonce).await.map_err(text)?;
-    let tx_status = outbox.tx_status(latest.sender, latest.nonce, is_own_intent).await.map_err(text)?;
+    let is_own_intent =
+        outbox.pending_tx(latest.tx).is_some() || outbox.may_have_planned(latest.sender, latest.nonce).await?;
+    let tx_status = outbox.tx_status(latest.sender, latest.nonce, is_own_intent).await?;
     let head = ctx.chain.heads().borrow().block.number;
     let grace = ctx.setting(|settings| settings.reassign_grace);
     let replaced = match next(plan, tx_status, outbox.pending_tx(latest.tx), (head, grace), &mut memory.waiting) {
         Step::RecordIntent(replaced) => replaced,
-        Step::Rebroadcast => return outbox.rebroadcast(latest.tx).await.map_err(text),
+        Step::Rebroadcast => return Ok(outbox.rebroadcast(latest.tx).await?),
         Step::Wait => return Ok(()),
         Step::Close => {
             tracing::warn!(?trigger, "no task created: none of {MAX_INTENTS} transactions was mined");
@@ -112,7 +116,7 @@ async fn act(outbox: &Arc<Outbox>, plan: &PlannedTask, memory: &mut PlanState) -
         // An open plan keeps its nonce, which would block all later transactions of the account.
         Err(IntentError::Chain(Error::Reverted(data))) => {
             if head <= memory.refused_since.get_or_insert(head).saturating_add(grace) {
-                return outbox.rebroadcast(latest.tx).await.map_err(text);
+                return Ok(outbox.rebroadcast(latest.tx).await?);
             }
             tracing::warn!(
                 ?trigger,
@@ -121,38 +125,39 @@ async fn act(outbox: &Arc<Outbox>, plan: &PlannedTask, memory: &mut PlanState) -
             );
             close(ctx.ledger.clone(), trigger.clone(), Approvals::new()).await
         }
-        sent => sent.map(|_| memory.refused_since = None).map_err(text),
+        sent => sent.map(|_| memory.refused_since = None).map_err(SubmitError::Intent),
     }
 }
 
 /// Whether a plan is for an event for which the plugin wants no transaction. Otherwise a leader could consume the event with any mined
 /// transaction.
-async fn is_misplanned(ctx: &AvsContext, cause: &Cause) -> Result<bool, String> {
+async fn is_misplanned(ctx: &AvsContext, cause: &Cause) -> Result<bool, StepError> {
     let Some(id) = QuestionId::of_trigger(&cause.id, cause.block.number) else { return Ok(false) };
     let Some(event) = find_event(ctx, &id).await? else { return Ok(true) };
-    Ok(!matches!(assess(ctx, &event, event.block).await.map_err(text)?, Assessment::Transacts))
+    Ok(!matches!(assess(ctx, &event, event.block).await?, Assessment::Transacts))
 }
 
 /// Closes a plan. Empty approvals mean that none of its transactions was mined, so the trigger may be planned again.
-async fn close(ledger: LedgerClient, trigger: TriggerId, approvals: Approvals) -> Result<(), String> {
-    ledger.propose(&Command::ClosePlan { trigger, approvals }).await.map(drop).map_err(text)
+async fn close(ledger: LedgerClient, trigger: TriggerId, approvals: Approvals) -> Result<(), SubmitError> {
+    ledger.propose(&Command::ClosePlan { trigger, approvals }).await.map_err(StepError::Ledger)?;
+    Ok(())
 }
 
 /// Gets the call from this node's own plugin, because a former leader may have logged anything and this node's account pays. Returns none
 /// if the plugin does not want the transaction, or its manifest does not list it.
-async fn ask_plugin(outbox: &Outbox, cause: &Cause) -> Result<Option<AllowedCall>, String> {
-    let logic = outbox.ctx.active_logic().ok_or("the active bundle is not loaded here yet")?;
+async fn ask_plugin(outbox: &Outbox, cause: &Cause) -> Result<Option<AllowedCall>, SubmitError> {
+    let logic = outbox.ctx.active_logic().ok_or(StepError::ActiveBundleNotLoaded)?;
     let is_refused = outbox.ctx.events_only && matches!(cause.trigger, Trigger::Request(_));
     let Some(source) = logic.source().filter(|_| !is_refused) else { return Ok(None) };
     let is_new = outbox.ctx.chain.heads().borrow().block.number.abs_diff(cause.block.number) < PLAN_TIMEOUT_BLOCKS;
     match caught(source.on_trigger(cause.block, &cause.trigger)).await {
         Ok(TriggerPlan::Transact(transaction)) if transaction.value.is_zero() => {
             match outbox.allow(logic.as_ref(), transaction) {
-                Err(error) if error.is_operator_policy() => Err(text(error)),
+                Err(error) if error.is_operator_policy() => Err(SubmitError::Policy(error)),
                 call => Ok(call.ok()),
             }
         }
-        Err(error) if error.is_transient() && is_new => Err(text(error)),
+        Err(error) if error.is_transient() && is_new => Err(error.into()),
         _ => Ok(None),
     }
 }
@@ -202,9 +207,9 @@ fn next(
 }
 
 /// Looks for a mined transaction of a plan. An older one may have been mined before its replacement.
-async fn receipt(chain: &dyn Chain, plan: &PlannedTask) -> Result<Option<Receipt>, String> {
+async fn receipt(chain: &dyn Chain, plan: &PlannedTask) -> Result<Option<Receipt>, Error> {
     for tx in plan.txs.iter().rev() {
-        if let Some(receipt) = chain.receipt(*tx).await.map_err(text)? {
+        if let Some(receipt) = chain.receipt(*tx).await? {
             return Ok(Some(receipt));
         }
     }

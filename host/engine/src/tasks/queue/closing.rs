@@ -12,36 +12,40 @@ use futures::future::join_all;
 
 use super::MIN_CREATION_TIMEOUT;
 use crate::chain::operator_sets::missing_stake;
+use crate::context::AvsContext;
 use crate::context::blocks::{MAX_ENDPOINT_LAG_BLOCKS, confirmed_number};
-use crate::context::{AvsContext, text};
 use crate::logic::caught;
 use crate::logic::refusals::Refusal;
 use crate::rpc::requests;
 use crate::tasks::common::assess::{Assessment, assess, block_time, filters, find_event, is_answered};
 use crate::tasks::common::certificate::certificate_fault;
 use crate::tasks::common::check::{check_index, task_of_event};
-use crate::tasks::common::proofs::{NOT_LOADED, certificates};
+use crate::tasks::common::errors::StepError;
+use crate::tasks::common::proofs::certificates;
 
 /// Timeout for asking a member whether its plugin rejects a question.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Why a question should be closed. None if it should get another attempt, or if this node cannot tell.
-pub(super) async fn reason(ctx: &Arc<AvsContext>, id: &QuestionId) -> Option<Closing> {
+/// Why a question should be closed. None if it should get another attempt. Fails if no reason holds, and one could not be checked.
+pub(super) async fn reason(ctx: &Arc<AvsContext>, id: &QuestionId) -> Result<Option<Closing>, StepError> {
+    let mut failure = None;
     for why in [Closing::Gone, Closing::Answered, Closing::Rejected, Closing::Deadline] {
-        if holds(ctx, id, why).await == Ok(true) {
-            return Some(why);
+        match holds(ctx, id, why).await {
+            Ok(true) => return Ok(Some(why)),
+            Ok(false) => {}
+            Err(error) => failure = failure.or(Some(error)),
         }
     }
-    None
+    failure.map_or(Ok(None), Err)
 }
 
-pub(super) async fn holds(ctx: &Arc<AvsContext>, id: &QuestionId, why: Closing) -> Result<bool, String> {
+pub(super) async fn holds(ctx: &Arc<AvsContext>, id: &QuestionId, why: Closing) -> Result<bool, StepError> {
     let task = ctx.ledger.read(|state| state.task_of(id).cloned());
     match why {
         Closing::Gone => is_gone(ctx, id).await,
         Closing::Answered => {
-            let Some(number) = confirmed_number(ctx).await.map_err(text)? else { return Ok(false) };
-            let Some(header) = ctx.chain.header_by_number(number).await.map_err(text)? else { return Ok(false) };
+            let Some(number) = confirmed_number(ctx).await? else { return Ok(false) };
+            let Some(header) = ctx.chain.header_by_number(number).await? else { return Ok(false) };
             has_answer(ctx, id, task.as_ref(), header.block).await
         }
         Closing::Rejected => is_rejected(ctx, id, task.as_ref()).await,
@@ -72,12 +76,12 @@ pub(super) fn is_over(state: &State, id: &QuestionId, asked: u64, now: u64) -> b
     })
 }
 
-async fn is_gone(ctx: &Arc<AvsContext>, id: &QuestionId) -> Result<bool, String> {
+async fn is_gone(ctx: &Arc<AvsContext>, id: &QuestionId) -> Result<bool, StepError> {
     let chain = &*ctx.chain;
-    match chain.header_by_number(id.position.block).await.map_err(text)? {
+    match chain.header_by_number(id.position.block).await? {
         Some(header) if header.block != id.block() => Ok(true),
         Some(_) => {
-            let found = ctx.events.find(chain, &filters(ctx).await?, id, ctx.now()).await.map_err(text)?;
+            let found = ctx.events.find(chain, &filters(ctx).await?, id, ctx.now()).await?;
             // An endpoint may know a new block before its receipts.
             Ok(found.is_none() && id.position.block.saturating_add(2) < chain.heads().borrow().block.number)
         }
@@ -86,30 +90,35 @@ async fn is_gone(ctx: &Arc<AvsContext>, id: &QuestionId) -> Result<bool, String>
 }
 
 /// Whether the contract has an answer as of block `at`. Checks the event rather than the task, whose request a leader may have fabricated.
-async fn has_answer(ctx: &Arc<AvsContext>, id: &QuestionId, task: Option<&Task>, at: BlockRef) -> Result<bool, String> {
+async fn has_answer(
+    ctx: &Arc<AvsContext>,
+    id: &QuestionId,
+    task: Option<&Task>,
+    at: BlockRef,
+) -> Result<bool, StepError> {
     let Some(event) = find_event(ctx, id).await? else { return Ok(false) };
     match (assess(ctx, &event, at).await, task) {
         (Ok(Assessment::Answered), _) => Ok(true),
         // If the cluster assigns the indexes, the index is known only from the task.
         (_, Some(task)) => {
-            let logic = ctx.logic_of(&task.spec).ok_or(NOT_LOADED)?;
-            let is_answered = is_answered(logic.as_ref(), &ctx.task(&task.spec), at).await.map_err(text)?;
+            let logic = ctx.logic_of(&task.spec).ok_or(StepError::BundleNotLoaded)?;
+            let is_answered = is_answered(logic.as_ref(), &ctx.task(&task.spec), at).await?;
             Ok(is_answered && has_own_index(ctx, task).await?)
         }
-        (assessed, None) => assessed.map(|_| false).map_err(text),
+        (assessed, None) => assessed.map(|_| false).map_err(StepError::Plugin),
     }
 }
 
 /// Whether a task's index can belong to its event. A leader may have reused the index of an answered question.
-async fn has_own_index(ctx: &AvsContext, task: &Task) -> Result<bool, String> {
+async fn has_own_index(ctx: &AvsContext, task: &Task) -> Result<bool, StepError> {
     let index = task.spec.index;
     let block = task.spec.reference_block;
-    let logic = ctx.logic_of(&task.spec).ok_or(NOT_LOADED)?;
+    let logic = ctx.logic_of(&task.spec).ok_or(StepError::BundleNotLoaded)?;
     let Ok(Some(new)) = task_of_event(ctx, &task.trigger, block, logic.as_ref()).await else { return Ok(false) };
     Ok(new.index.is_none_or(|of_contract| of_contract == index) && check_index(ctx, &task.spec).await.is_ok())
 }
 
-async fn is_rejected(ctx: &Arc<AvsContext>, id: &QuestionId, task: Option<&Task>) -> Result<bool, String> {
+async fn is_rejected(ctx: &Arc<AvsContext>, id: &QuestionId, task: Option<&Task>) -> Result<bool, StepError> {
     if is_called_invalid(ctx, id).await? {
         return Ok(true);
     }
@@ -119,15 +128,15 @@ async fn is_rejected(ctx: &Arc<AvsContext>, id: &QuestionId, task: Option<&Task>
         None => match find_event(ctx, id).await? {
             Some(event) => {
                 let head = ctx.chain.heads().borrow().block;
-                Ok(assess(ctx, &event, head).await.map_err(text)? == Assessment::Unwanted)
+                Ok(assess(ctx, &event, head).await? == Assessment::Unwanted)
             }
-            None => Ok(ctx.events.find(&*ctx.chain, &[], id, ctx.now()).await.map_err(text)?.is_some()),
+            None => Ok(ctx.events.find(&*ctx.chain, &[], id, ctx.now()).await?.is_some()),
         },
     }
 }
 
 /// Whether operators whose stake meets the thresholds reject a question as invalid. Each is asked directly.
-async fn is_called_invalid(ctx: &Arc<AvsContext>, id: &QuestionId) -> Result<bool, String> {
+async fn is_called_invalid(ctx: &Arc<AvsContext>, id: &QuestionId) -> Result<bool, StepError> {
     let trigger = id.trigger(ctx.service.chain_id);
     let own = ctx.refusals.get(&trigger);
     // A leader polls the others only if its own plugin has refused the question.
@@ -138,7 +147,7 @@ async fn is_called_invalid(ctx: &Arc<AvsContext>, id: &QuestionId) -> Result<boo
         let up = state.members.iter().filter(|(_, member)| !member.down);
         (up.map(|(node, member)| (*node, member.operator())).collect::<Vec<_>>(), state.settings.clone())
     });
-    let settings = settings.ok_or("the ledger has no settings yet")?;
+    let settings = settings.ok_or(StepError::NoSettings)?;
     let body = requests::json(&trigger).unwrap_or_default();
     let rejects = async |node: NodeId| {
         if node == ctx.identity.node {
@@ -154,23 +163,23 @@ async fn is_called_invalid(ctx: &Arc<AvsContext>, id: &QuestionId) -> Result<boo
     if operators.is_empty() {
         return Ok(false);
     }
-    let set = ctx.operator_sets.newest(&settings).await.map_err(text)?;
+    let set = ctx.operator_sets.newest(&settings).await?;
     Ok(missing_stake(&set, &settings.quorums, operators.into_iter()).is_none())
 }
 
 /// Whether the plugin's `submit` fails a complete and valid result, or returns a transaction that its manifest forbids.
-async fn is_result_refused(ctx: &Arc<AvsContext>, task: &Task) -> Result<bool, String> {
-    let logic = ctx.logic_of(&task.spec).ok_or(NOT_LOADED)?;
+async fn is_result_refused(ctx: &Arc<AvsContext>, task: &Task) -> Result<bool, StepError> {
+    let logic = ctx.logic_of(&task.spec).ok_or(StepError::BundleNotLoaded)?;
     let is_complete = task.certificates.len() >= task.spec.keys_expected as usize;
     let Some(submission) = logic.submission().filter(|_| is_complete) else { return Ok(false) };
     for certificate in task.certificates.values() {
-        if certificate_fault(ctx, logic.as_ref(), &task.spec, certificate).await.map_err(text)?.is_some() {
+        if certificate_fault(ctx, logic.as_ref(), &task.spec, certificate).await?.is_some() {
             return Ok(false);
         }
     }
     let certificates = certificates(ctx, task).await?;
     let head = ctx.chain.heads().borrow().block;
-    Ok(match caught(submission.submit(&ctx.task(&task.spec), &certificates, true, head)).await.map_err(text)? {
+    Ok(match caught(submission.submit(&ctx.task(&task.spec), &certificates, true, head)).await? {
         SubmissionDecision::Fail(_) => true,
         SubmissionDecision::NotYet => false,
         SubmissionDecision::Submit(call) => {

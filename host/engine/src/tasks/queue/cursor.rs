@@ -9,9 +9,11 @@ use eigenshift_types::{BlockRef, EventLog};
 
 use super::Queue;
 use crate::chain::event_log::{OVERLAP, Pager};
+use crate::context::AvsContext;
 use crate::context::blocks::final_number;
-use crate::context::{AvsContext, text};
 use crate::tasks::common::assess::{Assessment, assess, block_time, filters, first_open};
+use crate::tasks::common::errors::StepError;
+use crate::telemetry::failures::Failures;
 
 /// Minimum step of the cursor in blocks, unless there are marks to drop. Keeps an idle cluster's log small.
 const MIN_STEP_BLOCKS: u64 = 256;
@@ -39,17 +41,16 @@ enum Stop {
 
 impl CursorProgress {
     /// Checks one page of the events before `target`. `last_final` is a final block at or after `target`.
-    async fn check(&mut self, ctx: &AvsContext, target: Position, last_final: u64) -> Result<Stop, String> {
+    async fn check(&mut self, ctx: &AvsContext, target: Position, last_final: u64) -> Result<Stop, StepError> {
         let releases = ctx.ledger.read(|state| state.queue.releases);
         if std::mem::replace(&mut self.releases, releases) != releases {
             self.position = Position::default();
         }
-        self.position = self.position.max(first_open(ctx).await.map_err(text)?);
+        self.position = self.position.max(first_open(ctx).await?);
         if self.position >= target {
             return Ok(Stop::Target);
         }
-        let page =
-            self.pager.read(&*ctx.chain, &filters(ctx).await?, self.position, target.block).await.map_err(text)?;
+        let page = self.pager.read(&*ctx.chain, &filters(ctx).await?, self.position, target.block).await?;
         let mut at = None;
         for event in page.events.iter().take_while(|event| Position::of(event) < target) {
             self.position = Position::of(event);
@@ -62,9 +63,9 @@ impl CursorProgress {
                 (Intake::New, _) => {}
             }
             if at.is_none() {
-                at = ctx.chain.header_by_number(last_final).await.map_err(text)?;
+                at = ctx.chain.header_by_number(last_final).await?;
             }
-            if let Some(stop) = check_unknown(ctx, event, at.ok_or("the final block is not known")?.block).await {
+            if let Some(stop) = check_unknown(ctx, event, at.ok_or(StepError::UnknownFinalBlock)?.block).await {
                 return Ok(stop);
             }
         }
@@ -98,9 +99,9 @@ async fn check_unknown(ctx: &AvsContext, event: &EventLog, last_final: BlockRef)
 }
 
 /// As a voter, checks that all questions before `target` are handled. A check that times out resumes at the next request.
-pub(super) async fn confirms(queue: &Queue, target: Position, releases: u64) -> Result<bool, String> {
+pub(super) async fn confirms(queue: &Queue, target: Position, releases: u64) -> Result<bool, StepError> {
     let ctx = &queue.ctx;
-    let last_final = final_number(&*ctx.chain).await.map_err(text)?;
+    let last_final = final_number(&*ctx.chain).await?;
     if target.block > last_final {
         return Ok(false);
     }
@@ -118,12 +119,14 @@ pub(super) async fn confirms(queue: &Queue, target: Position, releases: u64) -> 
 pub(crate) async fn run(queue: Arc<Queue>) {
     let ctx = &queue.ctx;
     let mut delay = ctx.timeouts.overdue / 2;
+    let mut failures = Failures::new("cursor-failure", "failed to advance the cursor");
     loop {
         ctx.env.clock.sleep(delay).await;
         if ctx.wait_to_lead().await.is_none() {
             return;
         }
-        let has_more = advance(&queue).await.inspect_err(|why| tracing::debug!("failed to advance the cursor: {why}"));
+        let has_more = advance(&queue).await;
+        failures.record(&ctx.counters, ctx.now(), &has_more);
         let is_crowded = ctx.ledger.read(|state| {
             state.settings.as_ref().is_some_and(|settings| state.queue.marks.len() >= settings.max_marks() / 2)
         });
@@ -136,15 +139,15 @@ pub(crate) async fn run(queue: Arc<Queue>) {
 }
 
 /// Advances the cursor by at most one page. Returns whether it can advance further.
-async fn advance(queue: &Queue) -> Result<bool, String> {
+async fn advance(queue: &Queue) -> Result<bool, StepError> {
     let ctx = &queue.ctx;
     if ctx.ledger.read(State::version) < 4 || filters(ctx).await?.is_empty() {
         return Ok(false);
     }
-    let last_final = final_number(&*ctx.chain).await.map_err(text)?;
+    let last_final = final_number(&*ctx.chain).await?;
     // The margin covers endpoints that disagree on what is final.
     let target = Position::start_of(last_final.saturating_sub(OVERLAP));
-    let from = first_open(ctx).await.map_err(text)?;
+    let from = first_open(ctx).await?;
     let is_worth = |to: Position| {
         let has_marks =
             |state: &State| state.queue.marks.first().is_some_and(|mark| (mark.0, mark.1) < (to.block, to.log_index));
@@ -165,7 +168,7 @@ async fn advance(queue: &Queue) -> Result<bool, String> {
     {
         // The voters may see an event that this node's endpoint omitted.
         progress.position = Position::default();
-        return Err(text(error));
+        return Err(error.into());
     }
     Ok(matches!(stop, Stop::Page))
 }

@@ -32,8 +32,9 @@ use tokio::sync::{Notify, Semaphore};
 use crate::context::AvsContext;
 use crate::health::Health;
 use crate::leader::approvals;
-use crate::rpc::requests::{self, RequestError};
+use crate::rpc::requests::{self, RequestCode, RequestError};
 use crate::tasks::common::assess::{block_time, find_event};
+use crate::tasks::common::errors::StepError;
 use cursor::CursorProgress;
 use schedule::Schedule;
 
@@ -43,8 +44,6 @@ pub(crate) const MIN_CREATION_TIMEOUT: Duration = Duration::from_secs(1800);
 const MAX_CONCURRENT_CHECKS: usize = 8;
 /// When this many failed questions are not logged yet, the leader stops reading events.
 const MAX_FAILED: usize = 4 * MAX_CHANGES;
-/// Error code with which a voter rejects a change that contradicts its chain or plugin.
-const NOT_CONFIRMED: &str = "not-approved";
 
 pub(crate) struct Queue {
     ctx: Arc<AvsContext>,
@@ -136,15 +135,15 @@ impl Queue {
         let checks = stream::iter(update.changes.clone()).map(async |change| {
             match self.confirms(from, update.releases, &change).await {
                 Ok(true) => Ok(()),
-                Ok(false) => Err(RequestError::new(NOT_CONFIRMED, format_args!("it does not confirm {change:?}"))),
-                Err(why) => Err(RequestError::new(NOT_CONFIRMED, why)),
+                Ok(false) => Err(RequestCode::NotApproved.error(format_args!("it does not confirm {change:?}"))),
+                Err(why) => Err(RequestCode::NotApproved.error(why)),
             }
         });
         checks.buffer_unordered(MAX_CONCURRENT_CHECKS).try_collect::<()>().await?;
         Ok(approvals::sign(ctx, Claim::Queue(update)))
     }
 
-    async fn confirms(&self, leader: NodeId, releases: u64, change: &QueueChange) -> Result<bool, String> {
+    async fn confirms(&self, leader: NodeId, releases: u64, change: &QueueChange) -> Result<bool, StepError> {
         let ctx = &self.ctx;
         match change {
             QueueChange::Defer { id, .. } if ctx.ledger.read(|state| state.intake(id)) == Intake::Deferred => Ok(true),

@@ -11,9 +11,12 @@ use eigenshift_types::logic::{CallError, Trigger};
 use futures::{StreamExt, stream};
 use tokio::task::JoinHandle;
 
-use super::{MAX_CONCURRENT_CHECKS, NOT_CONFIRMED, Queue, closing};
+use super::{MAX_CONCURRENT_CHECKS, Queue, closing};
+use crate::rpc::requests::RequestCode;
 use crate::tasks::common::assess::{block_time, find_event};
+use crate::tasks::common::errors::StepError;
 use crate::tasks::create::{RECENT_STATE_BLOCKS, TaskCreator, TriggerError, free_capacity, has_capacity};
+use crate::telemetry::failures::Failures;
 use crate::util::since::Since;
 
 /// Maximum number of concurrent task creations for waiting questions. Each may wait for observations.
@@ -32,6 +35,8 @@ struct Retries {
     next_pass: Duration,
     next_probe: Duration,
     next_accusation: Duration,
+    closing_failures: Failures,
+    update_failures: Failures,
 }
 
 pub(crate) async fn run(queue: Arc<Queue>, creator: TaskCreator) {
@@ -46,6 +51,8 @@ pub(crate) async fn run(queue: Arc<Queue>, creator: TaskCreator) {
         next_pass: Duration::ZERO,
         next_probe: Duration::ZERO,
         next_accusation: Duration::ZERO,
+        closing_failures: Failures::new("closing-failure", "failed to check whether a question is closed"),
+        update_failures: Failures::new("queue-failure", "questions not updated"),
     };
     loop {
         changes.borrow_and_update();
@@ -116,9 +123,15 @@ impl Retries {
         examined.extend(&due);
 
         let ctx = &queue.ctx;
-        let examining = stream::iter(examined).map(async |id| Some((id, closing::reason(ctx, &id).await?)));
-        let closings: BTreeMap<QuestionId, Closing> =
-            examining.buffered(MAX_CONCURRENT_CHECKS).filter_map(std::future::ready).collect().await;
+        let examining = stream::iter(examined).map(async |id| (id, closing::reason(ctx, &id).await));
+        let reasons: Vec<_> = examining.buffered(MAX_CONCURRENT_CHECKS).collect().await;
+        let mut closings: BTreeMap<QuestionId, Closing> = BTreeMap::new();
+        for (id, reason) in reasons {
+            self.closing_failures.record(&ctx.counters, ctx.now(), &reason);
+            if let Ok(Some(why)) = reason {
+                closings.insert(id, why);
+            }
+        }
         let mut changes: BTreeMap<QuestionId, QueueChange> = BTreeMap::new();
         for (&id, &why) in &closings {
             // No ledger entry is needed for an event that the ledger does not know and that needs no task.
@@ -204,14 +217,19 @@ impl Retries {
     }
 
     /// Logs changes. Returns the questions whose changes were not logged.
-    async fn log(&self, changes: BTreeMap<QuestionId, QueueChange>) -> BTreeSet<QuestionId> {
+    async fn log(&mut self, changes: BTreeMap<QuestionId, QueueChange>) -> BTreeSet<QuestionId> {
         if changes.is_empty() {
             return BTreeSet::new();
         }
         // Only the cursor depends on the number of releases.
-        let Err(error) = self.queue.log(0, changes.values().cloned().collect()).await else { return BTreeSet::new() };
-        tracing::debug!("questions not updated: {error}");
-        if error.code() != NOT_CONFIRMED || changes.len() == 1 {
+        let logged = self.queue.log(0, changes.values().cloned().collect()).await;
+        let is_disputed = logged.as_ref().is_err_and(|error| error.is(RequestCode::NotApproved));
+        let logged = logged.map_err(StepError::Cluster);
+        self.update_failures.record(&self.queue.ctx.counters, self.queue.ctx.now(), &logged);
+        if logged.is_ok() {
+            return BTreeSet::new();
+        }
+        if !is_disputed || changes.len() == 1 {
             return changes.into_keys().collect();
         }
         // One question on which the voters disagree must not block the others.
@@ -250,7 +268,7 @@ async fn create(queue: Arc<Queue>, creator: TaskCreator, id: QuestionId) {
     let created = match find_event(ctx, &id).await {
         Ok(Some(event)) => creator.create(&trigger, &Trigger::Event(event), Some(id.block()), Duration::ZERO).await,
         Ok(None) => Err(TriggerError::NotNow("the leader's endpoint does not have its event".to_owned())),
-        Err(why) => Err(TriggerError::NotNow(why)),
+        Err(error) => Err(TriggerError::not_now(error)),
     };
     match created {
         Ok(_) => ctx.counters.count("attempt", "repeated"),

@@ -12,7 +12,7 @@ use crate::health::Health;
 use crate::rpc::http::{HttpClient, PostError};
 use crate::rpc::requests;
 use crate::signing::guard::SignedResponse;
-use crate::tasks::aggregate::collect::{Ack, Collector};
+use crate::tasks::aggregate::collect::{Ack, Collector, Rejection};
 use crate::tasks::common::duties::Destination;
 use crate::telemetry::answers::Answers;
 
@@ -24,8 +24,15 @@ const DIRECT_TIMEOUT: Duration = Duration::from_secs(3);
 enum Undelivered {
     #[error("the aggregator has left the cluster")]
     Gone,
-    #[error("{0}")]
-    Refused(String),
+    /// This node is the aggregator, and rejects its own response.
+    #[error(transparent)]
+    Rejected(Rejection),
+    #[error("{code}: {message}")]
+    Refused { code: String, message: String },
+    #[error(transparent)]
+    RefusedByListener(PostError),
+    #[error(transparent)]
+    InvalidAck(serde_json::Error),
     #[error("{direct}; its public listener also failed: {public}")]
     Unreachable { direct: AskError, public: PostError },
 }
@@ -99,20 +106,16 @@ impl ResponseSender {
         };
         if target.aggregator == ctx.identity.node {
             let own = Some(ctx.identity.node);
-            return self
-                .collector
-                .receive(envelope, own)
-                .await
-                .map_err(|rejection| Undelivered::Refused(rejection.to_string()));
+            return self.collector.receive(envelope, own).await.map_err(Undelivered::Rejected);
         }
         let url = target.url.as_ref().ok_or(Undelivered::Gone)?;
         let body = frame::canonical(&envelope).into();
         let direct = match ctx.group.ask(target.aggregator, requests::RESPONSE, body, DIRECT_TIMEOUT).await {
             Ok(ack) => {
-                return serde_json::from_slice(&ack).map_err(|error| Undelivered::Refused(error.to_string()));
+                return serde_json::from_slice(&ack).map_err(Undelivered::InvalidAck);
             }
             Err(AskError::Refused { code, message, .. }) => {
-                return Err(Undelivered::Refused(format!("{code}: {message}")));
+                return Err(Undelivered::Refused { code, message });
             }
             Err(error) => error,
         };
@@ -123,7 +126,7 @@ impl ResponseSender {
         let path = format!("/v1/avs/{}/responses", ctx.service.avs);
         match self.http.post(url, &path, &envelope, ctx.timeouts.request).await {
             Ok(ack) => Ok(ack),
-            Err(error @ PostError::Refused { .. }) => Err(Undelivered::Refused(error.to_string())),
+            Err(error @ PostError::Refused { .. }) => Err(Undelivered::RefusedByListener(error)),
             Err(public) => Err(Undelivered::Unreachable { direct, public }),
         }
     }

@@ -19,20 +19,20 @@ use eigenshift_types::{BlockRef, Outcome, TaskIndex};
 use tokio::sync::watch;
 
 use crate::context::blocks::is_confirmed;
-use crate::context::{AvsContext, Backoff, text};
+use crate::context::{AvsContext, Backoff};
 use crate::leader::approvals;
 use crate::logic::caught;
 use crate::outbox::{AllowedCall, IntentError, Outbox, ReplacedTx};
 use crate::tasks::common::assess::is_past_deadline;
 use crate::tasks::common::duties::Progress;
+use crate::tasks::common::errors::{StepError, SubmitError};
 use crate::tasks::common::new_certificates::NewCertificates;
-use crate::tasks::common::proofs::{NOT_LOADED, certificates};
+use crate::tasks::common::proofs::certificates;
 use crate::tasks::submit::submission::{
     BlockStatus, Decision, LocalView, Query, QueryResults, Receipts, Step, SubmissionState, WakeUp, next, refused,
 };
 use crate::telemetry::answers::Answers;
-
-const SUBMITS_NOTHING: &str = "the task's bundle does not submit results";
+use crate::telemetry::failures::Failures;
 
 pub(crate) struct Submitter {
     pub ctx: Arc<AvsContext>,
@@ -67,6 +67,7 @@ struct Submission<'a> {
 impl Submission<'_> {
     async fn work(mut self, mut view: watch::Receiver<Progress>) {
         let mut backoff = Backoff::new(&self.ctx.timeouts);
+        let mut failures = Failures::new("submission-failure", "task not ended yet").of_task(self.index);
         let mut heads = self.ctx.chain.heads();
         loop {
             heads.mark_unchanged();
@@ -88,15 +89,15 @@ impl Submission<'_> {
                 task.intents.push(own);
             }
             let next = self.act(&task).await;
+            failures.record(&self.ctx.counters, self.ctx.now(), &next);
             let for_block = matches!(next, Ok(WakeUp::Block));
             let delay = match next {
                 Ok(WakeUp::Tick) => self.ctx.timeouts.tick,
                 // The endpoint may report the block late, or before it has the block's receipts.
                 Ok(WakeUp::Block | WakeUp::Long) => self.ctx.timeouts.retry_most,
                 Ok(WakeUp::Retry) => backoff.next(),
-                Err(why) => {
+                Err(_) => {
                     self.ctx.counters.count("submission", "will-retry");
-                    tracing::debug!(task = self.index, "task not ended yet: {why}");
                     backoff.next()
                 }
             };
@@ -112,7 +113,7 @@ impl Submission<'_> {
     }
 
     /// Executes steps until one requires waiting.
-    async fn act(&mut self, task: &Task) -> Result<WakeUp, String> {
+    async fn act(&mut self, task: &Task) -> Result<WakeUp, SubmitError> {
         let mut read = QueryResults::default();
         let mut step = next(task, &self.local(task), &read, &mut self.memory);
         loop {
@@ -127,14 +128,14 @@ impl Submission<'_> {
                 Step::RecordIntent { replaced, same_call } => self.record_and_send(task, replaced, same_call).await?,
                 Step::Rebroadcast => {
                     if let Some(latest) = task.intents.last() {
-                        self.outbox.rebroadcast(latest.tx).await.map_err(text)?;
+                        self.outbox.rebroadcast(latest.tx).await?;
                     }
                     Step::Wait(WakeUp::Block)
                 }
                 // For a disputed task, this replaces the outcome.
                 Step::Close(outcome) => {
                     let command = self.ctx.ledger.read(|state| Command::ending(state, task.id(), outcome, None));
-                    approvals::log_ending(self.ctx, command).await.map_err(text)?;
+                    approvals::log_ending(self.ctx, command).await.map_err(StepError::Cluster)?;
                     Step::Wait(WakeUp::Retry)
                 }
                 Step::Wait(wake_up) => return Ok(wake_up),
@@ -161,35 +162,31 @@ impl Submission<'_> {
         }
     }
 
-    async fn read(&mut self, task: &Task, query: Query, read: &mut QueryResults) -> Result<(), String> {
+    async fn read(&mut self, task: &Task, query: Query, read: &mut QueryResults) -> Result<(), SubmitError> {
         let ctx = self.ctx;
         match query {
             Query::Receipts => read.receipts = Some(self.receipts(task).await?),
             Query::Event => {
                 let block = task.spec.reference_block;
-                let now = ctx.chain.header_by_number(block.number).await.map_err(text)?;
+                let now = ctx.chain.header_by_number(block.number).await?;
                 read.event_is_gone = Some(now.is_some_and(|header| header.block != block));
             }
             Query::TxStatus => {
-                let latest = task.intents.last().ok_or("no transaction intent is recorded")?;
-                read.tx_status = Some(
-                    self.outbox
-                        .tx_status(latest.sender, latest.nonce, self.is_own(task, latest))
-                        .await
-                        .map_err(text)?,
-                );
+                let latest = task.intents.last().ok_or(SubmitError::NoIntent)?;
+                read.tx_status =
+                    Some(self.outbox.tx_status(latest.sender, latest.nonce, self.is_own(task, latest)).await?);
             }
             Query::Contract => {
-                let logic = ctx.logic_of(&task.spec).ok_or(NOT_LOADED)?;
-                let submission = logic.submission().ok_or(SUBMITS_NOTHING)?;
+                let logic = ctx.logic_of(&task.spec).ok_or(StepError::BundleNotLoaded)?;
+                let submission = logic.submission().ok_or(SubmitError::SubmitsNothing)?;
                 let view = ctx.task(&task.spec);
-                let head = ctx.chain.head().await.map_err(text)?.block;
-                read.is_answered = Some(caught(submission.is_answered(&view, head)).await.map_err(text)?);
+                let head = ctx.chain.head().await?.block;
+                read.is_answered = Some(caught(submission.is_answered(&view, head)).await?);
             }
             Query::BlockStatus(block) => {
-                read.block_status = Some(if is_confirmed(ctx, block).await.map_err(text)? {
+                read.block_status = Some(if is_confirmed(ctx, block).await? {
                     BlockStatus::Confirmed
-                } else if ctx.chain.is_canonical(block).await.map_err(text)? {
+                } else if ctx.chain.is_canonical(block).await? {
                     BlockStatus::Unconfirmed
                 } else {
                     BlockStatus::Reorged
@@ -202,20 +199,20 @@ impl Submission<'_> {
 
     /// Asks the plugin what to do. A transaction that its manifest does not list fails the task, because the next aggregator's plugin would
     /// return the same one.
-    async fn ask_plugin(&mut self, task: &Task, is_final: bool) -> Result<Decision, String> {
-        let logic = self.ctx.logic_of(&task.spec).ok_or(NOT_LOADED)?;
-        let submission = logic.submission().ok_or(SUBMITS_NOTHING)?;
-        let head = self.ctx.chain.head().await.map_err(text)?;
+    async fn ask_plugin(&mut self, task: &Task, is_final: bool) -> Result<Decision, SubmitError> {
+        let logic = self.ctx.logic_of(&task.spec).ok_or(StepError::BundleNotLoaded)?;
+        let submission = logic.submission().ok_or(SubmitError::SubmitsNothing)?;
+        let head = self.ctx.chain.head().await?;
         let certificates = certificates(self.ctx, task).await?;
         let view = self.ctx.task(&task.spec);
-        let decided = caught(submission.submit(&view, &certificates, is_final, head.block)).await.map_err(text)?;
+        let decided = caught(submission.submit(&view, &certificates, is_final, head.block)).await?;
         Ok(match decided {
             SubmissionDecision::Submit(transaction) => match self.outbox.allow(logic.as_ref(), transaction) {
                 Ok(call) => {
                     self.call = Some(call);
                     Decision::Submit
                 }
-                Err(error) if error.is_operator_policy() => return Err(text(error)),
+                Err(error) if error.is_operator_policy() => return Err(SubmitError::Policy(error)),
                 Err(error) => Decision::Fail(format!("{}: {error}", error.code())),
             },
             SubmissionDecision::NotYet => Decision::NotYet,
@@ -229,9 +226,9 @@ impl Submission<'_> {
         task: &Task,
         replaced: Option<ReplacedTx>,
         same_call: bool,
-    ) -> Result<Step, String> {
+    ) -> Result<Step, SubmitError> {
         let former = task.intents.last().filter(|_| same_call).and_then(|latest| self.outbox.call_of(latest.tx));
-        let call = former.or(self.call.take()).ok_or("the plugin returned no call")?;
+        let call = former.or(self.call.take()).ok_or(SubmitError::NoCall)?;
         let index = self.index;
         let assignment_epoch = task.assignment_epoch;
         let intent = move |signed: &SignedTransaction| {
@@ -259,23 +256,23 @@ impl Submission<'_> {
                 }
                 Ok(refused(task, &self.local(task), &mut self.memory, &why))
             }
-            Err(error) => Err(text(error)),
+            Err(error) => Err(error.into()),
         }
     }
 
     /// Looks for a confirmed transaction that has answered the task.
-    async fn receipts(&self, task: &Task) -> Result<Receipts, String> {
+    async fn receipts(&self, task: &Task) -> Result<Receipts, SubmitError> {
         let mut failed = 0;
         for intent in &task.intents {
-            let Some(receipt) = self.ctx.chain.receipt(intent.tx).await.map_err(text)? else { continue };
+            let Some(receipt) = self.ctx.chain.receipt(intent.tx).await? else { continue };
             let is_own = self.is_own(task, intent);
             if receipt.success {
-                let is_unconfirmed = !is_confirmed(self.ctx, receipt.block).await.map_err(text)?;
+                let is_unconfirmed = !is_confirmed(self.ctx, receipt.block).await?;
                 if is_unconfirmed && is_own {
                     return Ok(Receipts::Unconfirmed);
                 }
                 // A malicious aggregator may have recorded a transaction that does something else.
-                if holds_answer(self.ctx, task, receipt.block).await.map_err(text)? {
+                if holds_answer(self.ctx, task, receipt.block).await? {
                     let answered = Receipts::Answered { tx: intent.tx, block: receipt.block };
                     return Ok(if is_unconfirmed { Receipts::Unconfirmed } else { answered });
                 }
@@ -289,12 +286,12 @@ impl Submission<'_> {
 
 /// Whether the contract has an answer to a task, according to this node's plugin. Also true if the plugin does not submit results, because
 /// the AVS's team then does. Fails if this node's chain has not reached `block`.
-pub(crate) async fn holds_answer(ctx: &AvsContext, task: &Task, block: BlockRef) -> Result<bool, String> {
-    let logic = ctx.logic_of(&task.spec).ok_or(NOT_LOADED)?;
+pub(crate) async fn holds_answer(ctx: &AvsContext, task: &Task, block: BlockRef) -> Result<bool, StepError> {
+    let logic = ctx.logic_of(&task.spec).ok_or(StepError::BundleNotLoaded)?;
     let Some(submission) = logic.submission() else { return Ok(true) };
-    let head = ctx.chain.head().await.map_err(text)?.block;
+    let head = ctx.chain.head().await?.block;
     if head.number < block.number {
-        return Err(format!("block {block} is not known here yet"));
+        return Err(StepError::FutureBlock(block));
     }
-    caught(submission.is_answered(&ctx.task(&task.spec), head)).await.map_err(text)
+    Ok(caught(submission.is_answered(&ctx.task(&task.spec), head)).await?)
 }

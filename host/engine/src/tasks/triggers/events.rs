@@ -11,16 +11,18 @@ use eigenshift_types::{B256, EventLog};
 
 use crate::chain::event_log::{OVERLAP, PAGE_EVENTS, Pager};
 use crate::context::blocks::{confirmed_number, final_number};
-use crate::context::{AvsContext, Backoff, text};
+use crate::context::{AvsContext, Backoff};
 use crate::health::{ChainRead, Health};
 use crate::logic::caught;
 use crate::tasks::common::assess::{first_open, window_floor};
+use crate::tasks::common::errors::StepError;
 use crate::tasks::create::{TriggerError, Triggered};
 use crate::tasks::queue::{MIN_CREATION_TIMEOUT, Queue};
 use crate::tasks::triggers::concurrent::{ConcurrentCreator, RESULT_POLL_INTERVAL};
 use crate::tasks::triggers::{MAX_RETRY_DELAY, retry_delay};
 use crate::tasks::verify::backlog::Backlog;
 use crate::telemetry::counters::Counters;
+use crate::telemetry::failures::Failures;
 
 /// Maximum number of events handled before timers get a turn.
 const MAX_BATCH: usize = 256;
@@ -92,6 +94,7 @@ pub(crate) struct Events {
     ignored: BTreeSet<QuestionId>,
     /// Events whose tasks cannot be created now.
     waiting: BTreeMap<QuestionId, WaitingEvent>,
+    failures: Failures,
     backoff: Backoff,
 }
 
@@ -111,6 +114,7 @@ impl Events {
             unread: VecDeque::new(),
             ignored: BTreeSet::new(),
             waiting: BTreeMap::new(),
+            failures: Failures::new("event-scan-failure", "events not read yet"),
             backoff,
         }
     }
@@ -139,10 +143,10 @@ impl Events {
     }
 
     /// Creates the tasks of the next events. Returns the delay until the next scan, or none if all confirmed blocks have been read.
-    pub async fn scan(&mut self, ctx: &AvsContext, creator: &ConcurrentCreator) -> Result<Option<Duration>, String> {
+    pub async fn scan(&mut self, ctx: &AvsContext, creator: &ConcurrentCreator) -> Result<Option<Duration>, StepError> {
         self.waits_for_capacity = false;
         let known = self.filters.take();
-        let logic = ctx.active_logic().ok_or("the active bundle is not loaded here yet")?;
+        let logic = ctx.active_logic().ok_or(StepError::ActiveBundleNotLoaded)?;
         let Some(source) = logic.source() else { return Ok(None) };
         let digest = logic.bundle_digest();
         let filters = match known {
@@ -150,7 +154,7 @@ impl Events {
             known => {
                 // The rest of the page was read with other filters.
                 self.must_rewind |= known.is_some();
-                caught(source.event_filters()).await.map_err(text)?
+                caught(source.event_filters()).await?
             }
         };
         self.filters = Some((digest, filters.clone()));
@@ -174,19 +178,19 @@ impl Events {
     }
 
     /// Reads the next page. Returns whether confirmed blocks follow it.
-    async fn read(&mut self, ctx: &AvsContext, filters: &[EventFilter]) -> Result<bool, String> {
-        let newest = confirmed_number(ctx).await.map_err(text)?;
+    async fn read(&mut self, ctx: &AvsContext, filters: &[EventFilter]) -> Result<bool, StepError> {
+        let newest = confirmed_number(ctx).await?;
         let Some(newest) = newest.filter(|newest| *newest >= self.cursor) else { return Ok(false) };
         let first = |state: &State| {
             let start_block = state.cluster.as_ref().map_or(0, |cluster| cluster.start_block);
             state.queue.cursor.unwrap_or_default().max(Position::start_of(start_block))
         };
         let repeated = Position::start_of(self.cursor.saturating_sub(OVERLAP).max(self.repeat_from));
-        let from = repeated.max(ctx.ledger.read(first)).max(window_floor(ctx).await.map_err(text)?);
+        let from = repeated.max(ctx.ledger.read(first)).max(window_floor(ctx).await?);
         if from.block > newest {
             return Ok(false);
         }
-        let page = self.pager.read(&*ctx.chain, filters, from, newest).await.map_err(text)?;
+        let page = self.pager.read(&*ctx.chain, filters, from, newest).await?;
         let next = page.last_block.saturating_add(1);
         if page.events.len() > PAGE_EVENTS / 4 || page.last_block < newest {
             self.repeat_from = next;
@@ -288,7 +292,10 @@ impl Events {
                     self.drop_event(&ctx.counters, id, &why);
                     continue;
                 }
-                Next::Later(delay, why) => (waiting.next_try, waiting.why) = (now + delay, Some(why)),
+                Next::Later(delay, why) => {
+                    waiting.next_try = now + delay;
+                    waiting.why = Some(why);
+                }
                 Next::Gathering => waiting.next_try = now + RESULT_POLL_INTERVAL,
             }
             self.waiting.insert(id, waiting);
@@ -316,21 +323,21 @@ impl Events {
     /// up leadership.
     pub fn judge(
         &mut self,
-        counters: &Counters,
+        ctx: &AvsContext,
         health: &Health,
-        scanned: Result<Option<Duration>, String>,
+        scanned: Result<Option<Duration>, StepError>,
     ) -> Option<Duration> {
-        health.record_read(ChainRead::Events, scanned.as_ref().err().map(String::as_str));
-        scanned.unwrap_or_else(|why| {
-            counters.count("event-scan", "failed");
-            tracing::debug!("events not read yet: {why}");
+        health.record_read(ChainRead::Events, scanned.as_ref().err().map(ToString::to_string).as_deref());
+        self.failures.record(&ctx.counters, ctx.now(), &scanned);
+        scanned.unwrap_or_else(|_| {
+            ctx.counters.count("event-scan", "failed");
             Some(self.backoff.next())
         })
     }
 
     /// Rewinds to the first block that may contain a new event. Non-final blocks may have been reorged since a leader scanned them.
-    async fn rewind(&mut self, ctx: &AvsContext, releases: u64) -> Result<(), String> {
-        let last_final = final_number(&*ctx.chain).await.map_err(text)?;
+    async fn rewind(&mut self, ctx: &AvsContext, releases: u64) -> Result<(), StepError> {
+        let last_final = final_number(&*ctx.chain).await?;
         let waits = self.waiting.keys().map(|id| id.position.block).chain(self.withheld).min().unwrap_or(u64::MAX);
         let read = self.unread.front().map_or(self.cursor, |event| event.block.number);
         let (version, event_block) = ctx.ledger.read(|state| (state.version(), state.event_block));
@@ -340,7 +347,7 @@ impl Events {
             read.max(event_block).min(last_final).min(waits)
         } else {
             let read = if releases == self.releases { read.min(last_final).min(waits) } else { 0 };
-            self.repeat_from = first_open(ctx).await.map_err(text)?.block;
+            self.repeat_from = first_open(ctx).await?.block;
             read.max(self.repeat_from)
         };
         self.must_rewind = false;

@@ -74,7 +74,7 @@ pub(crate) async fn run(sources: TriggerSources) {
         health.compare_clocks().await;
         free_timers(ctx, health.agreed_time()).await;
         let scanned = events.scan(ctx, &creator).await;
-        let mut delay = events.judge(&ctx.counters, health, scanned);
+        let mut delay = events.judge(ctx, health, scanned);
         let logic = ctx.active_logic();
         let of_logic = logic.as_ref().and_then(|logic| logic.source()).map(|source| source.timers());
         slots.waits_for_capacity = false;

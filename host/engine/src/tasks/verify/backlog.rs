@@ -12,10 +12,12 @@ use eigenshift_types::{BlockRef, EventLog};
 use parking_lot::Mutex;
 
 use crate::chain::event_log::{OVERLAP, Pager};
+use crate::context::AvsContext;
 use crate::context::blocks::confirmed_number;
-use crate::context::{AvsContext, text};
 use crate::tasks::common::assess::{Assessment, assess, block_time, filters, find_event, first_open, window_floor};
+use crate::tasks::common::errors::StepError;
 use crate::tasks::verify::audit::{Audit, CHECKS_PER_PERIOD, Deadline};
+use crate::telemetry::failures::Failures;
 
 /// This many of the oldest questions are watched individually. Later events are only counted.
 const MAX_WATCHED: usize = 32;
@@ -86,21 +88,22 @@ impl Backlog {
     pub async fn run(self: Arc<Self>) {
         let ctx = &self.audit.ctx;
         let mut memory = ScanState::default();
+        let mut check_failures = Failures::new("backlog-failure", "questions not compared with the ledger");
+        let mut scan_failures = Failures::new("backlog-failure", "events not read");
         loop {
             ctx.env.clock.sleep(ctx.timeouts.overdue / CHECKS_PER_PERIOD).await;
             let was_full = self.known.lock().watched.len() >= MAX_WATCHED;
-            if let Err(error) = self.judge().await {
-                tracing::debug!("questions not compared with the ledger: {error}");
-            }
+            let judged = self.judge().await;
+            check_failures.record(&ctx.counters, ctx.now(), &judged);
             let has_space = was_full && self.known.lock().watched.len() < MAX_WATCHED;
             if has_space || ctx.now() >= memory.next_scan {
                 if let Err(error) = self.check_anchor(&mut memory.anchor).await {
                     tracing::debug!("the block before the cursor is not readable: {error}");
                 }
-                let has_more =
-                    self.scan(&mut memory).await.inspect_err(|error| tracing::debug!("events not read: {error}"));
+                let has_more = self.scan(&mut memory).await;
+                scan_failures.record(&ctx.counters, ctx.now(), &has_more);
                 memory.next_scan =
-                    ctx.now() + if has_more == Ok(true) { Duration::ZERO } else { ctx.timeouts.overdue / 2 };
+                    ctx.now() + if matches!(has_more, Ok(true)) { Duration::ZERO } else { ctx.timeouts.overdue / 2 };
             }
         }
     }
@@ -128,11 +131,11 @@ impl Backlog {
         Ok(())
     }
 
-    async fn judge(&self) -> Result<(), String> {
+    async fn judge(&self) -> Result<(), StepError> {
         let ctx = &self.audit.ctx;
         let now = self.audit.ctx.now();
         let watched = self.known.lock().watched.clone();
-        let floor = if watched.is_empty() { Position::default() } else { window_floor(ctx).await.map_err(text)? };
+        let floor = if watched.is_empty() { Position::default() } else { window_floor(ctx).await? };
         let mut has_accused = false;
         for (id, Watched { time, deadline }) in watched {
             let (intake, version) = ctx.ledger.read(|state| (state.intake(&id), state.version()));
@@ -160,7 +163,7 @@ impl Backlog {
         Ok(())
     }
 
-    async fn is_open(&self, id: &QuestionId) -> Result<bool, String> {
+    async fn is_open(&self, id: &QuestionId) -> Result<bool, StepError> {
         let ctx = &self.audit.ctx;
         let Some(event) = find_event(ctx, id).await? else { return Ok(false) };
         Ok(is_wanted(ctx, &event).await)
@@ -178,7 +181,7 @@ impl Backlog {
     }
 
     /// Reads the events since the last scan. Returns whether there are more.
-    async fn scan(&self, memory: &mut ScanState) -> Result<bool, String> {
+    async fn scan(&self, memory: &mut ScanState) -> Result<bool, StepError> {
         let ctx = &self.audit.ctx;
         let filters = filters(ctx).await?;
         if filters.is_empty() {
@@ -187,15 +190,15 @@ impl Backlog {
         }
         let newest = match ctx.setting(|settings| settings.confirmations) {
             Some(blocks) => ctx.chain.heads().borrow().block.number.checked_sub(blocks),
-            None => confirmed_number(ctx).await.map_err(text)?,
+            None => confirmed_number(ctx).await?,
         };
         let Some(to) = newest else { return Ok(false) };
         let (version, cursor) = ctx.ledger.read(|state| (state.version(), state.queue.cursor));
         let from = match memory.position {
-            Some(position) => position.max(cursor.unwrap_or_default()).max(window_floor(ctx).await.map_err(text)?),
-            None if version >= 4 => first_open(ctx).await.map_err(text)?,
+            Some(position) => position.max(cursor.unwrap_or_default()).max(window_floor(ctx).await?),
+            None if version >= 4 => first_open(ctx).await?,
             // The ledger does not say which of the older events a leader has dropped.
-            None => first_open(ctx).await.map_err(text)?.max(Position::start_of(to.saturating_sub(OVERLAP))),
+            None => first_open(ctx).await?.max(Position::start_of(to.saturating_sub(OVERLAP))),
         };
         memory.position = Some(from);
         for _ in 0..MAX_PAGES {
@@ -213,16 +216,17 @@ impl Backlog {
     }
 
     /// Reads a page, and watches its questions up to [`MAX_WATCHED`]. Returns whether there is more to read.
-    async fn watch(&self, filters: &[EventFilter], to: u64, memory: &mut ScanState) -> Result<bool, String> {
+    async fn watch(&self, filters: &[EventFilter], to: u64, memory: &mut ScanState) -> Result<bool, StepError> {
         let ctx = &self.audit.ctx;
         let Some(from) = memory.position.filter(|from| from.block <= to) else { return Ok(false) };
-        let page = memory.pager.read(&*ctx.chain, filters, from, to).await.map_err(text)?;
+        let page = memory.pager.read(&*ctx.chain, filters, from, to).await?;
         let mut position = Position::start_of(page.last_block.saturating_add(1));
         let mut rest: &[EventLog] = &[];
         for (at, event) in page.events.iter().enumerate() {
             let id = QuestionId::of_event(event);
             if self.known.lock().watched.len() >= MAX_WATCHED {
-                (position, rest) = (id.position, page.events.get(at..).unwrap_or_default());
+                position = id.position;
+                rest = page.events.get(at..).unwrap_or_default();
                 break;
             }
             if ctx.ledger.read(|state| state.intake(&id)) != Intake::Taken && is_wanted(ctx, event).await {
@@ -238,12 +242,12 @@ impl Backlog {
     }
 
     /// Counts the events of the next page. Returns whether there is more to read.
-    async fn count(&self, filters: &[EventFilter], to: u64, memory: &mut ScanState) -> Result<bool, String> {
+    async fn count(&self, filters: &[EventFilter], to: u64, memory: &mut ScanState) -> Result<bool, StepError> {
         let from = Position::start_of(memory.uncounted).max(memory.position.unwrap_or_default());
         if from.block > to || self.known.lock().counted.len() >= MAX_COUNTED_BLOCKS {
             return Ok(false);
         }
-        let page = memory.pager.read(&*self.audit.ctx.chain, filters, from, to).await.map_err(text)?;
+        let page = memory.pager.read(&*self.audit.ctx.chain, filters, from, to).await?;
         self.note_counts(&page.events, from.block..=page.last_block);
         memory.uncounted = page.last_block.saturating_add(1);
         Ok(page.last_block < to)

@@ -19,7 +19,8 @@ use crate::outbox::Outbox;
 use crate::rpc::requests::RequestError;
 use crate::tasks::common::assess::is_past_deadline;
 use crate::tasks::common::certificate::certificate_fault;
-use crate::tasks::common::proofs::{NOT_LOADED, certificates};
+use crate::tasks::common::errors::StepError;
+use crate::tasks::common::proofs::certificates;
 use crate::tasks::submit::submission::{expires_soon, is_complete};
 
 /// How much later than the leader a voter may have seen a task.
@@ -87,7 +88,7 @@ impl EndingApprover {
                 return Ok(true);
             }
         }
-        let logic = ctx.logic_of(&task.spec).ok_or_else(|| RequestError::not_now(NOT_LOADED))?;
+        let logic = ctx.logic_of(&task.spec).ok_or_else(|| RequestError::not_now(StepError::BundleNotLoaded))?;
         let Some(submission) = logic.submission().filter(|_| !task.certificates.is_empty()) else { return Ok(false) };
         // With an invalid certificate, an aggregator could make any task look impossible to finish.
         for certificate in task.certificates.values() {

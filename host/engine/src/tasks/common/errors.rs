@@ -1,0 +1,123 @@
+//! Why a step in the work on a task failed.
+//!
+//! Workers retry each of these errors until the ledger ends their duty. A failure that ends a task is an outcome in the ledger instead.
+
+use eigenshift_chain::Error as ChainError;
+use eigenshift_env::threads::PoolClosed;
+use eigenshift_types::BlockRef;
+use eigenshift_types::logic::{CallError, ProcessError, TransactionError};
+use tokio::task::JoinError;
+
+use crate::outbox::IntentError;
+use crate::replication::ledger::CommandError;
+use crate::rpc::requests::RequestError;
+use crate::telemetry::failures::Failure;
+
+/// Why this node could not complete a step that needs its chain, its plugin or the cluster.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StepError {
+    #[error(transparent)]
+    Chain(#[from] ChainError),
+    #[error("block {0} is not known")]
+    UnknownBlock(BlockRef),
+    /// This node's head is still below the block.
+    #[error("block {0} is not known here yet")]
+    FutureBlock(BlockRef),
+    #[error("the final block is not known")]
+    UnknownFinalBlock,
+    #[error(transparent)]
+    Plugin(#[from] CallError),
+    #[error("the active bundle is not loaded here yet")]
+    ActiveBundleNotLoaded,
+    #[error("the task's bundle is not loaded here yet")]
+    BundleNotLoaded,
+    /// The plugin derives no digest from a certified payload.
+    #[error(transparent)]
+    Payload(#[from] ProcessError),
+    #[error("a certificate does not match its operator set")]
+    CertificateMismatch,
+    #[error("the ledger has no settings yet")]
+    NoSettings,
+    #[error(transparent)]
+    Ledger(#[from] CommandError),
+    /// A command that may need the voters' approval was not approved, or not logged.
+    #[error(transparent)]
+    Cluster(#[from] RequestError),
+    #[error(transparent)]
+    Pool(#[from] PoolClosed),
+    #[error(transparent)]
+    Job(#[from] JoinError),
+}
+
+impl Failure for StepError {
+    fn label(&self) -> &'static str {
+        match self {
+            Self::Chain(_) => "chain",
+            Self::UnknownBlock(_) | Self::FutureBlock(_) | Self::UnknownFinalBlock => "unknown-block",
+            Self::Plugin(error) | Self::Payload(ProcessError::Call(error)) => error.code(),
+            Self::ActiveBundleNotLoaded | Self::BundleNotLoaded => "bundle-not-loaded",
+            Self::Payload(ProcessError::Rejected { .. }) | Self::CertificateMismatch => "certificate",
+            Self::NoSettings | Self::Ledger(_) | Self::Cluster(_) => "cluster",
+            Self::Pool(_) | Self::Job(_) => "internal",
+        }
+    }
+}
+
+/// Why this node could not send or track a transaction that submits a task's result, or that creates a task.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SubmitError {
+    #[error(transparent)]
+    Step(#[from] StepError),
+    #[error(transparent)]
+    Intent(#[from] IntentError),
+    /// This node's operator does not allow the transaction. Another member may send it.
+    #[error(transparent)]
+    Policy(TransactionError),
+    #[error("the task's bundle does not submit results")]
+    SubmitsNothing,
+    #[error("no transaction intent is recorded")]
+    NoIntent,
+    #[error("the plugin returned no call")]
+    NoCall,
+}
+
+impl From<ChainError> for SubmitError {
+    fn from(error: ChainError) -> Self {
+        Self::Step(error.into())
+    }
+}
+
+impl From<CallError> for SubmitError {
+    fn from(error: CallError) -> Self {
+        Self::Step(error.into())
+    }
+}
+
+impl Failure for SubmitError {
+    fn label(&self) -> &'static str {
+        match self {
+            Self::Step(error) => error.label(),
+            Self::Intent(IntentError::Chain(_)) => "chain",
+            Self::Intent(IntentError::Payment(_)) => "payment",
+            Self::Intent(IntentError::Ledger(_)) => "cluster",
+            Self::Policy(_) => "policy",
+            Self::SubmitsNothing | Self::NoIntent | Self::NoCall => "internal",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_endpoint_a_plugin_a_certificate_and_the_cluster_are_different_causes() {
+        let errors: [SubmitError; 4] = [
+            ChainError::NotFinalized.into(),
+            CallError::OutOfFuel.into(),
+            StepError::CertificateMismatch.into(),
+            IntentError::Ledger(CommandError::Stopped).into(),
+        ];
+        assert_eq!(errors.map(|error| error.label()), ["chain", "plugin-out-of-fuel", "certificate", "cluster"]);
+    }
+}
