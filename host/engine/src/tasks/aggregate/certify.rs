@@ -1,12 +1,14 @@
 //! Aggregates signatures and logs certificates. Runs on a task's aggregator.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use eigenshift_aggregation::{Event, Events, Evidence, Policy, TaskAggregation};
 use eigenshift_ledger::{Command, Settings};
 use eigenshift_types::{Certificate, TaskIndex};
-use futures::future::join3;
+use futures::FutureExt;
+use futures::future::join;
 use tokio::sync::{Mutex, watch};
 
 use crate::context::{AvsContext, Backoff};
@@ -133,14 +135,18 @@ async fn log(certifier: &Certifier, certificate: &Certificate) {
         let vouching = Arc::clone(ctx);
         let made = certificate.clone();
         let vouch = ctx.bls_pool.run(move || vouching.ledger.vouch(&made));
-        let submit = async {
-            if submits {
-                new.add(assignment_epoch, certificate);
-                ctx.ledger.nudge();
-            }
+        // The ledger refuses a transaction intent that precedes its certificate, which costs the submitter a retry. So poll the proposal
+        // once before waking the submitter. Waiting for the commit instead would add a round trip to every task.
+        let mut proposal = pin!(ctx.ledger.propose(&command));
+        let finished = proposal.as_mut().now_or_never();
+        if submits {
+            new.add(assignment_epoch, certificate);
+            ctx.ledger.nudge();
+        }
+        let logged = match finished {
+            Some(logged) => logged,
+            None => join(proposal, vouch).await.0,
         };
-        // `join3` polls the proposal first. This matters: the certificate must precede the transaction intent in the log.
-        let (logged, ..) = join3(ctx.ledger.propose(&command), submit, vouch).await;
         match logged {
             Ok(_) => return,
             Err(error) => {
