@@ -13,11 +13,12 @@ use eigenshift_consensus::{Group, Leadership};
 use eigenshift_env::{Env, Pool};
 use eigenshift_ledger::Settings;
 use eigenshift_ledger::state::TaskId;
-use eigenshift_types::{Address, NodeId, OperatorId, Service, TaskSpec, logic};
+use eigenshift_types::{Address, NodeId, OperatorId, Service, TaskIndex, TaskSpec, logic};
 use futures::FutureExt;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
+use tracing::Span;
 
 use crate::chain::event_log::EventFinder;
 use crate::chain::operator_sets::OperatorSets;
@@ -136,6 +137,14 @@ impl AvsContext {
             tracing::error!("a component of this AVS panicked and will restart: please report the panic message");
             self.env.clock.sleep(backoff.next()).await;
         }
+    }
+
+    /// The span for the work of one role on one task.
+    ///
+    /// Its level is `ERROR`, so that every line that passes the log filter has it. It repeats the AVS, because a JSON line shows only its
+    /// innermost span.
+    pub fn task_span(&self, index: TaskIndex, role: &'static str) -> Span {
+        tracing::error_span!("task", avs = %self.service.avs, index, role)
     }
 
     /// This node's monotonic time.

@@ -27,6 +27,8 @@ use eigenshift_ledger::Command;
 use eigenshift_types::logic::{Transaction, TransactionError};
 use eigenshift_types::{Address, B256, Bytes};
 use parking_lot::Mutex;
+use tracing::field::{self, Empty};
+use tracing::{Instrument, Span};
 
 use crate::context::AvsContext;
 use crate::logic::Callbacks;
@@ -111,7 +113,8 @@ impl Outbox {
     ) -> Result<B256, IntentError> {
         let outbox = Arc::clone(self);
         let sending = async move { outbox.record_and_send_inner(call, replaced, intent).await };
-        self.ctx.env.spawn(sending).await.unwrap_or(Err(CommandError::Stopped.into()))
+        let span = tracing::error_span!("transaction", avs = %self.ctx.service.avs, nonce = Empty, tx = Empty);
+        self.ctx.env.spawn(sending.instrument(span)).await.unwrap_or(Err(CommandError::Stopped.into()))
     }
 
     async fn record_and_send_inner(
@@ -132,7 +135,9 @@ impl Outbox {
                 (lease.nonce, 0, Some(lease))
             }
         };
+        Span::current().record("nonce", nonce);
         let signed = self.sign(&call.0, nonce, replacements).await?;
+        Span::current().record("tx", field::display(signed.hash));
         let record = TxRecord { call, signed, replacements, signed_at: self.ctx.now() };
         let record = ledger.read(|state| self.records.lock().add(state, record));
         ledger.propose(&intent(&record.signed)).await?;

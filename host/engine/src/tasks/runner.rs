@@ -2,8 +2,12 @@
 
 use std::sync::Arc;
 
+use eigenshift_ledger::TriggerId;
+use eigenshift_ledger::state::TaskId;
+use eigenshift_types::TaskIndex;
 use futures::FutureExt;
 use tokio::sync::watch;
+use tracing::{Instrument, Span};
 
 use crate::context::AvsContext;
 use crate::tasks::aggregate::certify::Certifier;
@@ -41,6 +45,11 @@ impl Runner {
         let mut verifier = Verifier::new(&responder.audit, &responder.origins);
         // None until this node has caught up, so that it does not report tasks that ended while it was offline.
         let mut outcomes: Option<Outcomes> = None;
+        let aggregate_span = |index: &TaskIndex| ctx.task_span(*index, "aggregate");
+        let respond_span = |id: &TaskId| ctx.task_span(id.0, "respond");
+        let submit_span = |id: &TaskId| ctx.task_span(id.0, "submit");
+        // A planned task has no index yet.
+        let plan_span = |trigger: &TriggerId| tracing::error_span!("plan", avs = %ctx.service.avs, ?trigger);
         loop {
             let local = LocalState {
                 node: ctx.identity.node,
@@ -51,11 +60,11 @@ impl Runner {
             };
             let Duties { answer, aggregate, submit, follow } =
                 ctx.ledger.read(|state| duties::next(state, &local, &mut ctx.first_seen.lock()));
-            aggregating.reconcile(&ctx.env, aggregate, worker(ctx, certifier, Certifier::aggregate));
-            answering.reconcile(&ctx.env, answer, worker(ctx, responder, Responder::respond));
-            submitting.reconcile(&ctx.env, submit, worker(ctx, submitter, Submitter::submit));
+            aggregating.reconcile(&ctx.env, aggregate, worker(ctx, certifier, aggregate_span, Certifier::aggregate));
+            answering.reconcile(&ctx.env, answer, worker(ctx, responder, respond_span, Responder::respond));
+            submitting.reconcile(&ctx.env, submit, worker(ctx, submitter, submit_span, Submitter::submit));
             let plan = |outbox, trigger, _| planned::follow(outbox, trigger);
-            following.reconcile(&ctx.env, follow, worker(ctx, &submitter.outbox, plan));
+            following.reconcile(&ctx.env, follow, worker(ctx, &submitter.outbox, plan_span, plan));
             verifier.check_new_entries();
             if let Some(outcomes) = &mut outcomes {
                 outcomes.report_new(ctx, &submitter.answers, &self.times);
@@ -70,11 +79,12 @@ impl Runner {
     }
 }
 
-/// Builds the workers for one kind of duty. A worker restarts if it panics. All are cancelled when the AVS stops, before the signing guard
-/// closes.
+/// Builds the workers for one kind of duty. A worker runs in its own span, and restarts if it panics. All are cancelled when the AVS stops,
+/// before the signing guard closes.
 fn worker<Part: Send + Sync + 'static, Key: Clone + Send + 'static, Value: Send + Sync + 'static, W>(
     ctx: &Arc<AvsContext>,
     part: &Arc<Part>,
+    span: impl Fn(&Key) -> Span,
     work: fn(Arc<Part>, Key, watch::Receiver<Value>) -> W,
 ) -> impl Fn(Key, watch::Receiver<Value>) -> futures::future::BoxFuture<'static, ()>
 where
@@ -82,7 +92,8 @@ where
 {
     move |key, value| {
         let part = Arc::clone(part);
+        let span = span(&key);
         let working = Arc::clone(ctx).restart_on_panic(move || work(Arc::clone(&part), key.clone(), value.clone()));
-        ctx.stop.clone().run_until_cancelled_owned(working).map(drop).boxed()
+        ctx.stop.clone().run_until_cancelled_owned(working).map(drop).instrument(span).boxed()
     }
 }

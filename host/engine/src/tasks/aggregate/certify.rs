@@ -10,6 +10,7 @@ use eigenshift_types::{Certificate, TaskIndex};
 use futures::FutureExt;
 use futures::future::join;
 use tokio::sync::{Mutex, watch};
+use tracing::Instrument;
 
 use crate::context::{AvsContext, Backoff};
 use crate::signing::evidence::EvidenceStore;
@@ -66,10 +67,14 @@ impl Certifier {
             let ctx = Arc::clone(&self.ctx);
             let certifier = Arc::clone(&self);
             match event {
-                Event::Certified(certificate) => drop(ctx.spawn(async move {
-                    log(&certifier, &certificate).await;
-                    certifier.new_certificates.remove(&certificate);
-                })),
+                Event::Certified(certificate) => {
+                    let span = ctx.task_span(certificate.task, "aggregate");
+                    let logging = async move {
+                        log(&certifier, &certificate).await;
+                        certifier.new_certificates.remove(&certificate);
+                    };
+                    drop(ctx.spawn(logging.instrument(span)));
+                }
                 Event::Equivocation(proof) => {
                     drop(self.ctx.spawn(store_evidence(ctx, Arc::clone(&self.evidence), proof)))
                 }

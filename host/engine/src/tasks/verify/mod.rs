@@ -25,6 +25,7 @@ use eigenshift_types::{
     B256, BlockRef, Certificate, NodeId, OperatorSet, Outcome, ResponseKey, TaskSpec, signed_digest,
 };
 use parking_lot::Mutex;
+use tracing::Instrument;
 
 use crate::context::blocks::{MAX_ENDPOINT_LAG_BLOCKS, final_number};
 use crate::context::{AvsContext, Backoff};
@@ -181,6 +182,8 @@ impl<'a> Verifier<'a> {
         if is_own || subjects.is_empty() {
             return;
         }
+        // The spawned checks inherit the span.
+        let _span = ctx.task_span(task.spec.index, "verify").entered();
         if matches!(task.trigger, TriggerId::Event { .. }) && !self.origins.has_confirmed(task) {
             ctx.spawn(check_question(Arc::clone(ctx), Arc::clone(self.origins), task.clone()));
         }
@@ -206,7 +209,8 @@ impl<'a> Verifier<'a> {
         self.ctx.spawn(async move {
             let Ok(last_final) = final_number(&*ctx.chain).await else { return };
             for (task, (tx, block)) in ctx.ledger.read(|state| receipts_after(state, last_final)) {
-                ctx.spawn(check_receipt(Arc::clone(&audit), task, tx, block));
+                let span = ctx.task_span(task.spec.index, "verify");
+                ctx.spawn(check_receipt(Arc::clone(&audit), task, tx, block).instrument(span));
             }
         });
     }
