@@ -1,9 +1,9 @@
-# A node in a container. `docker load` brings the image: its file is beside this one.
+# Runs a node in a container. First import the image with `docker load`: its archive ships with this file.
 services:
   eigenshift:
     image: eigenshift:VERSION
     restart: always
-    # The node hands its duties over first.
+    # Leaves time for a graceful shutdown, which transfers leadership.
     stop_grace_period: 30s
     read_only: true
     tmpfs: [/tmp]
@@ -15,7 +15,7 @@ services:
       start_period: 60s
     ports: ["7100:7100", "8100:8100"]
     volumes:
-      # eigenshift.toml, and the files with keys and passwords that it names
+      # eigenshift.toml, and the key and password files that it references
       - ./config:/etc/eigenshift:ro
       - data:/var/lib/eigenshift
 volumes:

@@ -1,4 +1,4 @@
-# Each alert fires in the situation that it is for, and none of them before. `cargo xtask test page` runs this.
+# Checks that each alert fires under its condition, and not earlier. `cargo xtask test page` runs this.
 rule_files: [alerts.yml]
 evaluation_interval: 1m
 tests:
@@ -14,8 +14,8 @@ tests:
         exp_alerts:
           - exp_labels: {job: "eigenshift", instance: "a"}
             exp_annotations:
-              summary: "The node at a does not answer"
-              description: "Look at its log, and start it again. Its tasks go on without it."
+              summary: "The node at a is unreachable"
+              description: "Check its log, and restart it. The other operators continue its tasks."
   - interval: 1m
     input_series:
       - series: 'eigenshift_avs_problems{avs="x",instance="a"}'
@@ -28,8 +28,8 @@ tests:
         exp_alerts:
           - exp_labels: {avs: "x", instance: "a"}
             exp_annotations:
-              summary: "Something keeps x from its duty on a"
-              description: "The node says what it is at /readyz."
+              summary: "x is not ready on a"
+              description: "The node lists the health issues at /readyz."
   - interval: 1m
     input_series:
       - series: 'eigenshift_plugin_unapproved{avs="x",instance="a"}'
@@ -42,8 +42,8 @@ tests:
         exp_alerts:
           - exp_labels: {avs: "x", instance: "a"}
             exp_annotations:
-              summary: "A version of the plugin of x waits for the operator of a"
-              description: "`eigenshift plugin list` says what it asks for. Once the others run it, this node answers no task until you approve it."
+              summary: "A plugin version of x awaits approval on a"
+              description: "`eigenshift plugin list` shows what it asks for. Once the other operators run it, this node responds to no task until you approve it."
   - interval: 1m
     input_series:
       # A node that has just started exports each outcome as 0.
@@ -59,8 +59,8 @@ tests:
         exp_alerts:
           - exp_labels: {avs: "x"}
             exp_annotations:
-              summary: "Tasks of x ended without an answer"
-              description: "`eigenshift status` says for each operator why it has no answer."
+              summary: "Tasks of x expired or failed"
+              description: "`eigenshift status` shows for each operator why it has no response."
   - interval: 1m
     input_series:
       - series: 'eigenshift_own_responses_total{avs="x",instance="a",result="missed"}'
@@ -75,11 +75,11 @@ tests:
         exp_alerts:
           - exp_labels: {avs: "x", instance: "a"}
             exp_annotations:
-              summary: "Nearly no answer of x has the signature of a"
-              description: "The others are always faster, and the operator may lose rewards. Look for a slow plugin, endpoint or network."
+              summary: "The signature of a is missing from over 90 % of the results of x"
+              description: "The other operators consistently respond first, so this one may lose rewards. Look for a slow plugin, endpoint or network."
   - interval: 1m
     input_series:
-      # The member is dead since this node's start.
+      # The member has been down since this node started.
       - series: 'eigenshift_member_silent_seconds{avs="x",node="3",instance="a"}'
         values: 0 60 120 180
     alert_rule_test:
@@ -90,8 +90,8 @@ tests:
         exp_alerts:
           - exp_labels: {avs: "x", node: "3", instance: "a"}
             exp_annotations:
-              summary: "Node 3 of x does not answer a"
-              description: "Ask its operator, or check the network between the two."
+              summary: "Node 3 of x does not reply to a"
+              description: "Contact its operator, or check the network between the two nodes."
   - interval: 1m
     input_series:
       - series: 'eigenshift_chain_head_age_seconds{avs="x",instance="a"}'
@@ -105,7 +105,7 @@ tests:
           - exp_labels: {avs: "x", instance: "a"}
             exp_annotations:
               summary: "The chain of x has had no new block for two minutes"
-              description: "Check the endpoint in `rpc`, and add a second one."
+              description: "Check the endpoint in `rpc`, and add a fallback endpoint."
   - interval: 1m
     input_series:
       - series: 'eigenshift_rpc_failures_total{avs="x",instance="a"}'
@@ -120,8 +120,8 @@ tests:
         exp_alerts:
           - exp_labels: {avs: "x", instance: "a"}
             exp_annotations:
-              summary: "More than a tenth of the requests to the endpoint of x have no answer"
-              description: "Check the endpoint in `rpc`, and add a second one."
+              summary: "More than 10 % of the RPC requests of x fail"
+              description: "Check the endpoint in `rpc`, and add a fallback endpoint."
   - interval: 1m
     input_series:
       - series: 'eigenshift_balance_ether{avs="x",instance="a"}'
@@ -150,7 +150,7 @@ tests:
         exp_alerts:
           - exp_labels: {avs: "x", instance: "a"}
             exp_annotations:
-              summary: "The transactions of x have used 80 % of the day's limit"
+              summary: "The transactions of x have used 80 % of the daily spending limit"
               description: "Raise `max-spending-per-day`, or find out why they cost so much."
   - interval: 1m
     input_series:
@@ -165,7 +165,7 @@ tests:
           - exp_labels: {instance: "a"}
             exp_annotations:
               summary: "The disk of a has less than 5 GB left"
-              description: "Make room. Without it, the node stops."
+              description: "Free up disk space. The node stops when the disk is full."
   - interval: 1m
     input_series:
       - series: 'eigenshift_questions_oldest_age_seconds{avs="x",instance="a"}'
@@ -179,7 +179,7 @@ tests:
           - exp_labels: {avs: "x"}
             exp_annotations:
               summary: "A question of x has been open for more than 30 minutes"
-              description: "`eigenshift status` says why. Usually operators are down, their accounts are empty, or they need an archive endpoint. After the fix, `eigenshift task retry` skips the backoff."
+              description: "`eigenshift status` shows why. Usually operators are down, their accounts are out of funds, or they need an archive endpoint. After the fix, `eigenshift task retry` skips the backoff."
   - interval: 1m
     input_series:
       - series: 'eigenshift_deep_reorgs_total{avs="x",instance="a",across="cursor"}'
@@ -192,7 +192,7 @@ tests:
         exp_alerts:
           - exp_labels: {avs: "x"}
             exp_annotations:
-              summary: "A reorg has replaced final blocks of the chain of x"
+              summary: "A reorg has replaced blocks that x treated as final"
               description: "Questions in the new blocks get no task, up to the block that the log names. Their users must ask again. If only one node reports this, check its endpoint."
   - interval: 1m
     input_series:
@@ -216,17 +216,17 @@ tests:
         exp_alerts:
           - exp_labels: {avs: "x", reason: "rejected"}
             exp_annotations:
-              summary: "Questions of x were given up: rejected"
-              description: "`eigenshift task questions` lists them. Their users must ask again. For `rejected`, look at the plugin's log; for `deadline` and `overflow`, `eigenshift status` says why attempts fail."
+              summary: "Questions of x were closed without an answer: rejected"
+              description: "`eigenshift task questions` lists them. Their users must ask again. For `rejected`, check the plugin's log; for `deadline` and `overflow`, `eigenshift status` shows why attempts fail."
           - exp_labels: {avs: "x", reason: "deadline"}
             exp_annotations:
-              summary: "Questions of x were given up: deadline"
-              description: "`eigenshift task questions` lists them. Their users must ask again. For `rejected`, look at the plugin's log; for `deadline` and `overflow`, `eigenshift status` says why attempts fail."
+              summary: "Questions of x were closed without an answer: deadline"
+              description: "`eigenshift task questions` lists them. Their users must ask again. For `rejected`, check the plugin's log; for `deadline` and `overflow`, `eigenshift status` shows why attempts fail."
           - exp_labels: {avs: "x", reason: "abandoned"}
             exp_annotations:
-              summary: "Questions of x were given up: abandoned"
-              description: "`eigenshift task questions` lists them. Their users must ask again. For `rejected`, look at the plugin's log; for `deadline` and `overflow`, `eigenshift status` says why attempts fail."
+              summary: "Questions of x were closed without an answer: abandoned"
+              description: "`eigenshift task questions` lists them. Their users must ask again. For `rejected`, check the plugin's log; for `deadline` and `overflow`, `eigenshift status` shows why attempts fail."
           - exp_labels: {avs: "x", reason: "overflow"}
             exp_annotations:
-              summary: "Questions of x were given up: overflow"
-              description: "`eigenshift task questions` lists them. Their users must ask again. For `rejected`, look at the plugin's log; for `deadline` and `overflow`, `eigenshift status` says why attempts fail."
+              summary: "Questions of x were closed without an answer: overflow"
+              description: "`eigenshift task questions` lists them. Their users must ask again. For `rejected`, check the plugin's log; for `deadline` and `overflow`, `eigenshift status` shows why attempts fail."

@@ -1,4 +1,4 @@
-# Alerts for Prometheus. Each one says what to do.
+# Prometheus alerting rules. The description of each alert gives the remedy.
 groups:
   - name: eigenshift
     rules:
@@ -6,39 +6,39 @@ groups:
         expr: up{job="eigenshift"} == 0
         for: 1m
         annotations:
-          summary: "The node at {{ $labels.instance }} does not answer"
-          description: Look at its log, and start it again. Its tasks go on without it.
+          summary: "The node at {{ $labels.instance }} is unreachable"
+          description: Check its log, and restart it. The other operators continue its tasks.
       - alert: EigenShiftNotReady
         expr: eigenshift_avs_problems > 0
         for: 2m
         annotations:
-          summary: "Something keeps {{ $labels.avs }} from its duty on {{ $labels.instance }}"
-          description: The node says what it is at /readyz.
+          summary: "{{ $labels.avs }} is not ready on {{ $labels.instance }}"
+          description: The node lists the health issues at /readyz.
       - alert: EigenShiftPluginWaits
         expr: eigenshift_plugin_unapproved > 0
         annotations:
-          summary: "A version of the plugin of {{ $labels.avs }} waits for the operator of {{ $labels.instance }}"
-          description: "`eigenshift plugin list` says what it asks for. Once the others run it, this node answers no task until you approve it."
+          summary: "A plugin version of {{ $labels.avs }} awaits approval on {{ $labels.instance }}"
+          description: "`eigenshift plugin list` shows what it asks for. Once the other operators run it, this node responds to no task until you approve it."
       - alert: EigenShiftTasksWithoutAnswer
         expr: sum by (avs) (increase(eigenshift_tasks_total{outcome=~"expired|failed"}[15m])) > 0
         annotations:
-          summary: "Tasks of {{ $labels.avs }} ended without an answer"
-          description: "`eigenshift status` says for each operator why it has no answer."
+          summary: "Tasks of {{ $labels.avs }} expired or failed"
+          description: "`eigenshift status` shows for each operator why it has no response."
       - alert: EigenShiftQuestionOld
         expr: max by (avs) (eigenshift_questions_oldest_age_seconds) > 1800
         for: 1m
         annotations:
           summary: "A question of {{ $labels.avs }} has been open for more than 30 minutes"
-          description: "`eigenshift status` says why. Usually operators are down, their accounts are empty, or they need an archive endpoint. After the fix, `eigenshift task retry` skips the backoff."
+          description: "`eigenshift status` shows why. Usually operators are down, their accounts are out of funds, or they need an archive endpoint. After the fix, `eigenshift task retry` skips the backoff."
       - alert: EigenShiftQuestionsGivenUp
         expr: sum by (avs, reason) (increase(eigenshift_questions_closed_total{reason=~"rejected|deadline|abandoned|overflow"}[15m])) > 0
         annotations:
-          summary: "Questions of {{ $labels.avs }} were given up: {{ $labels.reason }}"
-          description: "`eigenshift task questions` lists them. Their users must ask again. For `rejected`, look at the plugin's log; for `deadline` and `overflow`, `eigenshift status` says why attempts fail."
+          summary: "Questions of {{ $labels.avs }} were closed without an answer: {{ $labels.reason }}"
+          description: "`eigenshift task questions` lists them. Their users must ask again. For `rejected`, check the plugin's log; for `deadline` and `overflow`, `eigenshift status` shows why attempts fail."
       - alert: EigenShiftDeepReorg
         expr: sum by (avs) (increase(eigenshift_deep_reorgs_total[15m])) > 0
         annotations:
-          summary: "A reorg has replaced final blocks of the chain of {{ $labels.avs }}"
+          summary: "A reorg has replaced blocks that {{ $labels.avs }} treated as final"
           description: "Questions in the new blocks get no task, up to the block that the log names. Their users must ask again. If only one node reports this, check its endpoint."
       - alert: EigenShiftSignatureMissed
         expr: |
@@ -46,26 +46,26 @@ groups:
             > 0.9 * sum by (avs, instance) (increase(eigenshift_own_responses_total[1h]))
         for: 10m
         annotations:
-          summary: "Nearly no answer of {{ $labels.avs }} has the signature of {{ $labels.instance }}"
-          description: The others are always faster, and the operator may lose rewards. Look for a slow plugin, endpoint or network.
+          summary: "The signature of {{ $labels.instance }} is missing from over 90 % of the results of {{ $labels.avs }}"
+          description: The other operators consistently respond first, so this one may lose rewards. Look for a slow plugin, endpoint or network.
       - alert: EigenShiftMemberSilent
         expr: eigenshift_member_silent_seconds > 60
         for: 1m
         annotations:
-          summary: "Node {{ $labels.node }} of {{ $labels.avs }} does not answer {{ $labels.instance }}"
-          description: Ask its operator, or check the network between the two.
+          summary: "Node {{ $labels.node }} of {{ $labels.avs }} does not reply to {{ $labels.instance }}"
+          description: Contact its operator, or check the network between the two nodes.
       - alert: EigenShiftChainStale
         expr: eigenshift_chain_head_age_seconds > 120
         for: 1m
         annotations:
           summary: "The chain of {{ $labels.avs }} has had no new block for two minutes"
-          description: Check the endpoint in `rpc`, and add a second one.
+          description: Check the endpoint in `rpc`, and add a fallback endpoint.
       - alert: EigenShiftEndpointFails
         expr: rate(eigenshift_rpc_failures_total[5m]) > 0.1 * rate(eigenshift_rpc_requests_total[5m])
         for: 5m
         annotations:
-          summary: "More than a tenth of the requests to the endpoint of {{ $labels.avs }} have no answer"
-          description: Check the endpoint in `rpc`, and add a second one.
+          summary: "More than 10 % of the RPC requests of {{ $labels.avs }} fail"
+          description: Check the endpoint in `rpc`, and add a fallback endpoint.
       - alert: EigenShiftLowBalance
         expr: eigenshift_balance_ether < 0.05
         for: 5m
@@ -75,11 +75,11 @@ groups:
       - alert: EigenShiftSpendingLimit
         expr: eigenshift_spent_today_ether > 0.8 * eigenshift_spending_limit_ether
         annotations:
-          summary: "The transactions of {{ $labels.avs }} have used 80 % of the day's limit"
+          summary: "The transactions of {{ $labels.avs }} have used 80 % of the daily spending limit"
           description: Raise `max-spending-per-day`, or find out why they cost so much.
       - alert: EigenShiftDiskFull
         expr: eigenshift_disk_free_bytes < 5e9
         for: 5m
         annotations:
           summary: "The disk of {{ $labels.instance }} has less than 5 GB left"
-          description: Make room. Without it, the node stops.
+          description: Free up disk space. The node stops when the disk is full.

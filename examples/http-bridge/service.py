@@ -1,21 +1,21 @@
-"""Square numbers for the plugin http-bridge: `python3 service.py`."""
+"""An HTTP service that squares numbers for the http-bridge plugin. Run it with `python3 service.py`."""
 
 import json
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 
-def answer(question):
-    """Return the answer to a task, or [] if there is none. This is the AVS's logic."""
-    squared = int(question["request"]["number"]) ** 2
+def respond(body):
+    """Return the response to a task, or [] if there is none. This is the AVS's logic."""
+    squared = int(body["request"]["number"]) ** 2
     if squared >= 2**256:
         return []
-    return {"taskIndex": question["task"], "squared": str(squared)}
+    return {"taskIndex": body["task"], "squared": str(squared)}
 
 
 class Handler(BaseHTTPRequestHandler):
     def do_POST(self):
-        question = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-        body = json.dumps(answer(question)).encode()
+        received = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        body = json.dumps(respond(received)).encode()
         self.send_response(200)
         self.send_header("Content-Type", "application/json")
         self.send_header("Content-Length", str(len(body)))

@@ -25,7 +25,7 @@ struct Text {
     text: String,
 }
 
-/// The response of an operator. It contains the task's index, so that nobody can use it as the answer to another task.
+/// The response of an operator. It contains the task's index, so that it cannot be replayed for another task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Count {
     task: TaskIndex,
@@ -161,7 +161,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     first.initialize_raft_rpc_server(true, operators.first().ok_or("an operator")?.wallet.address()).await?;
     let url = first.http_binding_url().await?;
-    println!("operator 1 founded the cluster at {url}");
+    println!("operator 1 bootstrapped the cluster at {url}");
     for joining in [second, third] {
         joining.join_existing_operator_cluster(&url, chain.head().await?.block).await?;
         println!("an operator joined at {}", joining.http_binding_url().await?);
@@ -193,11 +193,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
             third.report_submitted(index, tx).await,
         ];
         println!("transaction {tx}, reported by {} operator", reports.iter().filter(|report| report.is_ok()).count());
-        wait_for(&env, "the task is finalized", async || {
+        wait_for(&env, "the task is confirmed", async || {
             matches!(avs.task(index).and_then(|task| task.outcome), Some(Outcome::Finalized { .. }))
         })
         .await?;
-        println!("task {index} is finalized");
+        println!("task {index} is confirmed");
     }
     // With the policy `Sticky`, the leader changes only after a failure or when an operator calls for an election.
     let (_, before) = first.is_leader().await?;

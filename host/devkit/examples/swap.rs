@@ -34,7 +34,7 @@ fn main() -> ExitCode {
     let compiler = Compiler::this_executable([COMPILE.into()]).expect("this program has a path");
     let runtime = tokio::runtime::Runtime::new().expect("threads");
     let figures = runtime.block_on(rounds::run(&SCALE, compiler));
-    // The longest pause between two tasks at a change of version, minus the usual pause.
+    // The longest gap between two tasks during a version change, minus the usual gap.
     let usual = percentile(&figures.usual_gaps, 50);
     print("swap_pause_ms", figures.gaps.last().copied().unwrap_or_default().saturating_sub(usual));
     print("swap_ready_ms", percentile(&figures.ready, 50));

@@ -3,7 +3,7 @@
 //! The `eigenshift` program has these commands. What an operator's node runs is in other crates.
 //!
 //! # Layout
-//! - [`demo`]: `eigenshift demo` and `eigenshift develop`.
+//! - [`demo`]: `eigenshift demo` and `eigenshift devnet`.
 //! - [`dev`]: `eigenshift dev` runs a plugin with three operators.
 //! - [`author`]: `eigenshift plugin new`, `build`, `test` and `inspect`.
 //! - [`cluster`]: operators in this process, with a chain.

@@ -1,8 +1,8 @@
-//! The plugin `http-bridge` for an AVS on EigenLayer: it takes tasks from the task manager's event, and sends the answers
-//! to the task manager.
+//! The plugin `http-bridge` for an AVS on EigenLayer: it creates tasks from the task manager's events, and submits the
+//! answers to the task manager.
 //!
-//! It is a component of its own, because the host sends answers to a contract whenever a component can encode them. The
-//! code is in `http-bridge`, which also exports the callbacks that handle a task.
+//! This is a separate component, because the host submits results on chain whenever a component exports
+//! `task-submission`. The code is in `http-bridge`, which also exports the callbacks that handle a task.
 
 use http_bridge::HttpBridge;
 

@@ -1,4 +1,4 @@
-"""Asks other hosts. Only for plugins whose world imports `wasi:http`, such as `avs-plugin-with-services`."""
+"""A minimal HTTP client. Only for plugins whose world imports `wasi:http`, such as `avs-plugin-with-services`."""
 
 from urllib.parse import urlsplit
 
@@ -17,7 +17,7 @@ def fetch(url: str, headers: dict[str, str] | None = None) -> tuple[int, bytes]:
     request.set_authority(parts.netloc)
     request.set_path_with_query(f"{parts.path or '/'}{'?' if parts.query else ''}{parts.query}")
     body = b""
-    # The host wants the parts of an answer back before the whole.
+    # WASI requires child resources to be dropped before their parents, hence the nesting.
     with outgoing_handler.handle(request, None) as future:
         with future.subscribe() as ready:
             ready.block()

@@ -44,10 +44,10 @@ class TaskLifecycle:
 
     @reported
     def on_submit_task_to_leader(self, task: Task, responses: list[bytes]) -> list[Signable]:
-        squaring.asked(task.request)
+        squaring.decode_request(task.request)
         try:
             for payload in responses:
-                squaring.answered(payload)
+                squaring.decode_response(payload)
         except squaring.Rejected as error:
             raise Err(TaskError_Other(f"the operator's own response is {error}"))
         if len(responses) > 1:

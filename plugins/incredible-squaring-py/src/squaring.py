@@ -1,4 +1,4 @@
-"""The AVS's logic: square a number. This file calls no function of the host, so the tests need no host."""
+"""The AVS's logic: square a number. This file makes no host calls, so its tests run without a host."""
 
 from keccak import keccak256
 
@@ -12,7 +12,7 @@ class InvalidTask(Exception):
 
 
 class Rejected(Exception):
-    """A response is invalid. `code` is for programs, `message` is for people."""
+    """A response is invalid. `code` is machine-readable, `message` is human-readable."""
 
     def __init__(self, code: str, message: str) -> None:
         super().__init__(message)
@@ -25,7 +25,7 @@ def encode(*values: int) -> bytes:
 
 
 def decode(data: bytes, *bits: int) -> list[int]:
-    """Decodes unsigned integers with these numbers of bits. Further bytes are ignored."""
+    """Decodes unsigned integers of the given bit widths. Ignores trailing bytes."""
     if len(data) < 32 * len(bits):
         raise ValueError(f"not decodable: {len(data)} bytes, needs {32 * len(bits)}")
     values = [int.from_bytes(data[32 * i : 32 * i + 32], "big") for i in range(len(bits))]
@@ -34,7 +34,7 @@ def decode(data: bytes, *bits: int) -> list[int]:
     return values
 
 
-def asked(request: bytes) -> int:
+def decode_request(request: bytes) -> int:
     """Returns the number in a task's request."""
     try:
         return decode(request, 256)[0]
@@ -42,7 +42,7 @@ def asked(request: bytes) -> int:
         raise InvalidTask(f"the request is {error}") from None
 
 
-def answered(payload: bytes) -> int:
+def decode_response(payload: bytes) -> int:
     """Returns the task index in a response. Each response has only one valid encoding."""
     try:
         index, _ = decode(payload, 32, 256)
@@ -55,7 +55,7 @@ def answered(payload: bytes) -> int:
 
 def answer(index: int, request: bytes) -> bytes:
     """Returns the response to a task."""
-    number = asked(request)
+    number = decode_request(request)
     squared = number * number
     # An int can be larger than the contract's type.
     if squared >> 256:
@@ -66,16 +66,16 @@ def answer(index: int, request: bytes) -> bytes:
 def check(index: int, request: bytes, payload: bytes, extension: bytes) -> bytes:
     """Checks the response of any operator and returns its digest."""
     try:
-        asked(request)
+        decode_request(request)
     except InvalidTask as error:
         raise Rejected("invalid-task", str(error)) from None
     try:
-        found = answered(payload)
+        response_index = decode_response(payload)
     except Rejected as error:
         expected = f"; expected {SCHEMA}" if error.code == "malformed" else ""
         raise Rejected(error.code, f"the response is {error}{expected}") from None
     if extension:
         raise Rejected("malformed-extension", "the extension is not decodable: no bytes expected")
-    if found != index:
-        raise Rejected("wrong-task", f"the response is for task {found}")
+    if response_index != index:
+        raise Rejected("wrong-task", f"the response is for task {response_index}")
     return keccak256(payload)

@@ -1,4 +1,4 @@
-//! Square a number. This is the smallest complete plugin, and a good start for your own.
+//! Square a number. This is the smallest complete plugin, and a starting point for your own.
 //!
 //! Each task has one response with the exact square. When the square is too large, the plugin refuses the task. An
 //! administrator sends the requests, and no contract is involved.
@@ -10,7 +10,7 @@ sol! {
     #[derive(Debug, PartialEq)]
     struct Request { uint256 numberToBeSquared; }
 
-    /// The response of an operator. It contains the task's index, so that it cannot answer another task.
+    /// The response of an operator. It contains the task's index, so that it cannot be replayed for another task.
     #[derive(Debug, PartialEq)]
     struct Response { uint32 taskIndex; uint256 numberSquared; }
 }

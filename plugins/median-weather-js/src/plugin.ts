@@ -1,4 +1,4 @@
-// Agree on a temperature. Each operator asks a service and may get another value. All sign the median.
+// Agree on a temperature. Each operator queries a service and may get a different value. All sign the median.
 //
 // To report an error to the host, a callback throws a value of the WIT package, such as `{ tag: 'other', ... }`. Any other
 // exception ends the call as a trap.
@@ -13,7 +13,7 @@ const SCHEMA = '(uint32 station) -> (uint32 taskIndex, int16 tenths)';
 /** The response key. A task has one response, so there is one key. */
 const KEY = new TextEncoder().encode('0');
 
-/** Reads tenths of a degree Celsius. They are encoded as text, so that people can read who said what. */
+/** Reads tenths of a degree Celsius. They are encoded as text, so that each operator's observation is human-readable. */
 function tenths(bytes: Uint8Array): bigint {
   const text = String.fromCharCode(...bytes);
   const value = BigInt(text);
@@ -30,12 +30,12 @@ function isRequest(request: Uint8Array): boolean {
 export const observer = {
   async observe({ request }: Question): Promise<Uint8Array> {
     const station = unsigned(request.subarray(0, 32));
-    if (!isRequest(request)) throw { tag: 'invalid-task', val: 'the request is no uint32' } satisfies TaskError;
+    if (!isRequest(request)) throw { tag: 'invalid-task', val: 'the request is not a uint32' } satisfies TaskError;
     try {
       const reply = await fetch(`https://api.example.org/stations/${station}`);
       if (!reply.ok) throw new Error(`status ${reply.status}`);
       const value = new TextEncoder().encode((await reply.text()).trim());
-      // An honest operator must never give a value that `combine` skips.
+      // An honest operator must never report a value that `combine` skips.
       tenths(value);
       return value;
     } catch (error) {
@@ -59,7 +59,7 @@ export const taskLifecycle = {
     responses.map((payload) => ({ key: KEY, payload, digest: keccak256(payload), extension: new Uint8Array() })),
 
   onLeaderProcessTaskResponse(task: Task, { payload, extension }: PeerResponse): AggregateKey {
-    if (!isRequest(task.request)) throw { code: 'invalid-task', message: 'the request is no uint32' } satisfies Rejection;
+    if (!isRequest(task.request)) throw { code: 'invalid-task', message: 'the request is not a uint32' } satisfies Rejection;
     const expected = response(task, BigInt.asIntN(16, unsigned(payload.subarray(32, 64))));
     if (extension.length || payload.length !== 64 || expected.some((byte, i) => byte !== payload[i])) {
       throw { code: 'malformed', message: `expected a response to task ${task.index}: ${SCHEMA}` } satisfies Rejection;

@@ -1,6 +1,6 @@
-"""Make one answer of values that differ between operators. Each value weighs its operator's stake in the first quorum.
+"""Combines observations that differ between operators into one value. Each is weighted by its operator's stake in the first quorum.
 
-The results are safe while liars have less than half of the stake in `seen`. So never remove honest values from it.
+The results are safe while Byzantine operators hold less than half of the stake in `seen`, so never remove honest values from it.
 """
 
 from collections import namedtuple
@@ -11,11 +11,11 @@ Observed = namedtuple("Observed", "operator_id stake data value")
 
 
 class NoAgreement(Exception):
-    """The observations give no answer."""
+    """The observations yield no agreed value."""
 
 
 def decoded(observations, decode) -> list[Observed]:
-    """Decodes the values. Skips those for which `decode` raises: otherwise one liar could stop the AVS."""
+    """Decodes the values. Skips those for which `decode` raises: otherwise one Byzantine operator could halt the AVS."""
     seen = []
     for one in observations:
         try:
@@ -31,9 +31,9 @@ def _stake(seen) -> int:
 
 
 def median(seen: list[Observed], value):
-    """The lowest value that has half of the stake at or below it.
+    """The weighted median: the lowest value with half of the stake at or below it.
 
-    `value` must always return the same type, and no float: a liar's NaN would break the order.
+    `value` must always return the same type, and never a float: a malicious NaN would break the ordering.
     """
     total, reached = _stake(seen), 0
     for candidate, stake in sorted((value(one.value), one.stake) for one in seen):
@@ -44,7 +44,7 @@ def median(seen: list[Observed], value):
 
 
 def most(seen: list[Observed], value):
-    """The value that more than half of the stake gave."""
+    """The majority value: the one reported by more than half of the stake."""
     middle = median(seen, value)
     if 2 * _stake(one for one in seen if value(one.value) == middle) > _stake(seen):
         return middle
@@ -52,7 +52,7 @@ def most(seen: list[Observed], value):
 
 
 def within(seen: list[Observed], value, basis_points: int) -> int:
-    """The median, if more than half of the stake is near it. 50 basis points are 0.5 % of the median."""
+    """The median, if more than half of the stake is within the tolerance. 50 basis points are 0.5 % of the median."""
     middle = median(seen, value)
     near = (one for one in seen if abs(value(one.value) - middle) * 10_000 <= abs(middle) * basis_points)
     if 2 * _stake(near) > _stake(seen):
@@ -61,5 +61,5 @@ def within(seen: list[Observed], value, basis_points: int) -> int:
 
 
 def observations_hash(seen: list[Observed]) -> bytes:
-    """keccak256 of `abi.encodePacked(operatorId, uint64(value.length), value)` of all in `seen`, one after the other."""
+    """keccak256 of `abi.encodePacked(operatorId, uint64(value.length), value)`, concatenated over all entries of `seen`."""
     return keccak256(b"".join(one.operator_id + len(one.data).to_bytes(8, "big") + one.data for one in seen))

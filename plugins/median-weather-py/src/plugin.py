@@ -1,4 +1,4 @@
-"""Agree on a temperature. Each operator asks a service and may get another value. All sign the median.
+"""Agree on a temperature. Each operator queries a service and may get a different value. All sign the median.
 
 To report an error to the host, a callback raises `Err` with a value of the WIT package. Any other exception ends the call
 as a trap.
@@ -19,7 +19,7 @@ KEY = b"0"
 
 
 def tenths(data: bytes) -> int:
-    """Reads tenths of a degree Celsius. They are encoded as text, so that people can read who said what."""
+    """Reads tenths of a degree Celsius. They are encoded as text, so that each operator's observation is human-readable."""
     value = int(data)
     if not -(2**15) <= value < 2**15 or b"%d" % value != data:
         raise ValueError("not an int16 in its canonical encoding")
@@ -39,12 +39,12 @@ class Observer:
     def observe(self, question: Question) -> bytes:
         station = int.from_bytes(question.request[:32], "big")
         if not is_request(question.request):
-            raise Err(TaskError_InvalidTask("the request is no uint32"))
+            raise Err(TaskError_InvalidTask("the request is not a uint32"))
         try:
             status, body = fetch(f"https://api.example.org/stations/{station}")
             if status != 200:
                 raise ValueError(f"status {status}")
-            # An honest operator must never give a value that `combine` skips.
+            # An honest operator must never report a value that `combine` skips.
             return b"%d" % tenths(body.strip())
         except Exception as error:
             raise Err(TaskError_Other(f"the service sent no temperature: {error!r}"))
@@ -68,7 +68,7 @@ class TaskLifecycle:
 
     def on_leader_process_task_response(self, task: Task, response: PeerResponse) -> AggregateKey:
         if not is_request(task.request):
-            raise Err(Rejection("invalid-task", "the request is no uint32"))
+            raise Err(Rejection("invalid-task", "the request is not a uint32"))
         value = int.from_bytes(response.payload[62:64], "big", signed=True)
         if response.extension or response.payload != encode(task.index, value):
             raise Err(Rejection("malformed", f"expected a response to task {task.index}: {SCHEMA}"))

@@ -1,4 +1,4 @@
-"""What liars can do to `median`, `most` and `within`. The tests need no host."""
+"""Tests `median`, `most` and `within` against Byzantine operators. They run without a host."""
 
 import sys
 import unittest
@@ -19,12 +19,12 @@ def staked(*pairs):
 
 
 class Observations(unittest.TestCase):
-    def test_a_third_of_the_stake_neither_leaves_the_honest_values_nor_causes_an_error(self):
-        for lie in [-(2**255), 0, 1002, 2**256, "garbage"]:
-            self.assertIn(within(staked((1000, 17), (lie, 33), (1004, 17)), int, 40), range(1000, 1005))
-            self.assertEqual(most(staked((7, 17), (lie, 33), (7, 17)), int), 7)
+    def test_a_byzantine_third_can_neither_move_the_result_out_of_the_honest_range_nor_cause_an_error(self):
+        for forged in [-(2**255), 0, 1002, 2**256, "garbage"]:
+            self.assertIn(within(staked((1000, 17), (forged, 33), (1004, 17)), int, 40), range(1000, 1005))
+            self.assertEqual(most(staked((7, 17), (forged, 33), (7, 17)), int), 7)
 
-    def test_stake_counts_and_half_of_it_is_no_majority(self):
+    def test_values_are_weighted_by_stake_and_half_of_it_is_not_a_majority(self):
         self.assertEqual(median(staked((1, 1), (1, 1), (9, 3)), int), 9)
         self.assertRaises(NoAgreement, median, staked((1, 0)), int)
         seen = staked((1005, 1), (1000, 1))
@@ -32,6 +32,6 @@ class Observations(unittest.TestCase):
         self.assertRaises(NoAgreement, within, seen, int, 49)
         self.assertEqual(within(seen, int, 50), 1000)
 
-    def test_the_hash_is_that_of_the_rust_sdk(self):
+    def test_the_hash_matches_the_rust_sdk(self):
         expected = "a11f48e531f68f24e318af11d4c5207d29cfcc086970c7efe854cc2d373da240"
         self.assertEqual(observations_hash(staked((215, 1))).hex(), expected)

@@ -1,4 +1,4 @@
-//! Agree on a temperature. Each operator asks a service and may get another value. All sign the median.
+//! Agree on a temperature. Each operator queries a service and may get a different value. All sign the median.
 
 use eigenshift_guest::codec::Malformed;
 use eigenshift_guest::{
@@ -8,12 +8,12 @@ use eigenshift_guest::{
 sol! {
     struct Request { uint32 station; }
 
-    /// It contains the task's index, so that it cannot answer another task.
+    /// Contains the task's index, so that it cannot be replayed for another task.
     struct Response { uint32 taskIndex; int16 tenths; }
 }
 abi_payload!(Request, Response);
 
-/// Tenths of a degree Celsius. It is encoded as text, so that people can read who said what.
+/// Tenths of a degree Celsius. It is encoded as text, so that each operator's observation is human-readable.
 pub struct Tenths(pub i16);
 
 impl Payload for Tenths {
@@ -22,8 +22,8 @@ impl Payload for Tenths {
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        let wrong = |_| Malformed::new("expected a whole number of tenths, like 215");
-        String::from_utf8_lossy(bytes).trim().parse::<i16>().map(Self).map_err(wrong)
+        let malformed = |_| Malformed::new("expected a whole number of tenths, like 215");
+        String::from_utf8_lossy(bytes).trim().parse::<i16>().map(Self).map_err(malformed)
     }
 }
 

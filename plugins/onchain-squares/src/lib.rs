@@ -1,9 +1,9 @@
 //! Answer the questions of the contract `Squares`.
 //!
-//! - A timer, or an administrator, asks: the leader sends a transaction that calls `ask`.
-//! - The contract's event `Asked` makes a task.
-//! - Every operator computes the answer in [`work`], and signs it.
-//! - One operator sends the answer to the contract, with the signatures.
+//! - When a timer fires or an administrator sends a request, the leader sends a transaction that calls `ask`.
+//! - The contract's event `Asked` creates a task.
+//! - Every operator computes its response in [`work`], and signs it.
+//! - One operator submits the answer to the contract, with the aggregate signature.
 
 use eigenshift_guest::alloy_sol_types::{SolEvent, SolValue};
 use eigenshift_guest::{
@@ -17,7 +17,7 @@ sol! {
     #[derive(Debug, PartialEq)]
     struct Request { uint32 index; uint32 createdBlock; uint256 number; }
 
-    /// What operators sign.
+    /// The response that operators sign.
     #[derive(Debug, PartialEq)]
     struct Response { uint32 taskIndex; uint256 numberSquared; }
 
@@ -81,7 +81,7 @@ impl TaskSource for OnchainSquares {
         _chain: &Chain,
     ) -> Result<Plan<Request>, SourceError> {
         let number = match trigger {
-            Trigger::Event(log) => return asked(log),
+            Trigger::Event(log) => return task_from_event(log),
             Trigger::Timer { slot, .. } => U256::from(*slot),
             Trigger::Request(text) => std::str::from_utf8(text)
                 .ok()
@@ -93,7 +93,7 @@ impl TaskSource for OnchainSquares {
 }
 
 /// Returns the task of an `Asked` event.
-fn asked(log: &EventLog) -> Result<Plan<Request>, SourceError> {
+fn task_from_event(log: &EventLog) -> Result<Plan<Request>, SourceError> {
     let event = Squares::Asked::decode_raw_log_validate(log.topics.iter().copied(), &log.data)
         .map_err(|_| SourceError::InvalidTrigger("the event does not have the fields of Asked".to_owned()))?;
     Ok(Plan::Create { index: Some(event.index), request: event.request, keys_expected: 1 })

@@ -1,6 +1,6 @@
 //! The plugin `price-oracle` for operators that each read their own sources.
 //!
-//! It is a component of its own, because the host collects observations whenever a component exports `observer`. The code
+//! This is a separate component, because the host collects observations whenever a component exports `observer`. The code
 //! is in `price-oracle`, which also exports the other interfaces.
 
 use price_oracle::PriceOraclePlugin;

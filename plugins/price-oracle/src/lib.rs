@@ -92,7 +92,7 @@ pub fn digest(chain_id: u64, oracle: Address, task: &Task, response: &Response) 
     keccak256((U256::from(chain_id), oracle, task_hash, response.clone()).abi_encode_params())
 }
 
-/// Refuses a task of the cluster that does not fit the contract's task.
+/// Rejects a task whose index or reference block does not match the contract's task.
 fn check_task(task: &eigenshift_guest::Task<Task>) -> Result<(), TaskError> {
     if task.request.index != task.index {
         return Err(TaskError::InvalidTask(format!(
@@ -102,8 +102,8 @@ fn check_task(task: &eigenshift_guest::Task<Task>) -> Result<(), TaskError> {
     }
     if u64::from(task.request.createdBlock) != task.reference_block.number {
         return Err(TaskError::InvalidTask(format!(
-            "the task was created in block {}, but its reference block is {}: stakes and prices must be of one \
-                 block",
+            "the task was created in block {}, but its reference block is {}: stakes and prices must come from the \
+                 same block",
             task.request.createdBlock, task.reference_block.number
         )));
     }
@@ -111,7 +111,7 @@ fn check_task(task: &eigenshift_guest::Task<Task>) -> Result<(), TaskError> {
 }
 
 /// Reads the price of one source. Returns `None` when the source has no usable price, and an error when the chain
-/// cannot be read: then the operator has to try again, because the other operators may have this price.
+/// cannot be read: the operator must then retry, because the other operators may have this price.
 fn read(task_index: u32, source: &Source, chain: &Chain) -> Result<Option<Response>, TaskError> {
     let skip = |why: &dyn std::fmt::Display| {
         warn!("skipped the source {}: {why}", name(source.name));
@@ -126,7 +126,7 @@ fn read(task_index: u32, source: &Source, chain: &Chain) -> Result<Option<Respon
         return skip(&format_args!("its price is {}", round.answer));
     }
     let Ok(updated_at) = u64::try_from(round.updatedAt) else {
-        return skip(&format_args!("its time of update, {}, is invalid", round.updatedAt));
+        return skip(&format_args!("its update time, {}, is invalid", round.updatedAt));
     };
     Ok(Some(Response {
         taskIndex: task_index,

@@ -7,9 +7,9 @@
 //!
 //! In the configuration, `service-manager` is the address of the task manager. The task manager accepts answers only
 //! from its `aggregator`. The owner of the task manager sets `aggregator` to the contract `AggregatorForwarder`, which
-//! passes on the answers of every registered operator.
+//! forwards the answers of every registered operator.
 //!
-//! The contract's digest covers only the response, so a certificate for an invented request would be valid for the
+//! The contract's digest covers only the response, so a certificate for a forged request would be valid for the
 //! contract's task with the same index. Operators therefore answer only a task that matches the contract's record.
 
 use eigenshift_guest::alloy_sol_types::{SolEvent, SolValue};
@@ -146,7 +146,7 @@ impl TaskSubmission for TaskManagerPlugin {
         let quorums: &[u8] = &task.request.quorumNumbers;
         if certificate.quorums != quorums {
             return Ok(Decision::Fail(format!(
-                "the cluster has the quorums {:?}, but the task needs {quorums:?}: create the cluster with those",
+                "the cluster has the quorums {:?}, but the task needs {quorums:?}: create the cluster with those quorums",
                 certificate.quorums
             )));
         }

@@ -1,4 +1,4 @@
-//! Runs the example, and that of each release, and checks that they succeed.
+//! Runs the current example and its frozen copy from each release, and checks that they succeed.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::process::Command;

@@ -250,8 +250,8 @@ pub async fn store(env: &Env, manifest: &Manifest, folder: &Path) -> Result<Opti
     let pool = env.threads.pool("keyvalue", 1, STORE_QUEUE_CAPACITY).map_err(|error| file(&path, error))?;
     let env = env.clone();
     let own = pool.clone();
-    let place = path.clone();
-    let opened = pool.run(move || KeyValueStore::open(&env, &place, own, STORE_CACHE_BYTES)).await;
+    let store_path = path.clone();
+    let opened = pool.run(move || KeyValueStore::open(&env, &store_path, own, STORE_CACHE_BYTES)).await;
     opened.map_err(|error| file(&path, error))?.map(Some).map_err(|error| file(&path, error))
 }
 

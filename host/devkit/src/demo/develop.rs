@@ -1,4 +1,4 @@
-//! `eigenshift develop`: deploy the price oracle on a local development chain, for the example configurations.
+//! `eigenshift devnet`: deploy the price oracle on a local development chain, for the example configurations.
 //!
 //! The first development account of anvil deploys the contracts. So on a fresh chain they always get the addresses that
 //! the example configurations name.

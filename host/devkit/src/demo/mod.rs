@@ -4,7 +4,7 @@
 //! - `prices` reads recorded prices; `contracts` deploys the price oracle and reads its answers.
 //! - `stage` has the chain and the operators. `view` prints the run, and `picture` draws it.
 //! - `differing` gives each operator other prices.
-//! - `develop` is the command `eigenshift develop`, which deploys the same contracts for real nodes.
+//! - `develop` is the command `eigenshift devnet`, which deploys the same contracts for real nodes.
 
 pub mod contracts;
 mod develop;

@@ -119,15 +119,15 @@ fn tasks(picture: &mut Picture, run: &DemoRun) {
     for (column, task) in run.tasks.iter().enumerate() {
         picture.text((x(column), TOP - 14), "feed", format!("{:.8}", task.feed));
         for operator in 1..=run.operators {
-            let place = (x(column), y(operator));
+            let center = (x(column), y(operator));
             let is_stopped = run.crash.is_some_and(|crash| crash.operator == operator && column >= crash.tasks_before);
             if operator == task.leader {
-                picture.circle(place, 14, "blue");
-                picture.text((place.0, place.1 + 5), "number", task.index);
+                picture.circle(center, 14, "blue");
+                picture.text((center.0, center.1 + 5), "number", task.index);
             } else if task.signers.contains(&operator) {
-                picture.circle(place, 6, "blue");
+                picture.circle(center, 6, "blue");
             } else if !is_stopped {
-                picture.circle(place, 5, "idle");
+                picture.circle(center, 5, "idle");
             }
         }
     }

@@ -1,4 +1,4 @@
-//! These tests still hold after you have changed the function `work`. They need no host and no WebAssembly.
+//! These tests still pass after you change the function `work`. They run without a host and without WebAssembly.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a panic fails the test")]
 
 use eigenshift_guest::alloy_sol_types::{SolCall, SolEvent};
@@ -35,7 +35,7 @@ fn operators_accept_each_other_s_responses_to_this_task_only() {
 }
 
 #[test]
-fn a_signature_is_good_for_one_task_of_one_contract() {
+fn a_signature_is_valid_for_one_task_of_one_contract() {
     let (this, other) = (task(4), task(5));
     let mut elsewhere = task(4);
     elsewhere.service.service_manager = Address::repeat_byte(8);

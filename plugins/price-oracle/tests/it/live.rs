@@ -42,9 +42,9 @@ fn an_operator_reads_each_source_where_its_configuration_says() {
 }
 
 #[test]
-fn a_liar_adds_no_source_and_prices_none_that_honest_operators_cannot_read() {
+fn a_byzantine_operator_cannot_add_a_source_or_price_one_that_honest_operators_cannot_read() {
     let invented = Quotes { sources: vec![word("z")], prices: Vec::new() };
-    for (lie, price) in [(quotes([i64::MAX, 5, 5]), 1002), (quotes([-1, 5, 5]), 1000), (invented, 1000)] {
-        assert_eq!(combined([quotes([1000, 0, 0]), quotes([1002, 0, 900]), lie]), [(word("c"), price)]);
+    for (forged, price) in [(quotes([i64::MAX, 5, 5]), 1002), (quotes([-1, 5, 5]), 1000), (invented, 1000)] {
+        assert_eq!(combined([quotes([1000, 0, 0]), quotes([1002, 0, 900]), forged]), [(word("c"), price)]);
     }
 }

@@ -36,7 +36,7 @@ fn without_any_price_the_task_is_not_applicable() {
 }
 
 #[test]
-fn when_the_chain_is_unavailable_the_operator_tries_again() {
+fn when_the_chain_is_unavailable_the_operator_retries() {
     for error in [ChainError::Unavailable("down".into()), ChainError::UnknownBlock] {
         let chain = failing(priced(&[("a", 3), ("c", 2)]), "b", error);
         assert!(matches!(run(&chain), Err(TaskError::RetryAfterMs(_))));
