@@ -12,7 +12,6 @@ use eigenshift_ledger::{Settings, State, Task};
 use eigenshift_node::local::loopback;
 use eigenshift_node::{AvsOptions, Curve, Entrance, Logic, Node, NodeOptions, OperatorKeys, PluginHost};
 use eigenshift_plugin::Host;
-use eigenshift_types::ids::InvalidId;
 use eigenshift_types::{Address, Certificate, NodeId, Registry, Service, Stake};
 use tempfile::TempDir;
 use tracing::Instrument;
@@ -126,7 +125,7 @@ impl LocalCluster {
                 Entrance::Join { urls: vec![bootstrap_node.http_url().to_owned()], registry: spec.settings.registry }
             }
         };
-        let avs = spec.avs.parse().map_err(|error: InvalidId| Error::Message(error.to_string()))?;
+        let avs = spec.avs.parse().map_err(Error::AvsId)?;
         let service = Service { avs, chain_id: self.chain.chain_id(), service_manager: spec.service_manager };
         let options = AvsOptions::new(service, entrance, keys, Arc::clone(&self.chain), (spec.logic)());
         let options = AvsOptions { publishers: spec.settings.publishers.clone(), ..options };
@@ -157,7 +156,7 @@ impl LocalCluster {
     pub fn observer(&self) -> Result<&AvsHandle, Error> {
         let follower = self.running().find(|(_, handle)| !handle.leads());
         let observer = follower.or_else(|| self.running().next());
-        observer.map(|(_, handle)| handle).ok_or_else(|| Error::Message("no operator is running".to_owned()))
+        observer.map(|(_, handle)| handle).ok_or(Error::NoOperator)
     }
 
     /// Waits until `check` returns a value for the ledger's state.
@@ -180,14 +179,12 @@ impl LocalCluster {
             if let Some(found) = handle.read(&check) {
                 return Ok(found);
             }
-            let why = tokio::select! {
-                changed = changes.changed() => match changed {
-                    Ok(()) => continue,
-                    Err(_) => "the node stopped".to_owned(),
+            tokio::select! {
+                changed = changes.changed() => if changed.is_err() {
+                    return Err(Error::WaitInterrupted { condition: what.to_owned() });
                 },
-                () = &mut deadline => format!("not done after {STEP_TIMEOUT:?}"),
-            };
-            return Err(Error::Message(format!("waiting until {what}: {why}")));
+                () = &mut deadline => return Err(Error::WaitTimedOut { condition: what.to_owned() }),
+            }
         }
     }
 

@@ -20,25 +20,9 @@ pub mod author;
 pub mod cluster;
 pub mod demo;
 pub mod dev;
+mod error;
 
-use author::AuthorError;
-use eigenshift_env::files::FileError;
-
-/// Why a command failed.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    #[error(transparent)]
-    File(#[from] FileError),
-    #[error("the chain: {0}")]
-    Chain(#[from] eigenshift_chain::Error),
-    #[error(transparent)]
-    Node(#[from] eigenshift_node::NodeError),
-    /// Commands for plugin authors print the error's code too.
-    #[error("{code}: {0}", code = .0.code())]
-    Author(#[from] AuthorError),
-    #[error("{0}")]
-    Message(String),
-}
+pub use error::Error;
 
 /// Prints a line. `println!` would panic when the reader of the output has closed it, as `head` does.
 pub fn say(text: &str) {

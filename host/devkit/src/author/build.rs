@@ -94,9 +94,7 @@ fn rust(folder: &Path) -> Result<(), AuthorError> {
     let program = std::env::var_os("CARGO").unwrap_or_else(|| OsString::from("cargo"));
     let missing = |error| AuthorError::Tool { what: format!("cargo cannot be started: {error}"), advice: RUST_ADVICE };
     Command::new(&program).arg("--version").output().map_err(missing)?;
-    let cache = cache_folder().ok_or_else(|| {
-        AuthorError::Usage("neither XDG_CACHE_HOME nor HOME is set, so there is no cache folder: set one".to_owned())
-    })?;
+    let cache = cache_folder().ok_or(AuthorError::NoCacheFolder)?;
     let library = Library::find(&cache, folder)?;
     let mut cargo = Command::new(&program);
     cargo.current_dir(folder).args(["build", "--lib"]);

@@ -88,9 +88,21 @@ pub enum AuthorError {
     /// Several versions of the plugin were tested, and their results for the same task differ.
     #[error("{0} tasks have different results in different versions: see the table above")]
     Versions(usize),
-    /// The command's arguments conflict, or something is missing from the environment.
-    #[error("{0}")]
-    Usage(String),
+    /// `eigenshift plugin new` was given the template `onchain` with a language other than Rust.
+    #[error("the template `onchain` is in Rust only: use --lang rust")]
+    OnchainNeedsRust,
+    /// `eigenshift plugin test` was given more plugins than it can compare.
+    #[error("there are {count} plugins: give at most {max}")]
+    TooManyPlugins { count: usize, max: usize },
+    /// `eigenshift plugin test --record` was given several plugins.
+    #[error("--record works with one plugin only")]
+    RecordNeedsOnePlugin,
+    /// The environment names no folder in which the build can cache its downloads.
+    #[error("neither XDG_CACHE_HOME nor HOME is set, so there is no cache folder: set one")]
+    NoCacheFolder,
+    /// The program cannot find its own executable, which it runs as a child process to compile plugins.
+    #[error("cannot find the path of this program: {0}")]
+    OwnPath(std::io::Error),
 }
 
 impl AuthorError {
@@ -119,7 +131,11 @@ impl AuthorError {
             Self::Nondeterministic(_) => "nondeterministic",
             Self::Unexpected(_) => "unexpected-answers",
             Self::Versions(_) => "versions-differ",
-            Self::Usage(_) => "usage",
+            Self::OnchainNeedsRust
+            | Self::TooManyPlugins { .. }
+            | Self::RecordNeedsOnePlugin
+            | Self::NoCacheFolder
+            | Self::OwnPath(_) => "usage",
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use eigenshift_config::url::UrlError;
 use eigenshift_plugin::egress::Target;
 use eigenshift_types::Bytes;
 use http::header::CONTENT_TYPE;
@@ -49,29 +50,44 @@ struct RecordedResponse {
     body: Bytes,
 }
 
-impl TryFrom<ExchangeTable> for Exchange {
-    type Error = String;
+/// Why a `[[task.http]]` table is invalid. The TOML parser adds the line.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ExchangeTableError {
+    #[error("{0:?} is not an HTTP method: write one like GET or POST")]
+    Method(String),
+    #[error("the url {url:?}: {source}")]
+    Url { url: String, source: UrlError },
+    #[error("the status: write 100 to 999")]
+    Status,
+    #[error("the headers: write names without spaces, and values on one line")]
+    Headers,
+    #[error("with `fails = true` there is no status and no header")]
+    FailureWithResponse,
+    #[error("write either `returns`, the response body, or `fails = true`")]
+    ReturnsOrFails,
+}
 
-    fn try_from(written: ExchangeTable) -> Result<Self, String> {
-        let ExchangeTable { method, url, body, status, headers, returns, fails } = written;
-        let method = method.map_or(Ok(Method::GET), |method| {
-            method
-                .to_uppercase()
-                .parse()
-                .map_err(|_| format!("{method:?} is not an HTTP method: write one like GET or POST"))
-        })?;
-        let (target, after) = Target::of(&url).map_err(|why| format!("the url {url:?}: {why}"))?;
+impl TryFrom<ExchangeTable> for Exchange {
+    type Error = ExchangeTableError;
+
+    fn try_from(table: ExchangeTable) -> Result<Self, ExchangeTableError> {
+        let ExchangeTable { method, url, body, status, headers, returns, fails } = table;
+        let method = match method {
+            Some(name) => name.to_uppercase().parse::<Method>().map_err(|_| ExchangeTableError::Method(name))?,
+            None => Method::GET,
+        };
+        let (target, after) =
+            Target::of(&url).map_err(|source| ExchangeTableError::Url { url: url.clone(), source })?;
         let answer = match (returns, fails) {
             (Some(TextOrHex(body)), false) => {
                 let status = status.map_or(Ok(StatusCode::OK), StatusCode::from_u16);
-                let status = status.map_err(|_| "the status: write 100 to 999")?;
-                let headers = HeaderMap::try_from(&headers)
-                    .map_err(|_| "the headers: write names without spaces, and values on one line")?;
+                let status = status.map_err(|_| ExchangeTableError::Status)?;
+                let headers = HeaderMap::try_from(&headers).map_err(|_| ExchangeTableError::Headers)?;
                 Some(RecordedResponse { status, headers, body })
             }
             (None, true) if status.is_none() && headers.is_empty() => None,
-            (None, true) => return Err("with `fails = true` there is no status and no header".to_owned()),
-            _ => return Err("write either `returns`, the response body, or `fails = true`".to_owned()),
+            (None, true) => return Err(ExchangeTableError::FailureWithResponse),
+            _ => return Err(ExchangeTableError::ReturnsOrFails),
         };
         Ok(Self { method, url: target.url(after), body: body.map(|TextOrHex(body)| body), answer })
     }

@@ -21,12 +21,22 @@ pub struct InspectArgs {
     grants: Option<Vec<Import>>,
 }
 
-fn import(text: &str) -> Result<Import, String> {
-    let known = || Import::ALL.map(|import| import.as_str()).join(", ");
+/// A value of `--grants` that names no import.
+#[derive(Debug, thiserror::Error)]
+#[error("there is no import {name:?}; the imports are {}", import_names())]
+struct UnknownImport {
+    name: String,
+}
+
+fn import_names() -> String {
+    Import::ALL.map(|import| import.as_str()).join(", ")
+}
+
+fn import(text: &str) -> Result<Import, UnknownImport> {
     Import::ALL
         .into_iter()
         .find(|import| import.as_str() == text.trim())
-        .ok_or_else(|| format!("there is no import {text:?}; the imports are {}", known()))
+        .ok_or_else(|| UnknownImport { name: text.to_owned() })
 }
 
 pub fn show(args: &InspectArgs) -> Result<(), FileError> {

@@ -36,7 +36,7 @@ pub use error::AuthorError;
 pub use hosts::RecordedHosts;
 pub use lines::log;
 pub use runner::{host, store};
-pub use schema::{Schema, named};
+pub use schema::{InputError, Schema, named};
 pub use sources::Built;
 
 #[derive(Subcommand, Debug)]

@@ -86,7 +86,7 @@ fn write(folder: &Path, files: &[(String, String)]) -> Result<(), AuthorError> {
 pub fn new(args: &NewArgs) -> Result<(), AuthorError> {
     check(&args.name, args.lang)?;
     if args.template == Template::Onchain && args.lang != Language::Rust {
-        return Err(AuthorError::Usage("the template `onchain` is in Rust only: use --lang rust".to_owned()));
+        return Err(AuthorError::OnchainNeedsRust);
     }
     let folder = args.path.clone().unwrap_or_else(|| PathBuf::from(&args.name));
     let is_rust = args.lang == Language::Rust;

@@ -24,11 +24,22 @@ impl TaskUpdate {
     }
 }
 
+/// Why results cannot be written to a `tasks.toml`.
+#[derive(Debug, thiserror::Error)]
+pub enum RecordingError {
+    #[error(transparent)]
+    Toml(#[from] TomlError),
+    #[error("write each task as a table of its own, with the header [[task]]")]
+    InlineTasks,
+    #[error("write each {name} with the header [[task.{name}]]")]
+    InlineEntries { name: &'static str },
+}
+
 /// Applies `updates`, one for each task in file order, to the text of a `tasks.toml`.
-pub fn record(text: &str, updates: &[TaskUpdate]) -> Result<String, String> {
-    let mut file: DocumentMut = text.parse().map_err(|error: TomlError| error.to_string())?;
+pub fn record(text: &str, updates: &[TaskUpdate]) -> Result<String, RecordingError> {
+    let mut file: DocumentMut = text.parse()?;
     let tasks = file.get_mut("task").and_then(Item::as_array_of_tables_mut);
-    let tasks = tasks.ok_or("write each task as a table of its own, with the header [[task]]")?;
+    let tasks = tasks.ok_or(RecordingError::InlineTasks)?;
     for (task, TaskUpdate { request, result, block, learned }) in tasks.iter_mut().zip(updates) {
         let known = task.get("request").and_then(Item::as_str).and_then(|text| text.parse().ok());
         if known != request.parse::<TextOrHex>().ok() {
@@ -42,7 +53,7 @@ pub fn record(text: &str, updates: &[TaskUpdate]) -> Result<String, String> {
         for (name, entry) in learned {
             let entries = task.entry(name).or_insert_with(|| Item::ArrayOfTables(ArrayOfTables::new()));
             let entries = entries.as_array_of_tables_mut();
-            entries.ok_or_else(|| format!("write each {name} with the header [[task.{name}]]"))?.push(entry.clone());
+            entries.ok_or(RecordingError::InlineEntries { name })?.push(entry.clone());
         }
         task.remove("response");
         match result {

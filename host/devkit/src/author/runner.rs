@@ -47,8 +47,7 @@ const TOO_LONG: &str = "observation-too-long";
 /// Starts a plugin host with a node's limits, but with more time to compile. Keeps compiled plugins in the user's cache
 /// folder for the next time.
 pub fn host(env: &Env) -> Result<Host, AuthorError> {
-    let compiler = Compiler::this_executable([compile::CHILD.into()])
-        .map_err(|error| AuthorError::Usage(format!("cannot find the path of this program: {error}")))?;
+    let compiler = Compiler::this_executable([compile::CHILD.into()]).map_err(AuthorError::OwnPath)?;
     let cache_dir = cache_folder().map(|folder| folder.join("compiled"));
     let limits = CompileLimits { time: COMPILE_TIMEOUT, ..CompileLimits::default() };
     Ok(Host::new(HostOptions { cache_dir, compiler, compile_limits: limits, ..HostOptions::default() }, env)?)

@@ -3,16 +3,30 @@
 
 use alloy_dyn_abi::{DynSolType, DynSolValue};
 use alloy_json_abi::Function;
-use eigenshift_plugin::written;
+use eigenshift_config::{ValueError, verify_checksums};
 use eigenshift_types::Bytes;
 
-use super::tasks::TextOrHex;
+use super::tasks::{InvalidHex, TextOrHex};
 
 /// Longest part of a value that is shown, in bytes.
 const MAX_SHOWN: usize = 64;
 
 /// The names and types of a payload's fields.
 type Fields = Vec<(String, DynSolType)>;
+
+/// Why the user's input cannot be encoded as a request.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum InputError {
+    #[error(transparent)]
+    Hex(#[from] InvalidHex),
+    /// An address fails its EIP-55 checksum.
+    #[error(transparent)]
+    Checksum(#[from] ValueError),
+    /// The input does not match the request's fields, which `expected` lists with their types.
+    #[error("{text:?} is not a valid request for this plugin: write ({expected}), or its encoding after 0x")]
+    Mismatch { text: String, expected: String },
+}
 
 /// How a plugin encodes requests and responses.
 #[derive(Clone, Debug, Default)]
@@ -37,14 +51,14 @@ impl Schema {
     }
 
     /// Encodes a request entered by the user: its values, the raw encoding after `0x`, or any text if the plugin names no types.
-    pub fn encode(&self, text: &str) -> Result<Bytes, String> {
-        let raw = text.parse::<TextOrHex>().map(|TextOrHex(bytes)| bytes);
+    pub fn encode(&self, text: &str) -> Result<Bytes, InputError> {
+        let raw = text.parse::<TextOrHex>().map(|TextOrHex(bytes)| bytes).map_err(InputError::from);
         let Some(fields) = self.request.as_ref().filter(|fields| !fields.is_empty()) else { return raw };
         let tuple = DynSolType::Tuple(fields.iter().map(|(_, kind)| kind.clone()).collect());
         if text.starts_with("0x") && raw.as_ref().is_ok_and(|bytes| tuple.abi_decode(bytes).is_ok()) {
             return raw;
         }
-        written::checksums(&tuple.to_string(), text)?;
+        verify_checksums(&tuple.to_string(), text)?;
         // One value needs no parentheses.
         let value = match fields.as_slice() {
             [(_, only)] => only.coerce_str(text).map(|value| DynSolValue::Tuple(vec![value])),
@@ -53,16 +67,13 @@ impl Schema {
         value.map(|value| value.abi_encode().into()).map_err(|_| {
             let named: Vec<String> =
                 fields.iter().map(|(name, kind)| format!("{kind} {name}").trim_end().to_owned()).collect();
-            format!(
-                "{text:?} is not a valid request for this plugin: write ({}), or its encoding after 0x",
-                named.join(", ")
-            )
+            InputError::Mismatch { text: text.to_owned(), expected: named.join(", ") }
         })
     }
 
     /// Encodes user input for creating a task. A plugin with a `task-source` accepts any bytes; others need a request.
-    pub fn input(&self, text: &str, has_source: bool) -> Result<Bytes, String> {
-        if has_source { text.parse().map(|TextOrHex(bytes)| bytes) } else { self.encode(text) }
+    pub fn input(&self, text: &str, has_source: bool) -> Result<Bytes, InputError> {
+        if has_source { Ok(text.parse::<TextOrHex>()?.0) } else { self.encode(text) }
     }
 
     pub fn request(&self, bytes: &Bytes) -> String {
@@ -147,7 +158,7 @@ mod tests {
         for text in ["12", "0x0c", &twelve.to_string()] {
             assert_eq!(square.encode(text).as_ref(), Ok(&twelve), "{text}");
         }
-        let why = square.encode("EUR").unwrap_err();
+        let why = square.encode("EUR").unwrap_err().to_string();
         assert_eq!(
             why,
             "\"EUR\" is not a valid request for this plugin: write (uint256 number), or its encoding after 0x"
@@ -159,9 +170,8 @@ mod tests {
         }
         let transfer = Schema::of("(address to, uint8 amount) -> ()");
         assert!(transfer.encode("0x5FbDB2315678afecb367f032d93F642f64180aa3, 1").is_ok());
-        assert!(
-            transfer.encode("0x5FbDB2315678afecb367f032d93F642f64180aa4, 1").unwrap_err().contains("copy it again")
-        );
+        let mistyped = transfer.encode("0x5FbDB2315678afecb367f032d93F642f64180aa4, 1").unwrap_err();
+        assert!(mistyped.to_string().contains("copy it again"));
         assert_eq!(Schema::of("JSON").encode("{}"), Ok(Bytes::from_static(b"{}")));
     }
 

@@ -7,9 +7,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use eigenshift_chain::{Chain, Header};
+use eigenshift_config::toml::TomlError;
 use eigenshift_env::files::{file, read_bounded, read_text, without_bom};
 use eigenshift_plugin::manifest::{ConfigValue, Golden};
-use eigenshift_plugin::{SecretValue, Secrets, written};
+use eigenshift_plugin::{SecretError, SecretValue, Secrets};
 use eigenshift_types::ids::InvalidId;
 use eigenshift_types::logic::{Signable, Task};
 use eigenshift_types::{Address, B256, BlockRef, Bytes, Service};
@@ -28,6 +29,36 @@ const MAX_TASKS: usize = 256;
 /// Maximum number of contract calls per task. The same limit applies to its headers, logs and HTTP requests.
 const MAX_READS: usize = 256;
 const MAX_NAME_BYTES: usize = 64;
+
+/// Why a `tasks.toml` is invalid.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum TasksFileError {
+    #[error(transparent)]
+    Toml(#[from] TomlError),
+    #[error("there are {0} tasks: at most {MAX_TASKS} are allowed")]
+    TooManyTasks(usize),
+    #[error("two tasks have the name {0:?}: give each its own")]
+    DuplicateName(String),
+    #[error("the secret `{name}`: {source}")]
+    Secret { name: String, source: SecretError },
+}
+
+/// Why a `[[task]]` table is invalid. The TOML parser adds the line.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum TaskTableError {
+    #[error("a task's name has 1 to {MAX_NAME_BYTES} bytes and no control characters")]
+    Name,
+    #[error("{task:?} has more than {MAX_READS} calls, headers, logs or HTTP requests")]
+    TooManyReads { task: String },
+    #[error("each call of {task:?} needs either `returns` or `reverts`")]
+    CallResult { task: String },
+    #[error("{task:?} has responses and `refused`: keep one of them")]
+    ResponsesAndRefusal { task: String },
+    #[error(transparent)]
+    AvsId(#[from] InvalidId),
+}
 
 /// Bytes written as text, or in hexadecimal after `0x`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,13 +79,19 @@ const fn readable(byte: u8) -> bool {
     (byte.is_ascii_graphic() || byte == b' ') && byte != b'"' && byte != b'\\'
 }
 
-impl std::str::FromStr for TextOrHex {
-    type Err = String;
+/// Text that starts with `0x`, but is not hexadecimal.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{text:?} begins with 0x: write two digits from 0 to f for each byte")]
+pub struct InvalidHex {
+    text: String,
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl std::str::FromStr for TextOrHex {
+    type Err = InvalidHex;
+
+    fn from_str(text: &str) -> Result<Self, InvalidHex> {
         let Some(digits) = text.strip_prefix("0x") else { return Ok(Self(Bytes::copy_from_slice(text.as_bytes()))) };
-        let bytes = hex::decode(digits)
-            .map_err(|_| format!("{text:?} begins with 0x: write two digits from 0 to f for each byte"))?;
+        let bytes = hex::decode(digits).map_err(|_| InvalidHex { text: text.to_owned() })?;
         Ok(Self(bytes.into()))
     }
 }
@@ -68,7 +105,7 @@ impl<'de> Deserialize<'de> for TextOrHex {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Call {
-    #[serde(with = "written")]
+    #[serde(with = "eigenshift_config::text")]
     pub to: Address,
     pub data: TextOrHex,
     /// `None` for the task's reference block.
@@ -112,9 +149,9 @@ impl Block {
 #[derive(Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Log {
-    #[serde(with = "written")]
+    #[serde(with = "eigenshift_config::text")]
     pub address: Address,
-    #[serde(default, with = "written")]
+    #[serde(default, with = "eigenshift_config::text")]
     pub topics: Vec<B256>,
     #[serde(default)]
     pub data: TextOrHex,
@@ -129,7 +166,7 @@ pub struct Response {
     pub key: TextOrHex,
     pub payload: TextOrHex,
     /// The 32 bytes that the operator signs.
-    #[serde(with = "written")]
+    #[serde(with = "eigenshift_config::text")]
     pub digest: B256,
 }
 
@@ -149,9 +186,9 @@ struct Request {
 }
 
 impl TryFrom<String> for Request {
-    type Error = String;
+    type Error = InvalidHex;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, InvalidHex> {
         text.parse().map(|TextOrHex(bytes)| Self { text, bytes })
     }
 }
@@ -168,11 +205,11 @@ struct TaskTable {
     time: u64,
     #[serde(default)]
     block: u64,
-    #[serde(default, with = "written")]
+    #[serde(default, with = "eigenshift_config::text")]
     block_hash: Option<B256>,
     #[serde(default)]
     chain_id: u64,
-    #[serde(default, with = "written")]
+    #[serde(default, with = "eigenshift_config::text")]
     service_manager: Address,
     #[serde(default, rename = "call")]
     calls: Vec<Call>,
@@ -293,9 +330,8 @@ pub struct Tasks {
 /// The AVS that the plugin works for while it runs recorded tasks.
 pub const RECORDED: &str = "recorded";
 
-fn service(chain_id: u64, service_manager: Address) -> Result<Service, String> {
-    let avs = RECORDED.parse().map_err(|error: InvalidId| error.to_string())?;
-    Ok(Service { avs, chain_id, service_manager })
+fn service(chain_id: u64, service_manager: Address) -> Result<Service, InvalidId> {
+    Ok(Service { avs: RECORDED.parse()?, chain_id, service_manager })
 }
 
 /// The recorded replies of the chain and of HTTP hosts for one task.
@@ -310,76 +346,76 @@ pub(super) struct RecordedReads {
 }
 
 impl TaskTable {
-    fn check(&self) -> Result<(), String> {
+    fn check(&self) -> Result<(), TaskTableError> {
         let name = &self.name;
         if !(1..=MAX_NAME_BYTES).contains(&name.len()) || name.chars().any(char::is_control) {
-            return Err(format!("a task's name has 1 to {MAX_NAME_BYTES} bytes and no control characters"));
+            return Err(TaskTableError::Name);
         }
         let reads = [self.calls.len(), self.headers.len(), self.logs.len(), self.exchanges.len()];
         if reads.iter().any(|reads| *reads > MAX_READS) {
-            return Err(format!("{name:?} has more than {MAX_READS} calls, headers, logs or HTTP requests"));
+            return Err(TaskTableError::TooManyReads { task: name.clone() });
         }
         if self.calls.iter().any(|call| call.returns.is_some() == call.reverts.is_some()) {
-            return Err(format!("each call of {name:?} needs either `returns` or `reverts`"));
+            return Err(TaskTableError::CallResult { task: name.clone() });
         }
         if self.refused.is_some() && !self.responses.is_empty() {
-            return Err(format!("{name:?} has responses and `refused`: keep one of them"));
+            return Err(TaskTableError::ResponsesAndRefusal { task: name.clone() });
         }
         Ok(())
     }
 }
 
 impl TryFrom<TaskTable> for RecordedTask {
-    type Error = String;
+    type Error = TaskTableError;
 
-    fn try_from(written: TaskTable) -> Result<Self, String> {
-        written.check()?;
-        let expected = match written.refused {
+    fn try_from(table: TaskTable) -> Result<Self, TaskTableError> {
+        table.check()?;
+        let expected = match table.refused {
             Some(code) => Some(TaskResult::Refused(code)),
-            None if written.responses.is_empty() => None,
-            None => Some(TaskResult::Responses(written.responses)),
+            None if table.responses.is_empty() => None,
+            None => Some(TaskResult::Responses(table.responses)),
         };
-        let hash = written.block_hash.unwrap_or_else(|| synthetic_hash(written.block));
+        let hash = table.block_hash.unwrap_or_else(|| synthetic_hash(table.block));
         let task = Task {
-            index: written.index,
-            request: written.request.bytes,
-            service: service(written.chain_id, written.service_manager)?,
-            reference_block: BlockRef { number: written.block, hash },
-            reference_time: written.time,
+            index: table.index,
+            request: table.request.bytes,
+            service: service(table.chain_id, table.service_manager)?,
+            reference_block: BlockRef { number: table.block, hash },
+            reference_time: table.time,
         };
         let reads = RecordedReads {
-            calls: written.calls,
-            headers: written.headers,
-            logs: written.logs,
-            exchanges: written.exchanges,
+            calls: table.calls,
+            headers: table.headers,
+            logs: table.logs,
+            exchanges: table.exchanges,
             learned: CapturedReads::default(),
         };
-        let typed = Some(written.request.text).filter(|text| !text.starts_with("0x"));
-        let observations = written.observations.into_iter().map(|TextOrHex(value)| value).collect();
-        Ok(Self { name: written.name, typed, task, observations, expected, newest: None, reads: reads.into() })
+        let typed = Some(table.request.text).filter(|text| !text.starts_with("0x"));
+        let observations = table.observations.into_iter().map(|TextOrHex(value)| value).collect();
+        Ok(Self { name: table.name, typed, task, observations, expected, newest: None, reads: reads.into() })
     }
 }
 
 /// Parses the text of a `tasks.toml`. The error names the line, and says what to write there.
-pub fn parse(text: &str) -> Result<Tasks, String> {
-    let file: TasksFile = written::toml::read(text).map_err(|mistake| mistake.to_string())?;
+pub fn parse(text: &str) -> Result<Tasks, TasksFileError> {
+    let file: TasksFile = eigenshift_config::toml::from_str(text)?;
     if file.tasks.len() > MAX_TASKS {
-        return Err(format!("there are {} tasks: at most {MAX_TASKS} are allowed", file.tasks.len()));
+        return Err(TasksFileError::TooManyTasks(file.tasks.len()));
     }
-    if let Some(mistake) = written::mistyped_addresses(text).first() {
-        return Err(mistake.to_string());
+    if let Some(error) = eigenshift_config::mistyped_addresses(text).into_iter().next() {
+        return Err(error.into());
     }
     let mut names = BTreeSet::new();
-    if let Some(again) = file.tasks.iter().find(|task| !names.insert(&task.name)) {
-        return Err(format!("two tasks have the name {:?}: give each its own", again.name));
+    if let Some(duplicate) = file.tasks.iter().find(|task| !names.insert(&task.name)) {
+        return Err(TasksFileError::DuplicateName(duplicate.name.clone()));
     }
-    let secret = |(name, text): (String, String)| {
-        let value = SecretValue::new(Zeroizing::new(text.into_bytes()));
-        Ok((name.clone(), value.map_err(|error| format!("the secret `{name}`: {error}"))?))
+    let secret = |(name, text): (String, String)| match SecretValue::new(Zeroizing::new(text.into_bytes())) {
+        Ok(value) => Ok((name, value)),
+        Err(source) => Err(TasksFileError::Secret { name, source }),
     };
     Ok(Tasks {
         config: file.config.into_iter().map(|(key, value)| (key, value.to_string())).collect(),
-        secrets: file.secrets.into_iter().map(secret).collect::<Result<_, String>>()?,
+        secrets: file.secrets.into_iter().map(secret).collect::<Result<_, TasksFileError>>()?,
         tasks: file.tasks,
     })
 }
@@ -509,11 +545,11 @@ refused = "plugin-invalid-task"
         ] {
             let text = WHOLE.replacen(from, to, 1);
             assert_ne!(text, WHOLE, "{from}");
-            let why = parse(&text).unwrap_err();
+            let why = parse(&text).unwrap_err().to_string();
             assert!(expected.iter().all(|part| why.contains(part)), "{to}: {why}");
         }
         let many: String = (0..257).map(|number| format!("[[task]]\nname = \"{number}\"\nrequest = \"\"\n")).collect();
-        assert!(parse(&many).unwrap_err().contains("at most 256"));
+        assert!(parse(&many).unwrap_err().to_string().contains("at most 256"));
     }
 
     #[test]
@@ -523,7 +559,7 @@ refused = "plugin-invalid-task"
             head.lines().filter_map(|line| line.strip_prefix("#   ")).map(|line| format!("{line}\n")).collect();
         let tasks = parse(&head).unwrap();
         assert_eq!((tasks.config.len(), tasks.tasks.len()), (1, 1));
-        use written::toml::keys;
+        use eigenshift_config::toml::keys;
         let sections = [
             keys::<TasksFile>(),
             keys::<TaskTable>(),

@@ -207,13 +207,10 @@ fn compare(versions: &[TestedVersion]) -> usize {
 /// Runs the tasks and prints the results. Returns an error if any of them is wrong.
 pub async fn test(args: TestArgs) -> Result<(), AuthorError> {
     if args.plugins.len() > MAX_VERSIONS {
-        return Err(AuthorError::Usage(format!(
-            "there are {} plugins: give at most {MAX_VERSIONS}",
-            args.plugins.len()
-        )));
+        return Err(AuthorError::TooManyPlugins { count: args.plugins.len(), max: MAX_VERSIONS });
     }
     if args.record && args.plugins.len() > 1 {
-        return Err(AuthorError::Usage("--record works with one plugin only".to_owned()));
+        return Err(AuthorError::RecordNeedsOnePlugin);
     }
     let projects: Vec<Project> = args.plugins.iter().map(|path| Project::at(path)).collect();
     let beside = projects.first().map(|project| project.tasks.clone()).unwrap_or_default();

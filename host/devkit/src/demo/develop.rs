@@ -10,9 +10,9 @@ use alloy_primitives::Address;
 use clap::Args;
 use eigenshift_chain::ethereum::anvil;
 use eigenshift_chain::{Chain, EthereumChain, EthereumOptions, RpcUrl};
+use eigenshift_config::number_parser;
 use eigenshift_env::Env;
 use eigenshift_node::OperatorKeys;
-use eigenshift_plugin::written;
 use serde_json::json;
 
 use super::contracts::{self, Deployment};
@@ -28,7 +28,7 @@ pub struct DevelopArgs {
     #[arg(long, value_name = "DIR", default_value = "examples/price-oracle/keys")]
     pub keys: PathBuf,
     /// The row of recorded prices to write to the feeds, from 1.
-    #[arg(long, default_value_t = 1, value_parser = written::number::<u32>(1, None))]
+    #[arg(long, default_value_t = 1, value_parser = number_parser::<u32>(1, None))]
     pub row: u32,
 }
 
@@ -47,9 +47,9 @@ fn expected(owner: Address, feeds: usize) -> Deployment {
 
 /// Deploys the contracts, unless an earlier call did, and writes a row of prices to the feeds. `open` reads an operator's keys
 /// from two files: the account's and the BLS key's.
-pub async fn develop(
+pub async fn develop<E: Into<Box<dyn std::error::Error + Send + Sync>>>(
     args: DevelopArgs,
-    open: impl Fn(&Path, &Path) -> Result<OperatorKeys, String>,
+    open: impl Fn(&Path, &Path) -> Result<OperatorKeys, E>,
 ) -> Result<(), Error> {
     author::log("error,openraft=off");
     let env = Env::real();
@@ -57,18 +57,16 @@ pub async fn develop(
     let chain = EthereumChain::connect(&args.rpc, options, &env).await?;
     let owner = anvil::development_wallet()?;
     let prices = Prices::read(None)?;
-    let row = prices.rows.get(args.row as usize - 1).ok_or_else(|| {
-        Error::Message(format!("there is no row {} of prices: the last row is {}", args.row, prices.rows.len()))
-    })?;
+    let row =
+        prices.rows.get(args.row as usize - 1).ok_or(Error::NoSuchRow { row: args.row, rows: prices.rows.len() })?;
     let expected = expected(owner.address(), prices.columns.len());
     if chain.transaction_count(owner.address()).await? == 0 {
         let file = |number, kind| args.keys.join(format!("operator-{number}.{kind}"));
         let keys = (1..=OPERATORS).map(|number| open(&file(number, "key"), &file(number, "bls")));
-        let operators = keys.collect::<Result<Vec<_>, _>>().map_err(Error::Message)?;
+        let operators = keys.collect::<Result<Vec<_>, _>>().map_err(|error| Error::Keys(error.into()))?;
         let deployment = contracts::deploy(&chain, &env, &owner, &operators, &prices).await?;
         if deployment != expected {
-            let why = "the contracts are not at the addresses in the example configurations: start a fresh chain";
-            return Err(Error::Message(why.to_owned()));
+            return Err(Error::UnexpectedAddresses);
         }
         println!("registry         {}", deployment.registry.address());
         println!("service manager  {}", deployment.oracle);

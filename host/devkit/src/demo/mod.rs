@@ -20,8 +20,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use eigenshift_config::{FromText, number_parser};
 use eigenshift_env::files::file;
-use eigenshift_plugin::written::{self, Written};
 use eigenshift_types::{Bytes, TaskIndex};
 
 use crate::{Error, author};
@@ -42,13 +42,13 @@ pub enum ChainKind {
 #[derive(Args, Debug)]
 pub struct DemoArgs {
     /// Number of tasks. Each task puts one price on the chain.
-    #[arg(long, default_value_t = 16, value_parser = written::number::<u32>(1, Some(10_000)))]
+    #[arg(long, default_value_t = 16, value_parser = number_parser::<u32>(1, Some(10_000)))]
     pub tasks: u32,
     /// Number of operators.
-    #[arg(long, default_value_t = 4, value_parser = written::number::<u32>(1, Some(7)))]
+    #[arg(long, default_value_t = 4, value_parser = number_parser::<u32>(1, Some(7)))]
     pub operators: u32,
     /// Time from the start of one task to the start of the next, for example 2s or 500ms.
-    #[arg(long, default_value = "2s", value_parser = <Duration as Written>::read)]
+    #[arg(long, default_value = "2s", value_parser = Duration::from_text)]
     pub every: Duration,
     /// The chain that receives the prices.
     #[arg(long, value_enum, default_value_t = ChainKind::Embedded)]
@@ -66,7 +66,7 @@ pub struct DemoArgs {
     #[arg(long, value_name = "FILE")]
     pub prices: Option<PathBuf>,
     /// The first row of prices to use, from 1.
-    #[arg(long, default_value_t = 1, value_name = "ROW", value_parser = written::number::<u32>(1, None))]
+    #[arg(long, default_value_t = 1, value_name = "ROW", value_parser = number_parser::<u32>(1, None))]
     pub from: u32,
     /// Draw the run as an SVG picture into this file.
     #[arg(long, value_name = "FILE")]
@@ -167,8 +167,7 @@ fn signatures_needed(operators: usize) -> usize {
 pub async fn run(args: DemoArgs) -> Result<DemoRun, Error> {
     author::log("error,openraft=off");
     if args.differing && args.operators < MIN_OPERATORS {
-        let why = "the Byzantine operator of --differing must have less than a third of the stake";
-        return Err(Error::Message(format!("{why}: choose --operators {MIN_OPERATORS} or more")));
+        return Err(Error::TooFewOperators { min: MIN_OPERATORS });
     }
     if let Some(path) = &args.picture {
         // Fail before the run if the file is not writable.
@@ -178,11 +177,7 @@ pub async fn run(args: DemoArgs) -> Result<DemoRun, Error> {
     let first = args.from as usize - 1;
     let last = first + args.tasks as usize;
     let Some(rows) = prices.rows.get(first..last) else {
-        let have = prices.rows.len();
-        return Err(Error::Message(format!(
-            "--from {} with --tasks {} needs {last} rows, the prices have {have}: choose a lower number",
-            args.from, args.tasks
-        )));
+        return Err(Error::TooFewRows { from: args.from, tasks: args.tasks, needed: last, rows: prices.rows.len() });
     };
     // Stop the leader after 60 % of the tasks.
     let crash_after =

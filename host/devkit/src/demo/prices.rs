@@ -13,13 +13,42 @@ const MAX_COLUMNS: usize = 64;
 const ECB: &str = include_str!("../../../../examples/price-oracle/data/ecb.csv");
 
 /// Why a price file is invalid.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum PricesError {
-    #[error("{0}")]
-    File(String),
+    #[error(transparent)]
+    Csv(#[from] csv::Error),
+    #[error("the file is empty")]
+    Empty,
+    #[error("the file has no rows")]
+    NoRows,
     /// Line numbers start at 1.
     #[error("line {line}: {why}")]
-    Line { line: usize, why: String },
+    Line { line: usize, why: PriceLineError },
+}
+
+/// Why a line of a price file is invalid.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum PriceLineError {
+    #[error("expected the column names unix_seconds,FEED@SOURCE,...")]
+    Header,
+    #[error("{0:?} is not a column name: expected FEED@SOURCE, each of 1 to 32 printable characters")]
+    ColumnName(String),
+    #[error("{0} columns: expected 1 to {MAX_COLUMNS}")]
+    ColumnCount(usize),
+    #[error("{feed}@{name} appears twice", feed = column.feed, name = column.source)]
+    DuplicateColumn { column: Column },
+    #[error("the first field is not a time in seconds since 1970")]
+    Time,
+    #[error("the time must be later than in the row before")]
+    TimeOrder,
+    #[error("there are {prices} prices for {columns} columns")]
+    PriceCount { prices: usize, columns: usize },
+    #[error(
+        "{0:?} is not a price: expected a number above zero with at most 8 decimals and nothing between thousands, like 1234.5"
+    )]
+    Price(String),
 }
 
 /// The prices of one feed from one source, for example `EUR/USD` from `ecb`. Each name has at most 32 bytes.
@@ -51,18 +80,15 @@ pub struct Feed {
     pub columns: Vec<usize>,
 }
 
-fn bad(line: usize, why: impl Into<String>) -> PricesError {
-    PricesError::Line { line, why: why.into() }
+const fn bad(line: usize, why: PriceLineError) -> PricesError {
+    PricesError::Line { line, why }
 }
 
 fn column(text: &str) -> Result<Column, PricesError> {
     let fits = |part: &str| (1..=32).contains(&part.len()) && part.bytes().all(|byte| byte.is_ascii_graphic());
     match text.split_once('@') {
         Some((feed, source)) if fits(feed) && fits(source) => Ok(Column { feed: feed.into(), source: source.into() }),
-        _ => Err(bad(
-            1,
-            format!("{text:?} is not a column name: expected FEED@SOURCE, each of 1 to 32 printable characters"),
-        )),
+        _ => Err(bad(1, PriceLineError::ColumnName(text.to_owned()))),
     }
 }
 
@@ -92,21 +118,22 @@ impl Prices {
         let mut reader = csv::ReaderBuilder::new();
         reader.has_headers(false).flexible(true).trim(csv::Trim::All).delimiter(separator);
         let mut records = reader.from_reader(text.as_bytes()).into_records().map(|record| {
-            let record = record.map_err(|error| PricesError::File(error.to_string()))?;
-            Ok((record.position().map_or(0, |place| usize::try_from(place.line()).unwrap_or_default()), record))
+            let record = record?;
+            let line = record.position().map_or(0, |position| usize::try_from(position.line()).unwrap_or_default());
+            Ok::<_, PricesError>((line, record))
         });
-        let (_, header) = records.next().ok_or_else(|| PricesError::File("the file is empty".to_owned()))??;
+        let (_, header) = records.next().ok_or(PricesError::Empty)??;
         let mut names = header.iter();
         if names.next() != Some("unix_seconds") {
-            return Err(bad(1, "expected the column names unix_seconds,FEED@SOURCE,..."));
+            return Err(bad(1, PriceLineError::Header));
         }
         let columns = names.map(column).collect::<Result<Vec<_>, _>>()?;
         if columns.is_empty() || columns.len() > MAX_COLUMNS {
-            return Err(bad(1, format!("{} columns: expected 1 to {MAX_COLUMNS}", columns.len())));
+            return Err(bad(1, PriceLineError::ColumnCount(columns.len())));
         }
         for (index, column) in columns.iter().enumerate() {
             if columns.iter().take(index).any(|other| other == column) {
-                return Err(bad(1, format!("{}@{} appears twice", column.feed, column.source)));
+                return Err(bad(1, PriceLineError::DuplicateColumn { column: column.clone() }));
             }
         }
         let mut rows: Vec<Row> = Vec::new();
@@ -116,12 +143,12 @@ impl Prices {
             let point = if separator == b';' { "." } else { "," };
             let row = row(line, fields.iter().map(ToString::to_string), point, columns.len())?;
             if rows.last().is_some_and(|last| last.time >= row.time) {
-                return Err(bad(line, "the time must be later than in the row before"));
+                return Err(bad(line, PriceLineError::TimeOrder));
             }
             rows.push(row);
         }
         if rows.is_empty() {
-            return Err(PricesError::File("the file has no rows".to_owned()));
+            return Err(PricesError::NoRows);
         }
         Ok(Self { columns, rows })
     }
@@ -141,18 +168,13 @@ impl Prices {
 
 fn row(line: usize, mut fields: impl Iterator<Item = String>, point: &str, columns: usize) -> Result<Row, PricesError> {
     let time = fields.next().and_then(|field| field.parse().ok());
-    let time = time.ok_or_else(|| bad(line, "the first field is not a time in seconds since 1970"))?;
+    let time = time.ok_or(bad(line, PriceLineError::Time))?;
     let fields: Vec<String> = fields.collect();
     if fields.len() != columns {
-        return Err(bad(line, format!("there are {} prices for {columns} columns", fields.len())));
+        return Err(bad(line, PriceLineError::PriceCount { prices: fields.len(), columns }));
     }
     let parse = |field: &String| {
-        price(&field.replace(',', point)).ok_or_else(|| {
-            bad(
-                line,
-                format!("{field:?} is not a price: expected a number above zero with at most 8 decimals and nothing between thousands, like 1234.5"),
-            )
-        })
+        price(&field.replace(',', point)).ok_or_else(|| bad(line, PriceLineError::Price(field.clone())))
     };
     Ok(Row { time, prices: fields.iter().map(parse).collect::<Result<_, _>>()? })
 }
@@ -194,7 +216,7 @@ mod tests {
             "\"unix_seconds\",\"EUR/USD@ecb\"\r\n\"1762527600\",\"1.1561\"\r\n\r\n",
             "unix_seconds; EUR/USD@ecb\n1762527600; 1,1561\n",
         ] {
-            assert_eq!(Prices::parse(text).as_ref(), Ok(&plain), "{text}");
+            assert_eq!(Prices::parse(text).unwrap(), plain, "{text}");
         }
     }
 
@@ -219,7 +241,7 @@ mod tests {
         for (text, line) in cases {
             let named = match Prices::parse(text).unwrap_err() {
                 PricesError::Line { line, .. } => Some(line),
-                PricesError::File(_) => None,
+                PricesError::Csv(_) | PricesError::Empty | PricesError::NoRows => None,
             };
             assert_eq!(named, line, "{text:?}");
         }

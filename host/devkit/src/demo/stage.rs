@@ -117,10 +117,7 @@ impl Stage {
             (Some(folder), true) => read(&folder, "price-oracle-live")?,
         };
         if args.eigenlayer && std::env::var_os("EIGENSHIFT_EIGENLAYER").is_none() {
-            return Err(Error::Message(
-                "EigenLayer's contracts are not part of this program: run `cargo xtask demo -- --eigenlayer` in the repository"
-                    .to_owned(),
-            ));
+            return Err(Error::NoEigenLayer);
         }
         let env = Env::real();
         let owner = Wallet::random(&env)?;
@@ -183,7 +180,7 @@ impl Stage {
 
     pub async fn request(&self, number: u32, payload: Bytes) -> Result<(), Error> {
         let requested = self.cluster.observer()?.request_task(format!("demo-{number}"), payload).await;
-        requested.map(drop).map_err(|error| Error::Message(error.to_string()))
+        requested.map(drop).map_err(Error::Request)
     }
 
     /// Waits for the newest request's task, and returns its index.
@@ -216,7 +213,7 @@ impl Stage {
         };
         match self.cluster.wait(&format!("task {index} ends"), ended).await? {
             (Outcome::Finalized { .. }, answered) => Ok(answered),
-            (outcome, _) => Err(Error::Message(format!("the task has no answer on chain: {outcome:?}"))),
+            (outcome, _) => Err(Error::NotConfirmed(outcome)),
         }
     }
 
@@ -236,7 +233,7 @@ impl Stage {
     /// Reads the contract's answer to a task.
     pub async fn answer(&self, index: TaskIndex) -> Result<i128, Error> {
         let answer = contracts::answer(self.cluster.chain.as_ref(), self.deployment.oracle, index).await?;
-        answer.ok_or_else(|| Error::Message(format!("the contract has no answer to task {index}")))
+        answer.ok_or(Error::NoAnswer(index))
     }
 
     /// Stops the leader's node as a crash would. Returns the number of the stopped operator and that of the next
@@ -254,7 +251,7 @@ impl Stage {
                 return Ok(number);
             }
             if self.now() >= deadline {
-                return Err(Error::Message(format!("there is no leader after {STEP_TIMEOUT:?}")));
+                return Err(Error::NoLeader);
             }
             self.cluster.env.clock.sleep(Duration::from_millis(20)).await;
         }

@@ -6,8 +6,8 @@ use alloy_dyn_abi::{DynSolType, DynSolValue, ErrorExt};
 use alloy_json_abi::JsonAbi;
 use alloy_primitives::{Address, Bytes};
 use eigenshift_chain::revert;
+use eigenshift_config::{ValueError, verify_checksums};
 use eigenshift_env::files::{file, read_text};
-use eigenshift_plugin::written;
 use serde_json::Value;
 
 use crate::author::{AuthorError, named};
@@ -20,6 +20,35 @@ const REGISTRY: &str = "registry";
 
 /// The compiled operator registry, which the author's contract calls.
 const REGISTRY_ARTIFACT: &str = include_str!("../../../../contracts/out/OperatorRegistry.json");
+
+/// Why a compiler's JSON cannot be deployed with the given arguments.
+#[derive(Debug, thiserror::Error)]
+enum ArtifactError {
+    #[error("it is not valid JSON")]
+    Json(#[source] serde_json::Error),
+    #[error("it has no contract with code: compile with `abi` and `bin`")]
+    NoContract,
+    #[error("it has several contracts, {}: compile only the one that receives the answers", .0.join(", "))]
+    SeveralContracts(Vec<String>),
+    #[error("there is no `bytecode`: give the compiler's JSON for one contract")]
+    NoBytecode,
+    #[error(transparent)]
+    Bytecode(#[from] eigenshift_chain::Error),
+    #[error("there is no `abi`: give the compiler's JSON for one contract")]
+    NoAbi,
+    #[error("its `abi`: {0}")]
+    Abi(serde_json::Error),
+    /// `types` lists the constructor's parameter types.
+    #[error(
+        "its constructor takes ({types}): write --argument for each of them, in order; {REGISTRY:?} stands for the address of the operator registry"
+    )]
+    ArgumentCount { types: String },
+    /// `position` starts at 1.
+    #[error("argument {position}, {text:?}, is not of type {expected}")]
+    ArgumentType { position: usize, text: String, expected: String },
+    #[error(transparent)]
+    Checksum(#[from] ValueError),
+}
 
 /// An argument for the constructor.
 #[derive(Debug)]
@@ -54,38 +83,39 @@ impl Errors {
 
 /// Checks the given arguments against the constructor's types. A constructor that takes only one address gets the
 /// registry's if no argument is given.
-fn arguments(types: &[String], given: &[String]) -> Result<Vec<Argument>, String> {
+fn arguments(types: &[String], given: &[String]) -> Result<Vec<Argument>, ArtifactError> {
     match (types, given) {
         ([], []) => return Ok(Vec::new()),
         ([only], []) if only == "address" => return Ok(vec![Argument::Registry]),
         _ => {}
     }
     if types.len() != given.len() {
-        return Err(format!(
-            "its constructor takes ({}): write --argument for each of them, in order; {REGISTRY:?} stands for the address of the operator registry",
-            types.join(", ")
-        ));
+        return Err(ArtifactError::ArgumentCount { types: types.join(", ") });
     }
     let argument = |(number, (of, text)): (usize, (&String, &String))| {
         if of == "address" && text == REGISTRY {
             return Ok(Argument::Registry);
         }
-        written::checksums(of, text)?;
+        verify_checksums(of, text)?;
         let value = DynSolType::parse(of).and_then(|of| of.coerce_str(text));
-        value.map(Argument::Value).map_err(|_| format!("argument {}, {text:?}, is not of type {of}", number + 1))
+        value.map(Argument::Value).map_err(|_| ArtifactError::ArgumentType {
+            position: number + 1,
+            text: text.clone(),
+            expected: of.clone(),
+        })
     };
     types.iter().zip(given).enumerate().map(argument).collect()
 }
 
 /// Takes the ABI out of a compiler's JSON.
-fn abi(artifact: &mut Value) -> Result<JsonAbi, String> {
+fn abi(artifact: &mut Value) -> Result<JsonAbi, ArtifactError> {
     let abi = artifact.get_mut("abi").map(Value::take);
-    let abi = abi.ok_or("there is no `abi`: give the compiler's JSON for one contract")?;
-    serde_json::from_value(abi).map_err(|error| format!("its `abi`: {error}"))
+    let abi = abi.ok_or(ArtifactError::NoAbi)?;
+    serde_json::from_value(abi).map_err(ArtifactError::Abi)
 }
 
 /// Returns the only contract in solc's own JSON, in the form of Foundry and Hardhat. Their JSON has one contract, and stays as it is.
-fn only_contract(mut artifact: Value) -> Result<Value, String> {
+fn only_contract(mut artifact: Value) -> Result<Value, ArtifactError> {
     let Some(Value::Object(files)) = artifact.get_mut("contracts").map(Value::take) else { return Ok(artifact) };
     // `--combined-json` has the contracts here, `--standard-json` has them by file.
     let (direct, by_file): (Vec<_>, Vec<_>) = files.into_iter().partition(|(_, entry)| entry.get("abi").is_some());
@@ -101,13 +131,10 @@ fn only_contract(mut artifact: Value) -> Result<Value, String> {
     let mut all: Vec<_> = all.filter_map(|(name, entry)| Some((name, code(&entry)?, entry))).collect();
     match (all.pop(), all.is_empty()) {
         (Some((_, code, entry)), true) => Ok(serde_json::json!({ "abi": entry.get("abi"), "bytecode": code })),
-        (None, _) => Err("it has no contract with code: compile with `abi` and `bin`".to_owned()),
+        (None, _) => Err(ArtifactError::NoContract),
         (Some((last, ..)), false) => {
             let names: Vec<String> = all.into_iter().map(|(name, ..)| name).chain([last]).collect();
-            Err(format!(
-                "it has several contracts, {}: compile only the one that receives the answers",
-                names.join(", ")
-            ))
+            Err(ArtifactError::SeveralContracts(names))
         }
     }
 }
@@ -119,15 +146,15 @@ impl Contract {
         Self::parse(&text, given).map_err(|why| AuthorError::Contract(file(path, why)))
     }
 
-    fn parse(text: &str, given: &[String]) -> Result<Self, String> {
-        let mut artifact = only_contract(serde_json::from_str(text).map_err(|_| "it is not valid JSON".to_owned())?)?;
+    fn parse(text: &str, given: &[String]) -> Result<Self, ArtifactError> {
+        let mut artifact = only_contract(serde_json::from_str(text).map_err(ArtifactError::Json)?)?;
         // Foundry writes the code into `bytecode.object`.
         let bytecode = artifact.get("bytecode").and_then(|code| code.get("object").unwrap_or(code).as_str());
-        let bytecode = bytecode.ok_or("there is no `bytecode`: give the compiler's JSON for one contract")?;
+        let bytecode = bytecode.ok_or(ArtifactError::NoBytecode)?;
         let compiled = serde_json::json!({ "bytecode": bytecode }).to_string();
-        eigenshift_chain::deploy::init_code(&compiled).map_err(|error| error.to_string())?;
+        eigenshift_chain::deploy::init_code(&compiled)?;
         let own = abi(&mut artifact)?;
-        let registry = abi(&mut serde_json::from_str(REGISTRY_ARTIFACT).map_err(|error| error.to_string())?)?;
+        let registry = abi(&mut serde_json::from_str(REGISTRY_ARTIFACT).map_err(ArtifactError::Json)?)?;
         let errors = Errors(own.errors().chain(registry.errors()).cloned().collect());
         let inputs = own.constructor.map(|constructor| constructor.inputs).unwrap_or_default();
         let types: Vec<String> = inputs.iter().map(|input| input.selector_type().into_owned()).collect();
@@ -169,7 +196,7 @@ mod tests {
         serde_json::json!({ "abi": [of], "bytecode": "0x60" }).to_string()
     }
 
-    fn parse(text: &str, given: &[&str]) -> Result<Contract, String> {
+    fn parse(text: &str, given: &[&str]) -> Result<Contract, ArtifactError> {
         Contract::parse(text, &given.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>())
     }
 
@@ -185,7 +212,7 @@ mod tests {
             assert_eq!(parse(solc, &[]).unwrap().compiled, plain.compiled);
         }
         let two = r#"{"contracts": {"a:A": {"abi": [], "bin": "60"}, "a:B": {"abi": [], "bin": "61"}}}"#;
-        assert!(parse(two, &[]).unwrap_err().contains("a:A, a:B"));
+        assert!(parse(two, &[]).unwrap_err().to_string().contains("a:A, a:B"));
         for bad in [
             &constructor(&["uint7"]),
             r#"{"abi":[{"type":"constructor","inputs":[7]}],"bytecode":"0x60"}"#,
@@ -221,7 +248,7 @@ mod tests {
             (&["address[]"], &["[0x5FbDB2315678afecb367f032d93F642f64180aa4]"], "copy it again"),
             (&["address"], &["0x01"], "argument 1, \"0x01\", is not of type address"),
         ] {
-            let said = parse(&constructor(types), given).unwrap_err();
+            let said = parse(&constructor(types), given).unwrap_err().to_string();
             assert!(said.contains(why), "{said}");
         }
     }

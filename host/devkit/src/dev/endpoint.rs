@@ -40,7 +40,7 @@ pub async fn serve(env: &Env, chain: EmbeddedChain) -> Result<SocketAddr, Error>
         }
         listener => listener,
     };
-    let listener = listener.map_err(|error| Error::Message(format!("cannot serve the chain: {error}")))?;
+    let listener = listener.map_err(Error::Listen)?;
     let address = listener.local_addr();
     let router = Router::new()
         .route("/", post(answer).options(async || CORS_HEADERS))

@@ -17,10 +17,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use eigenshift_config::{FromText, number_parser};
 use eigenshift_engine::Triggered;
 use eigenshift_ledger::State;
 use eigenshift_plugin::Manifest;
-use eigenshift_plugin::written::{self, Written};
 use eigenshift_types::Bytes;
 
 use crate::author::project::{Project, ProjectBundle};
@@ -47,10 +47,10 @@ pub struct DevArgs {
     #[arg(long, conflicts_with = "payloads")]
     stdin: bool,
     /// Time from the end of one task to the next request, for example 2s or 500ms.
-    #[arg(long, default_value = "2s", value_parser = <Duration as Written>::read)]
+    #[arg(long, default_value = "2s", value_parser = Duration::from_text)]
     every: Duration,
     /// Stop after this number of tasks. The command fails if one of them has no result.
-    #[arg(long, value_parser = written::number::<u64>(1, None))]
+    #[arg(long, value_parser = number_parser::<u64>(1, None))]
     tasks: Option<u64>,
     /// The compiler's JSON of your contract. A plugin that sends its answers to a contract needs it. [default:
     /// contract.json beside the plugin, if it exists]
@@ -64,15 +64,20 @@ pub struct DevArgs {
     #[arg(long)]
     recorded: bool,
     /// How many operators run the plugin.
-    #[arg(long, value_name = "NUMBER", default_value = "3", value_parser = written::number::<u8>(1, Some(9)))]
+    #[arg(long, value_name = "NUMBER", default_value = "3", value_parser = number_parser::<u8>(1, Some(9)))]
     operators: u8,
     /// A file with a secret for the plugin, which overrides the one in tasks.toml. Repeat the option for several secrets.
     #[arg(long = "secret", value_name = "NAME=FILE", value_parser = secret)]
     secrets: Vec<(String, PathBuf)>,
 }
 
-fn secret(text: &str) -> Result<(String, PathBuf), String> {
-    let (name, file) = text.split_once('=').ok_or("write the secret's name, =, and a file")?;
+/// A value of `--secret` that is not `NAME=FILE`.
+#[derive(Debug, thiserror::Error)]
+#[error("write the secret's name, =, and a file")]
+struct InvalidSecretArg;
+
+fn secret(text: &str) -> Result<(String, PathBuf), InvalidSecretArg> {
+    let (name, file) = text.split_once('=').ok_or(InvalidSecretArg)?;
     Ok((name.to_owned(), file.into()))
 }
 
@@ -107,10 +112,10 @@ fn requests(args: &DevArgs, tasks: &mut Tasks, plugin: &LoadedPlugin, target: Ta
     let has_source = plugin.has_source;
     if args.stdin {
         let requests = Requests::stdin(move |line| schema.input(line, has_source));
-        return requests.map_err(|error| Error::Message(format!("standard input: {error}")));
+        return requests.map_err(Error::Stdin);
     }
     let given = args.payloads.iter().map(|text| schema.input(text, has_source));
-    let mut requests = given.collect::<Result<Vec<Bytes>, String>>().map_err(Error::Message)?;
+    let mut requests = given.collect::<Result<Vec<Bytes>, _>>()?;
     if requests.is_empty() && plugin.manifest.triggers.is_empty() {
         requests.extend(answered(tasks).map(|task| {
             task.encode(&schema);
@@ -202,7 +207,7 @@ async fn create_tasks(stage: &Stage, mut requests: Requests, must_create: bool) 
     while let Some(request) = requests.next(&stage.cluster.env).await {
         let created = match request {
             Ok(request) => stage.create_task(number, request).await,
-            Err(why) => Err(Error::Message(why)),
+            Err(error) => Err(error),
         };
         number += 1;
         match created {
@@ -214,7 +219,7 @@ async fn create_tasks(stage: &Stage, mut requests: Requests, must_create: bool) 
             Ok(Triggered::Planned { tx }) => note(&format!("transaction {tx} creates the task on chain")),
             Ok(Triggered::Ignored { reason }) => note(&format!("the plugin ignores the request: {reason}")),
             Ok(Triggered::Used) => {}
-            Err(why) if must_create => return Err(Error::Message(format!("no task was created: {why}"))),
+            Err(why) if must_create => return Err(Error::TaskNotCreated(Box::new(why))),
             Err(why) => note(&format!("no task was created: {why}")),
         }
     }

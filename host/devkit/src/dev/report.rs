@@ -129,7 +129,7 @@ impl Report {
             }
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() {
-                    return Err(Error::Message("an operator's node stopped".to_owned()));
+                    return Err(Error::NodeStopped);
                 },
                 () = stage.cluster.env.clock.sleep(SLOW_TASK_THRESHOLD) => {}
             }
@@ -171,7 +171,7 @@ impl Report {
         let tasks = self.print(stage).await?;
         match self.printed.lock().await.unanswered {
             0 => Ok(()),
-            unanswered => Err(Error::Message(format!("{unanswered} of {tasks} tasks have no result"))),
+            unanswered => Err(Error::TasksWithoutResult { count: unanswered, total: tasks }),
         }
     }
 

@@ -7,6 +7,9 @@ use eigenshift_env::Env;
 use eigenshift_types::Bytes;
 use tokio::sync::mpsc;
 
+use crate::Error;
+use crate::author::InputError;
+
 /// Longest line of standard input, in bytes: `0x`, a request of 64 KiB in hexadecimal, and the line break.
 const MAX_LINE_BYTES: u64 = 2 * 64 * 1024 + 3;
 
@@ -17,8 +20,8 @@ const READ_AHEAD: usize = 16;
 pub enum Requests {
     /// Fixed requests, used in turn, with a delay between them. The list is not empty.
     Timer { requests: Vec<Bytes>, next: usize, every: Duration },
-    /// The lines of standard input. The text of an error replaces a line that is not a valid request.
-    Lines(mpsc::Receiver<Result<Bytes, String>>),
+    /// The lines of standard input. A line that is not a valid request yields an error.
+    Lines(mpsc::Receiver<Result<Bytes, Error>>),
     /// No requests: the triggers of the plugin create the tasks.
     None,
 }
@@ -26,8 +29,8 @@ pub enum Requests {
 /// Reads requests, one on each line, and gives them to `take` until that returns false.
 fn read(
     input: impl Read,
-    encode: impl Fn(&str) -> Result<Bytes, String>,
-    mut take: impl FnMut(Result<Bytes, String>) -> bool,
+    encode: impl Fn(&str) -> Result<Bytes, InputError>,
+    mut take: impl FnMut(Result<Bytes, Error>) -> bool,
 ) {
     let mut input = BufReader::new(input);
     loop {
@@ -36,12 +39,12 @@ fn read(
             Ok(0) => return,
             Ok(_) if !line.ends_with('\n') && line.len() as u64 >= MAX_LINE_BYTES => {
                 // Stop here: the rest of the line would look like further lines.
-                take(Err(format!("a line of standard input has more than {} bytes", MAX_LINE_BYTES - 1)));
+                take(Err(Error::LineTooLong { max_bytes: MAX_LINE_BYTES - 1 }));
                 return;
             }
-            Ok(_) => encode(line.trim_end_matches(['\r', '\n'])),
+            Ok(_) => encode(line.trim_end_matches(['\r', '\n'])).map_err(Error::from),
             Err(error) => {
-                take(Err(format!("standard input: {error}")));
+                take(Err(Error::Stdin(error)));
                 return;
             }
         };
@@ -53,7 +56,7 @@ fn read(
 
 impl Requests {
     /// Reads standard input on a thread of its own, because the read blocks.
-    pub fn stdin(encode: impl Fn(&str) -> Result<Bytes, String> + Send + 'static) -> std::io::Result<Self> {
+    pub fn stdin(encode: impl Fn(&str) -> Result<Bytes, InputError> + Send + 'static) -> std::io::Result<Self> {
         let (sender, receiver) = mpsc::channel(READ_AHEAD);
         let reading = move || read(stdin(), encode, |request| sender.blocking_send(request).is_ok());
         std::thread::Builder::new().name("stdin".to_owned()).spawn(reading)?;
@@ -61,7 +64,7 @@ impl Requests {
     }
 
     /// Waits for the next request. Returns `None` after the last one.
-    pub async fn next(&mut self, env: &Env) -> Option<Result<Bytes, String>> {
+    pub async fn next(&mut self, env: &Env) -> Option<Result<Bytes, Error>> {
         match self {
             Self::Timer { requests, next, every } => {
                 if *next > 0 {
@@ -82,7 +85,7 @@ mod tests {
     use super::*;
     use crate::author::Schema;
 
-    fn lines(input: &[u8]) -> Vec<Result<Bytes, String>> {
+    fn lines(input: &[u8]) -> Vec<Result<Bytes, Error>> {
         let mut found = Vec::new();
         let encode = |line: &str| Schema::default().encode(line);
         read(input, encode, |request| {
@@ -94,10 +97,11 @@ mod tests {
 
     #[test]
     fn a_line_is_a_request_and_a_line_without_end_stops_the_reading() {
-        let text = |text: &'static str| Ok(Bytes::from_static(text.as_bytes()));
-        assert_eq!(lines(b"EUR\n\r\n0x4555\nlast"), [text("EUR"), text(""), text("EU"), text("last")]);
-        assert!(matches!(lines(b"0xno\nyes\n").as_slice(), [Err(_), Ok(_)]));
-        assert!(matches!(lines(&[b'a'; 1 << 18]).as_slice(), [Err(_)]));
-        assert!(matches!(lines(b"\xff\nyes\n").as_slice(), [Err(_)]));
+        let text = |text: &'static str| Bytes::from_static(text.as_bytes());
+        let requests: Vec<Bytes> = lines(b"EUR\n\r\n0x4555\nlast").into_iter().map(Result::unwrap).collect();
+        assert_eq!(requests, [text("EUR"), text(""), text("EU"), text("last")]);
+        assert!(matches!(lines(b"0xno\nyes\n").as_slice(), [Err(Error::Input(_)), Ok(_)]));
+        assert!(matches!(lines(&[b'a'; 1 << 18]).as_slice(), [Err(Error::LineTooLong { .. })]));
+        assert!(matches!(lines(b"\xff\nyes\n").as_slice(), [Err(Error::Stdin(_))]));
     }
 }

@@ -181,7 +181,7 @@ impl Stage {
     /// The first operator's node, through which this command reads the ledger and creates tasks.
     pub fn node(&self) -> Result<&AvsHandle, Error> {
         let first = self.cluster.running().next();
-        first.map(|(_, handle)| handle).ok_or_else(|| Error::Message("no operator is running".to_owned()))
+        first.map(|(_, handle)| handle).ok_or(Error::NoOperator)
     }
 
     /// Whether new tasks run this bundle.
@@ -191,7 +191,7 @@ impl Stage {
 
     pub async fn create_task(&self, number: u64, request: Bytes) -> Result<Triggered, Error> {
         let created = self.node()?.request_task(format!("dev-{number}"), request).await;
-        created.map_err(|error| Error::Message(format!("{}: {error}", error.code())))
+        created.map_err(Error::Request)
     }
 
     /// Publishes a plugin, and waits until all operators run it.
@@ -205,13 +205,13 @@ impl Stage {
         let signature = self.publisher.sign_hash(activation_hash(node.service(), digest, sequence))?;
         let proposed =
             node.propose_bundle(plugin.bundle.to_bytes(), Publication { sequence, shadow: None, signature }).await;
-        proposed.map_err(|error| Error::Message(format!("{}: {error}", error.code())))?;
+        proposed.map_err(Error::Request)?;
         let outcome = |state: &State| {
             if state.bundle == digest {
                 return Some(Ok(()));
             }
             let refused = state.bundle_reports.get(&digest)?.refused.values().next()?;
-            Some(Err(Error::Message(refused.clone())))
+            Some(Err(Error::BundleRefused { reason: refused.clone() }))
         };
         for (number, handle) in self.cluster.running() {
             self.cluster.wait_at(handle, &format!("operator {number} runs the new build"), outcome).await??;
