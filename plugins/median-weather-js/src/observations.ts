@@ -46,11 +46,14 @@ export function median<T, V extends bigint | string | boolean>(seen: Observed<T>
 }
 
 /** The majority value: the one reported by more than half of the stake. */
-export function most<T, V extends bigint | string | boolean>(seen: Observed<T>[], value: (of: T) => V): V {
+export function majority<T, V extends bigint | string | boolean>(seen: Observed<T>[], value: (of: T) => V): V {
   const middle = median(seen, value);
   if (2n * stakeOf(seen.filter((one) => value(one.value) === middle)) > stakeOf(seen)) return middle;
   throw failure("no value has more than half of the observers' stake");
 }
+
+/** @deprecated Use `majority`. */
+export const most = majority;
 
 /** The median, if more than half of the stake is within the tolerance. 50 basis points are 0.5 % of the median. */
 export function within<T>(seen: Observed<T>[], value: (of: T) => bigint, basisPoints: number): bigint {

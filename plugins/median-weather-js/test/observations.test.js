@@ -1,8 +1,8 @@
-// Tests `median`, `most` and `within` against Byzantine operators. They run without a host.
+// Tests `median`, `majority` and `within` against Byzantine operators. They run without a host.
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { bigEndian, decoded, median, most, observationsHash, within } from '../build/observations.js';
+import { bigEndian, decoded, median, majority, observationsHash, within } from '../build/observations.js';
 
 const same = (value) => value;
 const observation = ([value, stake], i) =>
@@ -13,7 +13,7 @@ test('a Byzantine third can neither move the result out of the honest range nor 
   for (const forged of [-(2n ** 255n), 0, 1002, 2n ** 256n, 'garbage']) {
     const middle = within(staked([1000, 17], [forged, 33], [1004, 17]), same, 40);
     assert.ok(1000n <= middle && middle <= 1004n);
-    assert.equal(most(staked([7, 17], [forged, 33], [7, 17]), same), 7n);
+    assert.equal(majority(staked([7, 17], [forged, 33], [7, 17]), same), 7n);
   }
 });
 
@@ -21,7 +21,7 @@ test('values are weighted by stake, and half of it is not a majority', () => {
   assert.equal(median(staked([1, 1], [1, 1], [9, 3]), same), 9n);
   assert.throws(() => median(staked([1, 0]), same), { tag: 'other' });
   const seen = staked([1005, 1], [1000, 1]);
-  assert.throws(() => most(seen, same), { tag: 'other' });
+  assert.throws(() => majority(seen, same), { tag: 'other' });
   assert.throws(() => within(seen, same, 49), { tag: 'other' });
   assert.equal(within(seen, same, 50), 1000n);
 });

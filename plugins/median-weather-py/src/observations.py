@@ -43,12 +43,15 @@ def median(seen: list[Observed], value):
     raise NoAgreement("no operator with stake gave a valid observation")
 
 
-def most(seen: list[Observed], value):
+def majority(seen: list[Observed], value):
     """The majority value: the one reported by more than half of the stake."""
     middle = median(seen, value)
     if 2 * _stake(one for one in seen if value(one.value) == middle) > _stake(seen):
         return middle
     raise NoAgreement("no value has more than half of the observers' stake")
+
+
+most = majority  # Deprecated alias.
 
 
 def within(seen: list[Observed], value, basis_points: int) -> int:

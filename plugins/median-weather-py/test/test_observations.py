@@ -1,4 +1,4 @@
-"""Tests `median`, `most` and `within` against Byzantine operators. They run without a host."""
+"""Tests `median`, `majority` and `within` against Byzantine operators. They run without a host."""
 
 import sys
 import unittest
@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 sys.path.insert(0, str(Path(__file__).parent.parent / "src"))
 
-from observations import NoAgreement, decoded, median, most, observations_hash, within
+from observations import NoAgreement, decoded, median, majority, observations_hash, within
 
 
 def staked(*pairs):
@@ -22,13 +22,13 @@ class Observations(unittest.TestCase):
     def test_a_byzantine_third_can_neither_move_the_result_out_of_the_honest_range_nor_cause_an_error(self):
         for forged in [-(2**255), 0, 1002, 2**256, "garbage"]:
             self.assertIn(within(staked((1000, 17), (forged, 33), (1004, 17)), int, 40), range(1000, 1005))
-            self.assertEqual(most(staked((7, 17), (forged, 33), (7, 17)), int), 7)
+            self.assertEqual(majority(staked((7, 17), (forged, 33), (7, 17)), int), 7)
 
     def test_values_are_weighted_by_stake_and_half_of_it_is_not_a_majority(self):
         self.assertEqual(median(staked((1, 1), (1, 1), (9, 3)), int), 9)
         self.assertRaises(NoAgreement, median, staked((1, 0)), int)
         seen = staked((1005, 1), (1000, 1))
-        self.assertRaises(NoAgreement, most, seen, int)
+        self.assertRaises(NoAgreement, majority, seen, int)
         self.assertRaises(NoAgreement, within, seen, int, 49)
         self.assertEqual(within(seen, int, 50), 1000)
 

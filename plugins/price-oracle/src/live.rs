@@ -3,8 +3,8 @@
 use eigenshift_guest::alloy_primitives::I256;
 use eigenshift_guest::alloy_primitives::aliases::U80;
 use eigenshift_guest::{
-    Address, Chain, Observe, Observed, Question, Task as LoggedTask, TaskError, abi_payload, config, http, most, sol,
-    warn, within,
+    Address, Chain, Observe, Observed, Question, Task as LoggedTask, TaskError, abi_payload, config, http, majority,
+    sol, warn, within,
 };
 use serde_json::Value;
 
@@ -48,7 +48,7 @@ impl Observe for PriceOraclePlugin {
     fn combine(task: &LoggedTask<Task>, seen: &[Observed<Quotes>]) -> Result<Vec<Response>, TaskError> {
         check_task(task)?;
         // `combine` cannot read the contract. All honest operators have read the same names there.
-        let sources = most(seen, |quotes| quotes.sources.clone())?;
+        let sources = majority(seen, |quotes| quotes.sources.clone())?;
         let mut responses = Vec::new();
         for (position, source) in sources.into_iter().enumerate() {
             // Operators without a price count, too. Otherwise one Byzantine operator could price a source that is down.
