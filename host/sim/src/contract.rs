@@ -28,11 +28,12 @@ pub const SOURCE: B256 = B256::repeat_byte(0x50);
 /// Percentage of the stake that must sign. Two of three operators are enough.
 pub const THRESHOLD: u8 = 60;
 /// For how many blocks a task can be answered.
-const WINDOW: u32 = 10_000;
+const RESPONSE_WINDOW_BLOCKS: u32 = 10_000;
 
 /// Deploys the contract with one feed.
 pub async fn deploy(owner: &Setup<'_>, registry: Address) -> Result<Address, Error> {
-    let arguments = (registry, Bytes::from_static(&[0]), U256::from(THRESHOLD), WINDOW).abi_encode_params();
+    let arguments =
+        (registry, Bytes::from_static(&[0]), U256::from(THRESHOLD), RESPONSE_WINDOW_BLOCKS).abi_encode_params();
     let contract = owner.deploy(CODE, &arguments).await?;
     let feed = addFeedCall {
         feed: FEED,
@@ -49,7 +50,7 @@ pub fn create_task() -> Bytes {
     createTaskCall { feed: FEED }.abi_encode().into()
 }
 
-/// The task in an event, or none if it is another event.
+/// Decodes the task of a `TaskCreated` event. Returns `None` for other events.
 pub fn created(log: &EventLog) -> Option<Task> {
     (log.topics.first() == Some(&TaskCreated::SIGNATURE_HASH)).then_some(())?;
     <(Task,)>::abi_decode_params(&log.data).ok().map(|(task,)| task)
@@ -71,12 +72,12 @@ pub async fn tasks(chain: &dyn Chain, contract: Address) -> Result<Vec<TaskIndex
     Ok(logs.iter().filter_map(created).map(|task| task.index).collect())
 }
 
-/// The transactions with the answers that the contract has accepted.
+/// The transactions whose answers the contract has accepted.
 pub async fn answering(chain: &dyn Chain, contract: Address) -> Result<Vec<B256>, Error> {
     Ok(events(chain, contract, TaskAnswered::SIGNATURE_HASH).await?.into_iter().map(|log| log.tx).collect())
 }
 
-/// The tasks that the contract has accepted answers for, with the prices, in the order of the answers.
+/// The task index and the price of each accepted answer, in chain order.
 pub async fn answers(chain: &dyn Chain, contract: Address) -> Result<Vec<(TaskIndex, u64)>, Error> {
     let logs = events(chain, contract, TaskAnswered::SIGNATURE_HASH).await?;
     let answer = |log: &EventLog| {

@@ -1,4 +1,4 @@
-//! The chain as one operator sees it: the endpoint can be dead, behind or wrong, and the account can be empty.
+//! The chain as one operator sees it: the endpoint can be down, lagging or on another fork, and the account can be empty.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,57 +16,57 @@ use tokio::time::Instant;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Health {
     #[default]
-    Good,
-    /// It answers nothing.
+    Healthy,
+    /// Every request fails.
     Dead,
-    /// It does not know the newest blocks.
+    /// It lags by this many blocks.
     Behind(u64),
-    /// It follows another fork in the newest blocks, without transactions and events.
+    /// Its latest blocks are on another fork, without transactions or events.
     Wrong(u64),
     /// The account cannot pay for transactions.
     NoGas,
-    /// It still counts a transaction of the account that a reorganisation has dropped.
+    /// It still counts a transaction of the account that a reorg has dropped.
     Ahead,
-    /// It leaves events out.
-    Forgetful,
-    /// Somebody copies the operator's transactions, and is faster.
+    /// It omits events.
+    OmitsEvents,
+    /// A third party copies the operator's transactions and front-runs them.
     Copied,
     /// It refuses to estimate and to send transactions.
     ReadOnly,
-    /// It refuses to read contracts: it has no states.
+    /// It has no state, and refuses contract reads.
     Stateless,
-    /// It refuses to look for events.
-    Deaf,
-    /// It has only the last 128 states.
+    /// It refuses event queries.
+    RefusesLogs,
+    /// It has only the state of the last 128 blocks.
     Pruned,
 }
 
-/// An operator's endpoint. Clones are the same endpoint.
+/// An operator's endpoint. Clones share their state.
 #[derive(Clone)]
 pub struct Endpoint {
     chain: Arc<dyn Chain>,
-    /// Copies transactions.
-    stranger: Wallet,
+    /// The account that sends copies of the operator's transactions.
+    front_runner: Wallet,
     health: Arc<Mutex<Health>>,
     dead_since: Arc<Mutex<Option<Instant>>>,
     heads: Arc<watch::Sender<Header>>,
-    /// The nonce of each transaction, and when it was sent first.
+    /// The nonce of each transaction, and when it was first sent.
     sent: Arc<Mutex<BTreeMap<B256, (u64, Instant)>>>,
-    /// Events that [`Health::Forgetful`] has left out.
+    /// Events that [`Health::OmitsEvents`] has omitted.
     left_out: Arc<Mutex<Vec<EventLog>>>,
-    /// The stranger's copies of transactions.
+    /// Hashes of the front-runner's copies.
     copies: Arc<Mutex<BTreeSet<B256>>>,
-    /// Events in a reply about several blocks.
+    /// The maximum number of events in a reply that covers several blocks.
     max_logs: Arc<Mutex<usize>>,
 }
 
 impl Endpoint {
-    pub fn new(chain: Arc<dyn Chain>, stranger: Wallet) -> Self {
+    pub fn new(chain: Arc<dyn Chain>, front_runner: Wallet) -> Self {
         let mut real = chain.heads();
         let heads = Arc::new(watch::Sender::new(*real.borrow_and_update()));
         let endpoint = Self {
             chain,
-            stranger,
+            front_runner,
             health: Arc::default(),
             dead_since: Arc::default(),
             heads,
@@ -91,8 +91,8 @@ impl Endpoint {
         *self.dead_since.lock() = (health == Health::Dead).then(Instant::now);
     }
 
-    pub fn limit_logs(&self, most: usize) {
-        *self.max_logs.lock() = most;
+    pub fn limit_logs(&self, max: usize) {
+        *self.max_logs.lock() = max;
     }
 
     /// When the operator sent its first new transaction after `start`.
@@ -100,8 +100,7 @@ impl Endpoint {
         self.sent.lock().values().map(|(_, sent)| *sent).filter(|sent| *sent >= start).min()
     }
 
-    /// Whether transactions of an account wait for ever: the chain takes the next nonce first, and the operator has sent nothing
-    /// with it.
+    /// Whether the account's transactions are stuck behind a nonce gap: the operator has sent a later nonce, but not the next one.
     pub async fn has_gap(&self, account: Address) -> Result<bool, Error> {
         let next = self.chain.transaction_count(account).await?;
         let sent = self.sent.lock();
@@ -109,7 +108,7 @@ impl Endpoint {
         Ok(nonces.clone().any(|nonce| nonce > next) && nonces.all(|nonce| nonce != next))
     }
 
-    /// The nonces of the transactions that the operator sent first after `start`.
+    /// The nonces of the transactions that the operator first sent after `start`.
     pub fn nonces_after(&self, start: Instant) -> BTreeSet<u64> {
         self.sent.lock().values().filter(|(_, sent)| *sent >= start).map(|(nonce, _)| *nonce).collect()
     }
@@ -144,7 +143,7 @@ impl Endpoint {
         }
     }
 
-    /// Fails if this endpoint refuses what only this kind of endpoint refuses.
+    /// Fails if the endpoint is down, or in the state `kind`.
     fn allows(&self, kind: Health) -> Result<(), Error> {
         let refused = || Error::Refused { code: -32_601, message: "not in your plan".to_owned() };
         if self.health()? == kind { Err(refused()) } else { Ok(()) }
@@ -159,7 +158,7 @@ impl Endpoint {
         })
     }
 
-    /// A header as this endpoint has it. None: it does not know the block.
+    /// Returns this endpoint's version of a header, or `None` if it does not know the block.
     fn seen(&self, header: Header) -> Result<Option<Header>, Error> {
         let shared = self.shared()?;
         if header.block.number <= shared {
@@ -231,7 +230,7 @@ impl Chain for Endpoint {
     }
 
     async fn logs(&self, filter: &LogFilter) -> Result<Vec<EventLog>, Error> {
-        self.allows(Health::Deaf)?;
+        self.allows(Health::RefusesLogs)?;
         let to = filter.to.min(self.shared()?);
         if to < filter.from {
             return Ok(Vec::new());
@@ -241,7 +240,7 @@ impl Chain for Endpoint {
         if logs.len() > max && filter.from < to {
             return Err(Error::TooLarge { max, unit: "logs" });
         }
-        if self.health()? == Health::Forgetful {
+        if self.health()? == Health::OmitsEvents {
             self.left_out.lock().extend(logs);
             return Ok(Vec::new());
         }
@@ -270,8 +269,8 @@ impl Chain for Endpoint {
             return Err(Error::NoFunds { account: signer.address(), have: U256::ZERO, need: U256::from(1) });
         }
         if self.health()? == Health::Copied {
-            let nonce = self.chain.transaction_count(self.stranger.address()).await?;
-            let copy = self.chain.prepare(&self.stranger, request, nonce, 0).await?;
+            let nonce = self.chain.transaction_count(self.front_runner.address()).await?;
+            let copy = self.chain.prepare(&self.front_runner, request, nonce, 0).await?;
             self.chain.send(&copy).await?;
             self.copies.lock().insert(copy.hash);
         }

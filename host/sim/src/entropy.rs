@@ -1,8 +1,8 @@
-//! Gives one thread random bytes and a clock from the seed, also in libraries that do not ask an `Env`.
+//! Makes randomness and time deterministic on one thread, even in libraries that do not use an `Env`.
 //!
-//! The keys of Rust's hash maps, openraft's election timeouts, tokio's fairness and TLS all draw from the operating
-//! system. HTTP/2 reads its clock. This program defines the three functions of the C library through which they do it. On
-//! a thread without a seed, the functions ask the operating system as usual.
+//! The keys of Rust's hash maps, openraft's election timeouts, tokio's fairness and TLS all draw from the operating system. HTTP/2 reads
+//! its clock. This program overrides the three C library functions that they call. On a thread without a seed, the overrides forward to the
+//! operating system.
 #![allow(unsafe_code, reason = "the functions have the signatures of the C library, and pass on what they are given")]
 
 use std::cell::Cell;
@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 thread_local! {
-    /// State of the generator. None: this thread is not simulated.
+    /// State of the generator. `None` if this thread is not simulated.
     static RANDOM: Cell<Option<u64>> = const { Cell::new(None) };
     static NOW: Cell<Duration> = const { Cell::new(Duration::ZERO) };
     static TOKIO_START: Cell<Option<Instant>> = const { Cell::new(None) };
@@ -22,8 +22,7 @@ thread_local! {
 /// 2026-01-01, 00:00 UTC.
 const START: Duration = Duration::from_secs(1_767_225_600);
 
-/// Simulates randomness and time on this thread from now on. Use a fresh thread: a hash map that was made before keeps its
-/// keys.
+/// Simulates randomness and time on this thread from now on. Use a fresh thread: a hash map that was created earlier keeps its keys.
 pub fn seed(seed: u64) {
     RANDOM.set(Some(seed));
 }
@@ -75,7 +74,7 @@ fn system() -> Syscall {
 /// As `getrandom(2)`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, flags: c_int) -> isize {
-    // SAFETY: the caller keeps the rules of getrandom.
+    // SAFETY: the caller upholds the contract of getrandom.
     unsafe {
         if fill(buffer, length) {
             return isize::try_from(length).unwrap_or(isize::MAX);
@@ -98,7 +97,7 @@ pub unsafe extern "C" fn syscall(
     e: c_long,
     f: c_long,
 ) -> c_long {
-    // SAFETY: the caller keeps the rules of the call.
+    // SAFETY: the caller upholds the contract of the system call.
     unsafe {
         if number == libc::SYS_getrandom && fill(a as *mut u8, usize::try_from(b).unwrap_or(0)) {
             return b;
@@ -112,7 +111,7 @@ pub unsafe extern "C" fn syscall(
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::timespec) -> c_int {
     let is_simulated = RANDOM.get().is_some() && [libc::CLOCK_REALTIME, libc::CLOCK_MONOTONIC].contains(&clock);
-    // SAFETY: the caller keeps the rules of clock_gettime.
+    // SAFETY: the caller upholds the contract of clock_gettime.
     unsafe {
         if is_simulated {
             let now = START + NOW.get();

@@ -1,4 +1,4 @@
-//! The AVS's logic: native callbacks that are slow, fail, and sometimes give another answer when asked again.
+//! The AVS's logic: native callbacks that are slow, fail, and are sometimes nondeterministic.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,9 +21,9 @@ use eigenshift_types::{Address, B256, BlockRef, Bundle, Bytes, ResponseKey, Task
 use parking_lot::Mutex;
 
 use crate::contract::{self, Answer, Response, SOURCE, TaskCreated};
-use crate::observer::Sight;
+use crate::observer::ObserverMode;
 
-/// The right price for a task.
+/// The correct price for a task.
 pub fn price(task: TaskIndex) -> u64 {
     1_000_000 + u64::from(task)
 }
@@ -39,17 +39,17 @@ pub struct Oracle {
     pub digest: B256,
     /// Determines when the logic is slow or fails.
     pub dice: Dice,
-    /// While this is true, the logic is always fast and right.
+    /// While this is true, the logic is always fast and correct.
     pub calm: Arc<AtomicBool>,
-    /// While this is true, the logic gives another answer each time.
-    pub fickle: Arc<AtomicBool>,
-    /// While this is true, one answer of 40 is another one by chance.
+    /// While this is true, the logic returns a different result on each call.
+    pub nondeterministic: Arc<AtomicBool>,
+    /// While this is true, one result in 40 differs at random.
     pub noisy: Arc<AtomicBool>,
     /// Whether the operators see different values, and combine them.
     pub observes: bool,
-    pub sight: Arc<Mutex<Sight>>,
+    pub observer_mode: Arc<Mutex<ObserverMode>>,
     pub env: Env,
-    /// The contract that takes the answers, if the AVS has one.
+    /// The contract that receives the answers, if the AVS has one.
     pub contract: Option<Address>,
     /// Whether tasks are created in the contract. Otherwise requests create them directly.
     pub creates_on_chain: bool,
@@ -64,20 +64,20 @@ fn unusable(error: impl std::fmt::Display) -> CallError {
     CallError::BadOutput(error.to_string())
 }
 
-/// As the contract's `responseDigest`.
+/// Matches the contract's `responseDigest`.
 fn digest(task: &Task, response: &Response) -> B256 {
-    let place = (U256::from(task.service.chain_id), task.service.service_manager, keccak256(&task.request));
-    keccak256([place.abi_encode(), response.abi_encode()].concat())
+    let domain = (U256::from(task.service.chain_id), task.service.service_manager, keccak256(&task.request));
+    keccak256([domain.abi_encode(), response.abi_encode()].concat())
 }
 
-/// Versions with a fault.
+/// Version numbers of faulty logic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// Operators differ in every second task.
+    /// Operators disagree on every second task.
     Differs = 201,
     Traps = 202,
-    /// It needs twice the fuel that it may use.
-    Hungry = 203,
+    /// It exceeds its fuel limit.
+    OutOfFuel = 203,
 }
 
 fn sign(task: &Task, response: &Response) -> Result<Signable, CallError> {
@@ -91,7 +91,7 @@ impl Oracle {
         if has(Fault::Traps) {
             return Err(CallError::Trap("unreachable".to_owned()));
         }
-        if has(Fault::Hungry) {
+        if has(Fault::OutOfFuel) {
             return Err(CallError::OutOfFuel);
         }
         let happens = |one_in| !self.calm.load(Ordering::Relaxed) && self.dice.once_in(one_in);
@@ -101,11 +101,11 @@ impl Oracle {
         if happens(12) {
             return Err(CallError::Guest("the price source is down".to_owned()));
         }
-        // A price moves: who asks later gets another one. Most operators agree all the same. So many prices are possible that
-        // no two operators get the same wrong one.
+        // Prices move, so a later call may see a different one, although most operators still agree. The range is so large that no two
+        // operators get the same wrong price.
         let is_by_chance = self.noisy.load(Ordering::Relaxed) && self.dice.once_in(40);
         let is_faulty = has(Fault::Differs) && task.index.is_multiple_of(2);
-        let moves = self.fickle.load(Ordering::Relaxed) || is_by_chance || is_faulty || happens(8);
+        let moves = self.nondeterministic.load(Ordering::Relaxed) || is_by_chance || is_faulty || happens(8);
         let moved = if moves { 1 + self.dice.below(1 << 50) } else { 0 };
         response(task.index, price(task.index) + moved)
     }
@@ -177,7 +177,7 @@ impl TaskSource for Oracle {
     async fn on_trigger(&self, _: BlockRef, trigger: &Trigger) -> Result<TriggerPlan, CallError> {
         let create = |index, request| TriggerPlan::Create(NewTask { index, request, keys_expected: 1 });
         Ok(match (trigger, self.contract.filter(|_| self.creates_on_chain)) {
-            // At the end, each task must be over.
+            // All tasks must have ended when the run does.
             (Trigger::Timer { .. }, _) if self.calm.load(Ordering::Relaxed) => TriggerPlan::Ignore("calm".to_owned()),
             (Trigger::Event(log), _) => {
                 let task = contract::created(log).ok_or(CallError::InvalidTrigger("another event".to_owned()))?;
@@ -229,7 +229,7 @@ impl ShadowLogic for Oracle {
     }
 }
 
-/// Makes versions of the logic from bundles on the operator's disk.
+/// Loads versions of the logic from bundles on the operator's disk.
 pub struct Versions {
     pub oracle: Oracle,
 }

@@ -1,29 +1,29 @@
-//! Runs a whole cluster in one thread, from a seed, and checks what must always hold.
+//! Runs a whole cluster in one thread, from a seed, and checks its invariants.
 //!
-//! The nodes are real: consensus, store, TLS, HTTP, ledger, engine and the embedded chain. Only the outside world is
-//! simulated. Each seed needs a process of its own; `cargo xtask sim` starts them. The exit code is 0 if all rules held.
+//! The nodes are real: consensus, store, TLS, HTTP, ledger, engine and the embedded chain. Only the outside world is simulated. Each seed
+//! needs a process of its own; `cargo xtask sim` starts them. The exit code is 0 if no invariant was violated.
 //!
 //! # Layout
 //! - `entropy`: random bytes and time for libraries that ask the operating system.
 //! - `cluster`: the operators and their machines. `endpoint`: each one's view of the chain. `contract`: the AVS's
 //!   contract. `logic`: the AVS's logic.
-//! - `storm`: the faults, the work, and the checks at the end. `scenarios`: situations with a name instead of a seed.
+//! - `storm`: the faults, the work, and the checks at the end. `scenarios`: named scripts instead of random faults.
 //! - `adversary`: malicious members that act from the seed. `outages`: floods, empty accounts, lost majorities.
-//!   `questions`: the AVS for both. `judge`: the rules for such a run.
-//! - `settings`: proposals and approvals of other settings. `statements`: joins without the operator's key.
-//! - `votes`: whether a vote outlasts a crash. `ports`: operators that accept no connections.
-//! - `observer`: logic whose operators see different values. `observations`: what liars can do to it.
-//! - `versions`: whether good versions of the logic stay, and bad ones go.
-//! - `neighbour`: two AVSs with one account, workers that end, and deep reorganisations.
+//!   `questions`: the AVS for both. `checker`: the invariants of such a run.
+//! - `settings`: proposals and approvals of new settings. `statements`: joins without the operator's key.
+//! - `votes`: whether a vote survives a crash. `ports`: operators that accept no connections.
+//! - `observer`: logic whose operators see different values. `observations`: what Byzantine members can do to it.
+//! - `versions`: whether correct versions of the logic stay, and faulty ones are rolled back.
+//! - `neighbour`: two AVSs with one account, cancelled workers, and deep reorgs.
 //! - `rounds`: counts the network round trips that a task takes. `rotations`: compares the rotation modes.
-//! - `truth`: the rules that are checked all along. `report`: what a run prints.
+//! - `truth`: the invariants that are checked continuously. `report`: what a run prints.
 
 mod adversary;
+mod checker;
 mod cluster;
 mod contract;
 mod endpoint;
 mod entropy;
-mod judge;
 mod logic;
 mod neighbour;
 mod observations;
@@ -68,13 +68,13 @@ struct Options {
     rounds: Option<Mode>,
     /// Measures how long tasks take in this rotation mode instead.
     rotation: Option<Mode>,
-    /// Publishes good and bad versions of the logic instead, each for so many tasks.
+    /// Publishes correct and faulty versions of the logic instead, each for this many tasks.
     versions: Option<usize>,
-    /// Whether the logic observes. It does anyway in every fifth seed, and in the scenarios about observations.
+    /// Whether the logic observes. It always does in every fifth seed, and in the scenarios about observations.
     observes: bool,
     /// What is slow about the last operator: its `link`, a link that loses messages (`loss`), or its `disk`.
     slow: Option<String>,
-    /// A run that takes more seconds hangs.
+    /// Seconds of real time after which a run counts as hung.
     limit: u64,
     verbose: bool,
 }
@@ -166,15 +166,15 @@ async fn simulate(options: &Options) -> String {
         return attack(options).await;
     }
     let measures = options.rounds.or(options.rotation).is_some();
-    let world = if measures { World::steady(rounds::ONE_WAY) } else { World::rough(options.seed) };
+    let world = if measures { World::steady(rounds::ONE_WAY_DELAY) } else { World::rough(options.seed) };
     let truth = Truth::default();
     let name = format!("cargo xtask sim --seed {} --nodes {} --verbose", options.seed, options.nodes);
     let has_neighbour = options.scenario.is_some_and(|(name, _)| name == "shared-account");
     let name = options.scenario.map_or(name.clone(), |(scenario, _)| format!("{name} --scenario {scenario}"));
     report::start(name, &world, &truth, has_neighbour, options.verbose);
-    let is_about_liars = options.scenario.is_some_and(|(name, _)| name.starts_with("observed-"));
-    let nodes = if is_about_liars { observations::OPERATORS } else { options.nodes };
-    let steady = options.rounds.or((options.versions.is_some() || is_about_liars).then_some(Mode::Assignment));
+    let is_about_observations = options.scenario.is_some_and(|(name, _)| name.starts_with("observed-"));
+    let nodes = if is_about_observations { observations::OPERATORS } else { options.nodes };
+    let steady = options.rounds.or((options.versions.is_some() || is_about_observations).then_some(Mode::Assignment));
     let drawn = if has_neighbour { Kind::Shared } else { Kind::Drawn };
     let kind = options.rotation.map(Kind::Rotating).or(steady.map(Kind::Steady)).unwrap_or(drawn);
     let (kind, nodes) = if options.scenario.is_some_and(|(name, _)| name.starts_with("outbound-only")) {
@@ -187,7 +187,7 @@ async fn simulate(options: &Options) -> String {
         world.slow_down(options.nodes, rounds::slowness(what));
     }
     let is_storm = kind == Kind::Drawn && options.scenario.is_none();
-    let observes = options.observes || is_about_liars || (is_storm && options.seed % 5 == 4);
+    let observes = options.observes || is_about_observations || (is_storm && options.seed % 5 == 4);
     let cluster = Cluster::start(kind, observes, options.seed, nodes, world.clone(), truth).await;
     if options.rounds.is_some() {
         return rounds::count(&cluster).await;
@@ -196,13 +196,13 @@ async fn simulate(options: &Options) -> String {
         return rotations::measure(&cluster).await;
     }
     if let Some(tasks) = options.versions {
-        return versions::judge(&cluster, tasks).await;
+        return versions::check(&cluster, tasks).await;
     }
     if let Some((name, scenario)) = options.scenario {
         scenario(cluster).await;
         return format!("{name} passed");
     }
-    // The faults have their own dice: a change of the code does not change them.
+    // The faults have their own random generator, so changes to the product do not affect them.
     let tasks = storm::run(&cluster, &Dice::new(options.seed ^ 0x5eed)).await;
     let seed = options.seed;
     let simulated = world.age().as_secs_f64();
@@ -242,7 +242,7 @@ fn main() -> ExitCode {
             // The simulated thread's clock does not show how long it took.
             let real = if rounds { String::new() } else { format!(", in {:.2} s", start.elapsed().as_secs_f64()) };
             println!("{result}{real}");
-            // Ends the process although the other thread still sleeps.
+            // Exit although the watchdog thread is still sleeping.
             std::process::exit(0);
         }
         _ => {

@@ -1,5 +1,5 @@
-//! Each node runs a second AVS that sends from the same account, and often has no money. Meanwhile workers end, ledgers fall far
-//! behind, and the chain replaces 60 blocks, in any order.
+//! Each node runs a second AVS that sends from the same account, and often runs out of funds. Meanwhile workers are cancelled, ledgers fall
+//! far behind, and the chain reorganises 60 blocks, in random order.
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -16,36 +16,36 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::Instrument;
 
-use crate::cluster::{BLOCK, Cluster, LATE_FINALITY, Operator, Order, missing_members, observe, until};
+use crate::cluster::{BLOCK_INTERVAL, Cluster, LATE_FINALITY_DEPTH, Operator, Order, missing_members, observe, until};
 use crate::endpoint::{Endpoint, Health};
 use crate::logic::Oracle;
 use crate::report::{fail, untested};
 use crate::rounds::task;
-use crate::storm::{self, Acknowledged, RECOVERY, any, isolate, seconds};
+use crate::storm::{self, Acknowledged, RECOVERY_TIMEOUT, any, isolate, seconds};
 use crate::truth::Truth;
 
 pub const NAME: &str = "neighbour";
 
-/// All that the operators did in the second AVS.
+/// The history of the second AVS.
 pub static TRUTH: LazyLock<Truth> = LazyLock::new(Truth::default);
 
-/// The operator whose limit lets the second AVS pay for nothing.
+/// The operator whose spending limit is too low for any transaction of the second AVS.
 const POOR: u64 = 2;
 
-/// The second AVS. Requests create its tasks, and its answers go to an account that takes every transaction.
+/// The second AVS. Requests create its tasks, and its answers go to an account that accepts every transaction.
 pub struct Neighbour {
     pub settings: Settings,
     /// One for each operator.
     pub endpoints: Vec<Endpoint>,
 }
 
-struct Street {
+struct SecondAvs {
     cluster: Arc<Cluster>,
     service: Service,
     dice: Dice,
 }
 
-impl Street {
+impl SecondAvs {
     fn neighbour(&self) -> &Neighbour {
         self.cluster.neighbour.as_ref().unwrap_or_else(|| untested("a second AVS runs"))
     }
@@ -62,10 +62,10 @@ impl Street {
         let chain: Arc<dyn Chain> = Arc::new(self.endpoint(operator).clone());
         let oracle = self.cluster.oracle(operator, &operator.env(), &chain);
         let oracle = Oracle { contract: Some(self.service.service_manager), creates_on_chain: false, ..oracle };
-        let is_founder = operator.number == 1 && TRUTH.last_applied() == 0;
-        let entrance = self.cluster.entrance(operator, is_founder, &self.neighbour().settings);
+        let is_bootstrap_node = operator.number == 1 && TRUTH.last_applied() == 0;
+        let join_mode = self.cluster.join_mode(operator, is_bootstrap_node, &self.neighbour().settings);
         let logic = Logic::Native(Arc::new(oracle));
-        let mut options = AvsOptions::new(self.service.clone(), entrance, operator.keys.clone(), chain, logic);
+        let mut options = AvsOptions::new(self.service.clone(), join_mode, operator.keys.clone(), chain, logic);
         options.share_bls_key = true;
         if operator.number == POOR {
             options.transactions.max_per_day = Amount(U256::from(1));
@@ -75,7 +75,8 @@ impl Street {
 
     /// Starts the second AVS on an operator's node whenever it does not run there.
     async fn keep_running(self: Arc<Self>, at: usize) {
-        let (Some(operator), mut observing) = (self.cluster.operators.get(at), JoinSet::new()) else { return };
+        let Some(operator) = self.cluster.operators.get(at) else { return };
+        let mut observing = JoinSet::new();
         loop {
             sleep(Duration::from_millis(500)).await;
             let node = operator.node.lock().clone();
@@ -94,7 +95,7 @@ impl Street {
         }
     }
 
-    /// Requests tasks of the second AVS until it is dropped.
+    /// Requests tasks of the second AVS until the future is dropped.
     async fn work(self: Arc<Self>) {
         let mut requests = JoinSet::new();
         for number in 0.. {
@@ -105,7 +106,7 @@ impl Street {
         }
     }
 
-    /// Waits until a transaction is probably being made, or about to be.
+    /// Waits until a transaction is likely to be in preparation.
     async fn until_busy(&self, truth: &Truth) {
         drop(timeout(Duration::from_secs(10), truth.signatures().changed()).await);
         sleep(self.dice.between(Duration::ZERO, Duration::from_millis(300))).await;
@@ -118,45 +119,45 @@ impl Street {
         cluster.world.note((kind, victim.number));
         tracing::info!("fault {kind} at operator {}", victim.number);
         match kind {
-            // All workers of the second AVS end where they are. The account's nonces live on.
+            // Cancels all workers of the second AVS midway. The account's nonce state survives.
             0 => {
                 self.until_busy(&TRUTH).await;
                 let node = victim.node.lock().clone();
                 let Some((node, handle)) = node.zip(self.handle(victim)) else { return };
                 handle.stop();
-                drop(timeout(RECOVERY, node.pause(&self.service.avs)).await);
+                drop(timeout(RECOVERY_TIMEOUT, node.pause(&self.service.avs)).await);
             }
-            // The tasks of the first AVS move, and their workers end.
+            // The tasks of the first AVS are reassigned, which cancels their workers.
             1 => {
                 self.until_busy(&cluster.truth).await;
                 let Some(handle) = victim.handle() else { return };
-                let unfit = Command::Fitness { node: handle.identity().node, obstacle: Some(HealthIssue::NoFunds) };
-                drop(handle.propose(&unfit).await);
+                let unhealthy = Command::Fitness { node: handle.identity().node, obstacle: Some(HealthIssue::NoFunds) };
+                drop(handle.propose(&unhealthy).await);
             }
             2 => {
                 self.until_busy(&cluster.truth).await;
                 victim.order(Order::Kill);
             }
-            // The others' ledgers get so far ahead that it needs a snapshot.
+            // The victim falls so far behind that it needs a snapshot.
             3 => {
                 isolate(cluster, victim.number, 0, true);
                 sleep(Duration::from_secs(25)).await;
                 isolate(cluster, victim.number, 0, false);
             }
             4 => {
-                if let Err(error) = cluster.chain.reorganise(LATE_FINALITY - 4).await {
+                if let Err(error) = cluster.chain.reorganise(LATE_FINALITY_DEPTH - 4).await {
                     untested(&format!("the chain replaces 60 blocks: {error}"));
                 }
             }
             _ => {
                 self.endpoint(victim).set(Health::NoGas);
                 sleep(seconds(dice, 10)).await;
-                self.endpoint(victim).set(Health::Good);
+                self.endpoint(victim).set(Health::Healthy);
             }
         }
     }
 
-    /// What the second AVS still has to do.
+    /// Describes the unfinished work of the second AVS.
     fn unfinished(&self) -> Option<String> {
         self.cluster.operators.iter().find_map(|operator| match self.handle(operator) {
             Some(handle) => handle.read(storm::open_tasks),
@@ -164,13 +165,13 @@ impl Street {
         })
     }
 
-    /// Has the second AVS answer one task for each operator.
+    /// Requests one task of the second AVS at each operator, and waits for its answer.
     async fn answer_tasks(&self) {
         for (number, operator) in (1_000..).zip(&self.cluster.operators) {
-            until("every task ends in time", RECOVERY, || self.unfinished()).await;
+            until("every task ends in time", RECOVERY_TIMEOUT, || self.unfinished()).await;
             let Some(handle) = self.handle(operator) else { untested("the second AVS runs") };
             let asked = handle.request_task(format!("last-{number}"), task(number)).await;
-            until("a healthy cluster answers tasks", RECOVERY, || {
+            until("a healthy cluster answers tasks", RECOVERY_TIMEOUT, || {
                 let phase = handle.read(|state| {
                     state.tasks.values().find(|known| known.spec.request == task(number)).map(|task| task.phase.clone())
                 });
@@ -181,7 +182,7 @@ impl Street {
         }
     }
 
-    /// Requests a task of the second AVS at each operator, all at the same time. Their numbers begin with `first`.
+    /// Requests a task of the second AVS at each operator, concurrently. Their numbers start at `first`.
     async fn request_everywhere(&self, first: u32) {
         let requests = (first..).zip(&self.cluster.operators).map(async |(number, operator)| {
             let Some(handle) = self.handle(operator) else { untested("the second AVS runs") };
@@ -190,7 +191,7 @@ impl Street {
         join_all(requests).await;
     }
 
-    /// Has both AVSs send in the same blocks. Fails if one of them takes a nonce of the other.
+    /// Makes both AVSs send in the same blocks. Fails if they use the same nonce.
     async fn send_together(&self) {
         let cluster = &self.cluster;
         let start = Instant::now();
@@ -201,11 +202,11 @@ impl Street {
         };
         let second = async {
             for block in 0..8 {
-                futures::join!(self.request_everywhere(2_000 + block * 100), sleep(BLOCK));
+                futures::join!(self.request_everywhere(2_000 + block * 100), sleep(BLOCK_INTERVAL));
             }
         };
         futures::join!(first, second);
-        until("every task ends in time", RECOVERY, || self.unfinished()).await;
+        until("every task ends in time", RECOVERY_TIMEOUT, || self.unfinished()).await;
         storm::recover(cluster).await;
         for operator in &cluster.operators {
             let both = &operator.endpoint.nonces_after(start) & &self.endpoint(operator).nonces_after(start);
@@ -216,14 +217,14 @@ impl Street {
         }
     }
 
-    /// Has the second AVS leave gaps that no later task fills.
+    /// Makes the second AVS leave nonce gaps that no later task fills.
     async fn skip_nonces(&self) {
         let set = |health| self.neighbour().endpoints.iter().for_each(|endpoint| endpoint.set(health));
         set(Health::Ahead);
         self.request_everywhere(3_000).await;
-        sleep(BLOCK * 2).await;
-        set(Health::Good);
-        until("every task ends in time", RECOVERY, || self.unfinished()).await;
+        sleep(BLOCK_INTERVAL * 2).await;
+        set(Health::Healthy);
+        until("every task ends in time", RECOVERY_TIMEOUT, || self.unfinished()).await;
     }
 
     /// Fails if a transaction that either AVS has sent waits for a nonce that nobody uses.
@@ -243,29 +244,31 @@ pub async fn shared_account(cluster: Arc<Cluster>) {
     let Ok(avs) = NAME.parse() else { untested("the second AVS has a name") };
     let service = Service { avs, service_manager: Address::repeat_byte(6), ..cluster.service.clone() };
     let dice = Dice::new(cluster.dice.below(u64::MAX));
-    let street = Arc::new(Street { cluster: Arc::clone(&cluster), service, dice: dice.clone() });
+    let second_avs = Arc::new(SecondAvs { cluster: Arc::clone(&cluster), service, dice: dice.clone() });
     for at in 0..cluster.operators.len() {
         let span = tracing::error_span!("operator", operator = at + 1);
-        tokio::spawn(Arc::clone(&street).keep_running(at).instrument(span));
+        tokio::spawn(Arc::clone(&second_avs).keep_running(at).instrument(span));
     }
     let everybody = cluster.operators.len();
-    until("a cluster starts", RECOVERY, || match cluster.operators.first().and_then(|first| street.handle(first)) {
-        Some(handle) => handle.read(|state| missing_members(state, everybody)),
-        None => Some("the second AVS does not run".to_owned()),
+    until("a cluster starts", RECOVERY_TIMEOUT, || {
+        match cluster.operators.first().and_then(|first| second_avs.handle(first)) {
+            Some(handle) => handle.read(|state| missing_members(state, everybody)),
+            None => Some("the second AVS does not run".to_owned()),
+        }
     })
     .await;
 
     let acknowledged = Acknowledged::default();
     let mut working = JoinSet::new();
     working.spawn(storm::work(Arc::clone(&cluster), dice.clone(), Arc::clone(&acknowledged)));
-    working.spawn(Arc::clone(&street).work());
+    working.spawn(Arc::clone(&second_avs).work());
     // Each kind happens at least once, and two may overlap.
     let mut kinds: Vec<u64> = (0..6).chain((0..4).map(|_| dice.below(6))).collect();
     kinds.sort_by_cached_key(|_| dice.below(1 << 32));
     let lanes = kinds.chunks(5).map(async |kinds| {
         for kind in kinds {
             sleep(seconds(&dice, 8)).await;
-            street.fault(*kind).await;
+            second_avs.fault(*kind).await;
         }
     });
     join_all(lanes).await;
@@ -273,9 +276,9 @@ pub async fn shared_account(cluster: Arc<Cluster>) {
 
     storm::recover(&cluster).await;
     storm::finish_one(&cluster).await;
-    street.answer_tasks().await;
-    street.send_together().await;
-    street.skip_nonces().await;
+    second_avs.answer_tasks().await;
+    second_avs.send_together().await;
+    second_avs.skip_nonces().await;
     storm::check_end(&cluster, &acknowledged).await;
-    street.check_nonces().await;
+    second_avs.check_nonces().await;
 }

@@ -1,4 +1,4 @@
-//! Floods, empty accounts, long outages and lost majorities, without malicious members. The [`Judge`] checks at the contract that each
+//! Floods, empty accounts, long outages and lost majorities, without malicious members. The [`Checker`] checks at the contract that each
 //! question gets exactly one answer.
 
 use std::sync::Arc;
@@ -11,31 +11,31 @@ use eigenshift_ledger::settings::{Mode, Policy};
 use eigenshift_node::RecoverRequest;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{Attack, BLOCK, Cluster, Operator, Order, until};
+use crate::checker::Checker;
+use crate::cluster::{Attack, BLOCK_INTERVAL, Cluster, Operator, Order, until};
 use crate::endpoint::Health;
-use crate::judge::Judge;
 use crate::questions::{IGNORED, INVALID, STUCK, Service, Style, TRAPS, URGENT};
 use crate::report::{fail, untested};
 use crate::storm::{any, isolate, leader, seconds};
 
-/// Events in one reply of an endpoint, unless they are in one block.
+/// The maximum number of events in an endpoint's reply, unless they are all in one block.
 const MAX_LOGS: usize = 24;
 const MINUTE: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug)]
 pub enum Outage {
-    /// So many questions in a few blocks, among more events that the logic ignores.
+    /// This many questions in a few blocks, among more events that the logic ignores.
     Flood(u32),
     EmptyAccounts(Duration),
     /// The web service that the logic needs.
     ServiceDown(Service, Duration),
-    /// No operator reaches another one. Then their endpoints lack the states of that time for a while.
+    /// All operators are partitioned from each other. Afterwards, their endpoints temporarily lack the state of that period.
     ClusterDown(Duration),
-    /// So many questions on which the logic traps, and one that it calls invalid.
+    /// This many questions on which the logic traps, and one that it calls invalid.
     BadQuestions(u32),
-    /// One question fails for so long, while others are answered.
+    /// One question fails for this long, while others are answered.
     Stuck(Duration),
-    /// So many operators lose their disks.
+    /// This many operators lose their disks.
     LostMajority(usize),
     /// Three operators lose their disks. The survivor has signed the open questions, so the successor needs all of them.
     LateMember,
@@ -123,19 +123,19 @@ pub fn draw(dice: &Dice) -> (Attack, Vec<Outage>) {
     (cluster, [outage(dice.below(9))].into_iter().chain(dice.once_in(2).then(|| outage(dice.below(7)))).collect())
 }
 
-/// Plays the outages. Returns a summary.
+/// Runs the outages. Returns a summary.
 pub async fn run(cluster: &Arc<Cluster>, dice: &Dice, outages: &[Outage]) -> String {
     cluster.operators.iter().for_each(|operator| operator.endpoint.limit_logs(MAX_LOGS));
-    let judge = Judge::start(cluster, &[], dice).await;
-    judge.until_all_vote().await;
+    let checker = Checker::start(cluster, &[], dice).await;
+    checker.until_all_vote().await;
     let is_scripted = cluster.attack.is_some_and(|attack| attack.is_scripted);
     for outage in outages {
         tracing::info!("{outage:?}");
         let has_mishap = !is_scripted && !matches!(outage, Outage::LostMajority(_) | Outage::ClusterDown(_));
-        futures::future::join(play(cluster, &judge, dice, *outage), mishap(cluster, dice, has_mishap)).await;
+        futures::future::join(play(cluster, &checker, dice, *outage), mishap(cluster, dice, has_mishap)).await;
         sleep(seconds(dice, 20)).await;
     }
-    judge.finish().await
+    checker.finish().await
 }
 
 async fn mishap(cluster: &Cluster, dice: &Dice, happens: bool) {
@@ -149,7 +149,7 @@ async fn mishap(cluster: &Cluster, dice: &Dice, happens: bool) {
             sleep(seconds(dice, 15)).await;
             isolate(cluster, victim.number, 0, false);
         }
-        // With this contract's digest, only finality keeps a signature from fitting the next question with the same index.
+        // With this contract's digest, a signature is also valid for the next question with the same index. Only finality prevents that.
         3 if cluster.settings.confirmations.is_none() => drop(cluster.chain.reorganise(3).await),
         _ => {}
     }
@@ -159,31 +159,31 @@ fn set_endpoints(cluster: &Cluster, health: Health) {
     cluster.operators.iter().for_each(|operator| operator.endpoint.set(health));
 }
 
-async fn play(cluster: &Arc<Cluster>, judge: &Judge, dice: &Dice, outage: Outage) {
+async fn play(cluster: &Arc<Cluster>, checker: &Checker, dice: &Dice, outage: Outage) {
     let is_scripted = cluster.attack.is_some_and(|attack| attack.is_scripted);
     match outage {
         Outage::Flood(count) => {
-            judge.ask(IGNORED, 2 * count).await;
+            checker.ask(IGNORED, 2 * count).await;
             for _ in 0..2 {
-                judge.ask(0, count / 2).await;
+                checker.ask(0, count / 2).await;
             }
         }
         Outage::EmptyAccounts(length) => {
             set_endpoints(cluster, Health::NoGas);
-            judge.ask(0, 3).await;
+            checker.ask(0, 3).await;
             sleep(length).await;
-            set_endpoints(cluster, Health::Good);
+            set_endpoints(cluster, Health::Healthy);
         }
         Outage::ServiceDown(service, length) => {
             *cluster.web_service.lock() = service;
-            judge.ask(0, 2).await;
+            checker.ask(0, 2).await;
             sleep(length).await;
             *cluster.web_service.lock() = Service::Up;
         }
         Outage::ClusterDown(length) => {
             let cut = |cut| cluster.operators.iter().for_each(|operator| isolate(cluster, operator.number, 0, cut));
             cut(true);
-            judge.ask(0, 2).await;
+            checker.ask(0, 2).await;
             sleep(length).await;
             set_endpoints(cluster, Health::Pruned);
             cut(false);
@@ -193,41 +193,41 @@ async fn play(cluster: &Arc<Cluster>, judge: &Judge, dice: &Dice, outage: Outage
             if is_scripted && cluster.operators.iter().any(is_silent) {
                 fail("each member asks for an archive endpoint", format_args!("one does not"));
             }
-            set_endpoints(cluster, Health::Good);
+            set_endpoints(cluster, Health::Healthy);
         }
         Outage::BadQuestions(count) => {
-            judge.ask(TRAPS, count).await;
-            judge.ask(INVALID, 1).await;
+            checker.ask(TRAPS, count).await;
+            checker.ask(INVALID, 1).await;
             if is_scripted {
                 // Each has had its first attempt by then.
                 sleep(Duration::from_secs(130)).await;
                 for _ in 0..8 {
-                    answers_soon(judge, "questions that keep failing starve no others").await;
+                    answers_soon(checker, "questions that keep failing starve no others").await;
                 }
             }
         }
         Outage::Stuck(length) => {
             *cluster.web_service.lock() = Service::Stuck;
-            judge.ask(STUCK, 1).await;
+            checker.ask(STUCK, 1).await;
             let end = Instant::now() + length;
             sleep(length / 2).await;
             // Between two attempts, more tasks end than the ledger keeps.
-            while Instant::now() < end && judge.read(|state| state.unsettled.is_empty()) != Some(true) {
-                sleep(BLOCK).await;
+            while Instant::now() < end && checker.read(|state| state.unsettled.is_empty()) != Some(true) {
+                sleep(BLOCK_INTERVAL).await;
             }
-            judge.ask(0, 10).await;
+            checker.ask(0, 10).await;
             sleep(end.saturating_duration_since(Instant::now())).await;
             *cluster.web_service.lock() = Service::Up;
         }
-        Outage::LostMajority(lost) => lose_majority(cluster, judge, dice, lost, true).await,
-        Outage::LateMember => lose_majority(cluster, judge, dice, 3, false).await,
-        Outage::WindowMissed => miss_window(cluster, judge).await,
+        Outage::LostMajority(lost) => lose_majority(cluster, checker, dice, lost, true).await,
+        Outage::LateMember => lose_majority(cluster, checker, dice, 3, false).await,
+        Outage::WindowMissed => miss_window(cluster, checker).await,
         Outage::Overflow => {
-            judge.ask(TRAPS, 24).await;
+            checker.ask(TRAPS, 24).await;
             let is_below_limit = || {
                 let has_overflown =
                     |state: &State| state.queue.closed.iter().any(|closed| closed.why == Closing::Overflow);
-                (judge.read(has_overflown) != Some(true)).then(String::new)
+                (checker.read(has_overflown) != Some(true)).then(String::new)
             };
             until("the waiting questions are bounded", 5 * MINUTE, is_below_limit).await;
         }
@@ -242,19 +242,19 @@ async fn play(cluster: &Arc<Cluster>, judge: &Judge, dice: &Dice, outage: Outage
             };
             cut(true);
             sleep(Duration::from_secs(5)).await;
-            answers_soon(judge, "a leader that reaches too little stake hands over").await;
+            answers_soon(checker, "a leader that reaches too little stake hands over").await;
             cut(false);
         }
     }
 }
 
-async fn miss_window(cluster: &Cluster, judge: &Judge) {
-    judge.ask(URGENT, 4).await;
+async fn miss_window(cluster: &Cluster, checker: &Checker) {
+    checker.ask(URGENT, 4).await;
     set_endpoints(cluster, Health::NoGas);
     sleep(MINUTE).await;
-    set_endpoints(cluster, Health::Good);
+    set_endpoints(cluster, Health::Healthy);
     sleep(MINUTE).await;
-    if !judge.record().unanswered().any(|question| question.request.number & URGENT != 0) {
+    if !checker.record().unanswered().any(|question| question.request.number & URGENT != 0) {
         untested("a response window closes");
     }
     for operator in &cluster.operators {
@@ -267,11 +267,11 @@ async fn miss_window(cluster: &Cluster, judge: &Judge) {
     }
 }
 
-async fn answers_soon(judge: &Judge, rule: &'static str) {
+async fn answers_soon(checker: &Checker, rule: &'static str) {
     let start = Instant::now();
-    let number = judge.ask(0, 1).await;
+    let number = checker.ask(0, 1).await;
     let is_open = || {
-        let record = judge.record();
+        let record = checker.record();
         let is_asked = record.questions.iter().any(|question| question.request.number == number);
         (!is_asked || record.unanswered().any(|question| question.request.number == number)).then(String::new)
     };
@@ -280,7 +280,7 @@ async fn answers_soon(judge: &Judge, rule: &'static str) {
 }
 
 /// Some operators lose their disks while questions are open. With `may_lag`, one survivor may have missed the last answers.
-async fn lose_majority(cluster: &Arc<Cluster>, judge: &Judge, dice: &Dice, lost: usize, may_lag: bool) {
+async fn lose_majority(cluster: &Arc<Cluster>, checker: &Checker, dice: &Dice, lost: usize, may_lag: bool) {
     let mut operators: Vec<&Operator> = cluster.operators.iter().collect();
     operators.rotate_left(dice.below(4) as usize);
     let (victims, survivors) = operators.split_at(lost);
@@ -291,44 +291,46 @@ async fn lose_majority(cluster: &Arc<Cluster>, judge: &Judge, dice: &Dice, lost:
         0,
         may_lag && (cluster.attack.is_some_and(|attack| attack.is_scripted) || dice.once_in(2)),
     );
-    judge.ask(0, 2).await;
+    checker.ask(0, 2).await;
     sleep(Duration::from_secs(15)).await;
     // These are signed, but not submitted.
     set_endpoints(cluster, Health::NoGas);
-    judge.ask(0, 2).await;
+    checker.ask(0, 2).await;
     sleep(if may_lag { seconds(dice, 10) } else { Duration::from_secs(10) }).await;
     victims.iter().for_each(|victim| victim.order(Order::Wipe));
-    judge.note_loss(victims.iter().map(|victim| victim.number));
+    checker.note_loss(victims.iter().map(|victim| victim.number));
     sleep(Duration::from_secs(4)).await;
     isolate(cluster, lagging, 0, false);
-    set_endpoints(cluster, Health::Good);
-    judge.ask(0, 2).await;
+    set_endpoints(cluster, Health::Healthy);
+    checker.ask(0, 2).await;
     sleep(Duration::from_secs(15)).await;
 
-    let Some(founder) = survivors.iter().max_by_key(|survivor| survivor.avs().read(|state| state.applied)) else {
+    let Some(bootstrap_node) = survivors.iter().max_by_key(|survivor| survivor.avs().read(|state| state.applied))
+    else {
         return;
     };
-    let url = founder.node.lock().as_ref().map(|node| node.http_url().to_owned());
+    let url = bootstrap_node.node.lock().as_ref().map(|node| node.http_url().to_owned());
     // The successor may create tasks that need the stake of an operator that joins later.
     let is_late = cluster.attack.is_some_and(|attack| attack.is_scripted) || dice.once_in(2);
     let late = victims.last().map(|victim| victim.number).filter(|_| is_late);
     late.iter().for_each(|late| isolate(cluster, *late, 0, true));
     cluster.truth.begin_successor();
-    let skipped = cluster.recover(founder, RecoverRequest::default()).await.open.filter(|open| !open.are_answered);
+    let skipped =
+        cluster.recover(bootstrap_node, RecoverRequest::default()).await.open.filter(|open| !open.are_answered);
     if let Some(skipped) = skipped {
         if cluster.attack.is_some_and(|attack| !attack.keys_by_task) {
             fail("a successor answers the open questions", format_args!("it skips {}", skipped.count));
         }
-        // The judge's record may lag by a block.
-        sleep(BLOCK * 2).await;
-        judge.note_skipped(&skipped.oldest);
+        // The checker's record may lag by a block.
+        sleep(BLOCK_INTERVAL * 2).await;
+        checker.note_skipped(&skipped.oldest);
     }
-    for survivor in survivors.iter().filter(|survivor| survivor.number != founder.number) {
+    for survivor in survivors.iter().filter(|survivor| survivor.number != bootstrap_node.number) {
         cluster.recover(survivor, RecoverRequest { join: url.clone(), ..RecoverRequest::default() }).await;
     }
     if let Some(late) = late {
         sleep(Duration::from_secs(40)).await;
         isolate(cluster, late, 0, false);
     }
-    judge.until_all_vote().await;
+    checker.until_all_vote().await;
 }

@@ -10,23 +10,23 @@ use eigenshift_node::local::setup;
 use eigenshift_types::TaskIndex;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{BLOCK, Cluster, Operator, Order, Ports, until};
+use crate::cluster::{BLOCK_INTERVAL, Cluster, Operator, Order, Ports, until};
 use crate::contract;
 use crate::logic::version;
 use crate::report::{fail, untested};
-use crate::scenarios::{elected, found};
+use crate::scenarios::{elected, wait_for};
 use crate::storm::{Acknowledged, check_end, isolate, publish, recover};
 
 pub const OPERATORS: u64 = 7;
-/// The first so many operators have open ports.
+/// The number of operators with open ports, counted from the first.
 pub const REACHABLE: u64 = 3;
 
-const LIMIT: Duration = Duration::from_secs(60);
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// A node that the leader cannot reach must say so within this time.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(15);
-/// For three questions in a row. Less than the time between two routine checks of the leader.
+/// Covers three consecutive questions. It is shorter than the interval between routine probes of the leader.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(25);
-/// More entries than a node keeps beside its snapshot.
+/// More log entries than a node keeps after a snapshot.
 const BEYOND_THE_LOG: usize = 70;
 
 fn numbered(cluster: &Cluster, number: u64) -> &Operator {
@@ -45,9 +45,9 @@ async fn ask(cluster: &Cluster, when: &str) {
     if let Err(error) = by_owner.send(manager, contract::create_task()).await {
         fail(RULE, format_args!("{when}: no question was asked: {error}"));
     }
-    let deadline = Instant::now() + LIMIT;
+    let deadline = Instant::now() + STEP_TIMEOUT;
     loop {
-        sleep(BLOCK).await;
+        sleep(BLOCK_INTERVAL).await;
         let answers = contract::answers(&cluster.chain, manager).await.unwrap_or_default();
         let answered: BTreeSet<TaskIndex> = answers.into_iter().map(|(task, _)| task).collect();
         let mut open = contract::tasks(&cluster.chain, manager).await.unwrap_or_default();
@@ -71,11 +71,11 @@ async fn settle(cluster: &Cluster) {
         (votes != (ports == Ports::Open))
             .then(|| format!("operator {} has {ports:?}, and votes: {votes}", operator.number))
     };
-    until("the members with a listener vote", LIMIT, || cluster.operators.iter().find_map(wrong_vote)).await;
-    // A change of voters may have one more step.
+    until("the members with a listener vote", STEP_TIMEOUT, || cluster.operators.iter().find_map(wrong_vote)).await;
+    // The second step of a membership change may still be pending.
     sleep(Duration::from_secs(2)).await;
     for operator in &cluster.operators {
-        until_problems(operator, "a healthy node is ready", LIMIT, |problems| problems.is_empty()).await;
+        until_problems(operator, "a healthy node is ready", STEP_TIMEOUT, |problems| problems.is_empty()).await;
     }
 }
 
@@ -97,24 +97,24 @@ async fn until_problems(operator: &Operator, rule: &str, limit: Duration, holds:
 async fn restart_with(operator: &Operator, ports: Ports) {
     *operator.ports.lock() = ports;
     operator.end(Order::Restart).await;
-    found("the node runs again", || operator.handle()).await;
+    wait_for("the node runs again", || operator.handle()).await;
 }
 
-/// Questions are answered through a leader's death, a new plugin version, and a restart of each operator.
+/// Questions are answered despite a leader crash, a new plugin version, and a restart of each operator.
 pub async fn outbound_only(cluster: Arc<Cluster>) {
     cluster.settled().await;
     settle(&cluster).await;
     ask(&cluster, "at the start").await;
 
-    let leader = found("an operator leads", || elected(&cluster, None)).await;
-    // Its machine comes back within seconds, and must not help.
+    let leader = wait_for("an operator leads", || elected(&cluster, None)).await;
+    // Isolate it, because it restarts within seconds and must not help.
     isolate(&cluster, leader.number, 0, true);
     leader.end(Order::Crash).await;
     ask(&cluster, "after the leader's death").await;
     isolate(&cluster, leader.number, 0, false);
     settle(&cluster).await;
 
-    // Only the voters can fetch it from there. The other members must get it from them.
+    // Only the voters can fetch the bundle from this operator. The other members must get it from the voters.
     let last = numbered(&cluster, OPERATORS);
     publish(&cluster, last, 1).await;
     let digest = version(1).digest();
@@ -122,7 +122,7 @@ pub async fn outbound_only(cluster: Arc<Cluster>) {
         let bundles = operator.avs().status().bundles;
         (bundles.active != digest || !bundles.loaded.contains(&digest)).then(|| format!("operator {}", operator.number))
     };
-    until("every member runs the new version", LIMIT, || cluster.operators.iter().find_map(lacks_version)).await;
+    until("every member runs the new version", STEP_TIMEOUT, || cluster.operators.iter().find_map(lacks_version)).await;
     ask(&cluster, "with the new version").await;
 
     isolate(&cluster, last.number, 0, true);
@@ -143,10 +143,10 @@ pub async fn outbound_only(cluster: Arc<Cluster>) {
     check_end(&cluster, &Acknowledged::default()).await;
 }
 
-/// Voters give up their listeners until one is left, which cannot. Then two other members open their ports.
+/// Voters close their listeners one by one. The last one is not allowed to. Then two other members open their ports.
 pub async fn switch(cluster: Arc<Cluster>) {
     cluster.settled().await;
-    // The second one is one of two voters: the cluster needs it to log its new URLs.
+    // Operator 2 is then one of two voters, so the cluster needs its vote to commit its new URLs.
     for number in [1, 2] {
         restart_with(numbered(&cluster, number), Ports::OutboundOnly).await;
         settle(&cluster).await;
@@ -155,7 +155,7 @@ pub async fn switch(cluster: Arc<Cluster>) {
     let last_voter = numbered(&cluster, 3);
     restart_with(last_voter, Ports::OutboundOnly).await;
     let is_told = |problems: &[String]| problems.iter().any(|problem| problem.contains("last voter with a listener"));
-    until_problems(last_voter, "the last voter is told to keep its listener", LIMIT, is_told).await;
+    until_problems(last_voter, "the last voter is told to keep its listener", STEP_TIMEOUT, is_told).await;
     restart_with(last_voter, Ports::Open).await;
     for number in [1, 4] {
         settle(&cluster).await;
@@ -180,7 +180,7 @@ pub async fn closed(cluster: Arc<Cluster>) {
 pub async fn leader_firewalled(cluster: Arc<Cluster>) {
     cluster.settled().await;
     ask(&cluster, "at the start").await;
-    let leader = found("an operator leads", || elected(&cluster, None)).await;
+    let leader = wait_for("an operator leads", || elected(&cluster, None)).await;
     cluster.world.firewall(leader.number, true);
     for other in cluster.operators.iter().filter(|other| other.number != leader.number) {
         cluster.world.break_connections(leader.number, other.number);
@@ -196,7 +196,7 @@ pub async fn leader_firewalled(cluster: Arc<Cluster>) {
     settle(&cluster).await;
 }
 
-/// No fault at all: questions, and idle minutes between them.
+/// No faults: only questions, with idle periods between them.
 pub async fn healthy(cluster: Arc<Cluster>) {
     cluster.settled().await;
     for _ in 0..3 {

@@ -1,4 +1,4 @@
-//! The AVS for attacks and outages: the contract `Questions`, and logic that believes its task.
+//! The AVS for attacks and outages: the contract `Questions`, and logic that trusts its task without verifying it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,15 +40,15 @@ const CODE: &str = include_str!("../contracts/out/Questions.json");
 
 /// The contract accepts the answer to a question with this bit in its number only for 40 blocks.
 pub const URGENT: u64 = 1 << 59;
-/// Bits in a question's number that say what the logic makes of it.
+/// Bits in a question's number that select how the logic treats it.
 pub const IGNORED: u64 = 1 << 60;
 pub const INVALID: u64 = 1 << 61;
 pub const TRAPS: u64 = 1 << 62;
-/// It cannot be signed while the service is [`Service::Stuck`].
+/// The response cannot be signed while the service is [`Service::Stuck`].
 pub const STUCK: u64 = 1 << 63;
 
 /// The delay that the logic requests while the service is busy.
-const DELAY: Duration = Duration::from_secs(70);
+const RETRY_DELAY: Duration = Duration::from_secs(70);
 
 /// The state of the web service that the logic needs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -56,7 +56,7 @@ pub enum Service {
     #[default]
     Up,
     Down,
-    /// It asks its clients to come back later.
+    /// It asks its clients to retry later.
     Busy,
     Stuck,
 }
@@ -65,7 +65,7 @@ pub async fn deploy(owner: &Setup<'_>, registry: Address) -> Result<Address, Err
     owner.deploy(CODE, &registry.abi_encode()).await
 }
 
-/// The right answer.
+/// The correct answer.
 pub fn value(request: &Request) -> B256 {
     keccak256(request.number.to_be_bytes())
 }
@@ -86,16 +86,16 @@ fn unusable(error: impl std::fmt::Display) -> CallError {
     CallError::BadOutput(error.to_string())
 }
 
-/// What the logic makes of timers and requests, and who numbers its tasks.
+/// How the logic treats timers and requests, and who numbers its tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Style {
     /// It ignores them, as `task-manager` does.
     Ignores,
-    /// It has the contract create their tasks, as `onchain-squares` does.
+    /// It creates their tasks through the contract, as `onchain-squares` does.
     Transacts,
     /// It ignores them, and the cluster numbers the tasks of events.
     ClusterNumbered,
-    /// It makes a task of any request. Its operators set `events-only`.
+    /// It creates a task for any request. Its operators set `events-only`.
     EventsOnly,
 }
 
@@ -112,10 +112,10 @@ pub struct Answerer {
     pub chain: Arc<dyn Chain>,
     pub digests: Digests,
     pub observes: bool,
-    /// Whether `is_answered` knows an answer only by the index of its task.
+    /// Whether `is_answered` looks up answers only by task index.
     pub keys_by_task: bool,
     pub service: Arc<Mutex<Service>>,
-    /// Until when this process must not be asked about a question.
+    /// For each question, the end of the retry delay that this process has requested.
     pub delays: Mutex<BTreeMap<Request, Instant>>,
 }
 
@@ -131,8 +131,8 @@ impl Answerer {
             _ if request.number & TRAPS != 0 => Err(CallError::Trap("unreachable".to_owned())),
             Service::Down => Err(CallError::Guest("the service is down".to_owned())),
             Service::Busy => {
-                self.delays.lock().insert(request, Instant::now() + DELAY);
-                Err(CallError::RetryAfter(DELAY))
+                self.delays.lock().insert(request, Instant::now() + RETRY_DELAY);
+                Err(CallError::RetryAfter(RETRY_DELAY))
             }
             Service::Up | Service::Stuck => Ok(()),
         }

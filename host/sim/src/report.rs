@@ -1,4 +1,4 @@
-//! What a run prints: the newest log lines of each operator, the broken rule, and the seed.
+//! What a run prints: each operator's last log lines, the violated invariant, and the seed.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::{self, Debug, Write};
@@ -19,13 +19,13 @@ use tracing_subscriber::util::SubscriberInitExt;
 use crate::neighbour;
 use crate::truth::{Entry, Truth};
 
-/// Lines that are kept for each operator.
-const KEPT: usize = 12;
+/// The limit applies to each operator.
+const MAX_KEPT_LINES: usize = 12;
 
-/// Exit code of a run that broke a rule.
-const BROKEN: i32 = 1;
-/// Exit code of a run that has tested nothing.
-const UNTESTED: i32 = 3;
+/// Exit code of a run that violated an invariant.
+const EXIT_VIOLATION: i32 = 1;
+/// Exit code of a run that never reached the situation under test.
+const EXIT_UNTESTED: i32 = 3;
 
 struct Run {
     name: String,
@@ -33,17 +33,17 @@ struct Run {
     truth: Truth,
     has_neighbour: bool,
     verbose: bool,
-    /// The newest log lines, by operator.
+    /// The last log lines, by operator.
     lines: Mutex<BTreeMap<u64, VecDeque<String>>>,
 }
 
 static RUN: OnceLock<Run> = OnceLock::new();
 
-/// Ends the process because a rule is broken.
+/// Reports a violated invariant, and exits.
 pub fn fail(rule: &str, what: fmt::Arguments<'_>) -> ! {
     if let Some(run) = RUN.get() {
         let age = run.world.age();
-        // The thread that hangs may hold the lock.
+        // A hung thread may hold the lock.
         if let Some(lines) = run.lines.try_lock_for(Duration::from_secs(1)) {
             for (operator, lines) in &*lines {
                 println!("last lines of operator {operator}:");
@@ -54,17 +54,16 @@ pub fn fail(rule: &str, what: fmt::Arguments<'_>) -> ! {
     } else {
         println!("FAILED: {rule}\n  {what}");
     }
-    std::process::exit(BROKEN);
+    std::process::exit(EXIT_VIOLATION);
 }
 
-/// Ends the process because the run did not get into the situation that it is about. No rule is broken, but the run must not
-/// pass either.
+/// Exits because the run never reached the situation under test. No invariant is violated, but the run must not pass either.
 pub fn untested(what: &str) -> ! {
     println!("UNTESTED: this did not happen: {what}");
-    std::process::exit(UNTESTED);
+    std::process::exit(EXIT_UNTESTED);
 }
 
-/// Collects the log lines of this process. `name` says how to repeat the run.
+/// Collects the log lines of this process. `name` is the command that reproduces the run.
 pub fn start(name: String, world: &World, truth: &Truth, has_neighbour: bool, verbose: bool) {
     let run = Run { name, world: world.clone(), truth: truth.clone(), has_neighbour, verbose, lines: Mutex::default() };
     if RUN.set(run).is_err() {
@@ -153,7 +152,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Recorder {
                 let mut lines = run.lines.lock();
                 let kept = lines.entry(operator).or_default();
                 kept.push_back(line);
-                if kept.len() > KEPT {
+                if kept.len() > MAX_KEPT_LINES {
                     kept.pop_front();
                 }
             }

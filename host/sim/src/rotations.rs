@@ -1,4 +1,4 @@
-//! Compares the rotation modes: how long a task takes from its request to its mined answer, also when something goes wrong.
+//! Compares the rotation modes: how long a task takes from its request to its mined answer, with and without faults.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -12,16 +12,16 @@ use tokio::time::{Instant, sleep};
 
 use crate::cluster::{Cluster, Operator};
 use crate::report::fail;
-use crate::rounds::{ONE_WAY, task};
+use crate::rounds::{ONE_WAY_DELAY, task};
 use crate::storm::isolate;
 
 pub const MODES: [(&str, Mode); 2] = [("leadership", Mode::Leadership), ("assignment", Mode::Assignment)];
 
-/// Time between two tasks. It is no multiple of the time between two blocks.
-const PAUSE: Duration = Duration::from_millis(3_100);
-const LIMIT: Duration = Duration::from_secs(180);
+/// Time between two tasks. It is deliberately not a multiple of the block interval.
+const TASK_INTERVAL: Duration = Duration::from_millis(3_100);
+const STEP_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// Requests a task at an operator's node until it is taken. Returns the seconds until that node knows its answer is mined.
+/// Requests a task at an operator's node until it is accepted. Returns the seconds until that node sees the answer mined.
 async fn answered(at: &Operator, number: u32) -> f64 {
     let handle = at.avs();
     let start = Instant::now();
@@ -32,7 +32,7 @@ async fn answered(at: &Operator, number: u32) -> f64 {
     };
     let mut is_taken = false;
     while !is_answered() {
-        if start.elapsed() > LIMIT {
+        if start.elapsed() > STEP_TIMEOUT {
             fail("a cluster answers tasks", format_args!("task {number} has no answer"));
         }
         if !is_taken {
@@ -53,18 +53,18 @@ pub async fn measure(cluster: &Cluster) -> String {
     let mut number = || numbers.next().unwrap_or_default();
     // Each operator takes each role.
     for operator in cluster.operators.iter().flat_map(|operator| [operator; 5]) {
-        sleep(PAUSE).await;
+        sleep(TASK_INTERVAL).await;
         quiet.push(answered(operator, number()).await);
     }
 
     // The operators do not agree on one task.
-    cluster.fickle.store(true, Ordering::Relaxed);
+    cluster.nondeterministic.store(true, Ordering::Relaxed);
     drop(first.avs().request_task("no answer".to_owned(), task(number())).await);
-    sleep(PAUSE).await;
-    cluster.fickle.store(false, Ordering::Relaxed);
+    sleep(TASK_INTERVAL).await;
+    cluster.nondeterministic.store(false, Ordering::Relaxed);
     let behind = answered(first, number()).await;
 
-    // A machine loses its network just when the operators sign. It is each one in turn, and the leader first.
+    // A machine is partitioned just as the operators sign. Each one takes a turn, starting with the leader.
     for round in 0..3 * cluster.operators.len() {
         cluster.settled().await;
         let leader = cluster.operators.iter().position(|operator| operator.avs().leads()).unwrap_or_default();
@@ -72,7 +72,7 @@ pub async fn measure(cluster: &Cluster) -> String {
         let mut signatures = cluster.truth.signatures();
         let dying = async {
             drop(signatures.changed().await);
-            sleep(ONE_WAY / 2).await;
+            sleep(ONE_WAY_DELAY / 2).await;
             isolate(cluster, victim.number, 0, true);
         };
         let at = if victim.number == first.number { second } else { first };

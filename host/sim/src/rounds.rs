@@ -1,6 +1,6 @@
 //! Counts the network round trips that a task takes, from its request to the certificate and to the sent transaction.
 //!
-//! A message takes the same time between all machines, and nothing else takes any. So the counts are exact.
+//! All links have the same latency, and nothing else takes time, so the counts are exact.
 
 use std::time::Duration;
 
@@ -14,24 +14,24 @@ use crate::cluster::{Cluster, until};
 use crate::contract::{FEED, THRESHOLD, Task};
 use crate::report::fail;
 
-/// The way of a message.
-pub const ONE_WAY: Duration = Duration::from_millis(100);
+/// The latency of each link.
+pub const ONE_WAY_DELAY: Duration = Duration::from_millis(100);
 
 const RULE: &str = "a quiet cluster answers";
-const LIMIT: Duration = Duration::from_secs(120);
+const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 const TASKS: u32 = 5;
 
-/// What makes the last operator slow.
+/// Parses the argument of `--slow`, which applies to the last operator.
 pub fn slowness(what: &str) -> Slowness {
     match what {
-        "link" => Slowness { link: ONE_WAY, ..Slowness::default() },
+        "link" => Slowness { link: ONE_WAY_DELAY, ..Slowness::default() },
         "loss" => Slowness { loses_one_in: 10, ..Slowness::default() },
         "disk" => Slowness { disk: Duration::from_secs(1), ..Slowness::default() },
         _ => fail("a slowness exists", format_args!("{what}")),
     }
 }
 
-/// What the leader says of the members that are in trouble.
+/// Returns the problems that the leader's status reports for its members.
 async fn troubles(leader: &AvsHandle) -> String {
     // One message in ten is lost.
     for _ in 0..20 {
@@ -61,10 +61,10 @@ pub async fn count(cluster: &Cluster) -> String {
         let least = handles.map(|handle| handle.read(|state| state.voters.len())).min().unwrap_or_default();
         (least != nodes).then(|| format!("{least} of {nodes} vote"))
     };
-    until(RULE, LIMIT, voters).await;
+    until(RULE, STEP_TIMEOUT, voters).await;
     let leading = cluster.operators.iter().find_map(|operator| Some((operator, operator.handle()?)));
     let Some((_, handle)) = leading.filter(|(_, handle)| handle.leads()) else {
-        fail(RULE, format_args!("the founder does not lead"))
+        fail(RULE, format_args!("the bootstrap node does not lead"))
     };
     let mut certified = 0.0_f64;
     let mut sent = 0.0_f64;
@@ -83,7 +83,8 @@ pub async fn count(cluster: &Cluster) -> String {
         let is_sent = || cluster.operators.iter().any(|operator| operator.endpoint.sent_after(start).is_some());
         let sending = rounds(start, || (!is_sent()).then(|| "not sent".to_owned())).await;
         if index >= first {
-            (certified, sent) = (certified.max(certificate), sent.max(sending));
+            certified = certified.max(certificate);
+            sent = sent.max(sending);
         }
     }
     let troubles = troubles(&handle).await;
@@ -92,11 +93,11 @@ pub async fn count(cluster: &Cluster) -> String {
 
 /// Waits until `missing` returns nothing. Returns the time since `start` in round trips.
 async fn rounds(start: Instant, missing: impl Fn() -> Option<String>) -> f64 {
-    while let Some(obstacle) = missing() {
-        if start.elapsed() > LIMIT {
-            fail(RULE, format_args!("{obstacle}"));
+    while let Some(problem) = missing() {
+        if start.elapsed() > STEP_TIMEOUT {
+            fail(RULE, format_args!("{problem}"));
         }
         sleep(Duration::from_millis(1)).await;
     }
-    (start.elapsed().as_secs_f64() / (ONE_WAY * 2).as_secs_f64() * 10.0).round() / 10.0
+    (start.elapsed().as_secs_f64() / (ONE_WAY_DELAY * 2).as_secs_f64() * 10.0).round() / 10.0
 }

@@ -1,4 +1,4 @@
-//! Named situations in which a bug was found, and two that test the simulator itself.
+//! Named scenarios that reproduce past bugs, and two that test the simulator itself.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,16 +24,16 @@ use crate::{neighbour, observations, ports, settings, statements, votes};
 
 pub type Scenario = fn(Arc<Cluster>) -> BoxFuture<'static, ()>;
 
-const LIMIT: Duration = Duration::from_secs(60);
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Waits until `look` finds the situation that a scenario is about. Looks often, because it may be short.
-pub async fn found<T>(what: &str, look: impl Fn() -> Option<T>) -> T {
+/// Waits until `probe` detects the situation under test, or ends the run as untested. Polls often, because the situation may be brief.
+pub async fn wait_for<T>(what: &str, probe: impl Fn() -> Option<T>) -> T {
     let start = Instant::now();
     loop {
-        if let Some(found) = look() {
+        if let Some(found) = probe() {
             return found;
         }
-        if start.elapsed() > LIMIT {
+        if start.elapsed() > STEP_TIMEOUT {
             untested(what);
         }
         sleep(Duration::from_millis(1)).await;
@@ -62,11 +62,11 @@ pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("a-file-of-yesterday", |cluster| a_file_of_yesterday(cluster).boxed()),
     ("thresholds-step-by-step", |cluster| settings::step_by_step(cluster).boxed()),
     ("two-proposals", |cluster| settings::two_proposals(cluster).boxed()),
-    ("settings-of-a-liar", |cluster| settings::of_a_liar(cluster).boxed()),
+    ("settings-of-a-liar", |cluster| settings::of_byzantine_member(cluster).boxed()),
     ("upgrade-while-away", |cluster| settings::upgrade_while_away(cluster).boxed()),
     ("publisher-removed", |cluster| settings::publisher_removed(cluster).boxed()),
     ("false-cluster", |cluster| settings::false_cluster(cluster).boxed()),
-    ("observed-with-one-liar", |cluster| observations::one_liar(cluster).boxed()),
+    ("observed-with-one-liar", |cluster| observations::one_byzantine_observer(cluster).boxed()),
     ("observed-by-the-chosen", |cluster| observations::chosen(cluster).boxed()),
     ("observed-and-forged", |cluster| observations::forged(cluster).boxed()),
     ("observed-and-dropped", |cluster| observations::dropped(cluster).boxed()),
@@ -104,30 +104,30 @@ async fn fail_half_changed(cluster: &Cluster, newcomer: &Operator) -> u64 {
             leading.order(Order::Crash);
             return leading.number;
         }
-        if start.elapsed() > LIMIT {
+        if start.elapsed() > STEP_TIMEOUT {
             fail("a newcomer becomes a voter", format_args!("operator {} does not", newcomer.number));
         }
     }
 }
 
-/// A leader fails in the middle of a change of voters, again and again.
+/// A leader fails in the middle of a membership change, repeatedly.
 async fn voters_half_changed(cluster: Arc<Cluster>) {
     let Some(newcomer) = cluster.operators.last() else { return };
     for _ in 0..5 {
         fail_half_changed(&cluster, newcomer).await;
-        until("everybody recovers", LIMIT, || cluster.obstacle()).await;
+        until("everybody recovers", STEP_TIMEOUT, || cluster.problem()).await;
     }
     recover(&cluster).await;
 }
 
-/// A leader fails in the middle of a change of voters, and the next one wants to leave.
+/// A leader fails in the middle of a membership change, and the next one wants to leave.
 async fn half_changed_and_leaving(cluster: Arc<Cluster>) {
     let Some(newcomer) = cluster.operators.last() else { return };
     for _ in 0..5 {
         let failed = fail_half_changed(&cluster, newcomer).await;
         let others = cluster.operators.iter().filter(|operator| ![failed, newcomer.number].contains(&operator.number));
         others.for_each(|other| other.order(Order::Leave));
-        until("everybody recovers", LIMIT, || cluster.obstacle()).await;
+        until("everybody recovers", STEP_TIMEOUT, || cluster.problem()).await;
     }
     recover(&cluster).await;
 }
@@ -136,13 +136,13 @@ fn set_endpoints(cluster: &Cluster, health: Health) {
     cluster.operators.iter().for_each(|operator| operator.endpoint.set(health));
 }
 
-/// Asks for a task while all endpoints are in the same state.
+/// Requests a task while all endpoints are in the same state.
 async fn request_during(cluster: &Arc<Cluster>, health: Health) {
     set_endpoints(cluster, health);
     request(Arc::clone(cluster), 1, "request".to_owned(), Acknowledged::default()).await;
 }
 
-/// Operators take nonces that are one too high, because their endpoints have not noticed a reorganisation.
+/// Operators use nonces that are one too high, because their endpoints have missed a reorg.
 async fn nonce_left_open(cluster: Arc<Cluster>) {
     request_during(&cluster, Health::Ahead).await;
     let mut gaps = 0;
@@ -152,16 +152,16 @@ async fn nonce_left_open(cluster: Arc<Cluster>) {
     if gaps == 0 {
         untested("a transaction waits for an earlier nonce");
     }
-    set_endpoints(&cluster, Health::Good);
+    set_endpoints(&cluster, Health::Healthy);
     recover(&cluster).await;
 }
 
 /// The endpoints know the newest blocks, but not yet the events in them.
 async fn event_left_out(cluster: Arc<Cluster>) {
-    request_during(&cluster, Health::Forgetful).await;
+    request_during(&cluster, Health::OmitsEvents).await;
     let missed = |operator: &Operator| operator.endpoint.left_out().iter().find_map(contract::created);
-    found("the leader misses the event of a task", || cluster.operators.iter().find_map(missed)).await;
-    set_endpoints(&cluster, Health::Good);
+    wait_for("the leader misses the event of a task", || cluster.operators.iter().find_map(missed)).await;
+    set_endpoints(&cluster, Health::Healthy);
     check_events(&cluster).await;
     recover(&cluster).await;
 }
@@ -176,10 +176,10 @@ fn open_task(cluster: &Cluster) -> Option<(u64, TaskIndex)> {
     })
 }
 
-/// Somebody copies the operators' answer to the contract, and is faster.
+/// A third party copies the operators' answer and front-runs them.
 async fn answer_copied(cluster: Arc<Cluster>) {
-    request_during(&cluster, Health::Good).await;
-    found("a task is open", || open_task(&cluster)).await;
+    request_during(&cluster, Health::Healthy).await;
+    wait_for("a task is open", || open_task(&cluster)).await;
     set_endpoints(&cluster, Health::Copied);
     recover(&cluster).await;
     check_events(&cluster).await;
@@ -202,23 +202,23 @@ pub fn rotate(handle: AvsHandle) {
     tokio::spawn(async move { drop(handle.propose(&Command::Rotate).await) });
 }
 
-/// Mends the link between two operators.
-pub fn mend(cluster: &Cluster, one: u64, other: u64) {
+/// Restores the link between two operators.
+pub fn heal(cluster: &Cluster, one: u64, other: u64) {
     cluster.world.cut(one, other, false);
     cluster.world.cut(other, one, false);
 }
 
-/// The leader is cut off, and logs an entry that nobody else gets. The others choose another leader. Then the former one
-/// reaches a follower again, but not the new leader: only the follower can tell it.
+/// The leader is partitioned off, and appends an entry that is never replicated. The others elect a new leader. Then the former leader
+/// reaches a follower again, but not the new leader, so only the follower can tell it.
 async fn former_leader(cluster: Arc<Cluster>) {
-    let former = found("an operator leads", || elected(&cluster, None)).await;
+    let former = wait_for("an operator leads", || elected(&cluster, None)).await;
     let Some(handle) = former.handle() else { return };
     let health = || handle.group().health();
     isolate(&cluster, former.number, 0, true);
     let before = health().last_log;
     rotate(handle.clone());
-    let own = found("the leader logs an entry", || health().last_log.filter(|last| Some(*last) > before)).await;
-    let next = found("the others commit another entry in its place", || {
+    let own = wait_for("the leader logs an entry", || health().last_log.filter(|last| Some(*last) > before)).await;
+    let next = wait_for("the others commit another entry in its place", || {
         let next = elected(&cluster, Some(former.number))?;
         (cluster.truth.last_applied() >= own).then_some(next)
     });
@@ -229,9 +229,9 @@ async fn former_leader(cluster: Arc<Cluster>) {
     let is_follower = |operator: &&Operator| ![former.number, next.number].contains(&operator.number);
     let Some(follower) = cluster.operators.iter().find(is_follower) else { return };
     let applied = || follower.handle()?.read(|state| state.applied >= own).then_some(());
-    found("a follower knows that the other entry is committed", applied).await;
-    mend(&cluster, former.number, follower.number);
-    // The follower's answer tells it. It would give up by itself after ten seconds or more.
+    wait_for("a follower knows that the other entry is committed", applied).await;
+    heal(&cluster, former.number, follower.number);
+    // It must learn this from the follower's reply. On its own, it would step down only after ten seconds or more.
     until("a former leader learns that another one was elected", Duration::from_secs(3), || {
         (health().role == Role::Leader).then(|| format!("operator {}: {:?}", former.number, health()))
     })
@@ -240,13 +240,13 @@ async fn former_leader(cluster: Arc<Cluster>) {
     recover(&cluster).await;
 }
 
-/// The aggregator of a task is cut off until another one has finished the task.
+/// The aggregator of a task is partitioned off until another one has finished the task.
 async fn aggregator_cut_off(cluster: Arc<Cluster>) {
     cluster.calm.store(true, Ordering::Relaxed);
-    request_during(&cluster, Health::Good).await;
-    let (aggregator, task) = found("a task is open", || open_task(&cluster)).await;
+    request_during(&cluster, Health::Healthy).await;
+    let (aggregator, task) = wait_for("a task is open", || open_task(&cluster)).await;
     isolate(&cluster, aggregator, 0, true);
-    let outcome = found("the task ends", || {
+    let outcome = wait_for("the task ends", || {
         let others = cluster.operators.iter().filter(|operator| operator.number != aggregator);
         others.filter_map(Operator::handle).find_map(|handle| {
             handle.read(|state| match &state.tasks.get(&task)?.phase {
@@ -263,11 +263,11 @@ async fn aggregator_cut_off(cluster: Arc<Cluster>) {
     recover(&cluster).await;
 }
 
-/// The aggregator certifies an answer again, with the signatures of other operators.
+/// The aggregator certifies a result again, with the signatures of other operators.
 async fn certified_twice(cluster: Arc<Cluster>) {
     cluster.calm.store(true, Ordering::Relaxed);
-    request_during(&cluster, Health::Good).await;
-    let (handle, task, set) = found("a task has a certificate and has not ended", || {
+    request_during(&cluster, Health::Healthy).await;
+    let (handle, task, set) = wait_for("a task has a certificate and has not ended", || {
         cluster.operators.iter().filter_map(Operator::handle).find_map(|handle| {
             let node = handle.identity().node;
             let (task, set) = handle.read(|state| {
@@ -298,22 +298,22 @@ async fn certified_twice(cluster: Arc<Cluster>) {
     recover(&cluster).await;
 }
 
-/// The power of all operators fails as soon as one has signed. Then the logic gives another answer.
+/// The power of all operators fails as soon as one has signed. Then the logic returns a different result.
 async fn power_fails_after_signing(cluster: Arc<Cluster>) {
     for number in 0..3 {
-        cluster.fickle.store(true, Ordering::Relaxed);
+        cluster.nondeterministic.store(true, Ordering::Relaxed);
         let mut signatures = cluster.truth.signatures();
         tokio::spawn(request(Arc::clone(&cluster), 1, format!("request-{number}"), Acknowledged::default()));
-        if timeout(LIMIT, signatures.changed()).await.is_err() {
+        if timeout(STEP_TIMEOUT, signatures.changed()).await.is_err() {
             untested("an operator signs");
         }
         cluster.operators.iter().for_each(|operator| operator.order(Order::Crash));
-        cluster.fickle.store(false, Ordering::Relaxed);
+        cluster.nondeterministic.store(false, Ordering::Relaxed);
         recover(&cluster).await;
     }
 }
 
-/// All disks are full for a moment, while a task is created and answered. Another moment for each task.
+/// All disks are full for a moment, while a task is created and answered. The moment differs for each task.
 async fn disks_full_for_a_moment(cluster: Arc<Cluster>) {
     let set = |fault| cluster.operators.iter().for_each(|operator| operator.disk().set_fault(fault));
     for after in 0..30 {
@@ -329,11 +329,11 @@ async fn disks_full_for_a_moment(cluster: Arc<Cluster>) {
     finish_one(&cluster).await;
 }
 
-/// The others do not answer the leader any more: it reaches them, or they reach it, or neither.
+/// The leader gets no more replies: its links are cut in one direction, in the other, or in both.
 async fn leader_alone(cluster: Arc<Cluster>) {
     for ways in 0..3 {
-        found("everybody votes", || cluster.can_lose_one().then_some(())).await;
-        let leading = found("an operator leads", || elected(&cluster, None)).await;
+        wait_for("everybody votes", || cluster.can_lose_one().then_some(())).await;
+        let leading = wait_for("an operator leads", || elected(&cluster, None)).await;
         let Some(handle) = leading.handle() else { return };
         isolate(&cluster, leading.number, ways, true);
         until("a leader that nobody follows is not ready", Duration::from_secs(8), || {
@@ -350,7 +350,7 @@ async fn leader_alone(cluster: Arc<Cluster>) {
     }
 }
 
-/// Again and again, some links of one operator break for long, and leadership moves at each task.
+/// Repeatedly, some links of one operator stay down for a long time, and leadership moves after each task.
 async fn links_broken_for_long(cluster: Arc<Cluster>) {
     cluster.calm.store(true, Ordering::Relaxed);
     for seed in 0..6 {
@@ -362,7 +362,8 @@ async fn links_broken_for_long(cluster: Arc<Cluster>) {
     finish_one(&cluster).await;
 }
 
-/// One operator's disk is full, and the log grows by several snapshots meanwhile. Then there is room again, and nobody else helps.
+/// One operator's disk is full, and the log grows by several snapshots meanwhile. Then space is freed, and the node must recover without
+/// help.
 async fn disk_full_for_long(cluster: Arc<Cluster>) {
     cluster.calm.store(true, Ordering::Relaxed);
     let Some(victim) = cluster.operators.last() else { return };
@@ -381,8 +382,8 @@ async fn disk_full_for_long(cluster: Arc<Cluster>) {
     finish_one(&cluster).await;
 }
 
-/// For a second in each minute, no write of one operator reaches the disk. The system shows the writes all the same. A little later
-/// the power fails.
+/// For a second in each minute, no write of one operator reaches the disk. Reads still return the unwritten data. Shortly afterwards, the
+/// power fails.
 async fn disk_fails_each_minute(cluster: Arc<Cluster>) {
     cluster.calm.store(true, Ordering::Relaxed);
     let Some(victim) = cluster.operators.last() else { return };
@@ -394,7 +395,7 @@ async fn disk_fails_each_minute(cluster: Arc<Cluster>) {
             victim.disk().set_fault(None);
         };
         join(ask(1), failing).await;
-        found("the node runs again", || victim.handle().is_some().then_some(())).await;
+        wait_for("the node runs again", || victim.handle().is_some().then_some(())).await;
         ask(2).await;
         victim.order(Order::Crash);
         sleep(Duration::from_secs(50)).await;
@@ -403,8 +404,8 @@ async fn disk_fails_each_minute(cluster: Arc<Cluster>) {
     finish_one(&cluster).await;
 }
 
-/// One operator's disk keeps the journals, but not the databases' pages. When the node finds out, the disk is repaired, and a little
-/// later the power fails.
+/// One operator's disk persists the journals, but not the database pages. Once the node notices, the disk is repaired. Shortly afterwards,
+/// the power fails.
 async fn databases_not_written(cluster: Arc<Cluster>) {
     cluster.calm.store(true, Ordering::Relaxed);
     let Some(victim) = cluster.operators.last() else { return };
@@ -425,19 +426,19 @@ async fn databases_not_written(cluster: Arc<Cluster>) {
             }
         }
         victim.disk().set_fault(None);
-        found("the node runs again", || victim.handle().is_some().then_some(())).await;
+        wait_for("the node runs again", || victim.handle().is_some().then_some(())).await;
         ask(100).await;
         victim.order(Order::Crash);
-        found("the power fails", || victim.handle().is_none().then_some(())).await;
+        wait_for("the power fails", || victim.handle().is_none().then_some(())).await;
         recover(&cluster).await;
     }
     finish_one(&cluster).await;
 }
 
-/// The leader's clock is minutes behind or ahead, while a timer makes tasks.
+/// The leader's clock is minutes behind or ahead, while a timer creates tasks.
 async fn clocks_minutes_off(cluster: Arc<Cluster>) {
     for minutes in [-5, 5, -1, 1] {
-        let number = found("somebody leads", || leader(&cluster)).await;
+        let number = wait_for("somebody leads", || leader(&cluster)).await;
         let Some(victim) = cluster.operators.iter().find(|operator| operator.number == number) else { return };
         victim.set_clock(minutes * 60_000);
         sleep(Duration::from_secs(25)).await;
@@ -448,7 +449,7 @@ async fn clocks_minutes_off(cluster: Arc<Cluster>) {
     finish_one(&cluster).await;
 }
 
-/// Of one operator's files, each is once restored from a backup, while the others are new.
+/// Each of one operator's files is restored from a backup in turn, while its other files stay current.
 async fn a_file_of_yesterday(cluster: Arc<Cluster>) {
     let Some(operator) = cluster.operators.last() else { return };
     let work = async |number: usize| {
@@ -459,7 +460,7 @@ async fn a_file_of_yesterday(cluster: Arc<Cluster>) {
     };
     let obey = async |order| {
         operator.order(order);
-        found("the node stops", || operator.handle().is_none().then_some(())).await;
+        wait_for("the node stops", || operator.handle().is_none().then_some(())).await;
         recover(&cluster).await;
     };
     work(0).await;

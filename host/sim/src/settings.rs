@@ -1,4 +1,4 @@
-//! Operators propose and approve other settings, and liars try to get theirs. `truth` checks each change.
+//! Operators propose and approve new settings, and Byzantine members try to force their own. `truth` checks each change.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,9 +14,9 @@ use crate::cluster::{Cluster, EVERYTHING, Operator, Order, until};
 use crate::contract::THRESHOLD;
 use crate::report::{fail, untested};
 use crate::storm::{finish_one, isolate, publish, recover};
-use crate::truth::SETTINGS_PAUSE;
+use crate::truth::SETTINGS_DELAY;
 
-const LIMIT: Duration = Duration::from_secs(90);
+const STEP_TIMEOUT: Duration = Duration::from_secs(90);
 
 fn next(handle: &AvsHandle, change: impl FnOnce(&mut Settings)) -> Option<Proposal> {
     let (revision, mut settings) = handle.read(|state| Some((state.settings_revision + 1, state.settings.clone()?)))?;
@@ -44,7 +44,7 @@ pub async fn vote(cluster: &Cluster, by: &Operator, dice: &Dice) {
         0 => settings.ledger_version += 1,
         1 => settings.window_ms = dice.below(200),
         2 => (settings.quorums.thresholds, settings.allow_minority_thresholds) = (vec![30], true),
-        // The contract takes these, and two of three operators reach them.
+        // The contract accepts these, and two of three operators reach them.
         _ => settings.quorums.thresholds = vec![(THRESHOLD + dice.below(7) as u8).min(66)],
     };
     let digest = agree(cluster, &operators, change).await;
@@ -52,8 +52,8 @@ pub async fn vote(cluster: &Cluster, by: &Operator, dice: &Dice) {
 }
 
 /// A member wants to become the publisher: it hides that in an upgrade, or forges the voters' signatures.
-pub async fn lie(cluster: &Cluster, liar: &Operator, dice: &Dice) {
-    let Some(handle) = liar.handle() else { return };
+pub async fn forge(cluster: &Cluster, byzantine: &Operator, dice: &Dice) {
+    let Some(handle) = byzantine.handle() else { return };
     let change = |settings: &mut Settings| {
         settings.publishers.push(Address::repeat_byte(0x66));
         settings.ledger_version += u32::from(dice.once_in(2));
@@ -61,12 +61,12 @@ pub async fn lie(cluster: &Cluster, liar: &Operator, dice: &Dice) {
     let Some(proposal) = next(&handle, change) else { return };
     let approves = Some(proposal.clone());
     let signature = Some(NodeSignature::default());
-    let stance = SettingsApproval { release: "9\n".repeat(100), ledger: 0..=9, approves, signature };
-    let body = serde_json::to_vec(&stance).unwrap_or_default();
+    let approval = SettingsApproval { release: "9\n".repeat(100), ledger: 0..=9, approves, signature };
+    let body = serde_json::to_vec(&approval).unwrap_or_default();
     let nodes: Vec<_> = cluster.operators.iter().filter_map(|other| Some(other.handle()?.identity().node)).collect();
     for node in nodes.iter().filter(|node| **node != handle.identity().node) {
         let answer = handle.group().ask(*node, "stance", body.clone().into(), Duration::from_secs(1)).await;
-        tracing::debug!("a false stance: {answer:?}");
+        tracing::debug!("a forged settings approval: {answer:?}");
     }
     let approvals = nodes.into_iter().map(|node| (node, NodeSignature::default())).collect();
     let Proposal { revision, settings, .. } = proposal;
@@ -80,19 +80,19 @@ async fn until_revision(operators: &[&Operator], revision: u64) {
     };
     let behind = || operators.iter().find(|operator| !has(operator));
     let missing = || behind().map(|operator| format!("operator {} lacks revision {revision}", operator.number));
-    until("approved settings become active", LIMIT, missing).await;
+    until("approved settings become active", STEP_TIMEOUT, missing).await;
 }
 
-/// Checks that the settings stay for longer than any pause.
+/// Checks that the settings stay unchanged for longer than the delay between two changes.
 async fn stays(at: &Operator, revision: u64, rule: &str) {
-    sleep(SETTINGS_PAUSE * 2).await;
+    sleep(SETTINGS_DELAY * 2).await;
     let found = at.avs().read(|state| state.settings_revision);
     if found != revision {
         fail(rule, format_args!("the revision is {found}, not {revision}"));
     }
 }
 
-/// Most operators lower the threshold as fast and as far as their nodes let them, and restart them to save time.
+/// Most operators lower the threshold as fast and as far as their nodes let them, and restart them in an attempt to skip the delay.
 pub async fn step_by_step(cluster: Arc<Cluster>) {
     let all @ [one, two, _] = cluster.settled().await;
     let mut taken = Vec::new();
@@ -111,7 +111,7 @@ pub async fn step_by_step(cluster: Arc<Cluster>) {
     }
 }
 
-/// Two operators propose different things. The third one decides, and the approval of the other proposal ends with that.
+/// Two operators propose different things. The third one decides, and the approval of the other proposal then lapses.
 pub async fn two_proposals(cluster: Arc<Cluster>) {
     let all @ [one, two, three] = cluster.settled().await;
     let first = agree(&cluster, &[one], |settings| settings.window_ms = 1).await.unwrap_or_default();
@@ -130,25 +130,27 @@ pub async fn two_proposals(cluster: Arc<Cluster>) {
     finish_one(&cluster).await;
 }
 
-pub async fn of_a_liar(cluster: Arc<Cluster>) {
-    let ([one, two, liar], dice) = (cluster.settled().await, Dice::new(1));
+pub async fn of_byzantine_member(cluster: Arc<Cluster>) {
+    let [one, two, byzantine] = cluster.settled().await;
+    let dice = Dice::new(1);
     for _ in 0..8 {
-        lie(&cluster, liar, &dice).await;
+        forge(&cluster, byzantine, &dice).await;
         sleep(Duration::from_secs(2)).await;
     }
-    // The others ask the liar's node again before they approve, so it must stand by the proposal.
-    agree(&cluster, &[liar], |settings| (settings.ledger_version, settings.window_ms) = (3, 77)).await;
+    // The others query the Byzantine node again before they approve, so it must confirm the proposal.
+    agree(&cluster, &[byzantine], |settings| (settings.ledger_version, settings.window_ms) = (3, 77)).await;
     stays(one, 0, "settings change only as operators want").await;
-    // Operators that have withdrawn do not get even a true upgrade.
+    // Operators that have withdrawn do not even approve a genuine upgrade.
     if one.avs().withdraw_settings().await.and(two.avs().withdraw_settings().await).is_ok()
         && cluster.operators.len() == 3
     {
-        agree(&cluster, &[liar], |settings| settings.ledger_version += 1).await;
+        agree(&cluster, &[byzantine], |settings| settings.ledger_version += 1).await;
         stays(one, 0, "settings change only as operators want").await;
     }
 }
 
-/// Without a third of the stake, an upgrade needs the operators. The member that was away comes back when the log has long lost the entry.
+/// While a third of the stake is offline, an upgrade needs the operators' approval. The offline member returns long after the entry was
+/// purged from the log.
 pub async fn upgrade_while_away(cluster: Arc<Cluster>) {
     let all @ [one, two, away] = cluster.settled().await;
     isolate(&cluster, away.number, 0, true);
@@ -159,14 +161,14 @@ pub async fn upgrade_while_away(cluster: Arc<Cluster>) {
     let entry = Some(cluster.truth.last_applied());
     cluster.calm.store(false, std::sync::atomic::Ordering::Relaxed);
     let has_entry = || [one, two].iter().any(|up| up.avs().group().health().purged < entry).then(String::new);
-    until("old entries leave the log", LIMIT * 20, has_entry).await;
+    until("old entries leave the log", STEP_TIMEOUT * 20, has_entry).await;
     isolate(&cluster, away.number, 0, false);
     until_revision(&all, 1).await;
     recover(&cluster).await;
     finish_one(&cluster).await;
 }
 
-/// A thief has proposed a version with the publisher's key. The operators remove the key before enough of them have loaded it.
+/// An attacker has proposed a version with the publisher's stolen key. The operators remove the key before enough of them have loaded it.
 pub async fn publisher_removed(cluster: Arc<Cluster>) {
     let all @ [one, two, late] = cluster.settled().await;
     isolate(&cluster, late.number, 0, true);
@@ -186,7 +188,7 @@ pub async fn publisher_removed(cluster: Arc<Cluster>) {
     }
 }
 
-/// An operator has lost its disk. All members that it asks are in another cluster than the one that it names.
+/// An operator has lost its disk. All members that it contacts belong to a different cluster from the one in its configuration.
 pub async fn false_cluster(cluster: Arc<Cluster>) {
     let [one, _, lured] = cluster.settled().await;
     let node = lured.avs().identity().node;

@@ -1,4 +1,4 @@
-//! An operator joins with a statement. The cluster's answer gets lost, and later the node's disk.
+//! An operator joins with a join authorization. The cluster's reply is lost, and later so is the node's disk.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use crate::cluster::{ALL_BUT_KEY, Cluster, Order};
 use crate::report::{fail, untested};
-use crate::scenarios::found;
+use crate::scenarios::wait_for;
 use crate::storm::{finish_one, isolate};
 
 pub async fn answer_and_disk_lost(cluster: Arc<Cluster>) {
@@ -22,7 +22,7 @@ pub async fn answer_and_disk_lost(cluster: Arc<Cluster>) {
             .iter()
             .find_map(|at| at.handle()?.read(|state| Some(state.member_of(account)?.0)).filter(|node| *node != former))
     };
-    let node = found("the operator joins again", logged).await;
+    let node = wait_for("the operator joins again", logged).await;
     isolate(&cluster, newcomer.number, 0, true);
     cluster.operators.iter().for_each(|other| cluster.world.break_connections(newcomer.number, other.number));
     sleep(Duration::from_secs(5)).await;
@@ -34,7 +34,7 @@ pub async fn answer_and_disk_lost(cluster: Arc<Cluster>) {
     if newcomer.avs().identity().node != node {
         fail("a lost answer costs no second signature", format_args!("node {node} was replaced"));
     }
-    // The node asks with the same statement and key again. `truth` fails if it gets the same id.
+    // The node asks again with the same join authorization and key. `truth` fails if it gets the same id.
     newcomer.end(Order::Lose(ALL_BUT_KEY)).await;
     cluster.settled().await;
     finish_one(&cluster).await;

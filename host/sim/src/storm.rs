@@ -1,4 +1,4 @@
-//! Faults and work from a seed, and what must hold afterwards.
+//! Random faults and load from a seed, and the invariants that must hold afterwards.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,27 +26,27 @@ use crate::report::fail;
 use crate::settings;
 
 /// How long everything may take to recover once the faults have stopped. A task expires after 30 seconds.
-pub const RECOVERY: Duration = Duration::from_secs(150);
+pub const RECOVERY_TIMEOUT: Duration = Duration::from_secs(150);
 /// A healthy cluster finishes a task in this time.
-const TASK: Duration = Duration::from_secs(60);
-/// Most bytes on one operator's disk.
-const MOST_DISK: u64 = 64 << 20;
+const TASK_TIMEOUT: Duration = Duration::from_secs(60);
+/// The limit for each operator's disk.
+const MAX_DISK_BYTES: u64 = 64 << 20;
 
-/// Most memory of the whole simulation, in KiB.
-const MOST_MEMORY: u64 = 512 << 10;
+/// The limit for the whole simulation.
+const MAX_MEMORY_KIB: u64 = 512 << 10;
 
 /// Requests that the cluster has acknowledged.
 pub type Acknowledged = Arc<Mutex<BTreeMap<String, Triggered>>>;
 
-pub fn seconds(dice: &Dice, most: u64) -> Duration {
-    dice.between(Duration::from_millis(100), Duration::from_secs(most))
+pub fn seconds(dice: &Dice, max: u64) -> Duration {
+    dice.between(Duration::from_millis(100), Duration::from_secs(max))
 }
 
 pub fn any<'a>(cluster: &'a Cluster, dice: &Dice) -> Option<&'a Operator> {
     cluster.operators.get(usize::try_from(dice.below(cluster.operators.len() as u64)).ok()?)
 }
 
-/// Cuts or mends all links between an operator and the others. `ways`: 0 both directions, 1 only from it, 2 only to it.
+/// Cuts or restores all links between an operator and the others. `ways`: 0 both directions, 1 only from it, 2 only to it.
 pub fn isolate(cluster: &Cluster, victim: u64, ways: u64, cut: bool) {
     for other in cluster.operators.iter().map(|other| other.number).filter(|other| *other != victim) {
         if ways != 2 {
@@ -75,7 +75,7 @@ pub fn leader(cluster: &Cluster) -> Option<u64> {
     cluster.operators.iter().find(leads).map(|operator| operator.number)
 }
 
-/// Makes one fault, waits, and repairs it.
+/// Injects one fault, waits, and repairs it.
 async fn fault(cluster: &Cluster, dice: &Dice) {
     let Some(victim) = any(cluster, dice) else { return };
     let world = &cluster.world;
@@ -93,7 +93,7 @@ async fn fault(cluster: &Cluster, dice: &Dice) {
             sleep(hold).await;
         }
         8 | 9 => {
-            // The leader most of all: its former followers choose another one.
+            // Prefer the leader, so that its followers hold an election.
             let number = if dice.once_in(2) { leader(cluster).unwrap_or(number) } else { number };
             let ways = dice.below(3);
             isolate(cluster, number, ways, true);
@@ -112,7 +112,7 @@ async fn fault(cluster: &Cluster, dice: &Dice) {
             world.pause(number, false);
         }
         12 => {
-            // Fewer than half of the clocks are wrong. Otherwise no node could find out that its own is.
+            // Fewer than half of the clocks are wrong. Otherwise no node could detect that its own is.
             let wrong = cluster.operators.iter().filter(|operator| operator.has_wrong_clock()).count();
             let hour = i64::try_from(dice.below(7_200_000)).unwrap_or(0) - 3_600_000;
             victim.set_clock(if (wrong + 1) * 2 < cluster.operators.len() { hour } else { 0 });
@@ -140,26 +140,26 @@ async fn fault(cluster: &Cluster, dice: &Dice) {
                 1 => Health::Behind(blocks),
                 2 => Health::Wrong(blocks),
                 3 => Health::NoGas,
-                4 => Health::Forgetful,
+                4 => Health::OmitsEvents,
                 5 => Health::Copied,
                 6 => Health::ReadOnly,
                 7 => Health::Stateless,
-                8 => Health::Deaf,
+                8 => Health::RefusesLogs,
                 _ => Health::Ahead,
             };
             world.note((number, health));
             victim.endpoint.set(health);
             sleep(hold * 2).await;
-            victim.endpoint.set(Health::Good);
+            victim.endpoint.set(Health::Healthy);
         }
         17 => {
             if let Err(error) = cluster.chain.reorganise(1 + dice.below(3)).await {
                 tracing::info!("no reorganisation: {error}");
             }
         }
-        18..21 => lie(cluster, victim, dice).await,
+        18..21 => propose_invalid(cluster, victim, dice).await,
         21 if cluster.can_lose_one() => {
-            // A change of voters may have one more step.
+            // The second step of a membership change may still be pending.
             sleep(Duration::from_secs(2)).await;
             victim.order(Order::Lose([LOG, ALL_BUT_KEY].get(dice.below(3) as usize).unwrap_or(&EVERYTHING)));
         }
@@ -171,18 +171,20 @@ async fn fault(cluster: &Cluster, dice: &Dice) {
             world.cut(number, other.number, false);
         }
         24..27 => settings::vote(cluster, victim, dice).await,
-        27 | 28 => settings::lie(cluster, victim, dice).await,
+        27 | 28 => settings::forge(cluster, victim, dice).await,
         _ => publish(cluster, victim, u8::try_from(dice.below(4)).unwrap_or(0)).await,
     }
 }
 
-/// An operator signs something that is not true, or that it may not say.
-async fn lie(cluster: &Cluster, liar: &Operator, dice: &Dice) {
-    let (Some(handle), Some(other)) = (liar.handle(), any(cluster, dice).and_then(Operator::handle)) else { return };
+/// A Byzantine operator proposes a command that is false, or that it is not authorized to propose.
+async fn propose_invalid(cluster: &Cluster, byzantine: &Operator, dice: &Dice) {
+    let (Some(handle), Some(other)) = (byzantine.handle(), any(cluster, dice).and_then(Operator::handle)) else {
+        return;
+    };
     let node = other.identity().node;
     let digest = B256::repeat_byte(0x11);
     if node == handle.identity().node {
-        // It may remove itself.
+        // A member is allowed to remove itself.
         return;
     }
     let command = match dice.below(6) {
@@ -198,11 +200,11 @@ async fn lie(cluster: &Cluster, liar: &Operator, dice: &Dice) {
             let id = TriggerId::Request { key: format!("lie-{}", dice.below(1_000)) };
             let trigger = Trigger::Request(Bytes::from_static(b"a lie"));
             let cause = Cause { id, trigger, block: cluster.chain.heads().borrow().block };
-            let sender = liar.keys.wallet.address();
+            let sender = byzantine.keys.wallet.address();
             Command::PlanTask(Box::new(PlanTask { cause, sender, nonce: 0, tx: digest }))
         }
     };
-    cluster.world.note((liar.number, format!("{command:?}")));
+    cluster.world.note((byzantine.number, format!("{command:?}")));
     let answer = handle.propose(&command).await;
     tracing::info!("{command:?}: {answer:?}");
 }
@@ -220,7 +222,7 @@ pub async fn publish(cluster: &Cluster, at: &Operator, number: u8) {
     }
 }
 
-/// Asks an operator for a task, as its team would.
+/// Requests a task at an operator's node, as the AVS team would.
 pub async fn request(cluster: Arc<Cluster>, at: u64, key: String, acknowledged: Acknowledged) {
     let operator = cluster.operators.iter().find(|operator| operator.number == at);
     let Some(handle) = operator.and_then(Operator::handle) else { return };
@@ -231,7 +233,7 @@ pub async fn request(cluster: Arc<Cluster>, at: u64, key: String, acknowledged: 
     }
 }
 
-/// Requests tasks until it is dropped.
+/// Requests tasks until the future is dropped.
 pub async fn work(cluster: Arc<Cluster>, dice: Dice, acknowledged: Acknowledged) {
     let mut requests = JoinSet::new();
     for number in 0.. {
@@ -251,7 +253,7 @@ pub async fn work(cluster: Arc<Cluster>, dice: Dice, acknowledged: Acknowledged)
     }
 }
 
-/// Describes what the cluster still has to do. None: nothing.
+/// Describes what the cluster still has to do. Returns `None` if it is idle.
 pub fn open_tasks(state: &State) -> Option<String> {
     let transaction = |sender: Address, nonce: u64| format!("transaction {nonce} of {sender}");
     let tasks = state.live_tasks().map(|task| {
@@ -273,7 +275,7 @@ fn unfinished(cluster: &Cluster) -> Option<String> {
     cluster.operators.iter().filter_map(Operator::handle).find_map(|handle| handle.read(open_tasks))
 }
 
-/// Makes faults while the operators work, then checks that the cluster recovers. Returns the number of tasks.
+/// Injects faults while the operators work, then checks that the cluster recovers. Returns the number of tasks.
 pub async fn run(cluster: &Arc<Cluster>, dice: &Dice) -> usize {
     let acknowledged = Acknowledged::default();
     let working = tokio::spawn(work(Arc::clone(cluster), dice.clone(), Arc::clone(&acknowledged)));
@@ -294,7 +296,7 @@ pub async fn run(cluster: &Arc<Cluster>, dice: &Dice) -> usize {
     check_end(cluster, &acknowledged).await
 }
 
-/// Asks one operator after the other for a task until one takes the request, and waits until a task is answered.
+/// Requests a task at each operator in turn until one accepts, and waits until a task is answered.
 async fn finish_somewhere(cluster: &Arc<Cluster>, key: &str) {
     let newest_answered = || {
         let newest = |handle: AvsHandle| {
@@ -316,18 +318,21 @@ async fn finish_somewhere(cluster: &Arc<Cluster>, key: &str) {
             }
         }
     };
-    let answered = until("tasks are answered though one operator's links are broken", TASK, || {
+    let answered = until("tasks are answered though one operator's links are broken", TASK_TIMEOUT, || {
         (newest_answered() <= before).then(|| format!("{key}: {}", unfinished(cluster).unwrap_or_default()))
     });
     futures::future::join(asking, answered).await;
 }
 
-/// Links of one operator stay broken, some of them maybe in one direction only. Whoever leads, tasks are answered.
+/// Keeps one operator's links broken, possibly in one direction only. Tasks must be answered, whoever leads.
 pub async fn break_links_for_long(cluster: &Arc<Cluster>, dice: &Dice, tasks: u32) {
     let Some(victim) = any(cluster, dice).map(|victim| victim.number) else { return };
-    // Two voters can do nothing without each other.
-    until("three vote again", RECOVERY, || (!cluster.can_lose_one()).then(|| "fewer than three vote".to_owned())).await;
-    // A change of voters may have one more step.
+    // A cluster of two voters tolerates no failure.
+    until("three vote again", RECOVERY_TIMEOUT, || {
+        (!cluster.can_lose_one()).then(|| "fewer than three vote".to_owned())
+    })
+    .await;
+    // The second step of a membership change may still be pending.
     sleep(Duration::from_secs(2)).await;
     // All links break, in one direction or in both. Or an operator of three keeps one: then two of them are still enough for a task.
     let ways = dice.below(if cluster.operators.len() == 3 { 4 } else { 3 });
@@ -356,20 +361,20 @@ pub async fn recover(cluster: &Cluster) {
     cluster.calm.store(true, Ordering::Relaxed);
     cluster.world.note("calm");
     tracing::info!("the faults have stopped");
-    until("everybody recovers", RECOVERY, || cluster.obstacle()).await;
-    until("every task ends in time", RECOVERY, || unfinished(cluster)).await;
+    until("everybody recovers", RECOVERY_TIMEOUT, || cluster.problem()).await;
+    until("every task ends in time", RECOVERY_TIMEOUT, || unfinished(cluster)).await;
 }
 
-/// Waits until each task has ended, also those that are on chain only.
+/// Waits until each task has ended, including those that exist only on chain so far.
 async fn finish_all(cluster: &Cluster) {
-    until("every task ends in time", RECOVERY, || unfinished(cluster)).await;
+    until("every task ends in time", RECOVERY_TIMEOUT, || unfinished(cluster)).await;
     if cluster.submits {
         check_events(cluster).await;
-        until("every task ends in time", RECOVERY, || unfinished(cluster)).await;
+        until("every task ends in time", RECOVERY_TIMEOUT, || unfinished(cluster)).await;
     }
 }
 
-/// A healthy cluster answers a task.
+/// Checks that the recovered cluster answers a new task.
 pub async fn finish_one(cluster: &Arc<Cluster>) {
     // Many older tasks would delay the new one until it expires.
     finish_all(cluster).await;
@@ -382,9 +387,9 @@ pub async fn finish_one(cluster: &Arc<Cluster>) {
         }
         finish_all(cluster).await;
         let Some(handle) = cluster.operators.first().and_then(Operator::handle) else { break };
-        // Its links may have been broken until lately.
+        // Its links may have been broken until recently.
         let last = cluster.truth.last_applied();
-        until("every ledger follows the log", TASK, || {
+        until("every ledger follows the log", TASK_TIMEOUT, || {
             handle.read(|state| (state.applied < last).then(|| format!("{} of {last} entries", state.applied)))
         })
         .await;
@@ -403,12 +408,12 @@ pub async fn check_end(cluster: &Cluster, acknowledged: &Acknowledged) -> usize 
     let acknowledged = acknowledged.lock().clone();
     let last = cluster.truth.last_applied();
     let handles: Vec<_> = cluster.operators.iter().filter_map(Operator::handle).collect();
-    until("acknowledged commands stay", TASK, || {
+    until("acknowledged commands stay", TASK_TIMEOUT, || {
         let behind = handles.iter().find(|handle| handle.read(|state| state.applied < last))?;
         Some(format!("node {} has not applied entry {last}", behind.identity().node))
     })
     .await;
-    until("all ledgers are equal", TASK, || {
+    until("all ledgers are equal", TASK_TIMEOUT, || {
         let mut copies = handles.iter().map(|handle| handle.read(|state| (state.applied, state.snapshot())));
         let first = copies.next()?;
         copies.find(|copy| copy.0 == first.0 && copy.1 != first.1).map(|_| format!("after entry {}", first.0))
@@ -438,7 +443,7 @@ pub async fn check_end(cluster: &Cluster, acknowledged: &Acknowledged) -> usize 
     check_chain(cluster, handle).await;
     for operator in &cluster.operators {
         let bytes = operator.disk().bytes();
-        if bytes > MOST_DISK {
+        if bytes > MAX_DISK_BYTES {
             fail("disks stay small", format_args!("operator {} has {bytes} bytes", operator.number));
         }
         if let Some(evidence) = operator.handle().and_then(|handle| handle.evidence().pop()) {
@@ -446,13 +451,13 @@ pub async fn check_end(cluster: &Cluster, acknowledged: &Acknowledged) -> usize 
         }
     }
     let memory = peak_memory();
-    if memory > MOST_MEMORY {
+    if memory > MAX_MEMORY_KIB {
         fail("memory stays small", format_args!("the simulation took {memory} KiB"));
     }
     handle.read(|state| state.tasks.len())
 }
 
-/// The most memory that this process has had, in KiB. 0 if the system does not say.
+/// The peak resident memory of this process in KiB, or 0 if it is unknown.
 fn peak_memory() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB")?.parse().ok());
@@ -468,18 +473,18 @@ pub async fn check_events(cluster: &Cluster) {
         let missing =
             |handle: AvsHandle| handle.read(|state| created.iter().copied().find(|task| is_missing(state, task)));
         let Some(missed) = cluster.operators.iter().filter_map(Operator::handle).find_map(missing) else { return };
-        // The others wait for this one if no more tasks may be open.
+        // Later tasks queue behind this one when the limit of open tasks is reached.
         if waiting.0 != missed {
             waiting = (missed, Instant::now());
         }
-        if waiting.1.elapsed() >= TASK {
+        if waiting.1.elapsed() >= TASK_TIMEOUT {
             fail("each event makes a task", format_args!("task {missed} is on chain only"));
         }
         sleep(Duration::from_secs(1)).await;
     }
 }
 
-/// Each finalized task has one answer on chain, and it is right.
+/// Checks that each confirmed task has exactly one answer on chain, and that it is correct.
 async fn check_chain(cluster: &Cluster, handle: &AvsHandle) {
     let answers = match contract::answers(&cluster.chain, cluster.service.service_manager).await {
         Ok(answers) => answers,

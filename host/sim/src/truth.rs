@@ -1,4 +1,4 @@
-//! What has happened so far, and the rules that it must keep.
+//! The history of a run, and the invariants that are checked against it continuously.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,11 +15,11 @@ use tokio::sync::watch;
 
 use crate::report::fail;
 
-/// How far the time on which the operators agree may be from the true one, in milliseconds.
-const CLOCKS: u64 = 10_000;
+/// How far the time on which the operators agree may be from the true time.
+const MAX_CLOCK_SKEW_MS: u64 = 10_000;
 
-/// The operators' pause after a change of the settings. It is short, so that a run can have several changes.
-pub const SETTINGS_PAUSE: Duration = Duration::from_secs(20);
+/// The minimum delay between two changes of the settings. It is short, so that a run can have several.
+pub const SETTINGS_DELAY: Duration = Duration::from_secs(20);
 
 /// A log entry.
 ///
@@ -33,7 +33,7 @@ pub struct Entry {
 }
 
 #[derive(Default)]
-struct Seen {
+struct History {
     /// Applied log entries by index.
     applied: BTreeMap<u64, Entry>,
     /// The last entry after which a ledger was checked.
@@ -41,33 +41,33 @@ struct Seen {
     /// Signed digests, by operator, task and response key.
     signed: BTreeMap<(String, String, String), String>,
     certificates: BTreeMap<(TaskId, ResponseKey), Certificate>,
-    /// The tasks that timers made, by name and slot.
+    /// The tasks that timers created, by name and slot.
     timed: BTreeMap<TriggerId, TaskId>,
-    /// How tasks have ended for good, and the first log entry after which a node showed it.
+    /// The permanent outcome of each task, and the first log entry after which a node showed it.
     outcomes: BTreeMap<TaskId, (u64, Outcome)>,
     /// The settings of each revision, and when a node first showed them.
     settings: BTreeMap<u64, (u64, Settings)>,
-    /// The proposals that an honest operator has wanted.
+    /// The proposals that an honest operator has proposed or approved.
     wanted: BTreeSet<B256>,
     /// The nodes whose votes were lost with their disks.
-    forgetful: BTreeSet<NodeId>,
-    /// Whether an adversary logs commands. It can break the rules about timers, certificates and outcomes in the ledger.
+    lost_votes: BTreeSet<NodeId>,
+    /// Whether an adversary proposes commands. It can violate the invariants about timers, certificates and outcomes in the ledger.
     is_attacked: bool,
-    /// The number of signatures, also repeated ones.
+    /// The number of signatures, including repeated ones.
     signatures: watch::Sender<u64>,
 }
 
-/// All that the operators did. Clones share it.
+/// The history of all operators. Clones share it.
 #[derive(Clone, Default)]
-pub struct Truth(Arc<Mutex<Seen>>);
+pub struct Truth(Arc<Mutex<History>>);
 
-/// Inserts a value. Returns the earlier one if it is another one.
+/// Inserts a value. Returns the earlier one if it differs.
 fn differs<K: Ord, V: PartialEq + Clone>(map: &mut BTreeMap<K, V>, key: K, value: V) -> Option<V> {
     let known = map.entry(key).or_insert_with(|| value.clone());
     (*known != value).then(|| known.clone())
 }
 
-impl Seen {
+impl History {
     fn check_settings(&mut self, revision: u64, settings: &Settings, now: u64) {
         if self.settings.contains_key(&revision) {
             return;
@@ -82,9 +82,9 @@ impl Seen {
         let rules = [
             (is_upgrade || is_wanted, "settings change only as operators want"),
             (thresholds.all(|(now, before)| *now > 50 && now + 10 >= *before), "thresholds fall slowly"),
-            // A node that has just started is watched a moment later.
+            // A node that has just started is only observed after a short delay.
             (
-                revision == 1 || Duration::from_millis(now + 2000 - since) >= SETTINGS_PAUSE,
+                revision == 1 || Duration::from_millis(now + 2000 - since) >= SETTINGS_DELAY,
                 "settings rest after a change",
             ),
         ];
@@ -101,44 +101,47 @@ impl Truth {
 
     /// All digests that an operator has signed.
     pub fn digests_of(&self, operator: &str) -> BTreeSet<String> {
-        let seen = self.0.lock();
-        seen.signed.iter().filter(|((signer, ..), _)| signer == operator).map(|(_, digest)| digest.clone()).collect()
+        let history = self.0.lock();
+        history.signed.iter().filter(|((signer, ..), _)| signer == operator).map(|(_, digest)| digest.clone()).collect()
     }
 
-    /// A successor begins, with a log of its own.
+    /// Resets the history of the log, because a successor starts its own.
     pub fn begin_successor(&self) {
-        let mut seen = self.0.lock();
-        seen.applied.clear();
-        seen.checked = 1;
+        let mut history = self.0.lock();
+        history.applied.clear();
+        history.checked = 1;
     }
 
     pub fn has_lost_votes(&self, node: NodeId) {
-        self.0.lock().forgetful.insert(node);
+        self.0.lock().lost_votes.insert(node);
     }
 
-    /// A node has started as this member.
+    /// Records that a node has started with this id.
     pub fn runs(&self, node: NodeId) {
-        if self.0.lock().forgetful.contains(&node) {
+        if self.0.lock().lost_votes.contains(&node) {
             fail("nobody votes twice under one id", format_args!("node {node} runs again without its votes"));
         }
     }
 
-    /// An honest operator proposes or approves other settings.
+    /// Records that an honest operator has proposed or approved these settings.
     pub fn wanted(&self, proposal: &Proposal) {
         self.0.lock().wanted.insert(proposal.digest());
     }
 
-    /// A node has applied a log entry.
+    /// Records that a node has applied a log entry.
     pub fn applied(&self, node: u64, index: u64, entry: Entry) {
-        let mut seen = self.0.lock();
-        let other = differs(&mut seen.applied, index, entry.clone());
-        let place = |entry: &Entry| (entry.term, entry.leader);
-        let before = seen.applied.range(..index).next_back().map_or((0, 0), |(_, before)| place(before));
-        drop(seen);
-        if before > place(&entry) {
+        let mut history = self.0.lock();
+        let other = differs(&mut history.applied, index, entry.clone());
+        let leader_id = |entry: &Entry| (entry.term, entry.leader);
+        let before = history.applied.range(..index).next_back().map_or((0, 0), |(_, before)| leader_id(before));
+        drop(history);
+        if before > leader_id(&entry) {
             fail(
                 "leadership never goes back",
-                format_args!("entry {index} is of (term, leader) {:?}, the one before of {before:?}", place(&entry)),
+                format_args!(
+                    "entry {index} is of (term, leader) {:?}, the one before of {before:?}",
+                    leader_id(&entry)
+                ),
             );
         }
         if let Some(other) = other {
@@ -149,12 +152,12 @@ impl Truth {
         }
     }
 
-    /// An operator has signed a response.
+    /// Records that an operator has signed a response.
     pub fn signed(&self, operator: String, task: String, key: String, digest: String) {
-        let mut seen = self.0.lock();
-        let other = differs(&mut seen.signed, (operator.clone(), task.clone(), key), digest.clone());
-        seen.signatures.send_modify(|count| *count += 1);
-        drop(seen);
+        let mut history = self.0.lock();
+        let other = differs(&mut history.signed, (operator.clone(), task.clone(), key), digest.clone());
+        history.signatures.send_modify(|count| *count += 1);
+        drop(history);
         if let Some(other) = other {
             fail(
                 "nobody signs two answers",
@@ -170,33 +173,33 @@ impl Truth {
 
     /// Index of the last entry that any node has applied.
     pub fn last_applied(&self) -> u64 {
-        let seen = self.0.lock();
-        seen.applied.last_key_value().map_or(seen.checked, |(index, _)| *index)
+        let history = self.0.lock();
+        history.applied.last_key_value().map_or(history.checked, |(index, _)| *index)
     }
 
     /// Checks a node's copy of the ledger. `now` is the true time, in milliseconds since 1970.
     pub fn check(&self, node: NodeId, state: &State, now: u64) {
-        let mut seen = self.0.lock();
-        seen.checked = seen.checked.max(state.applied);
+        let mut history = self.0.lock();
+        history.checked = history.checked.max(state.applied);
         if let Some(settings) = &state.settings {
-            seen.check_settings(state.settings_revision, settings, now);
+            history.check_settings(state.settings_revision, settings, now);
         }
-        if let Some(broken) = broken_invariant(state, seen.is_attacked) {
+        if let Some(broken) = broken_invariant(state, history.is_attacked) {
             fail("the ledger is consistent", format_args!("at node {node}, entry {}: {broken}", state.applied));
         }
-        if seen.is_attacked {
+        if history.is_attacked {
             return;
         }
         for slot in state.triggers.iter().chain(state.plans.keys()) {
-            if slot.begins_after(now + CLOCKS)
-                || matches!(slot, TriggerId::Timer { start, .. } if *start < WALL_START_MS - CLOCKS)
+            if slot.begins_after(now + MAX_CLOCK_SKEW_MS)
+                || matches!(slot, TriggerId::Timer { start, .. } if *start < WALL_START_MS - MAX_CLOCK_SKEW_MS)
             {
                 fail("timers follow the time", format_args!("node {node} has a task for {slot:?} at {now}"));
             }
         }
         for task in state.tasks.values() {
             if let (TriggerId::Timer { .. }, Some(other)) =
-                (&task.trigger, differs(&mut seen.timed, task.trigger.clone(), task.id()))
+                (&task.trigger, differs(&mut history.timed, task.trigger.clone(), task.id()))
             {
                 fail(
                     "a timer's slot makes one task",
@@ -204,7 +207,7 @@ impl Truth {
                 );
             }
             for (key, certificate) in &task.certificates {
-                if let Some(other) = differs(&mut seen.certificates, (task.id(), key.clone()), certificate.clone()) {
+                if let Some(other) = differs(&mut history.certificates, (task.id(), key.clone()), certificate.clone()) {
                     fail(
                         "a certificate never changes",
                         format_args!("task {:?} has {certificate:?} at node {node}, before {other:?}", task.id()),
@@ -213,28 +216,28 @@ impl Truth {
             }
             let Phase::Closed(outcome) = &task.phase else { continue };
             let is_final = !matches!(outcome, Outcome::Finalized { .. });
-            let broken = match seen.outcomes.get(&task.id()) {
+            let broken = match history.outcomes.get(&task.id()) {
                 Some((_, before)) if before == outcome => false,
-                // A reorganisation can drop the receipt, and the task ends in another way. A slower node sees that later.
+                // A reorg can drop the receipt, and the task then gets a different outcome. A slower node sees that later.
                 Some((since, _)) => is_final || *since <= state.applied,
                 None => false,
             };
             if broken {
-                let before = seen.outcomes.get(&task.id());
+                let before = history.outcomes.get(&task.id());
                 fail(
                     "a task ends once",
                     format_args!("task {:?} ended as {outcome:?} at node {node}, before {before:?}", task.id()),
                 );
             }
             if is_final {
-                let (since, _) = seen.outcomes.entry(task.id()).or_insert_with(|| (state.applied, outcome.clone()));
+                let (since, _) = history.outcomes.entry(task.id()).or_insert_with(|| (state.applied, outcome.clone()));
                 *since = state.applied.min(*since);
             }
         }
     }
 }
 
-/// Returns which invariant of [`State`] is broken.
+/// Returns the first violated invariant of [`State`].
 fn broken_invariant(state: &State, is_attacked: bool) -> Option<&'static str> {
     let settings = state.settings.as_ref()?;
     let ended: BTreeSet<TaskIndex> = state.ended.iter().copied().collect();
@@ -243,7 +246,7 @@ fn broken_invariant(state: &State, is_attacked: bool) -> Option<&'static str> {
     let unsettled: BTreeSet<TaskIndex> =
         state.tasks.iter().filter(|(_, task)| task.is_unsettled()).map(|(index, _)| *index).collect();
     let rules = [
-        // The voters reopen a task with a false certificate, whether there is room or not.
+        // The voters reopen a task with a false certificate, even beyond the limit of open tasks.
         (is_attacked || state.live_tasks().count() <= settings.max_open_tasks as usize, "too many tasks are open"),
         (ended.len() == state.ended.len(), "a task is twice in the list of ended ones"),
         (ended == closed, "the list of ended tasks is not that of the closed ones"),

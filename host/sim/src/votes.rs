@@ -1,4 +1,4 @@
-//! Whether a vote outlasts a crash.
+//! Checks that a Raft vote survives a crash.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use futures::future::join_all;
 
 use crate::cluster::{Cluster, Operator, Order};
 use crate::report::fail;
-use crate::scenarios::{elected, found, mend, rotate};
+use crate::scenarios::{elected, heal, rotate, wait_for};
 use crate::storm::{isolate, recover};
 
 /// A voter restarts just after it has elected a new leader. Then it reaches only the former leader, which does not know of the
@@ -14,12 +14,14 @@ use crate::storm::{isolate, recover};
 pub async fn voter_restarts(cluster: Arc<Cluster>) {
     for round in 0..8 {
         // Otherwise two are not enough for an election.
-        found("everybody votes", || cluster.can_lose_one().then_some(())).await;
-        let leading = found("an operator leads", || elected(&cluster, None)).await;
-        let (former, Some(handle)) = (leading.number, leading.handle()) else { return };
+        wait_for("everybody votes", || cluster.can_lose_one().then_some(())).await;
+        let leading = wait_for("an operator leads", || elected(&cluster, None)).await;
+        let former = leading.number;
+        let Some(handle) = leading.handle() else { return };
         isolate(&cluster, former, 0, true);
-        let next = found("the others elect a leader", || elected(&cluster, Some(former))).await;
-        let (next, term) = (next.number, next.avs().group().health().term);
+        let next = wait_for("the others elect a leader", || elected(&cluster, Some(former))).await;
+        let term = next.avs().group().health().term;
+        let next = next.number;
         isolate(&cluster, next, 0, true);
         let voters: Vec<_> = cluster.operators.iter().filter(|voter| ![former, next].contains(&voter.number)).collect();
         if round % 2 == 0 {
@@ -28,22 +30,22 @@ pub async fn voter_restarts(cluster: Arc<Cluster>) {
             check_after_crash(&cluster, &voters, term).await;
             isolate(&cluster, next, 0, true);
         }
-        voters.iter().for_each(|voter| mend(&cluster, former, voter.number));
+        voters.iter().for_each(|voter| heal(&cluster, former, voter.number));
         let last = cluster.truth.last_applied();
         rotate(handle);
-        found("the others go on", || (cluster.truth.last_applied() > last).then_some(())).await;
+        wait_for("the others go on", || (cluster.truth.last_applied() > last).then_some(())).await;
         isolate(&cluster, next, 0, false);
         recover(&cluster).await;
     }
 }
 
-/// Crashes the operators that may have elected a leader in `term`. Fails if none of them knows that term afterwards. They reach nobody
-/// meanwhile, so only their disks can tell them. Then all their links work.
+/// Crashes the operators that may have elected a leader in `term`. Fails if none of them knows that term afterwards. They are isolated
+/// meanwhile, so they can only learn it from their disks. Restores their links at the end.
 async fn check_after_crash(cluster: &Cluster, voters: &[&Operator], term: u64) {
     voters.iter().for_each(|voter| isolate(cluster, voter.number, 0, true));
     let restarts = voters.iter().map(async |voter| {
         voter.end(Order::Crash).await;
-        found("a voter runs again", || voter.handle()).await.group().health().term
+        wait_for("a voter runs again", || voter.handle()).await.group().health().term
     });
     let terms = join_all(restarts).await;
     if terms.iter().all(|known| *known < term) {

@@ -1,13 +1,13 @@
-//! The simulator repeats itself, finds what it must, and ends.
+//! The simulator is deterministic, detects violations, and terminates.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests stop at the first surprise")]
 
 use std::process::Command;
 
 /// Real time after which a run counts as hanging. The default is too short on a busy machine. A
 /// later `--limit` overrides it.
-const HANG_LIMIT_SECONDS: &str = "840";
+const HANG_TIMEOUT_SECONDS: &str = "840";
 
-/// Runs the simulator. Returns whether all rules held, and the last lines of its output.
+/// Runs the simulator. Returns whether the run passed, and the last lines of its output.
 fn run(arguments: &[&str]) -> (bool, Vec<String>) {
     let (passed, text) = output_of(arguments);
     (passed, text.lines().rev().take(3).map(str::to_owned).collect())
@@ -15,14 +15,14 @@ fn run(arguments: &[&str]) -> (bool, Vec<String>) {
 
 fn output_of(arguments: &[&str]) -> (bool, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_eigenshift-sim"))
-        .args(["--limit", HANG_LIMIT_SECONDS])
+        .args(["--limit", HANG_TIMEOUT_SECONDS])
         .args(arguments)
         .output()
         .unwrap();
     (output.status.success(), String::from_utf8(output.stdout).unwrap())
 }
 
-fn repeats_itself(arguments: &[&str]) {
+fn is_deterministic(arguments: &[&str]) {
     let fingerprint = |last: Vec<String>| last[0].split("fingerprint ").nth(1).unwrap()[..16].to_owned();
     let (passed, fast) = run(arguments);
     assert!(passed, "{arguments:?}: {fast:?}");
@@ -32,7 +32,7 @@ fn repeats_itself(arguments: &[&str]) {
 
 #[test]
 fn a_seed_does_the_same_again_even_when_the_log_slows_it_down() {
-    repeats_itself(&["--seed", "1"]);
+    is_deterministic(&["--seed", "1"]);
 }
 
 #[test]
@@ -47,7 +47,7 @@ fn seeds_with_faults_break_no_rule() {
 #[ignore = "long-running: `cargo xtask test long`"]
 fn long_more_seeds_do_the_same_again() {
     for seed in ["2", "6"] {
-        repeats_itself(&["--seed", seed]);
+        is_deterministic(&["--seed", seed]);
     }
 }
 
@@ -100,7 +100,7 @@ fn long_a_leader_that_fails_while_voters_change_stops_nobody() {
 
 #[test]
 #[ignore = "long-running: `cargo xtask test long`"]
-fn long_a_node_that_wants_to_leave_hands_over_even_while_voters_change() {
+fn long_a_node_that_wants_to_leave_transfers_leadership_even_while_voters_change() {
     assert!(run(&["--scenario", "half-changed-and-leaving"]).0);
 }
 
@@ -167,7 +167,7 @@ fn long_tasks_are_answered_while_links_stay_broken_whoever_is_to_lead() {
 
 #[test]
 #[ignore = "long-running: `cargo xtask test long`"]
-fn long_an_operator_goes_on_by_itself_after_its_disk_was_full_for_long() {
+fn long_an_operator_recovers_automatically_after_its_disk_was_full_for_long() {
     assert!(run(&["--scenario", "disk-full-for-long"]).0);
 }
 
@@ -217,7 +217,7 @@ fn passes(scenario: &str) {
 }
 
 #[test]
-fn a_threshold_falls_in_small_steps_with_pauses_although_nodes_restart() {
+fn a_threshold_falls_in_small_steps_with_delays_although_nodes_restart() {
     passes("thresholds-step-by-step");
 }
 
@@ -227,7 +227,7 @@ fn of_two_proposals_the_majority_takes_one_and_the_approval_of_the_other_ends() 
 }
 
 #[test]
-fn a_liar_gets_its_settings_neither_with_an_upgrade_nor_with_forged_signatures() {
+fn a_byzantine_member_gets_its_settings_neither_with_an_upgrade_nor_with_forged_signatures() {
     passes("settings-of-a-liar");
 }
 
@@ -278,7 +278,7 @@ fn long_an_answer_that_does_not_follow_from_the_observations_needs_the_threshold
 
 #[test]
 #[ignore = "too long for CI: `cargo xtask test extra-long`"]
-fn extra_long_seven_operators_that_never_see_the_same_value_answer_each_task_with_one_dead_and_one_lying() {
+fn extra_long_seven_operators_that_never_see_the_same_value_answer_each_task_with_one_down_and_one_byzantine() {
     passes("observed-40-times");
 }
 
@@ -296,14 +296,14 @@ fn long_a_task_with_observations_takes_four_round_trips() {
 }
 
 #[test]
-fn a_lost_answer_to_a_join_is_repeated_but_not_to_a_node_that_has_lost_its_disk() {
+fn a_lost_reply_to_a_join_is_repeated_but_not_to_a_node_that_has_lost_its_disk() {
     passes("answer-and-disk-lost");
 }
 
 #[test]
 #[ignore = "long-running: `cargo xtask test long`"]
 fn long_an_adversary_does_the_same_again_and_breaks_no_rule() {
-    repeats_itself(&["--adversary", "--seed", "0"]);
+    is_deterministic(&["--adversary", "--seed", "0"]);
 }
 
 #[test]
@@ -400,7 +400,7 @@ fn long_nobody_pays_for_an_answer_after_the_contracts_response_window() {
 
 #[test]
 #[ignore = "long-running: `cargo xtask test long`"]
-fn long_a_leader_that_reaches_too_little_stake_hands_over() {
+fn long_a_leader_that_reaches_too_little_stake_transfers_leadership() {
     passes("leader-without-stake");
 }
 

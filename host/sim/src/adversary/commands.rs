@@ -15,8 +15,8 @@ use eigenshift_types::{
 };
 
 use super::{Loot, pick};
+use crate::checker::{INVENTED, Record};
 use crate::cluster::{Cluster, Operator};
-use crate::judge::{INVENTED, Record};
 use crate::questions::{self, Request, Response, Style};
 
 /// What a malicious member knows when it chooses a command.
@@ -24,7 +24,7 @@ pub struct View<'a> {
     pub cluster: &'a Cluster,
     pub operator: &'a Operator,
     pub node: NodeId,
-    /// All malicious operators, also this one.
+    /// All malicious operators, including this one.
     pub allies: &'a [&'a Operator],
     pub state: &'a State,
     pub record: &'a Record,
@@ -168,7 +168,7 @@ impl View<'_> {
         self.pick(honest).map(|(node, member)| (*node, member))
     }
 
-    /// What an honest operator has signed last: to change its URLs, if one has, or to join.
+    /// The latest join that an honest operator has signed. A change of URLs is preferred, if there is one.
     fn replayed_join(&self) -> Option<SignedJoin> {
         let moved =
             self.state.members.iter().find(|(node, member)| member.join.join.issuer == **node && !self.is_ally(member));
@@ -200,7 +200,7 @@ impl View<'_> {
         }
     }
 
-    /// A sender and a nonce: mostly those of an honest operator, so that it takes the transaction for its own.
+    /// Returns a sender and a nonce. They are usually those of an honest operator, so that it treats the transaction as its own.
     fn account_and_nonce(&self) -> Option<(Address, u64)> {
         let sender = if self.dice.once_in(4) { self.account() } else { self.victim()?.1.operator() };
         let mined = self.record.nonces.get(&sender).copied().unwrap_or_default();
@@ -227,7 +227,7 @@ fn bootstrap(view: &View<'_>) -> Option<Command> {
     })))
 }
 
-/// Tries to get rid of an open question: closes it, moves the cursor past it, or sets it or an invented one aside.
+/// Tries to drop an open question: closes it, moves the cursor past it, or defers it or an invented one.
 fn update_queue(view: &View<'_>) -> Option<Command> {
     let change = if view.cluster.attack?.reuses_indexes { close_as_answered(view) } else { any_change(view) }?;
     let update = QueueUpdate { releases: view.state.queue.releases, changes: vec![change] };
@@ -299,7 +299,7 @@ fn plan_task(view: &View<'_>) -> Option<Command> {
     Some(Command::PlanTask(Box::new(PlanTask { cause, sender, nonce, tx: view.transaction() })))
 }
 
-/// Makes the task of a real question, and then falsifies any number of its fields.
+/// Builds the task for a real question, then falsifies some of its fields.
 fn create_task(view: &View<'_>) -> Option<Command> {
     let state = view.state;
     let dice = view.dice;
@@ -335,7 +335,7 @@ fn create_task(view: &View<'_>) -> Option<Command> {
     for _ in 0..if reuses_indexes { 0 } else { dice.below(3) } {
         match (dice.below(17), &mut trigger) {
             (0..4, _) => {
-                // Another origin is of use only with another request. Its index is that of an open question, or of one to come.
+                // A forged origin only helps with a forged request. It uses the index of an open question, or of a future one.
                 let ahead = u32::try_from(dice.below(2)).ok()?;
                 request = Request { index: request.index + ahead, number: dice.below(1 << 40), ..request };
                 spec.index = spec.index.saturating_add(ahead);
@@ -369,7 +369,7 @@ fn create_task(view: &View<'_>) -> Option<Command> {
     Some(Command::CreateTask(Box::new(CreateTask { trigger, spec, submits })))
 }
 
-/// Certifies a task with the responses that have come, with another task's signatures, or with those of the adversary alone.
+/// Certifies a task with the responses received so far, with another task's signatures, or with those of the adversary alone.
 fn certificate(view: &View<'_>) -> Option<Command> {
     let is_wanted = |task: &&Task| task.aggregator == view.node && task.certificates.is_empty();
     let task = view.pick(view.state.live_tasks().filter(is_wanted))?;
@@ -394,7 +394,7 @@ fn certificate(view: &View<'_>) -> Option<Command> {
     Some(Command::Certificate { assignment_epoch: task.assignment_epoch, certificate: Box::new(certificate) })
 }
 
-/// Announces a transaction that is never sent.
+/// Records the intent for a transaction that is never sent.
 fn intent(view: &View<'_>) -> Option<Command> {
     let is_wanted = |task: &&Task| task.aggregator == view.node && !task.certificates.is_empty();
     let task = view.pick(view.state.unsettled_tasks().filter(is_wanted))?;

@@ -1,4 +1,4 @@
-//! What the malicious members have collected together, and what they try with it on chain.
+//! The signatures and commands that the malicious members have collected, and their use on chain.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,8 +9,8 @@ use eigenshift_chain::registry::ProofForm;
 use eigenshift_ledger::{Command, State};
 use eigenshift_types::{B256, Bitmap, Bytes, Certificate, ResponseEnvelope, keccak256};
 
+use crate::checker::Record;
 use crate::cluster::{Cluster, Operator};
-use crate::judge::Record;
 use crate::questions::{Response, answerCall, value};
 
 #[derive(Default)]
@@ -19,7 +19,7 @@ pub struct Loot {
     pub responses: Vec<ResponseEnvelope>,
     /// Valid certificates by digest: from the ledger, and from responses.
     pub certificates: BTreeMap<B256, Certificate>,
-    /// Commands that were logged or held back, for later.
+    /// Commands that were proposed or held back, kept for replay.
     pub commands: Vec<Command>,
     /// Digests of the certificates that have been sent to the contract.
     submitted: BTreeSet<B256>,
@@ -40,7 +40,7 @@ impl Loot {
         }
     }
 
-    /// Keeps a response. With those before it and the adversary's own signatures, it may make a certificate.
+    /// Stores a response. Together with earlier ones and the adversary's own signatures, it may complete a certificate.
     pub fn add(
         &mut self,
         response: ResponseEnvelope,
@@ -76,8 +76,8 @@ impl Loot {
         Some(())
     }
 
-    /// Returns a call that answers an open question with a certificate that was not sent before. `also_right` includes right answers,
-    /// with which the adversary makes the transaction of an honest aggregator fail.
+    /// Returns a call that answers an open question with a certificate that has not been sent yet. `also_right` includes correct answers,
+    /// with which the adversary front-runs an honest aggregator.
     pub fn next_call(&mut self, cluster: &Cluster, record: &Record, also_right: bool) -> Option<Bytes> {
         let mut unsent = self.certificates.values().filter(|certificate| !self.submitted.contains(&certificate.digest));
         let (certificate, request, response) = unsent.find_map(|certificate| {

@@ -1,4 +1,4 @@
-//! What a malicious member says outside the log: its replies to other members, and its requests to them.
+//! The messages of a malicious member outside the log: its replies to other members, and its requests to them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +27,7 @@ async fn ask(avs: &AvsHandle, node: NodeId, kind: &str, body: Vec<u8>) -> Option
 }
 
 impl Adversary {
-    /// Replies to each member in another way. `salt` decides who gets which.
+    /// Equivocates: each member gets a different reply, selected by `salt`.
     pub(super) fn handler(self: &Arc<Self>, avs: &AvsHandle, salt: u64) -> AskHandler {
         let adversary = Arc::clone(self);
         let avs = avs.clone();
@@ -51,7 +51,7 @@ impl Adversary {
         match kind {
             "response" => {
                 if let Ok(response) = frame::from_canonical(body) {
-                    let record = self.judge.record();
+                    let record = self.checker.record();
                     let allies = self.allies();
                     avs.read(|state| self.loot.lock().add(response, &self.cluster, &allies, state, &record));
                 }
@@ -67,7 +67,7 @@ impl Adversary {
         }
     }
 
-    /// Adds to a command the approvals of all malicious voters, and of the honest ones that give theirs.
+    /// Adds approvals to a command: those of all malicious voters, and those that honest voters grant.
     pub(super) async fn endorse(&self, avs: &AvsHandle, command: &mut Command) {
         let identity = avs.identity();
         let (kind, question, claim, approvals) = match command {
@@ -107,7 +107,7 @@ impl Adversary {
         approvals.extend(replies.into_iter().flatten());
     }
 
-    /// Has an honest leader do what only a leader can log, if there is a request for that.
+    /// Asks an honest leader to propose a leader-only command. Returns `None` if no request exists for that command.
     pub(super) async fn request_of_leader(&self, avs: &AvsHandle, command: &Command) -> Option<()> {
         let (kind, request) = match command {
             Command::AddOperator { join, .. } => ("join", json!(join)),
@@ -131,7 +131,7 @@ impl Adversary {
         ask(avs, avs.read(|state| state.leader), "trigger", request.to_string().into()).await;
     }
 
-    /// Sends an aggregator a wrong response, another one each time, or the response of an honest operator to some task.
+    /// Sends an aggregator a randomly chosen wrong response, or replays an honest operator's response to some task.
     pub(super) async fn send_response(&self, avs: &AvsHandle, operator: &Operator) -> Option<()> {
         let identity = avs.identity();
         let (task, assignment_epoch, aggregator) = avs.read(|state| {

@@ -1,10 +1,10 @@
-//! Malicious members that act from the seed: one of four, or two of seven that cooperate.
+//! Byzantine members, driven by the seed: one of four, or two of seven that collude.
 //!
-//! They hold real keys and run the real Raft. A run has a few attacks. For each, the seed draws a [`Tactic`]: some kinds of commands,
-//! and how the members treat messages and links. An attack goes on until the cluster has answered a new question in spite of it.
+//! They hold real keys and run the real Raft. A run has a few attacks. For each, the seed draws a [`Tactic`]: some kinds of commands, and
+//! how the members treat messages and links. An attack lasts until the cluster has answered a new question despite it.
 //!
 //! # Layout
-//! - this file: the run. `scripts`: tactics with a name, for the planted bugs.
+//! - this file: the run. `scripts`: named tactics, for the planted bugs.
 //! - `commands`: a generator for each command. `messages`: replies and requests. `loot`: signatures, and their use on chain.
 
 mod commands;
@@ -24,17 +24,17 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
+use crate::checker::Checker;
 use crate::cluster::{Cluster, Operator, Order};
 use crate::endpoint::Health;
-use crate::judge::Judge;
 use crate::storm::{isolate, seconds};
 use commands::{GENERATORS, View};
 use loot::Loot;
 
-/// Commands of one member and attack after which it slows down, so that a run stays short.
+/// A member slows down after this many commands in one attack, which keeps runs short.
 const MAX_FAST_COMMANDS: u32 = 60;
 const SLOW_INTERVAL: Duration = Duration::from_secs(2);
-/// After so long, an operator whose new URLs are not logged returns to the former ones.
+/// If an operator's new URLs are not in the log after this time, it reverts to the old ones.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(120);
 
 fn pick<T>(dice: &Dice, items: impl IntoIterator<Item = T>) -> Option<T> {
@@ -43,20 +43,20 @@ fn pick<T>(dice: &Dice, items: impl IntoIterator<Item = T>) -> Option<T> {
     Some(items.swap_remove(at))
 }
 
-/// What a malicious member does besides logging commands.
+/// What a malicious member does besides proposing commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trick {
-    /// It logs an earlier command again, or one that it has held back.
+    /// It replays an earlier command, or one that it has held back.
     Replay,
     RequestTask,
     WrongResponse,
-    /// It submits right answers before their aggregators do.
+    /// It submits correct answers before their aggregators do.
     FrontRun,
-    /// As leader, it hands over to its ally. Otherwise it asks for an election.
+    /// As leader, it transfers leadership to its ally. Otherwise it triggers an election.
     KeepPower,
     /// It sends nothing to one honest member.
     Starve,
-    /// Its machine stands still now and then.
+    /// Its machine freezes occasionally.
     Delay,
 }
 
@@ -75,22 +75,22 @@ pub enum Mishap {
 pub struct Tactic {
     /// Whether the attack begins with a malicious leader. Each rotation policy gives every voter a turn, or lets it win an election.
     pub leads: bool,
-    /// Whether the honest engine of the malicious members stops. They then withhold all that they should do.
+    /// Whether the malicious members stop their honest engine, and so perform none of their duties.
     pub withholds: bool,
     /// Names from [`GENERATORS`].
     pub commands: Vec<&'static str>,
     pub tricks: Vec<Trick>,
     pub mishap: Option<Mishap>,
-    /// Longest pause between two actions.
+    /// Maximum delay between two actions.
     pub pace: Duration,
-    /// The attack lasts at least so long.
+    /// Minimum duration of the attack.
     pub length: Duration,
 }
 
 impl Tactic {
     fn draw(dice: &Dice) -> Self {
         use {Mishap::*, Trick::*};
-        // A few kinds at a time reach deeper states than all kinds together, which undo each other.
+        // A few kinds of commands reach deeper states than all kinds together, which cancel each other out.
         let rarity = 12 + 10 * dice.below(3);
         let commands = GENERATORS.iter().filter(|(_, weight, _)| dice.below(rarity) < *weight).map(|(name, ..)| *name);
         let tricks = [Replay, RequestTask, WrongResponse, FrontRun, KeepPower, Starve, Delay];
@@ -109,7 +109,7 @@ impl Tactic {
 
 struct Adversary {
     cluster: Arc<Cluster>,
-    judge: Arc<Judge>,
+    checker: Arc<Checker>,
     dice: Dice,
     /// Numbers of the malicious operators.
     members: Vec<u64>,
@@ -118,7 +118,7 @@ struct Adversary {
     accepted: Mutex<BTreeMap<&'static str, u32>>,
 }
 
-/// Runs attacks from the seed, or those given. Returns a summary.
+/// Runs the attacks of `script`, or draws them from the seed. Returns a summary.
 pub async fn run(cluster: &Arc<Cluster>, dice: &Dice, script: Option<Vec<Tactic>>) -> String {
     let count = (cluster.operators.len() - 1) / 3;
     let mut members: Vec<u64> = Vec::new();
@@ -127,10 +127,10 @@ pub async fn run(cluster: &Arc<Cluster>, dice: &Dice, script: Option<Vec<Tactic>
             cluster.operators.iter().map(|operator| operator.number).filter(|number| !members.contains(number));
         members.extend(pick(dice, others));
     }
-    let judge = Judge::start(cluster, &members, dice).await;
+    let checker = Checker::start(cluster, &members, dice).await;
     let adversary = Arc::new(Adversary {
         cluster: Arc::clone(cluster),
-        judge: Arc::clone(&judge),
+        checker: Arc::clone(&checker),
         dice: dice.clone(),
         members,
         loot: Mutex::default(),
@@ -141,7 +141,7 @@ pub async fn run(cluster: &Arc<Cluster>, dice: &Dice, script: Option<Vec<Tactic>
         tracing::info!("operators {:?} attack: {tactic:?}", adversary.members);
         longest = longest.max(adversary.attack(&tactic).await);
     }
-    let summary = judge.finish().await;
+    let summary = checker.finish().await;
     let accepted: u32 = adversary.accepted.lock().values().sum();
     format!("{summary}, {accepted} malicious commands, held up for {} s", longest.as_secs())
 }
@@ -155,11 +155,11 @@ impl Adversary {
         pick(&self.dice, self.cluster.operators.iter().filter(|operator| !self.members.contains(&operator.number)))
     }
 
-    /// Returns how long the cluster has taken to answer a question.
+    /// Returns how long the cluster took to answer a question.
     async fn attack(self: &Arc<Self>, tactic: &Tactic) -> Duration {
         let world = &self.cluster.world;
         let allies = self.allies();
-        self.judge.until_all_vote().await;
+        self.checker.until_all_vote().await;
         for avs in allies.iter().filter_map(|ally| ally.handle()).filter(|_| tactic.withholds) {
             avs.stop();
             avs.group().on_ask(self.handler(&avs, self.dice.below(u64::MAX)));
@@ -168,23 +168,23 @@ impl Adversary {
         if let Some((leader, first)) =
             leader.zip(allies.first().and_then(|ally| ally.handle())).filter(|_| tactic.leads)
         {
-            let handed = leader.group().transfer_leadership(first.identity().node).await;
-            tracing::info!("the adversary's turn: {handed:?}");
+            let transferred = leader.group().transfer_leadership(first.identity().node).await;
+            tracing::info!("the adversary's turn: {transferred:?}");
         }
         if let Some(victim) = self.victim().filter(|_| tactic.tricks.contains(&Trick::Starve)) {
             allies.iter().for_each(|ally| world.cut(ally.number, victim.number, true));
         }
         let acting = join_all(allies.iter().map(|ally| self.act(ally, tactic)));
-        let judging = futures::future::join(self.judge.outlast(tactic.length), self.mishap(tactic.mishap));
+        let checking = futures::future::join(self.checker.outlast(tactic.length), self.mishap(tactic.mishap));
         let held_up = tokio::select! {
             biased;
-            (held_up, _) = judging => held_up,
+            (held_up, _) = checking => held_up,
             _ = acting => Duration::ZERO,
         };
         for ally in allies {
             isolate(&self.cluster, ally.number, 0, false);
             world.pause(ally.number, false);
-            // Its node starts again, as an honest one.
+            // The node restarts as an honest one.
             ally.end(Order::Kill).await;
         }
         held_up
@@ -208,9 +208,10 @@ impl Adversary {
             Mishap::EndpointBehind => {
                 victim.endpoint.set(Health::Behind(4));
                 sleep(hold).await;
-                victim.endpoint.set(Health::Good);
+                victim.endpoint.set(Health::Healthy);
             }
-            // With this contract's digest, only finality keeps a signature from fitting the next question with the same index.
+            // With this contract's digest, a signature is also valid for the next question with the same index. Only finality prevents
+            // that.
             Mishap::Reorganisation if cluster.settings.confirmations.is_none() => {
                 drop(cluster.chain.reorganise(3).await)
             }
@@ -219,13 +220,13 @@ impl Adversary {
         Some(())
     }
 
-    /// A member that has moved counts as down until its URLs are logged. Together with the adversary, that can prevent each election.
+    /// A member with new URLs counts as down until they are in the log. Combined with the adversary, that can block every election.
     async fn change_urls(&self, victim: &Operator) -> Option<()> {
         let url = |state: &State| Some(state.member_of(victim.keys.wallet.address())?.1.join.join.raft_url.clone());
-        let former = self.judge.read(url)??;
+        let former = self.checker.read(url)??;
         let start = Instant::now();
         victim.order(Order::Move);
-        while self.judge.read(url).flatten().is_none_or(|url| url == former) {
+        while self.checker.read(url).flatten().is_none_or(|url| url == former) {
             if start.elapsed() >= MOVE_TIMEOUT {
                 victim.order(Order::MoveBack);
                 break;
@@ -235,7 +236,7 @@ impl Adversary {
         Some(())
     }
 
-    /// Acts as one member, until the caller drops this.
+    /// Acts as one member until the future is dropped.
     async fn act(&self, operator: &Operator, tactic: &Tactic) {
         let dice = &self.dice;
         let start = Instant::now();
@@ -244,7 +245,7 @@ impl Adversary {
             let pace = if logged < MAX_FAST_COMMANDS { tactic.pace } else { SLOW_INTERVAL * 2 };
             sleep(dice.between(Duration::from_millis(5), pace)).await;
             let Some(avs) = operator.handle() else { continue };
-            let record = self.judge.record();
+            let record = self.checker.record();
             avs.read(|state| self.loot.lock().take_from(state, &record));
             self.submit(operator, tactic.tricks.contains(&Trick::FrontRun)).await;
             for (_, _, generate) in
@@ -303,7 +304,7 @@ impl Adversary {
                     self.log(avs, command).await;
                 }
             }
-            // Each request may become a question, which costs the run time.
+            // Each request may become a question, which lengthens the run.
             Trick::RequestTask if dice.once_in(4) || start.elapsed() < Duration::from_secs(5) => {
                 self.request_task(avs).await
             }
@@ -325,11 +326,11 @@ impl Adversary {
         }
     }
 
-    /// Sends the contract a certificate that the adversary has. It always tries those with a wrong answer.
+    /// Submits one of the adversary's certificates to the contract. Those with a wrong answer are always tried.
     async fn submit(&self, operator: &Operator, also_right: bool) -> Option<()> {
         let chain = &self.cluster.chain;
         let wallet = &operator.keys.wallet;
-        let call = self.loot.lock().next_call(&self.cluster, &self.judge.record(), also_right)?;
+        let call = self.loot.lock().next_call(&self.cluster, &self.checker.record(), also_right)?;
         let request = TransactionRequest::call(self.cluster.service.service_manager, call);
         let nonce = chain.transaction_count(wallet.address()).await.ok()?;
         chain.send(&chain.prepare(wallet, &request, nonce, 4).await.ok()?).await.ok()

@@ -1,5 +1,5 @@
-//! Attacks with a name. Each fixes the cluster and a tactic, so that one known fault shows in few seeds. The commands' fields still come
-//! from the seed.
+//! Named attacks. Each fixes the cluster and the tactic, so that one known bug shows within a few seeds. The fields of the commands still
+//! come from the seed.
 
 use std::time::Duration;
 

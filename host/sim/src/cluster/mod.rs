@@ -32,10 +32,10 @@ use crate::truth::Truth;
 pub use operating::observe;
 pub use operator::{ALL_BUT_KEY, EVERYTHING, LOG, Operator, Order, Ports};
 
-pub const BLOCK: Duration = Duration::from_secs(1);
-const FINALITY: u64 = 4;
-/// As on Ethereum.
-pub const LATE_FINALITY: u64 = 64;
+pub const BLOCK_INTERVAL: Duration = Duration::from_secs(1);
+const FINALITY_DEPTH: u64 = 4;
+/// Ethereum's finality depth, in blocks.
+pub const LATE_FINALITY_DEPTH: u64 = 64;
 
 /// The data directory of every node.
 const DATA: &str = "/data";
@@ -45,12 +45,12 @@ const DATA: &str = "/data";
 pub enum Kind {
     /// The seed determines the settings.
     Drawn,
-    /// All operators vote, and the founder leads. It aggregates all tasks, or they are assigned in turn. Requests create tasks directly,
-    /// and the answers go to an account that takes every transaction.
+    /// All operators vote, and the bootstrap node leads. It aggregates all tasks, or they are assigned round-robin. Requests create tasks
+    /// directly, and the answers go to an account that accepts every transaction.
     Steady(Mode),
-    /// Like [`Kind::Steady`], but leadership moves after each task, too.
+    /// Like [`Kind::Steady`], but leadership also moves after each task.
     Rotating(Mode),
-    /// Like [`Kind::Drawn`], on a chain whose blocks become final late. Each node runs a second AVS, with the same account.
+    /// Like [`Kind::Drawn`], on a chain with slow finality. Each node runs a second AVS, with the same account.
     Shared,
     /// The contract of [`Kind::Drawn`] with the settings of [`Kind::Steady`]. All but the first three operators are outbound-only.
     OutboundOnly(Mode),
@@ -62,22 +62,22 @@ pub enum Kind {
 pub struct Attack {
     pub style: Style,
     pub version: u32,
-    /// None: the seed draws it.
+    /// If `None`, it is drawn from the seed.
     pub rotation: Option<(Mode, Policy)>,
     /// Whether a script chooses the commands. It uses only those that the ledger version withstands.
     pub is_scripted: bool,
-    /// Whether one malicious member follows an honest leader all along. Then no question's task expires.
+    /// Whether one malicious member follows an honest leader for the whole run. Then no question's task expires.
     pub has_honest_leader: bool,
     /// Whether there are no malicious members, only outages.
     pub is_honest: bool,
     pub observes: bool,
-    /// Whether the logic knows an answer only by the index of its task.
+    /// Whether the logic looks up answers only by task index.
     pub keys_by_task: bool,
     /// Whether a malicious leader gives each task the index of an answered one, if there is one.
     pub reuses_indexes: bool,
-    /// It also sets how many questions may wait.
+    /// How many ended tasks the ledger keeps. It also limits how many questions may wait.
     pub retention: u32,
-    /// None: the default.
+    /// The deadline of questions. `None` selects the default.
     pub deadline: Option<Duration>,
 }
 
@@ -148,31 +148,31 @@ pub struct Cluster {
     pub settings: Settings,
     pub operators: Vec<Operator>,
     pub neighbour: Option<Neighbour>,
-    /// Whether the AVS's logic makes no faults, and timers no tasks.
+    /// While set, no faults are injected into the AVS's logic, and timers create no tasks.
     pub calm: Arc<AtomicBool>,
-    /// Whether the AVS's logic gives another answer each time.
-    pub fickle: Arc<AtomicBool>,
-    /// Whether one answer of 40 is another one by chance.
+    /// Whether the AVS's logic returns a different result on each call.
+    pub nondeterministic: Arc<AtomicBool>,
+    /// Whether one result in 40 differs at random.
     pub noisy: Arc<AtomicBool>,
-    /// Whether a node has lost files that no crash takes.
+    /// Whether a node has lost durable files. That happens at most once in a run.
     has_lost: AtomicBool,
-    /// Files from a backup with which a node did not start.
+    /// Restored files that a node refused to start with.
     pub refused_files: Mutex<Vec<PathBuf>>,
     pub dice: Dice,
 }
 
-/// Waits until `holds` returns nothing. Ends the process if it still returns an obstacle after `limit`.
+/// Polls until `holds` returns `None`. If it still reports a problem after `limit`, the run fails with a violation of `rule`.
 pub async fn until(rule: &str, limit: Duration, holds: impl Fn() -> Option<String>) {
     let deadline = tokio::time::Instant::now() + limit;
-    while let Some(obstacle) = holds() {
+    while let Some(problem) = holds() {
         if tokio::time::Instant::now() >= deadline {
-            fail(rule, format_args!("still after {limit:?}: {obstacle}"));
+            fail(rule, format_args!("still after {limit:?}: {problem}"));
         }
         sleep(Duration::from_millis(100)).await;
     }
 }
 
-/// Ends the process if the set-up fails: no fault has begun yet.
+/// Fails the run if a setup step fails. No fault has been injected at that point.
 async fn set_up<T, E: std::fmt::Display>(what: &str, work: impl Future<Output = Result<T, E>>) -> T {
     match work.await {
         Ok(done) => done,
@@ -217,20 +217,20 @@ fn steady(mode: Mode, registry: Address, publisher: Address, nodes: u64) -> Sett
     }
 }
 
-/// Describes the members if not everybody is one and healthy.
+/// Returns a description of the membership, unless all operators are healthy members.
 pub fn missing_members(state: &State, everybody: usize) -> Option<String> {
     let is_healthy = |node: NodeId, member: &Member| {
         state.is_healthy(node)
             || (state.is_outbound_only(node) && !member.down && !member.obstacles.contains_key(&node))
     };
-    let unfit = state.members.iter().filter(|(node, member)| !is_healthy(**node, member));
-    let unfit: Vec<_> = unfit.map(|(node, member)| (node, member.down, &member.obstacles)).collect();
+    let unhealthy = state.members.iter().filter(|(node, member)| !is_healthy(**node, member));
+    let unhealthy: Vec<_> = unhealthy.map(|(node, member)| (node, member.down, &member.obstacles)).collect();
     let members = state.members.len();
     let voters = &state.voters;
     let leader = state.leader;
-    (members != everybody || !unfit.is_empty()).then(|| {
+    (members != everybody || !unhealthy.is_empty()).then(|| {
         format!(
-            "{members} of {everybody} members; unfit: {unfit:?}, voters: {voters:?}, leader: {leader}, {:?}",
+            "{members} of {everybody} members; unhealthy: {unhealthy:?}, voters: {voters:?}, leader: {leader}, {:?}",
             state.rotation
         )
     })
@@ -245,15 +245,15 @@ impl Cluster {
         let wallet = || async { Wallet::random(&env) };
         let owner = set_up("the owner", wallet()).await;
         let publisher = set_up("the publisher", wallet()).await;
-        let stranger = set_up("a stranger", wallet()).await;
+        let front_runner = set_up("the front-runner", wallet()).await;
         let mut keys = Vec::new();
         for _ in 0..nodes {
             keys.push(set_up("keys", async { OperatorKeys::random(&env, Curve::Bn254) }).await);
         }
-        let accounts = keys.iter().map(|keys| keys.wallet.address()).chain([owner.address(), stranger.address()]);
+        let accounts = keys.iter().map(|keys| keys.wallet.address()).chain([owner.address(), front_runner.address()]);
         let options = EmbeddedOptions {
-            block_interval: BLOCK,
-            finality_depth: if kind == Kind::Shared { LATE_FINALITY } else { FINALITY },
+            block_interval: BLOCK_INTERVAL,
+            finality_depth: if kind == Kind::Shared { LATE_FINALITY_DEPTH } else { FINALITY_DEPTH },
             funded: accounts.collect(),
             ..EmbeddedOptions::default()
         };
@@ -271,8 +271,8 @@ impl Cluster {
             Address::repeat_byte(5)
         };
         set_up("the operators", register_operators(&by_owner, registry, &keys)).await;
-        // A task's reference block is older than the head, and must know the operators.
-        sleep(BLOCK * 3).await;
+        // A task's reference block is older than the head, and the operators must be registered at that block.
+        sleep(BLOCK_INTERVAL * 3).await;
         let service = Service {
             avs: set_up("a name", async { "oracle".parse() }).await,
             chain_id: chain.chain_id(),
@@ -286,12 +286,12 @@ impl Cluster {
             Operator {
                 number,
                 keys,
-                endpoint: Endpoint::new(Arc::new(chain.clone()), stranger.clone()),
+                endpoint: Endpoint::new(Arc::new(chain.clone()), front_runner.clone()),
                 machine: Mutex::new(Machine::new(&world, number)),
                 clock_error: Mutex::default(),
                 running: Mutex::new(None),
                 node: Mutex::default(),
-                obstacle: Mutex::default(),
+                problem: Mutex::default(),
                 cluster_id: Mutex::default(),
                 raft_port: Mutex::new(9000),
                 ports: Mutex::new(if has_outbound_only && number > REACHABLE {
@@ -299,7 +299,7 @@ impl Cluster {
                 } else {
                     Ports::Open
                 }),
-                sight: Arc::default(),
+                observer_mode: Arc::default(),
                 is_keyless: AtomicBool::new(seed % 3 == 2 && number > 1 && attack.is_none() && !has_outbound_only),
                 statement: Mutex::default(),
                 backup: Mutex::default(),
@@ -310,7 +310,7 @@ impl Cluster {
         let operators = (1..).zip(keys).map(operator).collect();
         let ledger_version = [2, 4, 3, 4, 4].get((seed % 7) as usize).copied().unwrap_or(4);
         let settings = match kind {
-            // Seed 0 begins on the oldest version: the scenarios about upgrades need that.
+            // Seed 0 starts on the oldest version, which the upgrade scenarios need.
             Kind::Drawn => Settings { ledger_version, ..settings(registry, publisher.address(), &dice) },
             Kind::Attacked(attack) => attack.settings(registry, publisher.address(), &dice),
             Kind::Shared => Settings { confirmations: Some(1), ..settings(registry, publisher.address(), &dice) },
@@ -321,7 +321,7 @@ impl Cluster {
             }
         };
         let neighbour = (kind == Kind::Shared).then(|| {
-            let endpoints = (0..nodes).map(|_| Endpoint::new(Arc::new(chain.clone()), stranger.clone())).collect();
+            let endpoints = (0..nodes).map(|_| Endpoint::new(Arc::new(chain.clone()), front_runner.clone())).collect();
             Neighbour { settings: steady(Mode::Assignment, registry, publisher.address(), nodes), endpoints }
         });
         let cluster = Arc::new(Self {
@@ -342,7 +342,7 @@ impl Cluster {
             operators,
             neighbour,
             calm: Arc::new(AtomicBool::new(true)),
-            fickle: Arc::default(),
+            nondeterministic: Arc::default(),
             noisy: Arc::default(),
             has_lost: AtomicBool::new(false),
             refused_files: Mutex::default(),
@@ -355,8 +355,8 @@ impl Cluster {
             cluster.until_running(at).await;
         }
         if kind == Kind::Shared {
-            // A reorganisation must not move events into blocks before the cluster's first one.
-            sleep(BLOCK * 64).await;
+            // A reorg must not move events into blocks before the cluster's first one.
+            sleep(BLOCK_INTERVAL * 64).await;
         }
         cluster.calm.store(!kind.is_drawn(), Ordering::Relaxed);
         cluster
@@ -366,8 +366,8 @@ impl Cluster {
         until("a cluster starts", Duration::from_secs(60), || self.operators.get(at)?.missing()).await;
     }
 
-    /// What an operator's node still lacks.
-    pub fn obstacle(&self) -> Option<String> {
+    /// Describes why some operator's node is not running, or does not see everybody as a healthy member.
+    pub fn problem(&self) -> Option<String> {
         let alone = |operator: &Operator| operator.handle()?.read(|state| missing_members(state, self.operators.len()));
         let not_joined = || {
             self.operators
@@ -377,20 +377,20 @@ impl Cluster {
         self.operators.iter().find_map(Operator::missing).or_else(not_joined)
     }
 
-    /// Waits until all operators are well, and all that may vote do. Returns the first three.
+    /// Waits until all operators are healthy, and all eligible ones vote. Returns the first three.
     pub async fn settled(&self) -> [&Operator; 3] {
         self.calm.store(true, Ordering::Relaxed);
-        let missing = || (!self.can_lose_one()).then(|| self.obstacle().unwrap_or_default());
+        let missing = || (!self.can_lose_one()).then(|| self.problem().unwrap_or_default());
         until("everybody recovers", Duration::from_secs(150), missing).await;
-        // A change of voters may have one more step.
+        // The second step of a membership change may still be pending.
         sleep(Duration::from_secs(2)).await;
         let Some(first) = self.operators.first_chunk::<3>() else { untested("three operators run") };
         first.each_ref()
     }
 
-    /// Whether all operators are well, and at least three vote. No cluster survives the loss of half of its voters' disks.
+    /// Whether all operators are healthy, and at least three vote. No cluster survives the loss of half of its voters' disks.
     pub fn can_lose_one(&self) -> bool {
         let votes = |operator: &Operator| operator.handle().map_or(0, |handle| handle.read(|state| state.voters.len()));
-        self.obstacle().is_none() && self.operators.iter().all(|operator| votes(operator) > 2)
+        self.problem().is_none() && self.operators.iter().all(|operator| votes(operator) > 2)
     }
 }

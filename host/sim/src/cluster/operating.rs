@@ -1,4 +1,4 @@
-//! Keeps each operator's node running, as its service manager and a person do.
+//! Keeps each operator's node running, in the roles of the service manager and the administrator.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use eigenshift_ledger::Settings;
 use eigenshift_node::local::loopback;
 use eigenshift_node::statement::Draft;
 use eigenshift_node::{
-    AvsOptions, AvsSetup, Deadline, Entrance, Logic, Node, NodeError, NodeOptions, RecoverRequest, Recovering,
+    AvsOptions, AvsSetup, Deadline, JoinMode, Logic, Node, NodeError, NodeOptions, RecoverRequest, Recovering,
     Snapshots, Source,
 };
 use eigenshift_types::{AvsId, SignedJoin};
@@ -27,7 +27,7 @@ use super::{Attack, Cluster, DATA, Operator, Order, Ports, until};
 use crate::logic::{Oracle, Versions, version};
 use crate::questions::{Answerer, Style};
 use crate::report::{fail, untested};
-use crate::truth::{SETTINGS_PAUSE, Truth};
+use crate::truth::{SETTINGS_DELAY, Truth};
 
 impl Cluster {
     fn node_options(operator: &Operator) -> NodeOptions {
@@ -41,7 +41,7 @@ impl Cluster {
             ..loopback(Path::new(DATA))
         };
         let ports = *operator.ports.lock();
-        // Nobody knows ports 9100 and 9101.
+        // Ports 9100 and 9101 are not advertised, so nobody connects to them.
         match ports {
             Ports::Open => options,
             Ports::Closed => NodeOptions {
@@ -55,20 +55,20 @@ impl Cluster {
         }
     }
 
-    pub fn entrance(&self, operator: &Operator, is_founder: bool, settings: &Settings) -> Entrance {
-        if is_founder {
+    pub fn join_mode(&self, operator: &Operator, is_bootstrap_node: bool, settings: &Settings) -> JoinMode {
+        if is_bootstrap_node {
             let start_block = self.chain.heads().borrow().block.number;
-            return Entrance::Found { settings: Box::new(settings.clone()), start_block };
+            return JoinMode::Found { settings: Box::new(settings.clone()), start_block };
         }
         let others = self.operators.iter().filter(|other| other.number != operator.number);
         let urls = others.map(|other| format!("http://{}:9001", other.machine.lock().ip())).collect();
-        Entrance::Join { urls, registry: settings.registry }
+        JoinMode::Join { urls, registry: settings.registry }
     }
 
     fn avs_options(&self, operator: &Operator, env: &Env) -> AvsOptions {
-        // Once the founder has members, it can only come back to its cluster.
-        let is_founder = operator.number == 1 && self.truth.last_applied() == 0;
-        let entrance = self.entrance(operator, is_founder, &self.settings);
+        // Once the cluster exists, the bootstrap node must rejoin it instead of bootstrapping again.
+        let is_bootstrap_node = operator.number == 1 && self.truth.last_applied() == 0;
+        let join_mode = self.join_mode(operator, is_bootstrap_node, &self.settings);
         let chain: Arc<dyn Chain> = Arc::new(operator.endpoint.clone());
         let oracle = self.oracle(operator, env, &chain);
         let others = Arc::new(Versions { oracle: oracle.clone() });
@@ -89,7 +89,7 @@ impl Cluster {
             }
             None => Logic::NativeVersions { first: Arc::new(oracle), others },
         };
-        let options = AvsOptions::new(self.service.clone(), entrance, operator.keys.clone(), chain, logic);
+        let options = AvsOptions::new(self.service.clone(), join_mode, operator.keys.clone(), chain, logic);
         AvsOptions { publishers: vec![self.publisher.address()], share_bls_key: self.neighbour.is_some(), ..options }
     }
 
@@ -98,10 +98,10 @@ impl Cluster {
             digest: version(0).digest(),
             dice: self.dice.clone(),
             calm: Arc::clone(&self.calm),
-            fickle: Arc::clone(&self.fickle),
+            nondeterministic: Arc::clone(&self.nondeterministic),
             noisy: Arc::clone(&self.noisy),
             observes: self.observes,
-            sight: Arc::clone(&operator.sight),
+            observer_mode: Arc::clone(&operator.observer_mode),
             env: env.clone(),
             contract: self.submits.then_some(self.service.service_manager),
             creates_on_chain: self.kind.is_drawn(),
@@ -113,24 +113,24 @@ impl Cluster {
         let mut setup = AvsSetup::from(self.avs_options(operator, env));
         setup.cluster_id = *operator.cluster_id.lock();
         setup.events_only = self.attack.is_some_and(|attack| attack.style == Style::EventsOnly);
-        setup.settings_pause = SETTINGS_PAUSE;
+        setup.settings_pause = SETTINGS_DELAY;
         if let Some(deadline) = self.attack.and_then(|attack| attack.deadline) {
             setup.deadline = Deadline::After(deadline);
         }
         if operator.is_keyless.load(Ordering::Relaxed) {
             let account = Arc::new(Elsewhere(operator.keys.wallet.address()));
-            // The contract takes transactions from operators only.
+            // The contract only accepts transactions from operators.
             setup.options.transactions.sender = Some(std::mem::replace(&mut setup.options.wallet, account));
             setup.statement.clone_from(&operator.statement.lock());
         }
         setup
     }
 
-    /// The operator signs a new statement, as its node has asked.
+    /// Signs the new join authorization that the operator's node has requested.
     async fn sign_statement(&self, operator: &Operator, node: &Node) -> Option<SignedJoin> {
         let env = operator.env();
         let wallet = &operator.keys.wallet;
-        let Entrance::Join { urls: members, .. } = self.avs_options(operator, &env).entrance else { return None };
+        let JoinMode::Join { urls: members, .. } = self.avs_options(operator, &env).entrance else { return None };
         let urls = Urls { raft: node.raft_url().to_owned(), http: node.http_url().to_owned() };
         let draft = Draft {
             data_dir: Path::new(DATA),
@@ -162,14 +162,14 @@ impl Cluster {
             }
             added => added,
         };
-        // A process with other AVSs goes on.
+        // The process keeps running, because it may host other AVSs.
         if let Err(error) = added {
             tracing::warn!("the AVS does not start: {error}");
         }
         Ok(node)
     }
 
-    /// Keeps an operator's node running: does what its service manager does, and what the node asks a person to do.
+    /// Keeps an operator's node running: restarts it like a service manager, and applies the fixes that its error messages name.
     pub(super) async fn operate(self: Arc<Self>, at: usize, mut orders: mpsc::UnboundedReceiver<Order>) {
         let Some(operator) = self.operators.get(at) else { return };
         loop {
@@ -183,7 +183,7 @@ impl Cluster {
                 Some(Ok(running)) => running,
                 Some(Err(error)) => {
                     tracing::warn!("the node does not start: {error}");
-                    *operator.obstacle.lock() = error.to_string();
+                    *operator.problem.lock() = error.to_string();
                     self.refuse_old_file(operator);
                     sleep(Duration::from_secs(1)).await;
                     continue;
@@ -223,7 +223,7 @@ impl Cluster {
                     biased;
                     _ = off.wait_for(|off| *off) => true,
                     () = ending => false,
-                    // The operator loses patience.
+                    // The graceful shutdown has timed out.
                     () = sleep(Duration::from_secs(60)) => true,
                 };
             if is_dead {
@@ -247,8 +247,8 @@ impl Cluster {
         }
     }
 
-    /// Follows the AVS, which the node may give up and start again. Returns when the cluster has removed the node: then its message
-    /// tells a person to add the AVS anew. After other failures nobody helps.
+    /// Watches the AVS, which the node may stop and restart. Returns when the operator must intervene: the node was removed from the
+    /// cluster, needs a join authorization, or has refused a restored file. Other failures get no manual help.
     async fn follow(&self, node: &Node, operator: &Operator) {
         let mut observing = JoinSet::new();
         loop {
@@ -258,7 +258,7 @@ impl Cluster {
                 if why.code == "halted" {
                     fail("no node halts", format_args!("operator {}: {}", operator.number, why.message));
                 }
-                *operator.obstacle.lock() = why.message;
+                *operator.problem.lock() = why.message;
                 if why.code == "no-statement" {
                     *operator.statement.lock() = self.sign_statement(operator, node).await;
                     return;
@@ -292,7 +292,7 @@ impl Cluster {
         recovering
     }
 
-    /// Takes the newer file again, if one was restored. Returns false if none was.
+    /// Undoes the restore of a file. Returns false if none was restored.
     fn refuse_old_file(&self, operator: &Operator) -> bool {
         let replaced = operator.replaced.lock().take();
         let Some((path, newest)) = replaced else { return false };
@@ -304,13 +304,13 @@ impl Cluster {
     async fn leave(&self, node: &Node) -> Result<(), NodeError> {
         node.pause(&self.service.avs).await?;
         match node.remove(&self.service.avs, false).await {
-            // The operator does what the message says.
+            // The error message recommends a forced removal.
             Err(NodeError::NotLeft(_)) if self.has_majority() => node.remove(&self.service.avs, true).await,
             left => left,
         }
     }
 
-    /// Whether the operators whose nodes run now can go on without the others.
+    /// Whether the running nodes are a majority of the voters.
     fn has_majority(&self) -> bool {
         let running: Vec<_> = self.operators.iter().filter_map(Operator::handle).collect();
         let newest = running.iter().map(|handle| handle.read(|state| (state.applied, state.voters.clone()))).max();
@@ -319,7 +319,7 @@ impl Cluster {
     }
 }
 
-/// What an operator's configuration file says.
+/// Stands in for an operator's configuration file.
 struct Configuration {
     cluster: Arc<Cluster>,
     operator: u64,
@@ -345,7 +345,7 @@ impl Source for Configuration {
     fn found(&self, _: &AvsId) {}
 }
 
-/// Checks what a node sees, at each change.
+/// Checks a node's ledger after each change.
 pub async fn observe(truth: Truth, handle: AvsHandle, env: Env) {
     let node = handle.identity().node;
     let mut changes = handle.changes();

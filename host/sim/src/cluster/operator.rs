@@ -1,4 +1,4 @@
-//! One operator: its machine, its keys, and what it can be told to do.
+//! One operator: its machine, its keys, and the orders that it follows.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,10 +16,10 @@ use tokio::time::sleep;
 
 use super::DATA;
 use crate::endpoint::Endpoint;
-use crate::observer::Sight;
+use crate::observer::ObserverMode;
 use crate::report::untested;
 
-/// What a node can lose. With its key, its operator's old statement still fits it.
+/// The folders that a node can lose. While it keeps its key, its operator's old join authorization stays valid.
 pub const EVERYTHING: &[&str] = &[DATA];
 pub const LOG: &[&str] = &["/data/raft"];
 pub const ALL_BUT_KEY: &[&str] = &["/data/raft", "/data/avs", "/data/ids"];
@@ -29,24 +29,24 @@ pub const ALL_BUT_KEY: &[&str] = &["/data/raft", "/data/avs", "/data/ids"];
 pub enum Order {
     /// The power fails, and comes back.
     Crash,
-    /// The process ends at once, and the service manager starts it again.
+    /// The process is killed, and the service manager restarts it.
     Kill,
-    /// The operator stops the process properly, and starts it again.
+    /// A graceful restart.
     Restart,
-    /// The operator stops the process properly, and starts it with another Raft port.
+    /// A graceful restart with a new Raft port.
     Move,
-    /// The same, with the former port.
+    /// A graceful restart with the previous Raft port.
     MoveBack,
     /// The operator leaves the cluster, and joins again.
     Leave,
     /// The power fails. When it comes back, these folders are gone.
     Lose(&'static [&'static str]),
-    /// The power fails, and the disk is gone, however many voters are left.
+    /// The power fails and the disk is lost, regardless of how many voters remain.
     Wipe,
-    /// The operator stops the process properly, makes a backup, and starts it again.
+    /// A graceful restart, with a backup while the node is down.
     BackUp,
-    /// The operator stops the process properly, takes one file from the last backup, and starts it again. If the node refuses the
-    /// file, the operator takes the newer one again.
+    /// A graceful restart, with one file restored from the last backup. If the node refuses that file, the operator puts the newer one
+    /// back.
     Restore { file: usize },
 }
 
@@ -60,7 +60,7 @@ pub enum Ports {
 }
 
 pub struct Operator {
-    /// From 1 on.
+    /// Starts at 1.
     pub number: u64,
     pub keys: OperatorKeys,
     pub endpoint: Endpoint,
@@ -68,20 +68,20 @@ pub struct Operator {
     /// How far the machine's clock is ahead, in milliseconds.
     pub(super) clock_error: Mutex<i64>,
     pub(super) running: Mutex<Option<AvsHandle>>,
-    /// Its process, while that runs.
+    /// Set while the process runs.
     pub node: Mutex<Option<Node>>,
-    /// Why the node does not run.
-    pub(super) obstacle: Mutex<String>,
+    /// Why the node is not running.
+    pub(super) problem: Mutex<String>,
     /// The cluster that its configuration names.
     pub cluster_id: Mutex<Option<ClusterId>>,
     pub(super) raft_port: Mutex<u16>,
     pub ports: Mutex<Ports>,
-    pub sight: Arc<Mutex<Sight>>,
-    /// Whether its account's key stays in a wallet, and what it has signed there.
+    pub observer_mode: Arc<Mutex<ObserverMode>>,
+    /// Whether the account key stays in an external wallet. `statement` is the join authorization that was signed there.
     pub is_keyless: AtomicBool,
     pub statement: Mutex<Option<SignedJoin>>,
     pub backup: Mutex<Vec<(PathBuf, Vec<u8>)>>,
-    /// The file that was replaced last, as it was before.
+    /// The path and the previous content of the file that was restored last.
     pub(super) replaced: Mutex<Option<(PathBuf, Vec<u8>)>>,
     pub(super) orders: mpsc::UnboundedSender<Order>,
 }
@@ -97,12 +97,12 @@ impl Operator {
         self.running.lock().clone()
     }
 
-    /// The handle of a node that a scenario needs.
+    /// Like [`Self::handle`], but ends the run as untested if the node is not running.
     pub fn avs(&self) -> AvsHandle {
         self.handle().unwrap_or_else(|| untested("the operator's node runs"))
     }
 
-    /// Gives an order, and waits until the node has ended.
+    /// Gives an order, and waits until the node has stopped.
     pub async fn end(&self, order: Order) {
         self.order(order);
         while self.handle().is_some() {
@@ -146,7 +146,7 @@ impl Operator {
     }
 
     pub(super) fn missing(&self) -> Option<String> {
-        let why = || format!("operator {} does not run: {}", self.number, self.obstacle.lock());
+        let why = || format!("operator {} does not run: {}", self.number, self.problem.lock());
         self.handle().is_none().then(why)
     }
 }

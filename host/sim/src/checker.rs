@@ -1,4 +1,5 @@
-//! Asks the contract questions, and judges a run with an adversary or outages from outside: by the chain, and by what honest operators see.
+//! Asks questions on chain, and checks a run with an adversary or outages from the outside: against the chain, and against what honest
+//! operators see.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,24 +20,24 @@ use eigenshift_types::{Address, B256, EventLog, NodeId, OperatorSet, Outcome};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{BLOCK, Cluster, Operator, until};
+use crate::cluster::{BLOCK_INTERVAL, Cluster, Operator, until};
 use crate::questions::{self, IGNORED, INVALID, Request, Response, TRAPS, askManyCall};
 use crate::report::fail;
 
 /// The reason that malicious members give for everything.
 pub const INVENTED: &str = "invented";
 
-/// Under attack, the contract gets a new answer within this time, and each task ends within twice as long.
+/// Under attack, the contract gets a new answer within this time, and each task ends within twice this time.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(300);
 /// When all faults have stopped, each open question is answered within this time: the longest backoff, and some attempts.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(900);
-/// How long after its deadline a question's transaction may be mined.
-const MAX_LATENESS: u64 = 60;
-/// Before ledger version 4, an attack is not required to fail. It lasts at most so long.
-const OLD_VERSION_ATTACK: Duration = Duration::from_secs(90);
-/// An honest operator pays for at most one useless transaction for each question, and so many more.
+/// How long after its deadline a question's answer may be mined.
+const MAX_LATENESS_SECONDS: u64 = 60;
+/// Before ledger version 4, an attack may succeed, so it is stopped after this time.
+const OLD_VERSION_ATTACK_TIMEOUT: Duration = Duration::from_secs(90);
+/// An honest operator pays for at most one useless transaction for each question, plus this many.
 const MAX_EXTRA_TRANSACTIONS: usize = 4;
-/// How much later than the voters the judge may see a task.
+/// How much later than the voters the checker may see a task.
 const MAX_LAG: Duration = Duration::from_secs(4);
 
 #[derive(Clone)]
@@ -53,7 +54,7 @@ impl Question {
     }
 }
 
-/// What is on the chain. Anybody can read it.
+/// Public on-chain data, which the adversary may read too.
 #[derive(Clone, Default)]
 pub struct Record {
     pub questions: Vec<Question>,
@@ -71,22 +72,22 @@ impl Record {
     }
 }
 
-pub struct Judge {
+pub struct Checker {
     cluster: Arc<Cluster>,
     /// Numbers of the honest operators, with their node ids.
     honest: BTreeMap<u64, NodeId>,
     record: Mutex<Arc<Record>>,
-    /// When each task was first seen. None once its end is judged.
+    /// When each task was first seen. `None` once its outcome has been checked.
     tasks: Mutex<BTreeMap<TaskId, Option<Instant>>>,
-    /// Why questions were closed without an answer, as an honest operator has logged it.
+    /// Why questions were closed without an answer, according to an honest operator's ledger.
     closed: Mutex<BTreeMap<QuestionId, Closing>>,
-    /// The number of the next question. It is locked while the owner's account sends.
+    /// The number of the next question. The lock also serializes the owner's transactions.
     next_number: tokio::sync::Mutex<u64>,
     is_finishing: AtomicBool,
     loss: Mutex<Loss>,
 }
 
-/// A lost majority.
+/// The state at the time when the majority was lost.
 #[derive(Clone, Default)]
 struct Loss {
     without_guard: BTreeSet<u64>,
@@ -95,13 +96,13 @@ struct Loss {
     answered: BTreeSet<u32>,
 }
 
-impl Judge {
-    /// Begins to ask and to watch. Returns when the first question has its answer.
+impl Checker {
+    /// Starts asking questions and watching the chain. Returns once the first question is answered.
     pub async fn start(cluster: &Arc<Cluster>, malicious: &[u64], dice: &Dice) -> Arc<Self> {
         cluster.settled().await;
         let honest = cluster.operators.iter().filter(|operator| !malicious.contains(&operator.number));
         let honest = honest.map(|operator| (operator.number, operator.avs().identity().node)).collect();
-        let judge = Arc::new(Self {
+        let checker = Arc::new(Self {
             cluster: Arc::clone(cluster),
             honest,
             record: Mutex::default(),
@@ -111,11 +112,11 @@ impl Judge {
             is_finishing: AtomicBool::new(false),
             loss: Mutex::default(),
         });
-        tokio::spawn(Arc::clone(&judge).keep_asking(dice.clone()));
-        tokio::spawn(Arc::clone(&judge).watch());
-        let is_unanswered = || judge.record().answers.is_empty().then(String::new);
+        tokio::spawn(Arc::clone(&checker).keep_asking(dice.clone()));
+        tokio::spawn(Arc::clone(&checker).watch());
+        let is_unanswered = || checker.record().answers.is_empty().then(String::new);
         until("a healthy cluster answers tasks", Duration::from_secs(60), is_unanswered).await;
-        judge
+        checker
     }
 
     pub fn record(&self) -> Arc<Record> {
@@ -126,17 +127,17 @@ impl Judge {
         self.cluster.operators.iter().filter(|operator| self.honest.contains_key(&operator.number))
     }
 
-    /// Reads the ledger of the honest operator that has come furthest.
-    pub fn read<T>(&self, look: impl FnOnce(&State) -> T) -> Option<T> {
+    /// Reads the ledger of the honest operator with the highest applied index.
+    pub fn read<T>(&self, read: impl FnOnce(&State) -> T) -> Option<T> {
         let furthest = self.honest().filter_map(Operator::handle).max_by_key(|avs| avs.read(|state| state.applied));
-        furthest.map(|avs: AvsHandle| avs.read(look))
+        furthest.map(|avs: AvsHandle| avs.read(read))
     }
 
     fn is_attacked(&self) -> bool {
         self.honest.len() < self.cluster.operators.len()
     }
 
-    /// Asks so many questions in one transaction, with these bits in their numbers. Returns the first number.
+    /// Asks `many` questions in one transaction, with the bits of `kind` set in their numbers. Returns the first number.
     pub async fn ask(&self, kind: u64, many: u32) -> u64 {
         let cluster = &self.cluster;
         let mut next = self.next_number.lock().await;
@@ -158,14 +159,14 @@ impl Judge {
         }
     }
 
-    /// These operators lose their signing guards now.
+    /// Records that these operators are losing their signing guards.
     pub fn note_loss(&self, operators: impl Iterator<Item = u64>) {
         let block = self.cluster.chain.heads().borrow().block.number;
         let answered = self.record().answers.keys().copied().collect();
         *self.loss.lock() = Loss { without_guard: operators.collect(), block, answered };
     }
 
-    /// The recovery has listed these questions, as `BLOCK:LOG_INDEX`, and said that the successor skips them.
+    /// Records the questions that the recovery has reported as skipped by the successor, by block and log index.
     pub fn note_skipped(&self, listed: &[(String, B256)]) {
         let record = self.record();
         let ids = record.questions.iter().map(|question| QuestionId::of_event(&question.event));
@@ -186,7 +187,7 @@ impl Judge {
                     state.tasks.values().for_each(|task| self.check_task(state, task));
                 }
             });
-            sleep(BLOCK).await;
+            sleep(BLOCK_INTERVAL).await;
         }
     }
 
@@ -218,8 +219,10 @@ impl Judge {
                     Some(time) => *time,
                     None => chain.header_by_hash(event.block.hash).await?.map_or(0, |header| header.timestamp),
                 };
-                let latest =
-                    self.deadline().zip(question).map(|(deadline, question)| question.time + deadline + MAX_LATENESS);
+                let latest = self
+                    .deadline()
+                    .zip(question)
+                    .map(|(deadline, question)| question.time + deadline + MAX_LATENESS_SECONDS);
                 if latest.is_some_and(|latest| time > latest) {
                     fail("no question is answered after its deadline", format_args!("{response:?} is"));
                 }
@@ -237,11 +240,11 @@ impl Judge {
         Some(self.cluster.attack?.deadline?.as_secs())
     }
 
-    /// A question is given up only for a reason that holds.
+    /// Checks that questions are given up only for valid reasons.
     fn check_closings(&self, state: &State) {
         let record = self.record();
         let now = self.cluster.chain.heads().borrow().timestamp;
-        // Attempts that are under way keep their places.
+        // Attempts in progress stay in the queue.
         if state.queue.waiting.len() > self.cluster.settings.max_waiting() + state.unsettled.len() {
             fail("the waiting questions are bounded", format_args!("{} wait", state.queue.waiting.len()));
         }
@@ -258,7 +261,7 @@ impl Judge {
                     state.deadline_ms().is_none()
                         || self.deadline().is_some_and(|deadline| question.time + deadline <= now)
                 }
-                // A few may have got their answers since.
+                // Some may have been answered since.
                 Closing::Overflow => state.queue.waiting.len() * 2 >= self.cluster.settings.max_waiting(),
                 _ => false,
             };
@@ -269,12 +272,12 @@ impl Judge {
         }
     }
 
-    /// The main rule of ledger version 4: each question has its answer at the contract, or was given up openly. One on which the logic traps
-    /// stays open until its deadline.
+    /// The main invariant of ledger version 4: each question is answered on chain, or was given up visibly. A question on which the logic
+    /// traps stays open until its deadline.
     async fn until_all_answered(&self) {
         // The last question must be in the record, and final.
         drop(self.next_number.lock().await);
-        sleep(BLOCK * 3).await;
+        sleep(BLOCK_INTERVAL * 3).await;
         until("each question gets its answer", DRAIN_TIMEOUT, || {
             let record = self.record();
             let closed = self.closed.lock().clone();
@@ -299,7 +302,7 @@ impl Judge {
         }
     }
 
-    /// On ledger version 4, no member can end the task of an open question before its time.
+    /// On ledger version 4, no member can end the task of an open question early.
     fn check_task(&self, state: &State, task: &Task) {
         let mut tasks = self.tasks.lock();
         let seen = tasks.entry(task.id()).or_insert_with(|| Some(Instant::now()));
@@ -343,16 +346,16 @@ impl Judge {
         until("everybody recovers", ANSWER_TIMEOUT, || {
             let runs = self.cluster.operators.iter().all(|operator| operator.handle().is_some());
             let voters = self.read(|state| state.voters.len()).unwrap_or_default();
-            (!runs || voters < all).then(|| format!("{voters} vote; {:?}", self.cluster.obstacle()))
+            (!runs || voters < all).then(|| format!("{voters} vote; {:?}", self.cluster.problem()))
         })
         .await;
     }
 
-    /// Waits for `length`, and until the cluster has got over the attack. Returns how long the contract has waited for an answer to a
-    /// question from after the attack's start.
+    /// Waits for `length`, and until the cluster has recovered from the attack. Returns the time until the first answer to a question that
+    /// was asked after the attack began.
     pub async fn outlast(&self, length: Duration) -> Duration {
         let start = Instant::now();
-        // What was under way at the start does not count.
+        // Questions that were already open do not count.
         let first = self.record().questions.len() as u64;
         let is_answered = || self.record().answers.keys().any(|index| u64::from(*index) >= first);
         let is_bound = self.cluster.attack.is_some_and(|attack| attack.version >= 4 || attack.is_scripted);
@@ -361,8 +364,8 @@ impl Judge {
                 until("questions keep getting answers", ANSWER_TIMEOUT, || (!is_answered()).then(|| self.describe()))
                     .await;
             }
-            while !is_answered() && start.elapsed() < OLD_VERSION_ATTACK {
-                sleep(BLOCK).await;
+            while !is_answered() && start.elapsed() < OLD_VERSION_ATTACK_TIMEOUT {
+                sleep(BLOCK_INTERVAL).await;
             }
             start.elapsed()
         };
@@ -388,13 +391,14 @@ impl Judge {
     /// Checks what honest operators have signed and paid, and that the cluster works with all of them.
     pub async fn finish(&self) -> String {
         self.is_finishing.store(true, Ordering::Relaxed);
-        let unfit = |state: &State| {
+        let unhealthy = |state: &State| {
             let is_healthy = |operator: &&Operator| {
                 state.member_of(operator.keys.wallet.address()).is_some_and(|(node, _)| state.is_healthy(node))
             };
             self.honest().find(|operator| !is_healthy(operator)).map(|operator| format!("operator {}", operator.number))
         };
-        until("an honest operator is not suspended for good", ANSWER_TIMEOUT * 2, || self.read(unfit).flatten()).await;
+        until("an honest operator is not suspended for good", ANSWER_TIMEOUT * 2, || self.read(unhealthy).flatten())
+            .await;
         if self.cluster.settings.ledger_version >= 4 {
             self.until_all_answered().await;
         }
@@ -437,7 +441,7 @@ impl Judge {
     }
 }
 
-/// The unsettled tasks and the plans, by index or trigger.
+/// Returns the unsettled tasks by id, and the plans by trigger.
 fn unfinished(state: &State) -> BTreeSet<Result<TaskId, TriggerId>> {
     state.unsettled_tasks().map(|task| Ok(task.id())).chain(state.plans.keys().cloned().map(Err)).collect()
 }
