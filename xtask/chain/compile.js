@@ -67,7 +67,7 @@ for (const file of names) {
     if (artifacts.has(node.name)) fail(`${file}: a second contract named ${node.name}`);
     if (!/^[0-9a-f]+$/.test(evm.bytecode.object)) fail(`${file}: ${node.name} needs linking, which is not supported`);
     const size = evm.deployedBytecode.object.length / 2;
-    if (size > MAX_RUNTIME_BYTES) fail(`${file}: ${node.name} has ${size} bytes of code; ${MAX_RUNTIME_BYTES} is the most`);
+    if (size > MAX_RUNTIME_BYTES) fail(`${file}: ${node.name} has ${size} bytes of code; the limit is ${MAX_RUNTIME_BYTES}`);
     const folder = path.dirname(file);
     const isReader = path.basename(folder) === "readers";
     const code = isReader ? { code: `0x${evm.deployedBytecode.object}` } : { bytecode: `0x${evm.bytecode.object}` };

@@ -12,8 +12,8 @@ import puppeteer from "puppeteer-core";
 
 const [program, folder] = process.argv.slice(2);
 
-/** How soon a dead node must be shown as one, in milliseconds. */
-const SOON = 5000;
+/** How soon the page must show a change, such as a node that is down, in milliseconds. */
+const UPDATE_TIMEOUT = 5000;
 const DESKTOP = { width: 1200, height: 900 };
 const PHONE = { width: 390, height: 844, isMobile: true, hasTouch: true };
 
@@ -36,7 +36,7 @@ async function open(browser, url) {
 async function picture(page, name, viewport, scheme) {
   await page.setViewport(viewport);
   // A change to a phone loads the page again.
-  await page.waitForSelector("li[data-task]", { timeout: SOON });
+  await page.waitForSelector("li[data-task]", { timeout: UPDATE_TIMEOUT });
   const first = await page.$eval("main", (main) => main.innerText.split("\n")[0]);
   check(first === "price-oracle", `${name}: the page begins with ${first}`);
   await page.emulateMediaFeatures([{ name: "prefers-color-scheme", value: scheme }]);
@@ -56,7 +56,7 @@ async function pretend(browser, url, answers) {
   });
   await page.goto(url);
   const says = (text) =>
-    page.waitForFunction((text) => document.querySelector("main").innerText.includes(text), { timeout: SOON }, text);
+    page.waitForFunction((text) => document.querySelector("main").innerText.includes(text), { timeout: UPDATE_TIMEOUT }, text);
   return { page, says };
 }
 
@@ -69,7 +69,7 @@ async function reasons(browser, url) {
   const words = [7, 0x656362, 5, 6, 1].map((number) => number.toString(16).padStart(64, "0"));
   const certificates = [{ key: "0x656362", payload: `0x${words.join("")}`, digest: "0x33" }];
   const task = await pretend(browser, url, { [path]: { certificates, signers: [] }, [`${path}/answers`]: answers });
-  await task.page.waitForSelector('li[data-task="7"]', { timeout: SOON });
+  await task.page.waitForSelector('li[data-task="7"]', { timeout: UPDATE_TIMEOUT });
   await task.page.click('li[data-task="7"] button');
   await task.says("Certified: ecb = taskIndex 7, source 0x");
   await task.says("price 5");
@@ -136,7 +136,7 @@ async function look(browser, lines) {
       const dead = nodes.get(stopped[1]);
       const tab = tabs.find(({ url }) => !url.startsWith(dead.url));
       await tab.page.bringToFront();
-      await tab.page.waitForSelector(`tr.unhealthy[data-node="${dead.node}"]`, { timeout: SOON });
+      await tab.page.waitForSelector(`tr.unhealthy[data-node="${dead.node}"]`, { timeout: UPDATE_TIMEOUT });
       tabs = [tab];
     }
     if (line.includes("until Ctrl-C")) return tabs[0];
@@ -157,10 +157,10 @@ async function main() {
       headless: "shell",
     });
     const { page, url, faults } = await look(browser, createInterface(demo.stdout));
-    await page.waitForSelector('li[data-task="7"][data-phase="finalized"]', { timeout: SOON });
+    await page.waitForSelector('li[data-task="7"][data-phase="finalized"]', { timeout: UPDATE_TIMEOUT });
     await picture(page, "page", DESKTOP, "light");
     await page.click('li[data-task="7"] button');
-    await page.waitForFunction(() => document.querySelector(".detail")?.innerText.includes("signed"), { timeout: SOON });
+    await page.waitForFunction(() => document.querySelector(".detail")?.innerText.includes("signed"), { timeout: UPDATE_TIMEOUT });
     await picture(page, "page-dark", DESKTOP, "dark");
     await picture(page, "page-phone", PHONE, "light");
     await reasons(browser, url);

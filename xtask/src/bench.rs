@@ -6,7 +6,7 @@ use anyhow::Result;
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 use eigenshift_testing::setup::guests;
-use eigenshift_testing::setup::place::{self, Place};
+use eigenshift_testing::setup::workspace::{self, Workspace};
 
 use crate::suite::{Group, Options, Suite};
 use crate::{mcl, node, sim};
@@ -22,14 +22,14 @@ const BENCHES: [(&str, &str, &[&str]); 7] = [
     ("eigenshift-devkit", "chain", &["chain"]),
 ];
 
-type Bench = fn(&Place) -> Result<()>;
+type Bench = fn(&Workspace) -> Result<()>;
 /// Groups of figures that need other programs.
 const OTHER_BENCHES: [(&str, Bench); 4] =
     [("node", node::bench), ("rounds", sim::rounds), ("mcl", mcl::bench), ("timing", timing)];
 
 /// Builds and runs an example that prints figures. The caller adds the groups.
-pub fn example(place: &Place, package: &str, example: &str) -> Command {
-    let mut bench = place.cargo(&place.root);
+pub fn example(workspace: &Workspace, package: &str, example: &str) -> Command {
+    let mut bench = workspace.cargo(&workspace.root);
     bench.args(["run", "--quiet", "--release", "--locked", "--package", package, "--example", example, "--"]);
     bench
 }
@@ -46,20 +46,20 @@ fn groups() -> impl Iterator<Item = &'static str> {
     examples.chain(OTHER_BENCHES.iter().map(|(name, _)| *name))
 }
 
-pub fn command(place: &Place, BenchArgs { groups: names }: &BenchArgs) -> Result<()> {
+pub fn command(workspace: &Workspace, BenchArgs { groups: names }: &BenchArgs) -> Result<()> {
     let is_wanted = |group: &str| (names.is_empty() && group != "timing") || names.iter().any(|name| name == group);
-    guests::build(place)?;
+    guests::build(workspace)?;
     for (package, name, groups) in BENCHES {
         let wanted: Vec<&str> = groups.iter().copied().filter(|group| is_wanted(group)).collect();
         if !wanted.is_empty() {
-            place::run(example(place, package, name).args(wanted), "the bench")?;
+            workspace::run(example(workspace, package, name).args(wanted), "the bench")?;
         }
     }
-    OTHER_BENCHES.iter().filter(|(name, _)| is_wanted(name)).try_for_each(|(_, bench)| bench(place))
+    OTHER_BENCHES.iter().filter(|(name, _)| is_wanted(name)).try_for_each(|(_, bench)| bench(workspace))
 }
 
 /// Runs the tests that compare times, one at a time. They need a quiet machine.
-pub fn timing(place: &Place) -> Result<()> {
-    let variables = vec![("EIGENSHIFT_OPTIMISED", node::build_release(place)?)];
-    Suite::build(place)?.run_group(Group::Timing, |_| true, &Options { variables, serial: true })
+pub fn timing(workspace: &Workspace) -> Result<()> {
+    let variables = vec![("EIGENSHIFT_OPTIMISED", node::build_release(workspace)?)];
+    Suite::build(workspace)?.run_group(Group::Timing, |_| true, &Options { variables, serial: true })
 }

@@ -5,71 +5,71 @@ use std::process::Command;
 
 use anyhow::Result;
 use eigenshift_testing::setup::packages;
-use eigenshift_testing::setup::place::{self, Place};
+use eigenshift_testing::setup::workspace::{self, Workspace};
 
 use crate::{fuzz, mcl};
 
 /// Fails if a component of the toolchain is missing. `cargo` has the component's subcommand.
-fn require(place: &Place, subcommand: &str, component: &str) -> Result<()> {
+fn require(workspace: &Workspace, subcommand: &str, component: &str) -> Result<()> {
     let what = format!("`cargo {subcommand}` is needed (`rustup component add {component}` installs it), but it");
-    place::run_quietly(place.cargo(&place.root).args([subcommand, "--version"]), &what).map(drop)
+    workspace::run_quietly(workspace.cargo(&workspace.root).args([subcommand, "--version"]), &what).map(drop)
 }
 
 /// Fails at once if the lints could not run, instead of after the build.
-pub fn require_clippy(place: &Place) -> Result<()> {
-    require(place, "clippy", "clippy")
+pub fn require_clippy(workspace: &Workspace) -> Result<()> {
+    require(workspace, "clippy", "clippy")
 }
 
-pub fn formatting(place: &Place) -> Result<()> {
-    require(place, "fmt", "rustfmt")?;
-    for folder in [&place.root, &place.plugins(), &fuzz::folder(place), &mcl::folder(place)] {
+pub fn formatting(workspace: &Workspace) -> Result<()> {
+    require(workspace, "fmt", "rustfmt")?;
+    for folder in [&workspace.root, &workspace.plugins(), &fuzz::folder(workspace), &mcl::folder(workspace)] {
         let what = format!("cargo fmt in {} (run `cargo fmt --all` there)", folder.display());
-        place::run(place.cargo(folder).args(["fmt", "--all", "--check"]), &what)?;
+        workspace::run(workspace.cargo(folder).args(["fmt", "--all", "--check"]), &what)?;
     }
     Ok(())
 }
 
 /// Lints all targets of the workspace in `folder`. Clippy keeps its results apart from those of builds, so neither invalidates the other.
-pub fn lints(place: &Place, folder: &Path) -> Result<()> {
-    let mut clippy = place.cargo(folder);
+pub fn lints(workspace: &Workspace, folder: &Path) -> Result<()> {
+    let mut clippy = workspace.cargo(folder);
     clippy.args(["clippy", "--workspace", "--all-targets", "--locked", "--quiet", "--", "-D", "warnings"]);
-    place::run(&mut clippy, &format!("cargo clippy in {}", folder.display()))
+    workspace::run(&mut clippy, &format!("cargo clippy in {}", folder.display()))
 }
 
 /// Returns the path of `cargo-deny` or `cargo-nextest`.
-pub fn tool(place: &Place, name: &str) -> Result<PathBuf> {
+pub fn tool(workspace: &Workspace, name: &str) -> Result<PathBuf> {
     let what = "cargo-deny (checks licences) and cargo-nextest (runs tests)";
-    Ok(packages::python(place, &place.root.join("xtask/tools"), "tools", what)?.join("bin").join(name))
+    Ok(packages::python(workspace, &workspace.root.join("xtask/tools"), "tools", what)?.join("bin").join(name))
 }
 
-fn deny(place: &Place, arguments: &[&str]) -> Result<()> {
-    let deny = tool(place, "cargo-deny")?;
-    for folder in [&place.root, &place.plugins()] {
+fn deny(workspace: &Workspace, arguments: &[&str]) -> Result<()> {
+    let deny = tool(workspace, "cargo-deny")?;
+    for folder in [&workspace.root, &workspace.plugins()] {
         let mut check = Command::new(&deny);
         check.current_dir(folder).arg("--locked").arg("--manifest-path").arg(folder.join("Cargo.toml"));
-        check.arg("--config").arg(place.root.join("deny.toml")).args(arguments);
-        place::run(&mut check, &format!("cargo-deny in {}", folder.display()))?;
+        check.arg("--config").arg(workspace.root.join("deny.toml")).args(arguments);
+        workspace::run(&mut check, &format!("cargo-deny in {}", folder.display()))?;
     }
     Ok(())
 }
 
-pub fn licences(place: &Place) -> Result<()> {
-    deny(place, &["check", "licenses", "bans", "sources"])
+pub fn licences(workspace: &Workspace) -> Result<()> {
+    deny(workspace, &["check", "licenses", "bans", "sources"])
 }
 
 /// Checks the dependencies against RustSec's database, if this machine has a copy. No stage downloads one.
-pub fn advisories(place: &Place) -> Result<()> {
+pub fn advisories(workspace: &Workspace) -> Result<()> {
     let cargo_home = std::env::var_os("CARGO_HOME").map(PathBuf::from);
     let cargo_home = cargo_home.or_else(|| Some(std::env::home_dir()?.join(".cargo"))).unwrap_or_default();
     let mut entries = cargo_home.join("advisory-dbs").read_dir().into_iter().flatten().flatten();
     if !entries.any(|entry| entry.path().is_dir()) {
-        let deny = tool(place, "cargo-deny")?;
+        let deny = tool(workspace, "cargo-deny")?;
         println!("skipped: there is no advisory database; `{} fetch db` downloads it", deny.display());
         return Ok(());
     }
     // Offline, cargo-deny cannot download crates either.
-    for folder in [&place.root, &place.plugins()] {
-        place::run(place.cargo(folder).args(["fetch", "--locked", "--quiet"]), "cargo fetch")?;
+    for folder in [&workspace.root, &workspace.plugins()] {
+        workspace::run(workspace.cargo(folder).args(["fetch", "--locked", "--quiet"]), "cargo fetch")?;
     }
-    deny(place, &["--offline", "check", "advisories"])
+    deny(workspace, &["--offline", "check", "advisories"])
 }

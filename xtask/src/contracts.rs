@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use eigenshift_testing::setup::chain_tools;
-use eigenshift_testing::setup::place::{self, Place};
+use eigenshift_testing::setup::workspace::{self, Workspace};
 
 /// Folders with Solidity contracts. The artifacts are committed in `out` beside them.
 const CONTRACTS: [&str; 6] = [
@@ -19,16 +19,16 @@ const CONTRACTS: [&str; 6] = [
 ];
 
 /// Compiles the contracts and writes the artifacts to where they are committed.
-pub fn write(place: &Place) -> Result<()> {
-    for (folder, fresh) in compile(place)? {
-        let committed = place.root.join(folder).join("out");
+pub fn write(workspace: &Workspace) -> Result<()> {
+    for (folder, fresh) in compile(workspace)? {
+        let committed = workspace.root.join(folder).join("out");
         std::fs::create_dir_all(&committed)?;
         for stale in read(&committed)?.into_keys().filter(|name| !fresh.contains_key(name)) {
             std::fs::remove_file(committed.join(&stale))?;
             println!("contracts: removed {stale}");
         }
         for (name, bytes) in &fresh {
-            if place::write_if_changed(&committed.join(name), bytes)? {
+            if workspace::write_if_changed(&committed.join(name), bytes)? {
                 println!("contracts: wrote {name}");
             }
         }
@@ -38,9 +38,9 @@ pub fn write(place: &Place) -> Result<()> {
 }
 
 /// Compiles the contracts and compares them with the committed artifacts, byte for byte.
-pub fn check(place: &Place) -> Result<()> {
-    for (folder, fresh) in compile(place)? {
-        let differing = differences(&fresh, &read(&place.root.join(folder).join("out"))?);
+pub fn check(workspace: &Workspace) -> Result<()> {
+    for (folder, fresh) in compile(workspace)? {
+        let differing = differences(&fresh, &read(&workspace.root.join(folder).join("out"))?);
         ensure!(
             differing.is_empty(),
             "the committed artifacts do not match the contracts in {folder}:\n  {}\nrefresh them with `cargo xtask contracts`",
@@ -51,14 +51,14 @@ pub fn check(place: &Place) -> Result<()> {
 }
 
 /// Compiles the contracts. Returns the artifacts of each folder.
-fn compile(place: &Place) -> Result<Vec<(&'static str, Artifacts)>> {
-    let out = place.root.join("target/xtask/contracts");
+fn compile(workspace: &Workspace) -> Result<Vec<(&'static str, Artifacts)>> {
+    let out = workspace.root.join("target/xtask/contracts");
     if out.exists() {
         std::fs::remove_dir_all(&out)?;
     }
     let mut node = Command::new("node");
-    node.arg(place.root.join("xtask/chain/compile.js")).args([&place.root, &out]).args(CONTRACTS);
-    place::run(node.env("NODE_PATH", chain_tools::install(place)?.modules), "compiling the contracts")?;
+    node.arg(workspace.root.join("xtask/chain/compile.js")).args([&workspace.root, &out]).args(CONTRACTS);
+    workspace::run(node.env("NODE_PATH", chain_tools::install(workspace)?.modules), "compiling the contracts")?;
     CONTRACTS.into_iter().map(|folder| Ok((folder, read(&out.join(folder))?))).collect()
 }
 

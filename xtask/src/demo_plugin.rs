@@ -4,10 +4,10 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
 use eigenshift_testing::setup::guests;
-use eigenshift_testing::setup::place::{self, Place};
 use eigenshift_testing::setup::sources;
+use eigenshift_testing::setup::workspace::{self, Workspace};
 
-/// All that the plugin is made from. Its tests are not.
+/// The plugin's build inputs. They exclude its tests.
 const SOURCES: [&str; 11] = [
     "plugins/price-oracle/Cargo.toml",
     "plugins/price-oracle/avs.toml",
@@ -26,36 +26,36 @@ const FILES: [&str; 4] =
 /// Holds the hash of the sources.
 const HASH: &str = "made-from.sha256";
 
-fn folder(place: &Place) -> PathBuf {
-    place.root.join("host/devkit/demo")
+fn folder(workspace: &Workspace) -> PathBuf {
+    workspace.root.join("host/devkit/demo")
 }
 
-fn hash(place: &Place) -> Result<String> {
-    sources::hash(&place.root, &SOURCES)
+fn hash(workspace: &Workspace) -> Result<String> {
+    sources::hash(&workspace.root, &SOURCES)
 }
 
 /// Builds the plugin, and stores it with the sources.
-pub fn store(place: &Place) -> Result<()> {
-    guests::build(place)?;
-    std::fs::create_dir_all(folder(place))?;
+pub fn store(workspace: &Workspace) -> Result<()> {
+    guests::build(workspace)?;
+    std::fs::create_dir_all(folder(workspace))?;
     for name in FILES {
-        let from = place.components().join(name);
+        let from = workspace.components().join(name);
         let bytes = std::fs::read(&from).with_context(|| format!("cannot read {}", from.display()))?;
-        place::write_if_changed(&folder(place).join(name), &bytes)?;
+        workspace::write_if_changed(&folder(workspace).join(name), &bytes)?;
     }
-    place::write_if_changed(&folder(place).join(HASH), format!("{}\n", hash(place)?).as_bytes())?;
-    println!("{} is up to date: commit it", folder(place).display());
+    workspace::write_if_changed(&folder(workspace).join(HASH), format!("{}\n", hash(workspace)?).as_bytes())?;
+    println!("{} is up to date: commit it", folder(workspace).display());
     Ok(())
 }
 
-/// Fails if the stored plugin was made from other sources.
-pub fn check(place: &Place) -> Result<()> {
-    let path = folder(place).join(HASH);
+/// Fails if the stored plugin was built from different sources.
+pub fn check(workspace: &Workspace) -> Result<()> {
+    let path = folder(workspace).join(HASH);
     let stored = std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
     ensure!(
-        stored.trim() == hash(place)?,
-        "the demo's plugin in {} was made from other sources: run `cargo xtask demo-plugin`",
-        folder(place).display()
+        stored.trim() == hash(workspace)?,
+        "the demo's plugin in {} was built from different sources: run `cargo xtask demo-plugin`",
+        folder(workspace).display()
     );
     Ok(())
 }

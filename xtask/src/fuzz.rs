@@ -1,15 +1,14 @@
-//! Run the fuzz targets in `host/bls/fuzz`, which read keys, signatures and key files from made-up bytes.
+//! Run the fuzz targets in `host/bls/fuzz`, which parse keys, signatures and key files from generated inputs.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail, ensure};
-use eigenshift_testing::setup::place::{self, Place};
+use eigenshift_testing::setup::workspace::{self, Workspace};
 
 use crate::checks;
 
-/// What cargo-fuzz passes to the compiler: libFuzzer learns which code an input has reached, and the address sanitizer finds wrong
-/// accesses to memory.
+/// What cargo-fuzz passes to the compiler: coverage instrumentation for libFuzzer, and the address sanitizer.
 const FLAGS: [&str; 9] = [
     "-Cpasses=sancov-module",
     "-Cllvm-args=-sanitizer-coverage-level=4",
@@ -22,14 +21,14 @@ const FLAGS: [&str; 9] = [
     "--cfg=fuzzing",
 ];
 
-/// An input that takes more time or memory counts as a fault.
+/// An input that takes more time or memory counts as a failure.
 const TIMEOUT_SECONDS: u32 = 20;
-const MEMORY_MB: u32 = 2048;
+const MAX_MEMORY_MB: u32 = 2048;
 
 /// Time for each target in the stage `fuzz`.
 const SHORT_SECONDS: u32 = 5;
 
-/// Time for each target in `cargo xtask fuzz`, if no other is given.
+/// Default time for each target in `cargo xtask fuzz`.
 const LONG_SECONDS: u32 = 600;
 
 /// Cargo's profiles for long runs, and for the stage `fuzz`. There, the build takes longer than the runs.
@@ -38,9 +37,9 @@ const SHORT: &str = "short";
 
 /// Runs each target for a short time. New inputs are deleted, so that every run starts from the
 /// committed corpus.
-pub fn stage(place: &Place) -> Result<()> {
-    checks::lints(place, &folder(place))?;
-    let targets = Targets::build(place, SHORT, None)?;
+pub fn stage(workspace: &Workspace) -> Result<()> {
+    checks::lints(workspace, &folder(workspace))?;
+    let targets = Targets::build(workspace, SHORT, None)?;
     let scratch = targets.output.join("scratch");
     for name in &targets.names {
         if scratch.exists() {
@@ -48,7 +47,7 @@ pub fn stage(place: &Place) -> Result<()> {
         }
         let mut run = targets.fuzz(name, SHORT_SECONDS, &scratch)?;
         run.arg("-print_final_stats=1");
-        let output = targets.judge(name, place::run_quietly(&mut run, &what(name)))?;
+        let output = targets.with_reproduction(name, workspace::run_quietly(&mut run, &what(name)))?;
         let count = output.lines().find_map(|line| line.strip_prefix("stat::number_of_executed_units:"));
         println!("fuzz: {name}: {} inputs in {SHORT_SECONDS} s", count.unwrap_or("no").trim());
     }
@@ -80,27 +79,27 @@ impl<'a> Request<'a> {
 }
 
 /// Fuzzes for a long time. New inputs stay in `target/fuzz/corpus`, and the next run continues from them.
-pub fn command(place: &Place, arguments: &[String]) -> Result<()> {
+pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<()> {
     match Request::read(arguments)? {
         Request::Fuzz(target, seconds) => {
-            let targets = Targets::build(place, LONG, target)?;
+            let targets = Targets::build(workspace, LONG, target)?;
             targets.names.iter().try_for_each(|name| {
                 let found = targets.output.join("corpus").join(name);
-                targets.judge(name, place::run(&mut targets.fuzz(name, seconds, &found)?, &what(name)))
+                targets.with_reproduction(name, workspace::run(&mut targets.fuzz(name, seconds, &found)?, &what(name)))
             })
         }
         Request::Input(target, input) => {
             ensure!(input.is_file(), "{} is neither a number of seconds nor a file", input.display());
             let input = std::path::absolute(input).context("there is no current folder")?;
-            let targets = Targets::build(place, LONG, Some(target))?;
-            targets.judge(target, place::run(targets.program(target)?.arg(input), &what(target)))
+            let targets = Targets::build(workspace, LONG, Some(target))?;
+            targets.with_reproduction(target, workspace::run(targets.program(target)?.arg(input), &what(target)))
         }
     }
 }
 
 /// The crate of the targets, which is a workspace of its own.
-pub fn folder(place: &Place) -> PathBuf {
-    place.root.join("host/bls/fuzz")
+pub fn folder(workspace: &Workspace) -> PathBuf {
+    workspace.root.join("host/bls/fuzz")
 }
 
 /// The programs of the targets, built with the address sanitizer.
@@ -114,8 +113,8 @@ struct Targets {
 
 impl Targets {
     /// Builds all targets, or one.
-    fn build(place: &Place, profile: &str, only: Option<&str>) -> Result<Self> {
-        let folder = folder(place);
+    fn build(workspace: &Workspace, profile: &str, only: Option<&str>) -> Result<Self> {
+        let folder = folder(workspace);
         let mut names = names(&folder)?;
         if let Some(only) = only {
             ensure!(
@@ -125,10 +124,10 @@ impl Targets {
             );
             names.retain(|name| name == only);
         }
-        let output = place.root.join("target/fuzz");
+        let output = workspace.root.join("target/fuzz");
         let triple = host_triple()?;
-        let mut build = place.cargo(&folder);
-        // With `--target`, build scripts and macros do without the flags.
+        let mut build = workspace.cargo(&folder);
+        // With `--target`, build scripts and macros are built without the flags.
         build
             .args(["build", "--profile", profile, "--locked", "--quiet", "--target", &triple, "--target-dir"])
             .arg(&output);
@@ -139,7 +138,7 @@ impl Targets {
         build.env("RUSTFLAGS", FLAGS.join(" "));
         // Sanitizers are an unstable feature, which the pinned stable toolchain has too.
         build.env("RUSTC_BOOTSTRAP", "1");
-        place::run(&mut build, "building the fuzz targets")?;
+        workspace::run(&mut build, "building the fuzz targets")?;
 
         let programs = output.join(triple).join(profile);
         Ok(Self { folder, output, programs, names })
@@ -148,7 +147,7 @@ impl Targets {
     /// Returns the command that fuzzes a target for a time. It starts from the committed corpus, and writes new inputs
     /// to `found`.
     fn fuzz(&self, name: &str, seconds: u32, found: &Path) -> Result<Command> {
-        std::fs::create_dir_all(found).with_context(|| format!("cannot make {}", found.display()))?;
+        std::fs::create_dir_all(found).with_context(|| format!("cannot create {}", found.display()))?;
         let mut run = self.program(name)?;
         // With a fixed seed, two runs try the same inputs.
         run.arg("-seed=1").arg(format!("-max_total_time={seconds}"));
@@ -159,10 +158,10 @@ impl Targets {
 
     fn program(&self, name: &str) -> Result<Command> {
         let artifacts = self.artifacts(name);
-        std::fs::create_dir_all(&artifacts).with_context(|| format!("cannot make {}", artifacts.display()))?;
+        std::fs::create_dir_all(&artifacts).with_context(|| format!("cannot create {}", artifacts.display()))?;
         let mut run = Command::new(self.programs.join(name));
         run.current_dir(&self.folder).arg(format!("-timeout={TIMEOUT_SECONDS}"));
-        run.arg(format!("-rss_limit_mb={MEMORY_MB}")).arg(format!("-artifact_prefix={}/", artifacts.display()));
+        run.arg(format!("-rss_limit_mb={MAX_MEMORY_MB}")).arg(format!("-artifact_prefix={}/", artifacts.display()));
         // Several parts of the program define the same symbols.
         run.env("ASAN_OPTIONS", "detect_odr_violation=0");
         Ok(run)
@@ -172,11 +171,11 @@ impl Targets {
         self.output.join("artifacts").join(name)
     }
 
-    /// Adds to a failure how to repeat it.
-    fn judge<T>(&self, name: &str, outcome: Result<T>) -> Result<T> {
+    /// Adds the command that reproduces a failure.
+    fn with_reproduction<T>(&self, name: &str, outcome: Result<T>) -> Result<T> {
         outcome.with_context(|| {
             let artifacts = self.artifacts(name);
-            format!("`cargo xtask fuzz {name} FILE` runs the input again that is in {}", artifacts.display())
+            format!("`cargo xtask fuzz {name} FILE` reproduces this; the input is in {}", artifacts.display())
         })
     }
 }
@@ -201,7 +200,7 @@ fn host_triple() -> Result<String> {
     let output = Command::new("rustc").arg("-vV").stderr(Stdio::inherit()).output().context("cannot start rustc")?;
     let text = String::from_utf8_lossy(&output.stdout);
     let host = text.lines().find_map(|line| line.strip_prefix("host: "));
-    host.map(str::to_owned).context("rustc does not say what it builds for")
+    host.map(str::to_owned).context("`rustc -vV` printed no host triple")
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::time::Instant;
 use anyhow::{Context, Result};
 use eigenshift_testing::setup::guests::Guest;
 use eigenshift_testing::setup::packages;
-use eigenshift_testing::setup::place::{self, Place};
+use eigenshift_testing::setup::workspace::{self, Workspace};
 
 use crate::suite::{Group, Options, Suite};
 
@@ -16,7 +16,7 @@ struct Plugin {
     guest: Guest,
     /// Its files. The folder may have others, such as `node_modules` of an earlier build.
     files: &'static [&'static str],
-    build: fn(&Place, source: &Path, folder: &Path) -> Result<()>,
+    build: fn(&Workspace, source: &Path, folder: &Path) -> Result<()>,
 }
 
 const PLUGINS: [Plugin; 2] = [
@@ -48,30 +48,30 @@ const PLUGINS: [Plugin; 2] = [
 /// The file that the tools write.
 const COMPONENT: &str = "plugin.wasm";
 
-/// Builds all plugins, and writes their components and manifests into [`Place::components`].
-pub fn build(place: &Place) -> Result<()> {
-    std::fs::create_dir_all(place.components())?;
+/// Builds all plugins, and writes their components and manifests into [`Workspace::components`].
+pub fn build(workspace: &Workspace) -> Result<()> {
+    std::fs::create_dir_all(workspace.components())?;
     for plugin in PLUGINS {
         let name = plugin.guest.name;
         let begin = Instant::now();
-        let component = plugin.component(place).with_context(|| format!("plugin {name}"))?;
-        let built = plugin.guest.publish(place, &component)?;
+        let component = plugin.component(workspace).with_context(|| format!("plugin {name}"))?;
+        let built = plugin.guest.publish(workspace, &component)?;
         eprintln!("setup: plugin {name} is {built}, in {:.1} s", begin.elapsed().as_secs_f32());
     }
     Ok(())
 }
 
 impl Plugin {
-    /// Builds the plugin in its own folder. If no file has changed, returns the component of the last build, because a
-    /// second build would give other bytes.
-    fn component(&self, place: &Place) -> Result<Vec<u8>> {
-        let source = place.plugins().join(self.guest.name);
-        let folder = place.plugins().join("target/languages").join(self.guest.name);
+    /// Builds the plugin in its own folder. If no file has changed, returns the component of the last build, because a second build would
+    /// not be byte-identical.
+    fn component(&self, workspace: &Workspace) -> Result<Vec<u8>> {
+        let source = workspace.plugins().join(self.guest.name);
+        let folder = workspace.plugins().join("target/languages").join(self.guest.name);
         let mut files = BTreeMap::new();
         for name in self.files {
             collect(&source.join(name), Path::new(name), &mut files)?;
         }
-        collect(&place.root.join("wit/v0.1"), Path::new("wit"), &mut files)?;
+        collect(&workspace.root.join("wit/v0.1"), Path::new("wit"), &mut files)?;
         let stamp = stamp(&files);
         let component = folder.join(COMPONENT);
         if std::fs::read_to_string(folder.join("stamp")).is_ok_and(|old| old == stamp) && component.is_file() {
@@ -85,7 +85,7 @@ impl Plugin {
             std::fs::create_dir_all(path.parent().unwrap_or(&folder))?;
             std::fs::write(&path, bytes).with_context(|| format!("cannot write {}", path.display()))?;
         }
-        (self.build)(place, &source, &folder)?;
+        (self.build)(workspace, &source, &folder)?;
         let bytes = std::fs::read(&component).with_context(|| format!("the tools left no {}", component.display()))?;
         std::fs::write(folder.join("stamp"), stamp)?;
         Ok(bytes)
@@ -117,36 +117,36 @@ fn stamp(files: &BTreeMap<PathBuf, Vec<u8>>) -> String {
     packages::short_hash(&all)
 }
 
-fn typescript(place: &Place, source: &Path, folder: &Path) -> Result<()> {
+fn typescript(workspace: &Workspace, source: &Path, folder: &Path) -> Result<()> {
     let what = "componentize-js (JavaScript to WebAssembly), jco and TypeScript";
-    let modules = packages::npm(place, source, "javascript", what)?.join("node_modules");
+    let modules = packages::npm(workspace, source, "javascript", what)?.join("node_modules");
     std::os::unix::fs::symlink(&modules, folder.join("node_modules"))?;
-    let mut npm = place.child("npm", folder);
-    place::run_quietly(npm.args(["run", "build"]), "npm run build").map(drop)
+    let mut npm = workspace.child("npm", folder);
+    workspace::run_quietly(npm.args(["run", "build"]), "npm run build").map(drop)
 }
 
-fn python(place: &Place, source: &Path, folder: &Path) -> Result<()> {
-    let venv = packages::python(place, source, "python", "componentize-py (Python to WebAssembly)")?;
+fn python(workspace: &Workspace, source: &Path, folder: &Path) -> Result<()> {
+    let venv = packages::python(workspace, source, "python", "componentize-py (Python to WebAssembly)")?;
     let python = || {
-        let mut python = place.child(venv.join("bin/python3"), folder);
+        let mut python = workspace.child(venv.join("bin/python3"), folder);
         python.env("PYTHONDONTWRITEBYTECODE", "1");
         python
     };
-    place::run_quietly(python().args(["-m", "unittest", "discover", "-s", "test"]), "the plugin's tests")?;
+    workspace::run_quietly(python().args(["-m", "unittest", "discover", "-s", "test"]), "the plugin's tests")?;
     let mut componentize = python();
     componentize.arg(venv.join("bin/componentize-py")).args(["-d", "wit", "-w", "avs-plugin"]);
     componentize.args(["componentize", "plugin", "-p", "src", "--stub-wasi", "-o", COMPONENT]);
-    place::run_quietly(&mut componentize, "componentize-py").map(drop)
+    workspace::run_quietly(&mut componentize, "componentize-py").map(drop)
 }
 
 /// Builds the plugins, and compares them with the one in Rust.
-pub fn stage(place: &Place) -> Result<()> {
-    build(place)?;
-    let report = place.root.join("target/xtask/languages.txt");
-    std::fs::create_dir_all(report.parent().unwrap_or(&place.root))?;
+pub fn stage(workspace: &Workspace) -> Result<()> {
+    build(workspace)?;
+    let report = workspace.root.join("target/xtask/languages.txt");
+    std::fs::create_dir_all(report.parent().unwrap_or(&workspace.root))?;
     drop(std::fs::remove_file(&report));
     let options = Options { variables: vec![("EIGENSHIFT_LANGUAGES", report.clone())], ..Options::default() };
-    Suite::build(place)?.run_group(Group::Languages, |_| true, &options)?;
+    Suite::build(workspace)?.run_group(Group::Languages, |_| true, &options)?;
     let figures =
         std::fs::read_to_string(&report).context("the test of the languages did not run: it left no figures")?;
     print!("{figures}");

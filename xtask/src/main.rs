@@ -49,7 +49,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use clap::builder::PossibleValuesParser;
 use eigenshift_testing::releases::{RELEASES, Release};
-use eigenshift_testing::setup::place::{self, Failed, Place};
+use eigenshift_testing::setup::workspace::{self, Failed, Workspace};
 use eigenshift_testing::setup::{chain_tools, eigenlayer, guests};
 
 use crate::package::Processor;
@@ -138,17 +138,17 @@ enum Command {
 
 fn main() -> ExitCode {
     let command = Command::parse();
-    match Place::find().and_then(|place| run(&place, command)) {
+    match Workspace::find().and_then(|workspace| run(&workspace, command)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("xtask: {error:#}");
-            // Scripts look at the demo's own exit code.
+            // Scripts check the demo's own exit code.
             error.downcast_ref::<Failed>().map_or(ExitCode::FAILURE, |failed| ExitCode::from(failed.code))
         }
     }
 }
 
-fn run(place: &Place, command: Command) -> Result<()> {
+fn run(workspace: &Workspace, command: Command) -> Result<()> {
     // Not `setup` or `anvil`: the walkthroughs run these while a test run holds the lock.
     let uses_scratch_folders = matches!(
         command,
@@ -161,39 +161,41 @@ fn run(place: &Place, command: Command) -> Result<()> {
             | Command::Guests { all_languages: true }
             | Command::Sim(sim::Options { planted: true, .. })
     );
-    let _lock = uses_scratch_folders.then(|| stages::exclusive(place)).transpose()?;
+    let _lock = uses_scratch_folders.then(|| stages::exclusive(workspace)).transpose()?;
     match command {
-        Command::Test(arguments) => stages::test(place, &arguments),
-        Command::Demo { arguments } => demo(place, &arguments),
+        Command::Test(arguments) => stages::test(workspace, &arguments),
+        Command::Demo { arguments } => demo(workspace, &arguments),
         Command::Setup { anvil } => {
-            guests::build(place)?;
-            if anvil { chain_tools::install(place).map(drop) } else { Ok(()) }
+            guests::build(workspace)?;
+            if anvil { chain_tools::install(workspace).map(drop) } else { Ok(()) }
         }
-        Command::Bench(arguments) => bench::command(place, &arguments),
-        Command::Endurance(arguments) => stages::endurance(place, &arguments),
-        Command::Mixed => releases::previous(place),
-        Command::Sim(options) => sim::command(place, &options),
-        Command::Chaos(options) => chaos::command(place, &options),
-        Command::Fuzz { arguments } => fuzz::command(place, &arguments),
-        Command::Projects => walkthroughs::projects::of_releases(place),
-        Command::Installed => installed::check(place),
-        Command::Package { arm64 } => package::write(place, if arm64 { Processor::Arm64 } else { Processor::OWN }),
-        Command::Packaged => packaged::check(place),
-        Command::Page => page::command(place),
-        Command::Scale => scale::command(place),
+        Command::Bench(arguments) => bench::command(workspace, &arguments),
+        Command::Endurance(arguments) => stages::endurance(workspace, &arguments),
+        Command::Mixed => releases::previous(workspace),
+        Command::Sim(options) => sim::command(workspace, &options),
+        Command::Chaos(options) => chaos::command(workspace, &options),
+        Command::Fuzz { arguments } => fuzz::command(workspace, &arguments),
+        Command::Projects => walkthroughs::projects::of_releases(workspace),
+        Command::Installed => installed::check(workspace),
+        Command::Package { arm64 } => package::write(workspace, if arm64 { Processor::Arm64 } else { Processor::OWN }),
+        Command::Packaged => packaged::check(workspace),
+        Command::Page => page::command(workspace),
+        Command::Scale => scale::command(workspace),
         Command::Guests { all_languages } => {
-            guests::build(place)?;
-            if all_languages { languages::build(place) } else { Ok(()) }
+            guests::build(workspace)?;
+            if all_languages { languages::build(workspace) } else { Ok(()) }
         }
-        Command::DemoPlugin => demo_plugin::store(place),
-        Command::Freeze { release } => releases::freeze(place, Release::named(&release).context("unknown release")?),
+        Command::DemoPlugin => demo_plugin::store(workspace),
+        Command::Freeze { release } => {
+            releases::freeze(workspace, Release::named(&release).context("unknown release")?)
+        }
         // Scripts read these paths, so nothing else may go to standard output.
-        Command::Anvil => chain_tools::install(place).map(|tools| println!("{}", tools.anvil.display())),
-        Command::Eigenlayer => eigenlayer::contracts(place).map(|file| println!("{}", file.display())),
-        Command::Contracts => contracts::write(place),
-        Command::Schema => schema(place),
-        Command::Docs { check: false } => docs::write(place),
-        Command::Docs { check: true } => docs::stage(place).and_then(|()| docs::book(place)),
+        Command::Anvil => chain_tools::install(workspace).map(|tools| println!("{}", tools.anvil.display())),
+        Command::Eigenlayer => eigenlayer::contracts(workspace).map(|file| println!("{}", file.display())),
+        Command::Contracts => contracts::write(workspace),
+        Command::Schema => schema(workspace),
+        Command::Docs { check: false } => docs::write(workspace),
+        Command::Docs { check: true } => docs::stage(workspace).and_then(|()| docs::book(workspace)),
     }
 }
 
@@ -203,28 +205,28 @@ fn wants_anvil(arguments: &[String]) -> bool {
         || arguments.windows(2).any(|pair| matches!(pair, [option, value] if option == "--chain" && value == "anvil"))
 }
 
-fn demo(place: &Place, arguments: &[String]) -> Result<()> {
-    let tools = if wants_anvil(arguments) { Some(chain_tools::install(place)?) } else { None };
-    let mut demo = place.cargo(&place.root);
+fn demo(workspace: &Workspace, arguments: &[String]) -> Result<()> {
+    let tools = if wants_anvil(arguments) { Some(chain_tools::install(workspace)?) } else { None };
+    let mut demo = workspace.cargo(&workspace.root);
     demo.args(["run", "--locked", "--package", "eigenshift", "--", "demo"]).args(arguments);
     if let Some(tools) = tools {
         demo.env("ANVIL", tools.anvil);
     }
     if arguments.iter().any(|argument| argument == "--eigenlayer") {
-        demo.env("EIGENSHIFT_EIGENLAYER", eigenlayer::contracts(place)?);
+        demo.env("EIGENSHIFT_EIGENLAYER", eigenlayer::contracts(workspace)?);
     }
     eprintln!("building the demo: cargo shows how far it is; the first build takes minutes");
-    place::run(&mut demo, "the demo")
+    workspace::run(&mut demo, "the demo")
 }
 
 /// Writes the JSON schema that editors use for `avs.toml`.
-fn schema(place: &Place) -> Result<()> {
-    let mut print = place.cargo(&place.root);
+fn schema(workspace: &Workspace) -> Result<()> {
+    let mut print = workspace.cargo(&workspace.root);
     print.args(["run", "--quiet", "--locked", "--package", "eigenshift-plugin", "--example", "schema"]);
     let output = print.stderr(Stdio::inherit()).output().context("cannot start cargo")?;
     ensure!(output.status.success(), "printing the schema failed");
-    let path = place.root.join("wit/avs-toml.schema.json");
-    let changed = place::write_if_changed(&path, &output.stdout)?;
+    let path = workspace.root.join("wit/avs-toml.schema.json");
+    let changed = workspace::write_if_changed(&path, &output.stdout)?;
     eprintln!("{} is {}", path.display(), if changed { "written" } else { "unchanged" });
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Build packages: an archive, a Debian package, a container image, the list of all dependencies, and checksums.
 //!
-//! Two builds of one commit on one machine give the same bytes: every date is that of the commit.
+//! Two builds of one commit on one machine give the same bytes: every timestamp is that of the commit.
 
 pub mod docker;
 
@@ -11,7 +11,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use eigenshift_build::Library;
 use eigenshift_testing::setup::packages::{self, Tool};
-use eigenshift_testing::setup::place::{self, Place};
+use eigenshift_testing::setup::workspace::{self, Workspace};
 use sha2::{Digest, Sha256};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -25,27 +25,27 @@ const ABOUT: Tool = Tool {
 const CYCLONEDX: Tool =
     Tool { name: "cargo-cyclonedx", version: "0.5.10", options: &[], purpose: "lists all dependencies" };
 
-/// Programs of Debian, each with its package.
+/// Required programs, each with its Debian package.
 const PROGRAMS: [(&str, &str); 3] = [("dpkg-deb", "dpkg"), ("gzip", "gzip"), ("mmdebstrap", "mmdebstrap")];
 
-/// Links programs for arm64 on another machine.
+/// The cross linker for arm64, with its Debian packages.
 const ARM64_LINKER: (&str, &str) = ("aarch64-linux-gnu-gcc", "gcc-aarch64-linux-gnu libc6-dev-arm64-cross");
 
 /// The user in the container image. It has no name: any number works there.
 const IMAGE_USER: &str = "10001:10001";
 
-pub fn folder(place: &Place) -> PathBuf {
-    place.target().join("packages")
+pub fn folder(workspace: &Workspace) -> PathBuf {
+    workspace.target().join("packages")
 }
 
 /// The package for Debian.
-pub fn debian(place: &Place, processor: Processor) -> PathBuf {
-    folder(place).join(format!("eigenshift_{VERSION}_{}.deb", processor.debian()))
+pub fn debian(workspace: &Workspace, processor: Processor) -> PathBuf {
+    folder(workspace).join(format!("eigenshift_{VERSION}_{}.deb", processor.debian()))
 }
 
 /// The container image, as `docker load` takes it.
-pub fn image(place: &Place, processor: Processor) -> PathBuf {
-    folder(place).join(format!("eigenshift-{VERSION}-{}-image.tar", processor.rust()))
+pub fn image(workspace: &Workspace, processor: Processor) -> PathBuf {
+    folder(workspace).join(format!("eigenshift-{VERSION}-{}-image.tar", processor.rust()))
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,7 +55,7 @@ pub enum Processor {
 }
 
 impl Processor {
-    /// This machine's.
+    /// The processor of this machine.
     pub const OWN: Self = if cfg!(target_arch = "aarch64") { Self::Arm64 } else { Self::Amd64 };
 
     const fn rust(self) -> &'static str {
@@ -67,13 +67,13 @@ impl Processor {
     }
 }
 
-fn is_there(program: &str) -> bool {
+fn is_installed(program: &str) -> bool {
     Command::new(program).arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok()
 }
 
-/// What all packages are made of.
+/// The inputs that all packages share.
 struct Parts<'a> {
-    place: &'a Place,
+    workspace: &'a Workspace,
     processor: Processor,
     /// Time of the commit, in seconds since 1970.
     date: String,
@@ -86,19 +86,19 @@ struct Parts<'a> {
 }
 
 /// Fails if packages cannot be built here, and names the fix.
-pub fn require_tools(place: &Place, processor: Processor) -> Result<()> {
-    ensure!(place.root.join(".git").exists(), "packages get the date of their commit: build them in a git clone");
+pub fn require_tools(workspace: &Workspace, processor: Processor) -> Result<()> {
+    ensure!(workspace.root.join(".git").exists(), "packages get the date of their commit: build them in a git clone");
     let linker = Some(ARM64_LINKER).filter(|_| processor != Processor::OWN);
     for (program, package) in PROGRAMS.into_iter().chain(linker) {
-        ensure!(is_there(program), "{program} is missing: `apt-get install {package}`");
+        ensure!(is_installed(program), "{program} is missing: `apt-get install {package}`");
     }
     Ok(())
 }
 
 /// Writes all packages for a processor into [`folder`].
-pub fn write(place: &Place, processor: Processor) -> Result<()> {
-    require_tools(place, processor)?;
-    let parts = Parts::build(place, processor)?;
+pub fn write(workspace: &Workspace, processor: Processor) -> Result<()> {
+    require_tools(workspace, processor)?;
+    let parts = Parts::build(workspace, processor)?;
     let written =
         [parts.archive()?, parts.debian()?, parts.image()?, parts.dependencies()?, parts.compose()?].map(|path| {
             let bytes = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
@@ -108,7 +108,7 @@ pub fn write(place: &Place, processor: Processor) -> Result<()> {
             Ok(format!("{sum}  {name}\n"))
         });
     let sums = written.into_iter().collect::<Result<String>>()?;
-    fs::write(folder(place).join("SHA256SUMS"), sums)?;
+    fs::write(folder(workspace).join("SHA256SUMS"), sums)?;
     println!("The program needs glibc {} or later", parts.glibc);
     Ok(())
 }
@@ -134,10 +134,10 @@ fn dated_tar(path: &Path, folder: &Path, parts: &[&str], date: &str) -> Result<(
     let mut tar = Command::new("tar");
     tar.args(["--create", "--sort=name", "--owner=0", "--group=0", "--numeric-owner", "--mode=u+rw,go=rX"]);
     tar.arg(format!("--mtime=@{date}")).arg("--file").arg(path);
-    place::run(tar.arg("--directory").arg(folder).args(parts), "tar")
+    workspace::run(tar.arg("--directory").arg(folder).args(parts), "tar")
 }
 
-/// Makes an empty folder.
+/// Creates an empty folder, replacing an existing one.
 fn empty(path: PathBuf) -> Result<PathBuf> {
     if path.exists() {
         fs::remove_dir_all(&path).with_context(|| format!("cannot remove {}", path.display()))?;
@@ -153,24 +153,24 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
 }
 
 impl<'a> Parts<'a> {
-    fn build(place: &'a Place, processor: Processor) -> Result<Self> {
-        empty(folder(place))?;
-        let mut date = place.child("git", &place.root);
-        let date = place::run_quietly(date.args(["log", "-1", "--format=%ct"]), "git log")?.trim().to_owned();
-        let mut build = place.cargo(&place.root);
-        place::run(build.args(["build", "--release", "--locked", "--package", "eigenshift"]), "cargo build")?;
-        let own = place.target().join("release/eigenshift");
-        let help = empty(place.target().join("xtask/package/help"))?;
-        place::run(Command::new(&own).arg("help-files").arg(&help), "eigenshift help-files")?;
-        let program = if processor == Processor::OWN { own } else { for_arm64(place)? };
+    fn build(workspace: &'a Workspace, processor: Processor) -> Result<Self> {
+        empty(folder(workspace))?;
+        let mut date = workspace.child("git", &workspace.root);
+        let date = workspace::run_quietly(date.args(["log", "-1", "--format=%ct"]), "git log")?.trim().to_owned();
+        let mut build = workspace.cargo(&workspace.root);
+        workspace::run(build.args(["build", "--release", "--locked", "--package", "eigenshift"]), "cargo build")?;
+        let own = workspace.target().join("release/eigenshift");
+        let help = empty(workspace.target().join("xtask/package/help"))?;
+        workspace::run(Command::new(&own).arg("help-files").arg(&help), "eigenshift help-files")?;
+        let program = if processor == Processor::OWN { own } else { for_arm64(workspace)? };
         let glibc = glibc(&fs::read(&program)?).context("the program does not use glibc")?;
         // Collecting them takes minutes.
-        let lock = packages::short_hash(&fs::read(place.root.join("Cargo.lock"))?);
-        let licences = place.target().join(format!("xtask/package/licences-{lock}.txt"));
+        let lock = packages::short_hash(&fs::read(workspace.root.join("Cargo.lock"))?);
+        let licences = workspace.target().join(format!("xtask/package/licences-{lock}.txt"));
         if !licences.exists() {
-            let packaging = place.root.join("packaging");
-            let mut about = Command::new(packages::cargo_tool(place, &ABOUT)?);
-            about.current_dir(&place.root).args([
+            let packaging = workspace.root.join("packaging");
+            let mut about = Command::new(packages::cargo_tool(workspace, &ABOUT)?);
+            about.current_dir(&workspace.root).args([
                 "generate",
                 "--frozen",
                 "--fail",
@@ -178,16 +178,16 @@ impl<'a> Parts<'a> {
                 "host/cli/Cargo.toml",
             ]);
             about.arg("--config").arg(packaging.join("licences.toml")).arg("--output-file").arg(&licences);
-            place::run_quietly(about.arg(packaging.join("licences.hbs")), "cargo about")?;
+            workspace::run_quietly(about.arg(packaging.join("licences.hbs")), "cargo about")?;
         }
-        Ok(Self { place, processor, date, program, glibc, help, licences })
+        Ok(Self { workspace, processor, date, program, glibc, help, licences })
     }
 
     fn packaging(&self, name: &str) -> PathBuf {
-        self.place.root.join("packaging").join(name)
+        self.workspace.root.join("packaging").join(name)
     }
 
-    /// A program whose output has the commit's date.
+    /// Returns a command whose output uses the commit's timestamp.
     fn dated(&self, program: &str) -> Command {
         let mut command = Command::new(program);
         command.env("SOURCE_DATE_EPOCH", &self.date);
@@ -197,14 +197,14 @@ impl<'a> Parts<'a> {
     /// Copies the texts of all licences into a folder.
     fn add_licences(&self, folder: &Path) -> Result<()> {
         for name in ["LICENSE-MIT", "LICENSE-APACHE"] {
-            copy(&self.place.root.join(name), &folder.join(name))?;
+            copy(&self.workspace.root.join(name), &folder.join(name))?;
         }
         copy(&self.licences, &folder.join("LICENSES-OF-DEPENDENCIES"))
     }
 
     fn archive(&self) -> Result<PathBuf> {
         let name = format!("eigenshift-{VERSION}-{}-linux", self.processor.rust());
-        let above = self.place.target().join("xtask/package/archive");
+        let above = self.workspace.target().join("xtask/package/archive");
         let tree = empty(above.join(&name))?;
         copy(&self.program, &tree.join("eigenshift"))?;
         self.add_licences(&tree)?;
@@ -216,16 +216,16 @@ impl<'a> Parts<'a> {
             let folder = if path.extension().is_some_and(|kind| kind == "1") { "man" } else { "completions" };
             copy(&path, &tree.join(folder).join(path.file_name().unwrap_or_default()))?;
         }
-        let path = folder(self.place).join(format!("{name}.tar.gz"));
+        let path = folder(self.workspace).join(format!("{name}.tar.gz"));
         let unpacked = above.with_extension("tar");
         dated_tar(&unpacked, &above, &[name.as_str()], &self.date)?;
-        place::run(Command::new("gzip").args(["-9n", "--force"]).arg(&unpacked), "gzip")?;
+        workspace::run(Command::new("gzip").args(["-9n", "--force"]).arg(&unpacked), "gzip")?;
         fs::rename(unpacked.with_extension("tar.gz"), &path)?;
         Ok(path)
     }
 
     fn debian(&self) -> Result<PathBuf> {
-        let tree = empty(self.place.target().join("xtask/package/debian"))?;
+        let tree = empty(self.workspace.target().join("xtask/package/debian"))?;
         copy(&self.program, &tree.join("usr/bin/eigenshift"))?;
         copy(&self.packaging("eigenshift.toml"), &tree.join("usr/share/eigenshift/eigenshift.toml"))?;
         fs::create_dir_all(tree.join("etc/eigenshift"))?;
@@ -244,7 +244,7 @@ impl<'a> Parts<'a> {
             };
             copy(&path, &tree.join(&to))?;
             if name.ends_with(".1") {
-                place::run(Command::new("gzip").arg("-9n").arg(tree.join(&to)), "gzip")?;
+                workspace::run(Command::new("gzip").arg("-9n").arg(tree.join(&to)), "gzip")?;
             }
         }
         for name in ["control", "postinst", "prerm", "postrm"] {
@@ -254,15 +254,15 @@ impl<'a> Parts<'a> {
         let text = fs::read_to_string(&control)?;
         let text = text.replace("ARCHITECTURE", self.processor.debian()).replace("GLIBC", &self.glibc);
         fs::write(&control, text.replace("VERSION", VERSION))?;
-        let path = debian(self.place, self.processor);
+        let path = debian(self.workspace, self.processor);
         let mut build = self.dated("dpkg-deb");
-        place::run_quietly(build.args(["--root-owner-group", "--build"]).arg(&tree).arg(&path), "dpkg-deb")?;
+        workspace::run_quietly(build.args(["--root-owner-group", "--build"]).arg(&tree).arg(&path), "dpkg-deb")?;
         Ok(path)
     }
 
-    /// The image has the program, and of Debian only what it needs: no shell.
+    /// Builds the image. It contains the program and only the parts of Debian that it needs, so there is no shell.
     fn image(&self) -> Result<PathBuf> {
-        let files = empty(self.place.target().join("xtask/package/image"))?;
+        let files = empty(self.workspace.target().join("xtask/package/image"))?;
         copy(&self.program, &files.join("usr/bin/eigenshift"))?;
         copy(&self.packaging("eigenshift.toml"), &files.join("etc/eigenshift/eigenshift.toml"))?;
         self.add_licences(&files.join("usr/share/doc/eigenshift"))?;
@@ -280,48 +280,48 @@ impl<'a> Parts<'a> {
             strap.arg(format!("--extract-hook={hook}"));
         }
         strap.arg(format!("--extract-hook=chown {IMAGE_USER} \"$1/var/lib/eigenshift\""));
-        place::run(strap.arg(codename()?).arg(&root), "mmdebstrap")?;
-        let path = image(self.place, self.processor);
+        workspace::run(strap.arg(codename()?).arg(&root), "mmdebstrap")?;
+        let path = image(self.workspace, self.processor);
         docker::write(&path, &root, self.processor, &self.date)?;
         Ok(path)
     }
 
     /// Lists all dependencies in CycloneDX's format.
     fn dependencies(&self) -> Result<PathBuf> {
-        let program = packages::cargo_tool(self.place, &CYCLONEDX)?;
-        let mut list = self.place.child(program, &self.place.root.join("host/cli"));
+        let program = packages::cargo_tool(self.workspace, &CYCLONEDX)?;
+        let mut list = self.workspace.child(program, &self.workspace.root.join("host/cli"));
         list.env("SOURCE_DATE_EPOCH", &self.date).args(["cyclonedx", "--format", "json"]);
-        place::run_quietly(list.args(["--override-filename", "eigenshift-dependencies"]), "cargo cyclonedx")?;
-        let own = self.place.root.join("host/cli/eigenshift-dependencies.json");
+        workspace::run_quietly(list.args(["--override-filename", "eigenshift-dependencies"]), "cargo cyclonedx")?;
+        let own = self.workspace.root.join("host/cli/eigenshift-dependencies.json");
         let text = fs::read_to_string(&own).with_context(|| format!("cannot read {}", own.display()))?;
         // The tool writes a list beside each package of the workspace.
-        let mut others = self.place.child("git", &self.place.root);
+        let mut others = self.workspace.child("git", &self.workspace.root);
         others.args(["clean", "--quiet", "--force", "--", "*/eigenshift-dependencies.json"]);
-        place::run(&mut others, "git clean")?;
-        let path = folder(self.place).join(format!("eigenshift-{VERSION}.cdx.json"));
-        fs::write(&path, text.replace(&*self.place.root.to_string_lossy(), "/eigenshift"))?;
+        workspace::run(&mut others, "git clean")?;
+        let path = folder(self.workspace).join(format!("eigenshift-{VERSION}.cdx.json"));
+        fs::write(&path, text.replace(&*self.workspace.root.to_string_lossy(), "/eigenshift"))?;
         Ok(path)
     }
 
     fn compose(&self) -> Result<PathBuf> {
-        let path = folder(self.place).join("compose.yaml");
+        let path = folder(self.workspace).join("compose.yaml");
         fs::write(&path, fs::read_to_string(self.packaging("compose.yaml"))?.replace("VERSION", VERSION))?;
         Ok(path)
     }
 }
 
-/// Builds the program for arm64 on another machine.
-fn for_arm64(place: &Place) -> Result<PathBuf> {
+/// Cross-compiles the program for arm64.
+fn for_arm64(workspace: &Workspace) -> Result<PathBuf> {
     const TARGET: &str = "aarch64-unknown-linux-gnu";
-    let library = Library::find_for(TARGET, &place.cache, &place.root)?;
-    let mut build = place.cargo(&place.root);
+    let library = Library::find_for(TARGET, &workspace.cache, &workspace.root)?;
+    let mut build = workspace.cargo(&workspace.root);
     build.env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER", ARM64_LINKER.0);
     if let Some(sysroot) = library.sysroot() {
         build.env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUSTFLAGS", format!("--sysroot={}", sysroot.display()));
     }
     build.args(["build", "--release", "--locked", "--package", "eigenshift", "--target", TARGET]);
-    place::run(&mut build, "cargo build")?;
-    Ok(place.target().join(TARGET).join("release/eigenshift"))
+    workspace::run(&mut build, "cargo build")?;
+    Ok(workspace.target().join(TARGET).join("release/eigenshift"))
 }
 
 /// The release of Debian on this machine: its glibc is new enough for a program that was built here.

@@ -5,18 +5,18 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
-use eigenshift_testing::setup::place::{self, Place};
+use eigenshift_testing::setup::workspace::{self, Workspace};
 
 use crate::package::{self, Processor, debian, docker, image};
 
-/// Runs as root in the fresh system, when it has started.
+/// Runs as root in the fresh system, after it has booted.
 const SCRIPT: &str = include_str!("packaged.sh");
 
-/// Starts the script, and then ends the system.
+/// Starts the script, then powers the system off.
 const SERVICE: &str = "\
 [Service]
 Type=oneshot
-ExecStart=/bin/sh -c 'if bash /check/packaged.sh; then touch /check/good; fi'
+ExecStart=/bin/sh -c 'if bash /check/packaged.sh; then touch /check/passed; fi'
 ExecStopPost=systemctl --no-block poweroff
 StandardOutput=file:/check/log
 StandardError=inherit
@@ -34,7 +34,7 @@ const EXAMPLE: [&str; 4] = [
 /// The named volume for the container's data.
 const VOLUME: &str = "eigenshift-check";
 
-/// Programs of Debian, each with its package.
+/// Required programs, each with its Debian package.
 const FOR_SYSTEM: [(&str, &str); 2] = [("systemd-nspawn", "systemd-container"), ("mmdebstrap", "mmdebstrap")];
 const FOR_CONTAINER: [(&str, &str); 2] = [("podman", "podman"), ("runc", "runc")];
 
@@ -47,36 +47,36 @@ fn require(programs: &[(&str, &str)]) -> Result<()> {
 }
 
 /// Fails if [`stage`] cannot run here, and names the fix.
-pub fn require_stage_tools(place: &Place) -> Result<()> {
-    package::require_tools(place, Processor::OWN)?;
+pub fn require_stage_tools(workspace: &Workspace) -> Result<()> {
+    package::require_tools(workspace, Processor::OWN)?;
     require(&FOR_CONTAINER)
 }
 
 /// The stage `packages`: builds them, loads the image, and runs it by its name.
-pub fn stage(place: &Place) -> Result<()> {
-    package::write(place, Processor::OWN)?;
-    with_image(place, || demo(VOLUME, "2", "the demo in a container"))
+pub fn stage(workspace: &Workspace) -> Result<()> {
+    package::write(workspace, Processor::OWN)?;
+    with_image(workspace, || demo(VOLUME, "2", "the demo in a container"))
 }
 
-pub fn check(place: &Place) -> Result<()> {
+pub fn check(workspace: &Workspace) -> Result<()> {
     require(&FOR_SYSTEM)?;
     require(&FOR_CONTAINER)?;
     ensure!(
-        debian(place, Processor::OWN).exists() && image(place, Processor::OWN).exists(),
+        debian(workspace, Processor::OWN).exists() && image(workspace, Processor::OWN).exists(),
         "there are no packages: run `cargo xtask package`"
     );
-    in_debian(place)?;
-    with_image(place, || in_container(place))
+    in_debian(workspace)?;
+    with_image(workspace, || in_container(workspace))
 }
 
-fn in_debian(place: &Place) -> Result<()> {
-    let system = place.target().join("xtask/package/system");
+fn in_debian(workspace: &Workspace) -> Result<()> {
+    let system = workspace.target().join("xtask/package/system");
     let archive = system.with_extension("tar");
     if !archive.exists() {
         let mut strap = Command::new("mmdebstrap");
         strap.args(["--quiet", "--variant=minbase"]);
         strap.arg("--include=systemd,systemd-sysv,dbus,ca-certificates,man-db,procps");
-        place::run(strap.arg(package::codename()?).arg(&archive), "mmdebstrap")?;
+        workspace::run(strap.arg(package::codename()?).arg(&archive), "mmdebstrap")?;
     }
     if system.exists() {
         fs::remove_dir_all(&system).with_context(|| format!("cannot remove {}", system.display()))?;
@@ -84,12 +84,12 @@ fn in_debian(place: &Place) -> Result<()> {
     let files = system.join("check");
     fs::create_dir_all(&files)?;
     let mut unpack = Command::new("tar");
-    place::run(unpack.args(["--extract", "--file"]).arg(&archive).arg("--directory").arg(&system), "tar")?;
+    workspace::run(unpack.args(["--extract", "--file"]).arg(&archive).arg("--directory").arg(&system), "tar")?;
     for path in EXAMPLE {
         let mut copy = Command::new("cp");
-        place::run(copy.arg("--recursive").arg(place.root.join(path)).arg(&files), "cp")?;
+        workspace::run(copy.arg("--recursive").arg(workspace.root.join(path)).arg(&files), "cp")?;
     }
-    fs::copy(debian(place, Processor::OWN), files.join("eigenshift.deb"))?;
+    fs::copy(debian(workspace, Processor::OWN), files.join("eigenshift.deb"))?;
     fs::write(files.join("packaged.sh"), SCRIPT)?;
     fs::write(system.join("etc/systemd/system/check.service"), SERVICE)?;
     let wants = system.join("etc/systemd/system/multi-user.target.wants");
@@ -101,8 +101,12 @@ fn in_debian(place: &Place) -> Result<()> {
     let ended = boot.stdin(Stdio::null()).output().context("cannot start systemd-nspawn")?;
     let log = fs::read_to_string(files.join("log")).unwrap_or_default();
     println!("{log}");
-    let is_good = files.join("good").exists();
-    ensure!(is_good, "the package does not work there; {}", String::from_utf8_lossy(&ended.stderr));
+    let passed = files.join("passed").exists();
+    ensure!(
+        passed,
+        "the package failed its checks in a fresh Debian system; {}",
+        String::from_utf8_lossy(&ended.stderr)
+    );
     fs::remove_dir_all(&system).with_context(|| format!("cannot remove {}", system.display()))
 }
 
@@ -115,13 +119,13 @@ fn podman() -> Command {
 }
 
 /// Loads the image as the manual says, and removes it after `work`.
-fn with_image(place: &Place, work: impl FnOnce() -> Result<()>) -> Result<()> {
-    let remove = || place::run_quietly(podman().args(["rmi", "--ignore", docker::QUALIFIED_NAME]), "podman rmi");
+fn with_image(workspace: &Workspace, work: impl FnOnce() -> Result<()>) -> Result<()> {
+    let remove = || workspace::run_quietly(podman().args(["rmi", "--ignore", docker::QUALIFIED_NAME]), "podman rmi");
     // An image from an earlier run would hide an archive with a wrong name.
     remove()?;
-    place::run_quietly(podman().args(["load", "--input"]).arg(image(place, Processor::OWN)), "podman load")?;
+    workspace::run_quietly(podman().args(["load", "--input"]).arg(image(workspace, Processor::OWN)), "podman load")?;
     let worked = work();
-    place::run_quietly(podman().args(["volume", "rm", "--force", VOLUME]), "podman volume rm")?;
+    workspace::run_quietly(podman().args(["volume", "rm", "--force", VOLUME]), "podman volume rm")?;
     remove()?;
     worked
 }
@@ -133,17 +137,17 @@ fn demo(volume: &str, tasks: &str, what: &str) -> Result<()> {
     run.args(["--ulimit=nofile=4096:4096", "--ulimit=nproc=4096:4096"]);
     run.args(["--read-only", "--tmpfs=/tmp", "--cap-drop=all", "--security-opt=no-new-privileges"]);
     run.arg(format!("--volume={volume}:/var/lib/eigenshift"));
-    place::run(run.args([docker::NAME, "demo", "--tasks", tasks]), what)
+    workspace::run(run.args([docker::NAME, "demo", "--tasks", tasks]), what)
 }
 
-fn in_container(place: &Place) -> Result<()> {
+fn in_container(workspace: &Workspace) -> Result<()> {
     demo(VOLUME, "4", "the demo in a container")?;
     // A volume with the group and mode that Kubernetes gives it.
-    let volume = place.target().join("xtask/package/volume");
+    let volume = workspace.target().join("xtask/package/volume");
     fs::create_dir_all(&volume)?;
     let of_group = |path: &Path| -> Result<()> {
-        place::run(Command::new("chown").args(["--recursive", ":10001"]).arg(path), "chown")?;
-        place::run(Command::new("chmod").args(["--recursive", "u+rwX,g+rwXs"]).arg(path), "chmod")
+        workspace::run(Command::new("chown").args(["--recursive", ":10001"]).arg(path), "chown")?;
+        workspace::run(Command::new("chmod").args(["--recursive", "u+rwX,g+rwXs"]).arg(path), "chmod")
     };
     for _ in 0..2 {
         of_group(&volume)?;

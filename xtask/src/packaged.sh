@@ -4,8 +4,8 @@ cd /check
 export HOME=/root
 
 step() { echo; echo "== $*"; }
-# until SECONDS COMMAND...: repeats it until it succeeds.
-until_good() {
+# eventually SECONDS COMMAND...: retries it until it succeeds.
+eventually() {
     local left=$1
     shift
     until "$@" > /tmp/said 2>&1; do
@@ -14,8 +14,8 @@ until_good() {
     done
 }
 status_says() { { systemctl status --no-pager --full "$1" || true; } | grep --fixed-strings -- "$2"; }
-# after SERVICE TEXT...: its status soon has this text, and the service starts again by itself.
-says() { until_good 15 status_says "$1" "$2"; cat /tmp/said; }
+# says SERVICE TEXT: waits until the status of the service has this text. The service restarts automatically.
+says() { eventually 15 status_says "$1" "$2"; cat /tmp/said; }
 
 step "install it"
 dpkg --install eigenshift.deb
@@ -33,7 +33,7 @@ grep "^eigenshift " README.md | sed "s/eigenshift dev/& --tasks 3/" > /tmp/readm
 (cd /tmp/empty && HOME=/tmp/empty setpriv --reuid nobody --regid nogroup --clear-groups bash -ex /tmp/readme.sh)
 [ -e /tmp/empty/my-avs/avs.toml ]
 
-step "mistakes: the service's status names the cure"
+step "configuration errors: the status of the service names the fix"
 systemctl start eigenshift
 says eigenshift "there is no [[avs]] section: add one"
 mv /etc/eigenshift/eigenshift.toml /tmp/
@@ -42,7 +42,7 @@ systemctl stop eigenshift
 
 step "four nodes with the unit's user and limits"
 (mkdir /tmp/chain && cd /tmp/chain && exec eigenshift dev --every 1h > /tmp/chain/log 2>&1) &
-until_good 60 grep --quiet "answers$" /tmp/chain/log
+eventually 60 grep --quiet "answers$" /tmp/chain/log
 eigenshift devnet --keys price-oracle/keys
 cp price-oracle.* /etc/eigenshift/
 for number in 1 2 3 4; do
@@ -61,30 +61,30 @@ systemctl daemon-reload
 systemctl start operator-1 operator-2 operator-3 operator-4
 sed -i 's# --bootstrap price-oracle##' /etc/systemd/system/operator-1.service
 systemctl daemon-reload
-for number in 1 2 3 4; do until_good 90 eigenshift ready --config /etc/eigenshift/operator-$number.toml; done
+for number in 1 2 3 4; do eventually 90 eigenshift ready --config /etc/eigenshift/operator-$number.toml; done
 answered() {
     [ "$(eigenshift status --config /etc/eigenshift/operator-3.toml | grep --count "^  task .*finalized")" = "$1" ]
 }
 for task in 1 2 3; do
     eigenshift task send --config /etc/eigenshift/operator-2.toml EUR/USD
-    until_good 60 answered $task
+    eventually 60 answered $task
 done
 eigenshift status --config /etc/eigenshift/operator-3.toml | grep finalized
 
-step "a node that is killed starts again"
+step "a node that is killed restarts"
 systemctl kill --signal KILL operator-4
 sleep 1
-until_good 60 eigenshift ready --config /etc/eigenshift/operator-4.toml
+eventually 60 eigenshift ready --config /etc/eigenshift/operator-4.toml
 
-step "a node that hangs starts again"
+step "a node that hangs restarts"
 frozen=$(systemctl show --property MainPID --value operator-4)
 others=$(systemctl show --property MainPID --value operator-3)
 kill -STOP "$frozen"
-until_good 150 test ! -e "/proc/$frozen"
-until_good 60 eigenshift ready --config /etc/eigenshift/operator-4.toml
+eventually 150 test ! -e "/proc/$frozen"
+eventually 60 eigenshift ready --config /etc/eigenshift/operator-4.toml
 [ "$others" = "$(systemctl show --property MainPID --value operator-3)" ]
 
-step "more mistakes: a port that is taken, a folder of another user, a full volume"
+step "more errors: a port in use, a folder of another user, a full volume"
 sed 's#^http = .*#http = "127.0.0.1:8102"#' -i /etc/eigenshift/operator-4.toml
 systemctl restart operator-4
 says operator-4 "127.0.0.1:8102"

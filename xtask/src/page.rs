@@ -1,4 +1,4 @@
-//! Look at a node as its operator does: the page in a browser, the metrics, the dashboard and the alerts.
+//! Check what an operator sees of a node: the page in a browser, the metrics, the dashboard and the alerts.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use eigenshift_testing::setup::guests;
 use eigenshift_testing::setup::packages;
-use eigenshift_testing::setup::place::{self, Place};
+use eigenshift_testing::setup::workspace::{self, Workspace};
 
 use crate::suite::Suite;
 
@@ -15,32 +15,32 @@ use crate::suite::Suite;
 const MONITORING: [&str; 2] = ["alerts.yml", "dashboard.json"];
 
 /// The stage `page`.
-pub fn stage(place: &Place) -> Result<()> {
-    let folder = place.root.join("target/xtask/page");
-    look(place, &folder)?;
+pub fn stage(workspace: &Workspace) -> Result<()> {
+    let folder = workspace.root.join("target/xtask/page");
+    open_page(workspace, &folder)?;
     let metrics = std::fs::read_to_string(folder.join("metrics.txt")).context("the page's test left no metrics")?;
-    monitoring(place, &folder.join("metrics.txt"), &metrics)
+    monitoring(workspace, &folder.join("metrics.txt"), &metrics)
 }
 
-/// Runs the stage's test, and copies its picture into the documentation.
-pub fn command(place: &Place) -> Result<()> {
-    let folder = place.root.join("target/xtask/page");
-    look(place, &folder)?;
-    let picture = place.root.join("docs/images/page.png");
+/// Runs the stage's test, and copies its screenshot into the documentation.
+pub fn command(workspace: &Workspace) -> Result<()> {
+    let folder = workspace.root.join("target/xtask/page");
+    open_page(workspace, &folder)?;
+    let picture = workspace.root.join("docs/images/page.png");
     std::fs::copy(folder.join("page.png"), &picture).with_context(|| format!("cannot write {}", picture.display()))?;
-    println!("the picture of the page is in {}", picture.display());
+    println!("the screenshot of the page is in {}", picture.display());
     Ok(())
 }
 
 /// Opens the page of a node in Chromium while the demo runs.
-fn look(place: &Place, folder: &Path) -> Result<()> {
-    guests::build(place)?;
-    Suite::build(place)?;
-    let source = place.root.join("xtask/page");
-    let modules = packages::npm(place, &source, "page", "Chromium and puppeteer (to look at the page)")?;
+fn open_page(workspace: &Workspace, folder: &Path) -> Result<()> {
+    guests::build(workspace)?;
+    Suite::build(workspace)?;
+    let source = workspace.root.join("xtask/page");
+    let modules = packages::npm(workspace, &source, "page", "Chromium and puppeteer (to look at the page)")?;
     let library = modules.join("node_modules/htm/preact/standalone.module.js");
     ensure!(
-        std::fs::read(&library)? == std::fs::read(place.root.join("host/api/page/preact.js"))?,
+        std::fs::read(&library)? == std::fs::read(workspace.root.join("host/api/page/preact.js"))?,
         "host/api/page/preact.js is not {}: copy it",
         library.display()
     );
@@ -51,23 +51,23 @@ fn look(place: &Place, folder: &Path) -> Result<()> {
     let link = folder.join("node_modules");
     drop(std::fs::remove_file(&link));
     std::os::unix::fs::symlink(modules.join("node_modules"), &link)?;
-    let mut node = place.child("node", folder);
-    node.arg(&script).arg(place.target().join("debug/eigenshift")).arg(folder);
-    node.env("EIGENSHIFT_COMPONENTS", place.components());
+    let mut node = workspace.child("node", folder);
+    node.arg(&script).arg(workspace.target().join("debug/eigenshift")).arg(folder);
+    node.env("EIGENSHIFT_COMPONENTS", workspace.components());
     // The package then brings the system libraries that Chromium needs.
     node.env("AWS_EXECUTION_ENV", "AWS_Lambda_nodejs20.x");
-    place::run_quietly(&mut node, "the page in Chromium").map(drop)
+    workspace::run_quietly(&mut node, "the page in Chromium").map(drop)
 }
 
-/// Checks the metrics' form, that the rules and the dashboard use existing ones, and that each alert fires.
-fn monitoring(place: &Place, file: &Path, metrics: &str) -> Result<()> {
-    let promtool = promtool(place)?;
+/// Checks the format of the metrics, that the rules and the dashboard use only existing ones, and that each alert fires.
+fn monitoring(workspace: &Workspace, file: &Path, metrics: &str) -> Result<()> {
+    let promtool = promtool(workspace)?;
     let input = std::fs::File::open(file)?;
     let mut check = Command::new(&promtool);
-    let said = place::run_quietly(check.args(["check", "metrics"]).stdin(input), "promtool check metrics")?;
-    ensure!(said.trim().is_empty(), "promtool about the metrics: {said}");
+    let output = workspace::run_quietly(check.args(["check", "metrics"]).stdin(input), "promtool check metrics")?;
+    ensure!(output.trim().is_empty(), "promtool reports problems in the metrics: {output}");
     let exported = exported(metrics);
-    let folder = place.root.join("docs/monitoring");
+    let folder = workspace.root.join("docs/monitoring");
     for name in MONITORING {
         let text = std::fs::read_to_string(folder.join(name)).with_context(|| format!("cannot read {name}"))?;
         let unknown: Vec<&str> = names(&text).into_iter().filter(|name| !exported.contains(*name)).collect();
@@ -75,7 +75,7 @@ fn monitoring(place: &Place, file: &Path, metrics: &str) -> Result<()> {
     }
     let mut test = Command::new(&promtool);
     test.current_dir(&folder).args(["test", "rules", "alerts-test.yml"]);
-    place::run_quietly(&mut test, "the test of the alerts").map(drop)
+    workspace::run_quietly(&mut test, "the test of the alerts").map(drop)
 }
 
 /// The names of all series in the text of `/metrics`.
@@ -96,7 +96,7 @@ fn names(text: &str) -> BTreeSet<&str> {
 }
 
 /// Returns the path of Prometheus's promtool. Takes it from Debian's packages if it is not installed.
-fn promtool(place: &Place) -> Result<PathBuf> {
+fn promtool(workspace: &Workspace) -> Result<PathBuf> {
     const ADVICE: &str = "promtool is missing: install Prometheus (https://prometheus.io/download)";
     let asked = Command::new("promtool").arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status();
     if asked.is_ok_and(|status| status.success()) {
@@ -104,10 +104,11 @@ fn promtool(place: &Place) -> Result<PathBuf> {
     }
     let fetch = |folder: &Path| {
         let script = "apt-get download prometheus && dpkg-deb --fsys-tarfile prometheus_*.deb | tar -x ./usr/bin/promtool && rm *.deb";
-        place::run_quietly(Command::new("sh").args(["-c", script]).current_dir(folder), "fetching promtool").map(drop)
+        workspace::run_quietly(Command::new("sh").args(["-c", script]).current_dir(folder), "fetching promtool")
+            .map(drop)
     };
     let folder =
-        packages::cached(place, "prometheus", "promtool (checks metrics and alerts)", fetch).context(ADVICE)?;
+        packages::cached(workspace, "prometheus", "promtool (checks metrics and alerts)", fetch).context(ADVICE)?;
     Ok(folder.join("usr/bin/promtool"))
 }
 

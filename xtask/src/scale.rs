@@ -1,11 +1,11 @@
-//! `cargo xtask scale`: measures how an operator's costs grow with their number, and draws the picture in `docs/`.
+//! `cargo xtask scale`: measures how an operator's costs grow with their number, and draws the chart in `docs/`.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use eigenshift_testing::setup::place::Place;
+use eigenshift_testing::setup::workspace::Workspace;
 use plotters::prelude::*;
 
 /// Title of a chart, its curves, and the name that the bench gives to the figures of each curve.
@@ -27,8 +27,8 @@ const FONT: &str = "system-ui, Helvetica, Arial, sans-serif";
 /// The figures of one curve, by the number of operators.
 type Curve = BTreeMap<u32, f64>;
 
-pub fn command(place: &Place) -> Result<()> {
-    let mut bench = crate::bench::example(place, "eigenshift-devkit", "bench");
+pub fn command(workspace: &Workspace) -> Result<()> {
+    let mut bench = crate::bench::example(workspace, "eigenshift-devkit", "bench");
     let mut running = bench.arg("scale").stdout(Stdio::piped()).spawn().context("cannot start cargo")?;
     let mut curves = BTreeMap::new();
     for line in BufReader::new(running.stdout.take().context("the bench has no output")?).lines() {
@@ -37,7 +37,7 @@ pub fn command(place: &Place) -> Result<()> {
         read(&line, &mut curves);
     }
     ensure!(running.wait()?.success(), "the bench failed");
-    let picture = place.root.join("docs/images/scale.svg");
+    let picture = workspace.root.join("docs/images/scale.svg");
     let drawn = draw(&curves).map_err(|error| anyhow!("cannot draw: {error}"))?;
     std::fs::write(&picture, drawn).with_context(|| format!("cannot write {}", picture.display()))?;
     println!("the picture is in {}", picture.display());
@@ -67,15 +67,15 @@ fn draw(curves: &BTreeMap<String, Curve>) -> Result<String, Box<dyn std::error::
             let lines = lines.collect::<Result<Vec<_>, String>>()?;
             let points = || lines.iter().flat_map(|(_, points, _)| points);
             let sizes = points().map(|(size, _)| *size);
-            let least = sizes.clone().fold(f64::MAX, f64::min);
-            let most = sizes.fold(1.0, f64::max);
+            let min = sizes.clone().fold(f64::MAX, f64::min);
+            let max = sizes.fold(1.0, f64::max);
             let top = points().map(|(_, value)| *value).fold(0.0, f64::max) * 1.25;
             let mut chart = ChartBuilder::on(&area)
                 .caption(title, (FONT, 18))
                 .margin(14)
                 .x_label_area_size(38)
                 .y_label_area_size(44)
-                .build_cartesian_2d((least..most).log_scale().with_key_points(keys(curves)), 0.0..top)?;
+                .build_cartesian_2d((min..max).log_scale().with_key_points(keys(curves)), 0.0..top)?;
             let mesh = &mut chart.configure_mesh();
             let number = |value: &f64| format!("{value:.0}");
             mesh.x_label_formatter(&number).y_label_formatter(&number).x_desc("operators");

@@ -7,7 +7,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use eigenshift_testing::setup::place::{self, Place};
+use eigenshift_testing::setup::workspace::{self, Workspace};
 
 use crate::parallel;
 use crate::suite::Suite;
@@ -33,7 +33,7 @@ pub struct Options {
     /// Print all log lines
     #[arg(long)]
     verbose: bool,
-    /// Publish good and bad versions of the logic, instead of injecting faults
+    /// Publish correct and faulty versions of the logic, instead of injecting faults
     #[arg(long)]
     versions: bool,
     /// Give every seed an adversary [default: every fourth seed]
@@ -63,12 +63,13 @@ impl Options {
 const OPTIMISED: [&str; 5] = ["build", "--profile", "sim", "--package", "eigenshift-sim"];
 
 /// Builds the simulator from the sources in `root`, and returns its path.
-fn build(place: &Place, root: &Path, arguments: &[&str]) -> Result<PathBuf> {
-    let mut cargo = if root == place.root { place.cargo(root) } else { place.cargo_in_copy(root) };
+fn build(workspace: &Workspace, root: &Path, arguments: &[&str]) -> Result<PathBuf> {
+    let mut cargo = if root == workspace.root { workspace.cargo(root) } else { workspace.cargo_in_copy(root) };
     cargo.args(arguments).args(["--locked", "--quiet", "--message-format", "json-render-diagnostics"]);
     let output = cargo.stderr(Stdio::inherit()).output().context("cannot start cargo")?;
     ensure!(output.status.success(), "building the simulator failed");
-    place::executable(&String::from_utf8_lossy(&output.stdout), "eigenshift-sim").context("cargo names no program")
+    workspace::executable(&String::from_utf8_lossy(&output.stdout), "eigenshift-sim")
+        .context("cargo reported no executable")
 }
 
 /// The number of operators in a seed's cluster, unless the caller chose one: mostly three.
@@ -115,7 +116,7 @@ struct Ended {
 }
 
 impl Ended {
-    /// The rule that the run has broken.
+    /// The invariant that the run has violated.
     fn broken_rule(&self) -> Option<&str> {
         self.output.lines().find_map(|line| line.strip_prefix("  rule: ")).filter(|_| !self.passed)
     }
@@ -137,18 +138,18 @@ fn run_all<T: Send>(runs: impl Iterator<Item = (T, Command)>, mut report: impl F
     )
 }
 
-pub fn command(place: &Place, options: &Options) -> Result<()> {
+pub fn command(workspace: &Workspace, options: &Options) -> Result<()> {
     if options.planted {
-        return planted::command(place, options);
+        return planted::command(workspace, options);
     }
-    let program = build(place, &place.root, &OPTIMISED)?;
+    let program = build(workspace, &workspace.root, &OPTIMISED)?;
     match options.seed {
-        Some(seed) => place::run(&mut start(&program, seed, options), &format!("seed {seed}")),
+        Some(seed) => workspace::run(&mut start(&program, seed, options), &format!("seed {seed}")),
         None => check(&program, options.range(), options),
     }
 }
 
-/// Runs seeds. Fails if one of them breaks a rule, and prints what it printed.
+/// Runs seeds, and prints the output of each one that fails.
 fn check(program: &Path, seeds: impl Iterator<Item = u64>, options: &Options) -> Result<()> {
     let mut passed = 0;
     let mut failed = Vec::new();
@@ -168,15 +169,18 @@ fn check(program: &Path, seeds: impl Iterator<Item = u64>, options: &Options) ->
 }
 
 /// Prints how many network round trips a task takes, and how long in each rotation mode. The speed of the simulator does not matter.
-pub fn rounds(place: &Place) -> Result<()> {
-    let program = build(place, &place.root, &["build", "--package", "eigenshift-sim"])?;
+pub fn rounds(workspace: &Workspace) -> Result<()> {
+    let program = build(workspace, &workspace.root, &["build", "--package", "eigenshift-sim"])?;
     for nodes in [3, 5, 7] {
-        place::run(Command::new(&program).args(["--rounds", "--nodes", &nodes.to_string()]), "counting round trips")?;
+        workspace::run(
+            Command::new(&program).args(["--rounds", "--nodes", &nodes.to_string()]),
+            "counting round trips",
+        )?;
     }
     println!("with the rotation mode `assignment`:");
-    place::run(Command::new(&program).args(["--rounds-of-assigned", "--nodes", "4"]), "counting round trips")?;
+    workspace::run(Command::new(&program).args(["--rounds-of-assigned", "--nodes", "4"]), "counting round trips")?;
     for mode in ["leadership", "assignment"] {
-        place::run(
+        workspace::run(
             Command::new(&program).args(["--rotation", mode, "--nodes", "4", "--limit", "600"]),
             "timing tasks",
         )?;
@@ -184,15 +188,15 @@ pub fn rounds(place: &Place) -> Result<()> {
     Ok(())
 }
 
-/// Seeds that every run of the stage `sim` takes, and the number of new ones.
+/// The number of fixed seeds and of new seeds in each run of the stage `sim`.
 const FIXED_SEEDS: u64 = 8;
 const NEW_SEEDS: u64 = 6;
 
-/// The stage `sim`. It runs the program that the simulator's own tests need, too: that one is slow, but an optimised
-/// one takes longer to build than these seeds save.
-pub fn stage(place: &Place) -> Result<()> {
-    Suite::build(place)?;
-    let program = place.target().join("debug/eigenshift-sim");
+/// The stage `sim`. It reuses the debug build of the simulator's own tests. That is slow, but an optimised build would take longer than it
+/// saves on these seeds.
+pub fn stage(workspace: &Workspace) -> Result<()> {
+    Suite::build(workspace)?;
+    let program = workspace.target().join("debug/eigenshift-sim");
     let now = SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is before 1970")?;
     // Two runs never start in the same second.
     let first = now.as_secs() * NEW_SEEDS;
@@ -201,8 +205,8 @@ pub fn stage(place: &Place) -> Result<()> {
 }
 
 /// The stage `seeds`.
-pub fn release_stage(place: &Place) -> Result<()> {
-    command(place, &Options { seeds: 1_000, ..Options::default() })?;
-    command(place, &Options { seeds: 1_000, adversary: true, ..Options::default() })?;
-    command(place, &Options { seeds: 1_000, outages: true, ..Options::default() })
+pub fn release_stage(workspace: &Workspace) -> Result<()> {
+    command(workspace, &Options { seeds: 1_000, ..Options::default() })?;
+    command(workspace, &Options { seeds: 1_000, adversary: true, ..Options::default() })?;
+    command(workspace, &Options { seeds: 1_000, outages: true, ..Options::default() })
 }

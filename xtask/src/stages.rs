@@ -8,7 +8,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use clap::builder::PossibleValuesParser;
-use eigenshift_testing::setup::place::{self, Place};
+use eigenshift_testing::setup::workspace::{self, Workspace};
 use eigenshift_testing::setup::{chain_tools, eigenlayer, guests};
 
 use crate::suite::{Group, Options, Suite};
@@ -31,14 +31,14 @@ struct Stage {
     tier: Tier,
     /// Runs with low priority beside the stage before it, which leaves cores idle. It must have no time limits.
     background: bool,
-    run: fn(&Place) -> Result<()>,
+    run: fn(&Workspace) -> Result<()>,
 }
 
-const fn stage(tier: Tier, name: &'static str, run: fn(&Place) -> Result<()>) -> Stage {
+const fn stage(tier: Tier, name: &'static str, run: fn(&Workspace) -> Result<()>) -> Stage {
     Stage { name, tier, background: false, run }
 }
 
-const fn background(tier: Tier, name: &'static str, run: fn(&Place) -> Result<()>) -> Stage {
+const fn background(tier: Tier, name: &'static str, run: fn(&Workspace) -> Result<()>) -> Stage {
     Stage { name, tier, background: true, run }
 }
 
@@ -48,27 +48,31 @@ const STAGES: &[Stage] = &[
     stage(Tier::First, "releases", releases::check_surface),
     stage(Tier::First, "docs", docs::stage),
     stage(Tier::First, "setup", setup),
-    stage(Tier::First, "build", |place| Suite::build(place).map(drop)),
+    stage(Tier::First, "build", |workspace| Suite::build(workspace).map(drop)),
     background(Tier::First, "plugins", guests::build),
-    stage(Tier::First, "test", |place| Suite::build(place)?.run_default()),
+    stage(Tier::First, "test", |workspace| Suite::build(workspace)?.run_default()),
     background(Tier::First, "doctests", doctests),
-    background(Tier::First, "lints", |place| checks::lints(place, &place.root)),
+    background(Tier::First, "lints", |workspace| checks::lints(workspace, &workspace.root)),
     background(Tier::First, "guests", guest_tests),
     stage(Tier::Extended, "planted", sim::check_patches),
     stage(Tier::Extended, "contracts", contracts::check),
     stage(Tier::Extended, "licences", checks::licences),
     stage(Tier::Extended, "sim", sim::stage),
     stage(Tier::Extended, "page", page::stage),
-    stage(Tier::Extended, "long", |place| Suite::build(place)?.run_group(Group::Long, |_| true, &Options::default())),
-    background(Tier::Extended, "prepare", |place| releases::prepare(place).and_then(|()| languages::build(place))),
+    stage(Tier::Extended, "long", |workspace| {
+        Suite::build(workspace)?.run_group(Group::Long, |_| true, &Options::default())
+    }),
+    background(Tier::Extended, "prepare", |workspace| {
+        releases::prepare(workspace).and_then(|()| languages::build(workspace))
+    }),
     stage(Tier::Extended, "mixed", releases::previous),
     stage(Tier::Extended, "operators", walkthroughs::operators),
     stage(Tier::Extended, "languages", languages::stage),
     stage(Tier::Extended, "walkthroughs", walkthroughs::run),
     background(Tier::Extended, "book", docs::book),
     stage(Tier::Release, "advisories", checks::advisories),
-    stage(Tier::Release, "extra-long", |place| {
-        Suite::build(place)?.run_group(Group::ExtraLong, |_| true, &Options::default())
+    stage(Tier::Release, "extra-long", |workspace| {
+        Suite::build(workspace)?.run_group(Group::ExtraLong, |_| true, &Options::default())
     }),
     stage(Tier::Release, "found", sim::find_planted),
     stage(Tier::Release, "all-releases", releases::all),
@@ -107,16 +111,16 @@ impl TestArgs {
 }
 
 /// Keeps other runs out of this clone's `target/xtask` until the result is dropped.
-pub fn exclusive(place: &Place) -> Result<File> {
-    place::lock(&place.root.join("target/xtask/lock"), "running `cargo xtask` in this clone")
+pub fn exclusive(workspace: &Workspace) -> Result<File> {
+    workspace::lock(&workspace.root.join("target/xtask/lock"), "running `cargo xtask` in this clone")
 }
 
-pub fn test(place: &Place, arguments: &TestArgs) -> Result<()> {
-    let _lock = (!arguments.background).then(|| exclusive(place)).transpose()?;
+pub fn test(workspace: &Workspace, arguments: &TestArgs) -> Result<()> {
+    let _lock = (!arguments.background).then(|| exclusive(workspace)).transpose()?;
     let selected: Vec<&Stage> = STAGES.iter().filter(|stage| arguments.selects(stage)).collect();
     if selected.iter().any(|stage| stage.name == "packages") {
         // That stage is the last one, hours from now.
-        packaged::require_stage_tools(place)?;
+        packaged::require_stage_tools(workspace)?;
     }
     if selected.iter().any(|stage| stage.name == "chaos") {
         chaos::require_root()?;
@@ -125,8 +129,8 @@ pub fn test(place: &Place, arguments: &TestArgs) -> Result<()> {
     // Stages that the caller has named all run in the foreground.
     for group in selected.chunk_by(|_, next| next.background && arguments.stages.is_empty()) {
         let Some((stage, others)) = group.split_first() else { continue };
-        let background = (!others.is_empty()).then(|| Background::start(place, others)).transpose()?;
-        times.stage(stage.name, || (stage.run)(place))?;
+        let background = (!others.is_empty()).then(|| Background::start(workspace, others)).transpose()?;
+        times.stage(stage.name, || (stage.run)(workspace))?;
         if let Some(mut background) = background {
             times.stage("background", || background.finish())?;
         }
@@ -144,16 +148,16 @@ struct Background {
 }
 
 impl Background {
-    fn start(place: &Place, stages: &[&Stage]) -> Result<Self> {
-        let log = place.root.join("target/xtask/background.log");
+    fn start(workspace: &Workspace, stages: &[&Stage]) -> Result<Self> {
+        let log = workspace.root.join("target/xtask/background.log");
         let output = File::create(&log).with_context(|| format!("cannot write {}", log.display()))?;
         let names: Vec<&str> = stages.iter().map(|stage| stage.name).collect();
         println!("== in the background: {}; output follows at the end", names.join(", "));
-        let mut child = place.child("nice", &place.root);
+        let mut child = workspace.child("nice", &workspace.root);
         // This path stays valid when cargo replaces the program.
         child.args(["-n", "19", &format!("/proc/{}/exe", std::process::id()), "test", "--background"]).args(names);
         child.stdout(output.try_clone()?).stderr(output);
-        Ok(Self { child: child.spawn().with_context(|| place::cannot_start(&child, "background stages"))?, log })
+        Ok(Self { child: child.spawn().with_context(|| workspace::cannot_start(&child, "background stages"))?, log })
     }
 
     fn finish(&mut self) -> Result<()> {
@@ -202,36 +206,37 @@ impl Times {
 }
 
 /// Installs what the tests need, so that a missing tool is reported before the build.
-fn setup(place: &Place) -> Result<()> {
-    checks::require_clippy(place)?;
+fn setup(workspace: &Workspace) -> Result<()> {
+    checks::require_clippy(workspace)?;
     if std::env::var_os("ANVIL").is_none() {
-        chain_tools::install(place)?;
+        chain_tools::install(workspace)?;
     }
-    eigenlayer::contracts(place).map(drop)
+    eigenlayer::contracts(workspace).map(drop)
 }
 
-fn doctests(place: &Place) -> Result<()> {
-    let mut cargo = place.cargo(&place.root);
-    place::run_quietly(cargo.args(["test", "--workspace", "--locked", "--doc"]), "the examples in comments").map(drop)
+fn doctests(workspace: &Workspace) -> Result<()> {
+    let mut cargo = workspace.cargo(&workspace.root);
+    workspace::run_quietly(cargo.args(["test", "--workspace", "--locked", "--doc"]), "the examples in comments")
+        .map(drop)
 }
 
 /// Lints and tests the plugins natively: their logic does not need WebAssembly.
-fn guest_tests(place: &Place) -> Result<()> {
-    demo_plugin::check(place)?;
-    checks::lints(place, &place.plugins())?;
-    let mut cargo = place.cargo(&place.plugins());
-    place::run_quietly(cargo.args(["test", "--workspace", "--locked"]), "the plugins' tests").map(drop)
+fn guest_tests(workspace: &Workspace) -> Result<()> {
+    demo_plugin::check(workspace)?;
+    checks::lints(workspace, &workspace.plugins())?;
+    let mut cargo = workspace.cargo(&workspace.plugins());
+    workspace::run_quietly(cargo.args(["test", "--workspace", "--locked"]), "the plugins' tests").map(drop)
 }
 
 /// Runs the first tier's tests with cargo-nextest, each in a process of its own. Property tests get a new seed.
-fn nextest(place: &Place) -> Result<()> {
-    let mut nextest = place.child(checks::tool(place, "cargo-nextest")?, &place.root);
+fn nextest(workspace: &Workspace) -> Result<()> {
+    let mut nextest = workspace.child(checks::tool(workspace, "cargo-nextest")?, &workspace.root);
     let seed = SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is before 1970")?.as_secs();
     for variable in ["PROPTEST_RNG_SEED", "EIGENSHIFT_TEST_SEED"] {
         println!("{variable}={seed}");
         nextest.env(variable, seed.to_string());
     }
-    place::run(nextest.args(["nextest", "run", "--workspace", "--locked"]), "cargo nextest run")
+    workspace::run(nextest.args(["nextest", "run", "--workspace", "--locked"]), "cargo nextest run")
 }
 
 /// Name, test, variable that says how long it runs, and its value.
@@ -243,14 +248,14 @@ const ENDURANCE: [(&str, &str, &str, &str); 3] = [
 
 #[derive(Args)]
 pub struct EnduranceArgs {
-    /// Run only these: 200 tasks in a row, 50 killed leaders, 100 hand-overs while links are broken
+    /// Run only these: 200 tasks in a row, 50 killed leaders, 100 leadership transfers while links are broken
     #[arg(value_parser = ENDURANCE.map(|(name, ..)| name))]
     names: Vec<String>,
 }
 
 /// Runs the long forms of tests.
-pub fn endurance(place: &Place, EnduranceArgs { names }: &EnduranceArgs) -> Result<()> {
-    let suite = Suite::build(place)?;
+pub fn endurance(workspace: &Workspace, EnduranceArgs { names }: &EnduranceArgs) -> Result<()> {
+    let suite = Suite::build(workspace)?;
     for (name, test, variable, value) in ENDURANCE {
         if names.is_empty() || names.iter().any(|wanted| wanted == name) {
             suite.run_named(test, &Options { variables: vec![(variable, value.into())], serial: true })?;

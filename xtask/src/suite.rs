@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
-use eigenshift_testing::setup::place::{self, Place};
+use eigenshift_testing::setup::workspace::{self, Workspace};
 
 use crate::parallel;
 
@@ -68,12 +68,12 @@ struct Program {
 
 impl Program {
     /// Reads one of cargo's JSON messages.
-    fn from_message(place: &Place, line: &str) -> Option<Self> {
+    fn from_message(workspace: &Workspace, line: &str) -> Option<Self> {
         let message: serde_json::Value = serde_json::from_str(line).ok()?;
         let text = |pointer: &str| message.pointer(pointer)?.as_str();
         let manifest = PathBuf::from(text("/manifest_path")?);
         let program = Self {
-            package: manifest.parent()?.strip_prefix(&place.root).ok()?.to_str()?.to_owned(),
+            package: manifest.parent()?.strip_prefix(&workspace.root).ok()?.to_str()?.to_owned(),
             target: text("/target/name")?.to_owned(),
             is_integration: text("/target/kind/0")? == "test",
             path: text("/executable")?.into(),
@@ -97,7 +97,7 @@ pub struct Options {
 
 /// The built tests.
 pub struct Suite<'a> {
-    place: &'a Place,
+    workspace: &'a Workspace,
     programs: &'static [Program],
 }
 
@@ -105,28 +105,28 @@ impl<'a> Suite<'a> {
     /// Builds all tests and the programs that they run. Benchmarks are only linted.
     ///
     /// Only the first call asks cargo: later, a background stage may hold cargo's lock for minutes.
-    pub fn build(place: &'a Place) -> Result<Self> {
+    pub fn build(workspace: &'a Workspace) -> Result<Self> {
         static BUILT: OnceLock<Vec<Program>> = OnceLock::new();
         let programs = match BUILT.get() {
             Some(programs) => programs,
             None => {
-                let programs = Self::compile(place)?;
+                let programs = Self::compile(workspace)?;
                 BUILT.get_or_init(|| programs)
             }
         };
-        Ok(Self { place, programs })
+        Ok(Self { workspace, programs })
     }
 
-    fn compile(place: &Place) -> Result<Vec<Program>> {
-        let mut cargo = place.cargo(&place.root);
+    fn compile(workspace: &Workspace) -> Result<Vec<Program>> {
+        let mut cargo = workspace.cargo(&workspace.root);
         cargo.args(["test", "--workspace", "--tests", "--no-run", "--locked", "--quiet"]);
         cargo.args(["--message-format", "json-render-diagnostics"]).stderr(Stdio::inherit());
-        let output = cargo.output().with_context(|| place::cannot_start(&cargo, "building the tests"))?;
+        let output = cargo.output().with_context(|| workspace::cannot_start(&cargo, "building the tests"))?;
         ensure!(output.status.success(), "building the tests failed");
         let messages = String::from_utf8_lossy(&output.stdout);
         let mut programs: Vec<Program> =
-            messages.lines().filter_map(|line| Program::from_message(place, line)).collect();
-        ensure!(!programs.is_empty(), "cargo named no test program in {}", place.root.display());
+            messages.lines().filter_map(|line| Program::from_message(workspace, line)).collect();
+        ensure!(!programs.is_empty(), "cargo named no test program in {}", workspace.root.display());
         // The longest ones start first, so that no core is idle at the end.
         let is_slow = |program: &Program| ["host/cli", "host/node", "host/plugin"].contains(&program.package.as_str());
         programs.sort_by_key(|program| (!program.is_integration, !is_slow(program), program.name()));
@@ -134,7 +134,7 @@ impl<'a> Suite<'a> {
     }
 
     fn command(&self, program: &Program) -> Command {
-        let mut command = self.place.child("timeout", &self.place.root.join(&program.package));
+        let mut command = self.workspace.child("timeout", &self.workspace.root.join(&program.package));
         command.args(["--foreground", PROGRAM_TIMEOUT]).arg(&program.path);
         command
     }
@@ -143,7 +143,7 @@ impl<'a> Suite<'a> {
     fn list(&self, program: &Program, only_ignored: bool) -> Result<Vec<String>> {
         let mut list = self.command(program);
         list.args(["--list", "--format", "terse"]).args(only_ignored.then_some("--ignored"));
-        let listed = place::run_quietly(&mut list, &format!("listing the tests of {}", program.name()))?;
+        let listed = workspace::run_quietly(&mut list, &format!("listing the tests of {}", program.name()))?;
         Ok(listed.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
     }
 
@@ -194,7 +194,7 @@ impl<'a> Suite<'a> {
             command.args(arguments).args(["--test-threads", &threads.to_string()]);
             command.args(options.serial.then_some("--nocapture")).envs(options.variables.iter().cloned());
             let start = Instant::now();
-            let output = command.output().with_context(|| place::cannot_start(&command, "running tests"));
+            let output = command.output().with_context(|| workspace::cannot_start(&command, "running tests"));
             (program.name(), output, start.elapsed())
         };
         let mut failed = Vec::new();

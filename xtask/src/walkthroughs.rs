@@ -8,7 +8,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use eigenshift_testing::docs::markdown;
 use eigenshift_testing::setup::chain_tools;
 use eigenshift_testing::setup::guests;
-use eigenshift_testing::setup::place::{self, Place};
+use eigenshift_testing::setup::workspace::{self, Workspace};
 
 use crate::suite::Suite;
 
@@ -72,7 +72,7 @@ export EIGENSHIFT_PASSWORD=secret
 "#;
 
 /// The operator was registered before the pages began, and has left the AVS at their end.
-const AGAIN: &str = "eigenshift operator register | grep 'done in transaction'";
+const REGISTER_AGAIN: &str = "eigenshift operator register | grep 'done in transaction'";
 
 /// What the page about contracts expects: two programs, and that the operator registers before it gets stake.
 const JSON: &str = r#"
@@ -102,7 +102,7 @@ END
 eigenshift operator register
 "#;
 
-/// Makes a plugin call itself without end. That is no panic, which would name its place itself.
+/// Makes a plugin overflow its stack. Unlike a panic, that trap does not report its own source location.
 const CRASH: &str = r#"
 eigenshift plugin new my-avs --lang rust
 cd my-avs
@@ -133,57 +133,57 @@ grep -q 'is active: the cluster began with it' "$logs/eigenshift.toml.log"
 grep -rq '"why":"the cluster began with it"' data/audit
 "#;
 
-/// Follows the pages for plugin authors with the `eigenshift` that the tests built, and looks whether a crash has its source line.
-pub fn run(place: &Place) -> Result<()> {
-    guests::build(place)?;
-    Suite::build(place)?;
+/// Follows the pages for plugin authors with the `eigenshift` that the tests built, and checks that a crash reports its source line.
+pub fn run(workspace: &Workspace) -> Result<()> {
+    guests::build(workspace)?;
+    Suite::build(workspace)?;
     // Most of their tools use one core.
     std::thread::scope(|scope| {
-        let libraries = scope.spawn(|| projects::with_libraries(place));
-        let pages = write_plugins(place);
+        let libraries = scope.spawn(|| projects::with_libraries(workspace));
+        let pages = write_plugins(workspace);
         libraries.join().map_err(|_| anyhow!("the thread for libraries panicked"))?.and(pages)
     })
 }
 
 /// Follows the pages that start a chain and nodes.
-pub fn operators(place: &Place) -> Result<()> {
-    guests::build(place)?;
-    Suite::build(place)?;
+pub fn operators(workspace: &Workspace) -> Result<()> {
+    guests::build(workspace)?;
+    Suite::build(workspace)?;
     let _ports = eigenshift_testing::process::default_ports();
-    operate(place)?;
-    deploy(place)
+    operate(workspace)?;
+    deploy(workspace)
 }
 
 /// Follows the pages for authors of plugins.
-fn write_plugins(place: &Place) -> Result<()> {
+fn write_plugins(workspace: &Workspace) -> Result<()> {
     for page in PAGES {
-        let text = std::fs::read_to_string(place.root.join(page)).with_context(|| format!("cannot read {page}"))?;
+        let text = std::fs::read_to_string(workspace.root.join(page)).with_context(|| format!("cannot read {page}"))?;
         let script = script(&text);
         ensure!(!script.is_empty(), "{page} has no commands");
         println!("following {page}");
         let more = if page == "docs/state-secrets-http.md" { SECRET } else { "" };
-        follow(place, &format!("the commands of {page}"), &format!("{script}{more}"))?;
+        follow(workspace, &format!("the commands of {page}"), &format!("{script}{more}"))?;
     }
-    follow(place, "the line of a crash", CRASH)
+    follow(workspace, "the line of a crash", CRASH)
 }
 
 /// Follows the page about contracts.
-fn deploy(place: &Place) -> Result<()> {
+fn deploy(workspace: &Workspace) -> Result<()> {
     const PAGE: &str = "docs/deploy-the-contracts.md";
     println!("following {PAGE}");
     let commands =
-        script(&std::fs::read_to_string(place.root.join(PAGE)).with_context(|| format!("cannot read {PAGE}"))?);
+        script(&std::fs::read_to_string(workspace.root.join(PAGE)).with_context(|| format!("cannot read {PAGE}"))?);
     let (before, stake) = commands.rsplit_once("cast send").context("the page gives no stake")?;
-    let cast = format!("cast() {{ '{}' \"$@\"; }}", chain_tools::install(place)?.cast.display());
+    let cast = format!("cast() {{ '{}' \"$@\"; }}", chain_tools::install(workspace)?.cast.display());
     let check = r#"[ "$(cast call $registry "isRegistered(address)(bool)" $operator)" = true ]"#;
     let script = format!("{TERMINALS}\n{CHAIN}\n{cast}\n{JSON}\n{before}\n{REGISTER}\ncast send{stake}\n{check}");
-    follow(place, "the commands of that page", &script)
+    follow(workspace, "the commands of that page", &script)
 }
 
 /// Follows the pages for operators: four nodes in a clone of the repository, then one in a folder of its own.
-fn operate(place: &Place) -> Result<()> {
+fn operate(workspace: &Workspace) -> Result<()> {
     let read = |page: &str| {
-        let text = std::fs::read_to_string(place.root.join(page)).with_context(|| format!("cannot read {page}"))?;
+        let text = std::fs::read_to_string(workspace.root.join(page)).with_context(|| format!("cannot read {page}"))?;
         println!("following {page}");
         Ok::<_, anyhow::Error>(text)
     };
@@ -192,16 +192,16 @@ fn operate(place: &Place) -> Result<()> {
         script(&example).replace("\"$(cargo xtask anvil)\"", "anvil").replace("target/debug/eigenshift", "eigenshift");
     let clean = "rm -rf examples/price-oracle/data/operator-*";
     let script_of_four = format!("{TERMINALS}\ncd eigenshift\n{clean}\n{commands}\n{clean}");
-    follow(place, "the commands of examples/price-oracle", &script_of_four)?;
+    follow(workspace, "the commands of examples/price-oracle", &script_of_four)?;
 
     let run = read("docs/run-a-node.md")?;
     let register = read("docs/register-an-operator.md")?;
     let run = script(section(&run, "## Configure", "## Watch it")?);
     let register = script(section(&register, "## Keys", "## With EigenLayer's middleware")?);
     follow(
-        place,
+        workspace,
         "the commands of the operators' pages",
-        &format!("{TERMINALS}\n{CHAIN}\n{READY}\n{run}\n{register}\n{AGAIN}\n{EXPLAINED}"),
+        &format!("{TERMINALS}\n{CHAIN}\n{READY}\n{run}\n{register}\n{REGISTER_AGAIN}\n{EXPLAINED}"),
     )
 }
 
@@ -212,24 +212,24 @@ fn section<'a>(text: &'a str, from: &str, to: &str) -> Result<&'a str> {
 }
 
 /// Runs a script in an empty folder.
-fn follow(place: &Place, what: &str, script: &str) -> Result<()> {
-    follow_in(place, "page", what, script)
+fn follow(workspace: &Workspace, what: &str, script: &str) -> Result<()> {
+    follow_in(workspace, "page", what, script)
 }
 
 /// Runs a script in the empty folder `name`. Scripts with different names can run at the same time.
-fn follow_in(place: &Place, name: &str, what: &str, script: &str) -> Result<()> {
-    let folder = place.root.join(format!("target/xtask/walkthrough-{name}"));
+fn follow_in(workspace: &Workspace, name: &str, what: &str, script: &str) -> Result<()> {
+    let folder = workspace.root.join(format!("target/xtask/walkthrough-{name}"));
     if folder.exists() {
         std::fs::remove_dir_all(&folder)?;
     }
     std::fs::create_dir_all(&folder)?;
     // Readers start beside their clone of the repository.
-    std::os::unix::fs::symlink(&place.root, folder.join("eigenshift"))?;
-    let mut bash = place.child("bash", &folder);
-    bash.args(["-euo", "pipefail", "-c", script]).env("PATH", path_with_binary(place)?);
+    std::os::unix::fs::symlink(&workspace.root, folder.join("eigenshift"))?;
+    let mut bash = workspace.child("bash", &folder);
+    bash.args(["-euo", "pipefail", "-c", script]).env("PATH", path_with_binary(workspace)?);
     // The projects need the same crates.
-    bash.env("CARGO_TARGET_DIR", place.root.join("target/xtask/walkthrough-crates"));
-    place::run_quietly(&mut bash, what)?;
+    bash.env("CARGO_TARGET_DIR", workspace.root.join("target/xtask/walkthrough-crates"));
+    workspace::run_quietly(&mut bash, what)?;
     // A project's packages take hundreds of megabytes.
     std::fs::remove_dir_all(&folder).with_context(|| format!("cannot remove {}", folder.display()))
 }
@@ -257,8 +257,8 @@ fn named_file(line: &str) -> Option<&str> {
 }
 
 /// `PATH` with the folder of the built `eigenshift` in front.
-fn path_with_binary(place: &Place) -> Result<OsString> {
-    let built = place.target().join("debug");
+fn path_with_binary(workspace: &Workspace) -> Result<OsString> {
+    let built = workspace.target().join("debug");
     ensure!(built.join("eigenshift").is_file(), "{} has no eigenshift: the tests left none", built.display());
     let others = std::env::var_os("PATH").unwrap_or_default();
     Ok(std::env::join_paths(std::iter::once(built).chain(std::env::split_paths(&others)))?)

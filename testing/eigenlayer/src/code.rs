@@ -36,9 +36,8 @@ impl Contracts {
         Self(serde_json::from_slice(&text).expect("a JSON object with creation codes"))
     }
 
-    /// Returns a contract's creation code without constructor arguments. `libraries` are the libraries that the
-    /// contract calls. The stored code has each library's name, filled up with `_` to 40 characters, in place of its
-    /// address.
+    /// Returns a contract's creation code without constructor arguments. `libraries` are the libraries that the contract calls. The stored
+    /// code has each library's name, padded with `_` to 40 characters, in place of its address.
     fn code(&self, name: &str, libraries: &[(&str, Address)]) -> Vec<u8> {
         let mut code = self.0.get(name).unwrap_or_else(|| panic!("there is no contract {name}")).clone();
         for (library, address) in libraries {

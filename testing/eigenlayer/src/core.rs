@@ -62,8 +62,10 @@ impl Core {
     pub async fn deploy(deployer: &Deployer<'_>) -> Self {
         let owner = deployer.owner.wallet.address();
         let version = "1.3.0".to_owned();
-        let (delegation, strategies) = (deployer.proxy().await, deployer.proxy().await);
-        let (allocations, avs_directory) = (deployer.proxy().await, deployer.proxy().await);
+        let delegation = deployer.proxy().await;
+        let strategies = deployer.proxy().await;
+        let allocations = deployer.proxy().await;
+        let avs_directory = deployer.proxy().await;
         let pauser = deployer.create("middleware/PauserRegistry", &[], (vec![owner], owner)).await;
         let permissions = deployer.create("middleware/PermissionController", &[], (version.clone(),)).await;
         let paused = U256::ZERO;
@@ -117,7 +119,8 @@ impl Core {
         deployer.fill(strategies, new, Some(initialize.abi_encode())).await;
 
         let token = deployer.create("core/MockERC20", &[], ()).await;
-        let (avs_directory, strategy) = (Address::ZERO, Address::ZERO);
+        let avs_directory = Address::ZERO;
+        let strategy = Address::ZERO;
         let core = Self { delegation, strategies, allocations, permissions, avs_directory, pauser, strategy, token };
         core.with_strategy(deployer).await
     }
@@ -144,7 +147,8 @@ impl Core {
             function approve(address spender, uint256 amount);
             function depositIntoStrategy(address strategy, address token, uint256 amount);
         }
-        let (account, amount) = (operator.wallet.address(), U256::from(amount));
+        let account = operator.wallet.address();
+        let amount = U256::from(amount);
         let calls = [
             (self.token, mintCall { account, amount }.abi_encode()),
             (self.token, approveCall { spender: self.strategies, amount }.abi_encode()),

@@ -75,8 +75,10 @@ impl Middleware {
         let owner = deployer.owner.wallet.address();
         let (service_manager, task_manager, coordinator) =
             (deployer.proxy().await, deployer.proxy().await, deployer.proxy().await);
-        let (stakes, keys) = (deployer.proxy().await, deployer.proxy().await);
-        let (indices, sockets) = (deployer.proxy().await, deployer.proxy().await);
+        let stakes = deployer.proxy().await;
+        let keys = deployer.proxy().await;
+        let indices = deployer.proxy().await;
+        let sockets = deployer.proxy().await;
 
         let arguments = (coordinator, core.delegation, core.avs_directory, core.allocations);
         let new = deployer.create("middleware/StakeRegistry", &[], arguments).await;

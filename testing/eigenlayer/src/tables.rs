@@ -114,8 +114,7 @@ impl Source {
         Self { core, keys, registry, avs }
     }
 
-    /// Creates an operator set. Its weights are the stakes in the strategies. Tables are good for `max_staleness` seconds;
-    /// 0 is no limit.
+    /// Creates an operator set. Its weights are the stakes in the strategies. Tables are valid for `max_staleness` seconds; 0 is no limit.
     pub async fn create_set(
         &self,
         deployer: &Deployer<'_>,
@@ -138,7 +137,8 @@ impl Source {
     /// Makes an account an operator with this many tokens, and registers it for an operator set with a tenth of them.
     pub async fn enrol(&self, set: TableRegistry, operator: &Setup<'_>, key: &eigenshift_bls::SecretKey, tokens: u128) {
         self.core.deposit(operator, tokens).await;
-        let (account, head) = (operator.wallet.address(), operator.chain.head().await.unwrap().block.hash);
+        let account = operator.wallet.address();
+        let head = operator.chain.head().await.unwrap().block.hash;
         let contracts = SetContracts::find(operator.chain, set, head).await.unwrap();
         operator.run(&contracts.become_operator("")).await.unwrap();
         operator.run(&contracts.register_key(account, key).await.unwrap()).await.unwrap();
@@ -188,7 +188,7 @@ impl Verifier {
         Self { updater, verifier }
     }
 
-    /// Disables the global root of a time, as EigenLayer does after a mistake.
+    /// Disables the global root of a time, as EigenLayer does for a wrong root.
     pub async fn disable(&self, owner: &Setup<'_>, time: u32) {
         let root = ask(owner.chain, self.updater, &abi::getGlobalTableRootByTimestampCall { time }).await;
         owner.send(self.updater, abi::disableRootCall { root }.abi_encode()).await.unwrap();
@@ -201,8 +201,8 @@ async fn ask<C: SolCall>(chain: &dyn Chain, contract: Address, call: &C) -> C::R
     C::abi_decode_returns_validate(&answer.unwrap_or_else(|error| panic!("{}: {error}", C::SIGNATURE))).unwrap()
 }
 
-/// Does what EigenLayer's transporter does: makes tables of all operator sets, has the Generator sign their root, and gives
-/// them to the verifiers. Returns the tables' reference timestamp.
+/// Does what EigenLayer's transporter does: computes the tables of all operator sets, signs their root as the Generator, and sends them to
+/// the verifiers. Returns the tables' reference timestamp.
 ///
 /// Waits up to a second, because each transport needs a new timestamp.
 pub async fn transport(source: &dyn Chain, sets: &[TableRegistry], to: &[(&Setup<'_>, Verifier)]) -> u32 {
@@ -229,7 +229,8 @@ pub async fn transport(source: &dyn Chain, sets: &[TableRegistry], to: &[(&Setup
 /// Waits for a time that is in no chain's future, and after the last transport to each.
 async fn new_time(to: &[(&Setup<'_>, Verifier)]) -> u32 {
     loop {
-        let (mut last, mut now) = (0, u32::MAX);
+        let mut last = 0;
+        let mut now = u32::MAX;
         for (setup, verifier) in to {
             last = last.max(ask(setup.chain, verifier.updater, &abi::getLatestReferenceTimestampCall {}).await);
             now = now.min(setup.chain.head().await.unwrap().timestamp.try_into().unwrap());
@@ -237,7 +238,7 @@ async fn new_time(to: &[(&Setup<'_>, Verifier)]) -> u32 {
         if now > last {
             return now;
         }
-        // Timestamps count seconds. Some chains make a block only for a transaction.
+        // Timestamps count seconds. Some chains mine a block only for a transaction.
         let (first, _) = to.first().expect("a chain");
         first.env.clock.sleep(Duration::from_secs(1)).await;
         for (setup, _) in to {

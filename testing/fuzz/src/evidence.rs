@@ -9,7 +9,8 @@ pub fn check(input: &[u8]) {
     assert_eq!(serde_json::from_slice(&json).ok().as_ref(), Some(&evidence));
 
     if evidence.holds() {
-        let (first, second) = (evidence.second.clone(), evidence.first.clone());
+        let first = evidence.second.clone();
+        let second = evidence.first.clone();
         let swapped = Evidence { first, second, ..evidence.clone() };
         assert!(swapped.holds(), "the order of the responses must not matter");
         let once = Evidence { second: evidence.first.clone(), ..evidence };

@@ -19,7 +19,8 @@ pub fn check(input: &[u8]) {
         }
     }
     let Ok(file) = Keystore::parse(input) else { return };
-    let (kdf, curve) = (file.kdf(), file.curve);
+    let kdf = file.kdf();
+    let curve = file.curve;
     assert!(is_bounded(kdf), "{kdf:?}");
 
     let other = if curve == Curve::Bn254 { Curve::Bls12381 } else { Curve::Bn254 };

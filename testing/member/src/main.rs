@@ -3,9 +3,9 @@
 //! Tests build these sources twice: with the crates of this checkout, and with those of a release (`xtask/src/releases`). So use
 //! only what release 0.1 has.
 //!
-//! The only argument has the [`Options`].
-//! The node is controlled as any other one, through its HTTP listeners. Besides, it proposes each command that it reads from standard
-//! input, a line in hexadecimal, and prints the result. So a test can log a command that no operator could sign alone.
+//! The only argument has the [`Options`]. The node is controlled like any other, through its HTTP listeners. It also proposes each command
+//! that it reads from standard input, a line in hexadecimal, and prints the result. So a test can log a command that no operator could sign
+//! alone.
 
 use std::error::Error;
 use std::net::SocketAddr;
@@ -45,9 +45,9 @@ struct Options {
     /// Where the others reach this node, if that is not its listener.
     raft_url: Option<String>,
     http_url: Option<String>,
-    /// Whether nodes talk without TLS, so that a test can read what they say.
+    /// Whether nodes talk without TLS, so that a test can read their messages.
     plain: bool,
-    /// Public URLs of members. A node without them founds the cluster.
+    /// Public URLs of members. A node without them bootstraps the cluster.
     join: Vec<String>,
     /// Log entries between two snapshots.
     snapshot_every: u64,
@@ -165,7 +165,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
             _ = terminated.recv() => break,
         }
     }
-    // As the program does at SIGTERM: hand over first.
+    // Like the program on SIGTERM, transfer leadership first.
     node.retire().await;
     drop(avs);
     node.shutdown().await;

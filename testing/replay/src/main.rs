@@ -3,10 +3,10 @@
 //! Tests build these sources twice: with the crates of this checkout, and with those of a release (`xtask/src/releases`). So use
 //! only what release 0.1 has.
 //!
-//! A log is text. Each line is an entry: index, term, leader, kind and content, with a space between them. The kind is `blank`,
-//! `command` with the command's bytes in hexadecimal, or `voters` with their ids, divided by commas. The answer to an entry is a line
-//! with its index, the reply's encoding, and the digest of the snapshot after it. There is a digest after each 16th entry and the
-//! last one, because a snapshot takes long.
+//! A log is text. Each line is an entry: index, term, leader, kind and content, with a space between them. The kind is `blank`, `command`
+//! with the command's bytes in hexadecimal, or `voters` with their ids, separated by commas. The output for an entry is a line with its
+//! index, the reply's encoding, and the digest of the snapshot after it. There is a digest after each 16th entry and the last one, because
+//! a snapshot takes long.
 
 use std::error::Error;
 use std::io::{BufRead, Write};

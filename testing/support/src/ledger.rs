@@ -92,8 +92,8 @@ impl Sim {
             epoch: EPOCH,
             operators,
             set,
-            // The founder is node 1. Every other node gets the index of the entry that adds it as its id. So the test's
-            // entries begin above 1.
+            // The bootstrap node is node 1. Every other node gets the index of the entry that adds it as its id. So the test's entries
+            // begin above 1.
             index: 1,
             term: 1,
             leader: NodeId(1),

@@ -1,4 +1,4 @@
-//! Run programs to their end or in the background, and share ports and cores between tests.
+//! Run programs to completion or in the background, and share ports and cores between tests.
 
 use std::ffi::OsStr;
 use std::fs::{DirBuilder, File};
@@ -11,10 +11,10 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::setup::place::Place;
+use crate::setup::workspace::Workspace;
 
-/// Time between two looks whether a process has ended: the standard library has no wait with a time limit.
-const TICK: Duration = Duration::from_millis(20);
+/// How often to check whether a process has exited. The standard library cannot wait with a timeout.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Creates a folder that only this user can read, if it does not exist.
 pub fn private_folder(path: &Path) {
@@ -23,9 +23,9 @@ pub fn private_folder(path: &Path) {
 
 /// A folder in which the tests keep compiled plugins for each other: compiling one takes seconds.
 pub fn compiled() -> PathBuf {
-    let folder = Place::find().unwrap().target().join("tmp/cache/eigenshift/compiled");
+    let folder = Workspace::find().unwrap().target().join("tmp/cache/eigenshift/compiled");
     private_folder(&folder);
-    // Of several programs of release 0.1 that make this key at the same time, only one starts.
+    // If several programs of release 0.1 create this key concurrently, only one of them starts.
     let turn = shared("cache-key");
     turn.lock().unwrap();
     if let Ok(mut key) = File::create_new(folder.join("cache.key")) {
@@ -34,51 +34,50 @@ pub fn compiled() -> PathBuf {
     folder
 }
 
-/// Opens a file that all tests of this user share, also those of other clones. Its lock ends when it is
-/// dropped, also by the end of the process.
+/// Opens a file that all tests of this user share, across clones. Its lock is released when it is dropped, or when the process exits.
 fn shared(name: &str) -> File {
-    let folder = Place::find().unwrap().cache.join("locks");
+    let folder = Workspace::find().unwrap().cache.join("locks");
     std::fs::create_dir_all(&folder).unwrap();
     let path = folder.join(name);
     File::options().create(true).truncate(false).read(true).write(true).open(path).unwrap()
 }
 
 /// Clusters that may run at once. More of them would miss heartbeats on a small machine.
-const CLUSTERS: usize = 2;
+const MAX_CLUSTERS: usize = 2;
 
 /// Held by each test that starts a cluster.
 pub struct Alone {
-    _place: File,
+    _lock: File,
 }
 
-/// Waits until fewer than [`CLUSTERS`] other tests run a cluster.
+/// Waits until fewer than [`MAX_CLUSTERS`] other tests run a cluster.
 pub fn alone() -> Alone {
     loop {
-        for place in 0..CLUSTERS {
-            let place = shared(&format!("cluster-{place}"));
-            if place.try_lock().is_ok() {
-                return Alone { _place: place };
+        for slot in 0..MAX_CLUSTERS {
+            let lock = shared(&format!("cluster-{slot}"));
+            if lock.try_lock().is_ok() {
+                return Alone { _lock: lock };
             }
         }
-        // The operating system has no wait for the first of several locks.
-        thread::sleep(TICK);
+        // The operating system cannot wait for any one of several locks.
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
-/// Waits until no test runs a cluster, and keeps them all waiting. For work on the default ports, which `eigenshift dev` takes too.
-pub fn default_ports() -> [Alone; CLUSTERS] {
-    std::array::from_fn(|place| {
-        let place = shared(&format!("cluster-{place}"));
-        place.lock().unwrap();
-        Alone { _place: place }
+/// Waits until no test runs a cluster, and blocks new ones. For work on the default ports, which `eigenshift dev` also uses.
+pub fn default_ports() -> [Alone; MAX_CLUSTERS] {
+    std::array::from_fn(|slot| {
+        let lock = shared(&format!("cluster-{slot}"));
+        lock.lock().unwrap();
+        Alone { _lock: lock }
     })
 }
 
-/// Returns a free loopback port. Other tests get other ports, also in other processes. It is below the ports for outgoing
-/// connections, so a restarted node finds it free again.
+/// Returns a free loopback port. No other test gets the same one, even in another process. It is below the ephemeral range, so a restarted
+/// node finds it free again.
 pub fn free_port() -> u16 {
     const PORTS: Range<u16> = 12_000..30_000;
-    // The file has the port that was given out last.
+    // The file holds the last allocated port.
     let mut file = shared("port");
     file.lock().unwrap();
     let mut last = String::new();
@@ -103,7 +102,7 @@ pub struct Finished {
 
 impl Finished {
     /// Checks for success, and returns standard output.
-    pub fn good(self) -> String {
+    pub fn success(self) -> String {
         assert_eq!(self.code, Some(0), "{self:#?}");
         self.out
     }
@@ -128,19 +127,19 @@ pub fn of_release<A: AsRef<OsStr>>(program: &Path, folder: &Path, arguments: imp
     command
 }
 
-/// Runs a command to its end. If it still runs after `limit`, kills it and fails the test.
-pub fn finish(command: &mut Command, limit: Duration) -> Finished {
+/// Runs a command to completion. If it still runs after `timeout`, kills it and fails the test.
+pub fn finish(command: &mut Command, timeout: Duration) -> Finished {
     let mut child =
         Running(command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap());
     let out = collect(child.0.stdout.take());
     let err = collect(child.0.stderr.take());
-    let status = child.wait(limit);
+    let status = child.wait(timeout);
     if status.is_none() {
         child.kill();
     }
     let out = out.join().unwrap();
     let err = err.join().unwrap();
-    let status = status.unwrap_or_else(|| panic!("{command:?} still runs after {limit:?}\n{out}\n{err}"));
+    let status = status.unwrap_or_else(|| panic!("{command:?} still runs after {timeout:?}\n{out}\n{err}"));
     Finished { code: status.code(), out, err }
 }
 
@@ -168,9 +167,9 @@ impl Running {
         std::fs::read_to_string(format!("/proc/{}/{name}", self.0.id())).unwrap()
     }
 
-    /// Waits for the end. Returns `None` if it takes longer than `limit`.
-    pub fn wait(&mut self, limit: Duration) -> Option<ExitStatus> {
-        let deadline = Instant::now() + limit;
+    /// Waits for the process to exit. Returns `None` if it takes longer than `timeout`.
+    pub fn wait(&mut self, timeout: Duration) -> Option<ExitStatus> {
+        let deadline = Instant::now() + timeout;
         loop {
             if let Some(status) = self.0.try_wait().unwrap() {
                 return Some(status);
@@ -178,13 +177,13 @@ impl Running {
             if Instant::now() >= deadline {
                 return None;
             }
-            thread::sleep(TICK);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 
-    /// Sends SIGKILL, and waits for the end.
+    /// Sends SIGKILL, and waits for the process to exit.
     pub fn kill(&mut self) {
-        // This fails if the process has ended before.
+        // This fails if the process has already exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -211,7 +210,7 @@ mod tests {
 
     #[test]
     fn tests_that_run_at_once_get_different_ports() {
-        // Locks of files are between openings, so threads are as good as processes here.
+        // File locks exclude open files, not processes, so threads contend as processes do.
         let asking: Vec<_> = (0..8).map(|_| thread::spawn(|| [(); 20].map(|()| free_port()))).collect();
         let ports: BTreeSet<u16> = asking.into_iter().flat_map(|asked| asked.join().unwrap()).collect();
         assert_eq!(ports.len(), 8 * 20);

@@ -1,4 +1,4 @@
-//! Anvil, with the operators' registry and the contract `Squares`. The run talks to it directly, so no fault affects the judge.
+//! Anvil, with the operators' registry and the contract `Squares`. The run talks to it directly, so no fault affects the checker.
 
 use std::io::{Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use eigenshift_testing::process::Running;
-use eigenshift_testing::setup::place::{self, Place};
+use eigenshift_testing::setup::workspace::{self, Workspace};
 use serde_json::{Value, json};
 
-use super::judge::{Event, History};
+use super::checker::{Event, History};
 
 pub const ANVIL_ADDRESS: &str = "127.0.0.1:8545";
 /// Where `eigenshift develop` deploys the registry on a new chain.
@@ -34,15 +34,18 @@ pub struct Chain {
 }
 
 impl Chain {
-    pub fn start(place: &Place, program: &Path, folder: &Path) -> Result<Self> {
+    pub fn start(workspace: &Workspace, program: &Path, folder: &Path) -> Result<Self> {
         let mut anvil = Command::new(eigenshift_testing::anvil_program());
         // Anvil writes old states below HOME.
         anvil.args(["--hardfork", "prague", "--quiet"]).env("HOME", folder);
         let anvil = Running::start(&mut anvil, &folder.join("anvil.log"));
         wait_for("anvil", || Ok(rpc("eth_chainId", json!([])).ok()))?;
-        place::run_quietly(place.child(program, &place.root).env_clear().arg("develop"), "eigenshift develop")?;
+        workspace::run_quietly(
+            workspace.child(program, &workspace.root).env_clear().arg("develop"),
+            "eigenshift develop",
+        )?;
 
-        let artifact = std::fs::read(place.plugins().join("onchain-squares/contracts/out/Squares.json"))?;
+        let artifact = std::fs::read(workspace.plugins().join("onchain-squares/contracts/out/Squares.json"))?;
         let artifact: Value = serde_json::from_slice(&artifact)?;
         let code = format!("{}{:0>64}", text(&artifact, "/bytecode")?, REGISTRY.trim_start_matches("0x"));
         rpc("evm_setIntervalMining", json!([1]))?;

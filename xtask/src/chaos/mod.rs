@@ -1,7 +1,7 @@
-//! Runs four node processes in network namespaces, injects faults from a seed, and judges the result at the contract.
+//! Runs four node processes in network namespaces, injects faults from a seed, and checks the result at the contract.
 //!
 //! # Layout
-//! - `plan` draws the faults. `run` injects them while questions are asked. `judge` checks the contract's events.
+//! - `plan` draws the faults. `run` injects them while questions are asked. `checker` checks the contract's events.
 //! - `network`, `endpoint`, `chain` and `nodes` are the parts that a run consists of.
 //!
 //! # Isolation
@@ -10,8 +10,8 @@
 //! names and addresses.
 
 mod chain;
+mod checker;
 mod endpoint;
-mod judge;
 mod network;
 mod nodes;
 mod plan;
@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use eigenshift_testing::setup::place::{self, Place};
+use eigenshift_testing::setup::workspace::{self, Workspace};
 
 /// `eigenshift develop` registers this many operators, with equal stakes. Nodes are numbered from 1.
 const NODES: u8 = 4;
@@ -47,25 +47,25 @@ pub struct Options {
     isolated: Option<PathBuf>,
 }
 
-pub fn command(place: &Place, options: &Options) -> Result<()> {
+pub fn command(workspace: &Workspace, options: &Options) -> Result<()> {
     require_root()?;
     let program = match &options.program {
         Some(path) => path.canonicalize().with_context(|| format!("cannot find {}", path.display()))?,
-        None => build(place)?,
+        None => build(workspace)?,
     };
-    let Some(folder) = &options.isolated else { return isolate(place, &program, options.seed, options.minutes) };
+    let Some(folder) = &options.isolated else { return isolate(workspace, &program, options.seed, options.minutes) };
     ensure!(std::process::id() == 1, "`--isolated` is internal: it would change this machine's network and mounts");
     // Standard input closes when the parent ends, even by SIGKILL.
     std::thread::spawn(|| {
         let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
         std::process::exit(1);
     });
-    run::run(place, &program, folder, options.seed, Duration::from_mins(options.minutes.into()))
+    run::run(workspace, &program, folder, options.seed, Duration::from_mins(options.minutes.into()))
 }
 
-pub fn stage(place: &Place) -> Result<()> {
-    let program = build(place)?;
-    (1..=3).try_for_each(|seed| isolate(place, &program, seed, DEFAULT_MINUTES))
+pub fn stage(workspace: &Workspace) -> Result<()> {
+    let program = build(workspace)?;
+    (1..=3).try_for_each(|seed| isolate(workspace, &program, seed, DEFAULT_MINUTES))
 }
 
 pub fn require_root() -> Result<()> {
@@ -74,24 +74,25 @@ pub fn require_root() -> Result<()> {
     Ok(())
 }
 
-fn build(place: &Place) -> Result<PathBuf> {
-    let mut cargo = place.cargo(&place.root);
+fn build(workspace: &Workspace) -> Result<PathBuf> {
+    let mut cargo = workspace.cargo(&workspace.root);
     cargo.args(["build", "--locked", "--package", "eigenshift", "--message-format", "json-render-diagnostics"]);
     let output = cargo.stderr(Stdio::inherit()).output().context("cannot start cargo")?;
     ensure!(output.status.success(), "building eigenshift failed");
-    place::executable(&String::from_utf8_lossy(&output.stdout), "eigenshift").context("cargo names no program")
+    workspace::executable(&String::from_utf8_lossy(&output.stdout), "eigenshift")
+        .context("cargo reported no executable")
 }
 
 /// Runs one seed in new namespaces. Its folder is removed only if it passes.
-fn isolate(place: &Place, program: &Path, seed: u64, minutes: u16) -> Result<()> {
-    let mut unshare = place.child("unshare", &place.root);
+fn isolate(workspace: &Workspace, program: &Path, seed: u64, minutes: u16) -> Result<()> {
+    let mut unshare = workspace.child("unshare", &workspace.root);
     // Nothing can be downloaded from inside.
     unshare.env("ANVIL", std::path::absolute(eigenshift_testing::anvil_program())?);
     unshare.env("EIGENSHIFT_COMPONENTS", std::path::absolute(eigenshift_testing::components())?);
 
     let process = std::process::id();
-    let folder = place.target().join(format!("xtask/chaos/seed-{seed}-{process}"));
-    place::remove_folder(&folder)?;
+    let folder = workspace.target().join(format!("xtask/chaos/seed-{seed}-{process}"));
+    workspace::remove_folder(&folder)?;
     std::fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
     println!("seed {seed}: {minutes} min, logs in {}", folder.display());
 
@@ -99,9 +100,9 @@ fn isolate(place: &Place, program: &Path, seed: u64, minutes: u16) -> Result<()>
     unshare.args(["--net", "--mount", "--pid", "--fork", "--kill-child", &format!("/proc/{process}/exe"), "chaos"]);
     unshare.args(["--seed", &seed.to_string(), "--minutes", &minutes.to_string()]);
     unshare.arg("--program").arg(program).arg("--isolated").arg(&folder).stdin(Stdio::piped());
-    let mut child = unshare.spawn().with_context(|| place::cannot_start(&unshare, "chaos"))?;
+    let mut child = unshare.spawn().with_context(|| workspace::cannot_start(&unshare, "chaos"))?;
     // `wait` would close the pipe, which ends the run.
     let _pipe = child.stdin.take();
     ensure!(child.wait()?.success(), "seed {seed} failed; the logs are in {}", folder.display());
-    place::remove_folder(&folder)
+    workspace::remove_folder(&folder)
 }

@@ -8,7 +8,7 @@ use std::io::Write;
 use std::process::Command;
 
 use anyhow::{Context, Result};
-use eigenshift_testing::setup::place;
+use eigenshift_testing::setup::workspace;
 
 use super::NODES;
 
@@ -116,5 +116,5 @@ fn blackhole(priority: u16, selector: &str) -> Result<()> {
 }
 
 pub fn shell(script: &str) -> Result<String> {
-    place::run_quietly(Command::new("sh").args(["-c", script]), &format!("`{script}`"))
+    workspace::run_quietly(Command::new("sh").args(["-c", script]), &format!("`{script}`"))
 }

@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use eigenshift_testing::setup::place::Place;
+use eigenshift_testing::setup::workspace::Workspace;
 use serde_json::Value;
 
 use super::NODES;
@@ -29,7 +29,7 @@ pub struct Nodes {
 
 impl Nodes {
     /// Bootstraps a cluster, and waits until all nodes vote.
-    pub fn start(place: &Place, program: &Path, folder: &Path, contract: &str) -> Result<Self> {
+    pub fn start(workspace: &Workspace, program: &Path, folder: &Path, contract: &str) -> Result<Self> {
         fs::copy(program, PROGRAM).with_context(|| format!("cannot copy {}", program.display()))?;
         let components = eigenshift_testing::components();
         fs::copy(components.join("onchain-squares.wasm"), folder.join("plugin.wasm"))?;
@@ -41,7 +41,7 @@ impl Nodes {
         let mut nodes = Self { folder: folder.to_owned(), processes: BTreeMap::new() };
         for node in 1..=NODES {
             for key in ["key", "bls"].map(|kind| format!("operator-{node}.{kind}")) {
-                fs::copy(place.root.join("examples/price-oracle/keys").join(&key), folder.join(&key))?;
+                fs::copy(workspace.root.join("examples/price-oracle/keys").join(&key), folder.join(&key))?;
                 fs::set_permissions(folder.join(&key), Permissions::from_mode(0o600))?;
             }
             fs::write(folder.join(format!("node-{node}.toml")), configuration(node, contract))?;

@@ -1,4 +1,4 @@
-//! One run, inside its namespaces: injects the plan's faults while questions are asked, then reports and judges.
+//! One run, inside its namespaces: injects the plan's faults while questions are asked, then reports and checks the result.
 
 use std::ops::Range;
 use std::path::Path;
@@ -7,12 +7,12 @@ use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, anyhow};
-use eigenshift_testing::setup::place::Place;
+use eigenshift_testing::setup::workspace::Workspace;
 
 use super::NODES;
 use super::chain::{self, Chain};
+use super::checker::History;
 use super::endpoint::Endpoint;
-use super::judge::History;
 use super::network::{self, ALL_NODES, Network, RPC_ADDRESS};
 use super::nodes::{self, Nodes, RPC_PORTS};
 use super::plan::{self, Fault, Kind};
@@ -38,12 +38,12 @@ struct Record {
     period: Range<u64>,
 }
 
-pub fn run(place: &Place, program: &Path, folder: &Path, seed: u64, length: Duration) -> Result<()> {
+pub fn run(workspace: &Workspace, program: &Path, folder: &Path, seed: u64, length: Duration) -> Result<()> {
     let network = Network::create()?;
-    let chain = Chain::start(place, program, folder)?;
+    let chain = Chain::start(workspace, program, folder)?;
     let [primary, spare] = RPC_PORTS.map(Endpoint::start);
     let mut cluster =
-        Cluster { network, primary, spare, nodes: Nodes::start(place, program, folder, &chain.contract)? };
+        Cluster { network, primary, spare, nodes: Nodes::start(workspace, program, folder, &chain.contract)? };
     chain.ask(0)?;
     chain::wait_for("the first answer", || Ok(chain.history()?.answers.pop()))?;
 

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result};
-use eigenshift_testing::setup::place;
+use eigenshift_testing::setup::workspace;
 use serde_json::json;
 
 use super::{IMAGE_USER, Processor, VERSION, dated_tar, empty, sha256};
@@ -27,10 +27,10 @@ pub fn write(path: &Path, root: &Path, processor: Processor, date: &str) -> Resu
     let layer = fs::read(root).with_context(|| format!("cannot read {}", root.display()))?;
     let mut gzip = Command::new("gzip");
     gzip.args(["-9n", "--stdout"]).arg(root).stdout(fs::File::create(folder.join(LAYER))?);
-    place::run(&mut gzip, "gzip")?;
+    workspace::run(&mut gzip, "gzip")?;
     let mut rfc3339 = Command::new("date");
     rfc3339.args(["--utc", "+%Y-%m-%dT%H:%M:%SZ"]).arg(format!("--date=@{date}"));
-    let created = place::run_quietly(&mut rfc3339, "date")?.trim().to_owned();
+    let created = workspace::run_quietly(&mut rfc3339, "date")?.trim().to_owned();
     // Layers are identified by their content before compression.
     let diff_id = format!("sha256:{}", sha256(&layer));
     let config = json!({
@@ -77,7 +77,7 @@ mod tests {
 
         let loaded = empty(folder.join("loaded")).unwrap();
         let mut tar = Command::new("tar");
-        place::run(tar.args(["--extract", "--file"]).arg(&archive).arg("--directory").arg(&loaded), "tar").unwrap();
+        workspace::run(tar.args(["--extract", "--file"]).arg(&archive).arg("--directory").arg(&loaded), "tar").unwrap();
         let read = |name: &str| serde_json::from_slice::<Value>(&fs::read(loaded.join(name)).unwrap()).unwrap();
         let manifest = read("manifest.json");
         assert_eq!(manifest.as_array().unwrap().len(), 1);

@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
 use eigenshift_testing::releases::Release;
-use eigenshift_testing::setup::place::{self, Place};
+use eigenshift_testing::setup::workspace::{self, Workspace};
 use eigenshift_testing::setup::{packages, sources};
 
 /// Programs of this checkout that are built with the crates of a release, with their test targets.
@@ -23,52 +23,52 @@ pub enum Libraries {
     Shared,
 }
 
-fn is_in_history(place: &Place, release: Release) -> bool {
-    let mut known = place.child("git", &place.root);
+fn is_in_history(workspace: &Workspace, release: Release) -> bool {
+    let mut known = workspace.child("git", &workspace.root);
     known.args(["cat-file", "-e", &format!("{}^{{commit}}", release.commit)]).stderr(Stdio::null());
     known.status().is_ok_and(|status| status.success())
 }
 
 /// Unpacks the release's sources, and returns their folder.
-pub fn unpack(place: &Place, release: Release) -> Result<PathBuf> {
-    let folder = place.root.join("target/releases").join(release.version);
+pub fn unpack(workspace: &Workspace, release: Release) -> Result<PathBuf> {
+    let folder = workspace.root.join("target/releases").join(release.version);
     std::fs::create_dir_all(&folder)?;
     // The files get the commit's date, so cargo does not build them again.
-    let mut unpack = place.child("bash", &place.root);
+    let mut unpack = workspace.child("bash", &workspace.root);
     unpack.args(["-o", "pipefail", "-c", "git archive \"$0\" | tar -x -C \"$1\"", release.commit]).arg(&folder);
-    place::run(&mut unpack, &format!("unpacking the sources of {}", release.version))?;
+    workspace::run(&mut unpack, &format!("unpacking the sources of {}", release.version))?;
     Ok(folder)
 }
 
 /// Returns the folder with the release's `eigenshift`, `member` and `replay`. Returns none if they are not in the cache, and the clone
 /// has no history to build them from.
-pub fn find(place: &Place, release: Release, libraries: Libraries) -> Result<Option<PathBuf>> {
-    let helpers = sources::hash(&place.root, &["testing/member/src", "testing/replay/src"])?;
+pub fn find(workspace: &Workspace, release: Release, libraries: Libraries) -> Result<Option<PathBuf>> {
+    let helpers = sources::hash(&workspace.root, &["testing/member/src", "testing/replay/src"])?;
     let inputs = packages::short_hash(format!("{} {helpers}", release.commit).as_bytes());
     let name = format!("release-{}-{libraries:?}-{inputs}", release.version).to_lowercase();
-    if !place.cache.join(&name).is_dir() && !is_in_history(place, release) {
+    if !workspace.cache.join(&name).is_dir() && !is_in_history(workspace, release) {
         return Ok(None);
     }
     let what = format!("the programs of release {}", release.version);
-    packages::cached(place, &name, &what, |folder| build(place, release, libraries, folder)).map(Some)
+    packages::cached(workspace, &name, &what, |folder| build(workspace, release, libraries, folder)).map(Some)
 }
 
-fn build(place: &Place, release: Release, libraries: Libraries, into: &Path) -> Result<()> {
+fn build(workspace: &Workspace, release: Release, libraries: Libraries, into: &Path) -> Result<()> {
     // Cargo tells the crates of two folders apart by their versions only.
     let is_current = env!("CARGO_PKG_VERSION").starts_with(&format!("{}.", release.version));
     ensure!(!is_current, "raise the version of this checkout first");
-    let folder = unpack(place, release)?;
-    add_helpers(place, &folder)?;
-    adopt_profiles(place, &folder)?;
+    let folder = unpack(workspace, release)?;
+    add_helpers(workspace, &folder)?;
+    adopt_profiles(workspace, &folder)?;
     if libraries == Libraries::Shared {
-        adopt_libraries(place, &folder)?;
+        adopt_libraries(workspace, &folder)?;
     }
     let programs = ["eigenshift", "member", "replay"];
-    let mut cargo = place.cargo_in_copy(&folder);
+    let mut cargo = workspace.cargo_in_copy(&folder);
     cargo.args(["build", "--workspace", "--quiet"]).args(programs.iter().flat_map(|program| ["--bin", program]));
     // With a test target, libraries get the features that they have in this checkout's tests.
     cargo.args(HELPERS.iter().flat_map(|(_, test)| ["--test", test]));
-    place::run_quietly(&mut cargo, &format!("building release {}", release.version))?;
+    workspace::run_quietly(&mut cargo, &format!("building release {}", release.version))?;
     for program in programs {
         let built = folder.join("target/debug").join(program);
         std::fs::copy(&built, into.join(program)).with_context(|| format!("cannot copy {}", built.display()))?;
@@ -81,11 +81,11 @@ fn read(path: &Path) -> Result<String> {
 }
 
 /// Puts the helpers into the release's workspace, with empty tests: the real ones need this checkout's crates.
-fn add_helpers(place: &Place, folder: &Path) -> Result<()> {
+fn add_helpers(workspace: &Workspace, folder: &Path) -> Result<()> {
     for (program, test) in HELPERS {
-        let from = place.root.join("testing").join(program);
+        let from = workspace.root.join("testing").join(program);
         let to = folder.join("testing").join(program);
-        place::remove_folder(&to)?;
+        workspace::remove_folder(&to)?;
         super::copy(&from.join("src"), &to.join("src"))?;
         let manifest = read(&from.join("Cargo.toml"))?;
         let tables: Vec<&str> =
@@ -98,26 +98,26 @@ fn add_helpers(place: &Place, folder: &Path) -> Result<()> {
 }
 
 /// Gives the release this checkout's compiler settings, so that equal libraries are compiled once. Profiles end both manifests.
-fn adopt_profiles(place: &Place, folder: &Path) -> Result<()> {
+fn adopt_profiles(workspace: &Workspace, folder: &Path) -> Result<()> {
     const FIRST: &str = "\n[profile.dev]\n";
-    let ours = read(&place.root.join("Cargo.toml"))?;
+    let ours = read(&workspace.root.join("Cargo.toml"))?;
     let theirs = read(&folder.join("Cargo.toml"))?;
     let (_, profiles) = ours.split_once(FIRST).context("Cargo.toml has no [profile.dev]")?;
     let (rest, _) = theirs.split_once(FIRST).context("the release's Cargo.toml has no [profile.dev]")?;
     Ok(std::fs::write(folder.join("Cargo.toml"), [rest, FIRST, profiles].concat())?)
 }
 
-fn adopt_libraries(place: &Place, folder: &Path) -> Result<()> {
+fn adopt_libraries(workspace: &Workspace, folder: &Path) -> Result<()> {
     let lock = folder.join("Cargo.lock");
     let theirs = read(&lock)?;
-    std::fs::copy(place.root.join("Cargo.lock"), &lock)?;
+    std::fs::copy(workspace.root.join("Cargo.lock"), &lock)?;
     for library in FORMAT_LIBRARIES {
         let entry = theirs.split_once(&format!("name = \"{library}\"\nversion = \""));
         let version = entry.and_then(|(_, rest)| rest.split('"').next());
         let version = version.with_context(|| format!("the release does not use {library}"))?;
-        let mut update = place.cargo(folder);
+        let mut update = workspace.cargo(folder);
         update.args(["update", "--package", library, "--precise", version]);
-        place::run_quietly(&mut update, &format!("selecting {library} {version}"))?;
+        workspace::run_quietly(&mut update, &format!("selecting {library} {version}"))?;
     }
     Ok(())
 }

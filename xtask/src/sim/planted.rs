@@ -1,4 +1,4 @@
-//! Plants bugs into a copy of the sources, and looks whether the simulator finds them.
+//! Plants bugs into a copy of the sources, and checks that the simulator finds them.
 //!
 //! Each patch in `host/sim/planted` adds one bug behind a switch. The copy has all bugs and is built once. A variable
 //! switches one of them on for a run.
@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
-use eigenshift_testing::setup::place::{self, Place};
 use eigenshift_testing::setup::sources;
+use eigenshift_testing::setup::workspace::{self, Workspace};
 
 use super::{OPTIMISED, Options, build, check, run_all, start};
 
 /// The variable that names a run's bug. `switch.rs` reads it.
 const VARIABLE: &str = "EIGENSHIFT_PLANTED";
-/// The copy.
+/// The folder of the copy.
 const COPY: &str = "target/planted";
 /// Where the patches are applied. The copy then gets only what differs.
 const PATCHED: &str = "target/planted-files";
@@ -29,7 +29,7 @@ const SCENARIO: &str = "Scenario: ";
 
 struct Bug {
     name: String,
-    /// What the bug does, for people.
+    /// A description of the bug.
     what: String,
     scenario: Option<String>,
     patch: PathBuf,
@@ -46,8 +46,8 @@ impl Bug {
     }
 }
 
-fn bugs(place: &Place) -> Result<Vec<Bug>> {
-    let folder = place.root.join("host/sim/planted");
+fn bugs(workspace: &Workspace) -> Result<Vec<Bug>> {
+    let folder = workspace.root.join("host/sim/planted");
     let entries = folder.read_dir().with_context(|| format!("cannot read {}", folder.display()))?;
     let mut paths = entries.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "patch"));
@@ -56,15 +56,15 @@ fn bugs(place: &Place) -> Result<Vec<Bug>> {
 }
 
 /// Runs `git apply` with all patches. They may change the same files.
-fn apply(place: &Place, bugs: &[Bug], option: &str) -> Result<String> {
-    let mut git = place.child("git", &place.root);
+fn apply(workspace: &Workspace, bugs: &[Bug], option: &str) -> Result<String> {
+    let mut git = workspace.child("git", &workspace.root);
     git.args(["apply", option]).args(bugs.iter().map(|bug| &bug.patch));
-    place::run_quietly(&mut git, "applying the patches of host/sim/planted")
+    workspace::run_quietly(&mut git, "applying the patches of host/sim/planted")
 }
 
-/// Fails if a patch no longer fits the product.
-pub fn check_patches(place: &Place) -> Result<()> {
-    apply(place, &bugs(place)?, "--check").map(drop)
+/// Fails if a patch no longer applies.
+pub fn check_patches(workspace: &Workspace) -> Result<()> {
+    apply(workspace, &bugs(workspace)?, "--check").map(drop)
 }
 
 fn read(path: &Path) -> Result<Vec<u8>> {
@@ -75,46 +75,46 @@ fn write(path: &Path, bytes: &[u8]) -> Result<()> {
     if let Some(folder) = path.parent() {
         std::fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
     }
-    place::write_if_changed(path, bytes).map(drop)
+    workspace::write_if_changed(path, bytes).map(drop)
 }
 
 /// The files in which the copy differs from the product, by their path in the repository.
-fn changed_files(place: &Place, bugs: &[Bug]) -> Result<BTreeMap<String, Vec<u8>>> {
-    let folder = place.root.join(PATCHED);
-    // The patches fit only files without them.
+fn changed_files(workspace: &Workspace, bugs: &[Bug]) -> Result<BTreeMap<String, Vec<u8>>> {
+    let folder = workspace.root.join(PATCHED);
+    // The patches apply only to unpatched files.
     if folder.exists() {
         std::fs::remove_dir_all(&folder).with_context(|| format!("cannot remove {}", folder.display()))?;
     }
-    let counts = apply(place, bugs, "--numstat")?;
+    let counts = apply(workspace, bugs, "--numstat")?;
     let paths: BTreeSet<&str> = counts.lines().filter_map(|line| line.split('\t').nth(2)).collect();
     for path in &paths {
-        write(&folder.join(path), &read(&place.root.join(path))?)?;
+        write(&folder.join(path), &read(&workspace.root.join(path))?)?;
     }
-    apply(place, bugs, &format!("--directory={PATCHED}"))?;
+    apply(workspace, bugs, &format!("--directory={PATCHED}"))?;
     let mut changed = BTreeMap::from([(TEST.0.to_owned(), TEST.1.as_bytes().to_vec())]);
     for path in &paths {
         changed.insert((*path).to_owned(), read(&folder.join(path))?);
     }
     // Cargo tells crates of two folders apart by their versions only. It would link the bugs into the product.
     for path in ["Cargo.toml", "Cargo.lock"] {
-        let text = String::from_utf8(read(&place.root.join(path))?)?;
+        let text = String::from_utf8(read(&workspace.root.join(path))?)?;
         changed.insert(path.to_owned(), with_own_version(&text).into_bytes());
     }
     // Each of these crates gets the switch, because they have no other crate in common.
-    let switch = read(&place.root.join("host/sim/planted/switch.rs"))?;
+    let switch = read(&workspace.root.join("host/sim/planted/switch.rs"))?;
     let crates: BTreeSet<&str> = paths.iter().filter_map(|path| Some(path.split_once("/src/")?.0)).collect();
     for name in crates {
         let root = format!("{name}/src/lib.rs");
         let bytes = match changed.remove(&root) {
             Some(bytes) => bytes,
-            None => read(&place.root.join(&root))?,
+            None => read(&workspace.root.join(&root))?,
         };
         changed.insert(root, [bytes, switch.clone()].concat());
     }
     Ok(changed)
 }
 
-/// Changes the version of the workspace in its manifest, or in its lock file. Packages of others have a source there.
+/// Changes the version of the workspace in its manifest, or in its lock file. Third-party packages have a `source` there, and are skipped.
 fn with_own_version(text: &str) -> String {
     let version = |end| format!("\nversion = \"{}{end}\"", env!("CARGO_PKG_VERSION"));
     let parts = text.split("\n\n").map(|part| {
@@ -123,14 +123,14 @@ fn with_own_version(text: &str) -> String {
     parts.collect::<Vec<_>>().join("\n\n")
 }
 
-/// Brings the copy up to date. A file that has not changed keeps its time, so that little is built again.
-fn copy_sources(place: &Place, bugs: &[Bug]) -> Result<PathBuf> {
-    let copy = place.root.join(COPY);
-    let changed = changed_files(place, bugs)?;
-    let files = sources::list(&place.root, &[""])?;
+/// Brings the copy up to date. A file that has not changed keeps its modification time, which minimizes rebuilds.
+fn copy_sources(workspace: &Workspace, bugs: &[Bug]) -> Result<PathBuf> {
+    let copy = workspace.root.join(COPY);
+    let changed = changed_files(workspace, bugs)?;
+    let files = sources::list(&workspace.root, &[""])?;
     let mut kept = BTreeSet::new();
     for file in files.iter().filter(|file| !changed.contains_key(*file)) {
-        write(&copy.join(file), &read(&place.root.join(file))?)?;
+        write(&copy.join(file), &read(&workspace.root.join(file))?)?;
         kept.insert(copy.join(file));
     }
     for (file, bytes) in &changed {
@@ -145,22 +145,22 @@ fn copy_sources(place: &Place, bugs: &[Bug]) -> Result<PathBuf> {
 }
 
 /// Builds the simulator with all bugs.
-fn build_copy(place: &Place, bugs: &[Bug], arguments: &[&str]) -> Result<PathBuf> {
-    build(place, &copy_sources(place, bugs)?, arguments)
+fn build_copy(workspace: &Workspace, bugs: &[Bug], arguments: &[&str]) -> Result<PathBuf> {
+    build(workspace, &copy_sources(workspace, bugs)?, arguments)
 }
 
-/// Most runs for each bug in the tests.
-const TRIES: u64 = 12;
+/// The maximum number of seeds for each bug in the stage `found`.
+const MAX_SEEDS: u64 = 12;
 
 /// A stage of `cargo xtask test`: finds each planted bug with its scenario, or with one of the first seeds.
-pub fn find(place: &Place) -> Result<()> {
-    let bugs = bugs(place)?;
-    let program = build_copy(place, &bugs, &QUICK)?;
+pub fn find(workspace: &Workspace) -> Result<()> {
+    let bugs = bugs(workspace)?;
+    let program = build_copy(workspace, &bugs, &QUICK)?;
     let options = Options::default();
     // If the copy failed without a bug, the other failures would mean nothing.
     check(&program, 0..2, &options)?;
     let mut missed: Vec<&Bug> = bugs.iter().collect();
-    for seed in 0..TRIES {
+    for seed in 0..MAX_SEEDS {
         let mut found = Vec::new();
         let runs = missed.iter().map(|bug| {
             let mut run = start(&program, seed, &Options { scenario: bug.scenario.clone(), ..Options::default() });
@@ -182,15 +182,15 @@ pub fn find(place: &Place) -> Result<()> {
     }
     let names: Vec<&str> = missed.iter().map(|bug| bug.name.as_str()).collect();
     let names = names.join(" ");
-    bail!("{TRIES} runs do not find each planted bug; look at more seeds with `cargo xtask sim --planted {names}`")
+    bail!("{MAX_SEEDS} seeds did not find every planted bug; try more with `cargo xtask sim --planted {names}`")
 }
 
-/// Plants the named bugs, or all, and looks how many seeds it takes to find each. Fails if one is not found.
-pub fn command(place: &Place, options: &Options) -> Result<()> {
-    let bugs = bugs(place)?;
+/// Plants the named bugs, or all, and counts how many seeds it takes to find each. Fails if one is not found.
+pub fn command(workspace: &Workspace, options: &Options) -> Result<()> {
+    let bugs = bugs(workspace)?;
     let unknown = options.names.iter().find(|name| bugs.iter().all(|bug| bug.name != **name));
     ensure!(unknown.is_none(), "there is no planted bug {:?}", unknown.map_or("", String::as_str));
-    let program = build_copy(place, &bugs, &OPTIMISED)?;
+    let program = build_copy(workspace, &bugs, &OPTIMISED)?;
     let mut missed = Vec::new();
     for bug in bugs.iter().filter(|bug| options.names.is_empty() || options.names.contains(&bug.name)) {
         let mut tried = 0;

@@ -1,8 +1,8 @@
-//! Build, test and run projects that no page shows: with libraries, and as former releases made them.
+//! Build, test and run projects that no page shows: with libraries, and as earlier releases generated them.
 
 use anyhow::Result;
 use eigenshift_testing::releases::RELEASES;
-use eigenshift_testing::setup::place::Place;
+use eigenshift_testing::setup::workspace::Workspace;
 
 use super::{follow, follow_in};
 use crate::suite::Suite;
@@ -125,23 +125,23 @@ for language in rust js python; do eigenshift dev $language --tasks 1 | tee said
 "#;
 
 /// Builds projects with packages from npm and PyPI. Uses neither a port nor cargo, so it may run beside other walkthroughs.
-pub fn with_libraries(place: &Place) -> Result<()> {
+pub fn with_libraries(workspace: &Workspace) -> Result<()> {
     for (registry, script) in [("npm", NPM), ("PyPI", PYPI)] {
         let what = format!("packages from {registry}");
         println!("building a project with {what}");
-        follow_in(place, registry, &what, &format!("{FUNCTIONS}{script}"))?;
+        follow_in(workspace, registry, &what, &format!("{FUNCTIONS}{script}"))?;
     }
     Ok(())
 }
 
-/// Builds, tests and runs the projects that each release has made.
-pub fn of_releases(place: &Place) -> Result<()> {
-    Suite::build(place)?;
+/// Builds, tests and runs the projects that each release has generated.
+pub fn of_releases(workspace: &Workspace) -> Result<()> {
+    Suite::build(workspace)?;
     for release in &RELEASES {
         let what = format!("the projects of release {}", release.version);
         println!("building {what}");
         let archive = release.frozen().join("projects.tar.gz");
-        follow(place, &what, &format!("archive='{}'{FORMER}", archive.display()))?;
+        follow(workspace, &what, &format!("archive='{}'{FORMER}", archive.display()))?;
     }
     Ok(())
 }

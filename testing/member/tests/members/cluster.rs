@@ -26,10 +26,10 @@ use eigenshift_types::{NodeId, NodeKey, NodeSignature, frame};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
-const LIMIT: Duration = Duration::from_secs(60);
-const TICK: Duration = Duration::from_millis(50);
-const REQUEST: Duration = Duration::from_secs(20);
-/// The most tasks that a node returns at once.
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+/// The maximum number of tasks that a node returns at once.
 const PAGE_SIZE: usize = 100;
 
 /// This release's program.
@@ -128,7 +128,7 @@ impl Cluster {
         format!("http://127.0.0.1:{}", self.members[&operator].ports[1])
     }
 
-    /// Starts an operator's node. Operator 1 founds the cluster, and the others join it through operators 1 and 2.
+    /// Starts an operator's node. Operator 1 bootstraps the cluster, and the others join it through operators 1 and 2.
     pub fn start(&mut self, operator: u8, program: &Path) {
         let ports = self.members[&operator].ports;
         let address = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
@@ -162,7 +162,7 @@ impl Cluster {
         self.members.get_mut(&operator).unwrap().process.take().unwrap()
     }
 
-    /// Ends a node as SIGTERM does.
+    /// Shuts a node down gracefully, as SIGTERM does.
     pub fn stop(&mut self, operator: u8) {
         let mut process = self.process(operator);
         drop(process.input.take());
@@ -175,7 +175,7 @@ impl Cluster {
         process.child.wait().unwrap();
     }
 
-    /// Waits until a node has ended by itself, and returns its log.
+    /// Waits until a node has exited on its own, and returns its log.
     pub fn refusal(&mut self, operator: u8) -> String {
         assert!(!self.process(operator).child.wait().unwrap().success());
         self.logged(operator)
@@ -186,7 +186,7 @@ impl Cluster {
     }
 
     pub async fn status(&self, operator: u8) -> Option<AvsStatus> {
-        self.http.get(&self.url(operator), "/v1/avs/echo/status", REQUEST).await.ok()
+        self.http.get(&self.url(operator), "/v1/avs/echo/status", REQUEST_TIMEOUT).await.ok()
     }
 
     async fn tasks(&self, operator: u8) -> Option<Vec<TaskStatus>> {
@@ -194,7 +194,7 @@ impl Cluster {
         loop {
             let before = tasks.last().map_or(String::new(), |task| format!("&before={}", task.index));
             let path = format!("/v1/avs/echo/tasks?limit={PAGE_SIZE}{before}");
-            let page: Vec<TaskStatus> = self.http.get(&self.url(operator), &path, REQUEST).await.ok()?;
+            let page: Vec<TaskStatus> = self.http.get(&self.url(operator), &path, REQUEST_TIMEOUT).await.ok()?;
             let is_last = page.len() < PAGE_SIZE;
             tasks.extend(page);
             if is_last {
@@ -203,10 +203,10 @@ impl Cluster {
         }
     }
 
-    pub async fn until<T>(&self, what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
-        let deadline = self.env.clock.monotonic() + LIMIT;
+    pub async fn until<T>(&self, what: &str, mut probe: impl AsyncFnMut() -> Option<T>) -> T {
+        let deadline = self.env.clock.monotonic() + STEP_TIMEOUT;
         loop {
-            if let Some(found) = look().await {
+            if let Some(found) = probe().await {
                 return found;
             }
             if self.env.clock.monotonic() > deadline {
@@ -215,9 +215,9 @@ impl Cluster {
                     let lines: Vec<&str> = log.lines().collect();
                     format!("== operator {operator}\n{}", lines[lines.len().saturating_sub(15)..].join("\n"))
                 });
-                panic!("{what}: not within {LIMIT:?}\n{}", ends.collect::<Vec<_>>().join("\n"));
+                panic!("{what}: not within {STEP_TIMEOUT:?}\n{}", ends.collect::<Vec<_>>().join("\n"));
             }
-            self.env.clock.sleep(TICK).await;
+            self.env.clock.sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -234,7 +234,7 @@ impl Cluster {
     }
 
     pub async fn leader(&self) -> u8 {
-        let look = async || {
+        let probe = async || {
             for operator in self.running() {
                 if self.status(operator).await.is_some_and(|status| status.leads) {
                     return Some(operator);
@@ -242,7 +242,7 @@ impl Cluster {
             }
             None
         };
-        self.until("somebody leads", look).await
+        self.until("somebody leads", probe).await
     }
 
     /// The URL of an operator's admin listener, and the value of its `authorization` header.
@@ -254,7 +254,7 @@ impl Cluster {
     async fn administer(&self, operator: u8, path: &str, headers: &[(&str, &str)], body: Value) -> Option<Value> {
         let (admin, bearer) = self.admin(operator)?;
         let headers = [&[("authorization", bearer.as_str())], headers].concat();
-        self.http.post_with(&admin, path, &headers, &body, REQUEST).await.ok()
+        self.http.post_with(&admin, path, &headers, &body, REQUEST_TIMEOUT).await.ok()
     }
 
     /// Asks for a task through each running operator in turn, and waits until all of them know all answers.
@@ -286,8 +286,12 @@ impl Cluster {
                 let key = format!("task-{next}");
                 let headers = [("authorization", bearer.as_str()), ("idempotency-key", key.as_str())];
                 let body = json!({ "payload": format!("0x{next:04x}") });
-                while http.post_with::<Value>(&admin, "/v1/avs/echo/tasks", &headers, &body, REQUEST).await.is_err() {
-                    env.clock.sleep(TICK).await;
+                while http
+                    .post_with::<Value>(&admin, "/v1/avs/echo/tasks", &headers, &body, REQUEST_TIMEOUT)
+                    .await
+                    .is_err()
+                {
+                    env.clock.sleep(POLL_INTERVAL).await;
                 }
                 next += 1;
             }
@@ -340,8 +344,8 @@ impl Cluster {
         .await;
     }
 
-    /// Changes the settings, with the signatures of all members that run, and waits until `knowing` have applied them.
-    /// The test signs with the nodes' keys, so the pause between two changes does not apply.
+    /// Changes the settings, with the signatures of all members that run, and waits until `knowing` have applied them. The test signs with
+    /// the nodes' keys, so the delay between two changes does not apply.
     pub async fn change_settings(&mut self, by: u8, knowing: &[u8], change: impl FnOnce(&mut Settings)) {
         let status = self.status(by).await.unwrap();
         let mut settings = status.settings.unwrap();

@@ -65,7 +65,7 @@ async fn members_of_two_releases_answer_tasks_while_they_are_killed_upgraded_and
         cluster.until_voters(4).await;
         cluster.answer().await;
     }
-    // After an orderly stop, an operator can go back.
+    // After a graceful shutdown, an operator can downgrade.
     cluster.stop(3);
     cluster.start(3, &old);
     cluster.until_voters(4).await;

@@ -150,7 +150,7 @@ async fn of_members() -> BTreeSet<String> {
         cluster.start(operator, &program);
         cluster.until_voters(usize::from(operator)).await;
         if operator == 3 {
-            // The founder asks another leader to take operator 4 in.
+            // The bootstrap node asks another leader to admit operator 4.
             cluster.answer().await;
             cluster.until("leadership moves", async || (cluster.leader().await != 1).then_some(())).await;
         }
@@ -177,14 +177,14 @@ async fn of_members() -> BTreeSet<String> {
     )
 }
 
-/// The messages about statements, observations and settings. The `member` program has only the API of release 0.1, so these need the
-/// `eigenshift` program.
+/// The messages about join authorizations, observations and settings. The `member` program has only the API of release 0.1, so these need
+/// the `eigenshift` program.
 async fn of_operators() -> BTreeSet<String> {
     let seen = Seen::default();
     let mut operators = Operators::new(|port| recording_proxy(port, &seen)).await;
     operators.start(1, &["--found", "price-oracle"]).await;
     operators.start(2, &[]).await;
-    // Operator 2 forwards the statement to the leader, which needs the approval of operator 2.
+    // Operator 2 forwards the join authorization to the leader, which needs the approval of operator 2.
     operators.sign_statement(3);
     operators.start(3, &[]).await;
 

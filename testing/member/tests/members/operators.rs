@@ -44,7 +44,7 @@ impl Operators {
         let env = Env::real();
         let anvil = AnvilNode::start(&AnvilOptions::new(anvil_program()), &env).await.unwrap();
         let develop = ["develop", "--rpc", anvil.url()];
-        finish(&mut of_release(&releases::program("eigenshift"), &root(), develop), STEP_TIMEOUT).good();
+        finish(&mut of_release(&releases::program("eigenshift"), &root(), develop), STEP_TIMEOUT).success();
         let chain = anvil.connect(EthereumOptions::default(), &env).await.unwrap();
         chain.raw_request("evm_setIntervalMining", json!([1])).await.unwrap();
         let operators = Self {
@@ -123,7 +123,7 @@ impl Operators {
 
     /// Runs a command that must succeed, and returns its output.
     pub fn command(&self, operator: usize, words: &[&str]) -> String {
-        finish(&mut self.eigenshift(operator, words), STEP_TIMEOUT).good()
+        finish(&mut self.eigenshift(operator, words), STEP_TIMEOUT).success()
     }
 
     pub async fn get(&self, operator: usize, path: &str) -> Option<Value> {
@@ -137,7 +137,7 @@ impl Operators {
         self.command(operator, &["operator", "statement", "join.json", "--signature", &signature]);
     }
 
-    /// Starts the next operator's node, and waits until it sees all that run as fit voters.
+    /// Starts the next operator's node, and waits until it sees all running nodes as healthy voters.
     pub async fn start(&mut self, operator: usize, arguments: &[&str]) {
         let log = self.folder.path().join(format!("{operator}.log"));
         let node = Running::start(self.eigenshift(operator, &["run"]).args(arguments), &log);

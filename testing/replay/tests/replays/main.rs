@@ -1,4 +1,4 @@
-//! The ledger gives the answers that it gave in a release.
+//! The ledger gives the same replies as it did in a release.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -41,13 +41,13 @@ fn of_this_release() -> PathBuf {
     env!("CARGO_BIN_EXE_replay").into()
 }
 
-/// Fails at the first entry to which this release gives another answer.
+/// Fails at the first entry to which this release gives a different reply.
 fn compare(what: &str, log: &str, expected: &[String]) {
     let found = replay(&of_this_release(), log);
     for ((entry, expected), found) in log.lines().zip(expected).zip(&found) {
-        assert_eq!(found, expected, "{what}: this release answers otherwise to the entry\n{entry}");
+        assert_eq!(found, expected, "{what}: this release replies differently to the entry\n{entry}");
     }
-    assert_eq!((log.lines().count(), expected.len()), (found.len(), found.len()), "{what}: answers are missing");
+    assert_eq!((log.lines().count(), expected.len()), (found.len(), found.len()), "{what}: replies are missing");
 }
 
 /// The highest ledger version that a release knows.

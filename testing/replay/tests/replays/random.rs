@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use alloy_primitives::{Address, B256, Bytes, hex};
 use eigenshift_aggregation::operators::assemble;
 use eigenshift_ledger::command::{
-    Cause, Claim, ComplaintKind, Obstacle, PlanTask, ProposeBundle, Publication, Shadow, activation_hash, shadow_hash,
+    Cause, Claim, ComplaintKind, HealthIssue, PlanTask, ProposeBundle, Publication, Shadow, activation_hash,
+    shadow_hash,
 };
 use eigenshift_ledger::settings::{Expiry, Mode, Order, Policy};
 use eigenshift_ledger::{Command, LedgerEntry, Payload, Reply, Settings, SignedCommand, TriggerId};
@@ -270,8 +271,9 @@ impl Log {
             36 => ("Down", leader, Command::Down { node }),
             37 => ("Up", leader, Command::Up { node }),
             38 => {
-                let obstacles = [Obstacle::Stopping, Obstacle::ChainSilent, Obstacle::NoFunds, Obstacle::Unreachable];
-                let obstacle = obstacles.choose(&mut self.dice).copied().filter(|_| self.dice.random());
+                let issues =
+                    [HealthIssue::Stopping, HealthIssue::ChainSilent, HealthIssue::NoFunds, HealthIssue::Unreachable];
+                let obstacle = issues.choose(&mut self.dice).copied().filter(|_| self.dice.random());
                 ("Fitness", anyone, Command::Fitness { node, obstacle })
             }
             39 => {

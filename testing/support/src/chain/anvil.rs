@@ -12,7 +12,7 @@ use crate::anvil_program;
 /// The time between two blocks.
 pub const BLOCK: Duration = Duration::from_secs(1);
 
-/// Starts an anvil that also makes a block for each transaction, until [`keep_time`].
+/// Starts an anvil that also mines a block for each transaction, until [`keep_time`].
 pub async fn anvil(env: &Env) -> (AnvilNode, EthereumChain) {
     start(BLOCK, env).await
 }
@@ -49,7 +49,7 @@ pub async fn reorganise_from(chain: &EthereumChain, number: u64) {
         block["hash"].as_str().unwrap().to_owned()
     };
     let old = hash().await;
-    // Anvil takes a depth, which is too small if it makes another block meanwhile.
+    // Anvil takes a depth, which is too small if it mines another block meanwhile.
     while hash().await == old {
         reorganise(chain, chain.head().await.unwrap().block.number + 1 - number).await;
     }

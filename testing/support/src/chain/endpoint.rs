@@ -1,4 +1,4 @@
-//! A JSON-RPC endpoint whose answers the test chooses, over HTTP or HTTPS.
+//! A JSON-RPC endpoint with scripted replies, over HTTP or HTTPS.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
-/// The endpoint's answer to a request.
+/// The endpoint's reply to a request.
 pub enum Reply {
     /// A JSON-RPC result.
     Result(Value),
@@ -18,7 +18,7 @@ pub enum Reply {
     Status(u16, String),
     /// A body that never ends.
     Endless,
-    /// No answer.
+    /// The endpoint never replies.
     Silence,
 }
 
@@ -51,7 +51,7 @@ pub async fn serve(
     address
 }
 
-/// Answers one request and closes the connection.
+/// Serves one request and closes the connection.
 async fn answer(mut stream: impl AsyncRead + AsyncWrite + Unpin, script: &Arc<Script>) -> Option<()> {
     let request = read_request(&mut stream).await?;
     let id = &request["id"];

@@ -12,8 +12,7 @@ use eigenshift_types::{Address, B256, Bytes, EventLog, U256, keccak256};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-/// Hides parts of the chain from one operator. Without receipts, its chain looks reorganised. Without a block, its
-/// endpoint seems to be behind.
+/// Hides parts of the chain from one operator. Without receipts, its chain looks reorganised. Without a block, its endpoint appears to lag.
 #[derive(Clone, Default)]
 pub struct Sight(Arc<Mutex<Hidden>>, Arc<Mutex<Sent>>);
 
@@ -26,7 +25,7 @@ struct Hidden {
     all: bool,
     /// All receipts say that their transactions reverted.
     reverted: bool,
-    /// The endpoint answers nothing since then.
+    /// When the endpoint went down.
     dead_since: Option<Instant>,
     /// How many of the newest blocks the endpoint lacks.
     lag: u64,
@@ -38,13 +37,13 @@ struct Hidden {
     some: BTreeSet<B256>,
     /// Hides the next block that is looked up by its hash.
     next_block: bool,
-    /// The block that was hidden so.
+    /// The block that `next_block` has hidden.
     block: Option<B256>,
     /// Sees each transaction before it is sent.
     witness: Option<Box<dyn Fn(B256) + Send>>,
-    /// How often the operator has asked for events.
+    /// How often the operator has queried events.
     scans: u64,
-    /// Other hashes for the blocks with these numbers.
+    /// Replacement hashes for the blocks with these numbers.
     replaced: BTreeMap<u64, B256>,
 }
 
@@ -91,7 +90,7 @@ impl Sight {
         *self.0.lock() = Hidden::default();
     }
 
-    /// The operator then does not answer the next task, because it does not know the task's reference block.
+    /// The operator then does not respond to the next task, because it does not know the task's reference block.
     pub fn hide_next_block(&self) {
         self.0.lock().next_block = true;
     }

@@ -1,4 +1,4 @@
-//! The logic of the AVS in these tests. It answers with the request, unless the test holds the answers.
+//! The AVS logic for cluster tests. It echoes the request, unless the test holds its responses back.
 
 use std::sync::Arc;
 
@@ -16,43 +16,43 @@ use tokio::sync::watch;
 
 use super::forgetful::Forgetful;
 
-/// Requests that make a bad operator panic, fail, trap or lie. Honest operators answer them as usual.
+/// Requests that make a faulty operator panic, fail, trap or return a wrong result. Honest operators handle them as usual.
 pub mod order {
     pub const PANIC: &[u8] = b"panic";
     pub const FAIL: &[u8] = b"fail";
     pub const TRAP: &[u8] = b"trap";
-    pub const LIE: &[u8] = b"lie";
-    /// Asks to sign a digest that is not that of the answer.
+    pub const WRONG_RESULT: &[u8] = b"lie";
+    /// Signs a digest that does not match the payload.
     pub const FORGE: &[u8] = b"forge";
 }
 
-/// The logic panics when it checks an answer that ends with these bytes.
+/// The logic panics when it checks a response that ends with these bytes.
 pub const TRAP: &[u8] = b"boom";
 
-/// What the logic makes of a trigger. None: the usual.
+/// Overrides how the logic handles a trigger. `None` selects the default.
 type Script = dyn Fn(&Trigger) -> Option<Result<TriggerPlan, CallError>> + Send;
 
 /// One operator's logic, with the test's controls for it.
 #[derive(Clone)]
 pub struct Probe {
     calls: watch::Sender<u32>,
-    /// While this is false, the operator gives no answers.
+    /// While this is false, the operator sends no responses.
     may_answer: watch::Sender<bool>,
     /// While this is false, the operator checks no responses.
     may_check: watch::Sender<bool>,
-    /// Whether the contract says that it has an answer, also without a transaction that the operator sees.
+    /// Whether the contract reports an answer, even without a transaction that the operator sees.
     answered: watch::Sender<bool>,
     /// The chain as the operator sees it, while its node runs.
     chain: Arc<Mutex<Option<Forgetful>>>,
     /// Whether the logic fails when it should name the next leader.
     cannot_choose: watch::Sender<bool>,
-    /// Whether the logic names another next leader than the others' logic does.
+    /// Whether the logic chooses a different next leader from the other operators.
     cheats: watch::Sender<bool>,
     /// Whether the logic submits an answer only when it must decide.
     hesitates: bool,
     /// Whether the operator does what [`order`] says. Honest operators do not.
     obeys: bool,
-    /// The address to which it sends a transaction for each certified task. None: it sends none.
+    /// The address to which it sends a transaction for each certified task. If `None`, it sends none.
     submits_to: Option<Address>,
     /// Whether timers create tasks.
     timed: bool,
@@ -61,7 +61,7 @@ pub struct Probe {
     script: Arc<Mutex<Box<Script>>>,
     /// All triggers that the logic was asked about.
     triggers: Arc<Mutex<Vec<Trigger>>>,
-    /// While this is false, the logic says nothing about triggers, and names no next leader.
+    /// While this is false, the callbacks for triggers and rotation block.
     may_decide: watch::Sender<bool>,
     /// Whether the logic panics when the node asks for its timers.
     panics: watch::Sender<bool>,
@@ -167,7 +167,7 @@ impl Probe {
         self.may_check.send_replace(true);
     }
 
-    /// Makes the operator wait with its answers to tasks, until [`Probe::release_answers`].
+    /// Holds back the operator's responses until [`Probe::release_answers`].
     pub fn hold_answers(&self) {
         self.may_answer.send_replace(false);
     }
@@ -176,7 +176,7 @@ impl Probe {
         self.may_answer.send_replace(true);
     }
 
-    /// Returns how often the operator was asked for an answer.
+    /// Returns how often the operator was asked for a response.
     pub fn calls(&self) -> u32 {
         *self.calls.borrow()
     }
@@ -191,9 +191,9 @@ impl Probe {
     }
 }
 
-/// Makes an answer: the task's index, a byte that is 0 for the truth, and the request.
-pub fn payload(task: TaskIndex, lie: u8, request: &[u8]) -> Bytes {
-    [task.to_be_bytes().as_slice(), &[lie], request].concat().into()
+/// Builds a payload: the task's index, a byte that is 0 in a correct response, and the request.
+pub fn payload(task: TaskIndex, deviation: u8, request: &[u8]) -> Bytes {
+    [task.to_be_bytes().as_slice(), &[deviation], request].concat().into()
 }
 
 pub fn digest(payload: &Bytes) -> B256 {
@@ -226,7 +226,7 @@ impl Callbacks for Probe {
             order::PANIC => panic!("a callback that panics, as the test asked"),
             order::FAIL => Err(CallError::InvalidTask("as the test asked".to_owned())),
             order::TRAP => Err(CallError::Trap("as the test asked".to_owned())),
-            order::LIE => Ok(vec![payload(task.index, 1, &task.request)]),
+            order::WRONG_RESULT => Ok(vec![payload(task.index, 1, &task.request)]),
             _ => Ok(vec![payload(task.index, 0, &task.request)]),
         }
     }
@@ -339,7 +339,7 @@ impl TaskSubmission for Probe {
     }
 }
 
-/// Gives the operators' turns in reverse order, if the cluster's settings let the plugin choose.
+/// Rotates through the operators in reverse order, if the cluster's settings let the plugin choose.
 #[async_trait]
 impl Rotation for Probe {
     async fn next(&self, candidates: &[Candidate], last: Option<OperatorId>, _: B256) -> Result<usize, CallError> {

@@ -23,7 +23,7 @@ use eigenshift_ledger::settings::{Expiry, Policy, RotationSettings};
 use eigenshift_ledger::{Command, Phase, Settings, State, Task};
 use eigenshift_node::local::{deploy_registry, loopback, register_operators, setup};
 use eigenshift_node::{
-    Approval, AvsOptions, AvsSetup, Curve, Entrance, Logic, Node, NodeError, NodeOptions, OperatorKeys, PluginHost,
+    Approval, AvsOptions, AvsSetup, Curve, JoinMode, Logic, Node, NodeError, NodeOptions, OperatorKeys, PluginHost,
     TransactionOptions,
 };
 use eigenshift_plugin::{BlockHeader, ChainReadError, ChainReader, Compiler, Host, HostOptions};
@@ -36,26 +36,26 @@ use tempfile::TempDir;
 use self::forgetful::{Forgetful, Sight};
 use self::logic::Probe;
 
-/// Longest wait for one step. No step takes nearly this long. A test that hangs fails here and names the step.
+/// Timeout of one step, far longer than any step takes. A test that hangs fails here and names the step.
 ///
 /// It stays below a minute: some tests show that a node does not wait for one of its timers of that length.
-const LIMIT: Duration = Duration::from_secs(50);
+const STEP_TIMEOUT: Duration = Duration::from_secs(50);
 
-/// Longest wait for a step whose duration grows with the load on the machine, such as compiling a plugin.
+/// Timeout of a step whose duration grows with the load on the machine, such as compiling a plugin.
 pub const LONG_LIMIT: Duration = Duration::from_secs(300);
 
 /// No task expires while a test runs, unless the test wants that.
 pub const EXPIRY: Duration = Duration::from_secs(600);
 
-/// Pause between two checks of a condition that no channel announces.
-const LOOK: Duration = Duration::from_millis(20);
+/// For conditions that have no notification channel.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-const BLOCK: Duration = Duration::from_millis(100);
+const BLOCK_INTERVAL: Duration = Duration::from_millis(100);
 
 pub const AVS: &str = "echo";
 
 pub async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(LIMIT, future).await.unwrap_or_else(|_| panic!("{what}: not within {LIMIT:?}"))
+    tokio::time::timeout(STEP_TIMEOUT, future).await.unwrap_or_else(|_| panic!("{what}: not within {STEP_TIMEOUT:?}"))
 }
 
 /// Like [`within`], with [`LONG_LIMIT`].
@@ -63,11 +63,11 @@ pub async fn within_long<T>(what: &str, future: impl Future<Output = T>) -> T {
     tokio::time::timeout(LONG_LIMIT, future).await.unwrap_or_else(|_| panic!("{what}: not within {LONG_LIMIT:?}"))
 }
 
-/// Polls a condition that no channel announces, until it is true.
+/// Polls a condition that has no notification channel until it is true.
 pub async fn until(what: &str, holds: impl Fn() -> bool) {
     within(what, async {
         while !holds() {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     })
     .await;
@@ -76,7 +76,7 @@ pub async fn until(what: &str, holds: impl Fn() -> bool) {
 /// Waits until `check` finds something in a node's ledger, and returns it.
 pub async fn wait<T>(handle: &AvsHandle, what: &str, check: impl Fn(&State) -> Option<T>) -> T {
     let mut changes = handle.changes();
-    let look = async {
+    let find = async {
         loop {
             changes.borrow_and_update();
             if let Some(found) = handle.read(&check) {
@@ -85,7 +85,7 @@ pub async fn wait<T>(handle: &AvsHandle, what: &str, check: impl Fn(&State) -> O
             changes.changed().await.unwrap();
         }
     };
-    within(what, look).await
+    within(what, find).await
 }
 
 /// Waits until nobody listens at an address any more. The tasks of a killed node end a moment after it.
@@ -107,9 +107,9 @@ pub struct Operator {
     pub transactions: TransactionOptions,
     /// Changes the options with which its node starts.
     pub setup: Box<dyn Fn(&mut AvsSetup) + Send + Sync>,
-    /// The operator's own access to the chain. None: that of the cluster.
+    /// The operator's own access to the chain. `None` selects the cluster's.
     pub chain: Option<Arc<dyn Chain>>,
-    /// The machine's clock. None: a right one.
+    /// The machine's clock. `None` selects the system clock.
     pub clock: Option<Arc<dyn Clock>>,
     /// Addresses of the Raft and the HTTP listener when the node was stopped. The node listens there again.
     pub addresses: Option<(SocketAddr, SocketAddr)>,
@@ -137,7 +137,7 @@ pub struct Plan {
     pub timers: Vec<Timer>,
     /// Where a node compiles its plugins.
     pub compiler: Compiler,
-    /// A running anvil. None starts a chain in this process.
+    /// A running anvil. `None` starts a chain in this process.
     pub anvil: Option<EthereumChain>,
     /// Time between two blocks of the chain in this process.
     pub block: Duration,
@@ -162,7 +162,7 @@ impl Plan {
             timers: Vec::new(),
             compiler: Compiler::InThisProcess,
             anvil: None,
-            block: BLOCK,
+            block: BLOCK_INTERVAL,
             failover: false,
             timing_factor: 1,
         }
@@ -177,7 +177,7 @@ pub fn keep_leader(settings: &mut Settings) {
 pub struct Cluster {
     pub env: Env,
     pub chain: Arc<dyn Chain>,
-    /// The chain, if it is in this process. It makes a block at once for each transaction until a node runs.
+    /// The chain, if it is in this process. It mines a block immediately for each transaction until a node runs.
     pub embedded: Option<EmbeddedChain>,
     /// The account that owns the registry contract.
     pub owner: Wallet,
@@ -329,15 +329,14 @@ impl Cluster {
         options
     }
 
-    /// The options with which operator `number` runs the AVS. Operator 0 founds the cluster. The others join through
-    /// the running nodes.
+    /// The options with which operator `number` runs the AVS. Operator 0 bootstraps the cluster. The others join through the running nodes.
     pub async fn avs_options(&self, number: usize, logic: Logic) -> AvsOptions {
         let urls: Vec<String> = self.live().map(|at| self.node(at).http_url().to_owned()).collect();
-        let entrance = if number == 0 {
+        let join_mode = if number == 0 {
             let start_block = self.chain.head().await.unwrap().block.number;
-            Entrance::Found { settings: Box::new(self.settings.clone()), start_block }
+            JoinMode::Found { settings: Box::new(self.settings.clone()), start_block }
         } else {
-            Entrance::Join { urls, registry: self.registry }
+            JoinMode::Join { urls, registry: self.registry }
         };
         let keys = self.operators[number].keys.clone();
         let mut logic = logic;
@@ -351,7 +350,7 @@ impl Cluster {
             publishers: if self.operators[number].trusting { self.settings.publishers.clone() } else { Vec::new() },
             transactions: self.operators[number].transactions.clone(),
             timers: self.timers.clone(),
-            ..AvsOptions::new(self.service.clone(), entrance, keys, Arc::new(chain), logic)
+            ..AvsOptions::new(self.service.clone(), join_mode, keys, Arc::new(chain), logic)
         }
     }
 
@@ -428,14 +427,14 @@ impl Cluster {
         format!("/v1/avs/{AVS}/{rest}")
     }
 
-    /// Waits until the chain has made so many more blocks. That gives a node time to do what it must not.
+    /// Waits until the chain has mined `count` more blocks. That gives a node time to do what it must not.
     pub async fn blocks(&self, count: u64) {
         let mut heads = self.chain.heads();
         let end = heads.borrow().block.number + count;
         within("blocks", heads.wait_for(|head| head.block.number >= end)).await.unwrap();
     }
 
-    /// Makes all operators wait with their answers to tasks, until [`Cluster::release_answers`].
+    /// Holds back all operators' responses until [`Cluster::release_answers`].
     pub fn hold_answers(&self) {
         self.operators.iter().for_each(|operator| operator.probe.hold_answers());
     }
@@ -451,7 +450,7 @@ impl Cluster {
         while self.live().any(|number| self.handle(number).read(|state| state.voters.len() < voters)) {
             let views = || self.live().map(|number| self.handle(number).group().health()).collect::<Vec<_>>();
             assert!(tokio::time::Instant::now() < deadline, "no {voters} voters within {LONG_LIMIT:?}: {:#?}", views());
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -505,7 +504,7 @@ impl Cluster {
         seen.unwrap()
     }
 
-    /// Has the leader close an open task as expired, with the signatures of all members. A short expiry would race with the work that the
+    /// Makes the leader close an open task as expired, with the signatures of all members. A short expiry would race with the work that the
     /// test waits for.
     pub async fn expire(&self, index: TaskIndex) {
         let leader = self.handle(self.leader().await);
@@ -530,22 +529,22 @@ impl Cluster {
         holds: impl Fn(&BTreeMap<NodeId, Answer>) -> bool,
     ) -> BTreeMap<NodeId, Answer> {
         let handle = self.handle(self.live().next().unwrap());
-        let deadline = tokio::time::Instant::now() + LIMIT;
+        let deadline = tokio::time::Instant::now() + STEP_TIMEOUT;
         loop {
             let answers = handle.answers(index).await;
             if holds(&answers) {
                 return answers;
             }
-            assert!(tokio::time::Instant::now() < deadline, "{what}: not within {LIMIT:?}: {answers:?}");
-            tokio::time::sleep(LOOK).await;
+            assert!(tokio::time::Instant::now() < deadline, "{what}: not within {STEP_TIMEOUT:?}: {answers:?}");
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Returns the numbers of the operators that signed the task's only certificate.
     pub fn signers(&self, task: &Task) -> Vec<usize> {
         let certificate = task.certificates.values().next().unwrap();
-        let look = |state: &State| state.sets[&task.spec.set_digest].clone();
-        let set = self.handle(self.live().next().unwrap()).read(look);
+        let find = |state: &State| state.sets[&task.spec.set_digest].clone();
+        let set = self.handle(self.live().next().unwrap()).read(find);
         let signed = |number: &usize| {
             let address = self.operators[*number].keys.wallet.address();
             let position = set.operators.iter().position(|record| record.address == address).unwrap();

@@ -24,7 +24,7 @@ use super::{Cluster, Plan, wait, within};
 pub struct Scale {
     pub operators: usize,
     pub tasks_per_second: u32,
-    /// Largest number of open tasks. On a slow machine, this lowers the rate instead of letting tasks pile up.
+    /// Maximum number of open tasks. On a slow machine, this lowers the rate instead of letting tasks pile up.
     pub open: usize,
     pub swaps: u8,
     pub roll_backs: u8,
@@ -88,7 +88,7 @@ pub async fn wait_active(cluster: &Cluster, digest: B256) {
 type Asked = (TaskIndex, Instant, Duration);
 
 /// Error codes while leadership moves. The client then repeats the request with the same key.
-const AGAIN: [&str; 2] = ["not-now", "no-leader"];
+const TRANSIENT_CODES: [&str; 2] = ["not-now", "no-leader"];
 
 async fn request(handle: &AvsHandle, number: usize) -> TaskIndex {
     let key = format!("round-{number}");
@@ -102,7 +102,9 @@ async fn request(handle: &AvsHandle, number: usize) -> TaskIndex {
                 };
                 return wait(handle, "the task made at the first try", made).await;
             }
-            Err(error) if AGAIN.contains(&error.code()) => tokio::time::sleep(Duration::from_millis(20)).await,
+            Err(error) if TRANSIENT_CODES.contains(&error.code()) => {
+                tokio::time::sleep(Duration::from_millis(20)).await
+            }
             other => panic!("request {number} made no task: {other:?}"),
         }
     }
@@ -151,8 +153,8 @@ async fn load(handles: Vec<AvsHandle>, limits: (u32, usize), mut stopped: watch:
 /// For each task, by the log index of its creation: its bundle, and when one node saw the task.
 type Created = BTreeMap<u64, (B256, Instant)>;
 
-/// How many of the newest tasks each look at the ledger covers. Fewer are created between two looks.
-const NEWEST: usize = 512;
+/// How many of the latest tasks each poll of the ledger reads. Fewer than that are created between two polls.
+const MAX_TASKS_PER_POLL: usize = 512;
 
 async fn observe(handle: AvsHandle, mut stopped: watch::Receiver<bool>) -> Created {
     let mut created = Created::new();
@@ -163,7 +165,7 @@ async fn observe(handle: AvsHandle, mut stopped: watch::Receiver<bool>) -> Creat
         changes.borrow_and_update();
         let now = Instant::now();
         handle.read(|state| {
-            let newest = state.tasks.values().rev().take(NEWEST).filter(|task| task.created_at > seen);
+            let newest = state.tasks.values().rev().take(MAX_TASKS_PER_POLL).filter(|task| task.created_at > seen);
             created.extend(newest.map(|task| (task.created_at, (task.spec.bundle_digest, now))));
             seen = state.applied;
         });
@@ -216,7 +218,7 @@ async fn settled(cluster: &Cluster, scale: &Scale) {
     let handle = cluster.handle(0);
     let since = handle.read(|state| state.applied);
     let enough = |state: &State| {
-        let newest = state.tasks.values().rev().take(NEWEST).filter(|task| task.created_at > since);
+        let newest = state.tasks.values().rev().take(MAX_TASKS_PER_POLL).filter(|task| task.created_at > since);
         (newest.filter(|task| !task.is_live()).count() >= scale.between).then_some(())
     };
     wait(handle, "tasks of the version end", enough).await;
@@ -225,7 +227,7 @@ async fn settled(cluster: &Cluster, scale: &Scale) {
 /// Starts a cluster, does all swaps under load, and checks the result.
 ///
 /// # Panics
-/// When a task is lost, fails, or is answered by another version than was active at its place in the log.
+/// When a task is lost, fails, or is answered by a version that was not active at its position in the log.
 pub async fn run(scale: &Scale, compiler: Compiler) -> Figures {
     let plan = Plan {
         settings: |settings| {

@@ -22,7 +22,7 @@ fn escaped(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("\\{byte:02x}")).collect()
 }
 
-/// Makes version `number`, with its own answer. `functions` adds that many functions of 4 KiB to its code.
+/// Builds version `number`, with its own answer. `functions` adds that many functions of 4 KiB to its code.
 pub fn version(number: u8, functions: usize) -> Bundle {
     let answer = answer(number);
     let digest = digest(number);
@@ -37,20 +37,20 @@ pub fn version(number: u8, functions: usize) -> Bundle {
     Bundle::new(component, guest.manifest)
 }
 
-/// Answers like [`version`] 0, but has another manifest, which makes it another bundle.
+/// Answers like [`version`] 0, but has a different manifest, and so a different digest.
 pub fn same_answers(number: u8) -> Bundle {
     let component = version(0, 0).component().clone();
     Bundle::new(component, manifest("imports = []", &fuel(number)))
 }
 
-/// Observes, and answers like [`guest::Guest::default`]. `combine` traps unless it gets so many observations.
+/// Observes, and answers like [`guest::Guest::default`]. `combine` traps unless it gets exactly `observations` observations.
 pub fn observer(number: u8, observe: &str, observations: u8) -> Bundle {
     let combine = format!("(if (i32.ne (local.get 13) (i32.const {observations})) (then unreachable))");
     Guest::observing(observe, &combine).limits(&format!("{}\n[observe]\nwait = \"10s\"", fuel(number))).bundle()
 }
 
-/// Another limit for each number, which makes another bundle. No bundle asks for more than the one before, so no operator
-/// needs to approve it.
+/// A different fuel limit for each number, so that the bundles differ. No bundle asks for more than the one before, so no operator needs to
+/// approve it.
 fn fuel(number: u8) -> String {
     format!("fuel = {}", 100_000_000 - u32::from(number))
 }
@@ -62,7 +62,7 @@ const PADDED: u32 = 10_000;
 /// Memory address of the text `kept`, the key under which the plugin stores a text.
 const NAME: u32 = 9000;
 
-/// Signs and counts the plugin's only answer. The digest is the answer's text, filled up with zeros.
+/// Signs and counts the plugin's only answer. The digest is the answer's text, padded with zeros.
 fn signing_what_it_says(guest: &mut Guest) {
     // Local 12 points to the list of answers. Its first two words are the address and the length of the only answer.
     let padded = "(memory.copy (i32.const 10000) (i32.load (local.get 12)) (i32.load offset=4 (local.get 12)))";
@@ -162,8 +162,8 @@ pub fn opinion() -> Bundle {
 /// How a [`noisy`] version works.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Work {
-    Good,
-    /// Operator 2 gives another answer in every second task.
+    Correct,
+    /// Operator 2 returns a different result in every second task.
     Differs,
     Traps,
     /// Needs twice the fuel.

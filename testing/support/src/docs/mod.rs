@@ -1,4 +1,4 @@
-//! What `cargo xtask docs` and the tests of the documentation share.
+//! Code shared by `cargo xtask docs` and the documentation tests.
 
 pub mod command_line;
 pub mod markdown;

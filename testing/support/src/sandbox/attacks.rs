@@ -20,9 +20,9 @@ pub struct Attack {
     pub bundle: Bundle,
     /// The error code with which the attack must end. In `describe-failed/CODE`, `CODE` is the error of `describe`.
     pub ends: &'static str,
-    /// Longest time of one attempt, on a slow machine.
+    /// Time limit of one attempt, on a slow machine.
     pub within: Duration,
-    /// The answer that the guest must return. Another answer means that the attack has worked.
+    /// The answer that the guest must return. Any other answer means that the attack has worked.
     pub answers: Option<&'static [u8]>,
 }
 
@@ -125,7 +125,7 @@ fn memory() -> Vec<Attack> {
         (loop $l (i32.store8 (local.get $at) (i32.const 1))
           (local.set $at (i32.add (local.get $at) (i32.const 4096)))
           (br $l)) unreachable";
-    // Grows by one page and then by more than any memory can have, again and again. Returns the final size.
+    // Grows by one page and then by more than any memory can have, repeatedly. Returns the final size.
     let overflowing = format!(
         "(local $i i32)
         (loop $l (drop (memory.grow (i32.const 1))) (drop (memory.grow (i32.const 65535)))
@@ -342,7 +342,7 @@ fn compiling() -> Vec<Attack> {
     ]
 }
 
-fn strangers() -> Vec<Attack> {
+fn foreign_code() -> Vec<Attack> {
     let track = || {
         let mut guest = Guest::default();
         guest.wit = Some(wit_text().replace("0.1.0", "0.2.0"));
@@ -448,7 +448,7 @@ const IMPORT_WASI: &str = r#"
     (import "wasi:io/streams@0.2.0" "[method]output-stream.write" (func $write (param i32 i32 i32 i32)))
     (import "wasi:io/streams@0.2.0" "[method]output-stream.subscribe" (func $subscribe (param i32) (result i32)))"#;
 
-/// Things that the host keeps for a guest, each asked for until the host refuses. The bundles list no import.
+/// Allocates each kind of host resource until the host refuses. The bundles list no import.
 fn hoarding() -> Vec<Attack> {
     // The guest has 7 MB of the letter `a` at the address 131072. The address 8192 is for results.
     let hoard = |callback: &str, code: &str| {
@@ -516,5 +516,5 @@ fn hoarding() -> Vec<Attack> {
 }
 
 pub fn attacks() -> Vec<Attack> {
-    [time(), memory(), imports(), hoarding(), compiling(), strangers(), leftovers()].into_iter().flatten().collect()
+    [time(), memory(), imports(), hoarding(), compiling(), foreign_code(), leftovers()].into_iter().flatten().collect()
 }

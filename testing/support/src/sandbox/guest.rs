@@ -1,5 +1,5 @@
-//! Build plugins for tests, called guests, from hand-written core modules. So a guest can do everything that the
-//! canonical ABI allows, also what no compiler would generate.
+//! Build plugins for tests, called guests, from hand-written core modules. So a guest can do everything that the canonical ABI allows,
+//! including what no compiler would generate.
 //!
 //! A module has fixed data (below) and one body for each exported function. Memory up to `HEAP` belongs to the module.
 //! The host's arguments come after it.

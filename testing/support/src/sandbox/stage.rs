@@ -12,8 +12,8 @@ use super::attacks::{Attack, FINE};
 use super::fixtures::{chain, options, task};
 use super::guest::Guest;
 
-/// Pause between loads of a bundle that is refused. On a real host, operators must approve each load.
-const BETWEEN_LOADS: Duration = Duration::from_millis(20);
+/// Delay before a refused bundle is loaded again. On a real host, operators must approve each load.
+const RELOAD_DELAY: Duration = Duration::from_millis(20);
 
 pub struct Stage {
     host: Host,
@@ -79,7 +79,7 @@ impl Stage {
                 return wrong;
             }
             if loaded.is_none() {
-                tokio::time::sleep(BETWEEN_LOADS).await;
+                tokio::time::sleep(RELOAD_DELAY).await;
             }
         }
     }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::{Result, ensure};
 
 use super::packages;
-use super::place::Place;
+use super::workspace::Workspace;
 
 pub struct ChainTools {
     pub anvil: PathBuf,
@@ -15,9 +15,9 @@ pub struct ChainTools {
 }
 
 /// Installs the packages of `xtask/chain/package-lock.json`.
-pub fn install(place: &Place) -> Result<ChainTools> {
+pub fn install(workspace: &Workspace) -> Result<ChainTools> {
     let what = "anvil (a local chain), cast (its client) and solc (the contracts' compiler)";
-    let folder = packages::npm(place, &place.root.join("xtask/chain"), "chain", what)?;
+    let folder = packages::npm(workspace, &workspace.root.join("xtask/chain"), "chain", what)?;
     let modules = folder.join("node_modules");
     let [anvil, cast] =
         ["anvil", "cast"].map(|name| modules.join(format!("@foundry-rs/{name}-linux-amd64/bin/{name}")));

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 
 use super::packages;
-use super::place::{self, Place};
+use super::workspace::{self, Workspace};
 
 /// The packages, with the folder that has the contracts and the name that tests use.
 const PACKAGES: [(&str, &str, &str); 2] =
@@ -19,15 +19,15 @@ const PACKAGES: [(&str, &str, &str); 2] =
 const COORDINATOR: &str = "SlashingRegistryCoordinator";
 
 /// Returns a JSON file with the creation code of each contract. Downloads the packages if it is missing.
-pub fn contracts(place: &Place) -> Result<PathBuf> {
-    let source = place.root.join("xtask/eigenlayer");
+pub fn contracts(workspace: &Workspace) -> Result<PathBuf> {
+    let source = workspace.root.join("xtask/eigenlayer");
     let what = "EigenLayer's contracts (for tests) from crates.io";
-    let folder = packages::pinned(place, &source.join("Cargo.toml"), "eigenlayer", what, |folder| {
+    let folder = packages::pinned(workspace, &source.join("Cargo.toml"), "eigenlayer", what, |folder| {
         std::fs::create_dir(folder.join("src"))?;
         std::fs::write(folder.join("src/lib.rs"), "")?;
         std::fs::copy(source.join("Cargo.toml"), folder.join("Cargo.toml"))?;
-        place::run(place.cargo(folder).args(["fetch", "--quiet"]), "cargo fetch of EigenLayer's contracts")?;
-        let metadata = place.cargo(folder).args(["metadata", "--format-version", "1", "--offline"]).output()?;
+        workspace::run(workspace.cargo(folder).args(["fetch", "--quiet"]), "cargo fetch of EigenLayer's contracts")?;
+        let metadata = workspace.cargo(folder).args(["metadata", "--format-version", "1", "--offline"]).output()?;
         let metadata: serde_json::Value = serde_json::from_slice(&metadata.stdout).context("cargo metadata")?;
         let mut found = BTreeMap::new();
         for (package, contracts, name) in PACKAGES {
@@ -88,10 +88,10 @@ fn linkable(package: &Path) -> Result<String> {
     let mut code = code.context("the coordinator has no bytecode")?.to_owned();
     let files = artifact.pointer("/bytecode/linkReferences").and_then(|files| files.as_object());
     let files = files.context("the coordinator has no link references")?;
-    for (library, places) in files.values().filter_map(|file| file.as_object()).flatten() {
-        for place in places.as_array().into_iter().flatten() {
+    for (library, references) in files.values().filter_map(|file| file.as_object()).flatten() {
+        for reference in references.as_array().into_iter().flatten() {
             let start =
-                place.get("start").and_then(|start| start.as_u64()).context("a link reference without start")?;
+                reference.get("start").and_then(|start| start.as_u64()).context("a link reference without start")?;
             // The text begins with 0x, and a byte has two digits.
             let start = 2 + 2 * usize::try_from(start)?;
             code.replace_range(start..start + 40, &format!("{library:_<40}"));

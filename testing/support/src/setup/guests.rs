@@ -6,8 +6,8 @@ use anyhow::{Context, Result, bail, ensure};
 use eigenshift_build::{Library, TARGET, encode};
 use wit_component::DecodedWasm;
 
-use super::place::{self, Place};
 use super::sources;
+use super::workspace::{self, Workspace};
 
 const PACKAGE: &str = "eigenshift:avs";
 
@@ -86,11 +86,11 @@ const GUESTS: &[Guest] = &[
 const SOURCES: [&str; 6] =
     ["plugins", "sdk-guest/rust", "wit", "host/build", "rust-toolchain.toml", "testing/support/src/setup/guests.rs"];
 
-/// Builds all plugins, and writes their components and manifests into [`Place::components`]. Does nothing if they are up to date.
-pub fn build(place: &Place) -> Result<()> {
-    let folder = place.components();
+/// Builds all plugins, and writes their components and manifests into [`Workspace::components`]. Does nothing if they are up to date.
+pub fn build(workspace: &Workspace) -> Result<()> {
+    let folder = workspace.components();
     let stamp = folder.join("sources.sha256");
-    let hash = sources::hash(&place.root, &SOURCES)?;
+    let hash = sources::hash(&workspace.root, &SOURCES)?;
     let is_current = || {
         let exists = |guest: &Guest| {
             ["wasm", "avs.toml"].iter().all(|end| folder.join(format!("{}.{end}", guest.name)).is_file())
@@ -100,47 +100,47 @@ pub fn build(place: &Place) -> Result<()> {
     if is_current() {
         return Ok(());
     }
-    let _lock = place::lock(&place.plugins().join("target/components.lock"), "building the plugins")?;
+    let _lock = workspace::lock(&workspace.plugins().join("target/components.lock"), "building the plugins")?;
     if is_current() {
         return Ok(());
     }
     // Without the stamp, an interrupted build is repeated even if the sources change back.
     drop(std::fs::remove_file(&stamp));
-    let library = Library::find(&place.cache, &place.root)?;
+    let library = Library::find(&workspace.cache, &workspace.root)?;
     eprintln!("setup: compiling the plugins for {TARGET} with the {}", library.origin());
-    compile(place, &library)?;
+    compile(workspace, &library)?;
     std::fs::create_dir_all(&folder)?;
     for guest in GUESTS {
-        let built = guest.finish(place)?;
+        let built = guest.finish(workspace)?;
         eprintln!("setup: plugin {} is {built}", guest.name);
     }
-    place::write_if_changed(&stamp, hash.as_bytes()).map(drop)
+    workspace::write_if_changed(&stamp, hash.as_bytes()).map(drop)
 }
 
-fn compile(place: &Place, library: &Library) -> Result<()> {
-    let mut cargo = place.cargo(&place.plugins());
+fn compile(workspace: &Workspace, library: &Library) -> Result<()> {
+    let mut cargo = workspace.cargo(&workspace.plugins());
     cargo.args(["build", "--quiet", "--locked"]);
-    library.configure_cargo(&mut cargo, &place.plugins().join("target"), &place.root, "/eigenshift")?;
+    library.configure_cargo(&mut cargo, &workspace.plugins().join("target"), &workspace.root, "/eigenshift")?;
     for guest in GUESTS {
         cargo.args(["--package", guest.name]);
     }
-    place::run(&mut cargo, "compiling the plugins")
+    workspace::run(&mut cargo, "compiling the plugins")
 }
 
 impl Guest {
     /// Turns the compiled module into a component.
-    fn finish(&self, place: &Place) -> Result<String> {
-        let module = eigenshift_build::module(&place.plugins().join("target"), self.name);
+    fn finish(&self, workspace: &Workspace) -> Result<String> {
+        let module = eigenshift_build::module(&workspace.plugins().join("target"), self.name);
         let module = std::fs::read(&module).with_context(|| format!("cannot read {}", module.display()))?;
         let component = encode(&module).with_context(|| format!("{}: cannot be made a component", self.name))?;
-        self.publish(place, &component)
+        self.publish(workspace, &component)
     }
 
     /// Checks a component, and writes it with its manifest. Returns a text that says where it is.
-    pub fn publish(&self, place: &Place, component: &[u8]) -> Result<String> {
+    pub fn publish(&self, workspace: &Workspace, component: &[u8]) -> Result<String> {
         self.check(&Interfaces::of(component)?)?;
 
-        let manifest_path = place.plugins().join(self.name).join("avs.toml");
+        let manifest_path = workspace.plugins().join(self.name).join("avs.toml");
         let manifest = std::fs::read_to_string(&manifest_path)
             .with_context(|| format!("cannot read {}", manifest_path.display()))?;
         let grant = format!("imports = {:?}", self.imports);
@@ -150,11 +150,11 @@ impl Guest {
             manifest_path.display()
         );
 
-        let folder = place.components();
+        let folder = workspace.components();
         let component_path = folder.join(format!("{}.wasm", self.name));
-        let changed = place::write_if_changed(&component_path, component)?
-            | place::write_if_changed(&folder.join(format!("{}.avs.toml", self.name)), manifest.as_bytes())?;
-        let shown = component_path.strip_prefix(&place.root).unwrap_or(&component_path);
+        let changed = workspace::write_if_changed(&component_path, component)?
+            | workspace::write_if_changed(&folder.join(format!("{}.avs.toml", self.name)), manifest.as_bytes())?;
+        let shown = component_path.strip_prefix(&workspace.root).unwrap_or(&component_path);
         let state = if changed { "written" } else { "unchanged" };
         Ok(format!("{} ({} KB, {state})", shown.display(), component.len().div_ceil(1024)))
     }

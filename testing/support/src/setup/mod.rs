@@ -7,26 +7,26 @@ pub mod chain_tools;
 pub mod eigenlayer;
 pub mod guests;
 pub mod packages;
-pub mod place;
 pub mod sources;
+pub mod workspace;
 
 use std::path::PathBuf;
 use std::sync::OnceLock;
 
 use anyhow::Result;
 
-use place::Place;
+use workspace::Workspace;
 
 /// The folder with the components and manifests of the Rust plugins. Variable: `EIGENSHIFT_COMPONENTS`.
 pub fn components() -> PathBuf {
     static FOLDER: Provided = OnceLock::new();
-    provide(&FOLDER, "EIGENSHIFT_COMPONENTS", |place| guests::build(place).map(|()| place.components()))
+    provide(&FOLDER, "EIGENSHIFT_COMPONENTS", |workspace| guests::build(workspace).map(|()| workspace.components()))
 }
 
 /// Foundry's anvil. Variable: `ANVIL`.
 pub fn anvil_program() -> PathBuf {
     static PROGRAM: Provided = OnceLock::new();
-    provide(&PROGRAM, "ANVIL", |place| Ok(chain_tools::install(place)?.anvil))
+    provide(&PROGRAM, "ANVIL", |workspace| Ok(chain_tools::install(workspace)?.anvil))
 }
 
 /// The JSON file with the creation code of EigenLayer's contracts. Variable: `EIGENSHIFT_EIGENLAYER`.
@@ -38,10 +38,10 @@ pub fn eigenlayer_contracts() -> PathBuf {
 /// A failure is kept too, so that the other tests of the process fail at once instead of repeating the setup.
 type Provided = OnceLock<Result<PathBuf>>;
 
-fn provide(provided: &Provided, variable: &str, make: impl FnOnce(&Place) -> Result<PathBuf>) -> PathBuf {
+fn provide(provided: &Provided, variable: &str, make: impl FnOnce(&Workspace) -> Result<PathBuf>) -> PathBuf {
     let path = provided.get_or_init(|| match std::env::var_os(variable).filter(|value| !value.is_empty()) {
         Some(path) => Ok(path.into()),
-        None => make(&Place::find()?),
+        None => make(&Workspace::find()?),
     });
     match path {
         Ok(path) => path.clone(),

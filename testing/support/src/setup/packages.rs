@@ -8,51 +8,56 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, bail, ensure};
 use sha2::{Digest, Sha256};
 
-use super::place::{self, Place};
+use super::workspace::{self, Workspace};
 
 /// Returns the first digits of the sha256 of some bytes.
 pub fn short_hash(bytes: &[u8]) -> String {
     Sha256::digest(bytes).iter().take(8).map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Returns the folder `name` in the cache. If it is missing, `fill` creates its content, and `what` is announced.
+/// Returns the folder `name` in the cache. If it is missing, `fill` creates its content, and a message names `what`.
 ///
 /// Of several processes, one runs `fill` and the others wait. The folder gets its name only when `fill` has succeeded.
-pub fn cached(place: &Place, name: &str, what: &str, fill: impl FnOnce(&Path) -> Result<()>) -> Result<PathBuf> {
-    let folder = place.cache.join(name);
+pub fn cached(
+    workspace: &Workspace,
+    name: &str,
+    what: &str,
+    fill: impl FnOnce(&Path) -> Result<()>,
+) -> Result<PathBuf> {
+    let folder = workspace.cache.join(name);
     if folder.is_dir() {
         return Ok(folder);
     }
-    let _lock = place::lock(&place.cache.join("locks").join(name), &format!("installing {what}"))?;
+    let _lock = workspace::lock(&workspace.cache.join("locks").join(name), &format!("installing {what}"))?;
     if folder.is_dir() {
         return Ok(folder);
     }
     eprintln!("setup: installing {what} into {}", folder.display());
     // The child of a killed process may still write to its folder, so each attempt has its own.
-    let attempts = place.cache.join(format!("{name}.partial"));
-    drop(place::remove_folder(&attempts));
+    let attempts = workspace.cache.join(format!("{name}.partial"));
+    drop(workspace::remove_folder(&attempts));
     let attempt = attempts.join(std::process::id().to_string());
     std::fs::create_dir_all(&attempt).with_context(|| format!("cannot create {}", attempt.display()))?;
     let filled = fill(&attempt).and_then(|()| Ok(std::fs::rename(&attempt, &folder)?));
-    drop(place::remove_folder(&attempts));
+    drop(workspace::remove_folder(&attempts));
     filled.with_context(|| format!("cannot install {what}")).map(|()| folder)
 }
 
 /// Like [`cached`], for the packages that the file `lock` pins.
 pub fn pinned(
-    place: &Place,
+    workspace: &Workspace,
     lock: &Path,
     name: &str,
     what: &str,
     fill: impl FnOnce(&Path) -> Result<()>,
 ) -> Result<PathBuf> {
     let bytes = std::fs::read(lock).with_context(|| format!("cannot read {}", lock.display()))?;
-    cached(place, &format!("{name}-{}", short_hash(&bytes)), what, fill)
+    cached(workspace, &format!("{name}-{}", short_hash(&bytes)), what, fill)
 }
 
 /// Installs the packages of `source/package-lock.json`. Returns the folder that has them in `node_modules`.
-pub fn npm(place: &Place, source: &Path, name: &str, what: &str) -> Result<PathBuf> {
-    pinned(place, &source.join("package-lock.json"), name, &format!("{what} from npm"), |folder| {
+pub fn npm(workspace: &Workspace, source: &Path, name: &str, what: &str) -> Result<PathBuf> {
+    pinned(workspace, &source.join("package-lock.json"), name, &format!("{what} from npm"), |folder| {
         needs_node()?;
         for file in ["package-lock.json", "package.json"] {
             std::fs::copy(source.join(file), folder.join(file))?;
@@ -60,22 +65,22 @@ pub fn npm(place: &Place, source: &Path, name: &str, what: &str) -> Result<PathB
         let mut npm = Command::new("npm");
         npm.args(["ci", "--ignore-scripts", "--no-audit", "--no-fund", "--loglevel=error"]).current_dir(folder);
         // `cargo xtask anvil` prints a path for scripts, so npm must not write to standard output.
-        place::run(npm.stdout(std::io::stderr()), "npm ci")
+        workspace::run(npm.stdout(std::io::stderr()), "npm ci")
     })
 }
 
 /// Installs the packages of `source/requirements.txt`. Returns the folder of their virtual environment. Start its
 /// scripts through its `bin/python3`: the folder was moved after its creation, and their first lines name the old path.
-pub fn python(place: &Place, source: &Path, name: &str, what: &str) -> Result<PathBuf> {
+pub fn python(workspace: &Workspace, source: &Path, name: &str, what: &str) -> Result<PathBuf> {
     let requirements = source.join("requirements.txt");
-    pinned(place, &requirements, name, &format!("{what} from PyPI"), |folder| {
+    pinned(workspace, &requirements, name, &format!("{what} from PyPI"), |folder| {
         needs_python()?;
         let mut venv = Command::new("python3");
-        place::run(venv.args(["-m", "venv"]).arg(folder).stdout(std::io::stderr()), "python3 -m venv")?;
+        workspace::run(venv.args(["-m", "venv"]).arg(folder).stdout(std::io::stderr()), "python3 -m venv")?;
         let mut pip = Command::new(folder.join("bin/python3"));
         pip.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-deps"]);
         pip.args(["--require-hashes", "--only-binary=:all:", "-r"]).arg(&requirements);
-        place::run(pip.stdout(std::io::stderr()), "pip install")
+        workspace::run(pip.stdout(std::io::stderr()), "pip install")
     })
 }
 
@@ -91,14 +96,14 @@ pub struct Tool {
 }
 
 /// Returns the path of a program in exactly this version. Installs it into the cache folder if it is missing.
-pub fn cargo_tool(place: &Place, tool: &Tool) -> Result<PathBuf> {
+pub fn cargo_tool(workspace: &Workspace, tool: &Tool) -> Result<PathBuf> {
     let Tool { name, version, options, purpose } = tool;
-    let folder = cached(place, &format!("{name}-{version}"), &format!("{name} {version} ({purpose})"), |folder| {
-        let mut install = place.cargo(&place.root);
+    let folder = cached(workspace, &format!("{name}-{version}"), &format!("{name} {version} ({purpose})"), |folder| {
+        let mut install = workspace.cargo(&workspace.root);
         install.args(["install", "--locked", "--quiet", name, "--version", &format!("={version}"), "--root"]);
         // The tools run for a second, so a fast build matters more than a fast program.
         install.arg(folder).args(*options).args(["--debug", "--config", "profile.dev.debug=false"]);
-        place::run(install.env_remove("CARGO_TARGET_DIR"), "cargo install")
+        workspace::run(install.env_remove("CARGO_TARGET_DIR"), "cargo install")
     })?;
     Ok(folder.join("bin").join(name))
 }
@@ -134,8 +139,8 @@ mod tests {
 
     use super::*;
 
-    fn place(cache: &Path) -> Place {
-        Place { root: crate::root(), cache: cache.to_owned() }
+    fn workspace(cache: &Path) -> Workspace {
+        Workspace { root: crate::root(), cache: cache.to_owned() }
     }
 
     #[test]
@@ -150,7 +155,7 @@ mod tests {
         std::thread::scope(|scope| {
             for _ in 0..8 {
                 scope.spawn(|| {
-                    let folder = cached(&place(cache.path()), "tool", "a tool", fill).unwrap();
+                    let folder = cached(&workspace(cache.path()), "tool", "a tool", fill).unwrap();
                     assert_eq!(folder.read_dir().unwrap().count(), 100);
                 });
             }
@@ -161,18 +166,19 @@ mod tests {
     #[test]
     fn an_interrupted_installation_is_discarded_and_repeated() {
         let cache = tempfile::tempdir().unwrap();
-        let place = place(cache.path());
+        let workspace = workspace(cache.path());
         // Like a killed process, a panic skips the cleanup.
         let interrupted = std::panic::catch_unwind(|| {
-            cached(&place, "tool", "a tool", |folder| {
+            cached(&workspace, "tool", "a tool", |folder| {
                 std::fs::write(folder.join("half"), "")?;
                 panic!("interrupted");
             })
         });
         assert!(interrupted.is_err());
-        let failed = cached(&place, "tool", "a tool", |_| bail!("no network"));
+        let failed = cached(&workspace, "tool", "a tool", |_| bail!("no network"));
         assert_eq!(format!("{:#}", failed.unwrap_err()), "cannot install a tool: no network");
-        let folder = cached(&place, "tool", "a tool", |folder| Ok(std::fs::write(folder.join("whole"), "")?)).unwrap();
+        let folder =
+            cached(&workspace, "tool", "a tool", |folder| Ok(std::fs::write(folder.join("whole"), "")?)).unwrap();
         assert!(folder.join("whole").exists() && !folder.join("half").exists());
         assert!(!cache.path().join("tool.partial").exists());
     }

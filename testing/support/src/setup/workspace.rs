@@ -9,13 +9,13 @@ use std::process::{Command, ExitStatus};
 use anyhow::{Context, Result};
 
 /// The folders of the repository and of the user's cache.
-pub struct Place {
+pub struct Workspace {
     pub root: PathBuf,
     /// Tools and packages by exact version. All clones of the repository share them.
     pub cache: PathBuf,
 }
 
-impl Place {
+impl Workspace {
     pub fn find() -> Result<Self> {
         let cache = eigenshift_build::cache_folder()
             .context("neither XDG_CACHE_HOME nor HOME is set, so there is no cache folder")?;
@@ -145,12 +145,12 @@ pub fn executable(messages: &str, name: &str) -> Option<PathBuf> {
     })
 }
 
-/// Writes a file, unless it has these bytes already: a new date would make cargo build again. Returns whether it wrote.
+/// Writes a file, unless it has these bytes already: a new modification time would make cargo rebuild. Returns whether it wrote.
 pub fn write_if_changed(path: &Path, bytes: &[u8]) -> Result<bool> {
     if std::fs::read(path).is_ok_and(|old| old == bytes) {
         return Ok(false);
     }
-    // A process that reads meanwhile gets the old file or the new one, never a part.
+    // A concurrent reader sees the old file or the new one, never a partial one.
     let mut partial = path.as_os_str().to_owned();
     partial.push(format!(".{}.tmp", std::process::id()));
     std::fs::write(&partial, bytes)

@@ -1,4 +1,4 @@
-//! Judges a run by the contract's events alone.
+//! Checks a run against the contract's events alone.
 
 use std::ops::Range;
 
