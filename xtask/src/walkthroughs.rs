@@ -46,7 +46,7 @@ eigenshift() {
     # The other operators of the configuration do not run yet, and the doctor says so.
     if [ "$1" = doctor ]; then
         if command eigenshift doctor > "$logs/doctor"; then return 1; fi
-        [ "$(grep -c BAD "$logs/doctor")" = 1 ] && grep "BAD .*does not answer" "$logs/doctor"
+        [ "$(grep -c BAD "$logs/doctor")" = 1 ] && grep "BAD .*does not respond" "$logs/doctor"
         return
     fi
     # In a cluster of one, nobody else can take over, and there may be no task with the number on the page.
