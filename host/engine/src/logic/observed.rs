@@ -231,9 +231,6 @@ pub enum ObservationError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum InvalidObservations {
-    /// The task's request does not decode as [`Observed`].
-    #[error("there are none")]
-    Missing,
     #[error("an operator is listed twice, or out of order")]
     Order,
     /// Describes the quorum that lacks stake.
