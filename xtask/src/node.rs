@@ -113,7 +113,7 @@ pub fn bench(workspace: &Workspace) -> Result<()> {
     let _anvil = Running::start(&mut anvil, &folder.join("chain.log"))?;
     wait("the chain accepts connections", || TcpStream::connect(format!("127.0.0.1:{CHAIN_PORT}")).is_ok())?;
     let mut deploy = Command::new(&program);
-    deploy.current_dir(&workspace.root).args(["develop", "--rpc", &format!("http://127.0.0.1:{CHAIN_PORT}"), "--keys"]);
+    deploy.current_dir(&workspace.root).args(["devnet", "--rpc", &format!("http://127.0.0.1:{CHAIN_PORT}"), "--keys"]);
     workspace::run_quietly(deploy.arg(&keys), "deploying the contracts")?;
 
     let node = || {
@@ -121,7 +121,7 @@ pub fn bench(workspace: &Workspace) -> Result<()> {
         node.current_dir(&folder).args(["run", "--config", "node.toml"]);
         node
     };
-    let first = Running::start(node().args(["--found", "price-oracle"]), &folder.join("first.log"))?;
+    let first = Running::start(node().args(["--bootstrap", "price-oracle"]), &folder.join("first.log"))?;
     wait("the cluster is bootstrapped", is_ready)?;
     first.stop()?;
 

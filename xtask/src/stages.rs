@@ -45,11 +45,11 @@ const fn background(tier: Tier, name: &'static str, run: fn(&Workspace) -> Resul
 /// In each tier, the quick ones come first.
 const STAGES: &[Stage] = &[
     stage(Tier::First, "fmt", checks::formatting),
-    stage(Tier::First, "releases", releases::check_surface),
     stage(Tier::First, "docs", docs::stage),
     stage(Tier::First, "setup", setup),
     stage(Tier::First, "build", |workspace| Suite::build(workspace).map(drop)),
     background(Tier::First, "plugins", guests::build),
+    stage(Tier::First, "releases", releases::check_surface),
     stage(Tier::First, "test", |workspace| Suite::build(workspace)?.run_default()),
     background(Tier::First, "doctests", doctests),
     background(Tier::First, "lints", |workspace| checks::lints(workspace, &workspace.root)),

@@ -77,7 +77,7 @@ fn rpc_message(error: DevChainError) -> String {
 }
 
 #[async_trait]
-impl Chain for DevChain {
+impl Chain for EmbeddedChain {
     fn chain_id(&self) -> u64 {
         self.0.chain_id()
     }

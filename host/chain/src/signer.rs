@@ -46,7 +46,7 @@ impl Signer for Elsewhere {
 
     async fn sign(&self, _message: &[u8]) -> Result<Signature, Error> {
         Err(Error::Signer(format!(
-            "the key of {} is not on this machine; sign a join authorization with `eigenshift operator statement`",
+            "the key of {} is not on this machine; sign a join authorization with `eigenshift operator authorize`",
             self.0
         )))
     }

@@ -153,7 +153,8 @@ pub async fn run(args: AuthorizeArgs) -> Result<(), CliError> {
         return Ok(());
     };
     // Some devices return 0 or 1 for `v`, or a high `s`. The ledger accepts only the normalized form.
-    let signature = signature.trim().parse::<alloy_primitives::Signature>().map_err(|_| AuthorizeError::MalformedSignature)?;
+    let signature =
+        signature.trim().parse::<alloy_primitives::Signature>().map_err(|_| AuthorizeError::MalformedSignature)?;
     let signature = signature.normalized_s().as_bytes().into();
     let authorization = checked(avs, path, SignedJoin { join: read(path)?.0, signature })?;
     write(path, &authorization.join, Some(&authorization.signature))?;

@@ -143,7 +143,9 @@ pub async fn until_started(admin: &AdminClient, avs: &AvsId) -> Result<bool, Cli
         };
         match (entry.phase, entry.failure) {
             (Phase::Failed, Some(failure)) => {
-                return Err(StartError::Failed { avs: avs.clone(), code: failure.code, message: failure.message }.into());
+                return Err(
+                    StartError::Failed { avs: avs.clone(), code: failure.code, message: failure.message }.into()
+                );
             }
             (Phase::Starting, _) if clock.monotonic() < deadline => clock.sleep(POLL_INTERVAL).await,
             (Phase::Starting, _) => {

@@ -157,7 +157,9 @@ fn refusal(avs: &AvsConfig, files: &AvsFiles) -> Option<FilesError> {
         Err(error) => return Some(FilesError::NoHost(Box::new(error))),
     };
     let tenant = host.tenant_with(files.provided());
-    host.check_manifest(&tenant, files.bundle.manifest(), &provided::grants(avs)).err().map(|error| FilesError::Refused(Box::new(error)))
+    host.check_manifest(&tenant, files.bundle.manifest(), &provided::grants(avs))
+        .err()
+        .map(|error| FilesError::Refused(Box::new(error)))
 }
 
 fn manifest(path: &Path) -> Result<Manifest, FileError> {
@@ -195,7 +197,12 @@ pub fn run(command: &ConfigCommand) -> Result<(), CliError> {
         warnings.extend(public_publisher(avs).map(|why| format!("{}: {why}", avs.id)));
         let of_plugin = files.iter().flat_map(|files| [idle_timers(avs, files), no_events(avs, files)]).flatten();
         warnings.extend(of_plugin.map(|why| format!("{}: {why}", avs.id)));
-        let wrong = files.err().into_iter().flatten().map(|error| error.to_string()).chain(missing_join_authorization(avs, &config.node));
+        let wrong = files
+            .err()
+            .into_iter()
+            .flatten()
+            .map(|error| error.to_string())
+            .chain(missing_join_authorization(avs, &config.node));
         found.extend(wrong.map(|why| validate::with_avs_line(&text, index, avs, &why)));
     }
     warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));

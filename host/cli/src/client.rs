@@ -32,7 +32,9 @@ pub(crate) enum ClientError {
     NoSection(AvsId),
     #[error("the node has no admin listener: set admin in [node], and restart the node")]
     NoAdminListener,
-    #[error("{error}; is the node running (`eigenshift run`), and does it use the same `{listener}` address in [node]?")]
+    #[error(
+        "{error}; is the node running (`eigenshift run`), and does it use the same `{listener}` address in [node]?"
+    )]
     NoReply { error: PostError, listener: &'static str },
     /// The node may still execute the request.
     #[error("{error}; retry with `--key {key}` to avoid a duplicate task")]

@@ -2,9 +2,9 @@
 
 use clap::{Args, Subcommand};
 use eigenshift_api::admin::RemoveMemberRequest;
+use eigenshift_config::number_parser;
 use eigenshift_engine::status::AvsStatus;
 use eigenshift_ledger::settings::Mode;
-use eigenshift_config::number_parser;
 use eigenshift_types::NodeId;
 
 use crate::client::AvsArgs;

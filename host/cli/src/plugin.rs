@@ -5,13 +5,13 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use eigenshift_api::admin::{ApproveRequest, Deployed, RollbackRequest};
+use eigenshift_config::{FromText, number_parser};
 use eigenshift_devkit::author::project::Project;
 use eigenshift_devkit::author::{self, AuthorCommand};
 use eigenshift_engine::logic::versions::Asks;
 use eigenshift_engine::status::{AvsStatus, BundlesStatus, ProposedStatus, ShadowStatus};
 use eigenshift_env::files::file;
 use eigenshift_ledger::command::{Shadow, activation_hash, shadow_hash};
-use eigenshift_config::{FromText, number_parser};
 use eigenshift_plugin::{Manifest, files};
 use eigenshift_types::{AvsId, B256, Bytes};
 

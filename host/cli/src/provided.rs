@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use eigenshift_config::{FromText, InvalidText};
 use eigenshift_env::files::{FileError, file, read_private, without_bom};
 use eigenshift_plugin::capability::secrets::MAX_SECRET_BYTES;
 use eigenshift_plugin::egress::{Network, NetworkError, Pattern, Policy, Rule};
 use eigenshift_plugin::manifest::{Receiver, TransactionRule};
-use eigenshift_config::{FromText, InvalidText};
 use eigenshift_plugin::{Grants, HttpPolicy, Import, Roots, SecretValue, Secrets, TenantOptions};
 
 use crate::config::{AvsConfig, Span, TransactionConfig};

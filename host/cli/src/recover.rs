@@ -2,9 +2,9 @@
 
 use clap::{ArgGroup, Args};
 use eigenshift_api::hosting::{RecoverRequest, Recovering};
+use eigenshift_config::FromText;
 use eigenshift_engine::avs::succession::OpenAtLoss;
 use eigenshift_engine::status::AvsStatus;
-use eigenshift_config::FromText;
 use eigenshift_types::{B256, ClusterId};
 
 use crate::CliError;

@@ -111,8 +111,9 @@ impl AvsFiles {
         let (wallet, bls) = keys::of_operator(avs)?;
         let sender = keys::of_sender(avs)?;
         // An existing member needs no join authorization, so an invalid one must not stop it.
-        let authorization =
-            crate::authorize::configured(avs).inspect_err(|why| tracing::warn!(avs = %avs.id, "{why}")).unwrap_or_default();
+        let authorization = crate::authorize::configured(avs)
+            .inspect_err(|why| tracing::warn!(avs = %avs.id, "{why}"))
+            .unwrap_or_default();
         let bundle = files::bundle(&avs.component, &avs.manifest)?;
         let provided = provided::options(avs, provided::secrets(&avs.secrets)?)?;
         avs.endpoints().try_for_each(|(_, endpoints)| avs.connection(endpoints, None).map(drop))?;
@@ -441,8 +442,7 @@ pub async fn run(args: RunArgs) -> Result<(), CliError> {
     }
     let shutdown = Shutdown::on_signal().await.map_err(NodeError::Threads)?;
     let env = Env::real();
-    let compiler = Compiler::this_executable([compile::CHILD.into()])
-        .map_err(RunError::OwnPath)?;
+    let compiler = Compiler::this_executable([compile::CHILD.into()]).map_err(RunError::OwnPath)?;
     let node = Node::start(env.clone(), node_options(&config.node, compiler, logs)).await?;
     let files = env.threads.pool("files", READER_THREADS, READER_QUEUE_CAPACITY).map_err(NodeError::Threads)?;
     let shared = Shared {

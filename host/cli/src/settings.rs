@@ -2,12 +2,12 @@
 
 use clap::Subcommand;
 use eigenshift_api::admin::ApproveRequest;
+use eigenshift_config::toml::{TomlError, from_str};
+use eigenshift_config::{FromText, mistyped_addresses};
 use eigenshift_engine::settings::{FIRST_RELEASE, Proposal, SettingsError, deadline_key, keys};
 use eigenshift_engine::status::{AvsStatus, MemberStatus, ProposedSettings};
 use eigenshift_ledger::Settings;
 use eigenshift_ledger::settings::LEDGER_VERSIONS;
-use eigenshift_config::toml::{TomlError, from_str};
-use eigenshift_config::{FromText, mistyped_addresses};
 use eigenshift_types::B256;
 
 use crate::CliError;
@@ -235,8 +235,7 @@ fn changed(now: &Proposal, changes: &[String]) -> Result<Proposal, ChangeError> 
     let mut given: Vec<(&str, String)> = Vec::new();
     for change in changes {
         let parts = change.split_once('=').filter(|_| !change.contains('\n'));
-        let (key, value) =
-            parts.ok_or_else(|| ChangeError::Syntax(change.clone()))?;
+        let (key, value) = parts.ok_or_else(|| ChangeError::Syntax(change.clone()))?;
         let key = key.trim();
         let value = value.trim();
         if let Some(fixed) =
@@ -297,7 +296,8 @@ mod tests {
 
     fn propose(now: &Settings, deadline_ms: u64, changes: &str) -> Result<Proposal, String> {
         let now = Proposal { revision: 0, settings: now.clone(), deadline_ms: Some(deadline_ms) };
-        changed(&now, &changes.split_whitespace().map(str::to_owned).collect::<Vec<_>>()).map_err(|error| error.to_string())
+        changed(&now, &changes.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
+            .map_err(|error| error.to_string())
     }
 
     #[test]

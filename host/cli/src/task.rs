@@ -9,13 +9,13 @@ use eigenshift_aggregation::{CertificateError, Operators, check_certificate};
 use eigenshift_api::admin::TaskRequest;
 use eigenshift_chain::Chain;
 use eigenshift_chain::registry::{self, table};
-use eigenshift_devkit::author::{InputError, Schema};
+use eigenshift_config::{FromText, number_parser, verify_checksums};
 use eigenshift_devkit::author::tasks::TextOrHex;
+use eigenshift_devkit::author::{InputError, Schema};
 use eigenshift_engine::Triggered;
 use eigenshift_engine::http::PostError;
 use eigenshift_engine::status::{AvsStatus, TaskStatus};
 use eigenshift_env::Env;
-use eigenshift_config::{FromText, number_parser, verify_checksums};
 use eigenshift_types::logic::CallError;
 use eigenshift_types::{AvsId, B256, Bytes, Certificate, OperatorSet, Outcome, Registry, TaskIndex};
 

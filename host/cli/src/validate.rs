@@ -9,10 +9,10 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use eigenshift_bls::Curve;
+use eigenshift_config::toml::{TomlError, TomlErrorKind, keys};
+use eigenshift_config::{listener_url, mistyped_addresses};
 use eigenshift_consensus::Timing;
 use eigenshift_ledger::settings::Expiry;
-use eigenshift_config::{listener_url, mistyped_addresses};
-use eigenshift_config::toml::{TomlError, TomlErrorKind, keys};
 use eigenshift_types::{Address, RegistryKind};
 use tracing_subscriber::filter::EnvFilter;
 

@@ -45,7 +45,7 @@ pub enum NodeError {
     /// The configured name was previously used for an AVS with a different chain or service manager.
     #[error(
         "this node has an AVS of this name with another chain or service manager; if its contracts were redeployed, `eigenshift avs \
-         remove NAME --force` and `eigenshift avs add NAME` join the new cluster; with `--found`, one node bootstraps it"
+         remove NAME --force` and `eigenshift avs add NAME` join the new cluster; with `--bootstrap`, one node bootstraps it"
     )]
     OtherRecord,
     /// Another program uses the port, or the machine does not have the address.
@@ -99,12 +99,12 @@ pub enum NodeError {
         /// The member's public URL.
         url: String,
     },
-    /// A member in `join`, the data directory or `--found` leads to a different cluster than the configured one.
+    /// A member in `join`, the data directory or `--bootstrap` leads to a different cluster than the configured one.
     #[error("cluster {0} is not the one in cluster-id; ask operators that you trust for the id and for their URLs")]
     OtherCluster(ClusterId),
     /// The operator's key is not on this machine, and the join authorization in `operator-join` is missing or invalid for this node.
     #[error(
-        "{0}; sign a new join authorization with `eigenshift operator statement`, and name its file in operator-join"
+        "{0}; sign a new join authorization with `eigenshift operator authorize`, and name its file in operator-join"
     )]
     NoStatement(String),
     /// The member that admitted this node may be malicious: its member list does not verify.
@@ -162,7 +162,7 @@ pub enum NodeError {
     Left,
     /// Bootstrapping a second cluster would lose track of what this operator has signed.
     #[error(
-        "this host was in a cluster of this AVS before: start without --found, and give join = [...] with its members; after a lost majority, use `eigenshift cluster recover`"
+        "this host was in a cluster of this AVS before: start without --bootstrap, and give join = [...] with its members; after a lost majority, use `eigenshift cluster recover`"
     )]
     FoundedBefore,
     /// The first member of a cluster is its leader, so the others must be able to reach it.
@@ -180,7 +180,7 @@ pub enum NodeError {
     NoRecovery(String),
     /// A cluster is bootstrapped only once. A node that lost its disk must rejoin its cluster.
     #[error(
-        "this node has no cluster of {0} yet: give join = [...] with URLs of members; only if there is no cluster yet, bootstrap it with `eigenshift run --found {0}` on one node"
+        "this node has no cluster of {0} yet: give join = [...] with URLs of members; only if there is no cluster yet, bootstrap it with `eigenshift run --bootstrap {0}` on one node"
     )]
     NoCluster(AvsId),
     /// The chain's genesis block has changed since the AVS first started.
@@ -190,8 +190,8 @@ pub enum NodeError {
          directory, then bootstrap the AVS again"
     )]
     OtherChain(u64, AvsId),
-    /// The node was started with `--found`, but the AVS already has a cluster.
-    #[error("{0} already has a cluster, according to {1}; start without --found, and this node joins it")]
+    /// The node was started with `--bootstrap`, but the AVS already has a cluster.
+    #[error("{0} already has a cluster, according to {1}; start without --bootstrap, and this node joins it")]
     ClusterExists(AvsId, String),
     /// Removing the last member ends the cluster.
     #[error("this node is the last member of its cluster: removing it ends the cluster; use --force if you want that")]
@@ -315,13 +315,6 @@ impl NodeError {
             | Self::NotLeft(_)
             | Self::Halted(_) => false,
         }
-    }
-
-    /// Former name of [`NodeError::is_transient`].
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn may_pass(&self) -> bool {
-        self.is_transient()
     }
 
     /// HTTP status of the admin listener's reply.

@@ -102,8 +102,11 @@ impl Applicant<'_> {
                 (&join.raft_url, &join.http_url) == (&self.urls.raft, &self.urls.http),
                 "has different URLs than this node",
             ),
-            (bootstraps || join.issuer != NodeId(0), "bootstraps a cluster, but the node was started without --found"),
-            (!bootstraps || join.issuer == NodeId(0), "was made without --found"),
+            (
+                bootstraps || join.issuer != NodeId(0),
+                "bootstraps a cluster, but the node was started without --bootstrap",
+            ),
+            (!bootstraps || join.issuer == NodeId(0), "was made without --bootstrap"),
         ];
         let unmet = needs.into_iter().find(|(holds, _)| !holds);
         unmet.map_or(Ok(Some(statement)), |(_, why)| {
@@ -157,7 +160,8 @@ impl Applicant<'_> {
         }
         let cluster = match self.statement(true)? {
             Some(SignedJoin { join, .. }) if self.used.has(join.cluster_id, NodeId(1)) => {
-                let why = "the join authorization has already bootstrapped a cluster: join that one, without --found";
+                let why =
+                    "the join authorization has already bootstrapped a cluster: join that one, without --bootstrap";
                 return Err(NodeError::NoStatement(why.to_owned()));
             }
             Some(SignedJoin { join, .. }) => match check_age(self.chain, join).await {

@@ -73,7 +73,7 @@ async fn first_reply(env: &Env, members: &[String], service: &Service) -> Result
         }
     }
     Err(NodeError::Join(format!(
-        "no member in `join` responds: {why}; correct the list, or add --found if there is no cluster yet"
+        "no member in `join` responds: {why}; correct the list, or add --bootstrap if there is no cluster yet"
     )))
 }
 

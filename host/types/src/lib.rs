@@ -6,6 +6,7 @@
 //! - [`ids`]: identifiers. Each is a newtype, so that the compiler catches mix-ups.
 //! - [`amount`], [`duration`]: amounts of native currency and durations, in human-readable form.
 //! - [`block`]: blocks, contract events, and the data that identifies an AVS.
+//! - [`chain`]: headers, log filters, transaction requests and receipts.
 //! - [`bundle`]: a WebAssembly component with its `avs.toml`, and their digest.
 //! - [`operators`]: operator sets: keys and stakes of all operators at one block.
 //! - [`task`]: task specifications, outcomes and certificates.
@@ -27,6 +28,7 @@
 pub mod amount;
 pub mod block;
 pub mod bundle;
+pub mod chain;
 pub mod duration;
 pub mod frame;
 pub mod ids;

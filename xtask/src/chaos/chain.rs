@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::checker::{Event, History};
 
 pub const ANVIL_ADDRESS: &str = "127.0.0.1:8545";
-/// Where `eigenshift develop` deploys the registry on a new chain.
+/// Where `eigenshift devnet` deploys the registry on a new chain.
 pub const REGISTRY: &str = "0x5FbDB2315678afecb367f032d93F642f64180aa3";
 /// Anvil's first account, which is not an operator.
 const ASKER: &str = "0xf39Fd6e51aad88F6F4ce6aB8827279cffFb92266";
@@ -41,8 +41,8 @@ impl Chain {
         let anvil = Running::start(&mut anvil, &folder.join("anvil.log"));
         wait_for("anvil", || Ok(rpc("eth_chainId", json!([])).ok()))?;
         workspace::run_quietly(
-            workspace.child(program, &workspace.root).env_clear().arg("develop"),
-            "eigenshift develop",
+            workspace.child(program, &workspace.root).env_clear().arg("devnet"),
+            "eigenshift devnet",
         )?;
 
         let artifact = std::fs::read(workspace.plugins().join("onchain-squares/contracts/out/Squares.json"))?;

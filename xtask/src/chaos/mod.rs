@@ -26,7 +26,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 use eigenshift_testing::setup::workspace::{self, Workspace};
 
-/// `eigenshift develop` registers this many operators, with equal stakes. Nodes are numbered from 1.
+/// `eigenshift devnet` registers this many operators, with equal stakes. Nodes are numbered from 1.
 const NODES: u8 = 4;
 
 const DEFAULT_MINUTES: u16 = 10;

@@ -45,7 +45,7 @@ impl Nodes {
                 fs::set_permissions(folder.join(&key), Permissions::from_mode(0o600))?;
             }
             fs::write(folder.join(format!("node-{node}.toml")), configuration(node, contract))?;
-            nodes.spawn(node, if node == 1 { &["--found", "squares"] } else { &[] })?;
+            nodes.spawn(node, if node == 1 { &["--bootstrap", "squares"] } else { &[] })?;
         }
         let sees_all_voters = |node| {
             let members = status(node, "members");

@@ -19,7 +19,7 @@ use std::process::Stdio;
 use anyhow::{Context, Result, ensure};
 use eigenshift_testing::docs::command_line;
 use eigenshift_testing::setup::packages::{self, Tool};
-use eigenshift_testing::setup::place::{self, Place};
+use eigenshift_testing::setup::workspace::{self, Workspace};
 
 use crate::suite::Suite;
 
@@ -42,14 +42,14 @@ const PAGES: [(&str, Page); 4] = [
 ];
 
 /// Writes all pages of `docs/reference` again.
-pub fn write(place: &Place) -> Result<()> {
+pub fn write(workspace: &Workspace) -> Result<()> {
     for (path, page) in PAGES {
-        put(place, path, &page(&place.root)?)?;
+        put(workspace, path, &page(&workspace.root)?)?;
     }
     // The tests' program: one with other features would be compiled again.
-    Suite::build(place)?;
+    Suite::build(workspace)?;
     let mut failure = None;
-    let text = command_line::page(&mut |words| match help(place, words) {
+    let text = command_line::page(&mut |words| match help(workspace, words) {
         Ok(text) => text,
         Err(error) => {
             failure.get_or_insert(error);
@@ -58,19 +58,19 @@ pub fn write(place: &Place) -> Result<()> {
     });
     match failure {
         Some(error) => Err(error),
-        None => put(place, command_line::PAGE, &text),
+        None => put(workspace, command_line::PAGE, &text),
     }
 }
 
-fn put(place: &Place, path: &str, text: &str) -> Result<()> {
-    let changed = place::write_if_changed(&place.root.join(path), text.as_bytes())?;
+fn put(workspace: &Workspace, path: &str, text: &str) -> Result<()> {
+    let changed = workspace::write_if_changed(&workspace.root.join(path), text.as_bytes())?;
     println!("docs: {path} is {}", if changed { "written" } else { "unchanged" });
     Ok(())
 }
 
 /// Runs a command of the binary with `--help`.
-fn help(place: &Place, words: &[&str]) -> Result<String> {
-    let mut run = place.child(place.target().join("debug/eigenshift"), &place.root);
+fn help(workspace: &Workspace, words: &[&str]) -> Result<String> {
+    let mut run = workspace.child(workspace.target().join("debug/eigenshift"), &workspace.root);
     run.args(words).arg("--help");
     let output = run.stderr(Stdio::inherit()).output().context("cannot start eigenshift")?;
     ensure!(output.status.success(), "eigenshift {} --help failed", words.join(" "));
@@ -79,20 +79,24 @@ fn help(place: &Place, words: &[&str]) -> Result<String> {
 
 /// Compares the committed pages with the sources, and checks all references. A test of `eigenshift` compares the page of the command
 /// line.
-pub fn stage(place: &Place) -> Result<()> {
-    links::check(&place.root)?;
-    guarantees::check(&place.root)?;
+pub fn stage(workspace: &Workspace) -> Result<()> {
+    links::check(&workspace.root)?;
+    guarantees::check(&workspace.root)?;
     for (path, page) in PAGES {
-        let committed = std::fs::read_to_string(place.root.join(path)).unwrap_or_default();
-        ensure!(committed == page(&place.root)?, "{path} does not match the sources: write it with `cargo xtask docs`");
+        let committed = std::fs::read_to_string(workspace.root.join(path)).unwrap_or_default();
+        ensure!(
+            committed == page(&workspace.root)?,
+            "{path} does not match the sources: write it with `cargo xtask docs`"
+        );
     }
     Ok(())
 }
 
 /// Builds the book into `target/book`. A warning fails.
-pub fn book(place: &Place) -> Result<()> {
-    let mdbook = packages::cargo_tool(place, &MDBOOK)?;
-    let said = place::run_quietly(place.child(mdbook, &place.root).args(["build", "docs"]), "mdbook build docs")?;
+pub fn book(workspace: &Workspace) -> Result<()> {
+    let mdbook = packages::cargo_tool(workspace, &MDBOOK)?;
+    let said =
+        workspace::run_quietly(workspace.child(mdbook, &workspace.root).args(["build", "docs"]), "mdbook build docs")?;
     ensure!(!said.contains("WARN") && !said.contains("ERROR"), "mdbook warns:\n{said}");
     println!("docs: the book is in target/book");
     Ok(())

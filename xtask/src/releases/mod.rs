@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use eigenshift_testing::releases::{PREVIOUS, PROGRAMS_VARIABLE, RELEASE_VARIABLE, RELEASES, Release};
-use eigenshift_testing::setup::place::{self, Place};
+use eigenshift_testing::setup::workspace::{self, Workspace};
 
 use self::programs::Libraries;
 use crate::suite::{Group, Options, Suite};
@@ -34,23 +34,23 @@ fn variables(release: Release, programs: PathBuf) -> Vec<(&'static str, PathBuf)
 }
 
 /// Builds what [`previous`] runs.
-pub fn prepare(place: &Place) -> Result<()> {
-    programs::find(place, PREVIOUS, Libraries::Shared).map(drop)
+pub fn prepare(workspace: &Workspace) -> Result<()> {
+    programs::find(workspace, PREVIOUS, Libraries::Shared).map(drop)
 }
 
 /// Runs the previous release beside this checkout.
-pub fn previous(place: &Place) -> Result<()> {
-    mixed(place, PREVIOUS, Libraries::Shared)
+pub fn previous(workspace: &Workspace) -> Result<()> {
+    mixed(workspace, PREVIOUS, Libraries::Shared)
 }
 
 /// Runs each release beside this checkout, with exactly the libraries that it was released with.
-pub fn all(place: &Place) -> Result<()> {
-    RELEASES.into_iter().try_for_each(|release| mixed(place, release, Libraries::Locked))
+pub fn all(workspace: &Workspace) -> Result<()> {
+    RELEASES.into_iter().try_for_each(|release| mixed(workspace, release, Libraries::Locked))
 }
 
 /// Compares the ledger with that of a release on random commands, and runs its nodes beside new ones.
-fn mixed(place: &Place, release: Release, libraries: Libraries) -> Result<()> {
-    let Some(programs) = programs::find(place, release, libraries)? else {
+fn mixed(workspace: &Workspace, release: Release, libraries: Libraries) -> Result<()> {
+    let Some(programs) = programs::find(workspace, release, libraries)? else {
         println!("skipped: the comparison with release {}, because {NO_HISTORY}", release.version);
         return Ok(());
     };
@@ -58,11 +58,11 @@ fn mixed(place: &Place, release: Release, libraries: Libraries) -> Result<()> {
     let is_about = |test: &str, release: &Release| test.contains(&format!("_{}", release.version.replace('.', "_")));
     let applies = |test: &str| RELEASES.iter().all(|other| *other == release || !is_about(test, other));
     let options = Options { variables: variables(release, programs), ..Options::default() };
-    Suite::build(place)?.run_group(Group::Mixed, applies, &options)
+    Suite::build(workspace)?.run_group(Group::Mixed, applies, &options)
 }
 
 /// Writes the files of a new release: what its program stores, sends and offers. Do this once for each release.
-pub fn freeze(place: &Place, release: Release) -> Result<()> {
+pub fn freeze(workspace: &Workspace, release: Release) -> Result<()> {
     let frozen = release.frozen();
     let done = frozen.join("surface.txt");
     ensure!(!done.exists(), "{} exists: what a release has left never changes", done.display());
@@ -71,11 +71,11 @@ pub fn freeze(place: &Place, release: Release) -> Result<()> {
         "{} has no config/every-key.toml: copy that of the last release, and add the new keys",
         frozen.display()
     );
-    let programs = programs::find(place, release, Libraries::Locked)?;
+    let programs = programs::find(workspace, release, Libraries::Locked)?;
     let programs = programs.with_context(|| format!("cannot build release {}: {NO_HISTORY}", release.version))?;
-    let sources = programs::unpack(place, release)?;
+    let sources = programs::unpack(workspace, release)?;
     // The plugins of the release, which its own tool builds.
-    place::run(place.cargo_in_copy(&sources).args(["xtask", "guests"]), "building the release's plugins")?;
+    workspace::run(workspace.cargo_in_copy(&sources).args(["xtask", "guests"]), "building the release's plugins")?;
     let components = sources.join("plugins/target/components");
     for name in PLUGINS {
         let folder = frozen.join("plugins").join(name);
@@ -93,13 +93,13 @@ pub fn freeze(place: &Place, release: Release) -> Result<()> {
         if config.join(file).exists() {
             continue;
         }
-        let mut keys = place.child(programs.join("eigenshift"), &config);
+        let mut keys = workspace.child(programs.join("eigenshift"), &config);
         keys.args(["keys", "new", "--password-file", "password", kind, file]);
-        place::run(&mut keys, "making a key file")?;
+        workspace::run(&mut keys, "making a key file")?;
     }
     let mut variables = variables(release, programs);
     variables.push(("EIGENSHIFT_COMPONENTS", components));
-    Suite::build(place)?.run_group(Group::Freeze, |_| true, &Options { variables, serial: true })?;
+    Suite::build(workspace)?.run_group(Group::Freeze, |_| true, &Options { variables, serial: true })?;
     let offered: Vec<String> = surface::of(&sources)?.into_iter().collect();
     std::fs::write(&done, offered.join("\n") + "\n").with_context(|| format!("cannot write {}", done.display()))
 }
@@ -113,22 +113,22 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
         if path.is_dir() {
             self::copy(&path, &copy)?;
         } else {
-            place::write_if_changed(&copy, &std::fs::read(&path)?)?;
+            workspace::write_if_changed(&copy, &std::fs::read(&path)?)?;
         }
     }
     Ok(())
 }
 
 /// Fails if this checkout lacks something that a release offers.
-pub fn check_surface(place: &Place) -> Result<()> {
-    let now = surface::of(&place.root)?;
+pub fn check_surface(workspace: &Workspace) -> Result<()> {
+    let now = surface::of(&workspace.root)?;
     for release in &RELEASES {
         let path = release.frozen().join("surface.txt");
         let offered = std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
         let undocumented = offered.lines().filter(|line| !now.contains(*line));
         let mut gone = Vec::new();
         for line in undocumented {
-            if !is_hidden_alias(place, line)? {
+            if !is_hidden_alias(workspace, line)? {
                 gone.push(line);
             }
         }
@@ -139,13 +139,14 @@ pub fn check_surface(place: &Place) -> Result<()> {
 
 /// Asks the program whether it still accepts a command, flag or argument that the reference omits. `line` is from `surface.txt`, such
 /// as `eigenshift run --config <FILE>`. Every call ends with `--help`, so no command runs.
-fn is_hidden_alias(place: &Place, line: &str) -> Result<bool> {
+fn is_hidden_alias(workspace: &Workspace, line: &str) -> Result<bool> {
     let Some(line) = line.strip_prefix("eigenshift ") else { return Ok(false) };
     let words: Vec<&str> = line.split(' ').collect();
-    let (command, argument) = words.split_at(words.iter().take_while(|word| !word.starts_with(['-', '<', '['])).count());
-    Suite::build(place)?;
+    let (command, argument) =
+        words.split_at(words.iter().take_while(|word| !word.starts_with(['-', '<', '['])).count());
+    Suite::build(workspace)?;
     let help = |flag: Option<&str>| {
-        let mut program = place.child(place.target().join("debug/eigenshift"), &place.root);
+        let mut program = workspace.child(workspace.target().join("debug/eigenshift"), &workspace.root);
         program.args(command).args(flag).arg("--help").output().context("cannot start eigenshift")
     };
     let page = help(None)?;

@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use eigenshift_bls::Curve;
+use eigenshift_config::{FromText, ValueError, text};
 use eigenshift_engine::settings::deadline_problem;
 use eigenshift_ledger::Settings;
 use eigenshift_ledger::settings::{Expiry, LEDGER_VERSIONS, Mode, Order, Policy};
 use eigenshift_node::Deadline;
-use eigenshift_config::{FromText, ValueError, text};
 use eigenshift_types::{Address, Registry};
 use serde::Deserialize;
 

@@ -35,7 +35,9 @@ impl fmt::Debug for Endpoint {
 pub enum EndpointError {
     #[error("{NO_URL}")]
     NoUrl,
-    #[error("write an endpoint with headers like {{ url = \"...\", header-files = {{ Authorization = \"rpc.token\" }} }}")]
+    #[error(
+        "write an endpoint with headers like {{ url = \"...\", header-files = {{ Authorization = \"rpc.token\" }} }}"
+    )]
     Table,
     #[error(transparent)]
     Url(#[from] Error),

@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use eigenshift_env::files::{FileError, file, is_utf16, not_utf8, read_text};
 use eigenshift_config::listener_url;
 use eigenshift_config::toml::{TomlError, TomlErrorKind, from_str};
+use eigenshift_env::files::{FileError, file, is_utf16, not_utf8, read_text};
 use eigenshift_types::AvsId;
 
 use super::Config;

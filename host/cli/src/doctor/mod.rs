@@ -187,15 +187,20 @@ async fn check_peers(env: &Env, avs: &AvsConfig, account: Address, is_running: b
             Err(error @ PostError::Refused { .. }) => {
                 Failed(format!("{url} in `join` refused the request: {error}; check the URL"))
             }
-            Err(error) => Failed(format!("a member in `join` does not respond: {error}; check the URL and the firewalls")),
+            Err(error) => {
+                Failed(format!("a member in `join` does not respond: {error}; check the URL and the firewalls"))
+            }
             Ok(status) => match status.members.iter().find(|member| member.operator == account) {
                 Some(member) => match &member.trouble {
-                    Some(trouble) => {
-                        Failed(format!("{url} reports an issue with this node: {trouble}{}", remedy(member, is_running)))
-                    }
+                    Some(trouble) => Failed(format!(
+                        "{url} reports an issue with this node: {trouble}{}",
+                        remedy(member, is_running)
+                    )),
                     None => Passed(format!("{url} reaches this node")),
                 },
-                None if is_running => Failed(format!("{url} does not know this node: its log says why it has not joined")),
+                None if is_running => {
+                    Failed(format!("{url} does not know this node: its log says why it has not joined"))
+                }
                 None => Passed(format!("{url} responds; this node has not joined yet")),
             },
         });

@@ -15,8 +15,8 @@ use std::sync::Arc;
 use clap::{Args, Subcommand};
 use eigenshift_bls::SecretKey;
 use eigenshift_chain::{EthereumChain, Signer};
-use eigenshift_env::Env;
 use eigenshift_config::parse_address;
+use eigenshift_env::Env;
 use eigenshift_types::{Address, AvsId, RegistryKind};
 
 pub(crate) use self::error::{NotYet, OperatorError};

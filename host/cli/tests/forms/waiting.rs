@@ -58,7 +58,8 @@ fn serve(status: u16, mut answer: impl FnMut(&str) -> Value + Send + 'static) ->
 #[test]
 fn a_request_is_sent_as_the_schema_says_and_other_bytes_as_they_are() {
     let sent = |types: &str, text| {
-        let (first, second) = payloads(&Schema::of(&format!("({types}) -> ()")), text, false).map_err(|error| error.to_string())?;
+        let (first, second) =
+            payloads(&Schema::of(&format!("({types}) -> ()")), text, false).map_err(|error| error.to_string())?;
         Ok::<_, String>([first].into_iter().chain(second).map(hex::encode).collect::<Vec<_>>())
     };
     let twelve = format!("{:064x}", 12);

@@ -154,8 +154,9 @@ impl Readers {
         .await;
         self.cluster.ask().await;
         self.cluster.all_answered(1).await;
-        ALL.iter()
-            .for_each(|number| self.cluster.workspace.set(*number, "join", vec![urls[usize::from(*number == 1)].clone()]));
+        ALL.iter().for_each(|number| {
+            self.cluster.workspace.set(*number, "join", vec![urls[usize::from(*number == 1)].clone()])
+        });
         self.start_all(&BTreeMap::new());
         self.cluster.ask().await;
     }
@@ -180,7 +181,9 @@ impl Readers {
             .await;
         let workspace = &self.cluster.workspace;
         workspace.send(2, "EUR/USD", "first").await;
-        workspace.until("the new contract has an answer", async || workspace.answers_on_chain().await.get(&0).copied()).await;
+        workspace
+            .until("the new contract has an answer", async || workspace.answers_on_chain().await.get(&0).copied())
+            .await;
     }
 }
 
@@ -198,7 +201,9 @@ async fn operators_upgrade_and_change_threshold_publisher_and_all_addresses_as_t
     let old = |status: &AvsStatus| {
         status.members.iter().filter(|member| member.release.as_deref() != Some(env!("CARGO_PKG_VERSION"))).count()
     };
-    workspace.until("three releases are new", async || workspace.status(1).await.filter(|status| old(status) == 1)).await;
+    workspace
+        .until("three releases are new", async || workspace.status(1).await.filter(|status| old(status) == 1))
+        .await;
     let said = readers.run(1, "eigenshift cluster status");
     assert_eq!(said.matches(&format!("release {old_version}")).count(), 1, "{said}");
     assert!(said.contains("is active because the cluster began with it"), "{said}");
@@ -271,7 +276,8 @@ async fn members_of_0_1_are_named_when_they_cannot_observe_or_take_a_statement_a
     let is_known = |status: &AvsStatus| status.members.iter().all(|member| member.release.is_some());
     workspace.until("releases are known", async || workspace.status(1).await.filter(is_known)).await;
     let observer = components().join("price-oracle-live.wasm");
-    let said = workspace.command(1, &["plugin", "deploy", observer.to_str().unwrap(), "--publisher-key", "old.key"]).success();
+    let said =
+        workspace.command(1, &["plugin", "deploy", observer.to_str().unwrap(), "--publisher-key", "old.key"]).success();
     assert!(names(&said, &second) && !names(&said, "1"), "{said}");
     let refused = async || {
         let refused = workspace.status(1).await?.bundles.proposed.pop()?.refused;
@@ -302,7 +308,8 @@ async fn members_of_0_1_are_named_when_they_cannot_observe_or_take_a_statement_a
         )
         .success();
     let _newcomer = workspace.start(4);
-    let is_told = || std::fs::read_to_string(workspace.log(4)).ok().filter(|log| names(log, &second) && names(log, &third));
+    let is_told =
+        || std::fs::read_to_string(workspace.log(4)).ok().filter(|log| names(log, &second) && names(log, &third));
     workspace.until("the newcomer is told who must upgrade", async || is_told()).await;
     readers.stop(2);
     let _upgraded = readers.cluster.workspace.start(2);

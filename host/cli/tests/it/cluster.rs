@@ -107,7 +107,8 @@ impl Cluster {
     /// The operator that leads now.
     async fn leader(&self) -> usize {
         let observer = self.any_running();
-        let leader = self.workspace.until("there is a leader", async || self.workspace.status(observer).await?.leader).await;
+        let leader =
+            self.workspace.until("there is a leader", async || self.workspace.status(observer).await?.leader).await;
         self.numbers[&leader]
     }
 
@@ -232,7 +233,8 @@ async fn operators_whose_manifests_differ_only_in_line_ends_give_an_answer_that_
     // Operator 1 verifies the answer below, and may learn of it later than operator 4.
     cluster.asked += 1;
     cluster.all_answered(1).await;
-    let is_said = |number| cluster.workspace.written(number).contains("differs from the cluster's only in line endings");
+    let is_said =
+        |number| cluster.workspace.written(number).contains("differs from the cluster's only in line endings");
     cluster.workspace.until("both nodes say so", async || (is_said(2) && is_said(3)).then_some(())).await;
     let answer = said.lines().last().unwrap();
     let verified = cluster.workspace.command(1, &["task", "verify", "0"]).success();
@@ -570,7 +572,9 @@ async fn a_node_tells_the_truth_about_a_half_dead_cluster_and_never_a_secret() {
     assert!(doctor.out.contains("BAD ") && doctor.err.contains("bad"), "{doctor:#?}");
     let _again = workspace.start(4);
     let back = format!("node {gone} is back after ");
-    workspace.until("the log names the operator that is back", async || since_kill().contains(&back).then_some(())).await;
+    workspace
+        .until("the log names the operator that is back", async || since_kill().contains(&back).then_some(()))
+        .await;
 
     let mut shown = vec![said, workspace.command(1, &["avs", "logs", "price-oracle"]).success(), workspace.written(1)];
     for path in ["/", "/metrics", "/readyz", "/v1/avs/price-oracle/status", "/v1/avs/price-oracle/tasks"] {

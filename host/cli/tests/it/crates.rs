@@ -13,13 +13,15 @@ use serde_json::Value;
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A crate may depend only on those before it; `docs/architecture.md` has the same list.
-const ORDER: [&str; 15] = [
+const ORDER: [&str; 17] = [
     "types",
+    "config",
     "env",
     "bls",
     "aggregation",
     "ledger",
     "consensus",
+    "devchain",
     "chain",
     "plugin",
     "engine",
@@ -40,7 +42,12 @@ fn no_host_crate_depends_on_one_that_comes_after_it() {
     // The crate's position in the order, or `None` for a path outside `host/`.
     let position_of = |path: &Path| {
         let folder = path.strip_prefix(&host).ok()?.components().next()?.as_os_str().to_str()?.to_owned();
-        Some(ORDER.iter().position(|name| *name == folder).unwrap_or_else(|| panic!("host/{folder} is not in the order")))
+        Some(
+            ORDER
+                .iter()
+                .position(|name| *name == folder)
+                .unwrap_or_else(|| panic!("host/{folder} is not in the order")),
+        )
     };
     let mut found = BTreeSet::new();
     let mut edges = 0;
@@ -62,7 +69,8 @@ fn no_host_crate_depends_on_one_that_comes_after_it() {
             if ORDER[own] == "devkit" && Path::new(path) == root().join("testing/eigenlayer") {
                 continue;
             }
-            let needed = position_of(Path::new(path)).unwrap_or_else(|| panic!("{name} depends on {path}, not of the host"));
+            let needed =
+                position_of(Path::new(path)).unwrap_or_else(|| panic!("{name} depends on {path}, not of the host"));
             assert!(needed < own, "{name} depends on {}, which comes after it", ORDER[needed]);
             edges += 1;
         }

@@ -297,7 +297,8 @@ fn check_and_doctor_both_find_a_bls_key_of_two_avss_and_a_missing_join_authoriza
     prepare(folder.path());
     let path = folder.path().join("eigenshift.toml");
     let valid = fs::read_to_string(&path).unwrap();
-    let twice = valid.clone() + &valid[valid.find("[[avs]]").unwrap()..].replace("id = \"price-oracle", "id = \"second");
+    let twice =
+        valid.clone() + &valid[valid.find("[[avs]]").unwrap()..].replace("id = \"price-oracle", "id = \"second");
     let keyless =
         valid.replace("operator-key =", "operator = \"0x5FbDB2315678afecb367f032d93F642f64180aa3\"\nsender-key =");
     for (text, part, is_said) in [

@@ -168,7 +168,8 @@ fn a_key_file_that_does_not_open_has_a_code_and_an_advice() {
     let account = Wallet::from_hex(SECRET).unwrap().to_key_file("correct horse", CHEAP, &env).unwrap();
     let bls = SecretKey::from_bytes(Curve::Bn254, &[3; 32]).unwrap();
     let bls = new_key_file(&bls, "correct horse", CHEAP, |bytes| env.random.fill(bytes)).unwrap();
-    for (name, text) in [("account", account.as_str()), ("bls", &bls), ("plain", SECRET), ("right", "correct horse\n")] {
+    for (name, text) in [("account", account.as_str()), ("bls", &bls), ("plain", SECRET), ("right", "correct horse\n")]
+    {
         write(name, text);
     }
     write("wrong", "another\n");

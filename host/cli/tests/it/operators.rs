@@ -392,11 +392,13 @@ async fn an_operator_names_the_account_that_sends_its_transactions() {
     workspace.run(&["register"]).success();
     let owner = Wallet::from_bytes(&[1; 32]).unwrap();
     let arguments = (workspace.avs.coordinator, workspace.avs.task_manager).abi_encode_params();
-    let forwarder = setup(&workspace.chain, &workspace.env, &owner).deploy(FORWARDER, &arguments).await.unwrap().to_string();
+    let forwarder =
+        setup(&workspace.chain, &workspace.env, &owner).deploy(FORWARDER, &arguments).await.unwrap().to_string();
     let naming = ["name-sender", "--contract", &forwarder];
     assert!(workspace.run(&naming).err.contains("set sender-key"));
     workspace.write("sender.key", &"05".repeat(32));
-    workspace.write("eigenshift.toml", &workspace.config(8101).replace("bls-key", "sender-key = \"sender.key\"\nbls-key"));
+    workspace
+        .write("eigenshift.toml", &workspace.config(8101).replace("bls-key", "sender-key = \"sender.key\"\nbls-key"));
     assert!(
         workspace.run(&["name-sender"]).err.contains("choose another --contract"),
         "the service manager knows no accounts"

@@ -43,8 +43,10 @@ impl Squares {
     async fn start_at(workspace: Workspace, settings: &str) -> Self {
         let code = std::fs::read_to_string(root().join("plugins/onchain-squares/contracts/out/Squares.json")).unwrap();
         let owner = development_wallet().unwrap();
-        let contract =
-            setup(&workspace.chain, &workspace.env, &owner).deploy(&code, workspace.registry.into_word().as_slice()).await.unwrap();
+        let contract = setup(&workspace.chain, &workspace.env, &owner)
+            .deploy(&code, workspace.registry.into_word().as_slice())
+            .await
+            .unwrap();
         let mut manifest: toml::Table =
             std::fs::read_to_string(components().join("onchain-squares.avs.toml")).unwrap().parse().unwrap();
         // Only the test asks.
@@ -59,7 +61,13 @@ impl Squares {
             workspace.edit(number, |config| drop(config["avs"][0].as_table_mut().unwrap().remove("secrets")));
         }
         workspace.set(1, "cluster", settings.parse::<toml::Table>().unwrap());
-        Self { cluster: Cluster::start_at(workspace).await, contract, asked: 0, answers: BTreeMap::new(), next_block: 0 }
+        Self {
+            cluster: Cluster::start_at(workspace).await,
+            contract,
+            asked: 0,
+            answers: BTreeMap::new(),
+            next_block: 0,
+        }
     }
 
     async fn rpc(&self, method: &'static str, parameters: Value) -> Value {
@@ -216,8 +224,9 @@ async fn long_a_survivor_recovers_as_the_page_says_and_each_question_is_answered
     operators.insert(4, workspace.start(4));
     let mut applied = Vec::new();
     for number in [3, 4] {
-        let has_no_leader =
-            async || workspace.status(number).await.filter(|status| status.leader.is_none() && status.members.len() == 4);
+        let has_no_leader = async || {
+            workspace.status(number).await.filter(|status| status.leader.is_none() && status.members.len() == 4)
+        };
         applied.push((workspace.until("nobody leads", has_no_leader).await.applied, number));
     }
     applied.sort_unstable();
@@ -268,8 +277,9 @@ async fn long_a_successor_beside_the_living_cluster_creates_no_task_and_its_node
     for number in [1, 2, 3] {
         operators.remove(&number).unwrap().kill();
     }
-    let recover =
-        async || Some(workspace.command(4, &["cluster", "recover", "--bootstrap"])).filter(|said| said.out.contains("epoch 1"));
+    let recover = async || {
+        Some(workspace.command(4, &["cluster", "recover", "--bootstrap"])).filter(|said| said.out.contains("epoch 1"))
+    };
     workspace.until("operator 4 bootstraps a successor", recover).await;
     for number in [1, 2, 3] {
         operators.insert(number, workspace.start(number));
@@ -283,7 +293,8 @@ async fn long_a_successor_beside_the_living_cluster_creates_no_task_and_its_node
     workspace.command(4, &["avs", "remove", "price-oracle", "--force"]).success();
     workspace.set(4, "cluster-id", old_id);
     workspace.command(4, &["avs", "add", "price-oracle"]).success();
-    let is_back = async || workspace.status(4).await.filter(|status| status.members.len() == 4 && status.ended_tasks == 2);
+    let is_back =
+        async || workspace.status(4).await.filter(|status| status.members.len() == 4 && status.ended_tasks == 2);
     workspace.until("operator 4 is back", is_back).await;
     squares.check_audit_trails();
 }

@@ -40,7 +40,6 @@ use crate::tasks::common::new_certificates::NewCertificates;
 use crate::tasks::common::observe::ObservationService;
 use crate::tasks::common::origin::OriginChecker;
 use crate::tasks::create::TaskCreator;
-use crate::tasks::create::triggers;
 use crate::tasks::queue::{Queue, cursor, retry};
 use crate::tasks::respond::Responder;
 use crate::tasks::respond::deliver::ResponseSender;
@@ -48,6 +47,7 @@ use crate::tasks::respond::prune;
 use crate::tasks::respond::sign::SigningKeys;
 use crate::tasks::runner::Runner;
 use crate::tasks::submit::Submitter;
+use crate::tasks::triggers;
 use crate::tasks::verify::audit::Audit;
 use crate::tasks::verify::backlog::Backlog;
 use crate::tasks::verify::endings::EndingApprover;
@@ -228,7 +228,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         bundles: bundles.clone(),
         observing: observing.clone(),
         answers: answers.clone(),
-        origins: OriginChecker::new(ctx.clone(), health.clone(), handle.creator.causes.clone()),
+        origins: Arc::new(OriginChecker::new(ctx.clone(), health.clone(), handle.creator.causes.clone())),
         audit: audit.clone(),
         queue: queue.clone(),
     };

@@ -105,7 +105,7 @@ impl AvsHandle {
         self.survivors().await?;
         if epoch <= self.ctx.identity.epoch {
             return Err(refused(
-                "that node is not in a successor of this cluster: its operator must run `eigenshift cluster recover --found`",
+                "that node is not in a successor of this cluster: its operator must run `eigenshift cluster recover --bootstrap`",
             ));
         }
         if first_index(epoch).is_none_or(|first| first < self.read(|state| state.next_index)) {

@@ -13,7 +13,7 @@ use crate::health::Health;
 use crate::replication::ledger::CommandError;
 use crate::rpc::http::HttpClient;
 
-pub(super) const UNSIGNED_URLS_WARNING: &str = "the cluster has outdated URLs for this node: sign the new ones with `eigenshift operator statement`, \
+pub(super) const UNSIGNED_URLS_WARNING: &str = "the cluster has outdated URLs for this node: sign the new ones with `eigenshift operator authorize`, \
     and restart the node";
 
 /// Why an attempt to publish the URLs failed.

@@ -41,6 +41,11 @@ impl Funds {
         self.refused.notify_one();
     }
 
+    /// Why this node declined its last transaction. [`Funds::can_pay`] clears it once the cause is gone.
+    pub fn last_error(&self) -> Option<PaymentError> {
+        self.unpaid.lock().as_ref().map(|(why, _)| why.clone())
+    }
+
     /// Whether this node can pay for transactions, as far as it knows.
     pub async fn can_pay(&self) -> bool {
         let Some((why, since)) = self.unpaid.lock().clone() else { return true };

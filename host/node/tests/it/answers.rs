@@ -36,7 +36,7 @@ async fn operators_that_differ_fail_or_are_gone_are_told_apart() {
 
     // No response comes before the aggregator knows the task, so none is sent twice.
     cluster.hold_answers();
-    let index = cluster.request("lie", order::LIE.to_vec()).await;
+    let index = cluster.request("lie", order::WRONG_RESULT.to_vec()).await;
     cluster.release_answers();
     let counted = |number| cluster.handle(number).counters().get("response", "counted");
     until("all are counted", || cluster.live().map(counted).sum::<u64>() >= 3).await;
@@ -49,8 +49,8 @@ async fn operators_that_differ_fail_or_are_gone_are_told_apart() {
     }
     expire(&cluster, index).await;
     let answers = cluster.answers_when("all reply", index, |answers| answers.values().all(has_signed)).await;
-    let honest = payload(index, 0, order::LIE);
-    let dishonest = payload(index, 1, order::LIE);
+    let honest = payload(index, 0, order::WRONG_RESULT);
+    let dishonest = payload(index, 1, order::WRONG_RESULT);
     let found: Vec<_> = nodes.iter().map(|node| signed(&answers[node]).cloned()).collect();
     assert_eq!(found, [Some(honest.clone()), Some(honest), Some(dishonest)]);
 

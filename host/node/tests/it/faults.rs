@@ -12,9 +12,16 @@ async fn one_byzantine_failing_or_panicking_operator_stops_nobody() {
     let cluster = Cluster::start(Plan { last_obeys: true, ..Plan::of(4) }).await;
     let counters = cluster.handle(3).counters();
     // Eight tasks for four operators that take turns, so the bad operator also aggregates some of them.
-    for order in
-        [order::LIE, order::FAIL, order::PANIC, order::TRAP, order::PANIC, order::LIE, order::TRAP, order::FAIL]
-    {
+    for order in [
+        order::WRONG_RESULT,
+        order::FAIL,
+        order::PANIC,
+        order::TRAP,
+        order::PANIC,
+        order::WRONG_RESULT,
+        order::TRAP,
+        order::FAIL,
+    ] {
         let what = String::from_utf8_lossy(order);
         let tasks = cluster.handle(0).read(|state| state.tasks.len());
         let code = if order == order::FAIL { "given-up" } else { "will-retry" };
@@ -22,7 +29,8 @@ async fn one_byzantine_failing_or_panicking_operator_stops_nobody() {
         // The bad operator goes first. Otherwise the task could end before it is asked.
         cluster.operators[..3].iter().for_each(|operator| operator.probe.hold_answers());
         let index = cluster.request(&format!("{what}-{tasks}"), order.to_vec()).await;
-        until("the bad operator fails", || order == order::LIE || counters.get("no-answer", code) > before).await;
+        until("the bad operator fails", || order == order::WRONG_RESULT || counters.get("no-answer", code) > before)
+            .await;
         cluster.release_answers();
         let (task, outcome) = cluster.ended(index).await;
         assert_eq!(outcome, Outcome::Done, "{what}");
@@ -46,7 +54,7 @@ async fn signatures_over_different_digests_are_never_added_up() {
     }
     cluster.wait_voters(4).await;
     // Two operators give a false response and two do not. All four sign, but no digest reaches 67 percent.
-    let index = cluster.request("split", order::LIE.to_vec()).await;
+    let index = cluster.request("split", order::WRONG_RESULT.to_vec()).await;
     let aggregator = cluster.handle(0).read(|state| state.tasks[&index].aggregator);
     let counters = cluster.handle(cluster.number_of(aggregator).unwrap()).counters().clone();
     until("all four are counted", || counters.get("response", "counted") >= 4).await;

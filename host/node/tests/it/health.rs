@@ -91,7 +91,7 @@ async fn a_leader_whose_endpoint_refuses_transactions_leaves_them_to_the_others(
             let (_, outcome) = cluster.ended(index).await;
             assert!(matches!(outcome, Outcome::Finalized { .. }), "{refuses:?}: {outcome:?}");
         }
-        until_seen(&cluster, leader, Some(HealthIssue::NoFunds)).await;
+        until_seen(&cluster, leader, Some(HealthIssue::EndpointRefuses)).await;
         let why = cluster.handle(leader).status().spending.unpaid.unwrap();
         assert!(why.starts_with("endpoint-refuses") && why.contains("not in your plan"), "{why}");
         cluster.end().await;

@@ -132,7 +132,7 @@ async fn a_member_with_new_urls_keeps_running_and_asks_for_an_authorization_with
     let (_, http) = cluster.operators[1].addresses.as_mut().unwrap();
     http.set_port(0);
     cluster.run(1, cluster.native(1)).await;
-    until("it asks", || cluster.handle(1).warnings().concat().contains("eigenshift operator statement")).await;
+    until("it asks", || cluster.handle(1).warnings().concat().contains("eigenshift operator authorize")).await;
     let (task, _) = cluster.ended(cluster.request("meanwhile", *b"text").await).await;
     assert_eq!(cluster.signers(&task).len(), 3);
 

@@ -131,7 +131,7 @@ async fn an_operator_at_its_daily_limit_leaves_transactions_to_the_others_also_a
     while cluster.handle(1).status().spending.unpaid.is_none() {
         answer(&cluster).await;
     }
-    until_seen(&cluster, 1, Some(HealthIssue::NoFunds)).await;
+    until_seen(&cluster, 1, Some(HealthIssue::ConfigurationRefuses)).await;
     let spending = cluster.handle(1).status().spending;
     let why = spending.unpaid.unwrap();
     assert!(why.starts_with("day-limit: ") && why.contains("`max-spending-per-day` is 0.0005 ether"), "{why}");

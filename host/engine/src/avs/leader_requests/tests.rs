@@ -19,8 +19,8 @@ use crate::avs::statement::ProvenJoin;
 use crate::logic::observed::{ObservationRequest, SignedObservation};
 use crate::rpc::requests;
 use crate::settings::SettingsApproval;
+use crate::tasks::aggregate::collect::Ack;
 use crate::tasks::create::Triggered;
-use crate::tasks::respond::deliver::Ack;
 use crate::telemetry::answers::Answer;
 
 #[derive(Deserialize)]

@@ -79,7 +79,7 @@ impl Certifier {
                     drop(self.ctx.spawn(store_evidence(ctx, Arc::clone(&self.evidence), proof)))
                 }
                 // The ledger says when a task has ended.
-                Event::Expired { .. } | Event::Ended { .. } => {}
+                Event::Expired { .. } => {}
             }
         }
     }
@@ -110,8 +110,6 @@ async fn aggregation_of(ctx: &Arc<AvsContext>, index: TaskIndex) -> Option<TaskA
         operators,
         quorums: task.spec.quorums.clone(),
         policy,
-        // The leader decides in the ledger when a task expires.
-        expiry: eigenshift_aggregation::Expiry::Never,
         max_keys: keys.min(max_keys),
         certified: task
             .certificates

@@ -2,17 +2,11 @@
 //!
 //! # Layout
 //! - this file: [`TaskCreator`] asks the plugin about a trigger, waits for capacity, and logs the task.
-//! - [`triggers`]: the leader's loop over timers and events.
-//! - [`events`]: scans the chain for events.
 //! - [`gather`](mod@gather): collects observations for a new task.
-//! - [`concurrent`]: runs creations that wait for observations in the background.
 //! - [`planned`]: sends and tracks transactions that create tasks on chain.
 
-pub(crate) mod concurrent;
-pub(crate) mod events;
 pub(crate) mod gather;
 pub(crate) mod planned;
-pub(crate) mod triggers;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -38,7 +32,7 @@ use crate::replication::ledger::CommandError;
 use crate::tasks::common::assess::{block_time, is_answered_before};
 use crate::tasks::common::observe::ObservationService;
 use crate::tasks::common::origin::RecentTriggers;
-use crate::tasks::create::gather::{NotGathered, gather};
+use crate::tasks::create::gather::{GatherError, gather};
 
 /// What the leader did about a trigger.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -233,7 +227,7 @@ pub(crate) fn lacks_stake(state: &State, set: &OperatorSet, up: &BTreeSet<Addres
 pub(crate) fn lacks_funds(state: &State) -> Option<String> {
     let mut up = state.members.iter().filter(|(_, member)| !member.down);
     (state.deadline_ms().is_some()
-        && up.all(|(node, member)| member.obstacles.get(node) == Some(&HealthIssue::NoFunds)))
+        && up.all(|(node, member)| member.obstacles.get(node).copied().is_some_and(HealthIssue::prevents_payment)))
     .then(|| "no operator can pay for a transaction".to_owned())
 }
 
@@ -546,10 +540,12 @@ impl TaskCreator {
         };
         if let Some(observer) = logic.observer() {
             let gathering = Box::pin(gather(ctx, &self.observing, observer, id, &spec, &set));
-            let failed = |NotGathered { why, is_invalid }| match trigger {
+            let failed = |error: GatherError| match trigger {
                 _ if !ctx.leads() => TriggerError::NotLeader,
-                Trigger::Event(_) if is_invalid => TriggerError::Plugin(CallError::InvalidTask(why)),
-                _ => TriggerError::NotObserved(why),
+                Trigger::Event(_) if error.is_invalid() => {
+                    TriggerError::Plugin(CallError::InvalidTask(error.to_string()))
+                }
+                _ => TriggerError::NotObserved(error.to_string()),
             };
             spec.request = gathering.await.map_err(failed)?;
             // Other tasks may have replaced the set meanwhile.

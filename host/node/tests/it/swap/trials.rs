@@ -20,14 +20,14 @@ const MAX_TASKS: usize = 100;
 
 /// The versions in their order. A bad one has the words that its reason must have.
 const VERSIONS: [(Work, Option<&str>); 8] = [
-    (Work::Good, None),
-    (Work::Good, None),
+    (Work::Correct, None),
+    (Work::Correct, None),
     (Work::Differs, Some("differing responses on node")),
-    (Work::Good, None),
+    (Work::Correct, None),
     (Work::Traps, Some("unreachable")),
-    (Work::Good, None),
+    (Work::Correct, None),
     (Work::Hungry, Some("ran out of fuel")),
-    (Work::Good, None),
+    (Work::Correct, None),
 ];
 
 /// Asks for a task, and waits for its answer. Returns the version that answered.
@@ -59,7 +59,7 @@ async fn long_among_1000_tasks_of_plugins_that_differ_by_chance_good_versions_st
         ..Plan::of(3)
     };
     let mut cluster = Cluster::prepare(&plan).await;
-    let first = noisy(Work::Good, 100_000_000);
+    let first = noisy(Work::Correct, 100_000_000);
     let (_, usual) = fuel(&first, &cluster).await;
     let (_, hungry) = fuel(&noisy(Work::Hungry, 100_000_000), &cluster).await;
     assert!((190..=200).contains(&(hungry * 100 / usual)), "{hungry} is not twice {usual}");
