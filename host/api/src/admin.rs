@@ -86,7 +86,7 @@ pub struct TaskRequest {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct DeployQuery {
-    /// The number of activations so far, which the publisher signed.
+    /// The number of bundle activations so far. The publisher's signature covers this number.
     sequence: u64,
     signature: Bytes,
     /// The number of tasks on which the bundle first runs alongside the active one. Without it, there is no shadow run.
@@ -101,7 +101,7 @@ struct DeployQuery {
 pub struct RollbackRequest {
     /// The former bundle that becomes active again.
     pub digest: B256,
-    /// The number of activations so far, which the publisher signed.
+    /// The number of bundle activations so far. The publisher's signature covers this number.
     pub sequence: u64,
     /// The publisher's signature; `0x` and hexadecimal.
     pub signature: Bytes,
@@ -133,14 +133,14 @@ pub struct Deployed {
 /// The reply to `POST /v1/avs/{avs}/questions/retry`, whose body is a [`QuestionName`], or `null` for all waiting questions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retried {
-    /// How many questions are due now.
+    /// How many questions will now be retried without waiting for their backoff.
     pub questions: usize,
 }
 
 /// The reply to `POST /v1/avs/{avs}/questions/abandon`, whose body is a [`QuestionName`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Abandoned {
-    /// How many more voters must ask for the same.
+    /// How many more voters must agree to abandon the question.
     pub voters_missing: usize,
 }
 
@@ -217,8 +217,8 @@ async fn create_task(
     Ok(Json(avs.request_task(key, payload).await?))
 }
 
-/// Waits until the leader replaces a transaction that creates a task, and returns the replacements. The ledger drops them once one is
-/// confirmed, so a client that polls could miss them.
+/// Waits until the leader replaces a transaction that creates a task, and returns the replacements. This is a long poll: the ledger drops
+/// the replacements once one is confirmed, so a client that polled periodically could miss them.
 async fn replacements(
     State(admin): State<Admin>,
     path: Result<Path<(String, B256)>, PathRejection>,
@@ -227,16 +227,16 @@ async fn replacements(
     let mut changes = admin.avss.get(&avs)?.changes();
     let mut timeout = admin.env.clock.sleep(REPLACEMENT_TIMEOUT);
     loop {
-        let newer: Vec<B256> = admin.avss.get(&avs)?.read(|state| {
+        let replacement_txs: Vec<B256> = admin.avss.get(&avs)?.read(|state| {
             let plans = state.plans.values();
             plans.flat_map(|plan| plan.txs.iter().skip_while(|known| **known != tx).skip(1)).copied().collect()
         });
-        if !newer.is_empty() {
-            return Ok(Json(newer));
+        if !replacement_txs.is_empty() {
+            return Ok(Json(replacement_txs));
         }
         tokio::select! {
             Ok(()) = changes.changed() => {}
-            () = &mut timeout => return Ok(Json(newer)),
+            () = &mut timeout => return Ok(Json(replacement_txs)),
         }
     }
 }
@@ -268,7 +268,7 @@ async fn approve(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiRe
     Ok(Json(avs.approve_bundle(request.digest).await?))
 }
 
-/// The reply is the request body with which other operators approve.
+/// Proposes a settings change. Other operators approve it by posting the reply body to `settings/approve`.
 async fn propose_settings(State(admin): State<Admin>, path: AvsPath, body: Body) -> ApiResult<ApproveRequest> {
     let avs = avs_of(&admin, path)?;
     let proposal: Proposal = body::json(&admin.env, body, MAX_SETTINGS_BYTES).await?;

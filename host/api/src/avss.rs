@@ -122,7 +122,7 @@ impl Avss {
         self.0.read().iter().map(entry).collect()
     }
 
-    /// Returns the handle of the AVS that a request's path names.
+    /// Returns the handle of the AVS whose id is in a request's path.
     ///
     /// # Errors
     /// 404 `unknown-avs`, 503 `avs-not-running`.

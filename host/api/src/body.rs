@@ -7,7 +7,7 @@ use eigenshift_env::Env;
 use serde::de::DeserializeOwned;
 
 use crate::ApiError;
-use crate::error::{ListenerError, field};
+use crate::error::{ListenerError, field_error_message};
 
 /// Timeout for receiving a body. A slow client must not hold a connection forever.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -37,10 +37,10 @@ pub async fn json<T: DeserializeOwned>(env: &Env, body: Body, max: usize) -> Res
         let text = error.to_string();
         let hint = "write a JSON object, with bytes as \"0x\" and two hex digits per byte, and numbers without quotes";
         let why = if error.is_data() {
-            field(text.trim_end_matches(&position)).unwrap_or(hint)
+            field_error_message(text.trim_end_matches(&position)).unwrap_or(hint)
         } else {
             "it is not valid JSON"
         };
-        ApiError::malformed(format!("the body cannot be read{position}: {why}"))
+        ApiError::malformed(format!("invalid body{position}: {why}"))
     })
 }

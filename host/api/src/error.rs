@@ -49,7 +49,7 @@ impl ApiError {
 /// Why an HTTP listener rejects a request.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ListenerError {
-    /// The path, the query or the body cannot be parsed. The message says what to write.
+    /// The path, the query or the body cannot be parsed. The message gives the expected format.
     #[error("{0}")]
     Malformed(String),
     /// The admin listener requires the node's admin token with every request.
@@ -60,11 +60,11 @@ pub(crate) enum ListenerError {
         "send an Idempotency-Key header of 1 to 128 ASCII characters: a repeated request with the same key does not create a second task"
     )]
     NoIdempotencyKey,
-    /// The path is misspelled, belongs to the other listener, or was added in a later release.
+    /// The path is misspelled, belongs to the other listener (admin or public), or was added in a later release.
     #[error("there is nothing at this path")]
     UnknownPath,
     /// The id in the path is misspelled, or the AVS was removed.
-    #[error("this node has no AVS with that id; `eigenshift avs list` and GET /v1/avs name its AVSs")]
+    #[error("this node has no AVS with that id; `eigenshift avs list` and GET /v1/avs list its AVSs")]
     UnknownAvs,
     /// This node's copy of the ledger does not have the task.
     #[error("this node has no task {index}: it does not exist yet, or ended long ago")]
@@ -123,7 +123,7 @@ impl From<ListenerError> for ApiError {
 
 impl From<PathRejection> for ApiError {
     fn from(_: PathRejection) -> Self {
-        Self::malformed("the path cannot be read: write a task as its index, like 7, and a transaction as its hash")
+        Self::malformed("invalid path: expected a task index, such as 7, or a transaction hash")
     }
 }
 
@@ -136,12 +136,13 @@ impl From<QueryRejection> for ApiError {
             "signature" => "write signature as 0x and two hexadecimal digits for each byte".to_owned(),
             _ => format!("write {name} as a whole number"),
         };
-        Self::malformed(format!("the query cannot be read: {}", field(why).unwrap_or(&hint)))
+        Self::malformed(format!("invalid query: {}", field_error_message(why).unwrap_or(&hint)))
     }
 }
 
-/// Returns a parser's message if it names a missing, unknown or duplicate field. Its other messages do not say what to write.
-pub(crate) fn field(text: &str) -> Option<&str> {
+/// Returns a parser's message if it names a missing, unknown or duplicate field. The parser's other messages do not give the expected
+/// format.
+pub(crate) fn field_error_message(text: &str) -> Option<&str> {
     ["missing field", "unknown field", "duplicate field"].iter().any(|words| text.starts_with(words)).then_some(text)
 }
 

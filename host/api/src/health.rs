@@ -24,7 +24,7 @@ pub const MIN_FREE_BYTES: u64 = 1 << 30;
 
 /// How long the health of a running AVS is cached, so that any number of requests probe its members only once a second.
 const HEALTHY_TTL: Duration = Duration::from_secs(1);
-/// The same for an AVS with problems. They may clear soon, especially after a start.
+/// How long the health of an AVS with problems is cached. It is short because problems may clear soon, especially after startup.
 const UNHEALTHY_TTL: Duration = Duration::from_millis(100);
 
 /// The version of EigenLayer's AVS Node API.
@@ -58,11 +58,11 @@ impl HealthReport {
 
     /// Problems that affect the whole node.
     fn node_problems(&self) -> Vec<String> {
-        let full = self.disk_free.filter(|free| *free < MIN_FREE_BYTES);
-        let full = full.map(|free| format!("the data disk has only {} MiB left: free up space", free >> 20));
+        let disk_full = self.disk_free.filter(|free| *free < MIN_FREE_BYTES);
+        let disk_full = disk_full.map(|free| format!("the data disk has only {} MiB left: free up space", free >> 20));
         // A node that has just started has not loaded any AVS yet.
-        let idle = self.avss.is_empty().then(|| "it has no AVS yet: `eigenshift avs add` adds one".to_owned());
-        full.into_iter().chain(idle).collect()
+        let no_avs = self.avss.is_empty().then(|| "it has no AVS yet: `eigenshift avs add` adds one".to_owned());
+        disk_full.into_iter().chain(no_avs).collect()
     }
 }
 
@@ -106,8 +106,8 @@ impl HealthChecker {
             return last.clone();
         }
         let checks = self.avss.entries().into_iter().map(async |entry| {
-            let fresh = last.avss.get(&entry.avs).filter(|known| now < known.fresh_until);
-            let health = self.health(&entry, fresh).await;
+            let cached = last.avss.get(&entry.avs).filter(|known| now < known.fresh_until);
+            let health = self.health(&entry, cached).await;
             (entry.avs, health)
         });
         let disk = self.env.disk.clone();
@@ -118,14 +118,15 @@ impl HealthChecker {
         last.clone()
     }
 
-    /// Only a running AVS probes its members. One that is starting or unhealthy does not make the others probe more often.
-    async fn health(&self, entry: &AvsEntry, fresh: Option<&AvsHealth>) -> AvsHealth {
+    /// Returns the health of one AVS. Only a running AVS probes its members. Each AVS is cached separately, so a starting or unhealthy AVS
+    /// does not make the other AVSs probe more often.
+    async fn health(&self, entry: &AvsEntry, cached: Option<&AvsHealth>) -> AvsHealth {
         let phase = entry.phase;
         let clock = &self.env.clock;
         let problems = match self.avss.state(&entry.avs) {
             Some(AvsState::Running(avs)) => {
-                if let Some(fresh) = fresh {
-                    return fresh.clone();
+                if let Some(cached) = cached {
+                    return cached.clone();
                 }
                 let warnings = avs.warnings();
                 let problems = avs.problems().await;
@@ -177,10 +178,10 @@ pub(crate) async fn node() -> Json<NodeInfo> {
 /// 200: healthy, 206: partly healthy, 503: unhealthy.
 fn code<'a>(states: impl Iterator<Item = &'a AvsHealth>) -> StatusCode {
     let (healthy, unhealthy): (Vec<_>, Vec<_>) = states.partition(|state| state.problems.is_empty());
-    let starts = unhealthy.iter().any(|state| state.phase == Phase::Starting);
+    let is_starting = unhealthy.iter().any(|state| state.phase == Phase::Starting);
     match (healthy.is_empty(), unhealthy.is_empty()) {
         (_, true) => StatusCode::OK,
-        (true, false) if !starts => StatusCode::SERVICE_UNAVAILABLE,
+        (true, false) if !is_starting => StatusCode::SERVICE_UNAVAILABLE,
         _ => StatusCode::PARTIAL_CONTENT,
     }
 }

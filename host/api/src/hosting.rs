@@ -1,6 +1,6 @@
 //! The admin routes that add, pause, resume, remove and recover AVSs and show their logs.
 //!
-//! A request names an AVS by its id. The node takes the AVS's files and keys from its own
+//! A request identifies an AVS only by its id. The node takes the AVS's files and keys from its own
 //! configuration, so a request cannot make the node read other files.
 
 use async_trait::async_trait;
@@ -44,14 +44,15 @@ pub trait Hosting: Send + Sync + 'static {
     /// As [`Hosting::pause`]; also when the AVS is neither paused nor failed.
     async fn resume(&self, avs: &AvsId) -> Result<(), ApiError>;
 
-    /// Takes this node out of the cluster of a paused or failed AVS, then erases the AVS's data here. With `force`, the
-    /// node does not ask the cluster.
+    /// Takes this node out of the cluster of a paused or failed AVS, then erases the AVS's data on this node. With `force`, the node does
+    /// not ask the cluster to remove it.
     ///
     /// # Errors
     /// As [`Hosting::resume`]; also when the cluster cannot remove this node now.
     async fn remove(&self, avs: &AvsId, force: bool) -> Result<(), ApiError>;
 
-    /// Starts moving a running AVS whose cluster has lost its majority to a successor.
+    /// Starts the recovery of a running AVS whose cluster has lost its majority. The AVS moves to a successor: a new cluster that replaces
+    /// the old one.
     ///
     /// # Errors
     /// As [`Hosting::pause`]; also when the cluster still has its majority, or the successor is invalid.
@@ -80,7 +81,7 @@ pub struct RecoverRequest {
 pub struct Recovering {
     /// The successor's epoch.
     pub epoch: Epoch,
-    /// Only from the node that bootstraps the successor.
+    /// The questions that were open when the majority was lost. Only the node that bootstraps the successor reports them.
     pub open: Option<OpenAtLoss>,
 }
 

@@ -1,4 +1,4 @@
-//! Serve a node's two HTTP listeners: the public one, and the admin one for the node's operator.
+//! Serves a node's two HTTP listeners: the public one, and the admin one for the node's operator.
 //!
 //! `eigenshift-node` starts both.
 //!

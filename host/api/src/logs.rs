@@ -65,7 +65,7 @@ impl Ring {
     }
 }
 
-/// The log lines of each AVS that was opened. Cheap to clone: clones share the lines.
+/// The log lines of each AVS for which [`Logs::open`] was called. Cheap to clone: clones share the lines.
 #[derive(Clone, Default)]
 pub struct Logs(Arc<RwLock<BTreeMap<String, Arc<Mutex<Ring>>>>>);
 
@@ -76,7 +76,7 @@ impl fmt::Debug for Logs {
 }
 
 impl Logs {
-    /// Starts keeping an AVS's lines. Lines from an earlier call are preserved.
+    /// Starts keeping an AVS's lines. Lines that are already kept for the AVS are preserved.
     pub fn open(&self, avs: &AvsId) {
         self.0.write().entry(avs.to_string()).or_default();
     }
@@ -92,7 +92,7 @@ impl Logs {
         self.0.read().contains_key(avs)
     }
 
-    /// Adds a line, unless the AVS was not opened: an arbitrary name must not consume memory.
+    /// Adds a line, unless the AVS's log is not open: an arbitrary name must not consume memory.
     pub fn write(&self, avs: &str, text: String) {
         let ring = self.0.read().get(avs).cloned();
         if let Some(ring) = ring {
@@ -100,7 +100,7 @@ impl Logs {
         }
     }
 
-    /// Returns an AVS's lines after number `after`, or `None` if the AVS was not opened.
+    /// Returns an AVS's lines after number `after`, or `None` if the AVS's log is not open.
     #[must_use]
     pub fn page(&self, avs: &AvsId, after: u64) -> Option<Page> {
         let ring = self.0.read().get(avs.as_str()).cloned()?;
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn number_bytes_and_length_of_lines_are_limited_and_the_oldest_are_dropped_first() {
+    fn log_buffer_enforces_its_limits_by_evicting_the_oldest_lines() {
         let (logs, avs) = opened("many");
         for number in 1..=3 * MAX_LINES {
             logs.write("many", format!("line {number}"));

@@ -55,8 +55,8 @@ const GAUGES: [Metric<AvsStatus, u64>; 10] = [
     }),
 ];
 
-/// In seconds and ether.
-const AMOUNTS: [Metric<AvsStatus, f64>; 3] = [
+/// Gauges with fractional values, in seconds or ether.
+const FLOAT_GAUGES: [Metric<AvsStatus, f64>; 3] = [
     ("chain_head_age_seconds", "Time since the newest block of the AVS's chain arrived", |avs| {
         Duration::from_millis(avs.head_age_ms).as_secs_f64()
     }),
@@ -64,7 +64,7 @@ const AMOUNTS: [Metric<AvsStatus, f64>; 3] = [
     ("spending_limit_ether", "Daily spending limit for the AVS's transactions", |avs| ether(avs.spending.most_per_day)),
 ];
 
-const REQUESTS: [Metric<RequestTotals, f64>; 3] = [
+const RPC_COUNTERS: [Metric<RequestTotals, f64>; 3] = [
     ("rpc_requests", "Requests to the chain's endpoint; AVSs that share an endpoint share this count", |totals| {
         totals.requests as f64
     }),
@@ -74,7 +74,7 @@ const REQUESTS: [Metric<RequestTotals, f64>; 3] = [
 
 /// Events with a metric of their own: event, metric name, help text, label, and label values. Each value is initialized to 0, because
 /// Prometheus misses the first increase of a counter that appears at 1.
-const OWN_EVENTS: [(&str, &str, &str, &str, &[&str]); 4] = [
+const DEDICATED_EVENT_METRICS: [(&str, &str, &str, &str, &[&str]); 4] = [
     ("reorg", "deep_reorgs", "Reorgs of final blocks whose questions were already handled", "across", &["cursor"]),
     (
         "question",
@@ -148,12 +148,12 @@ impl Collector for NodeMetrics {
         )?;
 
         let handles = avss.handles();
-        let named = |avs: &AvsHandle| ("avs", avs.service().avs.to_string());
-        let statuses: Vec<_> = handles.iter().map(|avs| ([named(avs)], avs.status())).collect();
+        let avs_label = |avs: &AvsHandle| ("avs", avs.service().avs.to_string());
+        let statuses: Vec<_> = handles.iter().map(|avs| ([avs_label(avs)], avs.status())).collect();
         for (name, help, read) in GAUGES {
             gauge(encoder, name, help, statuses.iter().map(|(avs, status)| (avs.clone(), read(status))))?;
         }
-        for (name, help, read) in AMOUNTS {
+        for (name, help, read) in FLOAT_GAUGES {
             gauge(encoder, name, help, statuses.iter().map(|(avs, status)| (avs.clone(), read(status))))?;
         }
         let balances = statuses.iter().filter_map(|(avs, status)| Some((avs.clone(), ether(status.spending.balance?))));
@@ -184,13 +184,13 @@ impl Collector for NodeMetrics {
                 .map(|(name, trouble)| ([avs.clone(), ("signer", name.clone())], u64::from(trouble.is_none())))
         });
         gauge(encoder, "signer_up", "Whether a remote signer responds and has its key", signers)?;
-        for (name, help, read) in REQUESTS {
-            counter(encoder, name, help, handles.iter().map(|avs| ([named(avs)], read(&avs.request_totals()))))?;
+        for (name, help, read) in RPC_COUNTERS {
+            counter(encoder, name, help, handles.iter().map(|avs| ([avs_label(avs)], read(&avs.request_totals()))))?;
         }
         steps(encoder, &handles)?;
 
-        let counts: Vec<_> = handles.iter().map(|avs| (named(avs), avs.counters().bounded())).collect();
-        for (wanted, name, help, label, codes) in OWN_EVENTS {
+        let counts: Vec<_> = handles.iter().map(|avs| (avs_label(avs), avs.counters().bounded())).collect();
+        for (wanted, name, help, label, codes) in DEDICATED_EVENT_METRICS {
             let samples = counts.iter().flat_map(|(avs, counts)| {
                 let mut own: BTreeMap<&str, u64> = codes.iter().map(|code| (*code, 0)).collect();
                 let counted = counts.iter().filter(|((event, _), _)| *event == wanted);
@@ -200,14 +200,14 @@ impl Collector for NodeMetrics {
             counter(encoder, name, help, samples)?;
         }
         let events = counts.iter().flat_map(|(avs, counts)| {
-            let others = counts.iter().filter(|((event, _), _)| OWN_EVENTS.iter().all(|(own, ..)| own != event));
+            let others = counts.iter().filter(|((event, _), _)| DEDICATED_EVENT_METRICS.iter().all(|(own, ..)| own != event));
             others.map(|((event, code), count)| {
                 ([avs.clone(), ("event", String::from(*event)), ("code", code.clone())], *count)
             })
         });
         counter(encoder, "events", "Other events on this node, by outcome", events)?;
 
-        let usages: Vec<_> = handles.iter().filter_map(|avs| Some(([named(avs)], avs.usage()?))).collect();
+        let usages: Vec<_> = handles.iter().filter_map(|avs| Some(([avs_label(avs)], avs.usage()?))).collect();
         for (name, help, read) in PLUGIN_GAUGES {
             gauge(encoder, name, help, usages.iter().map(|(avs, usage)| (avs.clone(), read(usage))))?;
         }

@@ -46,9 +46,9 @@ struct Public {
     avss: Avss,
     checker: HealthChecker,
     /// Held during a query and the idle time after it. See [`throttle`].
-    turn: Arc<Mutex<()>>,
+    query_lock: Arc<Mutex<()>>,
     /// Held while the node queries the other members.
-    asking: Arc<Mutex<()>>,
+    peer_query_lock: Arc<Mutex<()>>,
 }
 
 impl From<JoinError> for ApiError {
@@ -74,8 +74,8 @@ pub fn router(env: Env, avss: Avss, data_dir: &std::path::Path, io_pool: Pool) -
         .route("/eigen/node/services", get(health::services))
         .route("/eigen/node/services/{avs}/health", get(health::service_health))
         .with_state(checker.clone());
-    let public = Public { env, avss, checker, turn: Arc::default(), asking: Arc::default() };
-    // These first wait for a health check. That uses no CPU, and must not block other queries.
+    let public = Public { env, avss, checker, query_lock: Arc::default(), peer_query_lock: Arc::default() };
+    // These routes wait for a health check before they take the throttle lock: the wait uses no CPU, and must not block other queries.
     let reports = Router::new()
         .route("/v1/avs/{avs}/status", get(status))
         .route("/metrics", get(metrics))
@@ -108,14 +108,14 @@ pub fn router(env: Env, avss: Avss, data_dir: &std::path::Path, io_pool: Pool) -
 /// Serves one query at a time, then idles for as long as it took. Queries therefore use at most half a core, which leaves the rest to
 /// tasks.
 async fn throttle(State(public): State<Public>, request: Request, next: Next) -> Response {
-    let turn = public.turn.lock_owned().await;
+    let query_lock = public.query_lock.lock_owned().await;
     let clock = &public.env.clock;
     let since = clock.monotonic();
     let reply = next.run(request).await;
     let idle = clock.sleep(clock.monotonic().saturating_sub(since));
     public.env.spawn(async move {
         idle.await;
-        drop(turn);
+        drop(query_lock);
     });
     reply
 }
@@ -175,12 +175,12 @@ async fn observations(State(public): State<Public>, path: TaskPath) -> ApiResult
     Ok(Json(avs.observations(index)))
 }
 
-/// Asks all members what their operators did with a task. Serves one request at a time, so that unauthenticated clients cannot make the
-/// node flood its peers.
+/// Asks all members whether and how their operators responded to a task. Serves one request at a time, so that unauthenticated clients
+/// cannot make the node flood its peers.
 async fn answers(State(public): State<Public>, path: TaskPath) -> ApiResult<BTreeMap<NodeId, Answer>> {
     let Path((avs, index)) = path?;
     let avs = public.avss.get(&avs)?;
-    let _asking = public.asking.lock().await;
+    let _peer_query_guard = public.peer_query_lock.lock().await;
     avs.task(index).ok_or(ListenerError::UnknownTask { index })?;
     Ok(Json(avs.answers(index).await))
 }
@@ -205,7 +205,7 @@ async fn evidence(State(public): State<Public>, avs: AvsPath, page: Page) -> Api
 async fn challenge(State(public): State<Public>, avs: AvsPath, body: Body) -> ApiResult<Challenge> {
     let avs = public.avss.get(&avs?)?;
     let request = serde_json::from_slice(&body::bytes(&public.env, body, MAX_JOIN_BYTES).await?);
-    // Release 0.1 supports ledger version 2, but does not send it.
+    // A node of release 0.1 supports ledger version 2, but sends no version in its request.
     avs.check_newcomer(request.map_or(2, |request: ChallengeRequest| request.ledger))?;
     Ok(Json(avs.challenge()))
 }

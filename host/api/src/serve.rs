@@ -21,27 +21,27 @@ use tokio_util::sync::CancellationToken;
 const MAX_CONNECTIONS: usize = 256;
 
 /// Timeout for receiving a request's headers. It also closes idle connections.
-const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
+const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Serves `router` until `stop` is cancelled. Open connections are closed then.
 pub async fn serve(env: Env, listener: Box<dyn Listener>, router: Router, stop: CancellationToken) {
     let service = TowerToHyperService::new(router);
-    connections::accept(&env, listener, MAX_CONNECTIONS, stop.cancelled(), |stream, _, place| {
+    connections::accept(&env, listener, MAX_CONNECTIONS, stop.cancelled(), |stream, _, permit| {
         let service = service.clone();
-        let place = Arc::new(place);
+        let permit = Arc::new(permit);
         let handler = service_fn(move |request: Request<Incoming>| {
-            let place = Arc::clone(&place);
-            let reply = service.call(request.map(|body| TrackedBody { body, place: Arc::clone(&place) }));
+            let permit = Arc::clone(&permit);
+            let reply = service.call(request.map(|body| TrackedBody { body, permit: Arc::clone(&permit) }));
             async move {
                 reply.await.inspect(|reply: &Response<_>| {
                     let bytes = reply.body().size_hint().lower();
-                    place.answered(usize::try_from(bytes).unwrap_or(usize::MAX));
+                    permit.answered(usize::try_from(bytes).unwrap_or(usize::MAX));
                 })
             }
         });
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
-            .header_read_timeout(HEAD_TIMEOUT)
+            .header_read_timeout(HEADER_READ_TIMEOUT)
             .max_buf_size(64 * 1024)
             .serve_connection(TokioIo::new(stream), handler);
         async move {
@@ -54,10 +54,10 @@ pub async fn serve(env: Env, listener: Box<dyn Listener>, router: Router, stop: 
 
 /// A request body. Once it has been received in full, the client is waiting for this node, so its connection stays open.
 ///
-/// Only handlers that read the body get that far. The others reply immediately.
+/// The end of the body is reached only if the handler reads the body. All other handlers reply immediately.
 struct TrackedBody {
     body: Incoming,
-    place: Arc<ConnectionPermit<Origin>>,
+    permit: Arc<ConnectionPermit<Origin>>,
 }
 
 impl HttpBody for TrackedBody {
@@ -67,7 +67,7 @@ impl HttpBody for TrackedBody {
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
         let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
         if frame.is_none() {
-            self.place.requested();
+            self.permit.requested();
         }
         Poll::Ready(frame)
     }

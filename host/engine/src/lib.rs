@@ -2,6 +2,9 @@
 //!
 //! Used by `eigenshift-node`, which calls [`avs::start`] once per AVS, and by the listeners in `eigenshift-api`.
 //!
+//! The *ledger* is the cluster's replicated state machine. A *question* is a contract event that becomes a task. A *bundle* is one version
+//! of a plugin. An *intent* is the ledger's record of a signed transaction, written before the transaction is sent.
+//!
 //! # Layout
 //! - [`avs`]: starts and stops an AVS, admits operators and plans recoveries. [`AvsHandle`] is the entry point.
 //! - [`logic`]: the interface to a WebAssembly plugin or native callbacks. Includes signed observations ([`observed`]).

@@ -148,7 +148,7 @@ pub struct TaskStatus {
     pub created_at: u64,
     /// Chain reads for the task see the state after this block.
     pub reference_block: BlockRef,
-    /// The cluster's quorums and thresholds when the task was created. None from nodes of release 0.1.
+    /// The cluster's quorums and thresholds when the task was created. Nodes of release 0.1 do not report this.
     #[serde(default)]
     pub quorums: Option<Quorums>,
     /// How many response keys must be certified.
@@ -216,7 +216,8 @@ impl TaskStatus {
     }
 }
 
-/// One operator's observation for a task, as the leader logged it. The task's certificate attests that operators verified it.
+/// One operator's observation for a task, as the leader recorded it in the ledger. The task's certificate attests that operators verified
+/// it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObservationStatus {
     pub node: NodeId,
@@ -332,7 +333,7 @@ pub struct ProposedSettings {
     pub approved_by: Vec<NodeId>,
     /// How many more voters must approve.
     pub voters_missing: usize,
-    /// Why this node does not sign yet, for reasons other than a missing operator approval.
+    /// Why this node does not sign the proposal yet, if the reason is not just that its operator has not approved it.
     pub waits: Option<String>,
 }
 
@@ -388,7 +389,7 @@ pub struct QuestionsStatus {
     pub reason: Option<String>,
     /// The ten oldest in the ledger.
     pub oldest: Vec<QuestionStatus>,
-    /// How long after its block a question is retried. None if it gets a single attempt.
+    /// For how long after its block's timestamp a question keeps being retried. None if it gets a single attempt.
     pub deadline_ms: Option<u64>,
     /// The block of a waiting question, if none of this node's endpoints has that block's state.
     pub unreadable_block: Option<u64>,

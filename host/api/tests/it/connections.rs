@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 /// More than any listener keeps open.
 const MANY: usize = 1_090;
 
-/// Shorter than the time after which a listener ends a silent connection, and much longer than an answer takes.
+/// Shorter than the time after which a listener ends a silent connection, and much longer than a reply takes.
 const SOON: Duration = Duration::from_secs(15);
 
 async fn connect(address: SocketAddr, request: &[u8]) -> TcpStream {
@@ -23,7 +23,7 @@ async fn connect(address: SocketAddr, request: &[u8]) -> TcpStream {
     stream
 }
 
-/// Opens [`MANY`] connections, sends `request` over each, and reads nothing. Then somebody else must get an answer.
+/// Opens [`MANY`] connections, sends `request` over each, and reads nothing. Another client must then still get a reply.
 async fn held_connections_keep_nobody_out(request: &[u8]) {
     let env = Env::real();
     let listener = env.net.listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
@@ -35,21 +35,21 @@ async fn held_connections_keep_nobody_out(request: &[u8]) {
     for _ in 0..MANY {
         held.push(connect(address, request).await);
     }
-    let mut answer = String::new();
+    let mut reply = String::new();
     let mut stream = connect(address, b"GET /healthz HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n").await;
-    let read = tokio::time::timeout(SOON, stream.read_to_string(&mut answer)).await;
-    read.expect("no answer while others hold their connections").unwrap();
-    assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+    let read = tokio::time::timeout(SOON, stream.read_to_string(&mut reply)).await;
+    read.expect("no reply while others hold their connections").unwrap();
+    assert!(reply.starts_with("HTTP/1.1 200"), "{reply}");
     stop.cancel();
     serving.await.unwrap();
 }
 
 #[tokio::test]
-async fn answers_that_nobody_reads_keep_nobody_out() {
+async fn unread_replies_do_not_lock_out_other_clients() {
     held_connections_keep_nobody_out(b"GET /metrics HTTP/1.1\r\nhost: a\r\n\r\n").await;
 }
 
 #[tokio::test]
-async fn requests_that_never_end_keep_nobody_out() {
+async fn unfinished_requests_do_not_lock_out_other_clients() {
     held_connections_keep_nobody_out(b"GET /v1/avs HTTP/1.1\r\nhost: ").await;
 }

@@ -7,8 +7,8 @@
     reason = "a test fails by panicking"
 )]
 
-mod answers;
 mod connections;
+mod replies;
 
 use std::io;
 use std::net::SocketAddr;
@@ -82,9 +82,9 @@ async fn ask(router: Router, method: &str, path: &str, headers: &[(&str, &str)])
     for (name, value) in headers {
         request = request.header(*name, *value);
     }
-    let answer = router.oneshot(request.body(Body::empty()).unwrap()).await.unwrap();
-    let status = answer.status().as_u16();
-    (status, answer.into_body().collect().await.unwrap().to_bytes().to_vec())
+    let reply = router.oneshot(request.body(Body::empty()).unwrap()).await.unwrap();
+    let status = reply.status().as_u16();
+    (status, reply.into_body().collect().await.unwrap().to_bytes().to_vec())
 }
 
 async fn refusal(router: Router, method: &str, path: &str, headers: &[(&str, &str)]) -> (u16, String) {
@@ -140,7 +140,7 @@ async fn wrong_encodings_and_indices_are_malformed() {
 }
 
 #[tokio::test]
-async fn a_node_without_avss_lives_and_is_not_ready() {
+async fn a_node_without_avss_is_live_but_not_ready() {
     assert_eq!(ask(public_router(), "GET", "/healthz", &[]).await, (200, b"ok".to_vec()));
     let (status, body) = ask(public_router(), "GET", "/readyz", &[]).await;
     let ready: Ready = serde_json::from_slice(&body).unwrap();
@@ -195,9 +195,9 @@ async fn a_node_whose_disk_is_nearly_full_is_not_ready() {
 async fn the_page_may_load_only_its_own_files() {
     for path in ["/", "/page/app.js", "/page/preact.js", "/page/style.css", "/page/licences.txt"] {
         let request = Request::get(path).body(Body::empty()).unwrap();
-        let answer = public_router().oneshot(request).await.unwrap();
-        assert_eq!(answer.status(), 200, "{path}");
-        let policy = answer.headers()[header::CONTENT_SECURITY_POLICY].to_str().unwrap();
+        let reply = public_router().oneshot(request).await.unwrap();
+        assert_eq!(reply.status(), 200, "{path}");
+        let policy = reply.headers()[header::CONTENT_SECURITY_POLICY].to_str().unwrap();
         assert!(policy.starts_with("default-src 'none';") && !policy.contains("unsafe"), "{policy}");
     }
 }
@@ -227,7 +227,7 @@ fn failed(code: &str) -> AvsState {
     AvsState::Failed(ErrorBody { code: code.to_owned(), message: "why".to_owned() })
 }
 
-/// One AVS in each phase in which it does not answer requests.
+/// One AVS in each phase in which it does not serve requests.
 fn not_running() -> Avss {
     let avss = Avss::default();
     for (avs, state) in [
@@ -261,7 +261,7 @@ async fn an_avs_that_does_not_run_has_its_own_code_and_a_paused_one_does_not_deg
     ] {
         assert_eq!(ask(router(), "GET", path, &[]).await.0, code, "{path}");
     }
-    assert_eq!(ask(router(), "GET", "/v1/avs", &[]).await, (200, b"[]".to_vec()), "none answers");
+    assert_eq!(ask(router(), "GET", "/v1/avs", &[]).await, (200, b"[]".to_vec()), "no AVS serves requests");
 }
 
 #[tokio::test]

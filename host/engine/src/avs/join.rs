@@ -86,7 +86,7 @@ pub enum JoinError {
     /// The chain endpoints of the operator and of the member are on different forks, or one of them is behind.
     #[error("block {0} is not among the newest blocks that this node sees; sign again with the current head")]
     StaleBlock(BlockRef),
-    /// The request does not come from the node that the operator's join authorization names.
+    /// The request is not signed by the node key in the operator's join authorization.
     #[error(
         "the proof was not signed by the node key in the join authorization; create the authorization on the joining node"
     )]
@@ -110,7 +110,8 @@ pub enum JoinError {
     /// The member could not connect to the operator's node. A firewall may block the port, or the URL is wrong.
     #[error("{url} cannot be reached from here: {why}; correct the URL, or open the port")]
     Unreachable { url: String, why: String },
-    /// Leaders of release 0.2 cannot reach a member without a listener, and only the ledger version prevents them from leading.
+    /// A leader of release 0.2 cannot reach a member without a listener. Only ledger version 4 guarantees that no node of that release
+    /// leads.
     #[error(
         "outbound-only needs ledger version 4, and the cluster has version {0}; ask its operators to run `eigenshift cluster upgrade`, or open both ports and set raft-url and http-url instead"
     )]
@@ -123,7 +124,7 @@ pub enum JoinError {
     /// The AVS keeps a list of its operators' URLs, and has a different one for this operator.
     #[error("the AVS publishes {0:?} for this operator; join with that URL, or publish the new one")]
     OtherUrl(String),
-    /// A removal names a node that is not in the cluster.
+    /// The node to be removed is not a member of the cluster.
     #[error("node {0} is not a member")]
     UnknownMember(NodeId),
     /// A member can be removed by others only after its operator has left the AVS.
@@ -219,7 +220,7 @@ impl From<AskError> for JoinError {
 /// the message takes three hops to reach the last voter.
 const MAX_HEAD_DISTANCE: u64 = 16;
 
-/// Applies to each of a joining node's URLs.
+/// Timeout for probing each of a joining node's URLs.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 const MAX_URL_BYTES: usize = 256;
@@ -259,8 +260,8 @@ impl Joins {
     pub async fn check(&self, signed: &SignedJoin) -> Result<(), JoinError> {
         let join = &signed.join;
         self.check_cluster(join)?;
-        let is_own = join.issuer == self.ctx.identity.node;
-        if !is_own || !self.challenges.is_valid(&self.ctx.env, join.challenge) || self.is_used(join) {
+        let is_issued_here = join.issuer == self.ctx.identity.node;
+        if !is_issued_here || !self.challenges.is_valid(&self.ctx.env, join.challenge) || self.is_used(join) {
             return Err(JoinError::UnknownChallenge);
         }
         self.check_message(signed, join.block).await
@@ -378,10 +379,10 @@ impl Joins {
         let approvals =
             approvals::collect(&self.ctx, Claim::Join(&signed), requests::APPROVE_JOIN, &signed, self.approve(&signed))
                 .await?;
-        self.log(signed, approvals).await
+        self.commit_member(signed, approvals).await
     }
 
-    pub(super) async fn log(&self, signed: SignedJoin, approvals: approvals::Approvals) -> Result<Joined, JoinError> {
+    pub(super) async fn commit_member(&self, signed: SignedJoin, approvals: approvals::Approvals) -> Result<Joined, JoinError> {
         let command = Command::AddOperator { join: Box::new(signed), approvals };
         let node = match self.ctx.ledger.propose(&command).await {
             Ok(Some(Accepted::Member(node))) => node,
@@ -405,8 +406,8 @@ impl Joins {
 }
 
 /// Whether this is a replayed message, rather than one that the operator signed to replace its current node. Only the issuer can verify a
-/// challenge, so a malicious member could replay that node's URL change, or an earlier join. The operator would then be assigned a node id
-/// that no process uses.
+/// challenge, so a malicious member could replay the victim's signed URL change, or one of the victim's earlier joins. The victim would
+/// then be assigned a node id that no process uses.
 fn is_replayed(state: &State, join: &Join) -> bool {
     state.member_of(join.operator).is_some_and(|(node, current)| {
         let changes_urls = join.issuer == node && join.node_key == *current.key();

@@ -32,23 +32,23 @@ impl Challenges {
         let mut challenge = env.random_32();
         let (time, _) = challenge.split_at_mut(8);
         time.copy_from_slice(&now(env).to_be_bytes());
-        self.sealed(B256::from(challenge))
+        self.with_mac(B256::from(challenge))
     }
 
     pub fn is_valid(&self, env: &Env, challenge: B256) -> bool {
         let issued = challenge.iter().take(8).fold(0, |time, byte| (time << 8) | u64::from(*byte));
         let age = now(env).checked_sub(issued).map(Duration::from_millis);
-        self.sealed(challenge) == challenge && age.is_some_and(|age| age < CHALLENGE_LIFETIME)
+        self.with_mac(challenge) == challenge && age.is_some_and(|age| age < CHALLENGE_LIFETIME)
     }
 
     /// Replaces the second half of a challenge with the keyed hash of the first.
-    fn sealed(&self, mut challenge: B256) -> B256 {
-        let (issued, seal) = challenge.split_at_mut(16);
+    fn with_mac(&self, mut challenge: B256) -> B256 {
+        let (issued, mac) = challenge.split_at_mut(16);
         let mut hashed = Zeroizing::new([0; 48]);
         let (key, rest) = hashed.split_at_mut(32);
         key.copy_from_slice(self.key.as_slice());
         rest.copy_from_slice(issued);
-        for (byte, hash) in seal.iter_mut().zip(keccak256(hashed.as_slice())) {
+        for (byte, hash) in mac.iter_mut().zip(keccak256(hashed.as_slice())) {
             *byte = hash;
         }
         challenge
@@ -71,8 +71,8 @@ const MIN_READ_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Rate-limits lookups in the operator registry.
 ///
-/// Accounts are free, so there can be any number of unregistered ones. Once they hold all [`MAX_LOOKUPS`] permits, this node looks up only
-/// operators in the latest operator set. One read of that set serves all callers.
+/// Creating an account costs nothing, so there can be any number of unregistered ones. Once they hold all [`MAX_LOOKUPS`] permits, this
+/// node looks up only operators in the latest operator set. One read of that set serves all callers.
 pub(super) struct Lookups {
     permits: Arc<Semaphore>,
     newest: Mutex<CachedSet>,
@@ -121,11 +121,11 @@ impl Lookups {
     }
 
     async fn has_stake(&self, ctx: &AvsContext, account: Address) -> bool {
-        let holds = |set: &Arc<OperatorSet>| set.by_address(account).is_some();
+        let contains_account = |set: &Arc<OperatorSet>| set.by_address(account).is_some();
         let now = ctx.now();
         {
             let mut newest = self.newest.lock();
-            let is_known = newest.set.as_ref().is_some_and(holds);
+            let is_known = newest.set.as_ref().is_some_and(contains_account);
             // Do not wait for a read in progress: every waiting client would hold its connection open. Clients retry instead.
             if is_known || newest.read_at.is_some_and(|read_at| now.saturating_sub(read_at) < MIN_READ_INTERVAL) {
                 return is_known;
@@ -136,7 +136,7 @@ impl Lookups {
         let head = *ctx.chain.heads().borrow();
         match ctx.operator_sets.at(&settings, &head).await {
             Ok(operators) => {
-                let has_stake = holds(&operators.set);
+                let has_stake = contains_account(&operators.set);
                 self.newest.lock().set = Some(operators.set);
                 has_stake
             }
@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_issuer_knows_a_challenge_and_no_bit_of_it_can_change() {
+    fn a_challenge_is_valid_only_unmodified_and_at_its_issuer() {
         let env = Env::real();
         let issuer = Challenges::new(&env);
         let other = Challenges::new(&env);

@@ -31,7 +31,7 @@ use crate::telemetry::times::millis;
 /// How long a member waits for the leader's reply. The leader itself may wait 30 seconds for capacity to open another task.
 const LEADER_REPLY_TIMEOUT: Duration = Duration::from_secs(35);
 
-/// How long a member may take to report what its operator did with a task.
+/// How long a member may take to report how its operator responded to a task.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The cluster settings allow payloads of up to 64 KiB.
@@ -66,12 +66,12 @@ impl AvsHandle {
         if !self.ctx.leads() {
             return Err(TriggerError::NotLeader);
         }
-        let logged = self.ctx.ledger.propose(&Command::Rotate).await;
-        logged.map(drop).map_err(|error| TriggerError::NotNow(error.to_string()))
+        let proposed = self.ctx.ledger.propose(&Command::Rotate).await;
+        proposed.map(drop).map_err(|error| TriggerError::NotNow(error.to_string()))
     }
 
-    /// Rate-limits a member's rotation requests, because no task starts during a leadership transfer. The member's node retries after this
-    /// rejection.
+    /// Rate-limits a member's rotation requests, because no task starts during a leadership transfer. A request over the limit is rejected
+    /// as `NotLeader`, which makes the member retry.
     async fn rotate_for(&self, member: NodeId) -> Result<(), TriggerError> {
         if self.ctx.leads() && self.ctx.setting(|settings| settings.rotation.mode == Mode::Leadership) {
             let now = self.ctx.now();
@@ -146,7 +146,8 @@ impl AvsHandle {
         self.joins.challenge()
     }
 
-    /// Rejects a node that would halt immediately as a member. `newest` is the highest ledger version that it supports.
+    /// Rejects a joining node that does not support the cluster's ledger version, because it would halt as soon as it joined. `newest` is
+    /// the highest ledger version that the joining node supports.
     pub fn check_newcomer(&self, newest: u32) -> Result<(), JoinError> {
         let version = self.ctx.setting(|settings| settings.ledger_version);
         if newest < version { Err(JoinError::TooOld(version)) } else { Ok(()) }
@@ -154,15 +155,15 @@ impl AvsHandle {
 
     /// Adds an operator to the cluster. This node verifies the operator's message; the leader verifies it again and commits it.
     pub async fn join(&self, signed: SignedJoin) -> Result<Joined, JoinError> {
-        self.counted(self.check_and_admit(signed).instrument(self.span.clone()).await)
+        self.count_rejection(self.check_and_admit(signed).instrument(self.span.clone()).await)
     }
 
     /// Like [`AvsHandle::join`], but with a join authorization that the operator signed in a wallet.
     pub async fn join_with_statement(&self, proven: ProvenJoin) -> Result<Joined, JoinError> {
-        self.counted(self.check_and_admit_statement(proven).instrument(self.span.clone()).await)
+        self.count_rejection(self.check_and_admit_statement(proven).instrument(self.span.clone()).await)
     }
 
-    fn counted(&self, joined: Result<Joined, JoinError>) -> Result<Joined, JoinError> {
+    fn count_rejection(&self, joined: Result<Joined, JoinError>) -> Result<Joined, JoinError> {
         if let Err(error) = &joined {
             if let JoinError::Leader { code, .. } = error {
                 self.ctx.counters.count_foreign("join-refused", code);
@@ -190,7 +191,7 @@ impl AvsHandle {
         if !self.joins.challenges.is_valid(&self.ctx.env, proven.challenge) {
             return Err(JoinError::UnknownChallenge);
         }
-        if let Some(joined) = self.joins.repeat(&proven) {
+        if let Some(joined) = self.joins.repeated_reply(&proven) {
             return Ok(joined);
         }
         let leader = self.admitting_leader()?;
@@ -208,8 +209,8 @@ impl AvsHandle {
         if admitted.as_ref().is_err_and(|error| error.code() == requests::UNKNOWN) {
             self.ballot.survey().await;
             let voters = self.read(|state| state.voters.clone()).into_iter();
-            let old = voters.filter(|voter| self.ballot.release(*voter).as_deref() == Some(FIRST_RELEASE));
-            return Err(JoinError::OldMembers(old.map(|voter| voter.to_string()).collect::<Vec<_>>().join(", ")));
+            let outdated_voters = voters.filter(|voter| self.ballot.release(*voter).as_deref() == Some(FIRST_RELEASE));
+            return Err(JoinError::OldMembers(outdated_voters.map(|voter| voter.to_string()).collect::<Vec<_>>().join(", ")));
         }
         admitted
     }
@@ -223,36 +224,37 @@ impl AvsHandle {
         Ok(joined)
     }
 
-    /// Asks all members concurrently what their operators did with a task.
+    /// Asks all members concurrently whether and how their operators responded to a task.
     pub async fn answers(&self, task: TaskIndex) -> BTreeMap<NodeId, Answer> {
         let members =
             self.read(|state| state.members.iter().map(|(node, member)| (*node, member.down)).collect::<Vec<_>>());
         let asked = members.into_iter().map(|(node, is_down)| async move {
-            let answer = if node == self.ctx.identity.node {
-                self.own_answer(task)
+            let record = if node == self.ctx.identity.node {
+                self.own_response_record(task)
             } else if is_down {
                 Answer::unknown("it is down")
             } else {
-                self.answer_of(node, task).await
+                self.fetch_response_record(node, task).await
             };
-            (node, answer)
+            (node, record)
         });
         join_all(asked).await.into_iter().collect()
     }
 
-    /// What this operator did with a task. The responses are withheld while the task is live, because others could copy them.
-    fn own_answer(&self, task: TaskIndex) -> Answer {
+    /// Whether and how this operator responded to a task. The responses are withheld while the task is live, because other operators could
+    /// copy them.
+    fn own_response_record(&self, task: TaskIndex) -> Answer {
         let has_ended = self.read(|state| state.tasks.get(&task).is_some_and(|task| !task.is_live()));
         match self.answers.get(task) {
             Answer::Signed { refused, .. } if !has_ended => Answer::Signed { responses: Vec::new(), refused },
-            answer => answer,
+            record => record,
         }
     }
 
-    async fn answer_of(&self, node: NodeId, task: TaskIndex) -> Answer {
+    async fn fetch_response_record(&self, node: NodeId, task: TaskIndex) -> Answer {
         let body = json(&task).unwrap_or_default();
         match self.ctx.group.ask(node, requests::ANSWER, body, REPORT_TIMEOUT).await {
-            Ok(answer) => serde_json::from_slice(&answer).map_or_else(Answer::unknown, Answer::bounded),
+            Ok(record) => serde_json::from_slice(&record).map_or_else(Answer::unknown, Answer::bounded),
             Err(error) => Answer::unknown(error),
         }
     }
@@ -303,7 +305,7 @@ impl AvsHandle {
             }
             requests::HEAD => json(&self.ctx.chain.heads().borrow().block.number),
             requests::TIME => json(&self.ctx.env.clock.unix_ms()),
-            requests::ANSWER => json(&self.own_answer(read(body)?)),
+            requests::ANSWER => json(&self.own_response_record(read(body)?)),
             requests::BUNDLE_PART => fetch::serve(self.bundles.store.as_deref(), body).await,
             requests::APPLIED => json(&self.read(|state| state.applied)),
             requests::REACHES => {

@@ -7,7 +7,7 @@
 //! - `request_errors`: whether a client should retry a rejected request.
 //! - [`join`]: how an operator becomes a member. `join_limits`: bounds the cost of unauthenticated join requests.
 //! - [`statement`]: joins with an authorization that the operator signed in a wallet. `urls`: publishes a member's new URLs.
-//! - `view`: the status that operators see. [`questions`]: the open questions.
+//! - `view`: the status that operators see. [`questions`]: the open questions (contract events that need a result).
 //! - [`succession`]: plans the recovery from a lost majority.
 //! - `retire`: graceful shutdown.
 
@@ -112,7 +112,7 @@ impl AvsHandle {
         &self.ctx.group
     }
 
-    /// Whether this node leads: a majority has confirmed it, and this node has applied all earlier entries.
+    /// Whether this node leads: a majority has confirmed its leadership, and this node has applied all earlier entries.
     #[must_use]
     pub fn leads(&self) -> bool {
         self.ctx.leads()
@@ -128,12 +128,12 @@ impl AvsHandle {
         self.ctx.ledger.propose(command).await
     }
 
-    /// Records a transaction that the AVS team sent itself to submit a task's result. The task ends as `finalized` when the transaction is
-    /// confirmed. Only the task's aggregator can record it.
+    /// Records a transaction that the AVS's developers sent themselves, outside the engine, to submit a task's result. The task ends as
+    /// `finalized` when the transaction is confirmed. Only the task's aggregator can record it.
     pub async fn report_submitted(&self, task: TaskIndex, tx: B256) -> Result<(), CommandError> {
         let assignment_epoch = self.read(|state| state.tasks.get(&task).map_or(0, |task| task.assignment_epoch));
         let sender = self.funds.account;
-        // The team chose the call and the nonce. The ledger does not need them.
+        // The sender of the transaction chose the calldata and the nonce. The ledger does not need them.
         let intent = Intent { task, assignment_epoch, sender, nonce: 0, calldata_hash: B256::ZERO, tx };
         self.ctx.ledger.propose(&Command::Intent(intent)).await.map(drop)
     }

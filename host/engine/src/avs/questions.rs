@@ -1,4 +1,5 @@
-//! The status of open questions, and the operator's commands to retry or abandon them.
+//! The status of open questions, and the operator's commands to retry or abandon them. A question is a contract event that becomes a task.
+//! After a failed attempt it is *waiting*: the leader retries it after a backoff.
 
 use eigenshift_ledger::queue::{Closed, QuestionId};
 use eigenshift_ledger::{Command, Phase, State, Task};
@@ -10,7 +11,7 @@ use crate::rpc::requests::{self, RequestCode, RequestError};
 use crate::status::{ClosedQuestion, QuestionStatus, Questions, QuestionsStatus};
 use crate::tasks::create::{TriggerError, lacks_funds, lacks_stake};
 
-/// Questions in [`QuestionsStatus::oldest`].
+/// Maximum number of questions in [`QuestionsStatus::oldest`].
 const MAX_LISTED: usize = 10;
 
 /// Identifies a waiting question.
@@ -23,7 +24,7 @@ pub enum QuestionName {
     Event(u64, u32),
 }
 
-fn waiting(state: &State, name: QuestionName) -> Result<QuestionId, RequestError> {
+fn find_waiting(state: &State, name: QuestionName) -> Result<QuestionId, RequestError> {
     let found = state.queue.waiting.iter().find(|(id, waiting)| match name {
         QuestionName::Task(index) => waiting.task == Some(index),
         QuestionName::Event(block, log_index) => (id.position.block, id.position.log_index) == (block, log_index),
@@ -37,12 +38,12 @@ fn waiting(state: &State, name: QuestionName) -> Result<QuestionId, RequestError
 }
 
 /// The ledger's open questions, oldest first. `now` is the chain's time.
-fn open(state: &State, now: u64) -> Vec<QuestionStatus> {
-    let status = |id: &QuestionId, asked: u64| QuestionStatus {
+fn open_questions(state: &State, now: u64) -> Vec<QuestionStatus> {
+    let status = |id: &QuestionId, asked_at: u64| QuestionStatus {
         id: id.to_string(),
         tx: id.tx,
         task: None,
-        age_seconds: now.saturating_sub(asked),
+        age_seconds: now.saturating_sub(asked_at),
         attempts: 0,
         is_running: false,
         reason: String::new(),
@@ -94,10 +95,10 @@ impl AvsHandle {
         let now = self.chain_time();
         let unreadable_block = self.queue.unreadable_block();
         self.read(|state| {
-            let mut oldest = open(state, now);
-            let (backlog, asked) = self.backlog.size(state);
+            let mut oldest = open_questions(state, now);
+            let (backlog, asked_at) = self.backlog.size(state);
             let queued =
-                asked.map(|asked| (now.saturating_sub(asked), "it waits on chain for task capacity".to_owned()));
+                asked_at.map(|asked_at| (now.saturating_sub(asked_at), "it waits on chain for task capacity".to_owned()));
             let first = oldest.first().map(|first| (first.age_seconds, first.reason.clone())).max(queued);
             let open = oldest.len() + backlog;
             let oldest_age_seconds = first.as_ref().map(|(age, _)| *age);
@@ -120,12 +121,12 @@ impl AvsHandle {
     pub fn questions(&self) -> Questions {
         let now = self.chain_time();
         let closed = |&Closed { id, task, why }: &Closed| ClosedQuestion { id: id.to_string(), tx: id.tx, task, why };
-        self.read(|state| Questions { open: open(state, now), closed: state.queue.closed.iter().map(closed).collect() })
+        self.read(|state| Questions { open: open_questions(state, now), closed: state.queue.closed.iter().map(closed).collect() })
     }
 
-    /// Makes the leader skip the backoff of one waiting question, or of all. Returns their number.
+    /// Makes the leader skip the backoff of one waiting question, or of all. Returns the number of affected questions.
     pub async fn retry_questions(&self, name: Option<QuestionName>) -> Result<usize, RequestError> {
-        let id = name.map(|name| self.read(|state| waiting(state, name))).transpose()?;
+        let id = name.map(|name| self.read(|state| find_waiting(state, name))).transpose()?;
         self.at_leader(requests::RETRY, &id, || async { self.retry_locally(id) }).await
     }
 
@@ -135,7 +136,7 @@ impl AvsHandle {
 
     /// Records that this node's operator wants to abandon a question. Returns how many more voters must agree.
     pub async fn abandon_question(&self, name: QuestionName) -> Result<usize, RequestError> {
-        let id = self.read(|state| waiting(state, name))?;
+        let id = self.read(|state| find_waiting(state, name))?;
         self.propose(&Command::Abandon(id)).await.map_err(|error| match error {
             CommandError::Refused { code, message } => RequestError { code, message },
             error => RequestError::not_now(error),

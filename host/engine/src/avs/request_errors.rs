@@ -14,9 +14,10 @@ use crate::tasks::create::TriggerError;
 const REVERT_PREFIX_0_2: &str = "the contract refuses the transaction that creates the task: ";
 const REVERT_SUFFIX_0_2: &str = "; correct the request, unless that reason passes";
 
-/// A placeholder for each [`TriggerError`], except for those with the code of a [`RequestCode`] or of a forbidden transaction.
+/// One sample value of each [`TriggerError`] variant, for looking up a code. Omits variants that share their code with a [`RequestCode`],
+/// and forbidden transactions.
 fn trigger_errors() -> impl Iterator<Item = TriggerError> {
-    let own = [
+    let engine_errors = [
         TriggerError::NotLeader,
         TriggerError::NoRoom(Duration::ZERO),
         TriggerError::NoOperators(String::new()),
@@ -39,7 +40,7 @@ fn trigger_errors() -> impl Iterator<Item = TriggerError> {
         CallError::Unsupported,
         CallError::Internal(String::new()),
     ];
-    own.into_iter().chain(plugin.map(TriggerError::Plugin))
+    engine_errors.into_iter().chain(plugin.map(TriggerError::Plugin))
 }
 
 impl RequestError {

@@ -13,7 +13,7 @@ impl AvsHandle {
         self.ctx.env.timeout(limit, self.drain()).await;
     }
 
-    /// Has no timeout of its own: each unreachable successor costs several election timeouts.
+    /// Has no timeout of its own: each unreachable transfer target costs several election timeouts.
     async fn drain(&self) {
         let ctx = &self.ctx;
         let mut changes = self.changes();

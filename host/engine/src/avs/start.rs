@@ -55,8 +55,8 @@ use crate::telemetry::answers::Answers;
 use crate::telemetry::counters::Counters;
 use crate::util::json_file::JsonFile;
 
-/// How long an aggregator defers signature verification while it waits for enough responses for a certificate. One check then covers them
-/// all, which saves a small cluster a tenth of its CPU time.
+/// How long an aggregator defers signature verification while it waits for enough responses for a certificate. One aggregate signature
+/// check then covers all of them, which saves a small cluster a tenth of its CPU time.
 const VERIFY_DELAY: Duration = Duration::from_millis(5);
 
 /// What [`start`] needs.
@@ -71,12 +71,12 @@ pub struct AvsOptions {
     /// The account that signs transactions. It may be the operator's.
     pub sender: Arc<dyn Signer>,
     pub chain: Arc<dyn Chain>,
-    /// The chain on which operators register with EigenLayer. Usually the same one.
+    /// The chain on which operators register with EigenLayer. Usually the same as `chain`.
     pub source: Arc<dyn Chain>,
     pub callbacks: Arc<dyn Callbacks>,
     /// The bundles on this node's disk, with other versions of the logic. None for native logic.
     pub bundles: Option<Arc<dyn BundleStore>>,
-    /// Accounts whose bundles this node runs, besides the one that the operator configured.
+    /// Trusted publishers: this node runs bundles that these accounts signed, in addition to the bundle that the operator configured.
     pub publishers: Vec<Address>,
     /// How other members reach this node.
     pub urls: Urls,
@@ -94,7 +94,7 @@ pub struct AvsOptions {
     pub fresh: bool,
     /// File that records the daily cost of the AVS's transactions.
     pub spending: PathBuf,
-    /// The daily limit on that cost.
+    /// The daily limit on the cost of the AVS's transactions.
     pub max_spending: Amount,
     /// Directory for the AVS's other small files.
     pub directory: PathBuf,
@@ -131,12 +131,12 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     let guard_path = options.guard;
     let guard_service = service.clone();
     let fresh = options.fresh;
-    let opening = move || Guard::open(&guard_env, &guard_path, owner, guard_service, fresh);
-    let guard = io_pool.run(opening).await.map_err(|_| GuardError::Closed)??;
+    let open_file = move || Guard::open(&guard_env, &guard_path, owner, guard_service, fresh);
+    let guard = io_pool.run(open_file).await.map_err(|_| GuardError::Closed)??;
     let evidence_env = env.clone();
     let evidence_path = options.evidence;
-    let opening = move || EvidenceStore::open(&evidence_env, &evidence_path);
-    let evidence = Arc::new(io_pool.run(opening).await.map_err(|_| GuardError::Closed)??);
+    let open_file = move || EvidenceStore::open(&evidence_env, &evidence_path);
+    let evidence = Arc::new(io_pool.run(open_file).await.map_err(|_| GuardError::Closed)??);
     let key = bls.clone();
     let operator_id = options.bls_pool.run(move || key.operator_id()).await.map_err(|_| StartError::Closed)?;
     let file = |path| JsonFile { env: env.clone(), pool: io_pool.clone(), path };
@@ -178,12 +178,12 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         reason: Mutex::default(),
         failure: Mutex::default(),
     });
-    let aggregating = eigenshift_aggregation::Options {
+    let aggregation_options = eigenshift_aggregation::Options {
         concurrency: env.threads.cores(),
         batch_delay: VERIFY_DELAY,
         ..Default::default()
     };
-    let (aggregation, events) = eigenshift_aggregation::Service::start(aggregating, env, ctx.bls_pool.clone());
+    let (aggregation, events) = eigenshift_aggregation::Service::start(aggregation_options, env, ctx.bls_pool.clone());
     let collector = Collector::new(ctx.clone(), aggregation);
     let observing = Arc::new(ObservationService::new(ctx.clone(), health.clone()));
     let answers = Arc::new(Answers::default());
@@ -239,14 +239,14 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         new_certificates: new_certificates.clone(),
         evidence,
     };
-    let replaced = watch::Sender::new(());
+    let reorg_signal = watch::Sender::new(());
     let runner = Arc::new(Runner {
         ctx: ctx.clone(),
         responder: Arc::new(responder),
         certifier: Arc::new(certifier),
         submitter: Arc::new(Submitter { ctx: ctx.clone(), outbox: outbox.clone(), new_certificates, answers }),
         times: handle.times.clone(),
-        reorgs: replaced.clone(),
+        reorgs: reorg_signal.clone(),
     });
 
     // Tasks.
@@ -254,7 +254,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
     ctx.spawn_supervised(runner, Runner::run);
     ctx.spawn_supervised(observing, ObservationService::run);
     ctx.spawn_supervised(ctx.clone(), prune::run);
-    ctx.spawn_supervised((outbox, replaced.clone()), |(outbox, replaced)| reorgs::run(outbox, replaced));
+    ctx.spawn_supervised((outbox, reorg_signal.clone()), |(outbox, reorg_signal)| reorgs::run(outbox, reorg_signal));
     // Leadership. These loops keep state across terms, so they do not run as workers.
     let sources = triggers::TriggerSources {
         ctx: ctx.clone(),
@@ -263,7 +263,7 @@ pub async fn start(env: &Env, options: AvsOptions) -> Result<AvsHandle, StartErr
         queue: queue.clone(),
         creator: handle.creator.clone(),
         timers: options.timers,
-        reorgs: replaced,
+        reorgs: reorg_signal,
     };
     ctx.spawn_supervised(sources, triggers::run);
     ctx.spawn_supervised((queue.clone(), handle.creator.clone()), |(queue, creator)| retry::run(queue, creator));

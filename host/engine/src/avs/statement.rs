@@ -1,6 +1,6 @@
 //! Joins with a join authorization (`statement`), for operators whose key is not on the node.
 //!
-//! The operator signs the usual join message in a wallet, up to a week in advance. The node key that the message names then signs a
+//! The operator signs the usual join message in a wallet, up to a week in advance. The node key in the message then signs a
 //! challenge and a recent block. Only the message goes into the ledger, so members of release 0.1 can apply the join. See
 //! `docs/protocol.md`, "Membership".
 
@@ -31,7 +31,8 @@ pub struct ProvenJoin {
     pub challenge: B256,
     /// The newest block that the node knows.
     pub block: BlockRef,
-    /// A random id. The node keeps it only in memory, and only until it has a reply, so a node that still knows it has never voted.
+    /// A random id. The node keeps it only in memory, and only until it has a reply, so a node that still knows this id cannot have voted
+    /// yet.
     pub attempt: B256,
     /// The node key's signature over all other fields.
     pub proof: NodeSignature,
@@ -55,7 +56,7 @@ impl ProvenJoin {
     }
 }
 
-/// The attempts that succeeded through this node, newest first.
+/// The join attempts that succeeded through this node, newest first: each attempt's id, and the node id that it received.
 #[derive(Default)]
 pub(super) struct Admitted(Mutex<VecDeque<(B256, NodeId)>>);
 
@@ -95,7 +96,7 @@ fn invalidation_reason(state: &State, join: &Join) -> Option<&'static str> {
 impl Joins {
     /// Repeats the reply to an attempt that has already succeeded. A node that has lost its disk makes a new attempt, and must not get its
     /// old id back: it could vote twice.
-    pub(super) fn repeat(&self, proven: &ProvenJoin) -> Option<Joined> {
+    pub(super) fn repeated_reply(&self, proven: &ProvenJoin) -> Option<Joined> {
         let member = |state: &State| {
             state.members.iter().find(|(_, member)| member.join == proven.statement).map(|(node, _)| *node)
         };
@@ -128,7 +129,7 @@ impl Joins {
     /// Runs at the leader: commits the new member once a majority of voters has verified the authorization and the proof. Continues if the
     /// caller disconnects, so that the reply can be repeated.
     pub(super) async fn admit_statement(self: &Arc<Self>, proven: ProvenJoin) -> Result<Joined, JoinError> {
-        if let Some(joined) = self.repeat(&proven) {
+        if let Some(joined) = self.repeated_reply(&proven) {
             return Ok(joined);
         }
         let joins = Arc::clone(self);
@@ -143,7 +144,7 @@ impl Joins {
             )
             .await?;
             joins
-                .log(proven.statement, approvals)
+                .commit_member(proven.statement, approvals)
                 .await
                 .inspect(|joined| joins.admitted.note(proven.attempt, joined.node))
         });

@@ -1,4 +1,5 @@
-//! Plans the successor of a cluster that has lost its majority, from this node's copy of the ledger.
+//! Plans the successor of a cluster that has lost its majority, from this node's copy of the ledger. The successor is a new cluster, with a
+//! higher epoch, that inherits the settings, the bundle and the open questions.
 
 use eigenshift_ledger::queue::{Intake, Position, QuestionId, Queue, Waiting};
 use eigenshift_ledger::settings::LEDGER_VERSION;
@@ -24,7 +25,7 @@ const MAX_MARKS: usize = 16_384;
 const MAX_WAITING: usize = 2048;
 /// Maximum number of tasks on which a recovery tests `is-answered`.
 const MAX_SAMPLES: usize = 16;
-/// How many task indices this node may lag behind the lost members.
+/// Safety margin: how many task indices the lost members may have used beyond those that this node knows.
 const INDEX_MARGIN: TaskIndex = 1 << 23;
 
 /// The initial state of a successor cluster.
@@ -48,12 +49,12 @@ pub struct OpenAtLoss {
     pub oldest: Vec<(String, B256)>,
 }
 
-fn refused(why: impl std::fmt::Display) -> RequestError {
+fn recovery_error(why: impl std::fmt::Display) -> RequestError {
     RequestCode::NoRecovery.error(why)
 }
 
 /// The ledger's queue, with each unsettled task turned into a question that waits for a new task.
-fn inherited(state: &State, from: Position) -> Queue {
+fn inherited_queue(state: &State, from: Position) -> Queue {
     let mut queue = Queue { cursor: Some(from), closed: Default::default(), ..state.queue.clone() };
     for task in state.tasks.values() {
         let Some(id) = QuestionId::of_task(task) else { continue };
@@ -92,7 +93,7 @@ impl AvsHandle {
         let up = others.iter().map(|(node, _)| *node).chain([own]).filter(|node| voters.contains(node)).count();
         let leader = ctx.group.leadership().borrow().leader;
         if up * 2 > voters.len() || leader.is_some_and(|leader| ctx.group.follows(leader)) {
-            return Err(refused(format_args!(
+            return Err(recovery_error(format_args!(
                 "the cluster has not lost its majority: {up} of {} voters reply; `eigenshift status` says what is wrong with it",
                 voters.len()
             )));
@@ -104,12 +105,12 @@ impl AvsHandle {
     pub async fn check_successor(&self, epoch: Epoch) -> Result<(), RequestError> {
         self.survivors().await?;
         if epoch <= self.ctx.identity.epoch {
-            return Err(refused(
+            return Err(recovery_error(
                 "that node is not in a successor of this cluster: its operator must run `eigenshift cluster recover --bootstrap`",
             ));
         }
         if first_index(epoch).is_none_or(|first| first < self.read(|state| state.next_index)) {
-            return Err(refused(
+            return Err(recovery_error(
                 "the successor would reuse task indices that this node may have signed: recover from this node instead",
             ));
         }
@@ -120,9 +121,9 @@ impl AvsHandle {
     pub async fn plan_successor(&self) -> Result<(Succession, OpenAtLoss), RequestError> {
         let ctx = &self.ctx;
         let applied = self.read(|state| state.applied);
-        if let Some((node, theirs)) = self.survivors().await?.into_iter().find(|(_, theirs)| *theirs > applied) {
-            return Err(refused(format_args!(
-                "node {node} has applied {theirs} log entries, and this one {applied}: run this command there, or stop that node"
+        if let Some((node, peer_applied)) = self.survivors().await?.into_iter().find(|(_, peer_applied)| *peer_applied > applied) {
+            return Err(recovery_error(format_args!(
+                "node {node} has applied {peer_applied} log entries, and this one {applied}: run this command there, or stop that node"
             )));
         }
         let logic =
@@ -130,10 +131,10 @@ impl AvsHandle {
         let from = first_open(ctx).await.map_err(RequestError::not_now)?;
         let head = ctx.chain.head().await.map_err(RequestError::not_now)?.block;
         let known = self.read(|state| {
-            let above = u64::from(state.next_index.saturating_add(INDEX_MARGIN) >> 24).max(ctx.identity.epoch.0);
-            let queue = inherited(state, from);
+            let highest_used_epoch = u64::from(state.next_index.saturating_add(INDEX_MARGIN) >> 24).max(ctx.identity.epoch.0);
+            let queue = inherited_queue(state, from);
             Some(Succession {
-                epoch: Epoch(above.saturating_add(1)),
+                epoch: Epoch(highest_used_epoch.saturating_add(1)),
                 settings: Settings { ledger_version: LEDGER_VERSION, ..state.settings.clone()? },
                 bundle_digest: state.bundle,
                 publication: state.publications.get(&state.bundle).cloned(),
@@ -142,9 +143,9 @@ impl AvsHandle {
             })
         });
         let mut plan = known
-            .ok_or_else(|| refused("this node has never received the cluster's settings: recover from another one"))?;
+            .ok_or_else(|| recovery_error("this node has never received the cluster's settings: recover from another one"))?;
         if first_index(plan.epoch).is_none() {
-            return Err(refused(
+            return Err(recovery_error(
                 "the task indices are used up: deploy a new service manager, and bootstrap a new cluster",
             ));
         }
@@ -159,8 +160,8 @@ impl AvsHandle {
         Ok((plan, open))
     }
 
-    /// Whether `is-answered` will work in the successor. It will not if the cluster numbers the tasks and the contract stores answers by
-    /// that index: the successor uses new indices, so an answered question that this node has missed would be signed again.
+    /// Whether `is-answered` will work in the successor. It will not if the cluster assigns the task indices and the contract stores
+    /// answers by that index: the successor uses new indices, so an answered question that this node has missed would be signed again.
     async fn recognizes_answers(
         &self,
         logic: &dyn Callbacks,
@@ -179,15 +180,15 @@ impl AvsHandle {
             let samples = answered.into_iter().chain(questions()).take(MAX_SAMPLES);
             samples.map(|(id, task)| (id, task.spec.clone())).collect()
         });
-        // One unreadable block must not prevent a recovery that another question can decide.
-        let mut undecided = None;
+        // If one question's block is unreadable, try the next question instead of failing the recovery.
+        let mut unreadable_question = None;
         for id in open.into_iter().chain(samples.first().map(|(id, _)| *id)) {
             let event = find_event(ctx, &id).await.map_err(RequestError::not_now)?;
             let Some((event, source)) = event.zip(logic.source()) else { continue };
             match caught(source.on_trigger(id.block(), &Trigger::Event(event))).await {
-                // The contract numbers the tasks.
+                // The contract assigns the task indices.
                 Ok(TriggerPlan::Create(NewTask { index: Some(_), .. }) | TriggerPlan::Transact(_)) => return Ok(true),
-                Err(error) if error.is_transient() => undecided = Some((id, error)),
+                Err(error) if error.is_transient() => unreadable_question = Some((id, error)),
                 _ => {}
             }
         }
@@ -197,14 +198,14 @@ impl AvsHandle {
                 return Ok(true);
             }
         }
-        let Some((id, error)) = undecided else { return Ok(false) };
+        let Some((id, error)) = unreadable_question else { return Ok(false) };
         Err(RequestError::not_now(format!(
             "the plugin cannot read question {id}: {error}; try again, with an archive endpoint in `rpc` if its block is old"
         )))
     }
 
     /// Lists the waiting questions, and the events up to block `to` that have no task. The plugin is consulted only for the first
-    /// [`MAX_LISTED`]. Returns the last of those.
+    /// [`MAX_LISTED`]. Returns the last question that was listed.
     async fn list_open(
         &self,
         queue: &Queue,

@@ -40,12 +40,12 @@ pub(super) async fn publish(ctx: Arc<AvsContext>, health: Arc<Health>, http: Htt
     ctx.catch_up().await;
     let mut backoff = Backoff::new(&ctx.timeouts);
     let node = ctx.identity.node;
-    let (is_alone, is_known) = ctx.ledger.read(|state| {
+    let (is_only_member, are_urls_published) = ctx.ledger.read(|state| {
         let own = state.members.get(&node).map(|member| &member.join.join);
         (state.members.len() == 1, own.is_some_and(|own| (&own.raft_url, &own.http_url) == (&urls.raft, &urls.http)))
     });
-    // Members probe the URLs of a joining node, but nobody has probed these.
-    if (is_alone || !is_known)
+    // Members probe the URLs of a joining node, but nobody has probed changed URLs or those of a cluster's only member.
+    if (is_only_member || !are_urls_published)
         && !urls.is_outbound_only()
         && let Err(error) = probe(&ctx.env, &http, &urls.raft, &urls.http).await
     {
@@ -70,7 +70,7 @@ pub(super) async fn publish(ctx: Arc<AvsContext>, health: Arc<Health>, http: Htt
             continue;
         }
         let wanted = Join { raft_url: urls.raft.clone(), http_url: urls.http.clone(), issuer: node, ..known };
-        // An older authorization would revive those that a newer one has revoked.
+        // Do not publish an authorization older than the current one: that would make superseded authorizations valid again.
         let statement = statement.as_ref().filter(|SignedJoin { join, .. }| {
             *join == Join { block: join.block, challenge: join.challenge, ..wanted.clone() }
                 && join.block.number >= wanted.block.number

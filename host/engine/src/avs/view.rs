@@ -33,8 +33,8 @@ impl AvsHandle {
         if let Some(why) = halted {
             return vec![format!("the AVS has stopped on this node: {why}")];
         }
-        let pays = !self.read(|state| state.is_outbound_only(self.ctx.identity.node));
-        let lacks_funds = async { pays && self.funds.is_empty().await };
+        let sends_transactions = !self.read(|state| state.is_outbound_only(self.ctx.identity.node));
+        let lacks_funds = async { sends_transactions && self.funds.is_empty().await };
         let checks = join3(self.health.problems(), lacks_funds, self.ballot.survey());
         let (mut problems, is_empty, _) = checks.instrument(self.span.clone()).await;
         if is_empty {
@@ -151,7 +151,7 @@ impl AvsHandle {
         })
     }
 
-    /// Who observed what for a task. Empty for a task without observations.
+    /// Each operator's observation for a task. Empty for a task without observations.
     #[must_use]
     pub fn observations(&self, index: TaskIndex) -> Vec<ObservationStatus> {
         let all = |state: &State| {

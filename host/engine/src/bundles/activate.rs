@@ -37,11 +37,11 @@ struct LocalState {
     /// Bundles that await approval by this node's operator.
     unapproved: BTreeSet<B256>,
     /// Proposed bundles that are in a shadow run.
-    shadowing: BTreeSet<B256>,
-    /// Results of the comparisons that have finished.
+    in_shadow_run: BTreeSet<B256>,
+    /// Verdicts of the shadow runs that have finished.
     verdicts: BTreeMap<B256, Verdict>,
-    /// See [`History::left`].
-    left: BTreeSet<B256>,
+    /// See [`History::rolled_back`].
+    rolled_back: BTreeSet<B256>,
 }
 
 impl LocalState {
@@ -62,8 +62,8 @@ enum Action {
     Activate(B256),
     /// Transfer leadership to a member that has loaded a bundle that this leader lacks.
     TransferLeadership(NodeId),
-    /// Log an operator set. The ledger has none before the first task, and needs one to weigh the members' reports.
-    LogOperatorSet,
+    /// Propose an operator set to the ledger. The ledger has none before the first task, and needs one to weigh the members' reports.
+    ProposeOperatorSet,
 }
 
 /// What this node must do now.
@@ -80,7 +80,7 @@ fn next(state: &State, local: &LocalState) -> Vec<Action> {
     actions
 }
 
-/// The reports that this member must still log, and the comparisons that must come before a report.
+/// The bundle reports that this member must still propose, and the shadow runs that must finish before it can report.
 fn reports(state: &State, local: &LocalState) -> Vec<Action> {
     if !state.members.contains_key(&local.node) {
         return Vec::new();
@@ -88,7 +88,7 @@ fn reports(state: &State, local: &LocalState) -> Vec<Action> {
     // Reports from an earlier shadow run do not count: each run starts from scratch.
     let trials = state.proposals.iter().filter_map(|(digest, proposal)| Some((digest, proposal.publication.shadow?)));
     let can_start = |digest: &B256| {
-        local.loaded.contains(digest) && !local.shadowing.contains(digest) && !is_revoked(state, *digest)
+        local.loaded.contains(digest) && !local.in_shadow_run.contains(digest) && !is_revoked(state, *digest)
     };
     let shadows = trials.filter(|(digest, _)| can_start(digest)).map(|(digest, terms)| Action::Shadow(*digest, terms));
     // A node that loads the active bundle late still reports it, because leadership is transferred only to members that have it.
@@ -96,7 +96,7 @@ fn reports(state: &State, local: &LocalState) -> Vec<Action> {
     let proposed = state.proposals.iter().map(|(digest, proposal)| (digest, proposal.publication.shadow));
     let has_reported =
         |reports: &BundleReports| reports.ready.contains(&local.node) || reports.refused.contains_key(&local.node);
-    let owed =
+    let unreported =
         proposed.chain(active).filter(|(digest, _)| !state.bundle_reports.get(*digest).is_some_and(has_reported));
     let action = |(digest, shadow): (&B256, Option<Shadow>)| {
         if let Some(why) = local.refused.get(digest) {
@@ -111,7 +111,7 @@ fn reports(state: &State, local: &LocalState) -> Vec<Action> {
             (None, _) | (Some(_), Some(Verdict::Passed)) => Some(Action::ReportReady(*digest)),
         }
     };
-    shadows.chain(owed.filter_map(action)).collect()
+    shadows.chain(unreported.filter_map(action)).collect()
 }
 
 /// The leader's next action: activate another bundle, or transfer leadership. A leader that has not loaded the active bundle cannot create
@@ -120,13 +120,14 @@ fn leaders_action(state: &State, local: &LocalState) -> Option<Action> {
     if !local.leads {
         return None;
     }
-    // Voters decide by the on-chain stakes. The ledger's stakes only determine when to ask them.
+    // Voters approve an activation based on the current on-chain stakes. The stakes in the ledger only determine when the leader asks for
+    // approval.
     let needed = || state.settings.iter().flat_map(|settings| &settings.quorums.numbers);
     let mut sets = state.latest_set.and_then(|digest| state.sets.get(&digest)).into_iter().chain(state.sets.values());
     let Some(set) = sets.find(|set| needed().all(|number| set.quorums.iter().any(|has| has.number == *number))) else {
-        return (!state.proposals.is_empty()).then_some(Action::LogOperatorSet);
+        return (!state.proposals.is_empty()).then_some(Action::ProposeOperatorSet);
     };
-    // Members that reported the bundle before this trial count as ready, so this node waits for its own result.
+    // The ledger still counts reports from an earlier shadow run as ready, so this node waits for its own verdict in the current run.
     let is_on_trial = |digest: &B256| {
         let has_shadow = state.proposals.get(digest).is_some_and(|proposal| proposal.publication.shadow.is_some());
         has_shadow && local.loaded.contains(digest) && local.verdicts.get(digest) != Some(&Verdict::Passed)
@@ -137,40 +138,40 @@ fn leaders_action(state: &State, local: &LocalState) -> Option<Action> {
     // Whether this node has reported the bundle as ready but is reloading it, for example after a restart. If so, it waits instead of
     // transferring leadership.
     let is_reloading = |digest: &B256| {
-        let had = state.bundle_reports.get(digest).is_some_and(|reports| reports.ready.contains(&local.node));
-        had && !local.loaded.contains(digest) && !local.will_not_load(digest)
+        let has_reported_ready = state.bundle_reports.get(digest).is_some_and(|reports| reports.ready.contains(&local.node));
+        has_reported_ready && !local.loaded.contains(digest) && !local.will_not_load(digest)
     };
     if ready.as_ref().is_some_and(is_reloading) {
         return None;
     }
     // Prefer a proposed bundle to a rollback: it may contain the fix. `rollback_target` scans all retained tasks, so it runs last.
     let fails = || !state.former_bundles.is_empty() && rules::active_fails(state, set);
-    let roll_back = || fails().then(|| rollback_target(state, &local.left)).flatten();
+    let roll_back = || fails().then(|| rollback_target(state, &local.rolled_back)).flatten();
     match ready.or_else(roll_back) {
         Some(digest) if local.loaded.contains(&digest) => Some(Action::Activate(digest)),
-        Some(digest) => holder(state, local, digest).map(Action::TransferLeadership),
+        Some(digest) => find_voter_with_bundle(state, local, digest).map(Action::TransferLeadership),
         None if local.loaded.contains(&state.bundle) => None,
-        None => holder(state, local, state.bundle).map(Action::TransferLeadership),
+        None => find_voter_with_bundle(state, local, state.bundle).map(Action::TransferLeadership),
     }
 }
 
-/// Returns the reason why a voter rejects a bundle that the ledger would accept. `has_passed`: whether it passed its shadow run on this
-/// node. `was_left`: see [`History::left`].
-fn objection(state: &State, digest: B256, voter: NodeId, has_passed: bool, was_left: bool) -> Option<&'static str> {
+/// Returns the reason why a voter rejects a bundle that the ledger would accept. `has_passed`: whether the bundle passed its shadow run on
+/// this node. `was_rolled_back`: see [`History::rolled_back`].
+fn objection(state: &State, digest: B256, voter: NodeId, has_passed: bool, was_rolled_back: bool) -> Option<&'static str> {
     if is_revoked(state, digest) {
         return Some("its publisher is no longer in the cluster settings");
     }
     let Some(proposal) = state.proposals.get(&digest) else {
-        return was_left.then_some("the cluster has rolled it back, and only its publisher can restore it");
+        return was_rolled_back.then_some("the cluster has rolled it back, and only its publisher can restore it");
     };
-    // The ledger keeps this voter's report from an earlier trial.
+    // The ledger keeps this voter's report from an earlier shadow run.
     let counts_as_ready = state.bundle_reports.get(&digest).is_some_and(|reports| reports.ready.contains(&voter));
     (proposal.publication.shadow.is_some() && counts_as_ready && !has_passed)
         .then_some("it has not passed this shadow run here")
 }
 
 /// A healthy voter that has reported a bundle as ready.
-fn holder(state: &State, local: &LocalState, digest: B256) -> Option<NodeId> {
+fn find_voter_with_bundle(state: &State, local: &LocalState, digest: B256) -> Option<NodeId> {
     let ready = &state.bundle_reports.get(&digest)?.ready;
     ready
         .iter()
@@ -187,14 +188,14 @@ struct Driver {
     refused: BTreeMap<B256, String>,
     clean_up: CleanUp,
     /// The state at the last clean-up.
-    cleaned_at: Option<CleanedAt>,
+    cleaned_at: Option<CleanUpMarker>,
     /// The activation count at the last audit trail entry.
     audited: Option<u64>,
 }
 
 /// Bundles become unneeded only when one of these changes.
 #[derive(PartialEq, Eq)]
-struct CleanedAt {
+struct CleanUpMarker {
     activations: u64,
     proposed: Vec<B256>,
     /// Index up to which the log has been purged.
@@ -216,7 +217,7 @@ pub(crate) async fn run(bundles: Arc<Bundles>, file: JsonFile) {
         audited: None,
     };
     let mut history: History = file.read().await.unwrap_or_default();
-    ctx.versions.left.lock().clone_from(&history.left);
+    ctx.versions.rolled_back.lock().clone_from(&history.rolled_back);
     let mut changes = ctx.ledger.changes();
     // Watch leadership, too. A majority confirms a new leader only after the leader's first entry is applied, and the
     // ledger may not change after that for a long time.
@@ -224,15 +225,15 @@ pub(crate) async fn run(bundles: Arc<Bundles>, file: JsonFile) {
     let mut backoff = Backoff::new(&ctx.timeouts);
     // Drop and delete nothing before this node has caught up.
     let mut caught_up = false;
-    let mut remembered = None;
+    let mut recorded_activations = None;
     loop {
         caught_up = caught_up || ctx.catch_up().await;
         changes.borrow_and_update();
         leadership.borrow_and_update();
         let activations = ctx.ledger.read(|state| state.cluster.as_ref().map(|_| state.activations));
-        if caught_up && activations > remembered {
-            remembered = activations;
-            remember(&ctx, &mut history, &file).await;
+        if caught_up && activations > recorded_activations {
+            recorded_activations = activations;
+            update_history(&ctx, &mut history, &file).await;
         }
         let all_done = driver.act(caught_up).await;
         if caught_up {
@@ -252,10 +253,10 @@ pub(crate) async fn run(bundles: Arc<Bundles>, file: JsonFile) {
 }
 
 /// Adds the active bundle to this node's history.
-async fn remember(ctx: &AvsContext, history: &mut History, file: &JsonFile) {
+async fn update_history(ctx: &AvsContext, history: &mut History, file: &JsonFile) {
     let before = history.clone();
     ctx.ledger.read(|state| history.update(state));
-    ctx.versions.left.lock().clone_from(&history.left);
+    ctx.versions.rolled_back.lock().clone_from(&history.rolled_back);
     if *history != before
         && let Err(why) = file.write(history).await
     {
@@ -264,7 +265,7 @@ async fn remember(ctx: &AvsContext, history: &mut History, file: &JsonFile) {
 }
 
 impl Driver {
-    /// Writes the active bundle and the reason to the log and the audit trail, at startup and after each activation.
+    /// Writes the active bundle, and why it is active, to the diagnostic log and the audit trail, at startup and after each activation.
     fn audit_active(&mut self) {
         let ledger = &self.ctx.ledger;
         let activations = ledger.read(|state| state.activations);
@@ -291,9 +292,9 @@ impl Driver {
             loading: self.loads.digests().clone(),
             refused: self.refused.clone(),
             unapproved,
-            shadowing: self.bundles.shadows.digests(),
+            in_shadow_run: self.bundles.shadows.digests(),
             verdicts: self.bundles.shadows.verdicts(),
-            left: ctx.versions.left.lock().clone(),
+            rolled_back: ctx.versions.rolled_back.lock().clone(),
         };
         let actions = ctx.ledger.read(|state| next(state, &local));
         let mut all_done = true;
@@ -311,13 +312,13 @@ impl Driver {
                     tracing::info!(bundle = %digest, "bundle dropped: no open task runs it");
                     true
                 }
-                Action::ReportReady(digest) => log(ctx, Command::BundleReady { digest }, "bundle-ready").await,
+                Action::ReportReady(digest) => propose_and_count(ctx, Command::BundleReady { digest }, "bundle-ready").await,
                 Action::ReportRefused(digest, why) => {
-                    log(ctx, Command::BundleRefused { digest, why }, "bundle-refused").await
+                    propose_and_count(ctx, Command::BundleRefused { digest, why }, "bundle-refused").await
                 }
                 Action::Activate(digest) => activate(&self.bundles, digest).await,
                 Action::TransferLeadership(node) => transfer_leadership(ctx, node).await,
-                Action::LogOperatorSet => log_operator_set(ctx).await,
+                Action::ProposeOperatorSet => propose_operator_set(ctx).await,
             };
         }
         all_done
@@ -332,7 +333,7 @@ impl Driver {
         self.refused.retain(|digest, _| wanted.contains(digest));
         let mut unapproved = self.bundles.unapproved.lock();
         unapproved.retain(|digest, asks| {
-            // If the baseline bundle has changed, this one may no longer request anything new, so load it again.
+            // If the last approved bundle has changed, the waiting bundle may no longer request any new permission, so review it again.
             wanted.contains(digest) && asks.before == before && !store.is_approved(*digest)
         });
         unapproved.keys().copied().collect()
@@ -355,7 +356,7 @@ impl Driver {
     async fn clean_up(&mut self) {
         let purged = self.ctx.group.health().purged;
         let due = self.ctx.ledger.read(|state| {
-            let now = CleanedAt { activations: state.activations, proposed: proposed(state), purged };
+            let now = CleanUpMarker { activations: state.activations, proposed: proposed(state), purged };
             (self.cleaned_at.as_ref() != Some(&now)).then(|| (now, References::of(state)))
         });
         let Some((now, references)) = due else { return };
@@ -401,8 +402,8 @@ async fn start_shadow(
     }
 }
 
-/// Proposes a command. Returns whether it was logged.
-async fn log(ctx: &AvsContext, command: Command, event: &'static str) -> bool {
+/// Proposes a command. Returns whether the ledger accepted it.
+async fn propose_and_count(ctx: &AvsContext, command: Command, event: &'static str) -> bool {
     match ctx.ledger.propose(&command).await {
         Ok(_) => {
             ctx.counters.count(event, "logged");
@@ -410,7 +411,7 @@ async fn log(ctx: &AvsContext, command: Command, event: &'static str) -> bool {
         }
         Err(error) => {
             ctx.counters.count(event, "not-logged");
-            tracing::debug!("{event} not logged yet: {error}");
+            tracing::debug!("{event} not committed yet: {error}");
             false
         }
     }
@@ -424,7 +425,7 @@ async fn activate(bundles: &Bundles, digest: B256) -> bool {
     match approvals::collect(ctx, claim, requests::APPROVE_ACTIVATION, &digest, own_approval).await {
         Ok(approvals) => {
             tracing::info!(bundle = %digest, "activating the bundle");
-            log(ctx, Command::Activate { digest, approvals }, "bundle-activation").await
+            propose_and_count(ctx, Command::Activate { digest, approvals }, "bundle-activation").await
         }
         Err(error) => {
             ctx.counters.count("bundle-activation", "not-approved");
@@ -439,10 +440,10 @@ pub(crate) async fn approve(bundles: &Bundles, digest: B256) -> Result<NodeSigna
     let Bundles { ctx, shadows, .. } = bundles;
     let set = operator_set(ctx).await.map_err(RequestError::not_now)?;
     let has_passed = shadows.verdicts().get(&digest) == Some(&Verdict::Passed);
-    let was_left = ctx.versions.left.lock().contains(&digest);
+    let was_rolled_back = ctx.versions.rolled_back.lock().contains(&digest);
     let checked = ctx.ledger.read(|state| {
         rules::check_activation(state, digest, &set)?;
-        if let Some(why) = objection(state, digest, ctx.identity.node, has_passed, was_left) {
+        if let Some(why) = objection(state, digest, ctx.identity.node, has_passed, was_rolled_back) {
             return Err(Refusal::InvalidBundle { why });
         }
         bundles.note_failure(state);
@@ -467,9 +468,9 @@ async fn operator_set(ctx: &AvsContext) -> Result<Arc<OperatorSet>, OperatorSetE
     Ok(ctx.operator_sets.newest(&settings).await?)
 }
 
-async fn log_operator_set(ctx: &AvsContext) -> bool {
+async fn propose_operator_set(ctx: &AvsContext) -> bool {
     match operator_set(ctx).await {
-        Ok(set) => log(ctx, Command::OperatorSet(Box::new(set.as_ref().clone())), "operator-set").await,
+        Ok(set) => propose_and_count(ctx, Command::OperatorSet(Box::new(set.as_ref().clone())), "operator-set").await,
         Err(error) => {
             ctx.counters.count("operator-set", "not-read");
             tracing::debug!("operator set not read yet: {error}");

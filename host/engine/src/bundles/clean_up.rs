@@ -1,7 +1,7 @@
 //! Decides which bundles a node may delete from its disk.
 //!
-//! A bundle may be needed although the current state does not name it. A node that restarts loads its newest snapshot
-//! and applies the log after it. A member that was offline receives both from the leader. The tasks in the snapshot and
+//! A bundle may be needed although the current state does not refer to it. A node that restarts loads its newest snapshot
+//! and applies the log after it. A member that was offline receives a snapshot and the log from the leader. The tasks in the snapshot and
 //! in the log need their bundles.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +15,7 @@ pub(super) struct References {
     /// Index of the last entry that is applied in the state.
     pub applied: u64,
     /// Bundles that are or were active, and those of known tasks. Tasks in the log may run them.
-    pub run: BTreeSet<B256>,
+    pub used_by_tasks: BTreeSet<B256>,
     /// Bundles that are proposed now. No task runs them yet.
     pub proposed: BTreeSet<B256>,
 }
@@ -23,8 +23,8 @@ pub(super) struct References {
 impl References {
     pub fn of(state: &State) -> Self {
         let tasks = state.tasks.values().map(|task| task.spec.bundle_digest);
-        let run = std::iter::once(state.bundle).chain(state.former_bundles.iter().copied()).chain(tasks).collect();
-        Self { applied: state.applied, run, proposed: state.proposals.keys().copied().collect() }
+        let used_by_tasks = std::iter::once(state.bundle).chain(state.former_bundles.iter().copied()).chain(tasks).collect();
+        Self { applied: state.applied, used_by_tasks, proposed: state.proposals.keys().copied().collect() }
     }
 }
 
@@ -33,8 +33,8 @@ impl References {
 pub(super) struct CleanUp {
     /// Bundles that tasks in the log may run. Includes all that were on disk when the node started: this process does
     /// not know whether a task ran them.
-    run: Option<BTreeSet<B256>>,
-    /// For each bundle that the state no longer refers to: the applied index when this was first seen.
+    used_by_tasks: Option<BTreeSet<B256>>,
+    /// For each bundle that the state no longer refers to: the applied index at which it was first found to be unreferenced.
     unreferenced: BTreeMap<B256, u64>,
 }
 
@@ -43,18 +43,18 @@ impl CleanUp {
     ///
     /// The log begins after the entry `purged`. The newest snapshot is never older than that.
     pub fn deletable(&mut self, on_disk: &[B256], references: &References, purged: Option<u64>) -> Vec<B256> {
-        let run = self.run.get_or_insert_with(|| on_disk.iter().copied().collect());
-        run.extend(&references.run);
-        run.retain(|digest| on_disk.contains(digest) || references.run.contains(digest));
-        let referred = |digest: &B256| references.run.contains(digest) || references.proposed.contains(digest);
-        self.unreferenced.retain(|digest, _| on_disk.contains(digest) && !referred(digest));
+        let used_by_tasks = self.used_by_tasks.get_or_insert_with(|| on_disk.iter().copied().collect());
+        used_by_tasks.extend(&references.used_by_tasks);
+        used_by_tasks.retain(|digest| on_disk.contains(digest) || references.used_by_tasks.contains(digest));
+        let is_referenced = |digest: &B256| references.used_by_tasks.contains(digest) || references.proposed.contains(digest);
+        self.unreferenced.retain(|digest, _| on_disk.contains(digest) && !is_referenced(digest));
         let gone = |digest: &&B256| {
-            if referred(digest) {
+            if is_referenced(digest) {
                 return false;
             }
             let since = *self.unreferenced.entry(**digest).or_insert(references.applied);
             // A bundle that no task ran can be deleted immediately. Others must wait until their tasks are purged from the log.
-            !run.contains(*digest) || purged.is_some_and(|purged| purged >= since)
+            !used_by_tasks.contains(*digest) || purged.is_some_and(|purged| purged >= since)
         };
         on_disk.iter().filter(gone).copied().collect()
     }
@@ -74,9 +74,9 @@ mod tests {
         B256::repeat_byte(number)
     }
 
-    fn references(applied: u64, run: &[u8], proposed: &[u8]) -> References {
+    fn references(applied: u64, used_by_tasks: &[u8], proposed: &[u8]) -> References {
         let set = |numbers: &[u8]| numbers.iter().map(|number| bundle(*number)).collect();
-        References { applied, run: set(run), proposed: set(proposed) }
+        References { applied, used_by_tasks: set(used_by_tasks), proposed: set(proposed) }
     }
 
     #[test]
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bundle_that_was_only_proposed_is_deletable_with_its_proposal_unless_it_is_older_than_the_process() {
+    fn a_never_activated_bundle_is_deleted_with_its_proposal_unless_stored_before_startup() {
         let mut clean_up = CleanUp::default();
         assert_eq!(clean_up.deletable(&[bundle(1)], &references(5, &[], &[]), None), NONE);
         let on_disk = [bundle(1), bundle(2)];
@@ -116,7 +116,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
-        /// Each step is one log entry. It has the bundles in [`References::run`] after the entry, and the index up to
+        /// Each step is one log entry. It has the bundles in [`References::used_by_tasks`] after the entry, and the index up to
         /// which the log is purged.
         #[test]
         fn no_entry_in_the_log_refers_to_a_deleted_bundle(
@@ -126,16 +126,16 @@ mod tests {
             let mut on_disk: BTreeSet<B256> = ALL.map(bundle).collect();
             let mut history = Vec::new();
             let mut purged = 0;
-            for (at, (run, cut)) in (1_u64..).zip(steps) {
+            for (at, (used_by_tasks, cut)) in (1_u64..).zip(steps) {
                 // Only applied entries are purged, and purged entries never come back.
                 purged = purged.max(cut.min(at - 1));
-                let numbers: Vec<u8> = run.into_iter().filter(|number| on_disk.contains(&bundle(*number))).collect();
+                let numbers: Vec<u8> = used_by_tasks.into_iter().filter(|number| on_disk.contains(&bundle(*number))).collect();
                 let now = references(at, &numbers, &[]);
                 history.push(now.clone());
                 let files: Vec<B256> = on_disk.iter().copied().collect();
                 for gone in clean_up.deletable(&files, &now, Some(purged)) {
                     let left = history.iter().filter(|then| then.applied >= purged);
-                    prop_assert!(left.clone().all(|then| !then.run.contains(&gone)), "{} is needed", gone);
+                    prop_assert!(left.clone().all(|then| !then.used_by_tasks.contains(&gone)), "{} is needed", gone);
                     on_disk.remove(&gone);
                 }
             }

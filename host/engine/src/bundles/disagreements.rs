@@ -1,5 +1,5 @@
-//! Reports this operator's responses that differ from the certified ones, if a new bundle is on trial and they differ more often than
-//! before.
+//! Reports this operator's responses that differ from the certified ones, if a new bundle is on trial and the responses differ more often
+//! than under earlier bundles. A bundle is on trial during its first `trial-tasks` tasks.
 //!
 //! An operator also reports its response if the task expired without a certificate for the response key. The ledger then compares the
 //! responses of all members. When the bundle fails for a third of the stake, the leader rolls it back.
@@ -57,7 +57,7 @@ fn differing(task: &EndedTask, signed: &[SignedResponse]) -> Vec<Command> {
 
 /// This operator's statistics for the active bundle.
 struct Trial {
-    /// Number of activations before it.
+    /// The ledger's activation count while this bundle is active.
     activation: u64,
     /// The baseline from earlier bundles. `None` until a response differs.
     before: Option<DisagreementRate>,
@@ -66,7 +66,7 @@ struct Trial {
     held_back: Vec<Command>,
 }
 
-/// Compares each task once, until the AVS stops.
+/// Compares this operator's responses with the certified ones, once for each ended task, until the AVS stops.
 pub(crate) async fn run(ctx: Arc<AvsContext>) {
     let mut changes = ctx.ledger.changes();
     // Remember the compared tasks: a task ends more than once if its receipt is disputed.
@@ -113,7 +113,7 @@ async fn compare(ctx: &Arc<AvsContext>, trial: &mut Trial, task: &EndedTask) {
     trial.held_back.extend(commands);
     let before = match trial.before {
         Some(before) => before,
-        None => *trial.before.insert(history(ctx).await),
+        None => *trial.before.insert(baseline_rate(ctx).await),
     };
     if !trial.now.is_worse_than(before) {
         ctx.counters.count("disagreement", "chance");
@@ -124,14 +124,14 @@ async fn compare(ctx: &Arc<AvsContext>, trial: &mut Trial, task: &EndedTask) {
         let ctx = Arc::clone(ctx);
         ctx.clone().spawn(async move {
             if let Err(error) = ctx.ledger.propose(&command).await {
-                tracing::warn!("disagreement not logged: {error}");
+                tracing::warn!("disagreement not committed: {error}");
             }
         });
     }
 }
 
 /// How often this operator's responses differed under the bundles before the active one.
-async fn history(ctx: &AvsContext) -> DisagreementRate {
+async fn baseline_rate(ctx: &AvsContext) -> DisagreementRate {
     let tasks: Vec<EndedTask> = ctx.ledger.read(|state| {
         let ended = state.ended_since(0).filter(|task| task.spec.bundle_digest != state.bundle);
         ended.take(BASELINE_TASKS).filter_map(EndedTask::of).collect()
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_reported_when_another_one_is_certified_or_when_the_task_expired_without_one() {
+    fn a_response_is_reported_if_another_is_certified_or_the_task_expires_uncertified() {
         let certified = [(key("a"), B256::repeat_byte(1))].into();
         let task = |expired| EndedTask { task: 7.into(), certified: BTreeMap::clone(&certified), expired };
         let logged =

@@ -10,8 +10,8 @@ use super::trial::rollback_target;
 use super::{Bundles, MAX_REASON_CHARS};
 use crate::logic::signer::SignError;
 
-/// Reports a plugin failure to the cluster, unless the previous version also fails on the task. When a third of the stake has reported the
-/// active bundle, the leader rolls it back.
+/// Reports a plugin failure to the cluster, unless the previous version also fails on the task. When operators with a third of the stake
+/// have reported the active bundle, the leader rolls it back.
 pub(crate) fn report(bundles: &Arc<Bundles>, spec: &TaskSpec, error: &SignError) {
     let ctx = &bundles.ctx;
     let plugin_failed = match error {
@@ -29,10 +29,10 @@ pub(crate) fn report(bundles: &Arc<Bundles>, spec: &TaskSpec, error: &SignError)
     let bundles = Arc::clone(bundles);
     let index = spec.index;
     let spec = spec.clone();
-    // Report in the background: the task's worker ends when the task ends, and the report must still be logged.
+    // Report in the background: the task's worker ends when the task ends, and the report must still be committed.
     ctx.spawn(async move {
         let ctx = &bundles.ctx;
-        if !former_answers(&bundles, &spec).await {
+        if !previous_version_responds(&bundles, &spec).await {
             return ctx.counters.count("no-answer", "as-before");
         }
         ctx.counters.count("no-answer", "reported");
@@ -43,10 +43,10 @@ pub(crate) fn report(bundles: &Arc<Bundles>, spec: &TaskSpec, error: &SignError)
 }
 
 /// Whether the previous version produces a response to a task. True if there is no such version, so that the failure is reported.
-async fn former_answers(bundles: &Bundles, spec: &TaskSpec) -> bool {
+async fn previous_version_responds(bundles: &Bundles, spec: &TaskSpec) -> bool {
     let ctx = &bundles.ctx;
-    let left = ctx.versions.left.lock().clone();
-    let (Some(store), Some(former)) = (&bundles.store, ctx.ledger.read(|state| rollback_target(state, &left))) else {
+    let rolled_back = ctx.versions.rolled_back.lock().clone();
+    let (Some(store), Some(former)) = (&bundles.store, ctx.ledger.read(|state| rollback_target(state, &rolled_back))) else {
         return true;
     };
     // Rate-limit comparisons: anyone can create tasks that make the plugin fail, and each comparison loads a plugin.

@@ -44,11 +44,11 @@ impl Loads {
     }
 
     pub fn start(&mut self, bundles: &Arc<Bundles>, store: &Arc<dyn BundleStore>, digest: B256) {
-        let own = Arc::clone(bundles);
+        let task_bundles = Arc::clone(bundles);
         let store = Arc::clone(store);
         let one_at_a_time = Arc::clone(&self.one_at_a_time);
         self.digests.insert(digest);
-        let loading = bundles.ctx.spawn(async move { load(&own, store.as_ref(), &one_at_a_time, digest).await });
+        let loading = bundles.ctx.spawn(async move { load(&task_bundles, store.as_ref(), &one_at_a_time, digest).await });
         self.running.push(Box::pin(async move { (digest, loading.await.ok().flatten().unwrap_or(Loaded::NotWanted)) }));
     }
 
@@ -74,8 +74,8 @@ enum UntrustedBundle {
 }
 
 /// Checks that the operator configured the bundle, or that a publisher trusted by the operator signed it. The ledger's list of publishers
-/// is ignored, because other members wrote it. Returns false for the cluster's first bundle, which is unsigned and must therefore match the
-/// configured one.
+/// is ignored, because other members wrote it. Returns false for the cluster's first bundle, which is unsigned: the caller must then check
+/// that it matches the configured bundle.
 fn check_publisher(bundles: &Bundles, digest: B256) -> Result<bool, UntrustedBundle> {
     let ctx = &bundles.ctx;
     if digest == bundles.configured {

@@ -1,12 +1,13 @@
-//! Replaces an AVS's plugin while tasks run.
+//! Replaces an AVS's plugin while tasks run. A bundle is one version of the plugin: its manifest and its WebAssembly component.
 //!
 //! # Layout
 //! - [`propose`]: an operator proposes a bundle, restores a former one, or approves one.
 //! - [`fetch`], `load`: a member fetches a bundle from another member, and loads its plugin.
 //! - [`shadow`]: a proposed bundle runs alongside the active one for some tasks.
 //! - [`activate`]: members report which bundles they have loaded. The leader activates a bundle, or rolls the active one back.
-//! - [`disagreements`], [`failures`]: members report when a new bundle's response differs from the others', or when it has none.
-//! - [`trial`]: whether a new bundle performs worse than its predecessor, and why the active one is active.
+//! - [`disagreements`], [`failures`]: members report when a new bundle's response differs from the others', or when the bundle produces no
+//!   response.
+//! - [`trial`]: whether a new bundle performs worse than its predecessor, and what activated the current bundle.
 //! - `clean_up`: finds the bundles that may be deleted from disk.
 
 pub(crate) mod activate;
@@ -56,7 +57,7 @@ impl Bundles {
     }
 }
 
-/// The ledger accepts 1 KiB, and a character takes up to four bytes.
+/// The ledger accepts a reason of up to 1 KiB, and a character takes up to four bytes.
 const MAX_REASON_CHARS: usize = 256;
 
 /// Former bundles that stay loaded, so that a rollback does not wait for compilation.
@@ -79,8 +80,8 @@ fn wanted(state: &State) -> Vec<B256> {
     wanted
 }
 
-/// The most recent active or former bundle that this node's operator approved. A new bundle that requests more than this one needs the
-/// operator's approval.
+/// The most recent active or former bundle that this node's operator approved. A new bundle that requests more permissions or resources
+/// than this one needs the operator's approval.
 fn last_approved(bundles: &Bundles, store: &dyn BundleStore) -> B256 {
     bundles.ctx.ledger.read(|state| {
         let newest_first = std::iter::once(&state.bundle).chain(state.former_bundles.iter().rev());
@@ -88,8 +89,8 @@ fn last_approved(bundles: &Bundles, store: &dyn BundleStore) -> B256 {
     })
 }
 
-/// Whether a bundle's publisher has been removed from the settings since it signed; its key may be compromised. The ledger checks the
-/// publisher only when a bundle is proposed.
+/// Whether a bundle's publisher has been removed from the settings since it signed the bundle, in which case its key may be compromised.
+/// The ledger checks the publisher only when a bundle is proposed.
 fn is_revoked(state: &State, digest: B256) -> bool {
     let publisher = || state.publication(digest)?.publisher(&state.cluster.as_ref()?.service, digest);
     let is_listed = |account| state.settings.as_ref().is_some_and(|settings| settings.publishers.contains(&account));

@@ -16,8 +16,8 @@ fn store(bundles: &Bundles) -> Result<&Arc<dyn BundleStore>, RequestError> {
     bundles.store.as_ref().ok_or_else(native)
 }
 
-async fn log(ledger: &LedgerClient, proposal: ProposeBundle) -> Result<(), RequestError> {
-    // The ledger would keep the first signature.
+async fn commit_proposal(ledger: &LedgerClient, proposal: ProposeBundle) -> Result<(), RequestError> {
+    // If the bundle is already proposed, the ledger would keep the first signature, which is the removed publisher's.
     let digest = proposal.digest;
     if ledger.read(|state| state.proposals.contains_key(&digest) && super::is_revoked(state, digest)) {
         let message = "a publisher that was removed has proposed this bundle; raise `version` in its avs.toml";
@@ -30,7 +30,7 @@ async fn log(ledger: &LedgerClient, proposal: ProposeBundle) -> Result<(), Reque
     }
 }
 
-/// Logs the proposal, then stores the bundle on this node, where the other members fetch it. Returns the bundle's
+/// Commits the proposal, then stores the bundle on this node, where the other members fetch it. Returns the bundle's
 /// digest.
 pub(crate) async fn propose(bundles: &Bundles, bytes: Bytes, publication: Publication) -> Result<B256, RequestError> {
     let bundle = Bundle::from_bytes(&bytes).ok_or_else(|| {
@@ -46,9 +46,9 @@ pub(crate) async fn propose(bundles: &Bundles, bytes: Bytes, publication: Public
         manifest_bytes: size(bundle.manifest().len()),
         publication,
     };
-    // Log the proposal first: `clean_up` deletes stored bundles that nobody proposed. A member that requests the bytes before they are
+    // Commit the proposal first: `clean_up` deletes stored bundles that nobody proposed. A member that requests the bytes before they are
     // stored retries.
-    log(&bundles.ctx.ledger, proposal).await?;
+    commit_proposal(&bundles.ctx.ledger, proposal).await?;
     store.keep(digest, bytes).await.map_err(RequestError::not_now)?;
     Ok(digest)
 }
@@ -64,11 +64,11 @@ pub(crate) async fn propose_former(
         return Err(RequestCode::UnknownBundle.error(message));
     }
     let proposal = ProposeBundle { digest, component_bytes: 0, manifest_bytes: 0, publication };
-    log(ledger, proposal).await
+    commit_proposal(ledger, proposal).await
 }
 
-/// Persists this operator's approval of a bundle. Fails until the node has fetched the bundle, because the operator cannot know what it
-/// requests before then.
+/// Persists this operator's approval of a bundle. Fails until the node has fetched the bundle, because the operator cannot know before then
+/// which permissions the bundle requests.
 pub(crate) async fn approve(bundles: &Bundles, digest: B256) -> Result<(), RequestError> {
     let ctx = &bundles.ctx;
     let store = store(bundles)?;

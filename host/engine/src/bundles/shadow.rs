@@ -29,7 +29,7 @@ struct Sample {
     seen: Vec<Observation>,
     table_time: Option<u32>,
     bundle: B256,
-    answers: BTreeSet<(ResponseKey, B256)>,
+    responses: BTreeSet<(ResponseKey, B256)>,
 }
 
 struct RunningShadow {
@@ -95,10 +95,10 @@ impl Shadows {
         if self.unfinished().is_empty() {
             return;
         }
-        let answers = signed.iter().map(|signed| (signed.key.clone(), signed.digest)).collect();
+        let responses = signed.iter().map(|signed| (signed.key.clone(), signed.digest)).collect();
         let table_time = spec.table_time;
         let bundle = spec.bundle_digest;
-        let sample = Sample { task: ctx.task(spec), seen: ctx.seen(spec), table_time, bundle, answers };
+        let sample = Sample { task: ctx.task(spec), seen: ctx.seen(spec), table_time, bundle, responses };
         if self.samples.try_send(sample).is_err() {
             ctx.counters.count("shadow", "left-out");
         }
@@ -110,7 +110,7 @@ impl Shadows {
         unfinished.map(|(digest, shadow)| (*digest, Arc::clone(&shadow.logic))).collect()
     }
 
-    /// Counts a comparison. Returns whether it was the last one.
+    /// Counts a comparison. Returns whether the shadow run now has a verdict.
     fn record(&self, digest: B256, difference: Option<String>) -> bool {
         let mut running = self.running.lock();
         let Some(shadow) = running.get_mut(&digest) else { return false };
@@ -136,23 +136,23 @@ fn verdict(status: &ShadowStatus) -> Option<Verdict> {
 
 /// Describes the first difference between a shadow's responses and the real ones. Returns an error if this node could not run the shadow
 /// properly, for example because it is busy. Such an error says nothing about the bundle.
-fn difference(sample: &Sample, answers: Result<Vec<Signable>, CallError>) -> Result<Option<String>, CallError> {
+fn difference(sample: &Sample, responses: Result<Vec<Signable>, CallError>) -> Result<Option<String>, CallError> {
     let index = sample.task.index;
-    let answers: BTreeSet<(ResponseKey, B256)> = match answers {
-        Ok(answers) => {
-            let signed = |answer: Signable| (answer.key, signed_digest(sample.table_time, answer.digest));
-            answers.into_iter().map(signed).collect()
+    let responses: BTreeSet<(ResponseKey, B256)> = match responses {
+        Ok(responses) => {
+            let signed = |response: Signable| (response.key, signed_digest(sample.table_time, response.digest));
+            responses.into_iter().map(signed).collect()
         }
         Err(error @ (CallError::Busy | CallError::Deadline | CallError::Internal(_) | CallError::RetryAfter(_))) => {
             return Err(error);
         }
         Err(error) => return Ok(Some(format!("it has no response to task {index}: {error}"))),
     };
-    let first = answers.symmetric_difference(&sample.answers).next();
+    let first = responses.symmetric_difference(&sample.responses).next();
     Ok(first.map(|(key, _)| format!("first to task {index}, under key {key}")))
 }
 
-/// Compares the offered tasks until the AVS stops.
+/// Runs the shadows on the queued tasks until the AVS stops.
 pub(crate) async fn run(bundles: Arc<Bundles>) {
     let Bundles { ctx, shadows, .. } = &*bundles;
     let mut samples = shadows.queue.lock().await;
@@ -194,7 +194,7 @@ mod tests {
         }
     }
 
-    fn sample(answers: &[Signable]) -> Sample {
+    fn sample(responses: &[Signable]) -> Sample {
         let task = Task {
             index: 7,
             request: Bytes::new(),
@@ -202,12 +202,12 @@ mod tests {
             reference_block: BlockRef::default(),
             reference_time: 0,
         };
-        let answers = answers.iter().map(|answer| (answer.key.clone(), answer.digest)).collect();
-        Sample { task, seen: Vec::new(), table_time: None, bundle: B256::ZERO, answers }
+        let responses = responses.iter().map(|response| (response.key.clone(), response.digest)).collect();
+        Sample { task, seen: Vec::new(), table_time: None, bundle: B256::ZERO, responses }
     }
 
     #[test]
-    fn answers_are_equal_when_their_keys_and_digests_are_in_any_order() {
+    fn responses_are_compared_by_key_and_digest_regardless_of_order() {
         let a = signable("a", 1);
         let b = signable("b", 2);
         let signed = sample(&[a.clone(), b.clone()]);
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_shadow_leaves_tasks_out_when_64_wait() {
+    fn a_slow_shadow_skips_tasks_when_its_queue_is_full() {
         let shadows = Shadows::new();
         assert_eq!((0..100).filter(|_| shadows.samples.try_send(sample(&[])).is_ok()).count(), 64);
     }

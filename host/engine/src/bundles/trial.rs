@@ -30,13 +30,13 @@ impl DisagreementRate {
     /// Whether more responses differ than chance explains, given the rate in `before`.
     pub fn is_worse_than(self, before: Self) -> bool {
         // A prior of two differences in 60 tasks compensates for a small baseline.
-        let seen = before.tasks + 60;
-        let usual = before.differing + 2;
-        // The expected count is tasks * usual / seen, and its standard deviation is the square root of that. An excess of more than one
-        // plus five deviations is significant. All terms are scaled by `seen`.
-        let expected = self.tasks * usual;
-        let beyond = (self.differing * seen).saturating_sub(expected + seen);
-        beyond.saturating_mul(beyond) > 25 * expected * seen
+        let baseline_tasks = before.tasks + 60;
+        let baseline_differing = before.differing + 2;
+        // The expected count is `tasks * baseline_differing / baseline_tasks`, and its standard deviation is the square root of that. An
+        // excess is significant if it is greater than 1 + 5 standard deviations. All terms are scaled by `baseline_tasks`.
+        let expected = self.tasks * baseline_differing;
+        let excess = (self.differing * baseline_tasks).saturating_sub(expected + baseline_tasks);
+        excess.saturating_mul(excess) > 25 * expected * baseline_tasks
     }
 }
 
@@ -46,39 +46,40 @@ pub(super) struct History {
     /// The active version, preceded by those that it replaced.
     line: Vec<B256>,
     /// Versions that the cluster has rolled back.
-    pub left: BTreeSet<B256>,
+    #[serde(rename = "left")]
+    pub rolled_back: BTreeSet<B256>,
 }
 
 impl History {
     pub fn update(&mut self, state: &State) {
         let is_known = |digest: &B256| *digest == state.bundle || state.former_bundles.contains(digest);
         self.line.retain(is_known);
-        self.left.retain(|digest| state.former_bundles.contains(digest));
+        self.rolled_back.retain(|digest| state.former_bundles.contains(digest));
         let unseen = state.former_bundles.iter().chain([&state.bundle]);
         let unseen: Vec<&B256> =
-            unseen.filter(|digest| !self.line.contains(digest) && !self.left.contains(*digest)).collect();
+            unseen.filter(|digest| !self.line.contains(digest) && !self.rolled_back.contains(*digest)).collect();
         self.line.extend(unseen);
         while let Some(newer) = self.line.pop_if(|last| *last != state.bundle) {
-            self.left.insert(newer);
+            self.rolled_back.insert(newer);
         }
     }
 }
 
-/// The rollback target if the active version fails: the most recent former version that was not itself rolled back. `left` comes from this
+/// The rollback target if the active version fails: the most recent former version that was not itself rolled back. `rolled_back` comes from this
 /// node's [`History`]. For the time before that history, the retained tasks show the order of activations.
-pub(crate) fn rollback_target(state: &State, left: &BTreeSet<B256>) -> Option<B256> {
+pub(crate) fn rollback_target(state: &State, rolled_back: &BTreeSet<B256>) -> Option<B256> {
     let mut runs: BTreeMap<B256, BTreeSet<u64>> = BTreeMap::new();
     for task in state.tasks.values() {
         runs.entry(task.spec.bundle_digest).or_default().insert(task.first_created_at);
     }
     let span = |digest: &B256| runs.get(digest).and_then(|run| Some((*run.first()?, *run.last()?)));
-    // The cluster's first version has no number, and `None` sorts before all numbers.
+    // The cluster's first version has no publication sequence number, and `None` sorts before all numbers.
     let number = |digest: &B256| state.publications.get(digest).map(|publication| publication.sequence);
     let is_between = |(first, last)| runs.keys().filter_map(span).any(|(older, newer)| older < first && newer > last);
-    let was_left = |digest: &B256| {
-        left.contains(digest) || number(digest) > number(&state.bundle) || span(digest).is_some_and(is_between)
+    let was_rolled_back = |digest: &B256| {
+        rolled_back.contains(digest) || number(digest) > number(&state.bundle) || span(digest).is_some_and(is_between)
     };
-    state.former_bundles.iter().rev().find(|digest| !was_left(digest) && !super::is_revoked(state, **digest)).copied()
+    state.former_bundles.iter().rev().find(|digest| !was_rolled_back(digest) && !super::is_revoked(state, **digest)).copied()
 }
 
 /// Describes who or what activated the active version. `failure` is the previous version's failure, if this node saw it.
@@ -104,13 +105,13 @@ fn first_activation(state: &State) -> Option<u64> {
 
 /// Describes the members for which the active version fails.
 pub(super) fn failure(state: &State) -> Option<String> {
-    let silent = state.no_answers.iter().map(|(node, why)| format!("no answer on node {node}: {why}"));
+    let no_response = state.no_answers.iter().map(|(node, why)| format!("no answer on node {node}: {why}"));
     let tasks = state.trial.tasks;
     let differing = eigenshift_ledger::apply::bundles::dissents(state, |_| eigenshift_types::U256::from(1));
     let differing = differing
         .iter()
         .map(|(node, differs)| format!("differing responses on node {node} in {} of {tasks} tasks", differs.len()));
-    let all: Vec<String> = silent.chain(differing).collect();
+    let all: Vec<String> = no_response.chain(differing).collect();
     (!all.is_empty()).then(|| all.join("; "))
 }
 
@@ -155,7 +156,7 @@ mod tests {
                     .insert(version, crate::Publication { sequence, shadow: None, signature: Default::default() });
                 history.update(&state);
             }
-            rollback_target(&state, &history.left).map(|digest| digest[0])
+            rollback_target(&state, &history.rolled_back).map(|digest| digest[0])
         };
         assert_eq!(
             [&[1, 2][..], &[1, 2, 1], &[1, 2, 1, 3], &[1, 2, 1, 2, 3], &[1, 0]].map(after),
@@ -168,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn only_more_differences_than_chance_explains_speak_against_a_version() {
+    fn only_a_significantly_higher_disagreement_rate_counts_as_worse() {
         // Each answer differs: three tasks show it.
         assert_eq!([1, 2, 3].map(|tasks| is_worse(tasks, tasks, (0, 0))), [false, false, true]);
         // Every second one differs.

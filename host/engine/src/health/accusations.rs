@@ -1,7 +1,8 @@
 //! Tracks which leaders this node accuses, and which ones the voters have suspended. These rules are pure. Times are monotonic.
 //!
-//! An accusation names a member, not a term, and nothing in the ledger clears it. So a leader cannot escape it by winning a new election,
-//! marking its successors as down, or dropping complaints. It is cleared when the member lets others lead.
+//! An accusation is this node's local record that a member misbehaved as leader. It applies to a member, not a term, and nothing in the
+//! ledger clears it. So a leader cannot escape it by winning a new election, marking its successors as down, or dropping complaints. It is
+//! cleared when the member lets others lead.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -14,16 +15,16 @@ const MAX_SAMPLES: usize = 128;
 struct Accusation {
     why: String,
     /// When the latest evidence arrived.
-    raised: Duration,
+    raised_at: Duration,
     /// How long the member has led since the first evidence.
-    led: Duration,
+    led_for: Duration,
     /// How long unaccused members have led since the latest evidence.
     others_led: Duration,
 }
 
 pub(crate) struct Accusations {
     own: NodeId,
-    /// [`Timeouts::overdue`](crate::Timeouts::overdue). All times here are multiples of it.
+    /// [`Timeouts::overdue`](crate::Timeouts::overdue). All durations in this module are multiples or fractions of it.
     unit: Duration,
     /// How many members can be accused at once: fewer than half of the voters, so that another one can be elected.
     capacity: usize,
@@ -51,7 +52,7 @@ impl Accusations {
 
     /// Records the current leader.
     pub(super) fn record_leader(&mut self, leader: Option<NodeId>, voters: usize, now: Duration) {
-        let (last_check, former) = self.leaders.back().copied().unwrap_or((now, None));
+        let (last_check, previous_leader) = self.leaders.back().copied().unwrap_or((now, None));
         let elapsed = now.saturating_sub(last_check);
         self.capacity = (voters.saturating_sub(1) / 2).max(1);
         if self.leaders.len() >= MAX_SAMPLES {
@@ -62,15 +63,15 @@ impl Accusations {
         self.opposed.retain(|_, (_, at)| now.saturating_sub(*at) < self.unit);
         if let Some(leader) = leader {
             match self.open.get_mut(&leader) {
-                Some(accusation) => accusation.led += elapsed,
+                Some(accusation) => accusation.led_for += elapsed,
                 None => self.open.values_mut().for_each(|accusation| accusation.others_led += elapsed),
             }
-            if former != Some(leader) && self.suspended.contains_key(&leader) {
+            if previous_leader != Some(leader) && self.suspended.contains_key(&leader) {
                 self.accuse(leader, "it leads although it is suspended", now);
             }
         }
         self.open.retain(|_, accusation| {
-            accusation.others_led < self.unit / 6 && now.saturating_sub(accusation.raised) < self.unit * 3
+            accusation.others_led < self.unit / 6 && now.saturating_sub(accusation.raised_at) < self.unit * 3
         });
     }
 
@@ -78,23 +79,23 @@ impl Accusations {
         if node == self.own {
             return;
         }
-        let led = self.open.remove(&node).map_or(Duration::ZERO, |known| known.led);
+        let led_for = self.open.remove(&node).map_or(Duration::ZERO, |known| known.led_for);
         if self.open.len() >= self.capacity {
-            let oldest = self.open.iter().min_by_key(|(_, accusation)| accusation.raised).map(|(node, _)| *node);
+            let oldest = self.open.iter().min_by_key(|(_, accusation)| accusation.raised_at).map(|(node, _)| *node);
             oldest.and_then(|oldest| self.open.remove(&oldest));
         }
-        self.open.insert(node, Accusation { why: why.to_owned(), raised: now, led, others_led: Duration::ZERO });
+        self.open.insert(node, Accusation { why: why.to_owned(), raised_at: now, led_for, others_led: Duration::ZERO });
     }
 
     /// Accuses each member that has led for at least a third of the last `span`. This spares a leader that has just taken over, and catches
-    /// two that take turns.
+    /// two leaders that take turns.
     pub fn accuse_recent(&mut self, span: Duration, why: &str, now: Duration) {
         let recent = self.leaders.iter().filter(|(at, _)| now.saturating_sub(*at) <= span);
         let leaders: Vec<Option<NodeId>> = recent.map(|(_, leader)| *leader).collect();
         let share = |node: &NodeId| leaders.iter().filter(|leader| **leader == Some(*node)).count();
         let mut blamed: Vec<NodeId> = leaders.iter().flatten().copied().collect::<BTreeSet<_>>().into_iter().collect();
         blamed.retain(|node| share(node) * 3 >= leaders.len());
-        // If capacity is exceeded, the most recent leader stays accused.
+        // If more members qualify than can be accused at once, the most recent leader stays accused.
         blamed.sort_by_key(|node| leaders.iter().rposition(|leader| *leader == Some(*node)));
         for node in blamed {
             self.accuse(node, why, now);
@@ -108,7 +109,7 @@ impl Accusations {
 
     /// Whether an accused member has kept leading for longer than a leadership transfer could take.
     pub(super) fn is_defiant(&self, node: NodeId) -> bool {
-        self.open.get(&node).is_some_and(|accusation| accusation.led >= self.unit / 3)
+        self.open.get(&node).is_some_and(|accusation| accusation.led_for >= self.unit / 3)
     }
 
     pub(super) fn note_opposition(&mut self, voter: NodeId, leader: NodeId, now: Duration) {
@@ -137,8 +138,8 @@ impl Accusations {
         self.suspended.keys().copied().collect()
     }
 
-    /// The members that this node currently neither follows nor votes for: all suspended ones, while the last one's successor is being
-    /// elected.
+    /// The members that this node currently neither follows nor votes for: all suspended members, but only while a new leader is being
+    /// elected after the latest suspension.
     pub(super) fn shunned(&self, now: Duration) -> BTreeSet<NodeId> {
         let is_electing = self.suspended.values().any(|since| now.saturating_sub(*since) < self.unit / 4);
         if is_electing { self.suspended() } else { BTreeSet::new() }

@@ -1,6 +1,6 @@
 //! Detects clock skew on this node by comparing its clock with the voters' clocks and with block timestamps.
 //!
-//! Timers follow the majority's time, so each slot creates exactly one task under any leader.
+//! Timers follow the majority's time, so each timer slot creates exactly one task under any leader.
 
 use std::time::Duration;
 
@@ -15,9 +15,11 @@ use crate::rpc::requests;
 
 /// Clocks that differ by less count as equal. A new block's timestamp is already a few seconds old when a node first sees it.
 const TOLERANCE_MS: u64 = 5_000;
-/// How often a node polls the other clocks: while a majority agrees, while too few reply, and while they disagree.
+/// How often a node polls the other clocks while a majority agrees.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
+/// The poll interval while too few members reply.
 const FEW_REPLIES_INTERVAL: Duration = Duration::from_secs(5);
+/// The poll interval while the clocks disagree.
 const DISPUTE_INTERVAL: Duration = Duration::from_secs(1);
 /// If this node's clock has jumped by at least this much since the last poll, it polls again immediately.
 const CLOCK_JUMP_MS: u64 = 1_000;
@@ -28,7 +30,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 enum Verdict {
     /// There is no other member, or all run release 0.1 and do not support the request. This node uses its own clock.
     #[default]
-    Alone,
+    NoPeerClocks,
     /// Members disagree and the chain has no new block yet, or no other member replies. It is unknown whether this node's clock is wrong.
     Dispute,
     Agreed(i64),
@@ -40,7 +42,7 @@ impl Verdict {
     fn of(mut clocks: Vec<i64>, chain: Option<i64>) -> Self {
         let members = clocks.len();
         match (clocks.as_slice(), chain) {
-            ([] | [_], _) => return Self::Alone,
+            ([] | [_], _) => return Self::NoPeerClocks,
             ([own, other], None) if own.abs_diff(*other) < TOLERANCE_MS => return Self::Agreed(*own),
             ([_, _], None) => return Self::Dispute,
             ([_, _], Some(chain)) => clocks.push(chain),
@@ -57,20 +59,20 @@ impl Verdict {
         chain.map_or(Self::Dispute, |chain| Self::Agreed(near(chain).next().unwrap_or(median)))
     }
 
-    /// A node that is left alone keeps the last agreed time for as long as the chain confirms it.
+    /// A node with no other clock to compare keeps the last agreed time for as long as block timestamps confirm it.
     fn after(self, before: Self, chain: Option<i64>) -> Self {
         match (self, before) {
-            (Self::Alone, Self::Agreed(time)) if chain.is_some_and(|chain| chain.abs_diff(time) < TOLERANCE_MS) => {
+            (Self::NoPeerClocks, Self::Agreed(time)) if chain.is_some_and(|chain| chain.abs_diff(time) < TOLERANCE_MS) => {
                 before
             }
             _ => self,
         }
     }
 
-    const fn holds_for(self) -> Duration {
+    const fn valid_for(self) -> Duration {
         match self {
             Self::Agreed(_) => POLL_INTERVAL,
-            Self::Alone => FEW_REPLIES_INTERVAL,
+            Self::NoPeerClocks => FEW_REPLIES_INTERVAL,
             Self::Dispute => DISPUTE_INTERVAL,
         }
     }
@@ -79,13 +81,13 @@ impl Verdict {
 #[derive(Default)]
 struct ClockState {
     /// When this node last polled (monotonic), and its own clock at that time.
-    asked: Option<(Duration, i64)>,
+    last_poll: Option<(Duration, i64)>,
     /// How many members it asked, and how many replied.
     others: usize,
     replies: usize,
     /// The time of the latest block. None until a new block arrives after startup, because the first one seen may be old.
     chain: Option<i64>,
-    chain_has_begun: bool,
+    has_seen_block: bool,
     verdict: Verdict,
     was_wrong: bool,
 }
@@ -136,7 +138,7 @@ impl Clocks {
     pub fn record_block(&self, header: &Header, clock: &dyn Clock) {
         let time = i64::try_from(header.timestamp).unwrap_or(i64::MAX).saturating_mul(1000);
         let mut state = self.state.lock();
-        if std::mem::replace(&mut state.chain_has_begun, true) {
+        if std::mem::replace(&mut state.has_seen_block, true) {
             state.chain = Some(time.saturating_sub(millis(clock.monotonic())));
         }
     }
@@ -150,16 +152,16 @@ impl Clocks {
         {
             let mut state = self.state.lock();
             // With a single reply the chain breaks the tie, and its time may be wrong too.
-            let longest = if state.replies < others.len().min(2) { FEW_REPLIES_INTERVAL } else { POLL_INTERVAL };
-            let has_more = std::mem::replace(&mut state.others, others.len()) < others.len().min(2);
-            let holds_for = if has_more { Duration::ZERO } else { state.verdict.holds_for().min(longest) };
+            let max_interval = if state.replies < others.len().min(2) { FEW_REPLIES_INTERVAL } else { POLL_INTERVAL };
+            let has_new_peers = std::mem::replace(&mut state.others, others.len()) < others.len().min(2);
+            let valid_for = if has_new_peers { Duration::ZERO } else { state.verdict.valid_for().min(max_interval) };
             if state
-                .asked
-                .is_some_and(|(at, then)| now.saturating_sub(at) < holds_for && own.abs_diff(then) < CLOCK_JUMP_MS)
+                .last_poll
+                .is_some_and(|(at, then)| now.saturating_sub(at) < valid_for && own.abs_diff(then) < CLOCK_JUMP_MS)
             {
                 return;
             }
-            state.asked = Some((now, own));
+            state.last_poll = Some((now, own));
         }
         let ask = async |voter: NodeId| {
             let start = clock.monotonic();
@@ -175,8 +177,8 @@ impl Clocks {
         let clocks: Vec<i64> = [own].into_iter().chain(replies.into_iter().flatten().flatten()).collect();
         let mut state = self.state.lock();
         state.replies = clocks.len() - 1;
-        let knows_nothing = clocks.len() == 1 && is_silent;
-        let verdict = if knows_nothing { Verdict::Dispute } else { Verdict::of(clocks, state.chain) };
+        let has_no_replies = clocks.len() == 1 && is_silent;
+        let verdict = if has_no_replies { Verdict::Dispute } else { Verdict::of(clocks, state.chain) };
         state.verdict = verdict.after(state.verdict, state.chain);
         drop(state);
         let complaint = self.complaint(clock);
@@ -194,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn most_clocks_decide_the_chain_between_two_and_nobody_else() {
+    fn the_majority_of_clocks_decides_and_the_chain_only_breaks_ties() {
         let is_right = |clocks: &[i64], chain| match Verdict::of(clocks.to_vec(), chain) {
             Verdict::Agreed(time) => (0..=30).contains(&time),
             _ => false,
@@ -203,7 +205,7 @@ mod tests {
             for chain in [None, Some(0), Some(wrong)] {
                 assert!(is_right(&[wrong, 10, 20], chain) && is_right(&[10, 20, wrong, 0], chain));
                 assert!(is_right(&[wrong, wrong, 10, 20, 30], chain));
-                assert_eq!(Verdict::of(vec![wrong], chain), Verdict::Alone);
+                assert_eq!(Verdict::of(vec![wrong], chain), Verdict::NoPeerClocks);
             }
             assert!(is_right(&[wrong, 10], Some(0)) && is_right(&[10, wrong], Some(0)));
             assert_eq!(Verdict::of(vec![wrong, 10], None), Verdict::Dispute);
@@ -214,8 +216,8 @@ mod tests {
     #[test]
     fn the_last_member_keeps_the_agreed_time_while_the_chain_confirms_it() {
         let agreed = Verdict::Agreed(0);
-        let verdicts = [Some(-4_999), Some(5_000), None].map(|chain| Verdict::Alone.after(agreed, chain));
-        assert_eq!(verdicts, [agreed, Verdict::Alone, Verdict::Alone]);
+        let verdicts = [Some(-4_999), Some(5_000), None].map(|chain| Verdict::NoPeerClocks.after(agreed, chain));
+        assert_eq!(verdicts, [agreed, Verdict::NoPeerClocks, Verdict::NoPeerClocks]);
         assert_eq!(Verdict::Dispute.after(agreed, Some(0)), Verdict::Dispute);
     }
 

@@ -1,4 +1,4 @@
-//! Tracks when this node last heard from each member. Members are polled on demand, when the operator asks.
+//! Tracks when this node last heard from each member. Members are polled on demand, when the operator requests the node's health or status.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;

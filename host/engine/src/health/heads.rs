@@ -74,7 +74,7 @@ impl Health {
         majority_head(join_all(heads).await)
     }
 
-    /// Whether this node's chain lags behind the majority of voters. If so, it cannot conclude that something is not on chain.
+    /// Whether this node's chain lags behind the majority of voters. If so, data that is missing at its endpoint may still exist on chain.
     pub async fn is_behind(&self) -> bool {
         let common = self.common_head().await;
         let own = self.ctx.chain.head().await;
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_host_says_of_a_chain_counts_for_a_second() {
+    fn a_reported_chain_head_is_cached_for_one_second() {
         let heads = PeerHeads::default();
         let host = NodeKey::from_seed(&[1; 32]).public();
         let at = Duration::from_millis;

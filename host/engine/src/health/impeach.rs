@@ -24,18 +24,18 @@ pub(crate) async fn run(health: Arc<Health>) {
     ctx.catch_up().await;
     let mut standstill = Standstill::default();
     // The leader and the term of the last complaint, and when it is repeated.
-    let mut repeat = (None, Duration::ZERO);
+    let mut next_complaint = (None, Duration::ZERO);
     loop {
         let leadership = *ctx.group.leadership().borrow();
         let voters = ctx.ledger.read(|state| state.voters.clone());
         health.accusations.lock().record_leader(leadership.leader, voters.len(), ctx.now());
         standstill.check(&health);
-        let turn = Some((leadership.leader, leadership.term));
+        let leader_and_term = Some((leadership.leader, leadership.term));
         if let Some(leader) = leadership.leader.filter(|_| voters.contains(&ctx.identity.node))
-            && (repeat.0 != turn || ctx.now() >= repeat.1)
+            && (next_complaint.0 != leader_and_term || ctx.now() >= next_complaint.1)
             && let Some(why) = health.reason_against(leader)
         {
-            repeat = (turn, ctx.now() + REPEAT_INTERVAL);
+            next_complaint = (leader_and_term, ctx.now() + REPEAT_INTERVAL);
             complain(&health, leader, why.clone());
             if health.may_leave(leader) && majority_agrees(&health, &voters, leader).await {
                 ctx.counters.count("leader", "left");
@@ -51,7 +51,8 @@ pub(crate) async fn run(health: Arc<Health>) {
     }
 }
 
-/// Requests a new leader, unless the ledger already has this node's complaint. An honest leader steps aside when a majority complains.
+/// Requests a new leader, unless the ledger already has this node's complaint. An honest leader transfers leadership when a majority
+/// complains.
 fn complain(health: &Health, leader: NodeId, evidence: String) {
     let ctx = &health.ctx;
     let kind = ComplaintKind::Withholding;
@@ -66,12 +67,13 @@ fn complain(health: &Health, leader: NodeId, evidence: String) {
     let ledger = ctx.ledger.clone();
     ctx.spawn(async move {
         if let Err(error) = ledger.propose(&Command::Complaint { term, kind, task: None, evidence }).await {
-            tracing::debug!("the request for another leader is not logged yet: {error}");
+            tracing::debug!("the request for another leader is not committed yet: {error}");
         }
     });
 }
 
-/// Whether a majority of voters, including this node, is ready to abandon the leader. The ledger cannot tell, because the leader writes it.
+/// Whether a majority of voters, including this node, is ready to abandon the leader. The voters are asked directly, because the leader
+/// controls what enters the ledger.
 async fn majority_agrees(health: &Health, voters: &BTreeSet<NodeId>, leader: NodeId) -> bool {
     let ctx = &health.ctx;
     let others = voters.iter().filter(|voter| ![ctx.identity.node, leader].contains(*voter));

@@ -11,11 +11,11 @@ use crate::context::AvsContext;
 use crate::rpc::requests;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// Consecutive checks without a message from a leader that make a health issue. An election takes less time.
+/// This many consecutive checks without a message from a leader count as a health issue. An election takes less time.
 const MAX_MISSED: u32 = 3;
 /// The polled member itself spends up to two seconds probing this node.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
-const MAX_ASKED: usize = 5;
+const MAX_POLLED_MEMBERS: usize = 5;
 
 /// Why this node has received nothing from a leader for some seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -40,7 +40,7 @@ pub(crate) async fn run(health: Arc<Health>, is_outbound_only: bool) {
         } else if is_outbound_only {
             Some(Silence::Unexplained)
         } else {
-            Some(cut_off_member(ctx).await.map_or(Silence::Unexplained, Silence::Unreachable))
+            Some(find_member_that_cannot_reach_us(ctx).await.map_or(Silence::Unexplained, Silence::Unreachable))
         };
         let before = std::mem::replace(&mut *health.silence.lock(), silence);
         match silence {
@@ -52,7 +52,7 @@ pub(crate) async fn run(health: Arc<Health>, is_outbound_only: bool) {
 }
 
 /// A member that this node can reach, but that reports that it cannot reach this node.
-async fn cut_off_member(ctx: &AvsContext) -> Option<NodeId> {
+async fn find_member_that_cannot_reach_us(ctx: &AvsContext) -> Option<NodeId> {
     let own = ctx.identity.node;
     let voters = ctx.ledger.read(|state| state.voters.clone());
     let mut peers = ctx.group.peers().members();
@@ -60,7 +60,7 @@ async fn cut_off_member(ctx: &AvsContext) -> Option<NodeId> {
     peers.retain(|peer| {
         peer.node != own && !peer.is_outbound_only() && (voters.is_empty() || voters.contains(&peer.node))
     });
-    let asked: Vec<NodeId> = peers.iter().take(MAX_ASKED).map(|peer| peer.node).collect();
+    let asked: Vec<NodeId> = peers.iter().take(MAX_POLLED_MEMBERS).map(|peer| peer.node).collect();
     let asking = asked.into_iter().map(async |node: NodeId| {
         let request = requests::json(&own).ok()?;
         let reply = ctx.group.ask(node, requests::REACHES, request, REPLY_TIMEOUT).await.ok()?;

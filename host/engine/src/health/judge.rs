@@ -48,7 +48,7 @@ pub(crate) async fn run(health: Arc<Health>, funds: Arc<Funds>) {
             ctx.counters.count("health-issue", issue.name());
         }
         report(ctx, ctx.identity.node, issue).await;
-        judge_others(&health).await;
+        report_other_members(&health).await;
         tokio::select! {
             () = ctx.env.clock.sleep(CHECK_INTERVAL) => {}
             () = health.changed.notified() => {}
@@ -134,7 +134,7 @@ const fn payment_issue(error: &PaymentError) -> HealthIssue {
 }
 
 /// Reports the members that this node cannot reach or has suspended, and withdraws reports that no longer hold.
-async fn judge_others(health: &Health) {
+async fn report_other_members(health: &Health) {
     let ctx = &health.ctx;
     let own = health.ctx.identity.node;
     let now = health.ctx.now();
@@ -159,7 +159,8 @@ async fn judge_others(health: &Health) {
     }
 }
 
-/// Records this node's report about a member, in a variant that the ledger version has, unless the ledger already has it.
+/// Proposes this node's health report about a member, unless the ledger already has that report. The issue is converted to a variant that
+/// the current ledger version supports.
 async fn report(ctx: &AvsContext, node: NodeId, issue: Option<HealthIssue>) {
     let own = ctx.identity.node;
     let version = ctx.ledger.read(State::version);
@@ -172,7 +173,7 @@ async fn report(ctx: &AvsContext, node: NodeId, issue: Option<HealthIssue>) {
     trace_report(node, issue, proposed.map(drop));
 }
 
-/// Tells the operator about a report only once it is committed. Until then it has no effect, and is retried.
+/// Logs a health report for the operator only once it is committed. Until then the report has no effect, and is retried.
 fn trace_report(node: NodeId, issue: Option<HealthIssue>, proposed: Result<(), CommandError>) {
     match (proposed, issue) {
         (Ok(()), Some(issue)) => tracing::warn!("node {node} can neither lead nor aggregate: {issue}"),

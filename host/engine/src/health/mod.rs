@@ -1,7 +1,7 @@
 //! Detects members that cannot lead or aggregate, and reports them to the cluster. The ledger then decides who is healthy.
 //!
-//! Leadership and task assignment skip unhealthy members. Each node assesses itself. It also reports members that it cannot reach, which
-//! takes effect when a majority of voters does the same.
+//! Leadership and task assignment skip unhealthy members. Each node assesses itself. It also reports members that it cannot reach, and such
+//! a report takes effect once a majority of voters has made it.
 //!
 //! # Layout
 //! - this file: the interface to the other parts of the engine.
@@ -59,7 +59,7 @@ pub(crate) struct Health {
     /// Never read the ledger while holding this lock.
     pub own: Mutex<OwnHealth>,
     accusations: Mutex<Accusations>,
-    /// Wakes the judge.
+    /// Wakes the health check loop in [`judge`].
     changed: Notify,
     pub contacts: Contacts,
     pub clocks: Clocks,
@@ -98,21 +98,21 @@ impl Health {
         self.changed.notify_one();
     }
 
-    /// Requests a new leader in place of a member that has logged something false.
+    /// Requests a new leader in place of a member that has put false data into the ledger.
     pub fn accuse(&self, node: NodeId, why: &str) {
         self.ctx.counters.count("leader", "accused");
         self.accusations.lock().accuse(node, why, self.ctx.now());
     }
 
-    /// Requests a new leader in place of those that have neglected work for `span`.
+    /// Requests a new leader in place of the recent leaders, because work has been neglected for `span`.
     pub fn accuse_recent(&self, span: Duration, why: &str) {
         self.ctx.counters.count("leader", "accused");
         tracing::warn!("this node asks for another leader: {why}");
         self.accusations.lock().accuse_recent(span, why, self.ctx.now());
     }
 
-    /// Whether this node is ready to abandon a leader, or does not follow it anyway. The latter counts because a leader could cut off some
-    /// voters, so that the others never reach a majority against it.
+    /// Whether this node is ready to abandon `leader`, or is not following it. Not following counts as opposition: otherwise a leader could
+    /// cut off some voters, and the remaining ones would never form a majority against it.
     pub fn opposes(&self, asker: NodeId, leader: NodeId) -> bool {
         self.accusations.lock().note_opposition(asker, leader, self.ctx.now());
         let is_suspended = self.accusations.lock().suspended().contains(&leader);
@@ -128,7 +128,8 @@ impl Health {
         self.accusations.lock().reason(node).is_some()
     }
 
-    /// False while this node is unhealthy itself, because the leader may have no successor.
+    /// Whether this node is ready to abandon an accused leader that has not stepped down. False while this node is unhealthy itself,
+    /// because the leader may have no successor.
     fn may_leave(&self, leader: NodeId) -> bool {
         self.is_healthy() && self.accusations.lock().is_defiant(leader)
     }
@@ -164,7 +165,8 @@ impl Health {
                 can_call(state, ctx.identity.node, **node) && (lacks_voters || state.voters.contains(node))
             };
             let others = state.members.keys().filter(is_asked);
-            // If all are marked as down and this node leads, some of them must be replying. Do not rely on the local clock alone then.
+            // If all other voters are marked as down and this node leads, some of them must still be replying. Poll them all in that case,
+            // instead of relying on the local clock.
             let any_up = others.clone().any(|voter| is_up(&voter));
             others.partition::<Vec<NodeId>, _>(|voter| !any_up || is_up(voter))
         });
@@ -201,8 +203,8 @@ impl Health {
         problems.extend(self.outbound_only_error.lock().clone());
         let complaint = self.clocks.complaint(ctx.env.clock.as_ref());
         let issue = self.own.lock().issue;
-        let is_named = |issue: &HealthIssue| *issue == HealthIssue::WrongClock && complaint.is_some();
-        problems.extend(issue.filter(|issue| !is_named(issue)).map(|issue| issue.to_string()));
+        let is_already_described = |issue: &HealthIssue| *issue == HealthIssue::WrongClock && complaint.is_some();
+        problems.extend(issue.filter(|issue| !is_already_described(issue)).map(|issue| issue.to_string()));
         problems.extend(complaint);
         // Some chains produce blocks only on demand, so an old head is a fault only if others have newer blocks.
         let head = ctx.chain.heads().borrow().block.number;
@@ -226,7 +228,7 @@ impl Health {
             let start = ctx.now();
             let ask = |kind| ctx.group.ask(node, kind, bytes::Bytes::new(), REPLY_TIMEOUT);
             let round_trip = async { ask(requests::APPLIED).await.ok().map(|_| ctx.now().saturating_sub(start)) };
-            // Earlier releases do not support the second request.
+            // Earlier releases do not support the `DISK` request.
             let disk =
                 async { serde_json::from_slice(&ask(requests::DISK).await.ok()?).ok().map(Duration::from_millis) };
             let (round_trip, disk) = futures::join!(round_trip, disk);

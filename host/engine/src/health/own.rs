@@ -23,7 +23,7 @@ pub(crate) enum ChainRead {
 pub(crate) struct OwnHealth {
     /// Whether the operator is stopping the AVS on this node.
     pub is_stopping: bool,
-    /// Why this node can neither lead nor aggregate. Older ledger versions record a less specific variant.
+    /// Why this node can neither lead nor aggregate. On older ledger versions, the ledger records a less specific issue.
     pub issue: Option<HealthIssue>,
     /// Whether a request of this node or of another member did not reach the leader.
     pub leader_is_suspect: bool,
@@ -43,7 +43,8 @@ pub(crate) struct OwnHealth {
 }
 
 impl OwnHealth {
-    /// The first health issue that is known without a request. The endpoint has been unresponsive for `chain_silent_for`.
+    /// Returns the highest-priority health issue that can be determined without a network request. `chain_silent_for` is how long the RPC
+    /// endpoint has been unresponsive.
     pub(super) fn next(&mut self, has_bundle: bool, chain_silent_for: Duration, now: Duration) -> Option<HealthIssue> {
         self.no_bundle_since = (!has_bundle).then(|| self.no_bundle_since.unwrap_or(now));
         self.read_failure.take_if(|(_, tried)| now.saturating_sub(*tried) >= READ_FAILURE_COOLDOWN);
@@ -145,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_cannot_read_for_five_seconds_leaves_tasks_to_others_for_a_minute() {
+    fn five_seconds_of_failed_reads_make_a_leader_unhealthy_for_a_minute() {
         let mut own = OwnHealth::default();
         let mut see = |reading, failure, ms| own.record_read(reading, failure, at(ms));
         assert!(!see(ChainRead::Events, Some("no logs"), 0) && !see(ChainRead::Events, None, 1000));
@@ -185,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn the_head_is_as_old_as_this_node_has_known_it() {
+    fn head_age_counts_from_when_the_block_was_first_seen() {
         let mut own = OwnHealth::default();
         assert_eq!([10_000, 20_000].map(|ms| own.record_head(block(1), at(ms))), [true, false]);
         let problems = own.problems(&BTreeSet::new(), true, at(130_000));

@@ -24,10 +24,10 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Default)]
 struct LeaderProbe {
     /// The leader, and its term.
-    of: Option<(NodeId, u64)>,
+    leader_and_term: Option<(NodeId, u64)>,
     next: Duration,
     /// No probe before this time, even if others suspect the leader: each poll of the other voters makes them probe too.
-    earliest: Duration,
+    not_before: Duration,
     /// Consecutive probes without a reply.
     failures: u32,
 }
@@ -56,14 +56,14 @@ impl LeaderProbe {
         let leadership = *ctx.group.leadership().borrow();
         let Some(leader) = leadership.leader.filter(|leader| *leader != own) else { return };
         let now = ctx.now();
-        let of = Some((leader, leadership.term));
-        if self.of != of {
-            *self = Self { of, next: now + PROBE_INTERVAL, ..Self::default() };
+        let leader_and_term = Some((leader, leadership.term));
+        if self.leader_and_term != leader_and_term {
+            *self = Self { leader_and_term, next: now + PROBE_INTERVAL, ..Self::default() };
         } else if was_slow {
             health.suspect_leader();
         }
         let is_suspect = health.own.lock().leader_is_suspect;
-        if now < self.earliest || (now < self.next && !is_suspect) {
+        if now < self.not_before || (now < self.next && !is_suspect) {
             return;
         }
         health.own.lock().leader_is_suspect = false;
@@ -78,7 +78,7 @@ impl LeaderProbe {
         if self.failures <= 1 {
             return;
         }
-        self.earliest = self.next;
+        self.not_before = self.next;
         if majority_agrees(ctx, leader).await {
             ctx.counters.count("leader", "left");
             tracing::warn!("this node abandons its leader, node {leader}: a majority of voters cannot reach it");

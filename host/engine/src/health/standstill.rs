@@ -1,4 +1,4 @@
-//! Ends the turn of a stalled leader: one that neither creates tasks nor performs a pending leadership transfer.
+//! Replaces a stalled leader: one that neither creates tasks nor performs a pending leadership transfer.
 
 use std::time::Duration;
 
@@ -9,21 +9,21 @@ use super::Health;
 use crate::context::Timeouts;
 use crate::util::since::Since;
 
-/// The values that change when the leader makes progress. Tasks count only if they rotate leadership.
+/// The values that change when the leader makes progress. Tasks count as progress only in the rotation mode `leadership`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Progress {
     term: u64,
     /// Whether a leadership transfer is pending.
-    is_due: bool,
+    is_transfer_due: bool,
     ends: u64,
     unsettled: usize,
 }
 
 impl Progress {
     fn of(state: &State) -> Self {
-        let moves = state.settings.as_ref().is_none_or(|settings| settings.rotation.mode == Mode::Leadership);
-        let (ends, unsettled) = if moves { (state.ends, state.unsettled.len()) } else { (0, 0) };
-        Self { term: state.term, is_due: state.rotation.is_moving(), ends, unsettled }
+        let rotates_leadership = state.settings.as_ref().is_none_or(|settings| settings.rotation.mode == Mode::Leadership);
+        let (ends, unsettled) = if rotates_leadership { (state.ends, state.unsettled.len()) } else { (0, 0) };
+        Self { term: state.term, is_transfer_due: state.rotation.is_moving(), ends, unsettled }
     }
 }
 
@@ -32,41 +32,42 @@ impl Progress {
 pub(crate) struct Standstill(Since<Progress>);
 
 impl Standstill {
-    /// Accuses a leader that has created no tasks for a long time, because it may be withholding them. If tasks do not rotate leadership,
-    /// accuses it after the same time regardless, because it may be withholding only some. Abandons a leader whose transfer is overdue.
+    /// Accuses a leader that has created no tasks for a long time, because it may be withholding them. In the rotation mode `assignment`,
+    /// accuses the leader after the same time even if it creates tasks, because it may be withholding some of them. Abandons a leader whose
+    /// transfer is overdue.
     pub fn check(&mut self, health: &Health) {
         let ctx = &health.ctx;
         let now = ctx.now();
         let (progress, leader) = ctx.ledger.read(|state| (Progress::of(state), state.leader));
         let policy = ctx.setting(|settings| Some(settings.rotation.policy));
-        let lasts = self.lasts(progress, now);
-        if ctx.leads() || limit(progress.is_due, policy, &ctx.timeouts).is_none_or(|limit| lasts < limit) {
+        let stalled_for = self.stalled_for(progress, now);
+        if ctx.leads() || limit(progress.is_transfer_due, policy, &ctx.timeouts).is_none_or(|limit| stalled_for < limit) {
             return;
         }
         *self = Self::default();
-        if progress.is_due {
+        if progress.is_transfer_due {
             ctx.counters.count("leader", "left");
             tracing::warn!(
                 "this node abandons its leader, whose leadership transfer is overdue, and suspends it for a few minutes"
             );
             health.accusations.lock().suspend(leader, now);
         } else {
-            let why = format!("it has led for {} s, or no task has started or ended for that long", lasts.as_secs());
+            let why = format!("it has led for {} s, or no task has started or ended for that long", stalled_for.as_secs());
             health.accusations.lock().accuse(leader, &why, now);
         }
     }
 
     /// How long there has been no progress.
-    fn lasts(&mut self, progress: Progress, now: Duration) -> Duration {
+    fn stalled_for(&mut self, progress: Progress, now: Duration) -> Duration {
         self.0.see([progress], now);
         now.saturating_sub(self.0.get(&progress).unwrap_or(now))
     }
 }
 
-/// How long a leader may make no progress. None if the operators want to keep their leader.
-fn limit(is_due: bool, policy: Option<Policy>, timeouts: &Timeouts) -> Option<Duration> {
+/// How long a leader may make no progress. None with the `sticky` policy, under which leadership does not rotate.
+fn limit(is_transfer_due: bool, policy: Option<Policy>, timeouts: &Timeouts) -> Option<Duration> {
     match policy {
-        _ if is_due => Some(timeouts.overdue),
+        _ if is_transfer_due => Some(timeouts.overdue),
         Some(Policy::AfterTask | Policy::Every(_)) => Some(timeouts.idle_turn),
         Some(Policy::IntervalMs(ms)) => Some(timeouts.idle_turn.max(Duration::from_millis(ms) * 2)),
         Some(Policy::Sticky) | None => None,
@@ -79,7 +80,7 @@ mod tests {
 
     #[test]
     fn a_leader_has_a_minute_for_a_transfer_and_ten_minutes_or_two_intervals_for_a_task() {
-        let minutes = |is_due, policy| Some(limit(is_due, policy, &Timeouts::default())?.as_secs() / 60);
+        let minutes = |is_transfer_due, policy| Some(limit(is_transfer_due, policy, &Timeouts::default())?.as_secs() / 60);
         assert_eq!(minutes(true, Some(Policy::Sticky)), Some(1));
         assert_eq!(minutes(false, Some(Policy::AfterTask)), Some(10));
         assert_eq!([60_000, 3_600_000].map(|ms| minutes(false, Some(Policy::IntervalMs(ms)))), [Some(10), Some(120)]);
@@ -87,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn tasks_give_a_leader_more_time_only_if_they_end_its_turn() {
+    fn tasks_count_as_progress_only_when_leadership_rotates() {
         let changes = |mode| {
             let mut sim = eigenshift_testing::ledger::Sim::new(mode);
             let before = Progress::of(sim.state());
@@ -98,12 +99,12 @@ mod tests {
     }
 
     #[test]
-    fn each_progress_gives_the_leader_its_whole_time_again() {
+    fn progress_resets_the_stall_timer() {
         let mut standstill = Standstill::default();
         let at = Duration::from_secs;
-        let progress = |ends| Progress { term: 1, is_due: false, ends, unsettled: 0 };
-        let lasts =
-            [(0, 10), (0, 70), (1, 80), (1, 90)].map(|(ends, now)| standstill.lasts(progress(ends), at(now)).as_secs());
-        assert_eq!(lasts, [0, 60, 0, 10]);
+        let progress = |ends| Progress { term: 1, is_transfer_due: false, ends, unsettled: 0 };
+        let stalled_for =
+            [(0, 10), (0, 70), (1, 80), (1, 90)].map(|(ends, now)| standstill.stalled_for(progress(ends), at(now)).as_secs());
+        assert_eq!(stalled_for, [0, 60, 0, 10]);
     }
 }

@@ -55,11 +55,11 @@ pub(crate) async fn collect<E: From<AskError>>(
     };
     let others = voters.iter().filter(|voter| **voter != own).map(|voter| ask(*voter).boxed());
     let local = async { Ok((own, local.await?)) }.boxed();
-    let mut asked: FuturesUnordered<_> = others.chain(voters.contains(&own).then_some(local)).collect();
+    let mut pending_approvals: FuturesUnordered<_> = others.chain(voters.contains(&own).then_some(local)).collect();
     let mut approvals = Vec::new();
     let mut refusal = None;
     while approvals.len() * 2 <= voters.len() {
-        match asked.next().await {
+        match pending_approvals.next().await {
             Some(Ok(approval)) => approvals.push(approval),
             Some(Err(error)) => drop(refusal.get_or_insert(error)),
             // No refusal means that this node knows no voters yet.

@@ -58,8 +58,8 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
         leadership.borrow_and_update();
         let now = ctx.now();
         ctx.ledger.read(|state| absences.update(state, now));
-        let book = ctx.group.peers();
-        book.anticipate(&ctx.ledger.read(|state| moved(state, book.as_of(), &book.members())));
+        let address_book = ctx.group.peers();
+        address_book.anticipate(&ctx.ledger.read(|state| members_with_new_urls(state, address_book.as_of(), &address_book.members())));
         if !ctx.leads() {
             // Throttle to one check per tick: the ledger changes often, but the set of down members rarely does.
             let change = async {
@@ -110,7 +110,7 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
 
 /// Members that have a newer URL in the ledger than in `peers`, the membership at log index `as_of`. Before version 4, the URL in the
 /// ledger may be an old one that the leader has replayed.
-fn moved(state: &State, as_of: Option<u64>, peers: &[Peer]) -> Vec<Peer> {
+fn members_with_new_urls(state: &State, as_of: Option<u64>, peers: &[Peer]) -> Vec<Peer> {
     if state.version() < 4 || as_of.is_some_and(|index| index > state.applied) {
         return Vec::new();
     }
@@ -128,7 +128,7 @@ pub(super) struct Group {
 }
 
 /// A voter that has become outbound-only, if the other voters keep a majority without it. Followers accept its demotion only once the Raft
-/// group has its reserved URL. A leader transfers leadership first.
+/// membership lists it with the reserved outbound-only URL. If that voter is the leader, it transfers leadership first.
 fn outbound_only_voter(state: &State, group: &Group) -> Option<NodeId> {
     let voters: Vec<NodeId> = group.members.iter().filter(|(_, peer)| peer.voter).map(|(node, _)| *node).collect();
     let marked = group.peers.iter().filter(|peer| peer.is_outbound_only()).map(|peer| peer.node);
@@ -160,11 +160,11 @@ pub(super) fn missing_changes(state: &State, group: &Group, absent: Option<NodeI
     }
     let max_voters = state.settings.as_ref().map_or(1, |settings| settings.max_voters as usize);
     let is_up = |node: &NodeId| state.members.get(node).is_some_and(|member| !member.down);
-    // On any ledger version: followers refuse such a voter.
-    let listens = |node: &NodeId| state.members.get(node).is_some_and(|member| !member.join.join.is_outbound_only());
+    // Never promote a member without a listener, on any ledger version: followers refuse such a voter.
+    let has_listener = |node: &NodeId| state.members.get(node).is_some_and(|member| !member.join.join.is_outbound_only());
     if let Some(voter) = outbound_only_voter(state, group) {
         changes.push(Change::Demote(voter));
-    } else if let Some((learner, _)) = raft.iter().find(|(node, peer)| !peer.voter && is_up(node) && listens(node)) {
+    } else if let Some((learner, _)) = raft.iter().find(|(node, peer)| !peer.voter && is_up(node) && has_listener(node)) {
         if raft.values().filter(|peer| peer.voter).count() < max_voters {
             changes.push(Change::Promote(*learner));
         } else {

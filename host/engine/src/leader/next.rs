@@ -38,11 +38,12 @@ pub(super) struct LeaderState {
     open: Since<TaskId>,
     /// The open tasks, keyed by the values that change when an aggregator makes progress.
     progress: Since<(TaskIndex, u64, usize)>,
-    /// The same for tasks with a transaction. Kept across terms, because a term may be shorter than the wait for a transaction.
+    /// Like `progress`, for tasks that have a transaction. Kept across terms, because a term may be shorter than the wait for a
+    /// transaction.
     submitting: Since<(TaskIndex, u64, usize)>,
     /// When the leader last rotated because of an interval.
     rotated: Duration,
-    /// Index of the last state digest that this leader logged.
+    /// Index of the last state digest that this leader proposed.
     digest_index: u64,
 }
 
@@ -77,7 +78,7 @@ pub(super) fn next(
         local.rotated = view.now;
         commands.push(Command::Rotate);
     }
-    // Members compare this digest with their own, and log theirs if it differs.
+    // Members compare this digest with their own, and propose their own digest if it differs.
     let (index, digest) = state.checkpoint;
     if index > local.digest_index {
         local.digest_index = index;
@@ -107,13 +108,14 @@ pub(super) fn next_check_delay(state: &State, view: &LeaderView, local: &LeaderS
     marks.chain(rotation).min().unwrap_or(timeouts.down_after).max(timeouts.tick)
 }
 
-/// How long the leader has not heard from a member. If the member has never answered: how long the leader has known it.
+/// How long the leader has not heard from a member. If the member has never replied: how long the leader has known it.
 fn silence(view: &LeaderView, local: &LeaderState, node: NodeId) -> Duration {
     let known = view.now.saturating_sub(local.members.get(&node).unwrap_or(view.now));
     view.peers.get(&node).and_then(|peer| peer.silent_for).unwrap_or(known)
 }
 
-/// Marks an unresponsive member as down, or a recovered one as up. Only one at a time, because others may reply while it commits.
+/// Marks an unresponsive member as down, or a recovered one as up. Marks only one member at a time, because other members may reply while
+/// the command is being committed.
 fn mark(
     state: &State,
     view: &LeaderView,
@@ -162,24 +164,24 @@ fn expire(state: &State, view: &LeaderView, local: &mut LeaderState, timeouts: &
     local.open.see(open().map(Task::id), view.now);
     let Some(expiry) = state.settings.as_ref().map(|settings| settings.expiry) else { return Vec::new() };
     let close = |task: &Task| {
-        let lasted = local.open.age(&task.id(), view.now);
+        let open_for = local.open.age(&task.id(), view.now);
         // Each leader restarts the expiry timer, because the cluster may have been leaderless. But leader changes must not keep a task open
         // forever.
         let is_old =
-            |life: Duration| view.first_seen.age(&task.id(), view.now) / 2 >= life && lasted >= timeouts.idle_after;
+            |lifetime: Duration| view.first_seen.age(&task.id(), view.now) / 2 >= lifetime && open_for >= timeouts.idle_after;
         let (outcome, at) = match expiry {
-            Expiry::Ms(ms) if lasted >= Duration::from_millis(ms) || is_old(Duration::from_millis(ms)) => {
+            Expiry::Ms(ms) if open_for >= Duration::from_millis(ms) || is_old(Duration::from_millis(ms)) => {
                 (Outcome::Expired, None)
             }
             Expiry::Ms(_) => return None,
             Expiry::Blocks(blocks) => {
                 let reference = task.spec.reference_block.number;
                 let head = view.head.number;
-                // A faulty leader may have named a block that the chain reaches in a thousand years.
+                // A faulty leader may have chosen a reference block that the chain reaches in a thousand years.
                 let is_far = reference > head.saturating_add(MAX_ENDPOINT_LAG_BLOCKS);
                 if head >= reference.saturating_add(blocks) {
                     (Outcome::Expired, Some(view.head))
-                } else if is_far && lasted >= timeouts.idle_after {
+                } else if is_far && open_for >= timeouts.idle_after {
                     let reason = "the chain does not have the task's reference block".to_owned();
                     (Outcome::Failed { reason }, Some(view.head))
                 } else {
@@ -199,9 +201,9 @@ fn reassign_orphans(state: &State, leader: NodeId) -> Vec<Command> {
         let aggregator = state.members.get(&task.aggregator);
         let is_gone = aggregator.is_none_or(|member| member.down);
         // A node that is shutting down drains its own tasks.
-        let is_ending =
+        let is_stopping =
             aggregator.is_some_and(|member| member.obstacles.get(&task.aggregator) == Some(&HealthIssue::Stopping));
-        if is_ending && !is_gone {
+        if is_stopping && !is_gone {
             return None;
         }
         let next = next_aggregator(state, leader, task, false);
@@ -215,7 +217,7 @@ fn assign(task: &Task, aggregator: NodeId, idle: bool) -> Command {
     Command::Assign { task: task.spec.index, aggregator, assignment_epoch: task.assignment_epoch + 1, idle }
 }
 
-/// The leader, or in the mode `assignment` the next member in the ring.
+/// The task's next aggregator: the leader or, in the rotation mode `assignment`, the next member in the rotation order (the ring).
 fn next_aggregator(state: &State, leader: NodeId, task: &Task, idle: bool) -> NodeId {
     let next = || {
         let set = state.sets.get(&task.spec.set_digest)?;
@@ -231,8 +233,8 @@ fn next_aggregator(state: &State, leader: NodeId, task: &Task, idle: bool) -> No
     next().map_or(leader, |candidate| candidate.node)
 }
 
-/// The member that should lead next. A leader that a majority accuses transfers leadership even if the ledger names no target, because the
-/// ledger drops a failed transfer.
+/// The member that should lead next. A leader that a majority accuses transfers leadership even if the ledger has no transfer target,
+/// because the ledger clears the target after a failed transfer.
 pub(super) fn successor(state: &State) -> Option<NodeId> {
     let accuses = |known: &&Complaints| known.term == state.term && known.kind == ComplaintKind::Withholding;
     let is_accused = state.complaints.iter().filter(accuses).any(|known| state.is_majority(known.by.keys()));

@@ -19,11 +19,11 @@ fn candidates(operators: &[OperatorId], set: &OperatorSet) -> Vec<Candidate> {
     operators.iter().filter_map(candidate).collect()
 }
 
-/// Whether the AVS's rotation makes the same choice on this node.
+/// Whether the AVS's rotation callback, run on this node, picks the same operator as `choice`.
 pub(crate) async fn agrees(rotation: &dyn Rotation, choice: &Choice, set: &OperatorSet) -> Result<bool, CallError> {
     let candidates = candidates(&choice.candidates, set);
-    let at = caught(rotation.next(&candidates, choice.last, choice.seed)).await?;
-    Ok(candidates.get(at).is_some_and(|candidate| candidate.operator_id == choice.chosen))
+    let index = caught(rotation.next(&candidates, choice.last, choice.seed)).await?;
+    Ok(candidates.get(index).is_some_and(|candidate| candidate.operator_id == choice.chosen))
 }
 
 /// Proposes the next leader when the ledger leaves the choice to the AVS. Falls back to round robin if the logic has no rotation callback,
@@ -44,7 +44,7 @@ pub(super) async fn choose_next(ctx: &AvsContext) {
     let operator = match logic.rotation() {
         None => next_in_turn,
         Some(rotation) => match caught(rotation.next(&candidates, last, seed)).await {
-            Ok(at) => candidates.get(at).map_or(next_in_turn, |candidate| candidate.operator_id),
+            Ok(index) => candidates.get(index).map_or(next_in_turn, |candidate| candidate.operator_id),
             Err(error) => {
                 ctx.counters.count("rotation", error.code());
                 tracing::warn!("the plugin did not choose the next leader: {error}");
@@ -56,6 +56,6 @@ pub(super) async fn choose_next(ctx: &AvsContext) {
         },
     };
     if let Err(error) = ctx.ledger.propose(&Command::Turn { seed, operator }).await {
-        tracing::debug!("next leader not logged yet: {error}");
+        tracing::debug!("next leader not committed yet: {error}");
     }
 }

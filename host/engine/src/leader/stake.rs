@@ -1,4 +1,4 @@
-//! Transfers leadership to a voter that can reach enough stake, if this leader cannot.
+//! Transfers leadership to a voter that can reach operators with enough stake for a certificate, if this leader cannot.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::rpc::requests;
 /// A voter waits two seconds for each member that it is asked about.
 const POLL_TIMEOUT: Duration = Duration::from_secs(4);
 /// Voters are asked about this many members at most, those with the most stake.
-const MAX_ASKED: usize = 16;
+const MAX_PROBED_MEMBERS: usize = 16;
 
 pub(crate) async fn run(ctx: Arc<AvsContext>) {
     while ctx.wait_to_lead().await.is_some() {
@@ -44,14 +44,14 @@ async fn better_voter(ctx: &AvsContext) -> Option<NodeId> {
     })?;
     missing
         .sort_by_key(|(_, operator)| std::cmp::Reverse(set.by_address(*operator).map(|record| record.stakes.clone())));
-    missing.truncate(MAX_ASKED);
+    missing.truncate(MAX_PROBED_MEMBERS);
     for voter in voters {
         let asking = missing.iter().map(async |(node, operator)| {
             let reply = ctx.group.ask(voter, requests::REACHES, requests::json(node).ok()?, POLL_TIMEOUT).await.ok()?;
             (reply.as_ref() == b"true").then_some(*operator)
         });
-        let more = join_all(asking).await.into_iter().flatten();
-        if missing_stake(&set, &quorums, reached.iter().copied().chain(more)).is_none() {
+        let also_reached = join_all(asking).await.into_iter().flatten();
+        if missing_stake(&set, &quorums, reached.iter().copied().chain(also_reached)).is_none() {
             return Some(voter);
         }
     }

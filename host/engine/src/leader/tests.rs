@@ -43,8 +43,8 @@ struct Leader {
 impl Leader {
     /// All members have just replied.
     fn of(sim: Sim) -> Self {
-        let answered = PeerHealth { voter: true, silent_for: Some(Duration::ZERO) };
-        let peers = sim.operators.iter().map(|operator| (operator.node, answered.clone())).collect();
+        let responsive = PeerHealth { voter: true, silent_for: Some(Duration::ZERO) };
+        let peers = sim.operators.iter().map(|operator| (operator.node, responsive.clone())).collect();
         let now = Duration::from_secs(100);
         let view =
             LeaderView { node: sim.operators[0].node, peers, head: block(10), first_seen: Since::default(), now };
@@ -128,11 +128,11 @@ fn a_silent_member_is_marked_as_down_and_one_at_a_time() {
     leader.hears(1, Some(0));
     assert_eq!(leader.after(0), [Command::Up { node: leader.node(1) }]);
     leader.hears(3, Some(3));
-    assert_eq!(leader.after(0).len(), 1, "the other one may answer while this is logged");
+    assert_eq!(leader.after(0).len(), 1, "the other member may reply while this is committed");
 }
 
 #[test]
-fn a_leader_is_up_though_it_does_not_hear_itself() {
+fn the_leader_counts_as_up_without_a_heartbeat_from_itself() {
     let mut leader = Leader::with(|_| {});
     leader.hears(0, None);
     assert_eq!((leader.after(0), leader.after(9)), (vec![], vec![]));
@@ -172,8 +172,8 @@ fn tasks_are_reassigned_from_a_missing_or_unhealthy_aggregator_but_not_a_stoppin
     assert!(moves(leader.after(0)));
     // If nobody is fit, it keeps the task.
     for other in 0..4 {
-        let fitness = Command::Fitness { node: leader.node(other), obstacle: Some(HealthIssue::NoFunds) };
-        leader.sim.log_as(other, &fitness);
+        let health_report = Command::Fitness { node: leader.node(other), obstacle: Some(HealthIssue::NoFunds) };
+        leader.sim.log_as(other, &health_report);
     }
     assert_eq!((leader.after(0), leader.after(20)), (vec![], vec![]));
     leader.sim.log_as(aggregator, &unhealthy(HealthIssue::Stopping));
@@ -186,7 +186,7 @@ fn tasks_are_reassigned_from_a_missing_or_unhealthy_aggregator_but_not_a_stoppin
 }
 
 #[test]
-fn a_task_without_progress_moves_on_after_a_while() {
+fn a_task_without_progress_is_reassigned_after_a_timeout() {
     let mut leader = Leader::with(|settings| settings.expiry = Expiry::Ms(600_000));
     // The leader's own tasks stay with it.
     let (index, operator) = leader.create_for_another();
@@ -261,7 +261,7 @@ fn an_aggregator_that_claims_to_stop_keeps_its_task_no_longer_than_an_idle_one()
 }
 
 #[test]
-fn changes_of_leader_keep_a_task_open_for_about_twice_its_time() {
+fn leader_changes_extend_a_task_to_about_twice_its_expiry() {
     let mut leader = Leader::with(|settings| settings.ledger_version = 4);
     leader.create(0);
     leader.view.first_seen.see([leader.sim.state().tasks[&0].id()], leader.view.now);
@@ -291,7 +291,7 @@ fn an_accused_leader_tries_the_next_voter_when_the_due_one_fails() {
 }
 
 #[test]
-fn the_digest_of_each_checkpoint_is_logged_once() {
+fn the_digest_of_each_checkpoint_is_proposed_once() {
     let mut leader = Leader::with(|_| {});
     let mut state = leader.sim.state().clone();
     state.checkpoint = (64, B256::repeat_byte(1));
@@ -337,15 +337,15 @@ fn a_task_whose_reference_block_is_far_in_the_future_fails() {
 }
 
 #[test]
-fn what_frees_tasks_is_logged_before_what_moves_leadership() {
+fn task_commands_are_proposed_before_leadership_rotation() {
     let mut leader = Leader::with(|settings| {
         settings.expiry = Expiry::Ms(1_000);
         settings.rotation.policy = Policy::IntervalMs(2_000);
     });
     let (_, aggregator) = leader.create_for_another();
     assert_eq!(leader.after(0), []);
-    let fitness = Command::Fitness { node: leader.node(aggregator), obstacle: Some(HealthIssue::NoFunds) };
-    leader.sim.log_as(aggregator, &fitness);
+    let health_report = Command::Fitness { node: leader.node(aggregator), obstacle: Some(HealthIssue::NoFunds) };
+    leader.sim.log_as(aggregator, &health_report);
     let silent = (1..4).find(|operator| *operator != aggregator).unwrap();
     leader.hears(silent, Some(5));
     let commands = leader.after(2);
@@ -385,7 +385,7 @@ fn a_leader_without_work_sleeps_until_the_next_member_can_be_down_or_the_next_ro
 }
 
 #[test]
-fn the_raft_group_gets_the_ledgers_members_and_a_vote_only_when_one_is_free() {
+fn members_join_the_raft_group_and_are_promoted_only_to_free_seats() {
     let mut sim = Sim::with(|settings| settings.max_voters = 4);
     let group = |sim: &Sim| {
         let health = PeerHealth { voter: true, silent_for: None };
@@ -417,7 +417,7 @@ fn the_raft_group_gets_the_ledgers_members_and_a_vote_only_when_one_is_free() {
 }
 
 #[test]
-fn an_outbound_only_voter_loses_its_vote_when_the_others_can_do_without_it_and_never_gets_it_back() {
+fn an_outbound_only_voter_is_permanently_demoted_if_a_majority_remains() {
     let mut sim = Sim::with(|settings| settings.ledger_version = 4);
     let [second, third, fourth] = [1, 2, 3].map(|operator: usize| sim.operators[operator].node);
     let health = PeerHealth { voter: true, silent_for: None };

@@ -15,8 +15,9 @@ use super::rotation::choose_next;
 use crate::context::AvsContext;
 use crate::leader::approvals;
 
-/// Tasks for which the leader collects end approvals concurrently, and the retry delay after the voters have refused one.
+/// Maximum number of tasks for which the leader concurrently collects voter approvals to end them.
 const MAX_ENDINGS: usize = 32;
+/// Retry delay after the voters have refused to end a task.
 const ENDING_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Failed leadership transfers to one member before the leader marks it as down.
@@ -71,14 +72,14 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
         changes.borrow_and_update();
         let in_cooldown = |node| successors.in_cooldown(node, view.now);
         let commands = ctx.ledger.read(|state| next(state, &view, &mut local, &ctx.timeouts, in_cooldown));
-        let mut all_logged = true;
+        let mut all_committed = true;
         for command in commands {
             if let Command::EndTask(end) = &command {
                 endings.begin(&ctx, (end.task, end.created_at), command);
             } else if let Err(error) = ctx.ledger.propose(&command).await {
-                all_logged = false;
+                all_committed = false;
                 ctx.counters.count("duty", "refused");
-                tracing::debug!(?command, "not logged yet: {error}");
+                tracing::debug!(?command, "not committed yet: {error}");
             }
         }
         choose_next(&ctx).await;
@@ -87,7 +88,7 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
         let delay = ctx.ledger.read(|state| next_check_delay(state, &view, &local, &ctx.timeouts));
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
-            () = ctx.env.clock.sleep(if all_logged { delay } else { ctx.timeouts.tick }) => {}
+            () = ctx.env.clock.sleep(if all_committed { delay } else { ctx.timeouts.tick }) => {}
         }
     }
 }
@@ -102,12 +103,12 @@ impl Endings {
         if self.0.len() >= MAX_ENDINGS || self.0.contains_key(&task) {
             return;
         }
-        let own = Arc::clone(ctx);
+        let task_ctx = Arc::clone(ctx);
         let ending = ctx.spawn(async move {
-            if let Err(error) = approvals::log_ending(&own, command).await {
-                own.counters.count("duty", "refused");
+            if let Err(error) = approvals::log_ending(&task_ctx, command).await {
+                task_ctx.counters.count("duty", "refused");
                 tracing::debug!(task = task.0, "task not ended yet: {error}");
-                own.env.clock.sleep(ENDING_RETRY_INTERVAL).await;
+                task_ctx.env.clock.sleep(ENDING_RETRY_INTERVAL).await;
             }
         });
         self.0.insert(task, ending);
@@ -129,8 +130,8 @@ impl Successors {
         self.unelected.get(&node).is_some_and(|cooldown| now < cooldown.end)
     }
 
-    /// Transfers leadership to the member that the ledger names. After [`MAX_TRANSFER_ATTEMPTS`] failures, marks that member as down, and
-    /// the ledger names another one.
+    /// Transfers leadership to the target that the ledger has selected. After [`MAX_TRANSFER_ATTEMPTS`] failures, marks that member as
+    /// down, and the ledger selects another target.
     async fn transfer_leadership(&mut self, ctx: &AvsContext) {
         let next = ctx.ledger.read(|state| successor(state).filter(|next| *next != ctx.identity.node));
         let Some(next) = next else { return };
@@ -140,7 +141,7 @@ impl Successors {
         }
         let result = ctx.group.transfer_leadership(next).await;
         ctx.counters.count("hand-over", outcome(&result));
-        if let Some(command) = self.note(next, &result, ctx.now())
+        if let Some(command) = self.record_transfer(next, &result, ctx.now())
             && let Err(error) = ctx.ledger.propose(&command).await
         {
             tracing::debug!("{next} not marked as down: {error}");
@@ -148,7 +149,7 @@ impl Successors {
     }
 
     /// Records the outcome of a transfer. Returns the command that marks the member as down after [`MAX_TRANSFER_ATTEMPTS`] failures.
-    fn note(&mut self, next: NodeId, result: &Result<(), TransferError>, now: Duration) -> Option<Command> {
+    fn record_transfer(&mut self, next: NodeId, result: &Result<(), TransferError>, now: Duration) -> Option<Command> {
         match result {
             Ok(()) => {
                 self.failed.clear();
@@ -201,22 +202,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_that_cannot_take_over_is_passed_over_for_longer_each_time_or_marked_as_down() {
+    fn a_failing_transfer_target_gets_a_growing_cooldown_or_is_marked_down() {
         let mut successors = Successors::default();
         let node = NodeId(2);
         let at = Duration::from_secs;
         let silent = Err(TransferError::Unreachable { node, silent_for: None });
-        let mut note = |result: &_, now| successors.note(node, result, at(now));
-        assert_eq!((note(&silent, 0), note(&silent, 1)), (None, None));
-        assert_eq!(note(&Err(TransferError::Elsewhere(NodeId(3))), 1), None, "that is no failure");
-        assert_eq!(note(&silent, 2), Some(Command::Down { node }));
-        assert_eq!(note(&silent, 3), None, "it counts from the beginning");
+        let mut record_transfer = |result: &_, now| successors.record_transfer(node, result, at(now));
+        assert_eq!((record_transfer(&silent, 0), record_transfer(&silent, 1)), (None, None));
+        assert_eq!(record_transfer(&Err(TransferError::Elsewhere(NodeId(3))), 1), None, "that is no failure");
+        assert_eq!(record_transfer(&silent, 2), Some(Command::Down { node }));
+        assert_eq!(record_transfer(&silent, 3), None, "it counts from the beginning");
 
-        assert_eq!(note(&Err(TransferError::TimedOut(node)), 10), None);
+        assert_eq!(record_transfer(&Err(TransferError::TimedOut(node)), 10), None);
         assert_eq!([69, 70].map(|now| successors.in_cooldown(node, at(now))), [true, false]);
-        successors.note(node, &Err(TransferError::TimedOut(node)), at(100));
+        successors.record_transfer(node, &Err(TransferError::TimedOut(node)), at(100));
         assert_eq!([219, 220].map(|now| successors.in_cooldown(node, at(now))), [true, false]);
-        successors.note(node, &Ok(()), at(200));
+        successors.record_transfer(node, &Ok(()), at(200));
         assert!(!successors.in_cooldown(node, at(201)));
     }
 }

@@ -94,8 +94,8 @@ pub trait Callbacks: Send + Sync + 'static {
         None
     }
 
-    /// Whether a task ends with a transaction. [`Callbacks::submission`] builds the transaction. Without that part, the AVS team sends the
-    /// transaction and reports it.
+    /// Whether a task ends with a transaction. [`Callbacks::submission`] builds the transaction. Without that part, the AVS's developers
+    /// send the transaction separately and report it to the node.
     fn submits(&self) -> bool {
         self.submission().is_some()
     }
@@ -110,7 +110,7 @@ pub trait Callbacks: Send + Sync + 'static {
         None
     }
 
-    /// The part that knows the operators, if the AVS has one. Without it, the engine asks the registry contract.
+    /// The directory of operators, if the AVS has one. Without it, the engine asks the registry contract.
     fn directory(&self) -> Option<&dyn OperatorDirectory> {
         None
     }
@@ -128,7 +128,7 @@ pub trait Observer: Send + Sync {
     async fn observe(&self, question: &Question) -> Result<Bytes, CallError>;
 
     /// Returns the responses, as [`Callbacks::on_task_request`] would. Must be a pure function of its arguments, and must not fail because
-    /// of a single value, whose observer may be malicious. `seen` is sorted by operator id.
+    /// of a single bad value: any one observer may be malicious. `seen` is sorted by operator id.
     async fn combine(&self, task: &Task, seen: &[Observation]) -> Result<Vec<Bytes>, CallError>;
 }
 
@@ -214,7 +214,7 @@ pub(crate) async fn of_certified(
     task: &Task,
     payload: &Bytes,
 ) -> Result<AggregateKey, ProcessError> {
-    // Several operators sent this payload. Only the aggregator knows their ids and extensions.
+    // Several operators sent this payload, and only the aggregator knows their ids and extensions, so placeholders are passed.
     let operator_id = OperatorId::default();
     let payload = payload.clone();
     let response = PeerResponse { operator_id, payload, extension: Bytes::new() };

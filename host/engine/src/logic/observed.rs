@@ -17,19 +17,20 @@ use serde::{Deserialize, Serialize};
 use crate::chain::operator_sets::missing_stake;
 use crate::replication::ledger::Identity;
 
-/// How long a node repeats its value for a trigger, so that a leader cannot ask again until it gets a value that it likes.
+/// How long a node keeps returning the same observed value for a trigger, so that a leader cannot ask again until it gets a value that it
+/// likes.
 pub(crate) const VALUE_LIFETIME: Duration = Duration::from_secs(60);
 /// Maximum age of a value that the leader accepts. Allows for some clock skew.
 pub(crate) const MAX_GATHERED_AGE: Duration = Duration::from_secs(75);
-/// Maximum age of a value in a task to which operators respond. It is well above the leader's limit, so that no observer can choose a
-/// timestamp that the leader accepts and the others reject.
+/// Maximum age of a value in a committed task; operators do not respond to a task with older values. It is well above the leader's limit,
+/// so that no observer can choose a timestamp that the leader accepts and the others reject.
 pub(crate) const MAX_LOGGED_AGE: Duration = Duration::from_secs(120);
 
 /// Marks a request that contains observations.
 const PREFIX: &[u8] = b"eigenshift observed v1";
 /// Maximum encoded size of an observation without its value: node, position, time, signature, and MessagePack's markers.
 const VALUE_OVERHEAD_BYTES: usize = 9 + 3 + 9 + 66 + 4;
-/// The same for the encoding around the plugin's request.
+/// Maximum size of the encoding around the plugin's request.
 const REQUEST_OVERHEAD_BYTES: usize = PREFIX.len() + 9;
 
 /// The observation request that the leader sends to all members.
@@ -91,7 +92,8 @@ pub struct Observed {
 /// An entry without its field names, which would add 50% to its size.
 type Packed = (NodeId, usize, u64, Bytes, NodeSignature);
 
-/// Returns the plugin's own request of a task, for display. The engine itself asks the task's logic whether the task has observations.
+/// Returns a task's request without its observations, for display. The engine itself asks the task's logic whether the task has
+/// observations.
 #[must_use]
 pub fn request(spec: &TaskSpec) -> Bytes {
     Observed::decode(&spec.request).map_or_else(|| spec.request.clone(), |observed| observed.request)
@@ -120,13 +122,13 @@ impl Observed {
 
     /// Selects the observations that fit into a request of `capacity` bytes, those with the most stake first.
     pub(crate) fn fitting(request: Bytes, mut entries: Vec<Entry>, set: &OperatorSet, capacity: usize) -> Self {
-        let share = |record: &OperatorRecord| {
+        let max_stake_share = |record: &OperatorRecord| {
             let shares = record.stakes.iter().zip(&set.quorums).map(|(stake, quorum)| {
                 stake.get().saturating_mul(U256::from(u32::MAX)).checked_div(quorum.total_stake.get())
             });
             shares.max()
         };
-        entries.sort_by_cached_key(|entry| Reverse(set.operators.get(entry.position).map(share)));
+        entries.sort_by_cached_key(|entry| Reverse(set.operators.get(entry.position).map(max_stake_share)));
         let mut capacity = capacity.saturating_sub(REQUEST_OVERHEAD_BYTES + request.len());
         entries.retain(|entry| {
             capacity.checked_sub(VALUE_OVERHEAD_BYTES + entry.given.value.len()).map(|left| capacity = left).is_some()
@@ -259,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn observations_count_if_enough_stake_signed_them_lately_for_this_question_each_operator_once() {
+    fn observations_need_fresh_signatures_of_distinct_operators_with_enough_stake() {
         let sim = Sim::with(|_| {});
         let set = &sim.set;
         let quorums = &sim.spec(0).quorums;
@@ -287,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn of_200_observers_with_the_longest_values_those_with_the_most_stake_fit_into_the_request() {
+    fn a_full_request_keeps_the_observations_with_the_most_stake() {
         let mut set = Sim::with(|_| {}).set;
         let record =
             |stake: u64| OperatorRecord { stakes: vec![Stake::from(U256::from(stake))], ..set.operators[0].clone() };

@@ -1,4 +1,5 @@
-//! Remembers why this node's plugin produced no result for a trigger. A requested delay or a rejection must outlast individual attempts.
+//! Remembers why this node's plugin produced no result for a trigger. A delay that the plugin requested, or its rejection of the trigger,
+//! must still apply to later attempts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

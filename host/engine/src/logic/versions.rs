@@ -18,9 +18,9 @@ use super::Callbacks;
 pub(crate) struct LoadedVersions {
     loaded: RwLock<BTreeMap<B256, Arc<dyn Callbacks>>>,
     /// When a failure of the active version was last compared with the previous version (monotonic).
-    compared: Mutex<Option<Duration>>,
+    last_compared_at: Mutex<Option<Duration>>,
     /// Former versions that the cluster has rolled back.
-    pub left: Mutex<BTreeSet<B256>>,
+    pub rolled_back: Mutex<BTreeSet<B256>>,
 }
 
 /// Minimum time between two comparisons.
@@ -33,9 +33,9 @@ impl LoadedVersions {
         versions
     }
 
-    /// Whether a comparison may begin now.
+    /// Whether a failure may be compared with the previous version now. If so, starts a new rate-limit interval.
     pub fn may_compare(&self, now: Duration) -> bool {
-        let mut last = self.compared.lock();
+        let mut last = self.last_compared_at.lock();
         let is_due = last.is_none_or(|last| now.saturating_sub(last) >= MIN_COMPARE_INTERVAL);
         if is_due {
             *last = Some(now);
@@ -51,7 +51,7 @@ impl LoadedVersions {
         self.loaded.write().insert(logic.bundle_digest(), logic);
     }
 
-    /// Calls in progress still finish.
+    /// Unloads a version. Calls in progress still finish.
     pub fn remove(&self, digest: B256) {
         self.loaded.write().remove(&digest);
     }
@@ -102,7 +102,7 @@ impl fmt::Display for Asks {
 pub trait ShadowLogic: Send + Sync + 'static {
     async fn answers(&self, task: &Task) -> Result<Vec<Signable>, CallError>;
 
-    /// The same for a task that may have observations. The engine calls only this.
+    /// Returns what the version would sign for a task that may have observations. The engine calls only this method.
     async fn answers_to_observed(&self, task: &Task, _seen: &[Observation]) -> Result<Vec<Signable>, CallError> {
         self.answers(task).await
     }
@@ -127,8 +127,9 @@ pub trait BundleStore: Send + Sync + 'static {
         Ok(false)
     }
 
-    /// Inspects a stored bundle without running any of its code. Returns its requests if it needs approval by this node's operator. If the
-    /// operator delegates upgrades to the publishers, this call approves a bundle that requests no more than the bundle `before`.
+    /// Inspects a stored bundle without running any of its code. Returns the permissions and limits that it requests, if it needs approval
+    /// by this node's operator. If the operator delegates upgrades to the publishers, this call approves a bundle that requests no more
+    /// than the bundle `before`.
     async fn review(&self, digest: B256, before: B256) -> Result<Option<Asks>, LoadFailure>;
 
     /// Validates, compiles and test-runs an approved bundle. The node reports [`LoadFailure::Refused`] to the cluster.

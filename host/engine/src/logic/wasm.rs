@@ -113,10 +113,11 @@ impl ShadowLogic for WasmCallbacks {
         self.answers_to_observed(task, &[]).await
     }
 
-    /// Observed values differ between calls, so versions are compared on the logged ones. `observe` runs only to show that `combine` can
-    /// read its value, unless the active version does not observe.
+    /// Observed values differ between calls, so versions are compared on the observations in the task. This version's `observe` runs only
+    /// to check that its `combine` can decode the value. If the task has no observations, because the active version does not observe, that
+    /// value is used instead.
     async fn answers_to_observed(&self, task: &Task, seen: &[Observation]) -> Result<Vec<Signable>, CallError> {
-        let mut own = Vec::new();
+        let mut own_observations = Vec::new();
         if let Some(observer) = self.observer() {
             let Task { request, service, reference_block, reference_time, .. } = task.clone();
             let value = observer.observe(&Question { request, service, reference_block, reference_time }).await?;
@@ -125,9 +126,9 @@ impl ShadowLogic for WasmCallbacks {
                     seen.iter().map(|seen| Observation { value: value.clone(), ..seen.clone() }).collect();
                 observer.combine(task, &same).await?;
             }
-            own.push(Observation { operator_id: OperatorId::default(), stakes: vec![U256::from(1)], value });
+            own_observations.push(Observation { operator_id: OperatorId::default(), stakes: vec![U256::from(1)], value });
         }
-        answer(self, task, if seen.is_empty() { &own } else { seen }, &DryRunSigner).await
+        answer(self, task, if seen.is_empty() { &own_observations } else { seen }, &DryRunSigner).await
     }
 }
 
@@ -157,7 +158,8 @@ impl TaskSource for WasmCallbacks {
         self.plugin.manifest().triggers.iter().filter_map(timer).collect()
     }
 
-    /// Operators may set their own configuration values, and an instance that is reused remembers earlier calls.
+    /// Not reproducible if the manifest has configuration values, which each operator may override, or if instances are reused, because
+    /// they keep state from earlier calls.
     fn is_reproducible(&self) -> bool {
         let manifest = self.plugin.manifest();
         manifest.config.is_empty() && manifest.reuse_calls == 0

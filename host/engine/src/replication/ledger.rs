@@ -54,7 +54,8 @@ pub struct LedgerClient {
 struct CommandIds(AtomicU64);
 
 impl CommandIds {
-    /// The state may not have the last used id yet, so start from the time: no node proposes 1,024 commands per millisecond.
+    /// The state may not have the last used id yet, so start from the current time, at 1,024 ids per millisecond: no node proposes commands
+    /// that fast.
     const fn new(unix_ms: u64) -> Self {
         Self(AtomicU64::new(unix_ms << 10))
     }
@@ -116,12 +117,12 @@ impl LedgerClient {
         let used = self.read(|state| state.members.get(&node).map_or(0, |member| member.commands.highest().0));
         let signed = SignedCommand::new(&self.key, cluster, epoch, node, self.ids.next(used), command);
         // Boxed, because a dozen tasks per AVS call this, and each would otherwise hold these 4 KB while it sleeps.
-        let mut logging = Box::pin(self.log(signed.encode().into()));
-        if let Some(outcome) = self.env.timeout(SLOW_PROPOSAL_THRESHOLD, &mut logging).await {
+        let mut proposing = Box::pin(self.propose_with_retries(signed.encode().into()));
+        if let Some(outcome) = self.env.timeout(SLOW_PROPOSAL_THRESHOLD, &mut proposing).await {
             return outcome;
         }
         self.was_slow.store(true, Ordering::Relaxed);
-        logging.await
+        proposing.await
     }
 
     /// Whether a command has had to wait for the leader since the last call.
@@ -130,20 +131,20 @@ impl LedgerClient {
     }
 
     /// Proposes the same bytes until they are committed.
-    async fn log(&self, bytes: Bytes) -> Result<Option<Accepted>, CommandError> {
+    async fn propose_with_retries(&self, bytes: Bytes) -> Result<Option<Accepted>, CommandError> {
         let deadline = self.env.clock.monotonic() + PROPOSE_TIMEOUT;
         loop {
-            let hears_nobody = self.group.leadership().borrow().leader.is_none() || !self.group.hears_leader();
-            let is_lost = hears_nobody && self.env.clock.monotonic() + PROPOSE_TIMEOUT / 2 >= deadline;
-            let proposed = if is_lost {
+            let hears_no_leader = self.group.leadership().borrow().leader.is_none() || !self.group.hears_leader();
+            let should_try_all_members = hears_no_leader && self.env.clock.monotonic() + PROPOSE_TIMEOUT / 2 >= deadline;
+            let proposed = if should_try_all_members {
                 self.group.propose_anywhere(bytes.clone()).await
             } else {
                 self.group.propose_at_leader(bytes.clone()).await
             };
             match proposed {
                 Ok(applied) => {
-                    let left = deadline.saturating_sub(self.env.clock.monotonic());
-                    drop(self.env.timeout(left, self.changes().wait_for(|index| *index >= applied.index)).await);
+                    let remaining = deadline.saturating_sub(self.env.clock.monotonic());
+                    drop(self.env.timeout(remaining, self.changes().wait_for(|index| *index >= applied.index)).await);
                     return match Reply::decode(&applied.reply) {
                         Ok(Reply::Accepted(accepted)) => Ok(Some(accepted)),
                         Ok(Reply::NoOp) => Ok(None),
@@ -163,7 +164,7 @@ impl LedgerClient {
             if self.env.clock.monotonic() >= deadline {
                 return Err(CommandError::NoLeader(PROPOSE_TIMEOUT));
             }
-            self.env.clock.sleep(if is_lost { NO_LEADER_RETRY_DELAY } else { RETRY_DELAY }).await;
+            self.env.clock.sleep(if should_try_all_members { NO_LEADER_RETRY_DELAY } else { RETRY_DELAY }).await;
         }
     }
 }

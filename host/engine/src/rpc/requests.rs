@@ -19,7 +19,7 @@ pub(crate) const JOIN: &str = "join";
 pub(crate) const APPLIED: &str = "applied";
 /// Asks how long a member's disk takes to write a log entry, in milliseconds.
 pub(crate) const DISK: &str = "disk";
-/// Asks whether a member can reach the node that the request names. Not supported by release 0.1.
+/// Asks whether a member can reach the node given in the request. Not supported by release 0.1.
 pub(crate) const REACHES: &str = "reaches";
 /// Asks for the number of the newest block that a member knows.
 pub(crate) const HEAD: &str = "head";
@@ -37,11 +37,11 @@ pub(crate) const APPROVE_REMOVAL: &str = "approve-removal";
 pub(crate) const APPROVE_ACTIVATION: &str = "approve-activation";
 /// Asks a voter to confirm that a task creation transaction is mined.
 pub(crate) const APPROVE_MINED: &str = "approve-mined";
-/// Asks what a member's operator did with a task.
+/// Asks whether and how a member's operator responded to a task.
 pub(crate) const ANSWER: &str = "answer";
 /// Asks for a part of a bundle.
 pub(crate) const BUNDLE_PART: &str = "bundle";
-/// Sends this node's release and approved settings to a member, and asks for the member's. Not supported by release 0.1.
+/// Exchanges the release version and the approved settings proposal with a member. Not supported by release 0.1.
 pub(crate) const SETTINGS_APPROVAL: &str = "stance";
 /// Asks for a member's observation. Not supported by release 0.1.
 pub(crate) const OBSERVE: &str = "observe";
@@ -50,7 +50,7 @@ pub(crate) const JOIN_STATEMENT: &str = "join-statement";
 pub(crate) const APPROVE_STATEMENT: &str = "approve-statement";
 /// Asks a voter to approve that a task ends without a result. Ledger version 4 only.
 pub(crate) const APPROVE_END: &str = "approve-end";
-/// Asks a voter whether it is ready to abandon the leader that the request names. Not supported before release 0.3.
+/// Asks a voter whether it is ready to abandon the leader given in the request. Not supported before release 0.3.
 pub(crate) const OPPOSES: &str = "opposes";
 /// Asks a leader for the timer slot or payload from which it created a task. Not supported before release 0.3.
 pub(crate) const CAUSE: &str = "cause";

@@ -46,7 +46,8 @@ pub const FIRST_RELEASE: &str = "0.1.0";
 
 /// How often a node resends its approval while a proposal is open.
 const RESEND_INTERVAL: Duration = Duration::from_secs(10);
-/// Also the minimum time between two rounds, so that one member cannot keep the others busy.
+/// Timeout for a member's reply. Also the minimum time between two rounds of exchanging approvals, so that one member cannot keep the
+/// others busy.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Enough for an approval that lists 64 publishers.
 const MAX_APPROVAL_BYTES: usize = 8 * 1024;
@@ -67,12 +68,13 @@ pub struct SettingsApproval {
 /// The state that this node persists.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct PersistedState {
-    /// Needed because the operator may reuse the directory for another cluster.
+    /// The cluster that this state belongs to. Needed because the operator may reuse the directory for another cluster.
     cluster: ClusterId,
     approves: Option<Proposal>,
     /// The latest revision whose cooldown has elapsed. A node restart also restarts the cooldown, so a clock change cannot shorten it.
     settled: u64,
-    /// The revision for which the operator withdrew its approval. The node does not approve an upgrade to it automatically.
+    /// The revision for which the operator withdrew its approval. The node does not automatically approve a ledger upgrade with this
+    /// revision.
     declined: u64,
 }
 
@@ -81,11 +83,11 @@ struct BallotState {
     own: PersistedState,
     /// The latest approval of each member, including this node. The signatures have been verified.
     by_member: BTreeMap<NodeId, SettingsApproval>,
-    lines: BTreeMap<NodeId, u32>,
+    log_line_counts: BTreeMap<NodeId, u32>,
     /// The latest revision, and when this process first saw it (monotonic).
     seen: (u64, Duration),
     /// Why this node does not approve a proposed upgrade automatically.
-    upgrade_waits: Option<String>,
+    upgrade_blocker: Option<String>,
 }
 
 /// Tracks the members' approvals of settings changes.
@@ -173,9 +175,9 @@ impl Ballot {
                 known.by_member.retain(|node, _| state.members.contains_key(node));
             }
             let before = known.by_member.insert(node, approval.clone());
-            let lines = known.lines.entry(node).or_default();
-            *lines = lines.saturating_add(u32::from(before.as_ref() != Some(&approval)));
-            (before, *lines <= MAX_LOG_LINES)
+            let log_line_counts = known.log_line_counts.entry(node).or_default();
+            *log_line_counts = log_line_counts.saturating_add(u32::from(before.as_ref() != Some(&approval)));
+            (before, *log_line_counts <= MAX_LOG_LINES)
         });
         if before.as_ref() != Some(&approval) {
             self.updated.notify_one();
@@ -238,7 +240,7 @@ impl Ballot {
                 changes: differences(&with_deadline(state, now), proposal),
                 approved_by: Vec::new(),
                 voters_missing: state.voters.len() / 2 + 1,
-                waits: known.upgrade_waits.clone().filter(|_| proposal.is_upgrade_of(now)).or_else(|| cooldown.clone()),
+                waits: known.upgrade_blocker.clone().filter(|_| proposal.is_upgrade_of(now)).or_else(|| cooldown.clone()),
             });
             proposed.approved_by.push(*node);
             proposed.voters_missing = proposed.voters_missing.saturating_sub(usize::from(state.voters.contains(node)));
@@ -265,7 +267,7 @@ impl Ballot {
             }
         }
         self.store(|own| own.approves = Some(proposal)).await?;
-        self.known.lock().upgrade_waits = None;
+        self.known.lock().upgrade_blocker = None;
         self.updated.notify_one();
         self.survey().await;
         Ok(digest)
@@ -338,7 +340,7 @@ impl Ballot {
     }
 
     fn log_change(&self, before: &Proposal, active: &Proposal) {
-        self.known.lock().lines.clear();
+        self.known.lock().log_line_counts.clear();
         let digest = active.as_change_of(before).digest();
         let changes = differences(before, active).join("; ");
         tracing::info!(target: "eigenshift::audit", event = "settings-active", revision = active.revision, %digest, changes);
@@ -358,12 +360,12 @@ impl Ballot {
         let is_upgrade = |next: &Proposal| next.revision == active.revision + 1 && next.is_upgrade_of(&active.settings);
         if let Some(own) = self.approval().approves {
             self.survey().await;
-            self.log(own).await;
+            self.commit_if_approved(own).await;
         } else if let Some(upgrade) =
             self.find(is_upgrade).filter(|next| cooldown.is_zero() && next.revision != declined)
         {
             let waits = self.approve_upgrade(upgrade).await.err();
-            self.known.lock().upgrade_waits =
+            self.known.lock().upgrade_blocker =
                 waits.map(|why| format!("this node needs its operator's approval, because {why}"));
         } else {
             return Some(cooldown).filter(|cooldown| !cooldown.is_zero());
@@ -371,13 +373,14 @@ impl Ballot {
         Some(if cooldown.is_zero() { RESEND_INTERVAL } else { cooldown.min(RESEND_INTERVAL) })
     }
 
-    /// Approves the next ledger version if that would halt no live member. Installing a release counts as the operator's consent.
+    /// Approves the next ledger version if no member that is up would halt because it does not support that version. Installing a release
+    /// counts as the operator's consent.
     async fn approve_upgrade(&self, upgrade: Proposal) -> Result<(), UpgradeBlocker> {
         let replied = self.survey().await.into_iter();
-        let knows = |approval: &SettingsApproval| approval.ledger.contains(&upgrade.settings.ledger_version);
-        let knowing = replied.map(|node| (node, self.known.lock().by_member.get(&node).is_some_and(knows))).collect();
+        let supports_version = |approval: &SettingsApproval| approval.ledger.contains(&upgrade.settings.ledger_version);
+        let support_by_member = replied.map(|node| (node, self.known.lock().by_member.get(&node).is_some_and(supports_version))).collect();
         let set = self.ctx.operator_sets.newest(&upgrade.settings).await?;
-        if let Some(why) = self.ctx.ledger.read(|state| rules::auto_upgrade_blocker(state, &set, &knowing)) {
+        if let Some(why) = self.ctx.ledger.read(|state| rules::auto_upgrade_blocker(state, &set, &support_by_member)) {
             return Err(why);
         }
         // In the meantime the upgrade may have been withdrawn, or this node's operator may have made another decision.
@@ -393,7 +396,7 @@ impl Ballot {
     }
 
     /// Commits a proposal if a majority of voters has signed it.
-    async fn log(&self, proposal: Proposal) {
+    async fn commit_if_approved(&self, proposal: Proposal) {
         let voters = self.ctx.ledger.read(|state| state.voters.clone());
         let signature = |voter: &NodeId| {
             let known = self.known.lock();

@@ -179,7 +179,7 @@ impl Proposal {
         Ok(now)
     }
 
-    /// Whether it raises the ledger version by one, and changes nothing else.
+    /// Whether this proposal raises the ledger version by one, and changes nothing else.
     pub(super) fn is_upgrade_of(&self, now: &Settings) -> bool {
         self.deadline_ms.is_none()
             && self.settings == Settings { ledger_version: now.ledger_version + 1, ..now.clone() }
@@ -190,7 +190,8 @@ fn check_thresholds(now: &Settings, next: &Settings) -> Result<(), SettingsError
     let current = || now.quorums.numbers.iter().zip(&now.quorums.thresholds);
     let strictest = next.quorums.numbers.iter().zip(&next.quorums.thresholds).max_by_key(|(_, threshold)| **threshold);
     for (quorum, threshold) in next.quorums.numbers.iter().zip(&next.quorums.thresholds) {
-        // Compare new quorums, and the strictest one, with the currently strictest. Otherwise two quorum changes could reach any threshold.
+        // Compare each added quorum, and the quorum with the highest new threshold, with the highest current threshold. Otherwise, adding
+        // one quorum and then removing another could lower the threshold arbitrarily.
         let same = current().find(|(number, _)| *number == quorum).filter(|_| strictest != Some((quorum, threshold)));
         let before = same.or_else(|| current().max_by_key(|(_, was)| **was));
         let least = before.map_or(0, |(_, was)| was.saturating_sub(MAX_THRESHOLD_DROP).max(51).min(*was));
@@ -201,14 +202,14 @@ fn check_thresholds(now: &Settings, next: &Settings) -> Result<(), SettingsError
     Ok(())
 }
 
-/// Returns the reason why a voter does not approve the next ledger version automatically. `knows` maps the members that have just replied
-/// to whether they support the version. They count as up, even if the leader has marked them as down.
+/// Returns the reason why a voter does not approve the next ledger version automatically. `support_by_member` maps the members that have just replied
+/// to whether they support the version. These members count as up, even if the leader has marked them as down.
 pub(super) fn auto_upgrade_blocker(
     state: &State,
     set: &OperatorSet,
-    knows: &BTreeMap<NodeId, bool>,
+    support_by_member: &BTreeMap<NodeId, bool>,
 ) -> Option<UpgradeBlocker> {
-    if let Some((node, _)) = state.members.iter().find(|(node, member)| !knows.get(node).unwrap_or(&member.down)) {
+    if let Some((node, _)) = state.members.iter().find(|(node, member)| !support_by_member.get(node).unwrap_or(&member.down)) {
         return Some(UpgradeBlocker::Unsupported(*node));
     }
     let mut quorums = state.settings.as_ref()?.quorums.clone();
@@ -216,7 +217,7 @@ pub(super) fn auto_upgrade_blocker(
         .thresholds
         .iter_mut()
         .for_each(|threshold| *threshold = threshold.saturating_add(UPGRADE_STAKE_MARGIN).min(100));
-    let operators = knows.keys().filter_map(|node| Some(state.members.get(node)?.operator()));
+    let operators = support_by_member.keys().filter_map(|node| Some(state.members.get(node)?.operator()));
     missing_stake(set, &quorums, operators).map(UpgradeBlocker::TooLittleStake)
 }
 
@@ -251,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn the_strictest_quorum_goes_only_when_another_is_nearly_as_strict() {
+    fn the_strictest_quorum_can_be_removed_only_if_another_is_nearly_as_strict() {
         let settings = Sim::with(|_| {}).state().settings.clone().unwrap();
         let with = |numbers, thresholds| Settings { quorums: Quorums { numbers, thresholds }, ..settings.clone() };
         let is_valid = |next| check_thresholds(&with(vec![0, 1], vec![90, 51]), &next).is_ok();
@@ -284,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn an_upgrade_needs_no_operator_if_all_that_are_up_know_it_and_have_stake_to_spare() {
+    fn an_upgrade_is_automatic_if_all_live_members_support_it_with_a_stake_margin() {
         for (threshold, is_enough) in [(65, true), (66, false)] {
             let mut sim = Sim::with(|settings| settings.quorums.thresholds = vec![threshold]);
             let agrees = |sim: &Sim, count| {

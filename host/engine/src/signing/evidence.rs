@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 /// More evidence against one operator would prove nothing new, and would crowd out evidence against others.
 const MAX_PER_OPERATOR: usize = 4;
 
-/// Further evidence is only counted.
+/// Evidence beyond this limit is counted, but not stored.
 const MAX_TOTAL: usize = 256;
 
 /// Enough for [`MAX_TOTAL`] entries, each with two payloads and two extensions of maximum size, in hexadecimal.
@@ -55,8 +55,8 @@ impl EvidenceStore {
     pub fn keep(&self, evidence: Evidence) -> Result<bool, EvidenceError> {
         let mut stored = self.stored.lock();
         if !stored.list.contains(&evidence) {
-            let own = stored.list.iter().filter(|known| known.operator == evidence.operator).count();
-            if own >= MAX_PER_OPERATOR || stored.list.len() >= MAX_TOTAL {
+            let operator_count = stored.list.iter().filter(|known| known.operator == evidence.operator).count();
+            if operator_count >= MAX_PER_OPERATOR || stored.list.len() >= MAX_TOTAL {
                 return Ok(false);
             }
             stored.list.push(evidence);
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn evidence_that_was_not_written_is_written_when_it_comes_again() {
+    fn a_failed_evidence_write_is_retried_when_the_evidence_recurs() {
         let env = Env::real();
         let directory = tempfile::tempdir().unwrap();
         let folder = directory.path().join("missing");

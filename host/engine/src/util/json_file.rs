@@ -31,14 +31,14 @@ impl JsonFile {
         let disk = self.env.disk.clone();
         let path = self.path.clone();
         let bytes = self.pool.run(move || disk.read(&path, MAX_BYTES)).await.ok()?.transpose()?;
-        let note = bytes.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
-        note.inspect_err(|error| tracing::warn!("ignoring unreadable file {}: {error}", self.path.display())).ok()
+        let value = bytes.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
+        value.inspect_err(|error| tracing::warn!("ignoring unreadable file {}: {error}", self.path.display())).ok()
     }
 
     /// Replaces the file durably.
-    pub async fn write(&self, note: &(impl Serialize + Sync)) -> Result<(), WriteError> {
+    pub async fn write(&self, value: &(impl Serialize + Sync)) -> Result<(), WriteError> {
         let failed = |source: io::Error| WriteError { path: self.path.clone(), source };
-        let bytes = serde_json::to_vec(note).map_err(|error| failed(error.into()))?;
+        let bytes = serde_json::to_vec(value).map_err(|error| failed(error.into()))?;
         let disk = self.env.disk.clone();
         let path = self.path.clone();
         let written = self.pool.run(move || disk.write_atomic(&path, &bytes)).await;

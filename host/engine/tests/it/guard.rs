@@ -59,7 +59,7 @@ fn bytes(path: &Path) -> Vec<u8> {
 }
 
 #[test]
-fn what_was_signed_is_there_after_reopening() {
+fn signed_responses_survive_reopening() {
     let fixture = Fixture::new();
     let guard = fixture.open(true);
     guard.record(TASK, &[signed("a", 1), signed("b", 2)], &[]).unwrap();
@@ -90,7 +90,7 @@ fn a_transient_fault_is_not_reported_as_corruption() {
 }
 
 #[test]
-fn what_was_signed_is_durable_before_recording_returns() {
+fn signed_responses_are_durable_before_record_returns() {
     let fixture = Fixture::new();
     let guard = fixture.open(true);
     guard.record(TASK, &[signed("a", 1)], &[]).unwrap();
@@ -123,7 +123,7 @@ fn a_second_digest_for_a_key_is_refused_and_the_first_stays() {
 }
 
 #[test]
-fn one_refused_response_keeps_out_all_that_came_with_it() {
+fn one_refused_response_rejects_the_whole_batch() {
     let fixture = Fixture::new();
     let guard = fixture.open(true);
     guard.record(TASK, &[signed("b", 1)], &[]).unwrap();
@@ -132,7 +132,7 @@ fn one_refused_response_keeps_out_all_that_came_with_it() {
 }
 
 #[test]
-fn the_same_again_is_fine_and_other_keys_and_tasks_are_free() {
+fn repeated_responses_and_other_keys_and_tasks_are_accepted() {
     let fixture = Fixture::new();
     let guard = fixture.open(true);
     for _ in 0..2 {
@@ -168,7 +168,7 @@ fn a_task_of_another_block_may_have_another_digest_and_both_blocks_are_known() {
 }
 
 #[test]
-fn an_index_of_the_cluster_and_of_a_contract_has_one_digest() {
+fn cluster_and_contract_tasks_with_one_index_cannot_conflict() {
     let event = |index| GuardedTask {
         index,
         event_block: Some(BlockRef { number: 3, hash: B256::repeat_byte(3) }),
@@ -295,7 +295,7 @@ fn an_operators_next_node_is_bound_by_what_its_removed_node_signed() {
 }
 
 #[test]
-fn pruning_leaves_a_durable_floor_under_which_nothing_is_signed_and_spares_the_rest() {
+fn pruning_persists_a_signing_floor_and_keeps_newer_records() {
     let fixture = Fixture::new();
     let guard = fixture.open(true);
     let of_event = |index, number: u8| GuardedTask {

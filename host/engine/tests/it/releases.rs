@@ -9,13 +9,13 @@ use eigenshift_types::{B256, NodeId, NodeKey, Service, TaskIndex};
 use serde_json::Value;
 
 #[test]
-fn no_answer_that_release_0_1_signed_gets_a_second_digest() {
+fn no_response_that_release_0_1_signed_gets_a_second_digest() {
     // The last of seven signatures was not in the audit trail when the node was killed.
     refuses_second_digests(V0_1, 6);
 }
 
 #[test]
-fn no_answer_that_release_0_2_signed_gets_a_second_digest() {
+fn no_response_that_release_0_2_signed_gets_a_second_digest() {
     refuses_second_digests(V0_2, 7);
 }
 
@@ -43,7 +43,7 @@ fn refuses_second_digests(release: Release, audited_signatures: usize) {
         let index = TaskIndex::try_from(line["task"].as_u64().unwrap()).unwrap();
         let [block] = guard.event_blocks(index).unwrap()[..] else { panic!("task {index} has another block") };
         let task = GuardedTask { index, event_block: Some(block), trigger: None };
-        let [signed] = &guard.signed(task).unwrap()[..] else { panic!("task {index} has another number of answers") };
+        let [signed] = &guard.signed(task).unwrap()[..] else { panic!("task {index} does not have exactly one response") };
         assert_eq!(line["digest"], signed.digest.to_string());
         guard.record(task, std::slice::from_ref(signed), &[]).unwrap();
         let other = SignedResponse { digest: B256::repeat_byte(1), ..signed.clone() };

@@ -70,7 +70,7 @@ fn checks(kind: &str) -> [Check; 2] {
         requests::REACHES => [json::<NodeId>, json::<bool>],
         requests::SETTINGS_APPROVAL => [json::<SettingsApproval>, json::<SettingsApproval>],
         requests::APPLIED | requests::DISK | requests::HEAD | requests::TIME => [ignored, json::<u64>],
-        // The consensus crate answers this one itself.
+        // The consensus crate replies to this request itself.
         "reaches-voters" => [ignored, json::<bool>],
         other => panic!("no types are listed for the request {other:?}"),
     }
@@ -84,7 +84,7 @@ fn decode<T: DeserializeOwned>(digits: &str) -> T {
 fn check_bodies(release: Release, expected: &[&str]) {
     let unpacked = Command::new("gzip").arg("-dc").arg(release.frozen().join("messages.gz")).output().unwrap();
     let text = String::from_utf8(unpacked.stdout).unwrap();
-    let mut answered = BTreeSet::new();
+    let mut kinds_with_reply = BTreeSet::new();
     for line in text.lines().filter(|line| line.starts_with("Ask-")) {
         let words: Vec<&str> = line.split(' ').collect();
         let Call::Ask { kind, body } = decode::<Request>(words[1]).call;
@@ -93,10 +93,10 @@ fn check_bodies(release: Release, expected: &[&str]) {
         check_request(&body);
         if let Ok(Reply::Ask(reply)) = decode::<Result<Reply, Refusal>>(words[2]) {
             check_reply(&reply);
-            answered.insert(kind);
+            kinds_with_reply.insert(kind);
         }
     }
-    assert!(expected.iter().all(|kind| answered.contains(*kind)), "{answered:?}");
+    assert!(expected.iter().all(|kind| kinds_with_reply.contains(*kind)), "{kinds_with_reply:?}");
 }
 
 #[test]

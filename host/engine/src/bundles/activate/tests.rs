@@ -29,9 +29,9 @@ fn local(loaded: &[B256]) -> LocalState {
         loading: BTreeSet::new(),
         refused: BTreeMap::new(),
         unapproved: BTreeSet::new(),
-        shadowing: BTreeSet::new(),
+        in_shadow_run: BTreeSet::new(),
         verdicts: BTreeMap::new(),
-        left: BTreeSet::new(),
+        rolled_back: BTreeSet::new(),
     }
 }
 
@@ -92,7 +92,7 @@ fn a_bundle_that_is_loading_or_waits_for_the_operator_is_not_loaded() {
     assert_eq!(next(&state, &LocalState { unapproved: [NEW].into(), ..local(&[OLD]) }), []);
 }
 
-/// The log that the node does not have yet may activate the bundle.
+/// Log entries that the node has not received yet may activate the bundle.
 #[test]
 fn no_bundle_is_dropped_before_the_node_has_caught_up() {
     let state = State { bundle: OLD, ..State::default() };
@@ -123,31 +123,31 @@ fn a_node_reports_on_a_bundle_only_as_a_member_and_only_once() {
 }
 
 #[test]
-fn a_leader_logs_an_operator_set_when_a_proposal_has_none_whose_stakes_count() {
+fn the_leader_proposes_an_operator_set_if_none_covers_the_quorums() {
     let mut state = State { bundle: OLD, ..State::default() };
     let leading = LocalState { leads: true, ..local(&[OLD, NEW]) };
     assert_eq!(next(&state, &leading), [Action::Drop(NEW)]);
     state.proposals.insert(NEW, proposed(1));
-    assert_eq!(next(&state, &leading), [Action::LogOperatorSet]);
+    assert_eq!(next(&state, &leading), [Action::ProposeOperatorSet]);
     assert_eq!(next(&state, &local(&[OLD, NEW])), [], "a follower waits");
     let mut sim = eigenshift_testing::ledger::Sim::with(|_| {});
     sim.log_as(0, &sim.create(0, false));
     let mut state = State { bundle: OLD, proposals: state.proposals, ..sim.state().clone() };
-    assert!(!next(&state, &leading).contains(&Action::LogOperatorSet));
+    assert!(!next(&state, &leading).contains(&Action::ProposeOperatorSet));
     state.settings.as_mut().unwrap().quorums.numbers.push(7);
-    assert!(next(&state, &leading).contains(&Action::LogOperatorSet), "the settings have a new quorum");
+    assert!(next(&state, &leading).contains(&Action::ProposeOperatorSet), "the settings have a new quorum");
     for set in state.sets.values_mut() {
         let first = set.quorums.first().unwrap().clone();
         set.quorums.push(first);
         set.quorums.last_mut().unwrap().number = 7;
     }
-    assert!(!next(&state, &leading).contains(&Action::LogOperatorSet));
+    assert!(!next(&state, &leading).contains(&Action::ProposeOperatorSet));
 }
 
 #[test]
 fn a_voter_rejects_a_rolled_back_version_and_one_that_has_not_passed_its_new_shadow_run() {
     let mut state = State { bundle: OLD, ..State::default() };
-    let refuses = |state: &State, has_passed, was_left| objection(state, NEW, ME, has_passed, was_left).is_some();
+    let refuses = |state: &State, has_passed, was_rolled_back| objection(state, NEW, ME, has_passed, was_rolled_back).is_some();
     assert!(refuses(&state, true, true) && !refuses(&state, false, false));
     state.proposals.insert(NEW, proposed(9));
     state.bundle_reports.entry(NEW).or_default().ready.insert(ME);
@@ -225,16 +225,16 @@ fn the_leader_rolls_back_only_when_the_active_bundle_fails_and_no_proposed_one_i
 }
 
 #[test]
-fn a_trial_begins_once_when_its_bundle_is_loaded() {
+fn a_shadow_run_starts_once_after_its_bundle_is_loaded() {
     let mut state = ready();
     state.proposals.get_mut(&NEW).unwrap().publication.shadow = Some(TERMS);
     assert_eq!(reports(&state, &local(&[OLD])), []);
     assert_eq!(reports(&state, &local(&[OLD, NEW])), [Action::Shadow(NEW, TERMS)]);
-    assert_eq!(reports(&state, &LocalState { shadowing: [NEW].into(), ..local(&[OLD, NEW]) }), []);
+    assert_eq!(reports(&state, &LocalState { in_shadow_run: [NEW].into(), ..local(&[OLD, NEW]) }), []);
 }
 
 #[test]
-fn nobody_tries_activates_or_approves_a_bundle_whose_publisher_the_settings_have_lost() {
+fn a_removed_publishers_bundle_is_never_run_activated_or_approved() {
     let mut state = State { settings_revision: 1, ..ready() };
     let removed_publisher = &eigenshift_testing::ledger::Sim::empty().operators.remove(0).account;
     state.proposals.get_mut(&NEW).unwrap().publication.signature =

@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{Guard, GuardError, GuardedTask, MAX_RECORD_BYTES, SIGNED, SIGNED_BY_BLOCK, VERSION, storage};
 
-/// Cannot collide with a response key, which begins with a chain id: no chain id is this large.
+/// Cannot collide with the database key of a response, which begins with a chain id: no chain id is this large.
 const FLOOR_PREFIX: &[u8] = b"\xfffloor";
-/// Records of each kind that one call deletes. Limited because pruning blocks signing.
+/// Maximum number of records of each kind that one call deletes. Limited because pruning blocks signing.
 const MAX_DELETED: usize = 10_000;
 
 /// Tasks of events before `block`, and other tasks with an index below `index`, are under the floor.
@@ -87,7 +87,7 @@ impl Guard {
                 indices.insert(index(key)?);
                 Some(())
             })?;
-            // An index may have a later task, in another block. Its trigger stays bound.
+            // A later task in another block may have the same index. Keep the trigger records of such an index.
             let by_block = write.open_table(SIGNED_BY_BLOCK).map_err(storage)?;
             indices.retain(|index| {
                 super::blocks_of(&by_block, &self.index_prefix(*index)).is_ok_and(|blocks| blocks.is_empty())

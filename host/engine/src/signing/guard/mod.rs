@@ -27,7 +27,7 @@ const SIGNED: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("signed")
 /// Responses to tasks that contract events created.
 const SIGNED_BY_BLOCK: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("signed by block");
 const OWNER: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("owner");
-/// Cannot collide with a response key, which begins with a chain id: no chain id is this large.
+/// Cannot collide with the database key of a response, which begins with a chain id: no chain id is this large.
 const TRIGGER_PREFIX: &[u8] = b"\xfftrigger";
 const VERSION: u8 = 1;
 const MAX_RECORD_BYTES: usize = 1024 * 1024;
@@ -94,7 +94,7 @@ impl From<redb::Error> for GuardError {
 }
 
 /// A record that was added: whether it belongs to [`SIGNED_BY_BLOCK`], its key, and the response.
-type Added = (bool, Bytes, Bytes);
+type AddedRecord = (bool, Bytes, Bytes);
 
 const fn table(by_block: bool) -> TableDefinition<'static, &'static [u8], &'static [u8]> {
     if by_block { SIGNED_BY_BLOCK } else { SIGNED }
@@ -102,7 +102,7 @@ const fn table(by_block: bool) -> TableDefinition<'static, &'static [u8], &'stat
 
 /// Replays a journal record after a crash.
 fn replay(write: &WriteTransaction, record: &[u8]) -> Result<(), redb::Error> {
-    let added: Vec<Added> = frame::from_canonical(record).map_err(|error| redb::Error::Corrupted(error.to_string()))?;
+    let added: Vec<AddedRecord> = frame::from_canonical(record).map_err(|error| redb::Error::Corrupted(error.to_string()))?;
     for (by_block, key, response) in added {
         write.open_table(table(by_block))?.insert(key.as_ref(), response.as_ref())?;
     }
@@ -205,7 +205,7 @@ impl Guard {
         Ok(Self { database: database.into(), service })
     }
 
-    /// Holds the error once storage has failed. From then on nothing is signed until the node restarts.
+    /// The receiver holds the error once storage has failed. From then on nothing is signed until the node restarts.
     #[must_use]
     pub fn failure(&self) -> watch::Receiver<Option<String>> {
         self.database.failure()
@@ -274,13 +274,13 @@ impl Guard {
         [&self.trigger_prefix(), trigger.as_slice()].concat()
     }
 
-    /// The index under which this operator has responded to a task's event or timer slot, if it differs from the task's own.
+    /// If this operator has already responded to the event or timer slot of `task` under another task index, returns that index.
     pub fn other_task(&self, task: GuardedTask) -> Result<Option<TaskIndex>, GuardError> {
         let Some(trigger) = task.trigger else { return Ok(None) };
         let database = self.database.get().ok_or(GuardError::Closed)?;
         let read = database.begin_read().map_err(storage)?;
-        let answered = answered_under(&read.open_table(SIGNED).map_err(storage)?, &self.trigger_key(trigger))?;
-        Ok(answered.map(|(index, _)| index).filter(|index| *index != task.index))
+        let binding = read_trigger_binding(&read.open_table(SIGNED).map_err(storage)?, &self.trigger_key(trigger))?;
+        Ok(binding.map(|(index, _)| index).filter(|index| *index != task.index))
     }
 
     /// The event blocks of all tasks with this index to which this operator has responded.
@@ -294,7 +294,7 @@ impl Guard {
     /// of them.
     ///
     /// Fails if the operator has responded to another task with this index, unless that task's event block is in `dropped`: the blocks that
-    /// the caller has verified to be reorged out. Also fails if it has responded to the task's trigger under another index.
+    /// the caller has verified to be reorged out. Also fails if the operator has responded to the task's trigger under another index.
     pub fn record(
         &self,
         task: impl Into<GuardedTask>,
@@ -324,11 +324,11 @@ impl Guard {
         write: &WriteTransaction,
         task: &GuardedTask,
         responses: &[SignedResponse],
-    ) -> Result<Option<Added>, GuardError> {
+    ) -> Result<Option<AddedRecord>, GuardError> {
         let (Some(trigger), Some(first)) = (task.trigger, responses.first()) else { return Ok(None) };
         let mut table = write.open_table(SIGNED).map_err(storage)?;
         let key = self.trigger_key(trigger);
-        match answered_under(&table, &key)? {
+        match read_trigger_binding(&table, &key)? {
             Some((index, _)) if index == task.index => Ok(None),
             Some((_, signed)) => Err(GuardError::Equivocation { signed, asked: first.digest }),
             None => {
@@ -347,7 +347,7 @@ impl Guard {
         responses: &'a [SignedResponse],
         dropped: &[BlockRef],
         added: &mut Vec<&'a SignedResponse>,
-    ) -> Result<Vec<Added>, GuardError> {
+    ) -> Result<Vec<AddedRecord>, GuardError> {
         let mut table = write.open_table(task.table()).map_err(storage)?;
         if let Some(own) = task.event_block {
             let blocks = blocks_of(&table, &self.index_prefix(task.index))?;
@@ -356,8 +356,8 @@ impl Guard {
             }
         }
         // The cluster and a contract can assign the same index to two tasks. The responses must not conflict in that case either.
-        let numbered_otherwise = if task.event_block.is_some() { SIGNED } else { SIGNED_BY_BLOCK };
-        let others = write.open_table(numbered_otherwise).map_err(storage)?;
+        let other_table = if task.event_block.is_some() { SIGNED } else { SIGNED_BY_BLOCK };
+        let others = write.open_table(other_table).map_err(storage)?;
         let others: Vec<SignedResponse> = records(&others, &self.index_prefix(task.index), |_, value| {
             Ok(frame::decode(VERSION, value, MAX_RECORD_BYTES)?)
         })?;
@@ -387,7 +387,7 @@ impl Guard {
 }
 
 /// Reads the task index that a trigger is bound to, and the first digest that was signed for it.
-fn answered_under(
+fn read_trigger_binding(
     table: &impl ReadableTable<&'static [u8], &'static [u8]>,
     key: &[u8],
 ) -> Result<Option<(TaskIndex, B256)>, GuardError> {

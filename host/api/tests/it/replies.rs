@@ -161,20 +161,20 @@ fn status_tasks_certificates_and_evidence_keep_their_fields() {
         pinned::<TaskStatus>(task(phase, outcome));
     }
     pinned::<Certificate>(certificate());
-    let answer = json!({ "payload": "0x01", "digest": hash(), "extension": "0x", "signature": "0x02" });
+    let response = json!({ "payload": "0x01", "digest": hash(), "extension": "0x", "signature": "0x02" });
     pinned::<Evidence>(json!({
         "task": 3,
         "key": "0x656362",
         "operator": hash(),
         "curve": "bn254",
         "public_key": "0x03",
-        "first": answer,
-        "second": answer,
+        "first": response,
+        "second": response,
     }));
 }
 
 #[test]
-fn answers_to_members_and_to_the_administrator_keep_their_fields() {
+fn member_and_admin_replies_keep_their_fields() {
     pinned::<Challenge>(
         json!({ "service": service(), "cluster_id": hash(), "epoch": 0, "issuer": 1, "challenge": hash() }),
     );
@@ -203,7 +203,7 @@ fn answers_to_members_and_to_the_administrator_keep_their_fields() {
 }
 
 #[tokio::test]
-async fn the_listeners_own_answers_keep_their_fields() {
+async fn listener_replies_keep_their_fields() {
     let right = format!("Bearer {TOKEN}");
     let headers = [(header::AUTHORIZATION.as_str(), right.as_str())];
     let logs = Logs::default();
