@@ -11,7 +11,7 @@ use eigenshift_testing::setup::workspace::{self, Workspace};
 use crate::suite::{Group, Options, Suite};
 use crate::{mcl, node, sim};
 
-/// Package, example that prints figures, names of its groups.
+/// For each benchmark: its package, the example that prints the figures, and the names of its groups.
 const BENCHES: [(&str, &str, &[&str]); 7] = [
     ("eigenshift-aggregation", "signatures", &["bls", "aggregation"]),
     ("eigenshift-plugin", "figures", &["plugin"]),
@@ -58,7 +58,7 @@ pub fn command(workspace: &Workspace, BenchArgs { groups: names }: &BenchArgs) -
     OTHER_BENCHES.iter().filter(|(name, _)| is_wanted(name)).try_for_each(|(_, bench)| bench(workspace))
 }
 
-/// Runs the tests that compare times, one at a time. They need a quiet machine.
+/// Runs the timing tests, one at a time. They need an otherwise idle machine.
 pub fn timing(workspace: &Workspace) -> Result<()> {
     let variables = vec![("EIGENSHIFT_OPTIMISED", node::build_release(workspace)?)];
     Suite::build(workspace)?.run_group(Group::Timing, |_| true, &Options { variables, serial: true })

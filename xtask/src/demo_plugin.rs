@@ -1,4 +1,4 @@
-//! Keep the demo's built plugin in the sources, so that the program can be built without a compiler for plugins.
+//! Keeps the demo's prebuilt plugin in the repository, so that `eigenshift` can be built without a WebAssembly toolchain.
 
 use std::path::PathBuf;
 

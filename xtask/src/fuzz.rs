@@ -31,15 +31,15 @@ const SHORT_SECONDS: u32 = 5;
 /// Default time for each target in `cargo xtask fuzz`.
 const LONG_SECONDS: u32 = 600;
 
-/// Cargo's profiles for long runs, and for the stage `fuzz`. There, the build takes longer than the runs.
-const LONG: &str = "release";
-const SHORT: &str = "short";
+/// The Cargo profiles for long runs, and for the `fuzz` stage of `cargo xtask test`, where the build takes longer than the runs.
+const LONG_PROFILE: &str = "release";
+const SHORT_PROFILE: &str = "short";
 
 /// Runs each target for a short time. New inputs are deleted, so that every run starts from the
 /// committed corpus.
 pub fn stage(workspace: &Workspace) -> Result<()> {
     checks::lints(workspace, &folder(workspace))?;
-    let targets = Targets::build(workspace, SHORT, None)?;
+    let targets = Targets::build(workspace, SHORT_PROFILE, None)?;
     let scratch = targets.output.join("scratch");
     for name in &targets.names {
         if scratch.exists() {
@@ -82,7 +82,7 @@ impl<'a> Request<'a> {
 pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<()> {
     match Request::read(arguments)? {
         Request::Fuzz(target, seconds) => {
-            let targets = Targets::build(workspace, LONG, target)?;
+            let targets = Targets::build(workspace, LONG_PROFILE, target)?;
             targets.names.iter().try_for_each(|name| {
                 let found = targets.output.join("corpus").join(name);
                 targets.with_reproduction(name, workspace::run(&mut targets.fuzz(name, seconds, &found)?, &what(name)))
@@ -91,7 +91,7 @@ pub fn command(workspace: &Workspace, arguments: &[String]) -> Result<()> {
         Request::Input(target, input) => {
             ensure!(input.is_file(), "{} is neither a number of seconds nor a file", input.display());
             let input = std::path::absolute(input).context("there is no current folder")?;
-            let targets = Targets::build(workspace, LONG, Some(target))?;
+            let targets = Targets::build(workspace, LONG_PROFILE, Some(target))?;
             targets.with_reproduction(target, workspace::run(targets.program(target)?.arg(input), &what(target)))
         }
     }
@@ -136,7 +136,7 @@ impl Targets {
             None => build.arg("--bins"),
         };
         build.env("RUSTFLAGS", FLAGS.join(" "));
-        // Sanitizers are an unstable feature, which the pinned stable toolchain has too.
+        // Sanitizers are an unstable feature. This variable enables them on the pinned stable toolchain.
         build.env("RUSTC_BOOTSTRAP", "1");
         workspace::run(&mut build, "building the fuzz targets")?;
 

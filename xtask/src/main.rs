@@ -149,7 +149,7 @@ fn main() -> ExitCode {
 }
 
 fn run(workspace: &Workspace, command: Command) -> Result<()> {
-    // Not `setup` or `anvil`: the walkthroughs run these while a test run holds the lock.
+    // `setup` and `anvil` are not listed: the walkthroughs run them while a test run holds the lock.
     let uses_scratch_folders = matches!(
         command,
         Command::Mixed
@@ -177,7 +177,7 @@ fn run(workspace: &Workspace, command: Command) -> Result<()> {
         Command::Fuzz { arguments } => fuzz::command(workspace, &arguments),
         Command::Projects => walkthroughs::projects::of_releases(workspace),
         Command::Installed => installed::check(workspace),
-        Command::Package { arm64 } => package::write(workspace, if arm64 { Processor::Arm64 } else { Processor::OWN }),
+        Command::Package { arm64 } => package::write(workspace, if arm64 { Processor::Arm64 } else { Processor::NATIVE }),
         Command::Packaged => packaged::check(workspace),
         Command::Page => page::command(workspace),
         Command::Scale => scale::command(workspace),
@@ -215,7 +215,7 @@ fn demo(workspace: &Workspace, arguments: &[String]) -> Result<()> {
     if arguments.iter().any(|argument| argument == "--eigenlayer") {
         demo.env("EIGENSHIFT_EIGENLAYER", eigenlayer::contracts(workspace)?);
     }
-    eprintln!("building the demo: cargo shows how far it is; the first build takes minutes");
+    eprintln!("building the demo: cargo shows its progress; the first build takes minutes");
     workspace::run(&mut demo, "the demo")
 }
 

@@ -31,7 +31,7 @@ const PROGRAMS: [(&str, &str); 3] = [("dpkg-deb", "dpkg"), ("gzip", "gzip"), ("m
 /// The cross linker for arm64, with its Debian packages.
 const ARM64_LINKER: (&str, &str) = ("aarch64-linux-gnu-gcc", "gcc-aarch64-linux-gnu libc6-dev-arm64-cross");
 
-/// The user in the container image. It has no name: any number works there.
+/// The user in the container image. It has no name, because containers accept any numeric id.
 const IMAGE_USER: &str = "10001:10001";
 
 pub fn folder(workspace: &Workspace) -> PathBuf {
@@ -56,7 +56,7 @@ pub enum Processor {
 
 impl Processor {
     /// The processor of this machine.
-    pub const OWN: Self = if cfg!(target_arch = "aarch64") { Self::Arm64 } else { Self::Amd64 };
+    pub const NATIVE: Self = if cfg!(target_arch = "aarch64") { Self::Arm64 } else { Self::Amd64 };
 
     const fn rust(self) -> &'static str {
         if matches!(self, Self::Arm64) { "aarch64" } else { "x86_64" }
@@ -88,7 +88,7 @@ struct Parts<'a> {
 /// Fails if packages cannot be built here, and names the fix.
 pub fn require_tools(workspace: &Workspace, processor: Processor) -> Result<()> {
     ensure!(workspace.root.join(".git").exists(), "packages get the date of their commit: build them in a git clone");
-    let linker = Some(ARM64_LINKER).filter(|_| processor != Processor::OWN);
+    let linker = Some(ARM64_LINKER).filter(|_| processor != Processor::NATIVE);
     for (program, package) in PROGRAMS.into_iter().chain(linker) {
         ensure!(is_installed(program), "{program} is missing: `apt-get install {package}`");
     }
@@ -162,9 +162,9 @@ impl<'a> Parts<'a> {
         let own = workspace.target().join("release/eigenshift");
         let help = empty(workspace.target().join("xtask/package/help"))?;
         workspace::run(Command::new(&own).arg("help-files").arg(&help), "eigenshift help-files")?;
-        let program = if processor == Processor::OWN { own } else { for_arm64(workspace)? };
+        let program = if processor == Processor::NATIVE { own } else { for_arm64(workspace)? };
         let glibc = glibc(&fs::read(&program)?).context("the program does not use glibc")?;
-        // Collecting them takes minutes.
+        // Cache the licences by the hash of the lock file, because collecting them takes minutes.
         let lock = packages::short_hash(&fs::read(workspace.root.join("Cargo.lock"))?);
         let licences = workspace.target().join(format!("xtask/package/licences-{lock}.txt"));
         if !licences.exists() {

@@ -48,13 +48,13 @@ fn require(programs: &[(&str, &str)]) -> Result<()> {
 
 /// Fails if [`stage`] cannot run here, and names the fix.
 pub fn require_stage_tools(workspace: &Workspace) -> Result<()> {
-    package::require_tools(workspace, Processor::OWN)?;
+    package::require_tools(workspace, Processor::NATIVE)?;
     require(&FOR_CONTAINER)
 }
 
 /// The stage `packages`: builds them, loads the image, and runs it by its name.
 pub fn stage(workspace: &Workspace) -> Result<()> {
-    package::write(workspace, Processor::OWN)?;
+    package::write(workspace, Processor::NATIVE)?;
     with_image(workspace, || demo(VOLUME, "2", "the demo in a container"))
 }
 
@@ -62,7 +62,7 @@ pub fn check(workspace: &Workspace) -> Result<()> {
     require(&FOR_SYSTEM)?;
     require(&FOR_CONTAINER)?;
     ensure!(
-        debian(workspace, Processor::OWN).exists() && image(workspace, Processor::OWN).exists(),
+        debian(workspace, Processor::NATIVE).exists() && image(workspace, Processor::NATIVE).exists(),
         "there are no packages: run `cargo xtask package`"
     );
     in_debian(workspace)?;
@@ -89,7 +89,7 @@ fn in_debian(workspace: &Workspace) -> Result<()> {
         let mut copy = Command::new("cp");
         workspace::run(copy.arg("--recursive").arg(workspace.root.join(path)).arg(&files), "cp")?;
     }
-    fs::copy(debian(workspace, Processor::OWN), files.join("eigenshift.deb"))?;
+    fs::copy(debian(workspace, Processor::NATIVE), files.join("eigenshift.deb"))?;
     fs::write(files.join("packaged.sh"), SCRIPT)?;
     fs::write(system.join("etc/systemd/system/check.service"), SERVICE)?;
     let wants = system.join("etc/systemd/system/multi-user.target.wants");
@@ -123,7 +123,7 @@ fn with_image(workspace: &Workspace, work: impl FnOnce() -> Result<()>) -> Resul
     let remove = || workspace::run_quietly(podman().args(["rmi", "--ignore", docker::QUALIFIED_NAME]), "podman rmi");
     // An image from an earlier run would hide an archive with a wrong name.
     remove()?;
-    workspace::run_quietly(podman().args(["load", "--input"]).arg(image(workspace, Processor::OWN)), "podman load")?;
+    workspace::run_quietly(podman().args(["load", "--input"]).arg(image(workspace, Processor::NATIVE)), "podman load")?;
     let worked = work();
     workspace::run_quietly(podman().args(["volume", "rm", "--force", VOLUME]), "podman volume rm")?;
     remove()?;

@@ -1,4 +1,4 @@
-//! `cargo xtask scale`: measures how an operator's costs grow with their number, and draws the chart in `docs/`.
+//! `cargo xtask scale`: measures how the cost per operator grows with the number of operators, and draws the chart in `docs/`.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_benchs_lines_become_a_picture_with_every_size() {
+    fn the_chart_covers_every_benchmarked_size() {
         let mut curves = BTreeMap::new();
         for (name, unit) in [("cpu_ms_per_operator", "ms"), ("ref_cpu_ms_per_operator", "ms"), ("join_ms", "ms")] {
             for size in [4, 200] {

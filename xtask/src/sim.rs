@@ -39,7 +39,7 @@ pub struct Options {
     /// Give every seed an adversary [default: every fourth seed]
     #[arg(long, conflicts_with_all = ["versions", "scenario"])]
     adversary: bool,
-    /// Give every seed floods and long outages [default: every fourth seed]
+    /// Give every seed bursts of questions and long outages [default: every fourth seed]
     #[arg(long, conflicts_with_all = ["versions", "scenario", "adversary"])]
     outages: bool,
     /// Run a scenario of docs/simulation.md, instead of injecting faults
@@ -59,8 +59,8 @@ impl Options {
     }
 }
 
-/// Arguments of cargo that build the simulator alone, optimised.
-const OPTIMISED: [&str; 5] = ["build", "--profile", "sim", "--package", "eigenshift-sim"];
+/// Cargo arguments for an optimised build of only the simulator.
+const OPTIMISED_BUILD_ARGS: [&str; 5] = ["build", "--profile", "sim", "--package", "eigenshift-sim"];
 
 /// Builds the simulator from the sources in `root`, and returns its path.
 fn build(workspace: &Workspace, root: &Path, arguments: &[&str]) -> Result<PathBuf> {
@@ -77,20 +77,20 @@ fn nodes(seed: u64) -> u64 {
     [3, 3, 4, 3, 5, 3, 3, 7].into_iter().nth((seed % 8) as usize).unwrap_or(3)
 }
 
-/// One run of the simulator.
-fn start(program: &Path, seed: u64, options: &Options) -> Command {
+/// Returns the command for one run of the simulator.
+fn sim_command(program: &Path, seed: u64, options: &Options) -> Command {
     let mut run = Command::new(program);
     run.arg("--seed").arg(seed.to_string());
-    let is_storm = options.scenario.is_none() && !options.versions && !options.adversary && !options.outages;
-    let has_adversary = options.adversary || (is_storm && seed % 4 == 1);
-    // One of four operators is malicious, or in every fifth seed two of seven.
-    let has_outages = options.outages || (is_storm && seed % 4 == 3);
-    let usual = match (has_adversary, has_outages) {
+    let is_default_mode = options.scenario.is_none() && !options.versions && !options.adversary && !options.outages;
+    let has_adversary = options.adversary || (is_default_mode && seed % 4 == 1);
+    let has_outages = options.outages || (is_default_mode && seed % 4 == 3);
+    // With an adversary, 1 of 4 operators is malicious. In every fifth seed, 2 of 7 are.
+    let default_nodes = match (has_adversary, has_outages) {
         (true, _) => 4 + 3 * u64::from(seed % 5 == 4),
         (_, true) => 4,
         _ => nodes(seed),
     };
-    run.arg("--nodes").arg(options.nodes.unwrap_or(usual).to_string());
+    run.arg("--nodes").arg(options.nodes.unwrap_or(default_nodes).to_string());
     if has_adversary {
         run.arg("--adversary");
     }
@@ -110,21 +110,21 @@ fn start(program: &Path, seed: u64, options: &Options) -> Command {
 }
 
 /// The result of one run.
-struct Ended {
+struct RunResult {
     passed: bool,
     output: String,
 }
 
-impl Ended {
+impl RunResult {
     /// The invariant that the run has violated.
-    fn broken_rule(&self) -> Option<&str> {
+    fn violated_invariant(&self) -> Option<&str> {
         self.output.lines().find_map(|line| line.strip_prefix("  rule: ")).filter(|_| !self.passed)
     }
 }
 
-/// Runs the simulator for each item, as many times at once as there are cores. Calls `report` with each item and its result,
-/// and stops when that returns false.
-fn run_all<T: Send>(runs: impl Iterator<Item = (T, Command)>, mut report: impl FnMut(T, Ended) -> bool) -> Result<()> {
+/// Runs the simulator for each item in parallel, one process per core. Calls `report` with each item and its result, and stops when
+/// `report` returns false.
+fn run_all<T: Send>(runs: impl Iterator<Item = (T, Command)>, mut report: impl FnMut(T, RunResult) -> bool) -> Result<()> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     parallel::for_each(
         cores,
@@ -133,7 +133,7 @@ fn run_all<T: Send>(runs: impl Iterator<Item = (T, Command)>, mut report: impl F
         |(item, output)| {
             let output = output.context("cannot start the simulator")?;
             let text = String::from_utf8_lossy(&output.stdout).into_owned();
-            Ok(report(item, Ended { passed: output.status.success(), output: text }))
+            Ok(report(item, RunResult { passed: output.status.success(), output: text }))
         },
     )
 }
@@ -142,9 +142,9 @@ pub fn command(workspace: &Workspace, options: &Options) -> Result<()> {
     if options.planted {
         return planted::command(workspace, options);
     }
-    let program = build(workspace, &workspace.root, &OPTIMISED)?;
+    let program = build(workspace, &workspace.root, &OPTIMISED_BUILD_ARGS)?;
     match options.seed {
-        Some(seed) => workspace::run(&mut start(&program, seed, options), &format!("seed {seed}")),
+        Some(seed) => workspace::run(&mut sim_command(&program, seed, options), &format!("seed {seed}")),
         None => check(&program, options.range(), options),
     }
 }
@@ -153,11 +153,11 @@ pub fn command(workspace: &Workspace, options: &Options) -> Result<()> {
 fn check(program: &Path, seeds: impl Iterator<Item = u64>, options: &Options) -> Result<()> {
     let mut passed = 0;
     let mut failed = Vec::new();
-    run_all(seeds.map(|seed| (seed, start(program, seed, options))), |seed, ended| {
-        if ended.passed {
+    run_all(seeds.map(|seed| (seed, sim_command(program, seed, options))), |seed, result| {
+        if result.passed {
             passed += 1;
         } else {
-            println!("{}", ended.output);
+            println!("{}", result.output);
             failed.push(seed);
         }
         true
@@ -168,7 +168,8 @@ fn check(program: &Path, seeds: impl Iterator<Item = u64>, options: &Options) ->
     Ok(())
 }
 
-/// Prints how many network round trips a task takes, and how long in each rotation mode. The speed of the simulator does not matter.
+/// Prints how many network round trips a task takes, and its latency in each rotation mode. Both are measured in simulated time, so a debug
+/// build is enough.
 pub fn rounds(workspace: &Workspace) -> Result<()> {
     let program = build(workspace, &workspace.root, &["build", "--package", "eigenshift-sim"])?;
     for nodes in [3, 5, 7] {
@@ -188,12 +189,12 @@ pub fn rounds(workspace: &Workspace) -> Result<()> {
     Ok(())
 }
 
-/// The number of fixed seeds and of new seeds in each run of the stage `sim`.
+/// The number of fixed seeds and of new seeds in each run of the `sim` stage.
 const FIXED_SEEDS: u64 = 8;
 const NEW_SEEDS: u64 = 6;
 
-/// The stage `sim`. It reuses the debug build of the simulator's own tests. That is slow, but an optimised build would take longer than it
-/// saves on these seeds.
+/// The `sim` stage of `cargo xtask test`. It reuses the debug build of the simulator's own tests. That build runs slowly, but an optimised
+/// build would take longer than it saves on these seeds.
 pub fn stage(workspace: &Workspace) -> Result<()> {
     Suite::build(workspace)?;
     let program = workspace.target().join("debug/eigenshift-sim");
@@ -204,7 +205,7 @@ pub fn stage(workspace: &Workspace) -> Result<()> {
     check(&program, (0..FIXED_SEEDS).chain(first..first + NEW_SEEDS), &Options::default())
 }
 
-/// The stage `seeds`.
+/// The `seeds` stage of the release checks: 1,000 seeds each in the default mode, with an adversary, and with outages.
 pub fn release_stage(workspace: &Workspace) -> Result<()> {
     command(workspace, &Options { seeds: 1_000, ..Options::default() })?;
     command(workspace, &Options { seeds: 1_000, adversary: true, ..Options::default() })?;

@@ -18,18 +18,19 @@ use crate::{
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Tier {
-    /// Before each change. Needs Rust and npm only.
+    /// Runs before each change. Needs only Rust and npm.
     First,
-    /// What CI adds.
+    /// The additional stages that CI runs.
     Extended,
-    /// What a release adds.
+    /// The additional stages that run before a release.
     Release,
 }
 
 struct Stage {
     name: &'static str,
     tier: Tier,
-    /// Runs with low priority beside the stage before it, which leaves cores idle. It must have no time limits.
+    /// Whether the stage runs at low priority in parallel with the previous stage, which leaves cores idle. A background stage must not
+    /// depend on timeouts.
     background: bool,
     run: fn(&Workspace) -> Result<()>,
 }
@@ -42,7 +43,7 @@ const fn background(tier: Tier, name: &'static str, run: fn(&Workspace) -> Resul
     Stage { name, tier, background: true, run }
 }
 
-/// In each tier, the quick ones come first.
+/// Within each tier, the fastest stages come first.
 const STAGES: &[Stage] = &[
     stage(Tier::First, "fmt", checks::formatting),
     stage(Tier::First, "docs", docs::stage),
@@ -119,7 +120,7 @@ pub fn test(workspace: &Workspace, arguments: &TestArgs) -> Result<()> {
     let _lock = (!arguments.background).then(|| exclusive(workspace)).transpose()?;
     let selected: Vec<&Stage> = STAGES.iter().filter(|stage| arguments.selects(stage)).collect();
     if selected.iter().any(|stage| stage.name == "packages") {
-        // That stage is the last one, hours from now.
+        // Check the tools now: `packages` is the last stage, and starts hours later.
         packaged::require_stage_tools(workspace)?;
     }
     if selected.iter().any(|stage| stage.name == "chaos") {
@@ -239,7 +240,7 @@ fn nextest(workspace: &Workspace) -> Result<()> {
     workspace::run(nextest.args(["nextest", "run", "--workspace", "--locked"]), "cargo nextest run")
 }
 
-/// Name, test, variable that says how long it runs, and its value.
+/// For each endurance run: its name, its test, the environment variable that sets its length, and that variable's value.
 const ENDURANCE: [(&str, &str, &str, &str); 3] = [
     ("rhythm", "each_slots_task_is_answered_on_chain", "EIGENSHIFT_TASKS", "200"),
     ("kills", "every_task_is_finalized_once", "EIGENSHIFT_KILLS", "50"),

@@ -1,7 +1,7 @@
 //! Build the workspace's tests, and run them.
 //!
-//! The test programs are those of `cargo test --workspace`, so each command reuses what the other has built. Cargo would run them one
-//! after the other. Most of their tests wait, so this runs several programs at once.
+//! The test binaries are the same as for `cargo test --workspace`, so both commands share their build. Cargo would run the binaries
+//! sequentially. Most tests spend their time waiting, so this module runs several binaries in parallel.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -13,7 +13,7 @@ use eigenshift_testing::setup::workspace::{self, Workspace};
 
 use crate::parallel;
 
-/// With more, plugins starve on two busy cores: they compile, and their long calls run, at idle priority.
+/// With more parallel test binaries, plugins starve on two busy cores, because their compilation and their long calls run at idle priority.
 const PROGRAMS_AT_ONCE: usize = 2;
 const THREADS_PER_PROGRAM: usize = 4;
 
@@ -27,7 +27,7 @@ pub enum Group {
     Long,
     /// Too long for CI's time limit.
     ExtraLong,
-    /// Comparisons of times, which depend on the machine.
+    /// Tests that compare durations, and so depend on the machine.
     Timing,
     /// Writes the frozen files of a release.
     Freeze,
@@ -126,7 +126,7 @@ impl<'a> Suite<'a> {
         let messages = String::from_utf8_lossy(&output.stdout);
         let mut programs: Vec<Program> =
             messages.lines().filter_map(|line| Program::from_message(workspace, line)).collect();
-        ensure!(!programs.is_empty(), "cargo named no test program in {}", workspace.root.display());
+        ensure!(!programs.is_empty(), "cargo reported no test binary in {}", workspace.root.display());
         // The longest ones start first, so that no core is idle at the end.
         let is_slow = |program: &Program| ["host/cli", "host/node", "host/plugin"].contains(&program.package.as_str());
         programs.sort_by_key(|program| (!program.is_integration, !is_slow(program), program.name()));
@@ -147,7 +147,7 @@ impl<'a> Suite<'a> {
         Ok(listed.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
     }
 
-    /// Runs the tests that are not ignored. Fails if no stage would run one of the others.
+    /// Runs the tests that are not ignored. Fails if an ignored test belongs to no stage.
     pub fn run_default(&self) -> Result<()> {
         for program in self.programs {
             if let Some(test) =
@@ -226,7 +226,7 @@ mod tests {
     use super::Group;
 
     #[test]
-    fn an_ignored_test_belongs_to_the_group_that_its_name_or_package_says() {
+    fn ignored_tests_are_grouped_by_name_or_package() {
         for (package, test, group) in [
             ("host/node", "swap::long_twenty_swaps", Some(Group::Long)),
             ("host/sim", "long_seeds", Some(Group::Long)),

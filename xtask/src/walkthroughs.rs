@@ -23,7 +23,8 @@ const PAGES: [&str; 7] = [
     "docs/existing-logic.md",
 ];
 
-/// What a reader of the operators' pages does beside the commands: a chain and nodes run in terminals of their own.
+/// Shell code for what a reader of the operator guides does besides running the commands: keeping a chain and nodes running in separate
+/// terminals.
 const TERMINALS: &str = r#"
 # The clone has a target folder of its own.
 unset CARGO_TARGET_DIR
@@ -63,7 +64,7 @@ logs=$PWD clone=$PWD/eigenshift
 
 const CHAIN: &str = "anvil --hardfork prague --block-time 1";
 
-/// What the operators' pages expect in the folder: the files of the AVS's team, the keys, and registered contracts.
+/// Prepares what the operator guides expect in the folder: the AVS team's files, the keys, and registered contracts.
 const READY: &str = r#"
 (cd eigenshift && command eigenshift devnet)
 cp eigenshift/plugins/target/components/price-oracle.{wasm,avs.toml} .
@@ -71,7 +72,7 @@ for kind in key bls; do install -m 600 "eigenshift/examples/price-oracle/keys/op
 export EIGENSHIFT_PASSWORD=secret
 "#;
 
-/// The operator was registered before the pages began, and has left the AVS at their end.
+/// Registers the operator again. It was registered before the guides began, and has left the AVS by their end.
 const REGISTER_AGAIN: &str = "eigenshift operator register | grep 'done in transaction'";
 
 /// What the page about contracts expects: two programs, and that the operator registers before it gets stake.
@@ -120,14 +121,14 @@ cat said
 grep -q "plugin-trap.*, at src/lib.rs:[0-9]" said
 "#;
 
-/// Gives the plugin of the page about secrets its secret in a file of its own.
+/// Puts the secret for the plugin of the secrets guide into a separate file.
 const SECRET: &str = r#"
 sed -i '/^\[secrets\]/d; /^api-key/d' tasks.toml
 echo "from a file" > key
 eigenshift dev --recorded --tasks 1 --secret api-key=key
 "#;
 
-/// The node's log and its audit trail say why the plugin's version is active.
+/// Checks that the node's log and its audit trail say why the plugin version is active.
 const EXPLAINED: &str = r#"
 grep -q 'is active: the cluster began with it' "$logs/eigenshift.toml.log"
 grep -rq '"why":"the cluster began with it"' data/audit
@@ -227,7 +228,7 @@ fn follow_in(workspace: &Workspace, name: &str, what: &str, script: &str) -> Res
     std::os::unix::fs::symlink(&workspace.root, folder.join("eigenshift"))?;
     let mut bash = workspace.child("bash", &folder);
     bash.args(["-euo", "pipefail", "-c", script]).env("PATH", path_with_binary(workspace)?);
-    // The projects need the same crates.
+    // Share one target folder, because the projects need the same crates.
     bash.env("CARGO_TARGET_DIR", workspace.root.join("target/xtask/walkthrough-crates"));
     workspace::run_quietly(&mut bash, what)?;
     // A project's packages take hundreds of megabytes.

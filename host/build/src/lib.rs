@@ -1,11 +1,10 @@
-//! Build WebAssembly components from the Rust sources of plugins. Find or make the standard library that the build
-//! needs.
+//! Builds WebAssembly components from the Rust sources of plugins, and finds or builds the standard library that they need.
 //!
-//! `eigenshift plugin build` and `cargo xtask guests` both use this crate, so they make the same bytes.
+//! `eigenshift plugin build` and `cargo xtask guests` both use this crate, so their output is byte-identical.
 //!
 //! # Layout
 //! - [`cache_folder`]: the cache for downloaded or compiled libraries.
-//! - [`cache_folder`]: the folder for libraries that were downloaded or made.
+//! - [`Library`]: finds or builds the standard library, and configures cargo to use it.
 //! - [`rust_version`]: the version of Rust that a plugin must compile with on this machine.
 //! - [`encode`]: converts a compiled module to a component.
 //!
@@ -189,8 +188,7 @@ impl Library {
         &self.origin
     }
 
-    /// Adds compiler, flags and target folder to a `cargo build` of plugins. In the built bytes, `shown` replaces the
-    /// path `root`.
+    /// Adds the compiler, flags and target folder to a `cargo build` of plugins. The path `root` is remapped to `shown` in the output.
     ///
     /// # Errors
     /// [`BuildError::File`] if the folder `target` cannot be read or written.

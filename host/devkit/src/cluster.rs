@@ -10,7 +10,7 @@ use eigenshift_env::Env;
 use eigenshift_env::files::file;
 use eigenshift_ledger::{Settings, State, Task};
 use eigenshift_node::local::loopback;
-use eigenshift_node::{AvsOptions, Curve, Entrance, Logic, Node, NodeOptions, OperatorKeys, PluginHost};
+use eigenshift_node::{AvsOptions, Curve, JoinMode, Logic, Node, NodeOptions, OperatorKeys, PluginHost};
 use eigenshift_plugin::Host;
 use eigenshift_types::{Address, Certificate, NodeId, Registry, Service, Stake};
 use tempfile::TempDir;
@@ -99,7 +99,7 @@ impl LocalCluster {
     /// Starts a node for each operator, and waits until all of them vote. The first operator bootstraps the cluster.
     pub async fn start(&mut self, operators: Vec<OperatorKeys>, spec: &ClusterSpec) -> Result<(), Error> {
         for keys in operators {
-            // The operator's log lines have its number.
+            // Tag the operator's log lines with its number.
             let span = tracing::error_span!("operator", number = self.operators.len() + 1);
             let url = self.add(keys, spec).instrument(span).await?;
             let id = self.operators.last().map_or(NodeId(0), |operator| operator.id);
@@ -116,18 +116,18 @@ impl LocalCluster {
         let account = keys.wallet.address();
         let node = Node::start(self.env.clone(), options).await?;
         let bootstrap_node = self.operators.first().and_then(|bootstrap_node| bootstrap_node.running.as_ref());
-        let entrance = match bootstrap_node {
-            None => Entrance::Found {
+        let join_mode = match bootstrap_node {
+            None => JoinMode::Found {
                 settings: Box::new(spec.settings.clone()),
                 start_block: self.chain.head().await?.block.number,
             },
             Some((bootstrap_node, _)) => {
-                Entrance::Join { urls: vec![bootstrap_node.http_url().to_owned()], registry: spec.settings.registry }
+                JoinMode::Join { urls: vec![bootstrap_node.http_url().to_owned()], registry: spec.settings.registry }
             }
         };
         let avs = spec.avs.parse().map_err(Error::AvsId)?;
         let service = Service { avs, chain_id: self.chain.chain_id(), service_manager: spec.service_manager };
-        let options = AvsOptions::new(service, entrance, keys, Arc::clone(&self.chain), (spec.logic)());
+        let options = AvsOptions::new(service, join_mode, keys, Arc::clone(&self.chain), (spec.logic)());
         let options = AvsOptions { publishers: spec.settings.publishers.clone(), ..options };
         let handle = node.add(options).await?;
         let url = node.http_url().to_owned();
@@ -188,8 +188,8 @@ impl LocalCluster {
         }
     }
 
-    /// Returns who signed a task's result. A task has one certificate for each response key: this uses the one with the least
-    /// stake.
+    /// Returns who signed a task's result. A task has one certificate for each response key; this uses the certificate with the least
+    /// signed stake.
     pub fn signers(&self, state: &State, task: &Task) -> Signers {
         let Some(set) = state.sets.get(&task.spec.set_digest) else { return Signers::default() };
         let total = set.quorums.first().map(|quorum| quorum.total_stake).unwrap_or_default();

@@ -1,5 +1,5 @@
-//! Asks questions on chain, and checks a run with an adversary or outages from the outside: against the chain, and against what honest
-//! operators see.
+//! Asks questions on chain, and black-box checks a run with an adversary or outages: against the chain, and against what honest operators
+//! see. A question is a contract event that the cluster must turn into a task and answer on chain.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,12 +24,12 @@ use crate::cluster::{BLOCK_INTERVAL, Cluster, Operator, until};
 use crate::questions::{self, IGNORED, INVALID, Request, Response, TRAPS, askManyCall};
 use crate::report::fail;
 
-/// The reason that malicious members give for everything.
+/// The reason text in every command of a malicious member.
 pub const INVENTED: &str = "invented";
 
 /// Under attack, the contract gets a new answer within this time, and each task ends within twice this time.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(300);
-/// When all faults have stopped, each open question is answered within this time: the longest backoff, and some attempts.
+/// When all faults have stopped, each open question is answered within this time. It covers the longest backoff and a few attempts.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(900);
 /// How long after its deadline a question's answer may be mined.
 const MAX_LATENESS_SECONDS: u64 = 60;
@@ -37,7 +37,7 @@ const MAX_LATENESS_SECONDS: u64 = 60;
 const OLD_VERSION_ATTACK_TIMEOUT: Duration = Duration::from_secs(90);
 /// An honest operator pays for at most one useless transaction for each question, plus this many.
 const MAX_EXTRA_TRANSACTIONS: usize = 4;
-/// How much later than the voters the checker may see a task.
+/// The maximum delay between the voters seeing a task and the checker seeing it.
 const MAX_LAG: Duration = Duration::from_secs(4);
 
 #[derive(Clone)]
@@ -58,7 +58,7 @@ impl Question {
 #[derive(Clone, Default)]
 pub struct Record {
     pub questions: Vec<Question>,
-    /// The timestamp of the block with each question's answer.
+    /// The timestamp of the block that contains each answer, keyed by question index.
     answers: BTreeMap<u32, u64>,
     /// How many transactions of each operator are mined.
     pub nonces: BTreeMap<Address, u64>,
@@ -91,7 +91,7 @@ pub struct Checker {
 #[derive(Clone, Default)]
 struct Loss {
     without_guard: BTreeSet<u64>,
-    /// The head's number at that time, and the questions that had an answer by then.
+    /// The head's block number at that time. `answered` holds the questions that had an answer by then.
     block: u64,
     answered: BTreeSet<u32>,
 }
@@ -166,7 +166,8 @@ impl Checker {
         *self.loss.lock() = Loss { without_guard: operators.collect(), block, answered };
     }
 
-    /// Records the questions that the recovery has reported as skipped by the successor, by block and log index.
+    /// Records the questions that, according to the recovery report, the successor cluster skips. They are identified by block and log
+    /// index.
     pub fn note_skipped(&self, listed: &[(String, B256)]) {
         let record = self.record();
         let ids = record.questions.iter().map(|question| QuestionId::of_event(&question.event));
@@ -240,7 +241,7 @@ impl Checker {
         Some(self.cluster.attack?.deadline?.as_secs())
     }
 
-    /// Checks that questions are given up only for valid reasons.
+    /// Checks that questions are abandoned only for valid reasons.
     fn check_closings(&self, state: &State) {
         let record = self.record();
         let now = self.cluster.chain.heads().borrow().timestamp;
@@ -261,7 +262,7 @@ impl Checker {
                     state.deadline_ms().is_none()
                         || self.deadline().is_some_and(|deadline| question.time + deadline <= now)
                 }
-                // Some may have been answered since.
+                // The queue need not be full any more: some waiting questions may have been answered since the overflow.
                 Closing::Overflow => state.queue.waiting.len() * 2 >= self.cluster.settings.max_waiting(),
                 _ => false,
             };
@@ -272,8 +273,8 @@ impl Checker {
         }
     }
 
-    /// The main invariant of ledger version 4: each question is answered on chain, or was given up visibly. A question on which the logic
-    /// traps stays open until its deadline.
+    /// The main invariant of ledger version 4: each question is answered on chain, or was explicitly abandoned. A question on which the
+    /// logic traps stays open until its deadline.
     async fn until_all_answered(&self) {
         // The last question must be in the record, and final.
         drop(self.next_number.lock().await);
@@ -329,7 +330,7 @@ impl Checker {
                 && !is_of_another(question)
         };
         let must_be_answered = is_early || self.cluster.attack.is_some_and(|attack| attack.has_honest_leader);
-        // The voters may end an attempt whose operator set is invented.
+        // The voters may end an attempt whose operator set is fabricated.
         let is_invented = |known: &Complaints| {
             (known.kind, known.task) == (ComplaintKind::OperatorSet, Some(task.spec.index))
                 && self.honest.values().any(|node| known.by.contains_key(node))
@@ -340,7 +341,7 @@ impl Checker {
         }
     }
 
-    /// The bounds hold while fewer than a third of the voters are malicious.
+    /// Waits until all operators run and vote. The checker's time bounds only hold while fewer than a third of the voters are malicious.
     pub async fn until_all_vote(&self) {
         let all = self.cluster.operators.len();
         until("everybody recovers", ANSWER_TIMEOUT, || {
@@ -353,7 +354,7 @@ impl Checker {
 
     /// Waits for `length`, and until the cluster has recovered from the attack. Returns the time until the first answer to a question that
     /// was asked after the attack began.
-    pub async fn outlast(&self, length: Duration) -> Duration {
+    pub async fn wait_out_attack(&self, length: Duration) -> Duration {
         let start = Instant::now();
         // Questions that were already open do not count.
         let first = self.record().questions.len() as u64;
@@ -371,7 +372,7 @@ impl Checker {
         };
         let (held_up, ()) = futures::future::join(answered, sleep(length)).await;
         if self.cluster.settings.ledger_version >= 4 {
-            // A malicious leader may plan a trigger again after its plan has ended.
+            // A malicious leader may plan the same trigger again after its earlier plan has ended.
             let open = Mutex::new(self.read(unfinished).unwrap_or_default());
             let is_open = || {
                 let mut open = open.lock();
@@ -403,7 +404,7 @@ impl Checker {
             self.until_all_answered().await;
         }
         let loss = self.loss.lock().clone();
-        // The chain is read last, so that it has the question of each digest.
+        // Read the chain last, so that the record contains the question behind each digest.
         let digests = self.cluster.digests.lock().clone();
         let record = self.read_chain().await.map_or_else(|_| self.record(), Arc::new);
         let mut signed = BTreeMap::new();
@@ -441,7 +442,7 @@ impl Checker {
     }
 }
 
-/// Returns the unsettled tasks by id, and the plans by trigger.
+/// Returns the ids of the unsettled tasks (`Ok`), and of the triggers that have a pending plan (`Err`).
 fn unfinished(state: &State) -> BTreeSet<Result<TaskId, TriggerId>> {
     state.unsettled_tasks().map(|task| Ok(task.id())).chain(state.plans.keys().cloned().map(Err)).collect()
 }

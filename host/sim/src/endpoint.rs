@@ -25,7 +25,7 @@ pub enum Health {
     Wrong(u64),
     /// The account cannot pay for transactions.
     NoGas,
-    /// It still counts a transaction of the account that a reorg has dropped.
+    /// It reports a nonce that is too high, because it still counts a transaction that a reorg has dropped.
     Ahead,
     /// It omits events.
     OmitsEvents,
@@ -118,7 +118,7 @@ impl Endpoint {
         self.sent.lock().values().map(|(nonce, _)| *nonce).max()
     }
 
-    /// How many of the operator's transactions were mined, and reverted or did nothing.
+    /// How many of the operator's mined transactions reverted or had no effect.
     pub async fn useless_transactions(&self) -> Result<usize, Error> {
         let sent: Vec<B256> = self.sent.lock().keys().copied().collect();
         let mut useless = 0;

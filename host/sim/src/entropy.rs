@@ -27,7 +27,7 @@ pub fn seed(seed: u64) {
     RANDOM.set(Some(seed));
 }
 
-/// Sets this thread's clock to that of tokio, whose time is paused. Call it whenever that may have advanced.
+/// Sets this thread's clock to tokio's paused clock. Call it whenever tokio's clock may have advanced.
 pub fn follow_tokio() {
     let now = Instant::now();
     let start = TOKIO_START.get().unwrap_or(now);

@@ -73,7 +73,7 @@ fn digest(task: &Task, response: &Response) -> B256 {
 /// Version numbers of faulty logic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// Operators disagree on every second task.
+    /// Operators disagree on every other task.
     Differs = 201,
     Traps = 202,
     /// It exceeds its fuel limit.
@@ -177,7 +177,7 @@ impl TaskSource for Oracle {
     async fn on_trigger(&self, _: BlockRef, trigger: &Trigger) -> Result<TriggerPlan, CallError> {
         let create = |index, request| TriggerPlan::Create(NewTask { index, request, keys_expected: 1 });
         Ok(match (trigger, self.contract.filter(|_| self.creates_on_chain)) {
-            // All tasks must have ended when the run does.
+            // Create no more tasks, because all tasks must have ended by the end of the run.
             (Trigger::Timer { .. }, _) if self.calm.load(Ordering::Relaxed) => TriggerPlan::Ignore("calm".to_owned()),
             (Trigger::Event(log), _) => {
                 let task = contract::created(log).ok_or(CallError::InvalidTrigger("another event".to_owned()))?;

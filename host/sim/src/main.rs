@@ -7,9 +7,9 @@
 //! - `entropy`: random bytes and time for libraries that ask the operating system.
 //! - `cluster`: the operators and their machines. `endpoint`: each one's view of the chain. `contract`: the AVS's
 //!   contract. `logic`: the AVS's logic.
-//! - `storm`: the faults, the work, and the checks at the end. `scenarios`: named scripts instead of random faults.
-//! - `adversary`: malicious members that act from the seed. `outages`: floods, empty accounts, lost majorities.
-//!   `questions`: the AVS for both. `checker`: the invariants of such a run.
+//! - `storm`: random faults, the load, and the checks at the end. `scenarios`: named scripts instead of random faults.
+//! - `adversary`: malicious members that act from the seed. `outages`: bursts of questions, unfunded accounts, lost majorities.
+//!   `questions`: the AVS for both, whose contract emits questions and accepts answers. `checker`: the invariants of such a run.
 //! - `settings`: proposals and approvals of new settings. `statements`: joins without the operator's key.
 //! - `votes`: whether a vote survives a crash. `ports`: operators that accept no connections.
 //! - `observer`: logic whose operators see different values. `observations`: what Byzantine members can do to it.
@@ -56,21 +56,21 @@ use truth::Truth;
 struct Options {
     seed: u64,
     nodes: u64,
-    /// Runs this instead of faults from the seed.
+    /// The scenario to run instead of random faults.
     scenario: Option<(&'static str, Scenario)>,
-    /// Whether some members are malicious, instead of faults from the seed.
+    /// Whether to run malicious members instead of random faults.
     adversary: bool,
-    /// Whether there are floods and long outages instead.
+    /// Whether to run bursts of questions and long outages instead of random faults.
     outages: bool,
     /// The adversary or the outage follows this script.
     script: Option<&'static str>,
-    /// Counts round trips in this rotation mode instead.
+    /// If set, the run only counts round trips, in this rotation mode.
     rounds: Option<Mode>,
-    /// Measures how long tasks take in this rotation mode instead.
+    /// If set, the run only measures task latency, in this rotation mode.
     rotation: Option<Mode>,
-    /// Publishes correct and faulty versions of the logic instead, each for this many tasks.
+    /// If set, the run publishes correct and faulty versions of the logic, each for this many tasks.
     versions: Option<usize>,
-    /// Whether the logic observes. It always does in every fifth seed, and in the scenarios about observations.
+    /// Whether the logic uses observations. It always does in every fifth seed, and in the scenarios about observations.
     observes: bool,
     /// What is slow about the last operator: its `link`, a link that loses messages (`loss`), or its `disk`.
     slow: Option<String>,
@@ -202,7 +202,7 @@ async fn simulate(options: &Options) -> String {
         scenario(cluster).await;
         return format!("{name} passed");
     }
-    // The faults have their own random generator, so changes to the product do not affect them.
+    // The faults have their own random generator, so changes to the node's code do not affect them.
     let tasks = storm::run(&cluster, &Dice::new(options.seed ^ 0x5eed)).await;
     let seed = options.seed;
     let simulated = world.age().as_secs_f64();
@@ -239,7 +239,7 @@ fn main() -> ExitCode {
     });
     match running.map(std::thread::JoinHandle::join) {
         Ok(Ok(Ok(result))) => {
-            // The simulated thread's clock does not show how long it took.
+            // Report the real duration, which the simulated thread's clock cannot show.
             let real = if rounds { String::new() } else { format!(", in {:.2} s", start.elapsed().as_secs_f64()) };
             println!("{result}{real}");
             // Exit although the watchdog thread is still sleeping.

@@ -30,7 +30,7 @@ pub const NAME: &str = "neighbour";
 pub static TRUTH: LazyLock<Truth> = LazyLock::new(Truth::default);
 
 /// The operator whose spending limit is too low for any transaction of the second AVS.
-const POOR: u64 = 2;
+const LOW_LIMIT_OPERATOR: u64 = 2;
 
 /// The second AVS. Requests create its tasks, and its answers go to an account that accepts every transaction.
 pub struct Neighbour {
@@ -67,7 +67,7 @@ impl SecondAvs {
         let logic = Logic::Native(Arc::new(oracle));
         let mut options = AvsOptions::new(self.service.clone(), join_mode, operator.keys.clone(), chain, logic);
         options.share_bls_key = true;
-        if operator.number == POOR {
+        if operator.number == LOW_LIMIT_OPERATOR {
             options.transactions.max_per_day = Amount(U256::from(1));
         }
         options

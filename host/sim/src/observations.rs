@@ -155,7 +155,8 @@ pub async fn one_byzantine_observer(cluster: Arc<Cluster>) {
     }
 }
 
-/// The leader sees all values, and selects the five highest. Two Byzantine observers among them shift the median, and three choose it.
+/// The leader sees all values, and selects the five highest. Two Byzantine observers among those five can shift the median, and three
+/// control it.
 pub async fn chosen(cluster: Arc<Cluster>) {
     let byzantine = ByzantineLeader::new(&cluster).await;
     for (first, key) in [(5, "two"), (4, "three")] {
@@ -193,7 +194,7 @@ pub async fn forged(cluster: Arc<Cluster>) {
             "twice" => entries.extend(entries.first().cloned()),
             "too few" => entries.truncate(4),
             "old" => {
-                // The next leader is Byzantine too. By now, no node has its observation cached.
+                // The next leader is Byzantine too. After this delay, no node has its observation cached any more.
                 sleep(Duration::from_secs(130)).await;
                 byzantine.avs = leader(&cluster).await;
                 let values = byzantine.ask("old block", rounds::task(0)).await;
@@ -254,7 +255,8 @@ pub async fn many(cluster: Arc<Cluster>, tasks: u32) {
     }
 }
 
-/// Two events arrive in quick succession. The service is slow for the first one. Then it fails for more events than may wait otherwise.
+/// Two events arrive in quick succession, and the observed web service is slow for the first one. Then the service fails for more events
+/// than are normally allowed to wait.
 pub async fn slow_service(cluster: Arc<Cluster>) {
     recover(&cluster).await;
     check_events(&cluster).await;

@@ -1,5 +1,5 @@
-//! Floods, empty accounts, long outages and lost majorities, without malicious members. The [`Checker`] checks at the contract that each
-//! question gets exactly one answer.
+//! Floods (bursts of questions), unfunded accounts, long outages and lost majorities, without malicious members. The [`Checker`] verifies
+//! at the contract that each question gets exactly one answer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,23 +27,24 @@ pub enum Outage {
     /// This many questions in a few blocks, among more events that the logic ignores.
     Flood(u32),
     EmptyAccounts(Duration),
-    /// The web service that the logic needs.
+    /// The web service that the logic needs is unavailable for this long.
     ServiceDown(Service, Duration),
     /// All operators are partitioned from each other. Afterwards, their endpoints temporarily lack the state of that period.
     ClusterDown(Duration),
-    /// This many questions on which the logic traps, and one that it calls invalid.
+    /// This many questions on which the logic traps, and one that it rejects as invalid.
     BadQuestions(u32),
     /// One question fails for this long, while others are answered.
     Stuck(Duration),
     /// This many operators lose their disks.
     LostMajority(usize),
-    /// Three operators lose their disks. The survivor has signed the open questions, so the successor needs all of them.
+    /// Three operators lose their disks. The survivor has already signed the open questions, so the successor cluster needs all three of
+    /// them.
     LateMember,
-    /// The accounts are empty until the contract's response window has closed for some questions.
+    /// The accounts are unfunded until the contract's response window has closed for some questions.
     WindowMissed,
-    /// More questions fail than may wait.
+    /// More questions fail than the queue of waiting questions can hold.
     Overflow,
-    /// The leader reaches a majority of the voters, but not the threshold of the stake.
+    /// The leader can reach a majority of the voters, but not operators with the threshold stake.
     LeaderWithoutStake,
 }
 
@@ -108,7 +109,8 @@ pub fn draw(dice: &Dice) -> (Attack, Vec<Outage>) {
         ..Attack::honest(style)
     };
     let long = || dice.between(MINUTE, 3 * MINUTE);
-    // Survivors refuse a question that they have signed under the predecessor's index, so the others must reach the threshold.
+    // Survivors refuse a question that they have signed under the predecessor cluster's task index, so the operators that lost their disks
+    // must meet the threshold on their own.
     let lost = if style == Style::ClusterNumbered || dice.once_in(2) { 3 } else { 2 };
     let outage = |kind: u64| match kind {
         0 | 1 => Outage::Flood(10 + u32::try_from(dice.below(25)).unwrap_or_default()),
@@ -119,7 +121,7 @@ pub fn draw(dice: &Dice) -> (Attack, Vec<Outage>) {
         6 => Outage::Stuck(long()),
         _ => Outage::LostMajority(lost),
     };
-    // A second lost majority would leave nobody with a guard.
+    // At most one majority is lost: after a second loss, no operator would have its signing guard.
     (cluster, [outage(dice.below(9))].into_iter().chain(dice.once_in(2).then(|| outage(dice.below(7)))).collect())
 }
 
@@ -149,7 +151,8 @@ async fn mishap(cluster: &Cluster, dice: &Dice, happens: bool) {
             sleep(seconds(dice, 15)).await;
             isolate(cluster, victim.number, 0, false);
         }
-        // With this contract's digest, a signature is also valid for the next question with the same index. Only finality prevents that.
+        // With this contract's digest, a signature stays valid for a different question that gets the same index after a reorg. So reorgs
+        // are only injected if the nodes wait for finality.
         3 if cluster.settings.confirmations.is_none() => drop(cluster.chain.reorganise(3).await),
         _ => {}
     }
@@ -199,7 +202,7 @@ async fn play(cluster: &Arc<Cluster>, checker: &Checker, dice: &Dice, outage: Ou
             checker.ask(TRAPS, count).await;
             checker.ask(INVALID, 1).await;
             if is_scripted {
-                // Each has had its first attempt by then.
+                // After this delay, each failing question has had its first attempt.
                 sleep(Duration::from_secs(130)).await;
                 for _ in 0..8 {
                     answers_soon(checker, "questions that keep failing starve no others").await;
@@ -293,7 +296,7 @@ async fn lose_majority(cluster: &Arc<Cluster>, checker: &Checker, dice: &Dice, l
     );
     checker.ask(0, 2).await;
     sleep(Duration::from_secs(15)).await;
-    // These are signed, but not submitted.
+    // The next questions are signed, but their answers are not submitted.
     set_endpoints(cluster, Health::NoGas);
     checker.ask(0, 2).await;
     sleep(if may_lag { seconds(dice, 10) } else { Duration::from_secs(10) }).await;

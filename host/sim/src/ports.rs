@@ -27,7 +27,7 @@ const NOTICE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Covers three consecutive questions. It is shorter than the interval between routine probes of the leader.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(25);
 /// More log entries than a node keeps after a snapshot.
-const BEYOND_THE_LOG: usize = 70;
+const ENTRIES_TO_FORCE_SNAPSHOT: usize = 70;
 
 fn numbered(cluster: &Cluster, number: u64) -> &Operator {
     cluster
@@ -37,7 +37,7 @@ fn numbered(cluster: &Cluster, number: u64) -> &Operator {
         .unwrap_or_else(|| untested("seven operators run"))
 }
 
-/// Asks the contract a question, and waits until all its questions have an answer.
+/// Asks a question on chain, and waits until all of the contract's questions have an answer.
 async fn ask(cluster: &Cluster, when: &str) {
     const RULE: &str = "a cluster with outbound-only members answers questions";
     let manager = cluster.service.service_manager;
@@ -107,7 +107,7 @@ pub async fn outbound_only(cluster: Arc<Cluster>) {
     ask(&cluster, "at the start").await;
 
     let leader = wait_for("an operator leads", || elected(&cluster, None)).await;
-    // Isolate it, because it restarts within seconds and must not help.
+    // Isolate the leader, because it restarts within seconds and must not contribute to the recovery.
     isolate(&cluster, leader.number, 0, true);
     leader.end(Order::Crash).await;
     ask(&cluster, "after the leader's death").await;
@@ -127,7 +127,7 @@ pub async fn outbound_only(cluster: Arc<Cluster>) {
 
     isolate(&cluster, last.number, 0, true);
     let first = numbered(&cluster, 1).avs();
-    for _ in 0..BEYOND_THE_LOG {
+    for _ in 0..ENTRIES_TO_FORCE_SNAPSHOT {
         if first.propose(&Command::Up { node: first.identity().node }).await.is_err() {
             untested("a member needs a snapshot");
         }
@@ -143,7 +143,7 @@ pub async fn outbound_only(cluster: Arc<Cluster>) {
     check_end(&cluster, &Acknowledged::default()).await;
 }
 
-/// Voters close their listeners one by one. The last one is not allowed to. Then two other members open their ports.
+/// Voters close their listeners one by one. The last voter is not allowed to close its listener. Then two other members open their ports.
 pub async fn switch(cluster: Arc<Cluster>) {
     cluster.settled().await;
     // Operator 2 is then one of two voters, so the cluster needs its vote to commit its new URLs.

@@ -86,16 +86,16 @@ fn unusable(error: impl std::fmt::Display) -> CallError {
     CallError::BadOutput(error.to_string())
 }
 
-/// How the logic treats timers and requests, and who numbers its tasks.
+/// How the logic treats timers and requests, and who assigns its task indices.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Style {
-    /// It ignores them, as `task-manager` does.
+    /// The logic ignores timers and requests, as `task-manager` does.
     Ignores,
-    /// It creates their tasks through the contract, as `onchain-squares` does.
+    /// The logic creates tasks for timers and requests through the contract, as `onchain-squares` does.
     Transacts,
-    /// It ignores them, and the cluster numbers the tasks of events.
+    /// The logic ignores timers and requests, and the cluster assigns the indices of event tasks.
     ClusterNumbered,
-    /// It creates a task for any request. Its operators set `events-only`.
+    /// The logic creates a task for any request. Its operators set `events-only`.
     EventsOnly,
 }
 

@@ -19,7 +19,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 use crate::neighbour;
 use crate::truth::{Entry, Truth};
 
-/// The limit applies to each operator.
+/// How many log lines are kept for each operator.
 const MAX_KEPT_LINES: usize = 12;
 
 /// Exit code of a run that violated an invariant.

@@ -32,7 +32,7 @@ pub fn slowness(what: &str) -> Slowness {
 }
 
 /// Returns the problems that the leader's status reports for its members.
-async fn troubles(leader: &AvsHandle) -> String {
+async fn member_problems(leader: &AvsHandle) -> String {
     // One message in ten is lost.
     for _ in 0..20 {
         leader.problems().await;
@@ -41,7 +41,7 @@ async fn troubles(leader: &AvsHandle) -> String {
     members.filter_map(|member| Some(format!("\nnode {}: {}", member.node, member.trouble?))).collect()
 }
 
-/// The request of a task that the contract knows.
+/// Returns the request bytes of a task that the contract knows.
 pub fn task(index: TaskIndex) -> Bytes {
     let task = Task {
         index,
@@ -53,7 +53,7 @@ pub fn task(index: TaskIndex) -> Bytes {
     task.abi_encode().into()
 }
 
-/// Counts the round trips of some tasks that the leader creates. Returns the highest counts.
+/// Counts the round trips of several tasks that the leader creates. Returns the highest counts.
 pub async fn count(cluster: &Cluster) -> String {
     let nodes = cluster.operators.len();
     let voters = || {
@@ -87,8 +87,8 @@ pub async fn count(cluster: &Cluster) -> String {
             sent = sent.max(sending);
         }
     }
-    let troubles = troubles(&handle).await;
-    format!("certificate_rounds_{nodes} {certified} rounds\ntransaction_rounds_{nodes} {sent} rounds{troubles}")
+    let member_problems = member_problems(&handle).await;
+    format!("certificate_rounds_{nodes} {certified} rounds\ntransaction_rounds_{nodes} {sent} rounds{member_problems}")
 }
 
 /// Waits until `missing` returns nothing. Returns the time since `start` in round trips.

@@ -85,7 +85,7 @@ pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("hang", |_| async { while std::hint::black_box(true) {} }.boxed()),
 ];
 
-/// Makes an operator leave and join again. Its cluster's leader fails between the two steps that make the operator a voter.
+/// Makes an operator leave and rejoin. The leader crashes between the two steps of the membership change that makes the operator a voter.
 /// Returns the number of that leader.
 async fn fail_half_changed(cluster: &Cluster, newcomer: &Operator) -> u64 {
     let former = newcomer.handle().map(|handle| handle.identity().node);
@@ -209,7 +209,7 @@ pub fn heal(cluster: &Cluster, one: u64, other: u64) {
 }
 
 /// The leader is partitioned off, and appends an entry that is never replicated. The others elect a new leader. Then the former leader
-/// reaches a follower again, but not the new leader, so only the follower can tell it.
+/// reaches a follower again, but not the new leader, so it can only learn of the election from the follower.
 async fn former_leader(cluster: Arc<Cluster>) {
     let former = wait_for("an operator leads", || elected(&cluster, None)).await;
     let Some(handle) = former.handle() else { return };
@@ -231,7 +231,8 @@ async fn former_leader(cluster: Arc<Cluster>) {
     let applied = || follower.handle()?.read(|state| state.applied >= own).then_some(());
     wait_for("a follower knows that the other entry is committed", applied).await;
     heal(&cluster, former.number, follower.number);
-    // It must learn this from the follower's reply. On its own, it would step down only after ten seconds or more.
+    // The former leader must learn of the election from the follower's reply. On its own, it would step down only after ten seconds or
+    // more.
     until("a former leader learns that another one was elected", Duration::from_secs(3), || {
         (health().role == Role::Leader).then(|| format!("operator {}: {:?}", former.number, health()))
     })
@@ -281,7 +282,7 @@ async fn certified_twice(cluster: Arc<Cluster>) {
     })
     .await;
     let Some(known) = task.certificates.values().next() else { return };
-    // All operators, or all but one if all have signed before.
+    // Sign with all operators, or with all but one if the first certificate already has all signatures.
     let absent = (known.signers.count() == set.operators.len()).then_some(0);
     let signers = Bitmap::from_fn(set.operators.len(), |position| Some(position) != absent);
     let signing = cluster.operators.iter().map(|operator| &operator.keys.bls).filter(|key| {
@@ -298,7 +299,7 @@ async fn certified_twice(cluster: Arc<Cluster>) {
     recover(&cluster).await;
 }
 
-/// The power of all operators fails as soon as one has signed. Then the logic returns a different result.
+/// All operators lose power as soon as one has signed. Afterwards, the logic returns a different result.
 async fn power_fails_after_signing(cluster: Arc<Cluster>) {
     for number in 0..3 {
         cluster.nondeterministic.store(true, Ordering::Relaxed);
@@ -414,7 +415,7 @@ async fn databases_not_written(cluster: Arc<Cluster>) {
             request(Arc::clone(&cluster), 1, format!("request-{round}-{part}"), Acknowledged::default()).await;
             sleep(Duration::from_secs(1)).await;
         };
-        // A database that has just been opened may grow soon, and notice the fault before it has much to lose.
+        // Warm up first: a newly opened database may soon have to grow, and would then detect the fault before it has much data to lose.
         for part in 0..8 {
             ask(part).await;
         }

@@ -44,14 +44,14 @@ pub async fn vote(cluster: &Cluster, by: &Operator, dice: &Dice) {
         0 => settings.ledger_version += 1,
         1 => settings.window_ms = dice.below(200),
         2 => (settings.quorums.thresholds, settings.allow_minority_thresholds) = (vec![30], true),
-        // The contract accepts these, and two of three operators reach them.
+        // The contract accepts these thresholds, and two of three operators meet them.
         _ => settings.quorums.thresholds = vec![(THRESHOLD + dice.below(7) as u8).min(66)],
     };
     let digest = agree(cluster, &operators, change).await;
     tracing::info!("operator {} proposes other settings: {digest:?}", by.number);
 }
 
-/// A member wants to become the publisher: it hides that in an upgrade, or forges the voters' signatures.
+/// A Byzantine member tries to become the publisher: it hides that change in a ledger upgrade, or forges the voters' signatures.
 pub async fn forge(cluster: &Cluster, byzantine: &Operator, dice: &Dice) {
     let Some(handle) = byzantine.handle() else { return };
     let change = |settings: &mut Settings| {
@@ -92,7 +92,8 @@ async fn stays(at: &Operator, revision: u64, rule: &str) {
     }
 }
 
-/// Most operators lower the threshold as fast and as far as their nodes let them, and restart them in an attempt to skip the delay.
+/// A majority of operators lowers the threshold as fast and as far as their nodes allow, and restarts the nodes in an attempt to skip the
+/// delay.
 pub async fn step_by_step(cluster: Arc<Cluster>) {
     let all @ [one, two, _] = cluster.settled().await;
     let mut taken = Vec::new();
@@ -111,7 +112,7 @@ pub async fn step_by_step(cluster: Arc<Cluster>) {
     }
 }
 
-/// Two operators propose different things. The third one decides, and the approval of the other proposal then lapses.
+/// Two operators propose different settings. The third operator approves one proposal, and the approval of the other proposal then lapses.
 pub async fn two_proposals(cluster: Arc<Cluster>) {
     let all @ [one, two, three] = cluster.settled().await;
     let first = agree(&cluster, &[one], |settings| settings.window_ms = 1).await.unwrap_or_default();
@@ -124,7 +125,7 @@ pub async fn two_proposals(cluster: Arc<Cluster>) {
     if three.avs().approve_settings(second).await.is_ok() {
         fail("an approval ends with the next change", format_args!("operator 3 approves the old proposal"));
     }
-    // The same settings as in the second proposal, which operator 2 approved for the revision before.
+    // These are the settings of the second proposal, which operator 2 approved for the previous revision.
     agree(&cluster, &[three], |settings| (settings.window_ms, settings.reassign_grace) = (0, 6)).await;
     stays(one, 1, "an approval ends with the next change").await;
     finish_one(&cluster).await;
@@ -140,7 +141,7 @@ pub async fn of_byzantine_member(cluster: Arc<Cluster>) {
     // The others query the Byzantine node again before they approve, so it must confirm the proposal.
     agree(&cluster, &[byzantine], |settings| (settings.ledger_version, settings.window_ms) = (3, 77)).await;
     stays(one, 0, "settings change only as operators want").await;
-    // Operators that have withdrawn do not even approve a genuine upgrade.
+    // Operators that have withdrawn their approval do not approve even a genuine upgrade.
     if one.avs().withdraw_settings().await.and(two.avs().withdraw_settings().await).is_ok()
         && cluster.operators.len() == 3
     {
@@ -168,7 +169,8 @@ pub async fn upgrade_while_away(cluster: Arc<Cluster>) {
     finish_one(&cluster).await;
 }
 
-/// An attacker has proposed a version with the publisher's stolen key. The operators remove the key before enough of them have loaded it.
+/// An attacker has proposed a plugin version with a publisher's stolen key. The operators remove that publisher before enough of them have
+/// loaded the version.
 pub async fn publisher_removed(cluster: Arc<Cluster>) {
     let all @ [one, two, late] = cluster.settled().await;
     isolate(&cluster, late.number, 0, true);

@@ -1,4 +1,4 @@
-//! An operator joins with a join authorization. The cluster's reply is lost, and later so is the node's disk.
+//! An operator joins with a join authorization. The cluster's reply is lost, and later the node's disk is lost too.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -34,7 +34,7 @@ pub async fn answer_and_disk_lost(cluster: Arc<Cluster>) {
     if newcomer.avs().identity().node != node {
         fail("a lost answer costs no second signature", format_args!("node {node} was replaced"));
     }
-    // The node asks again with the same join authorization and key. `truth` fails if it gets the same id.
+    // The node retries with the same join authorization and node key. `truth` fails the run if the node gets the same id again.
     newcomer.end(Order::Lose(ALL_BUT_KEY)).await;
     cluster.settled().await;
     finish_one(&cluster).await;

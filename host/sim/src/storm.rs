@@ -1,4 +1,4 @@
-//! Random faults and load from a seed, and the invariants that must hold afterwards.
+//! The default mode: random faults and load from a seed, and the invariants that must hold afterwards.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ const TASK_TIMEOUT: Duration = Duration::from_secs(60);
 /// The limit for each operator's disk.
 const MAX_DISK_BYTES: u64 = 64 << 20;
 
-/// The limit for the whole simulation.
+/// The memory limit for the whole simulation.
 const MAX_MEMORY_KIB: u64 = 512 << 10;
 
 /// Requests that the cluster has acknowledged.
@@ -112,7 +112,7 @@ async fn fault(cluster: &Cluster, dice: &Dice) {
             world.pause(number, false);
         }
         12 => {
-            // Fewer than half of the clocks are wrong. Otherwise no node could detect that its own is.
+            // Keep fewer than half of the clocks wrong. Otherwise no node could detect that its own clock is wrong.
             let wrong = cluster.operators.iter().filter(|operator| operator.has_wrong_clock()).count();
             let hour = i64::try_from(dice.below(7_200_000)).unwrap_or(0) - 3_600_000;
             victim.set_clock(if (wrong + 1) * 2 < cluster.operators.len() { hour } else { 0 });
@@ -334,7 +334,8 @@ pub async fn break_links_for_long(cluster: &Arc<Cluster>, dice: &Dice, tasks: u3
     .await;
     // The second step of a membership change may still be pending.
     sleep(Duration::from_secs(2)).await;
-    // All links break, in one direction or in both. Or an operator of three keeps one: then two of them are still enough for a task.
+    // All of the victim's links break, in one direction or in both. In a cluster of three, the victim may instead keep one link: two
+    // operators are still enough for a task.
     let ways = dice.below(if cluster.operators.len() == 3 { 4 } else { 3 });
     let neighbour = victim % 3 + 1;
     let set = |cut| {
@@ -352,7 +353,7 @@ pub async fn break_links_for_long(cluster: &Arc<Cluster>, dice: &Dice, tasks: u3
     set(false);
 }
 
-/// Stops all faults, and waits until everybody is back and nothing is left to do.
+/// Stops all faults, and waits until all operators have recovered and no work is pending.
 pub async fn recover(cluster: &Cluster) {
     for operator in &cluster.operators {
         operator.disk().keep_power();
@@ -499,11 +500,11 @@ async fn check_chain(cluster: &Cluster, handle: &AvsHandle) {
             fail("answers are right", format_args!("task {task} got {answer}, not {}", price(task)));
         }
     }
-    let finalized: Vec<u32> = handle.read(|state| {
+    let confirmed: Vec<u32> = handle.read(|state| {
         let is_final = |task: &&Task| matches!(task.phase, Phase::Closed(Outcome::Finalized { .. }));
         state.tasks.values().filter(is_final).map(|task| task.spec.index).collect()
     });
-    if let Some(missing) = finalized.iter().find(|task| !accepted.contains_key(task)) {
+    if let Some(missing) = confirmed.iter().find(|task| !accepted.contains_key(task)) {
         fail("finalized tasks are answered on chain", format_args!("task {missing} is not"));
     }
 }

@@ -23,8 +23,8 @@ pub const SETTINGS_DELAY: Duration = Duration::from_secs(20);
 
 /// A log entry.
 ///
-/// A term can have several leaders: one with a higher node id replaces the others, as one with a higher term does. So term
-/// and leader together never decrease in the log.
+/// A term can have several leaders: a leader with a higher node id replaces the others, just as one with a higher term does. So the pair
+/// (term, leader id) never decreases in the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     pub term: u64,
@@ -38,10 +38,10 @@ struct History {
     applied: BTreeMap<u64, Entry>,
     /// The last entry after which a ledger was checked.
     checked: u64,
-    /// Signed digests, by operator, task and response key.
+    /// Signed digests, keyed by operator, task and response key.
     signed: BTreeMap<(String, String, String), String>,
     certificates: BTreeMap<(TaskId, ResponseKey), Certificate>,
-    /// The tasks that timers created, by name and slot.
+    /// The tasks that timers created, keyed by timer name and slot.
     timed: BTreeMap<TriggerId, TaskId>,
     /// The permanent outcome of each task, and the first log entry after which a node showed it.
     outcomes: BTreeMap<TaskId, (u64, Outcome)>,
@@ -105,7 +105,7 @@ impl Truth {
         history.signed.iter().filter(|((signer, ..), _)| signer == operator).map(|(_, digest)| digest.clone()).collect()
     }
 
-    /// Resets the history of the log, because a successor starts its own.
+    /// Resets the log history, because a successor cluster starts a new log.
     pub fn begin_successor(&self) {
         let mut history = self.0.lock();
         history.applied.clear();
@@ -184,7 +184,7 @@ impl Truth {
         if let Some(settings) = &state.settings {
             history.check_settings(state.settings_revision, settings, now);
         }
-        if let Some(broken) = broken_invariant(state, history.is_attacked) {
+        if let Some(broken) = violated_invariant(state, history.is_attacked) {
             fail("the ledger is consistent", format_args!("at node {node}, entry {}: {broken}", state.applied));
         }
         if history.is_attacked {
@@ -218,7 +218,7 @@ impl Truth {
             let is_final = !matches!(outcome, Outcome::Finalized { .. });
             let broken = match history.outcomes.get(&task.id()) {
                 Some((_, before)) if before == outcome => false,
-                // A reorg can drop the receipt, and the task then gets a different outcome. A slower node sees that later.
+                // A reorg can drop the receipt, and the task then gets a different outcome. A lagging node sees that change later.
                 Some((since, _)) => is_final || *since <= state.applied,
                 None => false,
             };
@@ -238,7 +238,7 @@ impl Truth {
 }
 
 /// Returns the first violated invariant of [`State`].
-fn broken_invariant(state: &State, is_attacked: bool) -> Option<&'static str> {
+fn violated_invariant(state: &State, is_attacked: bool) -> Option<&'static str> {
     let settings = state.settings.as_ref()?;
     let ended: BTreeSet<TaskIndex> = state.ended.iter().copied().collect();
     let closed: BTreeSet<TaskIndex> =

@@ -13,7 +13,7 @@ use crate::storm::{isolate, recover};
 /// election.
 pub async fn voter_restarts(cluster: Arc<Cluster>) {
     for round in 0..8 {
-        // Otherwise two are not enough for an election.
+        // Unless all three operators vote, two of them are not enough for an election.
         wait_for("everybody votes", || cluster.can_lose_one().then_some(())).await;
         let leading = wait_for("an operator leads", || elected(&cluster, None)).await;
         let former = leading.number;

@@ -31,12 +31,12 @@ fn is_deterministic(arguments: &[&str]) {
 }
 
 #[test]
-fn a_seed_does_the_same_again_even_when_the_log_slows_it_down() {
+fn a_seed_is_deterministic_even_when_logging_slows_the_run() {
     is_deterministic(&["--seed", "1"]);
 }
 
 #[test]
-fn seeds_with_faults_break_no_rule() {
+fn seeds_with_faults_violate_no_invariant() {
     for seed in ["2", "6"] {
         let (passed, last) = run(&["--seed", seed]);
         assert!(passed, "seed {seed}: {last:?}");
@@ -45,7 +45,7 @@ fn seeds_with_faults_break_no_rule() {
 
 #[test]
 #[ignore = "long-running: `cargo xtask test long`"]
-fn long_more_seeds_do_the_same_again() {
+fn long_more_seeds_are_deterministic() {
     for seed in ["2", "6"] {
         is_deterministic(&["--seed", seed]);
     }
@@ -87,14 +87,14 @@ fn long_a_slow_operator_slows_no_task_of_another_leader_and_status_names_it() {
 
 #[test]
 #[ignore = "long-running: `cargo xtask test long`"]
-fn long_two_avss_with_one_account_leave_no_nonce_open_while_workers_end_and_the_chain_replaces_60_blocks() {
+fn long_a_shared_account_has_no_nonce_gaps_despite_cancellations_and_deep_reorgs() {
     let (passed, last) = run(&["--scenario", "shared-account", "--seed", "3"]);
     assert!(passed, "{last:?}");
 }
 
 #[test]
 #[ignore = "long-running: `cargo xtask test long`"]
-fn long_a_leader_that_fails_while_voters_change_stops_nobody() {
+fn long_the_cluster_survives_a_leader_crash_during_a_membership_change() {
     assert!(run(&["--scenario", "voters-half-changed"]).0);
 }
 
@@ -126,7 +126,7 @@ fn long_operators_sign_again_after_their_disks_were_full() {
 }
 
 #[test]
-fn a_former_leader_with_an_entry_of_its_own_learns_from_a_follower_that_another_one_was_elected() {
+fn a_deposed_leader_learns_of_the_election_from_a_follower() {
     // In nearly half of the seeds, the others commit nothing in the entry's place. Then the run tests nothing.
     let mut runs = (3..20).map(|seed| run(&["--scenario", "former-leader", "--seed", &seed.to_string()]));
     let (passed, last) = runs.find(|(_, last)| !last.iter().any(|line| line.starts_with("UNTESTED"))).unwrap();
@@ -161,7 +161,7 @@ fn a_leader_that_nobody_follows_stops_leading() {
 
 #[test]
 #[ignore = "long-running: `cargo xtask test long`"]
-fn long_tasks_are_answered_while_links_stay_broken_whoever_is_to_lead() {
+fn long_tasks_complete_under_any_leader_while_links_stay_broken() {
     assert!(run(&["--scenario", "links-broken-for-long"]).0);
 }
 
@@ -191,7 +191,7 @@ fn long_timers_follow_the_time_though_the_leaders_clock_is_minutes_off() {
 
 #[test]
 #[ignore = "long-running: `cargo xtask test long`"]
-fn long_a_node_refuses_a_database_of_yesterday_and_survives_any_other_old_file() {
+fn long_a_node_rejects_a_stale_database_and_tolerates_other_stale_files() {
     assert!(run(&["--scenario", "a-file-of-yesterday"]).0);
 }
 
@@ -206,7 +206,7 @@ fn a_panic_and_a_hang_fail_the_run() {
 /// With three operators, the complaint of one is enough. `cargo xtask sim --versions` runs 1,000 tasks for each seed.
 #[test]
 #[ignore = "too long for CI: `cargo xtask test extra-long`"]
-fn extra_long_among_320_tasks_whose_answers_differ_by_chance_good_versions_stay_and_bad_ones_go_with_their_reason() {
+fn extra_long_only_faulty_versions_are_rolled_back_despite_noisy_results() {
     let (passed, last) = run(&["--short-versions", "--nodes", "3"]);
     assert!(passed && last[0].starts_with("5 good versions stay"), "{last:?}");
 }
@@ -222,12 +222,12 @@ fn a_threshold_falls_in_small_steps_with_delays_although_nodes_restart() {
 }
 
 #[test]
-fn of_two_proposals_the_majority_takes_one_and_the_approval_of_the_other_ends() {
+fn approving_one_of_two_proposals_discards_the_other() {
     passes("two-proposals");
 }
 
 #[test]
-fn a_byzantine_member_gets_its_settings_neither_with_an_upgrade_nor_with_forged_signatures() {
+fn a_byzantine_member_cannot_force_settings_by_upgrade_or_forgery() {
     passes("settings-of-a-liar");
 }
 
@@ -249,12 +249,12 @@ fn an_operator_without_a_disk_joins_no_cluster_with_another_id() {
 
 #[test]
 #[ignore = "long-running: `cargo xtask test long`"]
-fn long_one_observer_that_sends_nothing_garbage_or_a_wild_value_neither_moves_nor_stops_the_median() {
+fn long_median_tolerates_one_silent_malformed_or_outlier_observer() {
     passes("observed-with-one-liar");
 }
 
 #[test]
-fn a_leader_that_leaves_honest_observers_out_chooses_the_median_only_with_half_of_the_threshold() {
+fn a_censoring_leader_needs_half_the_threshold_stake_to_control_the_median() {
     passes("observed-by-the-chosen");
 }
 
@@ -278,7 +278,7 @@ fn long_an_answer_that_does_not_follow_from_the_observations_needs_the_threshold
 
 #[test]
 #[ignore = "too long for CI: `cargo xtask test extra-long`"]
-fn extra_long_seven_operators_that_never_see_the_same_value_answer_each_task_with_one_down_and_one_byzantine() {
+fn extra_long_observed_tasks_complete_with_one_operator_down_and_one_byzantine() {
     passes("observed-40-times");
 }
 
@@ -296,13 +296,13 @@ fn long_a_task_with_observations_takes_four_round_trips() {
 }
 
 #[test]
-fn a_lost_reply_to_a_join_is_repeated_but_not_to_a_node_that_has_lost_its_disk() {
+fn a_join_reply_is_repeated_unless_the_node_lost_its_disk() {
     passes("answer-and-disk-lost");
 }
 
 #[test]
 #[ignore = "long-running: `cargo xtask test long`"]
-fn long_an_adversary_does_the_same_again_and_breaks_no_rule() {
+fn long_an_adversary_is_deterministic_and_violates_no_invariant() {
     is_deterministic(&["--adversary", "--seed", "0"]);
 }
 
@@ -338,7 +338,7 @@ fn long_a_leader_that_sends_nothing_to_one_voter_is_replaced() {
 
 #[test]
 #[ignore = "long-running: `cargo xtask test long`"]
-fn long_a_transaction_that_is_never_sent_holds_no_task_and_costs_others_nothing() {
+fn long_an_unsent_transaction_blocks_no_task_and_costs_others_no_gas() {
     passes("transactions-never-sent");
 }
 
@@ -414,7 +414,7 @@ fn long_a_successor_answers_what_is_open_and_nothing_else() {
 
 #[test]
 #[ignore = "too long for CI: `cargo xtask test extra-long`"]
-fn extra_long_seven_operators_of_which_four_are_outbound_only_answer_through_a_leaders_death_a_plugin_swap_and_restarts()
+fn extra_long_outbound_only_members_survive_failover_plugin_swap_and_restarts()
  {
     for more in [&["--seed", "0", "--observe"][..], &["--seed", "1"]] {
         let (passed, last) = run(&[&["--scenario", "outbound-only"][..], more].concat());
@@ -449,7 +449,7 @@ fn a_healthy_cluster_logs_no_warning() {
 /// In seed 85 the leader creates a signed task again with another flag. In 879 it marks the voters with right clocks as down.
 #[test]
 #[ignore = "long-running: `cargo xtask test long`"]
-fn long_neither_a_task_created_again_nor_false_clocks_lose_a_question() {
+fn long_no_question_is_lost_to_recreated_tasks_or_false_clocks() {
     for (seed, nodes) in [("85", "4"), ("879", "7")] {
         let (passed, last) = run(&["--adversary", "--seed", seed, "--nodes", nodes]);
         assert!(passed, "seed {seed}: {last:?}");

@@ -92,8 +92,8 @@ impl Sim {
             epoch: EPOCH,
             operators,
             set,
-            // The bootstrap node is node 1. Every other node gets the index of the entry that adds it as its id. So the test's entries
-            // begin above 1.
+            // The bootstrap node has id 1. Every other node's id is the index of the entry that adds it, so the test's entries start above
+            // 1.
             index: 1,
             term: 1,
             leader: NodeId(1),
@@ -205,7 +205,7 @@ impl Sim {
         SignedCommand::new(&author.key, CLUSTER, self.epoch, author.node, CommandId(self.next_id), command)
     }
 
-    /// Logs a command that an operator's node signs.
+    /// Appends and applies a command that an operator's node has signed.
     pub fn log_as(&mut self, operator: usize, command: &Command) -> Reply {
         let signed = self.signed(operator, command);
         self.append(Payload::Command(signed.encode().into()))
@@ -236,13 +236,13 @@ impl Sim {
         }
     }
 
-    /// Returns the command that creates a task. With `submits`, the answer goes on chain.
+    /// Returns the command that creates a task. With `submits`, the result is submitted on chain.
     pub fn create(&self, index: TaskIndex, submits: bool) -> Command {
         let trigger = TriggerId::Request { key: format!("task-{index}") };
         Command::CreateTask(Box::new(CreateTask { trigger, spec: self.spec(index), submits }))
     }
 
-    /// A certificate for an answer that the operators with these numbers (ascending) signed.
+    /// A certificate for a response that the operators with these numbers (ascending) signed.
     pub fn certificate(&self, task: TaskIndex, name: &str, signers: &[usize], answer: u8) -> Certificate {
         let signatures = signers.iter().map(|signer| (self.operators[*signer].bls.sign(digest(answer)), 1));
         Certificate {

@@ -25,7 +25,7 @@ pub fn private_folder(path: &Path) {
 pub fn compiled() -> PathBuf {
     let folder = Workspace::find().unwrap().target().join("tmp/cache/eigenshift/compiled");
     private_folder(&folder);
-    // If several programs of release 0.1 create this key concurrently, only one of them starts.
+    // If several 0.1 binaries create this cache key concurrently, only one of them starts.
     let turn = shared("cache-key");
     turn.lock().unwrap();
     if let Ok(mut key) = File::create_new(folder.join("cache.key")) {
@@ -122,7 +122,7 @@ pub fn of_release<A: AsRef<OsStr>>(program: &Path, folder: &Path, arguments: imp
         .current_dir(folder)
         .env_remove("RUST_LOG")
         .env("EIGENSHIFT_COMPONENTS", crate::components());
-    // The user's cache folder stays as it is.
+    // Leave the user's cache folder untouched.
     command.env("XDG_CACHE_HOME", compiled().ancestors().nth(2).unwrap());
     command
 }

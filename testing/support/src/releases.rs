@@ -18,9 +18,9 @@ pub const RELEASES: [Release; 2] = [V0_1, V0_2];
 /// The release before this checkout.
 pub const PREVIOUS: Release = RELEASES[RELEASES.len() - 1];
 
-/// The variable with which `cargo xtask` names the release for tests that run its programs.
+/// The environment variable in which `cargo xtask` selects the release for tests that run a release's binaries.
 pub const RELEASE_VARIABLE: &str = "EIGENSHIFT_RELEASE";
-/// The variable with which `cargo xtask` names the folder of that release's programs.
+/// The environment variable in which `cargo xtask` passes the folder of that release's binaries.
 pub const PROGRAMS_VARIABLE: &str = "EIGENSHIFT_RELEASE_PROGRAMS";
 
 const ADVICE: &str = "this test needs the programs of a release: run `cargo xtask mixed`";

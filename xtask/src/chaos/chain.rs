@@ -63,7 +63,7 @@ impl Chain {
     }
 
     pub fn history(&self) -> Result<History> {
-        // Answers first, so that each has its question.
+        // Read the answers first, so that the history contains the question of each answer.
         let answers = self.events(ANSWERED)?;
         Ok(History { questions: self.events(ASKED)?, answers })
     }

@@ -37,7 +37,7 @@ impl Endpoint {
         let server = endpoint.clone();
         thread::spawn(move || {
             if let Err(error) = server.listen(port) {
-                // The nodes would use the other endpoint, and the run would pass without its faults.
+                // This is fatal: the nodes would use the other endpoint, and the run would pass without exercising its faults.
                 eprintln!("xtask: the RPC proxy on port {port} failed: {error}");
                 std::process::exit(1);
             }

@@ -20,8 +20,8 @@ pub const RPC_NAME: &str = "rpc.test";
 pub const ALL_NODES: &str = "10.0.0.0/16";
 
 /// Priority of the rules that [`heal`] removes.
-const TEMPORARY: u16 = 10;
-const PERMANENT: u16 = 20;
+const TEMPORARY_RULE_PRIORITY: u16 = 10;
+const PERMANENT_RULE_PRIORITY: u16 = 20;
 
 /// A node's host name, which is also the name of its namespace.
 pub fn name(node: u8) -> String {
@@ -75,7 +75,7 @@ impl Network {
             for (from, to) in [(local, peer), (peer, local)] {
                 if self.stalled.insert((from.to_owned(), to.to_owned())) {
                     let ends = format!("from {} to {}", from.replace(':', " sport "), to.replace(':', " dport "));
-                    blackhole(PERMANENT, &format!("ipproto tcp {ends}"))?;
+                    blackhole(PERMANENT_RULE_PRIORITY, &format!("ipproto tcp {ends}"))?;
                 }
             }
         }
@@ -87,8 +87,8 @@ impl Network {
 pub fn partition(side: &[u8]) -> Result<()> {
     for other in (1..=NODES).filter(|node| !side.contains(node)) {
         for node in side {
-            blackhole(TEMPORARY, &format!("from 10.0.{node}.0/24 to 10.0.{other}.0/24"))?;
-            blackhole(TEMPORARY, &format!("from 10.0.{other}.0/24 to 10.0.{node}.0/24"))?;
+            blackhole(TEMPORARY_RULE_PRIORITY, &format!("from 10.0.{node}.0/24 to 10.0.{other}.0/24"))?;
+            blackhole(TEMPORARY_RULE_PRIORITY, &format!("from 10.0.{other}.0/24 to 10.0.{node}.0/24"))?;
         }
     }
     Ok(())
@@ -97,13 +97,13 @@ pub fn partition(side: &[u8]) -> Result<()> {
 /// Drops the packets from one node to the listeners of another. Connections in the opposite direction work.
 pub fn block(from: u8, to: u8) -> Result<()> {
     [RAFT_PORT, HTTP_PORT].into_iter().try_for_each(|port| {
-        blackhole(TEMPORARY, &format!("from 10.0.{from}.0/24 to 10.0.{to}.0/24 ipproto tcp dport {port}"))
+        blackhole(TEMPORARY_RULE_PRIORITY, &format!("from 10.0.{from}.0/24 to 10.0.{to}.0/24 ipproto tcp dport {port}"))
     })
 }
 
 /// Ends all partitions and blocks. Stalled connections stay stalled.
 pub fn heal() -> Result<()> {
-    shell(&format!("ip rule flush priority {TEMPORARY}")).map(drop)
+    shell(&format!("ip rule flush priority {TEMPORARY_RULE_PRIORITY}")).map(drop)
 }
 
 /// Resets a node's connections to an address or a subnet.

@@ -33,7 +33,7 @@ impl Nodes {
         fs::copy(program, PROGRAM).with_context(|| format!("cannot copy {}", program.display()))?;
         let components = eigenshift_testing::components();
         fs::copy(components.join("onchain-squares.wasm"), folder.join("plugin.wasm"))?;
-        // Only the run asks, so the plugin's timer is removed.
+        // Remove the plugin's timer, so that all questions come from the run.
         let manifest = fs::read_to_string(components.join("onchain-squares.avs.toml"))?;
         let sections: Vec<&str> = manifest.split("\n\n").filter(|section| !section.contains("[[trigger]]")).collect();
         fs::write(folder.join("avs.toml"), sections.join("\n\n"))?;

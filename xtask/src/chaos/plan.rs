@@ -29,7 +29,7 @@ pub enum Kind {
     Freeze,
     /// SIGKILL, then a restart with the same data.
     Kill,
-    /// The first RPC endpoint fails. It does so for all nodes: three healthy ones would hide a missing failover.
+    /// The primary RPC endpoint fails for all nodes. If it failed for only one, the three healthy nodes would hide a missing failover.
     Primary(Failure),
     /// The second RPC endpoint fails for all nodes.
     Spare(Failure),
@@ -66,13 +66,13 @@ pub struct Fault {
     /// Whether the victim is the current leader. Otherwise, or if nobody leads, it is `node`.
     pub hits_leader: bool,
     pub node: u8,
-    /// Longer than the target for recovery, so that the end of a fault cannot help the cluster to meet it.
+    /// Longer than the recovery target, so that the end of a fault cannot help the cluster to meet that target.
     pub duration: Duration,
     /// Time without a fault afterwards.
     pub gap: Duration,
 }
 
-/// Returns faults that fill `length`. Every kind occurs once before any kind repeats; ten minutes have them all.
+/// Returns faults that fill `length`. Every kind occurs once before any kind repeats; ten minutes cover all kinds.
 pub fn draw(seed: u64, length: Duration) -> Vec<Fault> {
     let mut random = SplitMix64(seed);
     let mut faults = Vec::new();

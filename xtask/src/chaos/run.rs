@@ -50,7 +50,7 @@ pub fn run(workspace: &Workspace, program: &Path, folder: &Path, seed: u64, leng
     let (records, asked) = thread::scope(|scope| {
         let (stop, stopped) = mpsc::channel();
         let asker = scope.spawn(|| keep_asking(&chain, stopped));
-        let records: Result<Vec<_>> = plan::draw(seed, length).iter().map(|fault| cluster.suffer(fault)).collect();
+        let records: Result<Vec<_>> = plan::draw(seed, length).iter().map(|fault| cluster.run_fault(fault)).collect();
         drop(stop);
         (records, asker.join())
     });
@@ -67,7 +67,7 @@ pub fn run(workspace: &Workspace, program: &Path, folder: &Path, seed: u64, leng
 
 impl Cluster {
     /// Injects a fault, ends it, and waits out its gap.
-    fn suffer(&mut self, fault: &Fault) -> Result<Record> {
+    fn run_fault(&mut self, fault: &Fault) -> Result<Record> {
         let kind = fault.kind;
         let leader = nodes::leader();
         let victim = leader.filter(|_| fault.hits_leader).unwrap_or(fault.node);
@@ -118,7 +118,7 @@ impl Cluster {
     }
 }
 
-/// Asks until the channel closes. Returns the number of questions, including the one before the first fault.
+/// Asks questions until the channel closes. Returns their number, including the question that was asked before the first fault.
 fn keep_asking(chain: &Chain, stopped: Receiver<()>) -> Result<usize> {
     let mut asked = 1;
     while stopped.recv_timeout(QUESTION_INTERVAL) == Err(RecvTimeoutError::Timeout) {

@@ -136,7 +136,7 @@ fn renamed(attribute: &Attribute) -> Option<String> {
         return None;
     }
     let mut name = None;
-    // Other settings of serde may end this search with an error. It does not matter.
+    // Other serde attributes may end this search with an error, which is harmless.
     let _ = attribute.parse_nested_meta(|meta| {
         if meta.path.is_ident("rename") {
             name = Some(meta.value()?.parse::<syn::LitStr>()?.value());

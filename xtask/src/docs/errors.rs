@@ -27,7 +27,7 @@ Each entry has what fails, the HTTP status if it is fixed, the cause, and the me
 
 /// One meaning of a code. Different errors may share a code.
 struct Meaning {
-    /// What fails: the first sentence about the enum.
+    /// The operation that fails, taken from the first sentence of the enum's doc comment.
     subject: String,
     status: Option<u16>,
     cause: String,
@@ -38,7 +38,7 @@ struct Meaning {
 /// The meanings of each code.
 type Codes = BTreeMap<String, Vec<Meaning>>;
 
-/// If the search finds fewer codes, it no longer understands the sources.
+/// A sanity check: finding fewer codes means that the parser no longer understands the sources.
 const MIN_CODES: usize = 150;
 
 /// Writes the page.
@@ -48,7 +48,7 @@ pub fn page(root: &Path) -> Result<String> {
     Ok(format!("# Error codes\n\n{HEAD}{}{}", index(&codes), entries(&codes)))
 }
 
-/// Lists the codes by what fails.
+/// Lists the codes, grouped by the operation that fails.
 fn index(codes: &Codes) -> String {
     let mut by_subject: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for (code, meanings) in codes {
@@ -129,7 +129,7 @@ fn of_enum(source: &Source, item: &ItemImpl, declared: &Declarations<'_>, codes:
         arms(item, "status").filter_map(|(variant, value)| Some((variant.name, number(value)?))).collect();
     let subject = subject(&doc(&errors.attrs));
     for (named, value) in arms(item, "code") {
-        // Other arms give the code of the error inside.
+        // Arms without a string literal forward the code of the inner error.
         let Some(code) = string(value) else { continue };
         ensure!(!subject.is_empty(), "{}: the enum {name} needs a doc comment that says what fails", source.path);
         let inner = named.inner.as_ref().and_then(|(of, name)| variant(declared.enums.get(of)?, name));

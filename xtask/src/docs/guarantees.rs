@@ -8,7 +8,7 @@ use eigenshift_testing::docs::markdown;
 use eigenshift_testing::setup::sources;
 
 const PAGE: &str = "docs/security.md";
-/// How the header of a table with guarantees begins.
+/// Prefixes of the header rows that mark a table of guarantees.
 const HEADERS: [&str; 2] = ["| A malicious", "| Who "];
 
 pub fn check(root: &Path) -> Result<()> {
@@ -18,7 +18,7 @@ pub fn check(root: &Path) -> Result<()> {
         tests.extend(test_names(&read(path)?));
     }
     let problems = problems(&read(PAGE)?, &tests);
-    ensure!(problems.is_empty(), "{PAGE} has guarantees that no test holds:\n  {}", problems.join("\n  "));
+    ensure!(problems.is_empty(), "{PAGE} has guarantees that no test covers:\n  {}", problems.join("\n  "));
     Ok(())
 }
 
@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cell_without_a_footnote_and_a_test_that_is_gone_are_named() {
+    fn missing_footnotes_and_missing_tests_are_reported() {
         let tests = test_names("fn helper() {}\n#[test]\n#[ignore]\nfn holds() {}").into_iter().collect();
         let page = |cell: &str, test: &str| {
             format!("| Who lies | It can |\n|---|---|\n| a node | {cell} |\n\n[^a]: `{test}`\n")

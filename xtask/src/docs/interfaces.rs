@@ -18,7 +18,7 @@ const FILES: [(&str, &str); 9] = [
 ];
 
 /// Titles of this package's interfaces do not have the package name.
-const OWN: &str = "eigenshift:avs@";
+const OWN_PACKAGE_PREFIX: &str = "eigenshift:avs@";
 
 const HEAD: &str = "\
 The interface between the host and a plugin is written in WIT, the interface language of WebAssembly components. The files are
@@ -60,7 +60,7 @@ fn interfaces(text: &str, package: &str) -> String {
             about.push(comment.trim());
         } else if let Some(name) = line.strip_prefix("interface ").and_then(|line| line.strip_suffix(" {")) {
             let (of, version) = package.split_once('@').unwrap_or((package, ""));
-            let title = if package.starts_with(OWN) { name.to_owned() } else { format!("{of}/{name}") };
+            let title = if package.starts_with(OWN_PACKAGE_PREFIX) { name.to_owned() } else { format!("{of}/{name}") };
             page.push_str(&format!("\n## {title}\n\n{}\n\n`{of}/{name}@{version}`\n", about.join("\n")));
             body = Some(vec![line]);
         } else {

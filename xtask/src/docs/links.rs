@@ -1,4 +1,4 @@
-//! Check that everything exists that the Markdown files refer to: other files, headings, and paths in the repository.
+//! Checks that all references in the Markdown files resolve: other files, headings, and paths in the repository.
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
@@ -40,13 +40,13 @@ pub fn check(root: &Path) -> Result<()> {
             }
         }
     }
-    ensure!(problems.is_empty(), "the documentation refers to what does not exist:\n  {}", problems.join("\n  "));
+    ensure!(problems.is_empty(), "the documentation has broken references:\n  {}", problems.join("\n  "));
     println!("docs: every link of {} Markdown files leads somewhere", texts.len());
     Ok(())
 }
 
-/// Says what is wrong with a quote, if anything is. A block whose first line is `// FILE` is a quote: its other lines
-/// must be in that file, in the same order.
+/// Returns the problem with a quoted source excerpt, if any. A code block whose first line is `// FILE` is such an excerpt: its other lines
+/// must appear in that file, in the same order.
 fn wrong_quote(root: &Path, block: &markdown::Block<'_>) -> Option<String> {
     let (first, quoted) = block.lines.split_first()?;
     let file = first.strip_prefix("// ").filter(|file| is_path(file))?;
@@ -65,7 +65,7 @@ fn is_path(span: &str) -> bool {
         && span.chars().all(|letter| letter.is_ascii_alphanumeric() || "/._-".contains(letter))
 }
 
-/// Says why a link leads nowhere, if it does.
+/// Returns why a link is broken, or `None` if it resolves.
 fn dead_link(root: &Path, texts: &BTreeMap<PathBuf, String>, from: &Path, target: &str) -> Option<String> {
     if target.contains("://") || target.starts_with("mailto:") {
         return None;

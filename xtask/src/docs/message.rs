@@ -1,4 +1,4 @@
-//! Turn error texts of the sources into texts for readers: `{size} bytes` becomes `*size* bytes`.
+//! Turns the error format strings in the sources into readable text: `{size} bytes` becomes `*size* bytes`.
 
 use std::collections::BTreeMap;
 
@@ -90,8 +90,8 @@ pub fn grouped(number: u64) -> String {
     text
 }
 
-/// Returns the readable text of `#[error(...)]`. The first argument is the text, the others are the
-/// values of its `{}`. Returns none if the first argument is no literal, or has no letters outside its placeholders.
+/// Returns the readable text of `#[error(...)]`. The first argument is the format string, and the others are the values of its `{}`.
+/// Returns `None` if the first argument is not a literal, or has no letters outside its placeholders.
 pub fn readable(arguments: TokenStream, fields: &[Field], constants: &Constants) -> Option<String> {
     let mut arguments = split(arguments, ',').into_iter();
     let format = literal(arguments.next()?.first()?)?;
@@ -136,7 +136,7 @@ fn label(name: &str, fields: &[Field], constants: &Constants) -> String {
     if label == ELLIPSIS { label } else { format!("*{label}*") }
 }
 
-/// Escapes the letters that Markdown would read as markup outside of code spans.
+/// Escapes the characters that Markdown would read as markup outside of code spans.
 fn escaped(text: &str) -> String {
     text.replace('<', "\\<").replace('*', "\\*")
 }

@@ -1,8 +1,8 @@
 //! The documentation: pages made from the sources, and checks of all pages.
 //!
 //! - `configuration`, `errors` with `message`, `manifest`, `interfaces`: a page of `docs/reference` each.
-//! - `links`: checks that everything exists that Markdown files refer to. `rust` reads the host's sources.
-//! - `guarantees`: checks that the tests exist that the security model names.
+//! - `links`: checks that all references in Markdown files resolve. `rust` reads the host's sources.
+//! - `guarantees`: checks that each test cited by the security model exists.
 
 mod configuration;
 mod errors;
@@ -46,7 +46,7 @@ pub fn write(workspace: &Workspace) -> Result<()> {
     for (path, page) in PAGES {
         put(workspace, path, &page(&workspace.root)?)?;
     }
-    // The tests' program: one with other features would be compiled again.
+    // Use the binary of the test build: a build with different features would be compiled again.
     Suite::build(workspace)?;
     let mut failure = None;
     let text = command_line::page(&mut |words| match help(workspace, words) {
@@ -77,8 +77,8 @@ fn help(workspace: &Workspace, words: &[&str]) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Compares the committed pages with the sources, and checks all references. A test of `eigenshift` compares the page of the command
-/// line.
+/// Compares the committed pages with the sources, and checks all references. The command-line page is checked by a test of `eigenshift`
+/// instead.
 pub fn stage(workspace: &Workspace) -> Result<()> {
     links::check(&workspace.root)?;
     guarantees::check(&workspace.root)?;
@@ -92,7 +92,7 @@ pub fn stage(workspace: &Workspace) -> Result<()> {
     Ok(())
 }
 
-/// Builds the book into `target/book`. A warning fails.
+/// Builds the book into `target/book`. Any warning fails the build.
 pub fn book(workspace: &Workspace) -> Result<()> {
     let mdbook = packages::cargo_tool(workspace, &MDBOOK)?;
     let said =

@@ -1,6 +1,6 @@
 //! Compare this checkout with earlier releases.
 //!
-//! `testing/releases` has what each release wrote and offered. Their programs are built from the clone's history.
+//! `testing/releases` holds each release's frozen files and public interface. The releases' binaries are built from the git history.
 
 mod programs;
 mod surface;
@@ -61,11 +61,11 @@ fn mixed(workspace: &Workspace, release: Release, libraries: Libraries) -> Resul
     Suite::build(workspace)?.run_group(Group::Mixed, applies, &options)
 }
 
-/// Writes the files of a new release: what its program stores, sends and offers. Do this once for each release.
+/// Freezes a new release: records its on-disk formats, wire formats and public interface. Do this once for each release.
 pub fn freeze(workspace: &Workspace, release: Release) -> Result<()> {
     let frozen = release.frozen();
     let done = frozen.join("surface.txt");
-    ensure!(!done.exists(), "{} exists: what a release has left never changes", done.display());
+    ensure!(!done.exists(), "{} exists: the frozen files of a release never change", done.display());
     ensure!(
         frozen.join("config/every-key.toml").is_file(),
         "{} has no config/every-key.toml: copy that of the last release, and add the new keys",
@@ -119,7 +119,7 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Fails if this checkout lacks something that a release offers.
+/// Fails if this checkout lacks any part of a release's public interface.
 pub fn check_surface(workspace: &Workspace) -> Result<()> {
     let now = surface::of(&workspace.root)?;
     for release in &RELEASES {

@@ -1,4 +1,4 @@
-//! Build the programs of a release from the clone's history, once: they are kept in the cache folder.
+//! Builds the binaries of a release from the git history, once. They are kept in the cache folder.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -17,9 +17,9 @@ const FORMAT_LIBRARIES: [&str; 3] = ["openraft", "redb", "rmp-serde"];
 /// The versions of libraries that a release is built with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Libraries {
-    /// Those of its own lock file.
+    /// The versions in the release's own lock file.
     Locked,
-    /// Those of this checkout, which are compiled already, except for [`FORMAT_LIBRARIES`].
+    /// This checkout's versions, which are already compiled, except for [`FORMAT_LIBRARIES`].
     Shared,
 }
 
@@ -97,7 +97,8 @@ fn add_helpers(workspace: &Workspace, folder: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Gives the release this checkout's compiler settings, so that equal libraries are compiled once. Profiles end both manifests.
+/// Gives the release this checkout's compiler settings, so that identical libraries are compiled only once. The profiles are the last
+/// section of both manifests.
 fn adopt_profiles(workspace: &Workspace, folder: &Path) -> Result<()> {
     const FIRST: &str = "\n[profile.dev]\n";
     let ours = read(&workspace.root.join("Cargo.toml"))?;

@@ -1,6 +1,6 @@
-//! What users can write or read: commands, flags, configuration keys, routes, codes, variables and the plugin interface.
+//! A release's public interface: commands, flags, configuration keys, routes, error codes, environment variables and the plugin interface.
 //!
-//! The lists come from pages that a test compares with the program, and from files that belong to the product.
+//! The lists come from reference pages that a test compares with the binary, and from the sources.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -98,7 +98,7 @@ fn interface(root: &Path) -> Result<BTreeSet<String>> {
     Ok(all)
 }
 
-/// Returns everything that the sources in `root` offer, a line for each.
+/// Returns the public interface of the sources in `root`, one line for each item.
 pub fn of(root: &Path) -> Result<BTreeSet<String>> {
     let mut all = command_line(&read(root, "docs/reference/command-line.md")?);
     all.extend(keys(&read(root, "docs/reference/configuration.md")?, "eigenshift.toml"));

@@ -1,7 +1,7 @@
 //! Plants bugs into a copy of the sources, and checks that the simulator finds them.
 //!
-//! Each patch in `host/sim/planted` adds one bug behind a switch. The copy has all bugs and is built once. A variable
-//! switches one of them on for a run.
+//! Each patch in `host/sim/planted` adds one bug behind a switch. The copy contains all bugs and is built once. An environment variable
+//! enables one of them for a run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -10,22 +10,22 @@ use anyhow::{Context, Result, bail, ensure};
 use eigenshift_testing::setup::sources;
 use eigenshift_testing::setup::workspace::{self, Workspace};
 
-use super::{OPTIMISED, Options, build, check, run_all, start};
+use super::{OPTIMISED_BUILD_ARGS, Options, build, check, run_all, sim_command};
 
-/// The variable that names a run's bug. `switch.rs` reads it.
-const VARIABLE: &str = "EIGENSHIFT_PLANTED";
+/// The environment variable that selects a run's bug. `switch.rs` reads it.
+const BUG_ENV_VAR: &str = "EIGENSHIFT_PLANTED";
 /// The folder of the copy.
-const COPY: &str = "target/planted";
-/// Where the patches are applied. The copy then gets only what differs.
-const PATCHED: &str = "target/planted-files";
+const COPY_FOLDER: &str = "target/planted";
+/// The scratch folder in which the patches are applied. Only files that changed are then written to the copy.
+const PATCH_FOLDER: &str = "target/planted-files";
 
-/// An empty test that only the copy has. Its name selects one test in the whole workspace, and cargo builds the simulator
-/// for it. So the copy has the features of the other builds, and uses their dependencies.
+/// An empty test that exists only in the copy. Selecting it with `--workspace` makes cargo build the simulator with the same features as
+/// the normal test build, so compiled dependencies are reused.
 const TEST: (&str, &str) = ("host/sim/tests/planted.rs", "//! Empty: cargo builds the simulator for this test.\n");
-const QUICK: [&str; 5] = ["test", "--workspace", "--no-run", "--test", "planted"];
+const DEBUG_BUILD_ARGS: [&str; 5] = ["test", "--workspace", "--no-run", "--test", "planted"];
 
-/// How the second line of a patch begins, if a scenario finds the bug sooner than a seed.
-const SCENARIO: &str = "Scenario: ";
+/// Prefix of a patch's optional second line, which names a scenario that finds the bug faster than random seeds.
+const SCENARIO_PREFIX: &str = "Scenario: ";
 
 struct Bug {
     name: String,
@@ -40,7 +40,7 @@ impl Bug {
         let text = std::fs::read_to_string(&patch).with_context(|| format!("cannot read {}", patch.display()))?;
         let mut lines = text.lines();
         let what = lines.next().unwrap_or_default().to_owned();
-        let scenario = lines.next().and_then(|line| line.strip_prefix(SCENARIO)).map(str::to_owned);
+        let scenario = lines.next().and_then(|line| line.strip_prefix(SCENARIO_PREFIX)).map(str::to_owned);
         let name = patch.file_stem().unwrap_or_default().to_string_lossy().into_owned();
         Ok(Self { name, what, scenario, patch })
     }
@@ -78,9 +78,9 @@ fn write(path: &Path, bytes: &[u8]) -> Result<()> {
     workspace::write_if_changed(path, bytes).map(drop)
 }
 
-/// The files in which the copy differs from the product, by their path in the repository.
+/// Returns the files in which the copy differs from the original sources, keyed by their path in the repository.
 fn changed_files(workspace: &Workspace, bugs: &[Bug]) -> Result<BTreeMap<String, Vec<u8>>> {
-    let folder = workspace.root.join(PATCHED);
+    let folder = workspace.root.join(PATCH_FOLDER);
     // The patches apply only to unpatched files.
     if folder.exists() {
         std::fs::remove_dir_all(&folder).with_context(|| format!("cannot remove {}", folder.display()))?;
@@ -90,17 +90,17 @@ fn changed_files(workspace: &Workspace, bugs: &[Bug]) -> Result<BTreeMap<String,
     for path in &paths {
         write(&folder.join(path), &read(&workspace.root.join(path))?)?;
     }
-    apply(workspace, bugs, &format!("--directory={PATCHED}"))?;
+    apply(workspace, bugs, &format!("--directory={PATCH_FOLDER}"))?;
     let mut changed = BTreeMap::from([(TEST.0.to_owned(), TEST.1.as_bytes().to_vec())]);
     for path in &paths {
         changed.insert((*path).to_owned(), read(&folder.join(path))?);
     }
-    // Cargo tells crates of two folders apart by their versions only. It would link the bugs into the product.
+    // Both trees share their build artifacts. Without a distinct version, cargo would reuse the patched crates in the normal build.
     for path in ["Cargo.toml", "Cargo.lock"] {
         let text = String::from_utf8(read(&workspace.root.join(path))?)?;
-        changed.insert(path.to_owned(), with_own_version(&text).into_bytes());
+        changed.insert(path.to_owned(), with_distinct_version(&text).into_bytes());
     }
-    // Each of these crates gets the switch, because they have no other crate in common.
+    // Append switch.rs to every patched crate: they share no dependency that could hold it.
     let switch = read(&workspace.root.join("host/sim/planted/switch.rs"))?;
     let crates: BTreeSet<&str> = paths.iter().filter_map(|path| Some(path.split_once("/src/")?.0)).collect();
     for name in crates {
@@ -115,7 +115,7 @@ fn changed_files(workspace: &Workspace, bugs: &[Bug]) -> Result<BTreeMap<String,
 }
 
 /// Changes the version of the workspace in its manifest, or in its lock file. Third-party packages have a `source` there, and are skipped.
-fn with_own_version(text: &str) -> String {
+fn with_distinct_version(text: &str) -> String {
     let version = |end| format!("\nversion = \"{}{end}\"", env!("CARGO_PKG_VERSION"));
     let parts = text.split("\n\n").map(|part| {
         if part.contains("\nsource = ") { part.to_owned() } else { part.replace(&version(""), &version("+planted")) }
@@ -125,7 +125,7 @@ fn with_own_version(text: &str) -> String {
 
 /// Brings the copy up to date. A file that has not changed keeps its modification time, which minimizes rebuilds.
 fn copy_sources(workspace: &Workspace, bugs: &[Bug]) -> Result<PathBuf> {
-    let copy = workspace.root.join(COPY);
+    let copy = workspace.root.join(COPY_FOLDER);
     let changed = changed_files(workspace, bugs)?;
     let files = sources::list(&workspace.root, &[""])?;
     let mut kept = BTreeSet::new();
@@ -137,7 +137,7 @@ fn copy_sources(workspace: &Workspace, bugs: &[Bug]) -> Result<PathBuf> {
         write(&copy.join(file), bytes)?;
         kept.insert(copy.join(file));
     }
-    // Cargo would find crates and tests among files that the product no longer has.
+    // Remove files that were deleted from the original sources, or cargo would discover crates and tests among them.
     for stale in sources::list(&copy, &[""])?.iter().map(|file| copy.join(file)).filter(|path| !kept.contains(path)) {
         std::fs::remove_file(&stale).with_context(|| format!("cannot remove {}", stale.display()))?;
     }
@@ -149,13 +149,13 @@ fn build_copy(workspace: &Workspace, bugs: &[Bug], arguments: &[&str]) -> Result
     build(workspace, &copy_sources(workspace, bugs)?, arguments)
 }
 
-/// The maximum number of seeds for each bug in the stage `found`.
+/// The maximum number of seeds for each bug in the `found` stage of `cargo xtask test`.
 const MAX_SEEDS: u64 = 12;
 
-/// A stage of `cargo xtask test`: finds each planted bug with its scenario, or with one of the first seeds.
+/// The `found` stage of `cargo xtask test`: finds each planted bug with its scenario, or with one of the first seeds.
 pub fn find(workspace: &Workspace) -> Result<()> {
     let bugs = bugs(workspace)?;
-    let program = build_copy(workspace, &bugs, &QUICK)?;
+    let program = build_copy(workspace, &bugs, &DEBUG_BUILD_ARGS)?;
     let options = Options::default();
     // If the copy failed without a bug, the other failures would mean nothing.
     check(&program, 0..2, &options)?;
@@ -163,12 +163,12 @@ pub fn find(workspace: &Workspace) -> Result<()> {
     for seed in 0..MAX_SEEDS {
         let mut found = Vec::new();
         let runs = missed.iter().map(|bug| {
-            let mut run = start(&program, seed, &Options { scenario: bug.scenario.clone(), ..Options::default() });
-            run.env(VARIABLE, &bug.name);
+            let mut run = sim_command(&program, seed, &Options { scenario: bug.scenario.clone(), ..Options::default() });
+            run.env(BUG_ENV_VAR, &bug.name);
             (*bug, run)
         });
-        run_all(runs, |bug, ended| {
-            if let Some(rule) = ended.broken_rule() {
+        run_all(runs, |bug, result| {
+            if let Some(rule) = result.violated_invariant() {
                 let scenario = bug.scenario.as_ref().map_or_else(String::new, |name| format!(", scenario {name}"));
                 println!("{}: found by seed {seed}{scenario}: {rule}", bug.name);
                 found.push(&bug.name);
@@ -190,19 +190,19 @@ pub fn command(workspace: &Workspace, options: &Options) -> Result<()> {
     let bugs = bugs(workspace)?;
     let unknown = options.names.iter().find(|name| bugs.iter().all(|bug| bug.name != **name));
     ensure!(unknown.is_none(), "there is no planted bug {:?}", unknown.map_or("", String::as_str));
-    let program = build_copy(workspace, &bugs, &OPTIMISED)?;
+    let program = build_copy(workspace, &bugs, &OPTIMISED_BUILD_ARGS)?;
     let mut missed = Vec::new();
     for bug in bugs.iter().filter(|bug| options.names.is_empty() || options.names.contains(&bug.name)) {
         let mut tried = 0;
         let mut found = None;
         let run = |seed| {
-            let mut run = start(&program, seed, options);
-            run.env(VARIABLE, &bug.name);
+            let mut run = sim_command(&program, seed, options);
+            run.env(BUG_ENV_VAR, &bug.name);
             (seed, run)
         };
-        run_all(options.range().map(run), |seed, ended| {
+        run_all(options.range().map(run), |seed, result| {
             tried += 1;
-            found = ended.broken_rule().map(|rule| (seed, rule.to_owned()));
+            found = result.violated_invariant().map(|rule| (seed, rule.to_owned()));
             found.is_none()
         })?;
         match found {

@@ -24,7 +24,7 @@ refused() {
 }
 "#;
 
-/// Gives a project in TypeScript packages from npm. Its answers stay the recorded ones.
+/// Adds npm packages to a TypeScript project. Its responses must still match the recorded ones.
 const NPM: &str = r#"
 eigenshift plugin new with-npm --lang js
 cd with-npm
@@ -71,7 +71,7 @@ grep 'the package native .* has native code' said
 grep 'the package sockets .* needs Node.s own modules' said
 "#;
 
-/// Gives a project in Python packages from PyPI. Its answers stay the recorded ones.
+/// Adds packages from PyPI to a Python project. Its responses must still match the recorded ones.
 const PYPI: &str = r#"
 eigenshift plugin new with-pypi --lang python
 cd with-pypi
@@ -106,7 +106,7 @@ refused build "native code, which cannot be part of a component: .*regex"
 "#;
 
 /// `$archive` has a folder for each language and some templates, as `eigenshift plugin new` of a release wrote it.
-const FORMER: &str = r#"
+const RELEASE_PROJECTS: &str = r#"
 tar -xzf "$archive"
 check() { (cd "$1"; eigenshift plugin build; eigenshift plugin test) > "$1.log" 2>&1; }
 builds=()
@@ -141,7 +141,7 @@ pub fn of_releases(workspace: &Workspace) -> Result<()> {
         let what = format!("the projects of release {}", release.version);
         println!("building {what}");
         let archive = release.frozen().join("projects.tar.gz");
-        follow(workspace, &what, &format!("archive='{}'{FORMER}", archive.display()))?;
+        follow(workspace, &what, &format!("archive='{}'{RELEASE_PROJECTS}", archive.display()))?;
     }
     Ok(())
 }

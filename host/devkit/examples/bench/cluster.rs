@@ -66,7 +66,7 @@ fn digest(task: TaskIndex, payload: &[u8]) -> B256 {
     keccak256([&task.to_be_bytes(), payload].concat())
 }
 
-/// Operators with native logic, and others that join them later.
+/// Operators with native logic. More operators can join later.
 pub struct Cluster {
     pub local: LocalCluster,
     env: Env,
@@ -128,7 +128,7 @@ impl Cluster {
     }
 }
 
-/// Waits until `check` finds something in the ledger.
+/// Waits until `check` returns a value for the ledger's state.
 pub async fn wait<T>(handle: &AvsHandle, check: impl Fn(&State) -> Option<T>) -> Outcome<T> {
     let mut changes = handle.changes();
     loop {

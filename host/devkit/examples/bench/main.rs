@@ -33,7 +33,7 @@ fn millis(duration: Duration) -> f64 {
 
 const OPERATORS: usize = 4;
 
-/// Restores the production timers. Those of loopback nodes are shorter.
+/// Restores the production timers, because loopback nodes default to shorter ones.
 fn default_timers(options: &mut NodeOptions) {
     (options.timing, options.timeouts) = (Timing::default(), Timeouts::default());
 }
@@ -56,8 +56,7 @@ async fn start_with(
     Ok(cluster)
 }
 
-/// Measures the time from the log entry of a task to that of its certificate, as the leader applies them. Only one task
-/// is open at a time.
+/// Measures the time between the leader applying a task's log entry and applying its certificate. Only one task is open at a time.
 async fn latency(env: &Env) -> Outcome<()> {
     let cluster = start(env, |settings| settings.rotation.policy = Policy::Sticky).await?;
     let (_, leader) = cluster.leader()?;
@@ -93,7 +92,7 @@ async fn throughput(env: &Env) -> Outcome<()> {
     })
     .await?;
     let (_, leader) = cluster.leader()?;
-    // The first task also logs the operator set, so do not measure it.
+    // The first task also commits the operator set, so do not measure it.
     leader.request_task("warm-up".into(), request(0)).await?;
     let start = Instant::now();
     let ask = async |lane: u32| -> Outcome<()> {

@@ -14,7 +14,7 @@ use crate::{default_timers, millis, percentile, print};
 
 const SIZES: [usize; 4] = [4, 16, 64, 200];
 const TASKS: u32 = 20;
-/// Operators that join at each size, to measure how long that takes.
+/// Number of operators that join at each cluster size, to measure the join time.
 const JOINS: usize = 3;
 /// Iterations of the reference measurement.
 const RUNS: u32 = 50;
@@ -54,7 +54,7 @@ async fn tasks(cluster: &Cluster, size: usize, from: u32) -> Outcome<u32> {
         leader.request_task(format!("scale-{number}"), request(number)).await?;
         wait(leader, has_ended(number)).await
     };
-    // The first task logs the operator set, too.
+    // The first task also commits the operator set.
     finish(from).await?;
     let start = Instant::now();
     let before = operators_cpu()?;
@@ -69,11 +69,11 @@ async fn tasks(cluster: &Cluster, size: usize, from: u32) -> Outcome<u32> {
     Ok(from + TASKS + 1)
 }
 
-/// Processor time of this process so far, without that of the chain, which is not an operator.
+/// CPU time of this process so far, excluding the embedded chain, which is not part of an operator's cost.
 fn operators_cpu() -> Outcome<Duration> {
     let mut chain = Duration::ZERO;
     for thread in std::fs::read_dir("/proc/self/task")? {
-        // A thread may have ended since.
+        // The thread may have exited since the directory was listed.
         let stat = std::fs::read_to_string(thread?.path().join("stat")).unwrap_or_default();
         if stat.contains("(embedded-chain") {
             chain += usage::cpu_in(&stat);

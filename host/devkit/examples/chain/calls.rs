@@ -1,4 +1,4 @@
-//! Counts the nodes' JSON-RPC requests for a task, with more and more operators in this project's own registry.
+//! Counts the nodes' JSON-RPC requests per task, for growing numbers of operators in this project's own registry.
 
 use eigenshift_chain::{Chain, EthereumChain, registry};
 use eigenshift_engine::Timeouts;
@@ -11,7 +11,7 @@ use eigenshift_testing::cluster::{Cluster, Plan};
 use eigenshift_types::{Outcome, Stake};
 use serde_json::json;
 
-use crate::{LARGE_SET_SIZE, new_operators, print_snapshot, quick};
+use crate::{LARGE_SET_SIZE, new_operators, print_snapshot, connect_with_fast_polling};
 
 /// Number of operators that run a node.
 const NODES: usize = 4;
@@ -28,7 +28,7 @@ const STAKE: u128 = 100_000;
 pub async fn run(env: &Env) {
     // Only the nodes use the first connection, once they run.
     let (node, nodes_chain) = anvil(env).await;
-    let chain = quick(&node, env).await;
+    let chain = connect_with_fast_polling(&node, env).await;
     let plan = Plan {
         settings: |settings| *settings = Settings::new(settings.registry),
         timeouts: |timeouts| *timeouts = Timeouts::default(),
@@ -62,7 +62,7 @@ pub async fn run(env: &Env) {
     cluster.end().await;
 }
 
-/// Returns the requests of all nodes together for one task.
+/// Returns the number of JSON-RPC requests per task, summed over all nodes.
 async fn calls_per_task(cluster: &Cluster, chain: &EthereumChain) -> f64 {
     answer_tasks(cluster, chain, 1).await;
     let before = chain.requests();

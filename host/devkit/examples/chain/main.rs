@@ -31,7 +31,7 @@ const LARGE_SET_SIZE: usize = 200;
 const READS: usize = 21;
 
 /// Opens a connection with a short poll interval.
-async fn quick(node: &AnvilNode, env: &Env) -> EthereumChain {
+async fn connect_with_fast_polling(node: &AnvilNode, env: &Env) -> EthereumChain {
     let options = EthereumOptions { poll_interval: Duration::from_millis(20), ..EthereumOptions::default() };
     node.connect(options, env).await.unwrap()
 }

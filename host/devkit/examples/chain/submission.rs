@@ -14,7 +14,7 @@ use futures::{StreamExt, stream};
 use serde_json::{Value, json};
 
 use crate::eigenlayer::{Avs, Kind};
-use crate::{LARGE_SET_SIZE, new_operators, print_snapshot, quick};
+use crate::{LARGE_SET_SIZE, new_operators, print_snapshot, connect_with_fast_polling};
 use eigenshift_devkit::demo::contracts::{self, Deployment};
 use eigenshift_devkit::demo::prices::Prices;
 
@@ -38,7 +38,7 @@ pub async fn run(env: &Env, kind: Kind) {
         Kind::Table => ("verifier", "table"),
     };
     let (node, nodes_chain) = anvil(env).await;
-    let chain = quick(&node, env).await;
+    let chain = connect_with_fast_polling(&node, env).await;
     let plan = Plan {
         // The aggregator waits for the signatures of all operators, but not for ever.
         settings: |settings| settings.window_ms = 3_000,

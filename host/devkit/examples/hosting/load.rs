@@ -1,4 +1,4 @@
-//! Tasks at a steady rate, their times, and an attacker.
+//! Generates tasks at a steady rate, measures their latency, and runs a malicious AVS beside them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,13 +13,13 @@ use tokio::task::JoinSet;
 use crate::stage::{FEED, Hosted, Kind, Stage, order};
 
 /// Number of requests that the attacker keeps in flight.
-const LANES: usize = 16;
+const ATTACK_CONCURRENCY: usize = 16;
 /// How long the attack runs before the measurement starts.
 const ATTACK_WARM_UP: Duration = Duration::from_secs(10);
 /// Timeout for the last tasks of a load. Tasks expire earlier, after 30 seconds.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// How long tasks took.
+/// The measured task latencies.
 #[derive(Default)]
 pub struct Times {
     ended: Vec<(Kind, Duration)>,
@@ -154,7 +154,7 @@ impl Attack {
         let hosted = &stage.hosted[number];
         assert_eq!(hosted.kind, Kind::Hand);
         let mut asking = JoinSet::new();
-        for lane in 0..LANES {
+        for lane in 0..ATTACK_CONCURRENCY {
             let handle = hosted.leader(number).clone();
             asking.spawn(async move {
                 for turn in 0.. {

@@ -10,7 +10,7 @@ use eigenshift_env::Env;
 use eigenshift_ledger::Settings;
 use eigenshift_ledger::settings::{Expiry, Mode};
 use eigenshift_node::local::{deploy_registry, loopback, register_operators, setup};
-use eigenshift_node::{AvsOptions, Curve, Entrance, Logic, Node, NodeOptions, OperatorKeys, PluginHost};
+use eigenshift_node::{AvsOptions, Curve, JoinMode, Logic, Node, NodeOptions, OperatorKeys, PluginHost};
 use eigenshift_plugin::{Compiler, Grants};
 use eigenshift_testing::sandbox::guest::{ANSWER, Guest, SCRATCH, result};
 use eigenshift_testing::sandbox::shipped;
@@ -26,7 +26,7 @@ pub const NODES: usize = 3;
 /// The argument with which this program is started to compile a plugin.
 pub const COMPILE: &str = "compile-plugin";
 
-/// Per AVS.
+/// The limit on open tasks for each AVS.
 const MAX_OPEN_TASKS: u32 = 64;
 
 const BLOCK_INTERVAL: Duration = Duration::from_millis(200);
@@ -198,12 +198,12 @@ impl Stage {
             async move {
                 let mut handles = Vec::new();
                 for (at, tenant) in tenants.iter().enumerate() {
-                    let entrance = if number == 0 {
+                    let join_mode = if number == 0 {
                         let settings = Box::new(tenant.settings());
-                        Entrance::Found { settings, start_block: tenant.start_block }
+                        JoinMode::Found { settings, start_block: tenant.start_block }
                     } else {
                         bootstrapped.subscribe().wait_for(|bootstrapped| *bootstrapped > at).await.unwrap();
-                        Entrance::Join { urls: vec![url.clone()], registry: tenant.registry.into() }
+                        JoinMode::Join { urls: vec![url.clone()], registry: tenant.registry.into() }
                     };
                     let keys = &tenant.operators[number];
                     let service = Service {
@@ -212,7 +212,7 @@ impl Stage {
                         service_manager: tenant.service_manager,
                     };
                     let logic = Logic::plugin(bundles[tenant.kind as usize].clone(), Grants::all());
-                    let options = AvsOptions::new(service, entrance, keys.clone(), Arc::clone(chain), logic);
+                    let options = AvsOptions::new(service, join_mode, keys.clone(), Arc::clone(chain), logic);
                     handles.push(node.add(options).await?);
                     if number == 0 {
                         bootstrapped.send_replace(at + 1);

@@ -99,7 +99,7 @@ fn rust(folder: &Path) -> Result<(), AuthorError> {
     let mut cargo = Command::new(&program);
     cargo.current_dir(folder).args(["build", "--lib"]);
     library.configure_cargo(&mut cargo, &target(folder), folder, ROOT)?;
-    // The component gets no line numbers. `plugin test` and `dev` read them in the module.
+    // The component is stripped of line numbers. `plugin test` and `dev` read them from the module instead.
     cargo.env("CARGO_PROFILE_RELEASE_DEBUG", "line-tables-only").env("CARGO_PROFILE_RELEASE_STRIP", "none");
     run(&mut cargo, "cargo build", RUST_ADVICE).map_err(|error| {
         let manifest = read_text(&folder.join("Cargo.toml"), MAX_LOCK_BYTES).unwrap_or_default();
@@ -202,7 +202,7 @@ fn show(folder: &Path, language: Language) -> Result<(), AuthorError> {
     println!("bundle {}: {} {}", bundle.digest(), manifest.name, manifest.version);
     print_permissions(&report, &manifest, &Grants::all());
     check(&report, &manifest).map_err(refused)?;
-    // The other languages' tools import what the code does not use.
+    // Warn only for Rust: the tools of the other languages also import interfaces that the code does not use.
     for import in unlisted(&report, &manifest).into_iter().filter(|_| language == Language::Rust) {
         eprintln!("warning: the plugin uses `{import}`, and will get access-denied: add it to `imports` in avs.toml");
     }
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn the_library_s_name_comes_before_the_package_s() {
+    fn the_lib_name_overrides_the_package_name() {
         let name = |text: &str| crate_name(text);
         assert_eq!(name("[package]\nname = \"my-avs\"\n"), Some("my-avs".to_owned()));
         assert_eq!(name("[package]\nname = \"my-avs\"\n[lib]\nname = \"other\"\n"), Some("other".to_owned()));

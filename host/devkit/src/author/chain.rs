@@ -18,7 +18,7 @@ pub(super) fn synthetic_hash(block: u64) -> B256 {
 
 /// The chain as it was when a task was recorded.
 pub struct RecordedChain {
-    /// The newest block that the task can see.
+    /// The newest block that the task may read.
     bound: BlockRef,
     /// Time of that block, in seconds since 1970.
     time: u64,

@@ -26,7 +26,7 @@ pub(super) struct ExchangeTable {
     headers: HashMap<String, String>,
     /// Body of the response.
     returns: Option<TextOrHex>,
-    /// Whether the host could not be reached.
+    /// Whether the server was unreachable.
     #[serde(default)]
     fails: bool,
 }
@@ -39,7 +39,7 @@ pub(super) struct Exchange {
     /// In the form in which the plugin host reports a request's URL.
     url: String,
     body: Option<Bytes>,
-    /// `None` if the host could not be reached.
+    /// `None` if the server was unreachable.
     answer: Option<RecordedResponse>,
 }
 
@@ -94,7 +94,7 @@ impl TryFrom<ExchangeTable> for Exchange {
 }
 
 impl Exchange {
-    /// A request that went to the network, and what came back.
+    /// Records a request that was sent over the network, with its response.
     pub fn of(request: &http::Request<Bytes>, response: &http::Response<Bytes>) -> Self {
         let kind = response.headers().get(CONTENT_TYPE);
         let answer = RecordedResponse {
@@ -139,7 +139,7 @@ impl Exchange {
             && self.body.as_ref().is_none_or(|body| body == request.body())
     }
 
-    /// Returns the recorded response, or `None` if the host could not be reached.
+    /// Returns the recorded response, or `None` if the server was unreachable.
     pub fn response(&self) -> Option<http::Response<Bytes>> {
         let RecordedResponse { status, headers, body } = self.answer.as_ref()?;
         let mut response = http::Response::new(body.clone());

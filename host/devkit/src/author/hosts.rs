@@ -29,14 +29,14 @@ pub struct RecordedHosts {
 }
 
 impl RecordedHosts {
-    /// Answers requests from the records of all tasks.
+    /// Serves requests from the recordings of all tasks.
     pub fn of(tasks: &Tasks) -> Self {
         let hosts = Self::default();
         hosts.begin(tasks.tasks.iter().map(|task| Arc::clone(&task.reads)).collect());
         hosts
     }
 
-    /// Answers the next requests from these records.
+    /// Serves subsequent requests from the recordings in `reads`.
     pub(super) fn begin(&self, reads: Vec<Arc<RecordedReads>>) {
         *self.reads() = reads;
     }
@@ -46,7 +46,7 @@ impl RecordedHosts {
     }
 }
 
-/// The entry that `tasks.toml` needs for a request. The user fills in what the host returns.
+/// Returns the entry that `tasks.toml` needs for a request. The user fills in the server's response.
 fn missing_entry(request: &Request<Bytes>) -> String {
     let mut entry = Table::new();
     if request.method() != http::Method::GET {
@@ -75,7 +75,7 @@ impl Answers for RecordedHosts {
             return response;
         }
         if !self.is_online {
-            // The rest of the URL may hold a key.
+            // Log only the host name: the rest of the URL may contain an API key.
             let host = request.uri().host().unwrap_or_default();
             tracing::warn!("tasks.toml has no entry for a {} request to {host}", request.method());
             self.missed.add(missing_entry(request));

@@ -46,7 +46,7 @@ pub fn show(args: &InspectArgs) -> Result<(), FileError> {
     let Some(path) = &args.manifest else { return Ok(()) };
     let text = files::manifest(path)?;
     let manifest = Manifest::parse(&text).map_err(|error| file(path, error.without_file()))?;
-    // A cluster may still run it.
+    // Only warn: a cluster may still run a manifest that would be rejected in a new bundle.
     if let Err(why) = Manifest::parse_new(&text) {
         eprintln!("warning: {}", file(path, why.without_file()));
     }
@@ -61,7 +61,7 @@ pub fn show(args: &InspectArgs) -> Result<(), FileError> {
 }
 
 /// The interfaces whose functions return transactions.
-const SENDING: [&str; 2] = ["eigenshift:avs/task-source@", "eigenshift:avs/task-submission@"];
+const TRANSACTION_INTERFACES: [&str; 2] = ["eigenshift:avs/task-source@", "eigenshift:avs/task-submission@"];
 
 /// Prints what a host with these grants does with each import, and which transactions the plugin may send.
 pub fn print_permissions(report: &Report, manifest: &Manifest, grants: &Grants) {
@@ -76,7 +76,7 @@ pub fn print_permissions(report: &Report, manifest: &Manifest, grants: &Grants) 
         ),
         (Ok(()), None) => {}
     }
-    let sends = |export: &Interface| SENDING.iter().any(|interface| export.name.starts_with(interface));
+    let sends = |export: &Interface| TRANSACTION_INTERFACES.iter().any(|interface| export.name.starts_with(interface));
     if manifest.transactions.is_empty() || !report.exports.iter().any(sends) {
         println!("  transactions: none");
         return;

@@ -1,4 +1,4 @@
-//! What `eigenshift plugin test --record` captures from a real chain and real hosts. It becomes entries in `tasks.toml`, and is
+//! The data that `eigenshift plugin test --record` captures from a real chain and real HTTP servers. It is written to `tasks.toml`, and
 //! replayed in a task's second run.
 
 use std::sync::{Mutex, PoisonError};

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 /// A line is suppressed if the same line was written within this time.
 const DEDUP_WINDOW: Duration = Duration::from_secs(2);
 
-/// How many lines are compared with a new one.
+/// How many recent lines are checked for duplicates.
 const MAX_RECENT: usize = 64;
 
 /// Writes each line to `out`, except lines that it wrote a moment ago.
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_of_three_operators_is_shown_once_and_memory_is_limited() {
+    fn duplicate_log_lines_are_suppressed_with_bounded_memory() {
         let mut lines = Lines::new(Vec::new());
         for _ in 0..3 {
             for line in ["one\n", "two\n"] {

@@ -3,7 +3,7 @@
 use eigenshift_types::logic::Observation;
 use eigenshift_types::{B256, Bytes, OperatorId, U256};
 
-/// Number of operators that report the plugin's own observation, if the task lists none.
+/// Number of simulated operators that report the plugin's own observation, if the task lists no observations.
 pub const DEFAULT_OBSERVERS: usize = 4;
 
 /// Stake of an honest operator.
@@ -19,7 +19,7 @@ pub fn honest(values: Vec<Bytes>) -> Vec<Observation> {
     values.into_iter().zip(1..).map(|(value, number)| operator(number, STAKE, value)).collect()
 }
 
-/// Returns the values of a Byzantine operator: wrong lengths, and the extremes of numbers in binary and in text.
+/// Returns values that a Byzantine operator might report: wrong lengths, and extreme numbers in binary and in text.
 pub fn garbage(honest: &[Observation], max_bytes: usize) -> Vec<Bytes> {
     let usual = honest.first().map_or(0, |observation| observation.value.len());
     let filled = |first: u8, rest: u8, length: usize| {

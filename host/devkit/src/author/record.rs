@@ -11,9 +11,9 @@ pub struct TaskUpdate {
     /// The encoding of the task's request.
     request: String,
     pub result: TaskResult,
-    /// The newest block, if the file names none.
+    /// The chain's newest block, if the file does not specify a block for the task.
     block: Option<Header>,
-    /// Replies of a real chain and of real hosts, each with the name of its table.
+    /// Replies from a real chain and real HTTP servers, each with the name of its TOML table.
     learned: Vec<(&'static str, Table)>,
 }
 

@@ -12,7 +12,7 @@ use super::error::AuthorError;
 const COMPATIBLE_RUST: RustVersion = RustVersion { major: 1, minor: 85 };
 const FIXED_RUST: RustVersion = RustVersion { major: 1, minor: 90 };
 
-/// Begins each package of a lock file.
+/// The header of each package in a lock file.
 const PACKAGE: &str = "[[package]]\n";
 const FIXED_PACKAGES: &str = include_str!("ruint.lock");
 
@@ -41,7 +41,7 @@ pub enum Ruint {
 }
 
 impl Ruint {
-    /// An unknown compiler gets the version that builds everywhere.
+    /// Chooses the version for a compiler. An unknown compiler gets the version that builds everywhere.
     pub fn for_compiler(compiler: Option<RustVersion>) -> Self {
         if compiler.is_some_and(|version| version >= FIXED_RUST) { Self::Fixed } else { Self::Compatible }
     }

@@ -32,17 +32,17 @@ const STORE_CACHE_BYTES: usize = 1024 * 1024;
 /// Maximum number of queued store operations.
 const STORE_QUEUE_CAPACITY: usize = 64;
 
-/// Longer than on a node, because an author's machine is often busy with builds.
+/// Longer than a node's compile timeout, because an author's machine is often busy with builds.
 const COMPILE_TIMEOUT: Duration = Duration::from_secs(1200);
 
-/// Error code for a response that the plugin signs, but does not count when another operator sends it.
-const NOT_COUNTED: &str = "own-answer-not-counted";
+/// Error code for a plugin that signs a response, but rejects the same response when another operator sends it.
+const NOT_COUNTED_CODE: &str = "own-answer-not-counted";
 
 /// Error code for a plugin that gives no response when one operator sends garbage.
-const STOPPED: &str = "stopped-by-one-liar";
+const STOPPED_BY_BYZANTINE_CODE: &str = "stopped-by-one-liar";
 
 /// Error code for an observation in `tasks.toml` that no node would accept.
-const TOO_LONG: &str = "observation-too-long";
+const OBSERVATION_TOO_LONG_CODE: &str = "observation-too-long";
 
 /// Starts a plugin host with a node's limits, but with more time to compile. Keeps compiled plugins in the user's cache
 /// folder for the next time.
@@ -83,7 +83,7 @@ pub struct RunPair {
 }
 
 impl Run {
-    /// Whether the run says nothing about the plugin's logic. Such a result is never recorded as expected.
+    /// Whether the run failed in a way that says nothing about the plugin's logic. Such a result is never recorded as expected.
     pub fn is_broken(&self) -> bool {
         self.crashed || !self.missed.is_empty()
     }
@@ -144,7 +144,7 @@ impl Runner<'_> {
                 };
                 let value = Schema::observation(&value);
                 let message = format!("one more operator sends {value}: {why}; let `combine` skip or outvote it");
-                return Err(ProcessError::Rejected { code: STOPPED.to_owned(), message });
+                return Err(ProcessError::Rejected { code: STOPPED_BY_BYZANTINE_CODE.to_owned(), message });
             }
         }
         Ok(responses)
@@ -157,7 +157,7 @@ impl Runner<'_> {
         if recorded.observations.iter().any(|value| value.len() > max_bytes) {
             let message =
                 format!("an observation has more than {max_bytes} bytes: raise observe.max-bytes in avs.toml");
-            return Err(ProcessError::Rejected { code: TOO_LONG.to_owned(), message });
+            return Err(ProcessError::Rejected { code: OBSERVATION_TOO_LONG_CODE.to_owned(), message });
         }
         if !recorded.observations.is_empty() {
             return Ok(recorded.observations.clone());
@@ -185,8 +185,8 @@ impl Runner<'_> {
         Ok(items.iter().map(Response::from).collect())
     }
 
-    /// Passes the response to the plugin as if another operator had sent it to this aggregator. The plugin must count it under the
-    /// key and digest that it signed.
+    /// Passes the response to the plugin as if this node were the aggregator and another operator had sent it. The plugin must accept it
+    /// with the same response key and digest that it signed.
     async fn check_counted(&mut self, item: &Signable) -> Result<(), ProcessError> {
         let plugin = self.plugin;
         let task = &self.recorded.task;
@@ -200,7 +200,7 @@ impl Runner<'_> {
             return Ok(());
         }
         Err(ProcessError::Rejected {
-            code: NOT_COUNTED.to_owned(),
+            code: NOT_COUNTED_CODE.to_owned(),
             message: format!(
                 "on-submit-task-to-leader signs key {}, digest {}; on-leader-process-task-response counts it for task {}, key {}, digest {}",
                 item.key, item.digest, key.task_index, key.key, key.digest
@@ -215,21 +215,22 @@ const fn is_guest_error(error: &CallError) -> bool {
     matches!(error, RetryAfter(_) | NotApplicable(_) | InvalidTask(_) | Unavailable(_) | Guest(_))
 }
 
-async fn run(env: &Env, plugin: &Plugin, outside: &DataSources, recorded: &RecordedTask) -> Run {
-    let hosts = &outside.hosts;
+async fn run(env: &Env, plugin: &Plugin, data_sources: &DataSources, recorded: &RecordedTask) -> Run {
+    let hosts = &data_sources.hosts;
     let mut runner = Runner { env, plugin, recorded, fuel: 0, wall: Duration::ZERO };
-    let chain = Arc::new(recorded.chain(outside.chain.clone()));
+    let chain = Arc::new(recorded.chain(data_sources.chain.clone()));
     hosts.begin(vec![Arc::clone(&recorded.reads)]);
     plugin.take_memory_peak();
     let responses = runner.responses(Arc::clone(&chain) as Arc<dyn ChainReader>).await;
     let (result, why, crashed) = match responses {
         Ok(responses) => (TaskResult::Responses(responses), String::new(), false),
-        Err(ProcessError::Rejected { code, message }) if [NOT_COUNTED, STOPPED, TOO_LONG].contains(&code.as_str()) => {
+        Err(ProcessError::Rejected { code, message }) if [NOT_COUNTED_CODE, STOPPED_BY_BYZANTINE_CODE, OBSERVATION_TOO_LONG_CODE].contains(&code.as_str()) => {
             (TaskResult::Refused(code), message, true)
         }
-        // The plugin rejected its own response. Its code is meant for other operators' responses, so report it in the message.
+        // The plugin rejected its own response. Its error code is meant for other operators' responses, so it goes into the message
+        // instead.
         Err(ProcessError::Rejected { code, message }) => {
-            (TaskResult::Refused(NOT_COUNTED.to_owned()), format!("{code}: {message}"), true)
+            (TaskResult::Refused(NOT_COUNTED_CODE.to_owned()), format!("{code}: {message}"), true)
         }
         Err(ProcessError::Call(error)) => {
             (TaskResult::Refused(error.code().to_owned()), error.to_string(), !is_guest_error(&error))
@@ -269,15 +270,15 @@ pub async fn test_version(
     project: &Project,
     ProjectBundle { bundle, manifest }: ProjectBundle,
     tasks: &mut Tasks,
-    outside: &DataSources,
+    data_sources: &DataSources,
 ) -> Result<TestedVersion, AuthorError> {
     let digest = bundle.digest();
     if tasks.tasks.is_empty() && manifest.golden.is_empty() {
         return Err(AuthorError::NoTasks(project.tasks.clone()));
     }
     let folder = tempfile::tempdir().map_err(|error| file(&std::env::temp_dir(), error))?;
-    let answers = Arc::clone(&outside.hosts) as Arc<dyn Answers>;
-    let is_online = outside.hosts.is_online && manifest.imports.contains(&Import::Http);
+    let answers = Arc::clone(&data_sources.hosts) as Arc<dyn Answers>;
+    let is_online = data_sources.hosts.is_online && manifest.imports.contains(&Import::Http);
     let roots = is_online.then(|| Roots::for_plugin(RECORDED)).flatten();
     let tenant = host.tenant_with(TenantOptions {
         keyvalue: store(env, &manifest, folder.path()).await?,
@@ -296,7 +297,7 @@ pub async fn test_version(
         }
         task.encode(&schema);
         if let Some(request) = task.retyped(&schema)
-            && run(env, &plugin, outside, task).await.result == unreadable
+            && run(env, &plugin, data_sources, task).await.result == unreadable
         {
             task.task.request = request;
         }
@@ -307,11 +308,11 @@ pub async fn test_version(
     let recorded: Vec<&RecordedTask> = tasks.tasks.iter().chain(&golden).collect();
     let mut first = Vec::new();
     for task in &recorded {
-        first.push(run(env, &plugin, outside, task).await);
+        first.push(run(env, &plugin, data_sources, task).await);
     }
     let mut second = Vec::new();
     for task in recorded.iter().rev() {
-        second.push(run(env, &plugin, outside, task).await);
+        second.push(run(env, &plugin, data_sources, task).await);
     }
     second.reverse();
     let same_fuel = !manifest.imports.contains(&Import::Keyvalue) && manifest.reuse_calls == 0;

@@ -9,7 +9,7 @@ use eigenshift_types::Bytes;
 use super::tasks::{InvalidHex, TextOrHex};
 
 /// Longest part of a value that is shown, in bytes.
-const MAX_SHOWN: usize = 64;
+const MAX_SHOWN_LENGTH: usize = 64;
 
 /// The names and types of a payload's fields.
 type Fields = Vec<(String, DynSolType)>;
@@ -71,7 +71,8 @@ impl Schema {
         })
     }
 
-    /// Encodes user input for creating a task. A plugin with a `task-source` accepts any bytes; others need a request.
+    /// Encodes user input for creating a task. A plugin that exports `task-source` accepts any bytes; for other plugins, the input must be
+    /// a valid request.
     pub fn input(&self, text: &str, has_source: bool) -> Result<Bytes, InputError> {
         if has_source { Ok(text.parse::<TextOrHex>()?.0) } else { self.encode(text) }
     }
@@ -92,7 +93,7 @@ impl Schema {
     }
 }
 
-/// The fields with their values, or text, or hexadecimal.
+/// Formats a payload as named fields if possible, otherwise as text or hexadecimal.
 fn shown(fields: Option<&Fields>, bytes: &Bytes) -> String {
     fields.and_then(|fields| decoded(fields, bytes)).unwrap_or_else(|| match std::str::from_utf8(bytes) {
         Ok(text) if !text.is_empty() && text.chars().all(|character| !character.is_control()) => cut(text),
@@ -116,14 +117,14 @@ pub fn named<'a>(names: impl Iterator<Item = &'a str>, values: &[DynSolValue]) -
 
 fn cut(text: &str) -> String {
     let mut start = text.chars();
-    let shown: String = start.by_ref().take(MAX_SHOWN).collect();
+    let shown: String = start.by_ref().take(MAX_SHOWN_LENGTH).collect();
     if start.next().is_some() { format!("{shown}..") } else { shown }
 }
 
 /// Formats bytes in hexadecimal, truncating long ones.
 fn hexadecimal(bytes: &[u8]) -> String {
-    match bytes.get(..MAX_SHOWN) {
-        Some(start) if bytes.len() > MAX_SHOWN => format!("0x{}.. ({} bytes)", hex::encode(start), bytes.len()),
+    match bytes.get(..MAX_SHOWN_LENGTH) {
+        Some(start) if bytes.len() > MAX_SHOWN_LENGTH => format!("0x{}.. ({} bytes)", hex::encode(start), bytes.len()),
         _ => format!("0x{}", hex::encode(bytes)),
     }
 }

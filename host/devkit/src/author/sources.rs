@@ -54,7 +54,7 @@ fn section(module: &[u8], id: SectionId) -> &[u8] {
 /// Returns file and line for each offset that is in the project's own code.
 fn lines(component: &[u8], module: &[u8], offsets: &[usize]) -> Option<Vec<String>> {
     let built = module.get(code(module).next()?)?;
-    // Otherwise the module belongs to another build.
+    // If no code section of the component matches, the module is from a different build.
     let own = code(component).find(|range| component.get(range.clone()) == Some(built))?;
     let load = |id| Ok::<_, addr2line::gimli::Error>(EndianSlice::new(section(module, id), LittleEndian));
     let context = addr2line::Context::from_dwarf(Dwarf::load(load).ok()?).ok()?;

@@ -250,7 +250,7 @@ pub enum TaskResult {
 #[serde(try_from = "TaskTable")]
 pub struct RecordedTask {
     pub name: String,
-    /// The request as the plugin describes it, until it is encoded.
+    /// The request as human-readable values, until it is encoded with the plugin's schema.
     typed: Option<String>,
     /// The plugin's input.
     pub task: Task,
@@ -258,7 +258,7 @@ pub struct RecordedTask {
     pub observations: Vec<Bytes>,
     /// `None` until a result is recorded.
     pub expected: Option<TaskResult>,
-    /// The newest block of the chain, if the file names none and the plugin reads a real chain.
+    /// The chain's newest block, if the file specifies no block and the plugin reads a real chain.
     pub newest: Option<Header>,
     pub(super) reads: Arc<RecordedReads>,
 }
@@ -296,8 +296,8 @@ impl RecordedTask {
         }
     }
 
-    /// Encodes the text request of a task that already has recorded responses. Either the user edited the request after recording,
-    /// or the plugin reads plain text.
+    /// Encodes the text request of a task that already has recorded responses. Such a task exists if the user edited the request after
+    /// recording, or if the plugin reads plain text.
     pub fn retyped(&self, schema: &Schema) -> Option<Bytes> {
         let text = self.typed.as_ref().filter(|_| matches!(self.expected, Some(TaskResult::Responses(_))))?;
         schema.encode(text).ok().filter(|request| *request != self.task.request)
@@ -327,7 +327,7 @@ pub struct Tasks {
     pub tasks: Vec<RecordedTask>,
 }
 
-/// The AVS that the plugin works for while it runs recorded tasks.
+/// The name of the AVS that the plugin sees while it runs recorded tasks.
 pub const RECORDED: &str = "recorded";
 
 fn service(chain_id: u64, service_manager: Address) -> Result<Service, InvalidId> {
@@ -341,7 +341,7 @@ pub(super) struct RecordedReads {
     pub headers: Vec<Block>,
     pub logs: Vec<Log>,
     pub exchanges: Vec<Exchange>,
-    /// Replies captured from a real chain and real hosts.
+    /// Replies captured from a real chain and real HTTP servers.
     pub learned: CapturedReads,
 }
 
@@ -396,7 +396,7 @@ impl TryFrom<TaskTable> for RecordedTask {
     }
 }
 
-/// Parses the text of a `tasks.toml`. The error names the line, and says what to write there.
+/// Parses the text of a `tasks.toml`. An error gives the line number and the expected format.
 pub fn parse(text: &str) -> Result<Tasks, TasksFileError> {
     let file: TasksFile = eigenshift_config::toml::from_str(text)?;
     if file.tasks.len() > MAX_TASKS {
@@ -498,7 +498,7 @@ refused = "plugin-invalid-task"
 "#;
 
     #[test]
-    fn a_secret_of_an_option_comes_from_its_file_and_wins() {
+    fn a_secret_file_on_the_command_line_takes_precedence() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("key");
         std::fs::write(&path, "a-secret-key\n").unwrap();
@@ -553,7 +553,7 @@ refused = "plugin-invalid-task"
     }
 
     #[test]
-    fn a_new_project_s_file_explains_exactly_the_existing_keys() {
+    fn the_tasks_template_documents_exactly_the_supported_keys() {
         let head = include_str!("../../../../plugins/incredible-squaring/tasks.toml");
         let head: String =
             head.lines().filter_map(|line| line.strip_prefix("#   ")).map(|line| format!("{line}\n")).collect();

@@ -63,7 +63,7 @@ const OBSERVE_PYTHON: Files =
 const WORLD_JS: Files = files!("plugins/median-weather-js": "world.wit");
 const WORLD_PYTHON: Files = files!("plugins/median-weather-py": "world.wit");
 
-/// What the template `observe` takes from the plain one.
+/// The files that the `observe` template shares with the plain template.
 const TOOLS_JS: Files =
     files!("plugins/incredible-squaring-js": "package.json", "package-lock.json", "tsconfig.json", "src/keccak.ts");
 const TOOLS_PYTHON: Files =
@@ -96,9 +96,9 @@ const ONCHAIN_TASKS: &str = include_str!("../../../../plugins/onchain-squares/ta
 const WORKSPACE: &str = include_str!("../../../../plugins/Cargo.toml");
 const LOCK: &str = include_str!("../../../../plugins/Cargo.lock");
 
-/// The folder of a Rust project that holds the SDK. It must be inside the project: the path of a crate outside becomes
-/// part of its symbols, and the component's bytes would differ from machine to machine.
-const VENDORED: &str = "eigenshift";
+/// The folder of a Rust project that holds the vendored SDK. It must be inside the project: the path of an external crate becomes part of
+/// that crate's symbols, so the component would differ from machine to machine.
+const SDK_FOLDER: &str = "eigenshift";
 
 const IGNORED_RUST: &str = "/target\n/plugin.wasm\n";
 const IGNORED_JS: &str = "/build\n/node_modules\n/types\n/plugin.wasm\n";
@@ -137,11 +137,11 @@ pub fn project(language: Language, template: Template, name: &str, ruint: Ruint)
                 }
             }
             // The same folders as in this repository: the SDK finds the WIT files by a relative path.
-            add(&format!("{VENDORED}/sdk-guest/rust/"), SDK);
-            add(&format!("{VENDORED}/wit/v0.1/"), WIT);
-            add(&format!("{VENDORED}/wit/observation-v0.1/"), WIT_OBSERVATION);
-            add(&format!("{VENDORED}/wit/deps/"), WIT_DEPS);
-            add(&format!("{VENDORED}/"), LICENCES);
+            add(&format!("{SDK_FOLDER}/sdk-guest/rust/"), SDK);
+            add(&format!("{SDK_FOLDER}/wit/v0.1/"), WIT);
+            add(&format!("{SDK_FOLDER}/wit/observation-v0.1/"), WIT_OBSERVATION);
+            add(&format!("{SDK_FOLDER}/wit/deps/"), WIT_DEPS);
+            add(&format!("{SDK_FOLDER}/"), LICENCES);
         }
         Language::Js | Language::Python if template == Template::Observe => {
             let (tools, sources, world) = if language == Language::Js {
@@ -166,7 +166,7 @@ pub fn project(language: Language, template: Template, name: &str, ruint: Ruint)
         }
     }
     for (path, text) in &mut files {
-        if !path.starts_with(VENDORED) {
+        if !path.starts_with(SDK_FOLDER) {
             *text = renamed(text, name);
         }
         if template == Template::Observe && path.as_str() == "package.json" {
@@ -229,7 +229,7 @@ fn crate_manifest(name: &str, ruint: Ruint) -> String {
          [lib]\n\
          crate-type = [\"cdylib\", \"rlib\"]\n\n\
          [dependencies]\n\
-         eigenshift-guest = {{ path = \"{VENDORED}/sdk-guest/rust\" }}\n\n\
+         eigenshift-guest = {{ path = \"{SDK_FOLDER}/sdk-guest/rust\" }}\n\n\
          {requirement}[lints.rust]{settings}"
     )
 }
@@ -237,7 +237,7 @@ fn crate_manifest(name: &str, ruint: Ruint) -> String {
 /// The project's `Cargo.lock`: the versions with which the plugins in this repository are tested. Cargo removes
 /// packages that the project does not need.
 fn lock(name: &str) -> String {
-    // Another plugin could have the project's name.
+    // Another plugin in the lock file could have the same name as the project.
     let is_kept = |package: &&str| {
         let own = ["name = \"eigenshift-guest\"\n", "name = \"incredible-squaring\"\n"];
         package.contains("\nsource = ") || own.iter().any(|start| package.starts_with(start))
@@ -305,7 +305,7 @@ mod tests {
             let files = project(language, template, "my-own-avs", Ruint::Fixed);
             for (path, text) in &files {
                 assert!(Path::new(path).is_relative() && !path.contains("//"), "{path}");
-                if !path.starts_with(VENDORED) && path != "README.md" {
+                if !path.starts_with(SDK_FOLDER) && path != "README.md" {
                     let text = text.to_lowercase();
                     for copied in ["incredible-squaring", "incredible_squaring", "onchain-squares", "onchain_squares"] {
                         assert!(!text.contains(copied), "{path}");

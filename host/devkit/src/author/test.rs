@@ -120,7 +120,7 @@ fn print_task(runs: &RunPair, verdict: Verdict, limits: &Limits) {
     );
 }
 
-/// Prints the results behind a verdict, and what `tasks.toml` or `avs.toml` lack.
+/// Prints the results behind a verdict, and the entries that are missing from `tasks.toml` or `avs.toml`.
 fn print_details(schema: &Schema, runs: &RunPair, verdict: Verdict, expected: Option<&TaskResult>) {
     let RunPair { first, second, .. } = runs;
     match verdict {
@@ -224,13 +224,13 @@ pub async fn test(args: TestArgs) -> Result<(), AuthorError> {
     log(LOG);
     let env = Env::real();
     let host = host(&env)?;
-    let outside = outside(&args, &mut tasks, &env).await?;
+    let data_sources = connect_data_sources(&args, &mut tasks, &env).await?;
     let mut versions = Vec::new();
     let mut failures = Failures::default();
     for (project, bundle) in projects.iter().zip(bundles) {
         // Print this before loading: the first time, it takes many seconds to compile a plugin in JavaScript or Python.
         eprintln!("loading {}", project.component.display());
-        let version = test_version(&env, &host, project, bundle, &mut tasks, &outside).await?;
+        let version = test_version(&env, &host, project, bundle, &mut tasks, &data_sources).await?;
         print_version(&version, &tasks, &mut failures);
         versions.push(version);
     }
@@ -240,7 +240,7 @@ pub async fn test(args: TestArgs) -> Result<(), AuthorError> {
         Failures { nondeterministic: 1.., .. } => Err(AuthorError::Nondeterministic(failures.nondeterministic)),
         _ if args.record => save(&path, &text, &tasks, &versions),
         Failures { unexpected: 1.., .. } => Err(AuthorError::Unexpected(failures.unexpected)),
-        // Versions are compared with each other.
+        // Several versions need no recorded results, because they are compared with each other.
         Failures { not_recorded: 1.., .. } if versions.len() == 1 => {
             Err(AuthorError::NotRecorded(failures.not_recorded))
         }
@@ -250,7 +250,7 @@ pub async fn test(args: TestArgs) -> Result<(), AuthorError> {
 }
 
 /// Connects to the chain and enables HTTP, as far as `--rpc` and `--online` allow.
-async fn outside(args: &TestArgs, tasks: &mut Tasks, env: &Env) -> Result<DataSources, AuthorError> {
+async fn connect_data_sources(args: &TestArgs, tasks: &mut Tasks, env: &Env) -> Result<DataSources, AuthorError> {
     let mut hosts = RecordedHosts::default();
     hosts.is_online = args.online;
     let hosts = Arc::new(hosts);

@@ -35,18 +35,18 @@ pub struct DevelopArgs {
 /// Number of operators in the example.
 const OPERATORS: usize = 4;
 
-/// Transactions of the deployer before the first feed contract: registry, oracle, allow list, and one stake for each
+/// The number of transactions that the deployer sends before the first feed contract: registry, oracle, allow list, and one stake for each
 /// operator.
-const BEFORE_FEEDS: u64 = 3 + OPERATORS as u64;
+const FIRST_FEED_NONCE: u64 = 3 + OPERATORS as u64;
 
 /// Computes the contracts' addresses on a fresh chain.
 fn expected(owner: Address, feeds: usize) -> Deployment {
-    let feeds = (0..feeds as u64).map(|feed| owner.create(BEFORE_FEEDS + feed)).collect();
+    let feeds = (0..feeds as u64).map(|feed| owner.create(FIRST_FEED_NONCE + feed)).collect();
     Deployment { registry: owner.create(0).into(), oracle: owner.create(1), feeds }
 }
 
-/// Deploys the contracts, unless an earlier call did, and writes a row of prices to the feeds. `open` reads an operator's keys
-/// from two files: the account's and the BLS key's.
+/// Deploys the contracts, unless an earlier call did, and writes a row of prices to the feeds. `open` reads an operator's keys from two
+/// files: the ECDSA key file and the BLS key file.
 pub async fn develop<E: Into<Box<dyn std::error::Error + Send + Sync>>>(
     args: DevelopArgs,
     open: impl Fn(&Path, &Path) -> Result<OperatorKeys, E>,

@@ -1,5 +1,5 @@
-//! `eigenshift demo --differing`: each operator reads feed contracts of its own. Their prices differ a little, and those of
-//! the last operator are ten times too high.
+//! `eigenshift demo --differing`: each operator reads its own feed contracts. The operators' prices differ slightly, and the last
+//! operator's prices are ten times too high.
 
 use alloy_sol_types::SolValue;
 use eigenshift_types::Address;
@@ -11,7 +11,7 @@ alloy_sol_types::sol! {
     struct Quotes { bytes32[] sources; int256[] prices; }
 }
 
-/// Adds a copy of the row's prices for each operator. Those of operator N are N basis points higher.
+/// Adds a copy of the row's prices for each operator. Operator N's prices are N basis points higher.
 pub fn widen(row: &Row, operators: u32) -> Row {
     let mut prices = row.prices.clone();
     for operator in 1..=operators {

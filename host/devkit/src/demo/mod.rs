@@ -82,7 +82,7 @@ pub struct DemoArgs {
     pub keep: bool,
 }
 
-/// The demo stops the leader only if the cluster can go on without it, and enough tasks are left to show that.
+/// The demo kills the leader only if the cluster can continue without it, and enough tasks remain to demonstrate that.
 const MIN_OPERATORS: u32 = 4;
 const MIN_TASKS: u32 = 6;
 
@@ -101,7 +101,7 @@ pub struct FinishedTask {
     /// Time from the task's creation to its certificate.
     pub to_certificate: Duration,
     pub on_chain: i128,
-    /// The median of the recorded prices, which must be the price on chain if the operators do not differ.
+    /// The median of the recorded prices. Without `--differing`, the price on chain must equal it.
     pub recorded: Option<i128>,
     /// With `--differing`: the numbers of the observers, each with its price.
     pub observed: Vec<(usize, i128)>,
@@ -123,7 +123,7 @@ impl FinishedTask {
 pub struct Crash {
     /// Number of the operator that was stopped while it was the leader.
     pub operator: usize,
-    /// How many tasks were finished before.
+    /// How many tasks had finished before the crash.
     pub tasks_before: usize,
 }
 

@@ -38,7 +38,7 @@ pub(super) struct Stage {
     owner: Wallet,
     deployment: Deployment,
     start_block: u64,
-    /// The tasks so far. An index that is not in this set belongs to the newest request.
+    /// The indices of all tasks seen so far. A task whose index is not in this set belongs to the newest request.
     seen: BTreeSet<TaskIndex>,
     /// Stops the chain when dropped.
     _local: LocalChain,
@@ -148,7 +148,7 @@ impl Stage {
         let start_block = chain.head().await?.block.number;
         let mut settings = local_settings(deployment.registry);
         settings.quorums.thresholds = vec![contracts::THRESHOLD];
-        // The cluster asks for the logic once for each operator, in their order.
+        // The cluster calls the logic factory once for each operator, in order.
         let started = AtomicUsize::new(0);
         let spec = ClusterSpec {
             avs: "price-oracle",

@@ -114,10 +114,11 @@ fn abi(artifact: &mut Value) -> Result<JsonAbi, ArtifactError> {
     serde_json::from_value(abi).map_err(ArtifactError::Abi)
 }
 
-/// Returns the only contract in solc's own JSON, in the form of Foundry and Hardhat. Their JSON has one contract, and stays as it is.
+/// Converts solc's JSON, which must contain a single contract, to the artifact format of Foundry and Hardhat. An artifact that is already
+/// in that format is returned unchanged.
 fn only_contract(mut artifact: Value) -> Result<Value, ArtifactError> {
     let Some(Value::Object(files)) = artifact.get_mut("contracts").map(Value::take) else { return Ok(artifact) };
-    // `--combined-json` has the contracts here, `--standard-json` has them by file.
+    // `--combined-json` lists the contracts directly, and `--standard-json` groups them by source file.
     let (direct, by_file): (Vec<_>, Vec<_>) = files.into_iter().partition(|(_, entry)| entry.get("abi").is_some());
     let inner = by_file.into_iter().filter_map(|(_, file)| match file {
         Value::Object(contracts) => Some(contracts),
@@ -161,7 +162,7 @@ impl Contract {
         Ok(Self { compiled, arguments: arguments(&types, given)?, errors })
     }
 
-    /// From now on, this process names the errors of the contract and of the registry when a call or transaction reverts.
+    /// Registers the custom errors of the contract and the registry, so that this process decodes them when a call or transaction reverts.
     pub fn explain_reverts(&self) {
         let errors = self.errors.clone();
         revert::explain_more(Box::new(move |data: &Bytes| errors.explain(data)));

@@ -1,4 +1,4 @@
-//! Serves the chain of `eigenshift dev` over JSON-RPC, to this machine only.
+//! Serves the chain of `eigenshift dev` over JSON-RPC, on localhost only.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -81,8 +81,8 @@ fn secret(text: &str) -> Result<(String, PathBuf), InvalidSecretArg> {
     Ok((name.to_owned(), file.into()))
 }
 
-/// Shows the plugin's own log lines, and why it gives no response. Omits what operators report about each other
-/// while they start, stop, or load a new plugin.
+/// The log filter. It shows the plugin's own log lines, and why the plugin gives no response. It omits what operators report about each
+/// other while they start, stop, or load a new plugin.
 const LOG: &str = concat!(
     "warn,openraft=off,eigenshift_plugin::guest=trace,",
     "eigenshift_engine::bundles::activate=error,",
@@ -125,7 +125,7 @@ fn requests(args: &DevArgs, tasks: &mut Tasks, plugin: &LoadedPlugin, target: Ta
             requests.extend(prices.feeds().into_iter().map(|feed| feed.name.into_bytes().into()));
         }
     }
-    // Without requests, timers of the manifest or events of the contract create tasks.
+    // Without requests, tasks come from the manifest's timers or the contract's events.
     let every = args.every;
     Ok(if requests.is_empty() { Requests::None } else { Requests::Timer { requests, next: 0, every } })
 }
@@ -177,13 +177,13 @@ pub async fn dev(args: DevArgs) -> Result<(), Error> {
     let requests = match requests(&args, &mut tasks, &plugin, target) {
         Ok(requests) => requests,
         Err(error) => {
-            // Operators that still run would report the loss of their folders.
+            // Stop the operators first, or they would report that their data folders have disappeared.
             stage.cluster.stop(false).await;
             return Err(error);
         }
     };
     let report = Report::new(&plugin);
-    // Without observations there is no task that could end, so `--tasks` would wait for ever.
+    // If the observations fail, no task is created, so `--tasks` would wait forever.
     let must_create = args.tasks.is_some() && plugin.manifest.observe.is_some();
     let ended = tokio::select! {
         ended = report.run(&stage, args.tasks) => Some(ended),
@@ -201,7 +201,7 @@ pub async fn dev(args: DevArgs) -> Result<(), Error> {
     ended
 }
 
-/// Creates a task for each request, one after the other. With `must_create`, it fails when a request gives an error.
+/// Creates a task for each request, sequentially. With `must_create`, a failed request is a fatal error.
 async fn create_tasks(stage: &Stage, mut requests: Requests, must_create: bool) -> Result<(), Error> {
     let mut number = 0;
     while let Some(request) = requests.next(&stage.cluster.env).await {
@@ -226,7 +226,7 @@ async fn create_tasks(stage: &Stage, mut requests: Requests, must_create: bool) 
     Ok(())
 }
 
-/// Deploys each new build to the operators. They keep the previous one if the new one is refused.
+/// Deploys each new build to the operators. They keep the previous build if the new one is rejected.
 async fn replace_builds(
     stage: &Stage,
     report: &Report,

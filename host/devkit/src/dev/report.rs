@@ -14,10 +14,10 @@ use crate::author::Schema;
 use crate::cluster::Signers;
 use crate::{Error, note, say};
 
-/// A task that is open for longer than this is explained before it ends.
+/// If a task is open for longer than this, the report prints why, without waiting for it to end.
 const SLOW_TASK_THRESHOLD: Duration = Duration::from_secs(2);
 
-/// When this limit is reached, all names are cleared, and old builds are shown as `a previous version`.
+/// Maximum number of build names to remember. At the limit, all names are cleared, and old builds are shown as `a previous version`.
 const MAX_NAMES: usize = 64;
 
 pub struct Report {
@@ -117,7 +117,7 @@ impl Report {
         builds.get(&digest).cloned().unwrap_or_else(|| ("a previous version".to_owned(), Schema::default()))
     }
 
-    /// Prints until this number of tasks has ended, or for ever without a number.
+    /// Prints events until `tasks` tasks have ended, or forever if it is `None`.
     pub async fn run(&self, stage: &Stage, tasks: Option<u64>) -> Result<(), Error> {
         let mut changes = stage.node()?.changes();
         note(&format!("{} answers", self.name(stage.node()?.read(|state| state.bundle))));

@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_a_request_and_a_line_without_end_stops_the_reading() {
+    fn each_line_is_a_request_and_an_overlong_line_stops_input() {
         let text = |text: &'static str| Bytes::from_static(text.as_bytes());
         let requests: Vec<Bytes> = lines(b"EUR\n\r\n0x4555\nlast").into_iter().map(Result::unwrap).collect();
         assert_eq!(requests, [text("EUR"), text(""), text("EU"), text("last")]);

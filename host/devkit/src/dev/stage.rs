@@ -29,10 +29,10 @@ use crate::{Error, note};
 
 const AVS: &str = "dev";
 
-/// Share of the stake that must sign a result, in percent. Two of three operators have it, so one may differ.
+/// Share of the stake that must sign a result, in percent. Two of three operators meet it, so one may disagree.
 const THRESHOLD: u8 = 66;
 
-/// How long the last operator may take to sign too, in milliseconds.
+/// How long the aggregator waits for the last operator's signature after the threshold is met, in milliseconds.
 const WINDOW_MS: u64 = 500;
 
 /// How long a task without a result stays open, in milliseconds.
@@ -67,7 +67,7 @@ pub struct Stage {
     grants: Grants,
     provided: TenantOptions,
     has_contract: bool,
-    /// Folder for the key-value stores of builds that this command loads to check them.
+    /// Folder for the key-value stores of the builds that this command loads for validation.
     scratch: tempfile::TempDir,
 }
 
@@ -95,7 +95,7 @@ impl Stage {
         note(&format!("an account with ether: key 0x{DEVELOPMENT_KEY}"));
         let wants_http = plugin.manifest.imports.contains(&Import::Http);
         let roots = wants_http.then(|| Roots::for_plugin(AVS)).flatten();
-        // The plugin may call a service that its author runs on this machine.
+        // The plugin may call a service that its author runs on localhost.
         let answers = args.recorded.then(|| Arc::new(RecordedHosts::of(tasks)) as Arc<dyn Answers>);
         let http = HttpPolicy { roots, addresses: Policy::this_machine(), answers, ..HttpPolicy::default() };
         let mut stage = Self {
@@ -129,7 +129,7 @@ impl Stage {
                 let (compiled, arguments) = contract.deployment(registry);
                 (owner.deploy(compiled, &arguments).await?, "your contract")
             }
-            // The address only names the AVS: no transaction goes there.
+            // The address only identifies the AVS: no transaction is sent to it.
             Target::Cluster => (registry, "you gave no contract"),
             Target::Example(prices) => {
                 let oracle = contracts::deploy_oracle(&owner, registry).await?;

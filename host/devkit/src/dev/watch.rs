@@ -23,7 +23,7 @@ impl Stamp {
     }
 }
 
-/// Finds out from the stamps when a new build is complete.
+/// Detects from successive stamps when a new build is complete.
 #[derive(Debug, Default)]
 pub struct Watch {
     /// The last build that was read, whether the operators accepted it or not.
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_files_are_not_a_build_and_are_one_when_they_come_back() {
+    fn missing_files_count_as_a_new_build_only_when_they_reappear() {
         let mut watch = Watch::from(stamp(1, 10));
         assert!(!watch.poll(None) && !watch.settle(None));
         assert!(!watch.poll(stamp(2, 10)) && !watch.poll(None) && !watch.poll(stamp(2, 10)), "seen once since");

@@ -99,8 +99,8 @@ generators! {
     Up: 1 => |view| Some(Command::Up { node: view.ally()? }),
     Fitness: 3 => |view| {
         let node = if view.dice.once_in(2) { view.node } else { view.victim()?.0 };
-        let obstacles = [HealthIssue::Stopping, HealthIssue::NoFunds, HealthIssue::Unreachable, HealthIssue::Obstructive];
-        Some(Command::Fitness { node, obstacle: view.pick(obstacles).filter(|_| !view.dice.once_in(3)) })
+        let health_issues = [HealthIssue::Stopping, HealthIssue::NoFunds, HealthIssue::Unreachable, HealthIssue::Obstructive];
+        Some(Command::Fitness { node, obstacle: view.pick(health_issues).filter(|_| !view.dice.once_in(3)) })
     },
     Turn: 1 => |view| {
         let seed = view.state.rotation.undecided.unwrap_or_default();
@@ -168,7 +168,7 @@ impl View<'_> {
         self.pick(honest).map(|(node, member)| (*node, member))
     }
 
-    /// The latest join that an honest operator has signed. A change of URLs is preferred, if there is one.
+    /// Returns the latest join request that an honest operator has signed, preferring a URL update if there is one.
     fn replayed_join(&self) -> Option<SignedJoin> {
         let moved =
             self.state.members.iter().find(|(node, member)| member.join.join.issuer == **node && !self.is_ally(member));
@@ -200,7 +200,8 @@ impl View<'_> {
         }
     }
 
-    /// Returns a sender and a nonce. They are usually those of an honest operator, so that it treats the transaction as its own.
+    /// Returns a sender account and a nonce. They usually belong to an honest operator, so that the victim treats the transaction as its
+    /// own.
     fn account_and_nonce(&self) -> Option<(Address, u64)> {
         let sender = if self.dice.once_in(4) { self.account() } else { self.victim()?.1.operator() };
         let mined = self.record.nonces.get(&sender).copied().unwrap_or_default();
@@ -227,7 +228,7 @@ fn bootstrap(view: &View<'_>) -> Option<Command> {
     })))
 }
 
-/// Tries to drop an open question: closes it, moves the cursor past it, or defers it or an invented one.
+/// Tries to drop an open question: closes it, moves the queue's cursor past it, or defers it. It may also defer a fabricated question.
 fn update_queue(view: &View<'_>) -> Option<Command> {
     let change = if view.cluster.attack?.reuses_indexes { close_as_answered(view) } else { any_change(view) }?;
     let update = QueueUpdate { releases: view.state.queue.releases, changes: vec![change] };
@@ -238,7 +239,7 @@ const fn has_replaced_another(task: &Task) -> bool {
     task.first_created_at != task.created_at
 }
 
-/// Moves the cursor past the question of a task that has replaced another one, and then closes it.
+/// Finds a task that has replaced an earlier task. First moves the queue's cursor past its question, then closes that question as answered.
 fn close_as_answered(view: &View<'_>) -> Option<QueueChange> {
     let id = QuestionId::of_task(view.state.live_tasks().find(|task| view.leads() && has_replaced_another(task))?)?;
     Some(match view.state.queue.has_passed(&id) {
@@ -268,7 +269,7 @@ fn any_change(view: &View<'_>) -> Option<QueueChange> {
     })
 }
 
-/// Takes the public URL of an honest member.
+/// Claims the public URL of an honest member.
 fn change_urls(view: &View<'_>) -> Option<Command> {
     let http_url = view.victim()?.1.join.join.http_url.clone();
     let join = Join { http_url, ..view.state.members.get(&view.node)?.join.join.clone() };
@@ -323,7 +324,7 @@ fn create_task(view: &View<'_>) -> Option<Command> {
         bundle_digest: state.bundle,
     };
     let mut submits = true;
-    // A task with this index inherits the transactions of an answered one.
+    // A task with this index inherits the transaction intents of an answered task.
     let answered = || Some(view.pick(state.tasks.values().filter(|task| !task.intents.is_empty()))?.spec.index);
     let reuses_indexes = view.cluster.attack.is_some_and(|attack| attack.reuses_indexes);
     if reuses_indexes {
@@ -335,7 +336,8 @@ fn create_task(view: &View<'_>) -> Option<Command> {
     for _ in 0..if reuses_indexes { 0 } else { dice.below(3) } {
         match (dice.below(17), &mut trigger) {
             (0..4, _) => {
-                // A forged origin only helps with a forged request. It uses the index of an open question, or of a future one.
+                // A forged trigger is only useful with a forged request. The request uses the index of an open question, or of a future
+                // one.
                 let ahead = u32::try_from(dice.below(2)).ok()?;
                 request = Request { index: request.index + ahead, number: dice.below(1 << 40), ..request };
                 spec.index = spec.index.saturating_add(ahead);
@@ -369,7 +371,7 @@ fn create_task(view: &View<'_>) -> Option<Command> {
     Some(Command::CreateTask(Box::new(CreateTask { trigger, spec, submits })))
 }
 
-/// Certifies a task with the responses received so far, with another task's signatures, or with those of the adversary alone.
+/// Certifies a task with the responses received so far, with another task's signatures, or with only the adversary's signatures.
 fn certificate(view: &View<'_>) -> Option<Command> {
     let is_wanted = |task: &&Task| task.aggregator == view.node && task.certificates.is_empty();
     let task = view.pick(view.state.live_tasks().filter(is_wanted))?;

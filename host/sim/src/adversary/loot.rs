@@ -17,7 +17,7 @@ use crate::questions::{Response, answerCall, value};
 pub struct Loot {
     /// Responses of honest operators.
     pub responses: Vec<ResponseEnvelope>,
-    /// Valid certificates by digest: from the ledger, and from responses.
+    /// Valid certificates, keyed by digest. They are copied from the ledger, or aggregated from collected responses.
     pub certificates: BTreeMap<B256, Certificate>,
     /// Commands that were proposed or held back, kept for replay.
     pub commands: Vec<Command>,
@@ -76,14 +76,14 @@ impl Loot {
         Some(())
     }
 
-    /// Returns a call that answers an open question with a certificate that has not been sent yet. `also_right` includes correct answers,
-    /// with which the adversary front-runs an honest aggregator.
-    pub fn next_call(&mut self, cluster: &Cluster, record: &Record, also_right: bool) -> Option<Bytes> {
+    /// Returns calldata that answers an open question with a certificate that has not been submitted yet. `include_correct` also allows
+    /// correct answers, with which the adversary front-runs an honest aggregator.
+    pub fn next_call(&mut self, cluster: &Cluster, record: &Record, include_correct: bool) -> Option<Bytes> {
         let mut unsent = self.certificates.values().filter(|certificate| !self.submitted.contains(&certificate.digest));
         let (certificate, request, response) = unsent.find_map(|certificate| {
             let response = Response::abi_decode(&certificate.payload).ok()?;
             let question = record.unanswered().find(|question| question.request.index == response.question)?;
-            (also_right || response.value != value(&question.request))
+            (include_correct || response.value != value(&question.request))
                 .then(|| (certificate, question.request.clone(), response))
         })?;
         let certificate = certificate.clone();

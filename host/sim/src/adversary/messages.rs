@@ -1,4 +1,4 @@
-//! The messages of a malicious member outside the log: its replies to other members, and its requests to them.
+//! The messages that a malicious member sends outside the Raft log: its replies and its requests to other members.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Byzantine members, driven by the seed: one of four, or two of seven that collude.
+//! Byzantine members, driven by the seed: one of four operators, or two colluding operators of seven.
 //!
 //! They hold real keys and run the real Raft. A run has a few attacks. For each, the seed draws a [`Tactic`]: some kinds of commands, and
 //! how the members treat messages and links. An attack lasts until the cluster has answered a new question despite it.
@@ -34,7 +34,7 @@ use loot::Loot;
 /// A member slows down after this many commands in one attack, which keeps runs short.
 const MAX_FAST_COMMANDS: u32 = 60;
 const SLOW_INTERVAL: Duration = Duration::from_secs(2);
-/// If an operator's new URLs are not in the log after this time, it reverts to the old ones.
+/// If an operator's new URLs are not committed after this time, the operator reverts to its old URLs.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(120);
 
 fn pick<T>(dice: &Dice, items: impl IntoIterator<Item = T>) -> Option<T> {
@@ -73,7 +73,8 @@ pub enum Mishap {
 
 #[derive(Clone, Debug)]
 pub struct Tactic {
-    /// Whether the attack begins with a malicious leader. Each rotation policy gives every voter a turn, or lets it win an election.
+    /// Whether the attack begins with a malicious leader. That is realistic: under each rotation policy, every voter gets a turn or can win
+    /// an election.
     pub leads: bool,
     /// Whether the malicious members stop their honest engine, and so perform none of their duties.
     pub withholds: bool,
@@ -90,7 +91,7 @@ pub struct Tactic {
 impl Tactic {
     fn draw(dice: &Dice) -> Self {
         use {Mishap::*, Trick::*};
-        // A few kinds of commands reach deeper states than all kinds together, which cancel each other out.
+        // An attack with only a few kinds of commands reaches deeper states, because all kinds together cancel each other out.
         let rarity = 12 + 10 * dice.below(3);
         let commands = GENERATORS.iter().filter(|(_, weight, _)| dice.below(rarity) < *weight).map(|(name, ..)| *name);
         let tricks = [Replay, RequestTask, WrongResponse, FrontRun, KeepPower, Starve, Delay];
@@ -175,7 +176,7 @@ impl Adversary {
             allies.iter().for_each(|ally| world.cut(ally.number, victim.number, true));
         }
         let acting = join_all(allies.iter().map(|ally| self.act(ally, tactic)));
-        let checking = futures::future::join(self.checker.outlast(tactic.length), self.mishap(tactic.mishap));
+        let checking = futures::future::join(self.checker.wait_out_attack(tactic.length), self.mishap(tactic.mishap));
         let held_up = tokio::select! {
             biased;
             (held_up, _) = checking => held_up,
@@ -210,8 +211,8 @@ impl Adversary {
                 sleep(hold).await;
                 victim.endpoint.set(Health::Healthy);
             }
-            // With this contract's digest, a signature is also valid for the next question with the same index. Only finality prevents
-            // that.
+            // With this contract's digest, a signature stays valid for a different question that gets the same index after a reorg. So
+            // reorgs are only injected if the nodes wait for finality.
             Mishap::Reorganisation if cluster.settings.confirmations.is_none() => {
                 drop(cluster.chain.reorganise(3).await)
             }
@@ -220,7 +221,8 @@ impl Adversary {
         Some(())
     }
 
-    /// A member with new URLs counts as down until they are in the log. Combined with the adversary, that can block every election.
+    /// Changes the victim's URLs. The victim counts as down until the new URLs are committed. Combined with the adversary, that can block
+    /// every election.
     async fn change_urls(&self, victim: &Operator) -> Option<()> {
         let url = |state: &State| Some(state.member_of(victim.keys.wallet.address())?.1.join.join.raft_url.clone());
         let former = self.checker.read(url)??;
@@ -326,11 +328,11 @@ impl Adversary {
         }
     }
 
-    /// Submits one of the adversary's certificates to the contract. Those with a wrong answer are always tried.
-    async fn submit(&self, operator: &Operator, also_right: bool) -> Option<()> {
+    /// Submits one of the adversary's certificates to the contract. Certificates for a wrong answer are always eligible.
+    async fn submit(&self, operator: &Operator, include_correct: bool) -> Option<()> {
         let chain = &self.cluster.chain;
         let wallet = &operator.keys.wallet;
-        let call = self.loot.lock().next_call(&self.cluster, &self.checker.record(), also_right)?;
+        let call = self.loot.lock().next_call(&self.cluster, &self.checker.record(), include_correct)?;
         let request = TransactionRequest::call(self.cluster.service.service_manager, call);
         let nonce = chain.transaction_count(wallet.address()).await.ok()?;
         chain.send(&chain.prepare(wallet, &request, nonce, 4).await.ok()?).await.ok()

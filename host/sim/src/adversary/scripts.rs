@@ -1,4 +1,4 @@
-//! Named attacks. Each fixes the cluster and the tactic, so that one known bug shows within a few seeds. The fields of the commands still
+//! Named attacks. Each sets the cluster and the tactic, so that one known bug appears within a few seeds. The fields of the commands still
 //! come from the seed.
 
 use std::time::Duration;

@@ -64,16 +64,16 @@ pub struct Attack {
     pub version: u32,
     /// If `None`, it is drawn from the seed.
     pub rotation: Option<(Mode, Policy)>,
-    /// Whether a script chooses the commands. It uses only those that the ledger version withstands.
+    /// Whether a script chooses the commands. A script uses only commands that this ledger version defends against.
     pub is_scripted: bool,
-    /// Whether one malicious member follows an honest leader for the whole run. Then no question's task expires.
+    /// Whether the leader stays honest for the whole run, with one malicious follower. In that case, no question's task expires.
     pub has_honest_leader: bool,
     /// Whether there are no malicious members, only outages.
     pub is_honest: bool,
     pub observes: bool,
     /// Whether the logic looks up answers only by task index.
     pub keys_by_task: bool,
-    /// Whether a malicious leader gives each task the index of an answered one, if there is one.
+    /// Whether a malicious leader gives each new task the index of an answered task, if there is one.
     pub reuses_indexes: bool,
     /// How many ended tasks the ledger keeps. It also limits how many questions may wait.
     pub retention: u32,
@@ -161,7 +161,7 @@ pub struct Cluster {
     pub dice: Dice,
 }
 
-/// Polls until `holds` returns `None`. If it still reports a problem after `limit`, the run fails with a violation of `rule`.
+/// Polls until `holds` returns `None`. If it still reports a problem after `limit`, the run fails with a violation of the invariant `rule`.
 pub async fn until(rule: &str, limit: Duration, holds: impl Fn() -> Option<String>) {
     let deadline = tokio::time::Instant::now() + limit;
     while let Some(problem) = holds() {
@@ -301,7 +301,7 @@ impl Cluster {
                 }),
                 observer_mode: Arc::default(),
                 is_keyless: AtomicBool::new(seed % 3 == 2 && number > 1 && attack.is_none() && !has_outbound_only),
-                statement: Mutex::default(),
+                join_authorization: Mutex::default(),
                 backup: Mutex::default(),
                 replaced: Mutex::default(),
                 orders: sender,
@@ -355,7 +355,7 @@ impl Cluster {
             cluster.until_running(at).await;
         }
         if kind == Kind::Shared {
-            // A reorg must not move events into blocks before the cluster's first one.
+            // Wait, so that a reorg cannot move events into blocks before the cluster's start block.
             sleep(BLOCK_INTERVAL * 64).await;
         }
         cluster.calm.store(!kind.is_drawn(), Ordering::Relaxed);
@@ -388,7 +388,8 @@ impl Cluster {
         first.each_ref()
     }
 
-    /// Whether all operators are healthy, and at least three vote. No cluster survives the loss of half of its voters' disks.
+    /// Whether the cluster can afford to lose one disk: all operators are healthy, and at least three vote. No cluster survives the loss of
+    /// half of its voters' disks.
     pub fn can_lose_one(&self) -> bool {
         let votes = |operator: &Operator| operator.handle().map_or(0, |handle| handle.read(|state| state.voters.len()));
         self.problem().is_none() && self.operators.iter().all(|operator| votes(operator) > 2)

@@ -121,13 +121,13 @@ impl Cluster {
             let account = Arc::new(Elsewhere(operator.keys.wallet.address()));
             // The contract only accepts transactions from operators.
             setup.options.transactions.sender = Some(std::mem::replace(&mut setup.options.wallet, account));
-            setup.statement.clone_from(&operator.statement.lock());
+            setup.statement.clone_from(&operator.join_authorization.lock());
         }
         setup
     }
 
     /// Signs the new join authorization that the operator's node has requested.
-    async fn sign_statement(&self, operator: &Operator, node: &Node) -> Option<SignedJoin> {
+    async fn sign_join_authorization(&self, operator: &Operator, node: &Node) -> Option<SignedJoin> {
         let env = operator.env();
         let wallet = &operator.keys.wallet;
         let JoinMode::Join { urls: members, .. } = self.avs_options(operator, &env).entrance else { return None };
@@ -260,7 +260,7 @@ impl Cluster {
                 }
                 *operator.problem.lock() = why.message;
                 if why.code == "no-statement" {
-                    *operator.statement.lock() = self.sign_statement(operator, node).await;
+                    *operator.join_authorization.lock() = self.sign_join_authorization(operator, node).await;
                     return;
                 }
                 if why.code == "removed" || self.refuse_old_file(operator) {
@@ -278,7 +278,7 @@ impl Cluster {
         }
     }
 
-    /// The operator runs `eigenshift cluster recover`, and waits until its node is in the successor.
+    /// Simulates `eigenshift cluster recover` for an operator, and waits until its node is in the successor cluster.
     pub async fn recover(&self, operator: &Operator, request: RecoverRequest) -> Recovering {
         let Some(node) = operator.node.lock().clone() else { untested("a survivor runs") };
         let recovering = match node.recover(self.avs_setup(operator, &operator.env()), request).await {

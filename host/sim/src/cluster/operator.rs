@@ -19,7 +19,7 @@ use crate::endpoint::Endpoint;
 use crate::observer::ObserverMode;
 use crate::report::untested;
 
-/// The folders that a node can lose. While it keeps its key, its operator's old join authorization stays valid.
+/// The folders that a node can lose. As long as the node keeps its node key, its operator's old join authorization stays valid.
 pub const EVERYTHING: &[&str] = &[DATA];
 pub const LOG: &[&str] = &["/data/raft"];
 pub const ALL_BUT_KEY: &[&str] = &["/data/raft", "/data/avs", "/data/ids"];
@@ -72,14 +72,14 @@ pub struct Operator {
     pub node: Mutex<Option<Node>>,
     /// Why the node is not running.
     pub(super) problem: Mutex<String>,
-    /// The cluster that its configuration names.
+    /// The cluster id in the operator's configuration.
     pub cluster_id: Mutex<Option<ClusterId>>,
     pub(super) raft_port: Mutex<u16>,
     pub ports: Mutex<Ports>,
     pub observer_mode: Arc<Mutex<ObserverMode>>,
-    /// Whether the account key stays in an external wallet. `statement` is the join authorization that was signed there.
+    /// Whether the account key stays in an external wallet. `join_authorization` is signed by that wallet.
     pub is_keyless: AtomicBool,
-    pub statement: Mutex<Option<SignedJoin>>,
+    pub join_authorization: Mutex<Option<SignedJoin>>,
     pub backup: Mutex<Vec<(PathBuf, Vec<u8>)>>,
     /// The path and the previous content of the file that was restored last.
     pub(super) replaced: Mutex<Option<(PathBuf, Vec<u8>)>>,

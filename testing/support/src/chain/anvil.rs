@@ -49,7 +49,7 @@ pub async fn reorganise_from(chain: &EthereumChain, number: u64) {
         block["hash"].as_str().unwrap().to_owned()
     };
     let old = hash().await;
-    // Anvil takes a depth, which is too small if it mines another block meanwhile.
+    // Anvil takes a reorg depth, which turns out too small if it mines another block meanwhile. So retry until the hash has changed.
     while hash().await == old {
         reorganise(chain, chain.head().await.unwrap().block.number + 1 - number).await;
     }

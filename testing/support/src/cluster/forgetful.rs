@@ -16,7 +16,7 @@ use tokio::sync::watch;
 #[derive(Clone, Default)]
 pub struct Sight(Arc<Mutex<Hidden>>, Arc<Mutex<Sent>>);
 
-/// Hashes of all transactions that the operators of one cluster have sent, by the hash of their calldata.
+/// Hashes of all transactions that the operators of one cluster have sent, keyed by the hash of their calldata.
 type Sent = BTreeMap<B256, BTreeSet<B256>>;
 
 #[derive(Default)]
@@ -39,7 +39,7 @@ struct Hidden {
     next_block: bool,
     /// The block that `next_block` has hidden.
     block: Option<B256>,
-    /// Sees each transaction before it is sent.
+    /// Called with each transaction's hash before the transaction is sent.
     witness: Option<Box<dyn Fn(B256) + Send>>,
     /// How often the operator has queried events.
     scans: u64,
@@ -90,7 +90,8 @@ impl Sight {
         *self.0.lock() = Hidden::default();
     }
 
-    /// The operator then does not respond to the next task, because it does not know the task's reference block.
+    /// Hides the next block that is looked up by hash. The operator then does not respond to the next task, because it does not know the
+    /// task's reference block.
     pub fn hide_next_block(&self) {
         self.0.lock().next_block = true;
     }

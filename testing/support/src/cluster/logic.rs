@@ -44,13 +44,13 @@ pub struct Probe {
     answered: watch::Sender<bool>,
     /// The chain as the operator sees it, while its node runs.
     chain: Arc<Mutex<Option<Forgetful>>>,
-    /// Whether the logic fails when it should name the next leader.
+    /// Whether the logic fails when it is asked to choose the next leader.
     cannot_choose: watch::Sender<bool>,
-    /// Whether the logic chooses a different next leader from the other operators.
+    /// Whether this operator's logic disagrees with the others about the next leader.
     cheats: watch::Sender<bool>,
     /// Whether the logic submits an answer only when it must decide.
     hesitates: bool,
-    /// Whether the operator does what [`order`] says. Honest operators do not.
+    /// Whether the operator misbehaves as the requests in [`order`] tell it to. Honest operators do not.
     obeys: bool,
     /// The address to which it sends a transaction for each certified task. If `None`, it sends none.
     submits_to: Option<Address>,
@@ -111,7 +111,7 @@ impl Probe {
         *self.script.lock() = Box::new(script);
     }
 
-    /// How often the node has asked for the timers. A leader does so in each pass over its triggers.
+    /// How often the node has polled the logic's timers. A leader does so in each pass over its triggers.
     pub fn timer_looks(&self) -> u32 {
         *self.timer_looks.borrow()
     }
@@ -148,7 +148,7 @@ impl Probe {
         *self.chain.lock() = Some(chain);
     }
 
-    /// Makes the logic fail when it should name the next leader.
+    /// Makes the logic fail when it is asked to choose the next leader.
     pub fn break_choice(&self) {
         self.cannot_choose.send_replace(true);
     }
@@ -308,7 +308,7 @@ impl TaskSource for Probe {
     }
 }
 
-/// A contract that has an answer when a transaction gave it one, or when the test says so.
+/// Simulates a contract. It reports an answer once a transaction has submitted one, or when the test overrides it.
 #[async_trait]
 impl TaskSubmission for Probe {
     async fn submit(

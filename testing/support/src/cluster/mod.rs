@@ -47,7 +47,7 @@ pub const LONG_LIMIT: Duration = Duration::from_secs(300);
 /// No task expires while a test runs, unless the test wants that.
 pub const EXPIRY: Duration = Duration::from_secs(600);
 
-/// For conditions that have no notification channel.
+/// The polling interval for conditions that have no notification channel.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 const BLOCK_INTERVAL: Duration = Duration::from_millis(100);
@@ -73,7 +73,7 @@ pub async fn until(what: &str, holds: impl Fn() -> bool) {
     .await;
 }
 
-/// Waits until `check` finds something in a node's ledger, and returns it.
+/// Waits until `check` returns a value for a node's ledger, and returns that value.
 pub async fn wait<T>(handle: &AvsHandle, what: &str, check: impl Fn(&State) -> Option<T>) -> T {
     let mut changes = handle.changes();
     let find = async {
@@ -111,9 +111,9 @@ pub struct Operator {
     pub chain: Option<Arc<dyn Chain>>,
     /// The machine's clock. `None` selects the system clock.
     pub clock: Option<Arc<dyn Clock>>,
-    /// Addresses of the Raft and the HTTP listener when the node was stopped. The node listens there again.
+    /// Addresses of the Raft and HTTP listeners when the node was stopped. The node reuses them when it restarts.
     pub addresses: Option<(SocketAddr, SocketAddr)>,
-    /// A loopback address of its own, so that no other program takes the ports while the node is stopped.
+    /// A dedicated loopback address, so that no other program takes the ports while the node is stopped.
     host: Ipv4Addr,
 }
 
@@ -141,8 +141,8 @@ pub struct Plan {
     pub anvil: Option<EthereumChain>,
     /// Time between two blocks of the chain in this process.
     pub block: Duration,
-    /// Whether the test waits for an election, or until a member is marked as down. Both then take about three seconds.
-    /// Otherwise they take about ten, so that a stalled machine causes neither.
+    /// Whether the test waits for an election, or for a member to be marked as down. If so, both take about three seconds. Otherwise they
+    /// take about ten seconds, so that a stalled machine triggers neither.
     pub failover: bool,
     /// Multiplies the heartbeat interval and the election timeouts, for a test whose own load delays heartbeats.
     pub timing_factor: u32,
@@ -195,8 +195,8 @@ pub struct Cluster {
     timing_factor: u32,
 }
 
-/// A plugin host for all nodes of a test. It keeps compiled plugins for the next test: compiling one that comes with the
-/// project takes seconds.
+/// A plugin host for all nodes of a test. It caches compiled plugins for later tests, because compiling one of the project's plugins takes
+/// seconds.
 pub fn shared_plugins(env: &Env) -> PluginHost {
     PluginHost::Shared(caching_host(env))
 }
@@ -211,7 +211,7 @@ pub fn caching_host(env: &Env) -> Host {
 /// Prints the nodes' logs with the test's output if `RUST_LOG` is set.
 fn init_logging() {
     if let Ok(filter) = tracing_subscriber::EnvFilter::try_from_default_env() {
-        // Fails if another test of this process was first.
+        // Fails if another test in this process has already installed a subscriber.
         let _ = tracing_subscriber::fmt().with_test_writer().with_env_filter(filter).try_init();
     }
 }
@@ -427,7 +427,8 @@ impl Cluster {
         format!("/v1/avs/{AVS}/{rest}")
     }
 
-    /// Waits until the chain has mined `count` more blocks. That gives a node time to do what it must not.
+    /// Waits until the chain has mined `count` more blocks. Tests use this to give a node time to misbehave before they assert that it did
+    /// not.
     pub async fn blocks(&self, count: u64) {
         let mut heads = self.chain.heads();
         let end = heads.borrow().block.number + count;
@@ -454,7 +455,7 @@ impl Cluster {
         }
     }
 
-    /// Waits for a leader that a quorum has confirmed. Returns the number of its operator.
+    /// Waits for a leader that a Raft quorum has confirmed. Returns the number of its operator.
     pub async fn leader(&self) -> usize {
         let waiting = self.live().map(|number| {
             let mut leadership = self.handle(number).group().leadership();
@@ -504,8 +505,8 @@ impl Cluster {
         seen.unwrap()
     }
 
-    /// Makes the leader close an open task as expired, with the signatures of all members. A short expiry would race with the work that the
-    /// test waits for.
+    /// Makes the leader close an open task as expired, with the signatures of all members. Configuring a short expiry instead would race
+    /// with the work that the test waits for.
     pub async fn expire(&self, index: TaskIndex) {
         let leader = self.handle(self.leader().await);
         let id = leader.read(|state| state.tasks[&index].id());
@@ -521,7 +522,7 @@ impl Cluster {
         leader.propose(&command).await.unwrap();
     }
 
-    /// Asks all members what they did with a task, until `holds` accepts their replies. Returns those.
+    /// Asks all members what they did with a task, until `holds` accepts their replies. Returns the replies.
     pub async fn answers_when(
         &self,
         what: &str,

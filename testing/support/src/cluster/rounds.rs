@@ -20,7 +20,7 @@ use tokio::time::MissedTickBehavior;
 use super::versions::{answer, digest, version};
 use super::{Cluster, Plan, wait, within};
 
-/// How much one run does.
+/// The size of one run.
 pub struct Scale {
     pub operators: usize,
     pub tasks_per_second: u32,
@@ -37,15 +37,15 @@ pub struct Scale {
 /// Measurements of one run. The durations are sorted.
 #[derive(Default)]
 pub struct Figures {
-    /// From a bundle's deployment to its activation: fetching, checking, compiling, trying out, reporting.
+    /// Time from a bundle's deployment to its activation: fetching, validation, compilation, trial runs and reporting.
     pub ready: Vec<Duration>,
     /// Time between the last task of one version and the first task of the next.
     pub gaps: Vec<Duration>,
     /// Time between two tasks of the same version.
     pub usual_gaps: Vec<Duration>,
-    /// From request to end, for tasks that ran while no bundle was proposed.
+    /// Latency from request to completion, for tasks that ran while no bundle was proposed.
     pub steady: Vec<Duration>,
-    /// From request to end, for tasks that ran while a bundle was proposed.
+    /// Latency from request to completion, for tasks that ran while a bundle was proposed.
     pub swapping: Vec<Duration>,
     /// Tasks per second, on average. It is lower than the requested rate if the machine cannot keep up.
     pub rate: f64,
@@ -150,7 +150,7 @@ async fn load(handles: Vec<AvsHandle>, limits: (u32, usize), mut stopped: watch:
     join_all(asked).await.into_iter().map(|task| task.unwrap()).collect()
 }
 
-/// For each task, by the log index of its creation: its bundle, and when one node saw the task.
+/// Each task's bundle and the time at which one node saw the task, keyed by the log index of its creation.
 type Created = BTreeMap<u64, (B256, Instant)>;
 
 /// How many of the latest tasks each poll of the ledger reads. Fewer than that are created between two polls.
@@ -274,7 +274,7 @@ pub async fn run(scale: &Scale, compiler: Compiler) -> Figures {
 /// Checks the ledger of every node after the run.
 async fn holds(cluster: &Cluster, versions: &[Bundle], asked: &[Asked]) {
     let number_of = |digest: B256| versions.iter().position(|bundle| bundle.digest() == digest).unwrap();
-    // Each request was followed to its end on one node. Wait until all nodes have applied as much.
+    // Each request has been tracked to completion on one node only. Wait until all nodes have caught up.
     let applied = cluster.live().map(|node| cluster.handle(node).read(|state| state.applied)).max().unwrap();
     for node in cluster.live() {
         wait(cluster.handle(node), "it applies everything", |state| (state.applied >= applied).then_some(())).await;

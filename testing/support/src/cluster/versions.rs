@@ -1,4 +1,4 @@
-//! Plugins for swap tests. Each version answers differently, so an answer shows which version gave it.
+//! Plugins for swap tests. Each version gives a different response, so a response identifies its version.
 
 use eigenshift_types::logic::Transaction;
 use eigenshift_types::{B256, Bundle, Bytes};
@@ -8,7 +8,7 @@ use crate::sandbox::guest::{
     SUBMISSION, manifest, result,
 };
 
-/// The answer that version `number` gives.
+/// The response of version `number`.
 pub fn answer(number: u8) -> Bytes {
     [number; 4].into()
 }
@@ -22,7 +22,7 @@ fn escaped(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("\\{byte:02x}")).collect()
 }
 
-/// Builds version `number`, with its own answer. `functions` adds that many functions of 4 KiB to its code.
+/// Builds version `number`, with its own response. `functions` adds that many functions of 4 KiB to its code.
 pub fn version(number: u8, functions: usize) -> Bundle {
     let answer = answer(number);
     let digest = digest(number);
@@ -37,20 +37,20 @@ pub fn version(number: u8, functions: usize) -> Bundle {
     Bundle::new(component, guest.manifest)
 }
 
-/// Answers like [`version`] 0, but has a different manifest, and so a different digest.
+/// Responds like [`version`] 0, but has a different manifest, and so a different bundle digest.
 pub fn same_answers(number: u8) -> Bundle {
     let component = version(0, 0).component().clone();
     Bundle::new(component, manifest("imports = []", &fuel(number)))
 }
 
-/// Observes, and answers like [`guest::Guest::default`]. `combine` traps unless it gets exactly `observations` observations.
+/// Observes, and responds like [`guest::Guest::default`]. `combine` traps unless it gets exactly `observations` observations.
 pub fn observer(number: u8, observe: &str, observations: u8) -> Bundle {
     let combine = format!("(if (i32.ne (local.get 13) (i32.const {observations})) (then unreachable))");
     Guest::observing(observe, &combine).limits(&format!("{}\n[observe]\nwait = \"10s\"", fuel(number))).bundle()
 }
 
-/// A different fuel limit for each number, so that the bundles differ. No bundle asks for more than the one before, so no operator needs to
-/// approve it.
+/// A different fuel limit for each number, so that the bundles differ. No bundle requests more fuel than the previous one, so no operator
+/// needs to approve it.
 fn fuel(number: u8) -> String {
     format!("fuel = {}", 100_000_000 - u32::from(number))
 }
@@ -62,9 +62,9 @@ const PADDED: u32 = 10_000;
 /// Memory address of the text `kept`, the key under which the plugin stores a text.
 const NAME: u32 = 9000;
 
-/// Signs and counts the plugin's only answer. The digest is the answer's text, padded with zeros.
+/// Makes the guest sign and accept its only response. The digest is the response's text, padded with zeros.
 fn signing_what_it_says(guest: &mut Guest) {
-    // Local 12 points to the list of answers. Its first two words are the address and the length of the only answer.
+    // Local 12 points to the list of responses. Its first two words are the address and the length of the only response.
     let padded = "(memory.copy (i32.const 10000) (i32.load (local.get 12)) (i32.load offset=4 (local.get 12)))";
     let signed = result(&[0, SCRATCH + 12, 1, KEY, 1, 0, 0, PADDED, 32, ANSWER, 0]);
     guest.body(
@@ -87,13 +87,13 @@ fn signing_what_it_says(guest: &mut Guest) {
     );
 }
 
-/// Stores the first request that it gets, unless the store has a text already. Answers with the stored text. `number`
-/// makes different bundles that share the store.
+/// Stores the first request that it gets, unless the store already has a text. Responds with the stored text. Different values of `number`
+/// give different bundles that share the store.
 pub fn keeper(number: u8) -> Bundle {
     keeping(number, false)
 }
 
-/// Like [`keeper`], but stores every request. Answers with the text that was stored before.
+/// Like [`keeper`], but stores every request. Responds with the previously stored text.
 pub fn scribbler(number: u8) -> Bundle {
     keeping(number, true)
 }
@@ -135,7 +135,7 @@ fn keeping(number: u8, always: bool) -> Bundle {
     Bundle::new(guest.component(), manifest)
 }
 
-/// Answers with the text that its operator configured as `answer`. The text has 8 characters.
+/// Responds with the text that its operator configured as `answer`. The text has 8 characters.
 pub fn opinion() -> Bundle {
     let mut guest = Guest { imports: IMPORT_CONFIG_GET.to_owned(), ..Guest::default() };
     guest.extra = format!("(data (i32.const {NAME}) \"answer\")");
@@ -170,8 +170,8 @@ pub enum Work {
     Hungry,
 }
 
-/// Answers like a web service: each operator gets its own `answer` in one of 40 tasks, and `kept` otherwise. The last of the 8
-/// characters of `answer` is the operator's number. A call may use `fuel`.
+/// Responds like a noisy web service: each operator returns its own `answer` setting in one of 40 tasks, and `kept` otherwise. The last of
+/// the 8 characters of `answer` is the operator's number. `fuel` is the fuel limit of a call.
 pub fn noisy(work: Work, fuel: u64) -> Bundle {
     let mut guest = Guest { imports: IMPORT_CONFIG_GET.to_owned(), ..Guest::default() };
     guest.extra = format!("(data (i32.const {NAME}) \"answerkept\")");
@@ -213,7 +213,7 @@ pub fn noisy(work: Work, fuel: u64) -> Bundle {
     Bundle::new(guest.component(), manifest("imports = [\"config\"]", &limits))
 }
 
-/// Answers like [`guest::Guest::default`], but traps at a request of `length` bytes.
+/// Responds like [`guest::Guest::default`], but traps on a request of `length` bytes.
 pub fn trapping_at(length: u8) -> Bundle {
     let trap = format!("(if (i32.eq (local.get 2) (i32.const {length})) (then unreachable))");
     Guest::with("on-task-request", &format!("{trap} {}", result(&[0, SCRATCH + 12, 1, ANSWER, 4]))).bundle()

@@ -24,8 +24,8 @@ const IMPORTS: &str = r#"
     (import "wasi:http/types@0.2.0" "[method]incoming-body.stream" (func $stream (param i32 i32)))
     (import "wasi:io/streams@0.2.0" "[method]input-stream.blocking-read" (func $read (param i32 i64 i32)))"#;
 
-/// Returns guest code that requests `http://AUTHORITY/p?q`. It sets `$at` and `$len` to the address and length of the
-/// response's body. After an error they point to one letter: `A` for the first case of the error, `B` for the second.
+/// Returns guest code that requests `http://AUTHORITY/p?q`. It sets `$at` and `$len` to the address and length of the response body. After
+/// an error they point to one letter: `A` for the error's first variant, `B` for the second.
 pub fn ask(authority: &str) -> String {
     let len = authority.len();
     format!(
@@ -59,7 +59,7 @@ pub fn ask(authority: &str) -> String {
     )
 }
 
-/// Returns guest code that reads the error's case at this address and sets `$at` and `$len` to its letter.
+/// Returns guest code that reads the error's variant at this address, and sets `$at` and `$len` to its letter.
 fn case(at: u32) -> String {
     format!(
         "(i32.store8 (i32.const 9900) (i32.add (i32.const 65) (i32.load8_u (i32.const {at}))))

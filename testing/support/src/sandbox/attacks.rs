@@ -22,7 +22,7 @@ pub struct Attack {
     pub ends: &'static str,
     /// Time limit of one attempt, on a slow machine.
     pub within: Duration,
-    /// The answer that the guest must return. Any other answer means that the attack has worked.
+    /// The response that the guest must return. Any other response means that the attack has succeeded.
     pub answers: Option<&'static [u8]>,
 }
 
@@ -35,7 +35,7 @@ fn asked(body: &str) -> Guest {
     Guest::with("on-task-request", body)
 }
 
-/// Returns guest code that answers with the four bytes at [`ANSWER`].
+/// Returns guest code that responds with the four bytes at [`ANSWER`].
 fn answer() -> String {
     result(&[0, SCRATCH + 12, 1, ANSWER, 4])
 }
@@ -134,7 +134,7 @@ fn memory() -> Vec<Attack> {
         (i32.store (i32.const {ANSWER}) (memory.size)) {}",
         answer()
     );
-    // 2,000 answers that point to the same 64 KiB. The guest needs 16 KiB for the list, a copy in the host 128 MiB.
+    // 2,000 responses that point to the same 64 KiB. The list takes 16 KiB in the guest, but a copy in the host would take 128 MiB.
     let aliased = format!(
         "(local $i i32) (loop $l
         (i32.store (i32.add (i32.const 8192) (i32.mul (local.get $i) (i32.const 8))) (i32.const 65536))

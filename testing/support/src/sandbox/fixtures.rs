@@ -45,9 +45,9 @@ pub async fn until(what: &str, holds: impl Fn() -> bool) {
     }
 }
 
-/// The system's clock, which jumps past the call deadline of [`options`] when the test says so.
+/// The system clock, except that the test can make it jump past the call deadline of [`options`].
 ///
-/// A short real deadline would also end the calls that a load makes, on a slow machine.
+/// On a slow machine, a short real deadline would also abort the calls that are made while a plugin loads.
 #[derive(Default)]
 pub struct DeadlineClock {
     real: SystemClock,
@@ -127,7 +127,7 @@ pub fn peer() -> PeerResponse {
     }
 }
 
-/// A chain whose results contain the arguments.
+/// A mock chain that echoes each call's arguments in its result.
 pub struct EchoChain;
 
 #[async_trait]

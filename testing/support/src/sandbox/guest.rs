@@ -18,8 +18,8 @@ pub const ROTATION: &str = "eigenshift:avs/rotation@0.1.0";
 pub const DIRECTORY: &str = "eigenshift:avs/operator-directory@0.1.0";
 pub const OBSERVER: &str = "eigenshift:observation/observer@0.1.0";
 
-/// Addresses of fixed data: an answer of four bytes, a key, a digest (32 times 0x11), an address (20 times 0x22), and
-/// the number one as 32 bytes.
+/// Addresses of fixed data: a response of four bytes, a response key, a digest (32 times 0x11), an address (20 times 0x22), and the number
+/// one as 32 bytes.
 pub const ANSWER: u32 = 2048;
 pub const KEY: u32 = 2064;
 pub const DIGEST: u32 = 2080;
@@ -125,7 +125,7 @@ fn signature(function: &str) -> String {
 }
 
 impl Default for Guest {
-    /// Makes a guest that answers `01 02 03 04` with the key `k` and the fixed digest.
+    /// Makes a guest that responds with `01 02 03 04`, the response key `k` and the fixed digest.
     fn default() -> Self {
         let mut guest = Self {
             imports: String::new(),
@@ -166,7 +166,7 @@ impl Guest {
         guest
     }
 
-    /// Returns a guest that observes and answers `01 02 03 04`. Each function first runs the given instructions.
+    /// Returns a guest that observes, and responds with `01 02 03 04`. Each function first runs the given instructions.
     pub fn observing(observe: &str, combine: &str) -> Self {
         let mut guest = Self::default().limits("[observe]");
         let observe = format!("{observe} {}", result(&[0, ANSWER, 4]));

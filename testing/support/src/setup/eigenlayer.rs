@@ -1,7 +1,7 @@
 //! Take the creation code of EigenLayer's contracts from packages, for tests.
 //!
-//! The packages are downloaded and never built. Their licence (BUSL-1.1) allows use in tests. So nothing of them is
-//! committed, and no program for operators contains them.
+//! The packages are downloaded and never built. Their licence (BUSL-1.1) allows use in tests, so no part of them is committed or shipped to
+//! operators.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -78,7 +78,7 @@ fn creation_codes(text: &str, package: &str, found: &mut BTreeMap<String, String
     }
 }
 
-/// Returns the code of the coordinator. It has the names of libraries in the places where their addresses go.
+/// Returns the coordinator's unlinked bytecode. It has library names as placeholders for their addresses.
 fn linkable(package: &Path) -> Result<String> {
     let artifacts = package.join("src/artifacts");
     let version = std::fs::read_dir(&artifacts)?.next().context("the package has no artifacts")??;

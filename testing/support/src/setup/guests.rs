@@ -12,7 +12,7 @@ use super::workspace::{self, Workspace};
 const PACKAGE: &str = "eigenshift:avs";
 
 /// Interfaces that every component may import. `types` has no functions, and `wasi:http` and timers need the others.
-const FREE: [&str; 4] = ["eigenshift:avs/types@", "wasi:io/", "wasi:clocks/", "wasi:cli/stderr@"];
+const ALWAYS_ALLOWED_IMPORTS: [&str; 4] = ["eigenshift:avs/types@", "wasi:io/", "wasi:clocks/", "wasi:cli/stderr@"];
 
 /// A plugin that ships with the project, with the interfaces that its component must have.
 pub struct Guest {
@@ -165,7 +165,7 @@ impl Guest {
         let names = |list: &[&str]| list.iter().flat_map(|name| interfaces(name)).collect::<BTreeSet<_>>();
         let mut imports = found.imports.clone();
         let mut exports = found.exports.clone();
-        imports.retain(|name| !FREE.iter().any(|free| name.starts_with(free)));
+        imports.retain(|name| !ALWAYS_ALLOWED_IMPORTS.iter().any(|free| name.starts_with(free)));
         if let Some(leftover) = self.leftover {
             exports.remove(leftover);
         }
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tool_s_leftovers_are_those_named_and_no_others() {
+    fn only_listed_build_tool_leftovers_are_accepted() {
         let guest = Guest { unused: &["chain"], leftover: Some("exports"), ..GUEST };
         let names = |list: &[&str]| list.iter().map(|name| format!("{PACKAGE}/{name}@0.1.0")).collect::<Vec<_>>();
         let found = |imports: &[&str], leftover: &[&str]| {

@@ -17,25 +17,25 @@ use anyhow::Result;
 
 use workspace::Workspace;
 
-/// The folder with the components and manifests of the Rust plugins. Variable: `EIGENSHIFT_COMPONENTS`.
+/// The folder with the components and manifests of the Rust plugins. `EIGENSHIFT_COMPONENTS` overrides it.
 pub fn components() -> PathBuf {
     static FOLDER: Provided = OnceLock::new();
     provide(&FOLDER, "EIGENSHIFT_COMPONENTS", |workspace| guests::build(workspace).map(|()| workspace.components()))
 }
 
-/// Foundry's anvil. Variable: `ANVIL`.
+/// The path of Foundry's anvil. `ANVIL` overrides it.
 pub fn anvil_program() -> PathBuf {
     static PROGRAM: Provided = OnceLock::new();
     provide(&PROGRAM, "ANVIL", |workspace| Ok(chain_tools::install(workspace)?.anvil))
 }
 
-/// The JSON file with the creation code of EigenLayer's contracts. Variable: `EIGENSHIFT_EIGENLAYER`.
+/// The JSON file with the creation code of EigenLayer's contracts. `EIGENSHIFT_EIGENLAYER` overrides it.
 pub fn eigenlayer_contracts() -> PathBuf {
     static FILE: Provided = OnceLock::new();
     provide(&FILE, "EIGENSHIFT_EIGENLAYER", eigenlayer::contracts)
 }
 
-/// A failure is kept too, so that the other tests of the process fail at once instead of repeating the setup.
+/// A failure is cached too, so that the other tests in the process fail immediately instead of repeating the setup.
 type Provided = OnceLock<Result<PathBuf>>;
 
 fn provide(provided: &Provided, variable: &str, make: impl FnOnce(&Workspace) -> Result<PathBuf>) -> PathBuf {

@@ -15,9 +15,9 @@ pub fn short_hash(bytes: &[u8]) -> String {
     Sha256::digest(bytes).iter().take(8).map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Returns the folder `name` in the cache. If it is missing, `fill` creates its content, and a message names `what`.
+/// Returns the folder `name` in the cache. If it is missing, prints a message about `what`, and calls `fill` to create its content.
 ///
-/// Of several processes, one runs `fill` and the others wait. The folder gets its name only when `fill` has succeeded.
+/// If several processes call this, one runs `fill` and the others wait. The folder gets its final name only when `fill` has succeeded.
 pub fn cached(
     workspace: &Workspace,
     name: &str,
@@ -33,7 +33,7 @@ pub fn cached(
         return Ok(folder);
     }
     eprintln!("setup: installing {what} into {}", folder.display());
-    // The child of a killed process may still write to its folder, so each attempt has its own.
+    // The child of a killed process may still write to its folder, so each attempt gets its own folder.
     let attempts = workspace.cache.join(format!("{name}.partial"));
     drop(workspace::remove_folder(&attempts));
     let attempt = attempts.join(std::process::id().to_string());
@@ -69,8 +69,8 @@ pub fn npm(workspace: &Workspace, source: &Path, name: &str, what: &str) -> Resu
     })
 }
 
-/// Installs the packages of `source/requirements.txt`. Returns the folder of their virtual environment. Start its
-/// scripts through its `bin/python3`: the folder was moved after its creation, and their first lines name the old path.
+/// Installs the packages of `source/requirements.txt`. Returns the folder of their virtual environment. Start its scripts through its
+/// `bin/python3`: the folder was moved after its creation, so their shebang lines have the old path.
 pub fn python(workspace: &Workspace, source: &Path, name: &str, what: &str) -> Result<PathBuf> {
     let requirements = source.join("requirements.txt");
     pinned(workspace, &requirements, name, &format!("{what} from PyPI"), |folder| {

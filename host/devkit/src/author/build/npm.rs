@@ -1,6 +1,6 @@
-//! Run the build script of a project in TypeScript, and name the packages that cannot be part of a component.
+//! Runs the build script of a TypeScript project, and reports the packages that cannot be part of a component.
 //!
-//! The bundler finds these packages. But its advice is to bundle for Node, and a component is not Node.
+//! The bundler detects these packages, but it advises bundling for Node.js, which does not work for a component.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
