@@ -14,8 +14,8 @@ use parking_lot::Mutex;
 const MAX_SPAN_BLOCKS: u64 = 500;
 /// Target number of events per page. Keeps memory use independent of the backlog.
 pub(crate) const PAGE_EVENTS: usize = 1000;
-/// Number of blocks that a reader scans again. A load-balanced endpoint may omit events, because one of its servers lacks a block that
-/// another already has. 64 blocks are 13 minutes on Ethereum.
+/// Number of already scanned blocks that each scan reads again. A load-balanced endpoint may omit events, because one of its servers lacks
+/// a block that another already has. 64 blocks are 13 minutes on Ethereum.
 pub(crate) const OVERLAP: u64 = 64;
 
 /// Receipts with at least this many events are cached briefly. Otherwise each event's task would fetch the whole receipt again.
@@ -84,7 +84,7 @@ async fn read_all(chain: &dyn Chain, filters: &[EventFilter], from: u64, to: u64
     Ok(events)
 }
 
-/// Whether any of the filters matches an event.
+/// Whether any of `filters` matches `event`.
 pub(crate) fn is_selected(filters: &[EventFilter], event: &EventLog) -> bool {
     let from = event.block.number;
     let to = event.block.number;
@@ -99,12 +99,13 @@ pub(crate) fn is_selected(filters: &[EventFilter], event: &EventLog) -> bool {
 pub(crate) struct EventFinder {
     /// The most recent large receipts, each with the monotonic time at which it was fetched.
     receipts: Mutex<VecDeque<(Duration, Arc<Receipt>)>>,
-    /// Held while fetching a receipt from a block that already has one cached, so that a burst of tasks shares one request.
+    /// Held while fetching a receipt from a block of which a receipt is already cached, so that a burst of tasks shares one RPC request.
     fetching: tokio::sync::Mutex<()>,
 }
 
 impl EventFinder {
-    /// Returns an event if it is on the canonical chain. If its receipt is unavailable, it is found only if one of the filters matches it.
+    /// Returns an event if it is on the canonical chain. If the receipt of its transaction is unavailable, the event is found only if one
+    /// of `filters` matches it.
     pub async fn find(
         &self,
         chain: &dyn Chain,
@@ -116,7 +117,7 @@ impl EventFinder {
         if let Some(receipt) = self.receipt(chain, id, now).await? {
             return Ok(receipt.logs.iter().find(is_wanted).cloned());
         }
-        // Endpoints prune the receipts of old transactions earlier than their events.
+        // Endpoints prune the receipts of old transactions sooner than they prune event logs.
         let block = id.position.block;
         if block.saturating_add(OVERLAP) > chain.heads().borrow().block.number {
             return Ok(None);

@@ -63,7 +63,7 @@ pub(crate) struct OperatorSets {
     source: Arc<dyn Chain>,
     /// Keyed by registry contract and block hash or, for operator tables, by verifier contract and root.
     by_location: Cache<(Address, B256), OperatorSet>,
-    /// The registry's latest reply, kept so that an identical one is not decoded again.
+    /// The registry's latest raw reply and the set decoded from it, so that an identical reply is not decoded again.
     newest: Mutex<Option<(registry::Answer, Arc<OperatorSet>)>>,
     /// Keyed by the digest of the operator set.
     decoded: Cache<B256, Operators>,
@@ -92,9 +92,9 @@ impl OperatorSets {
             let table = table::newest(self.chain.as_ref(), registry, block.block.hash).await?;
             let usable = table.filter(|table| !table.is_disabled && !table.is_stale(block.timestamp));
             let table = usable.ok_or(Error::NoTable)?;
-            let set = self.in_table(registry, &table).await?;
-            let has = |number: &u8| set.quorums.iter().any(|quorum| quorum.number == *number);
-            if !quorums.iter().all(has) {
+            let set = self.read_table(registry, &table).await?;
+            let has_quorum = |number: &u8| set.quorums.iter().any(|quorum| quorum.number == *number);
+            if !quorums.iter().all(has_quorum) {
                 return Err(Error::InvalidInput(format!(
                     "the cluster has the quorums {quorums:?}, but the operator table has {} weight types",
                     set.quorums.len()
@@ -107,14 +107,15 @@ impl OperatorSets {
         if let Some(set) = find(&self.by_location, &key).filter(has_quorums) {
             return Ok(TaskOperators { set, table_time: None });
         }
-        let answer =
+        let reply =
             registry::answer(self.chain.as_ref(), settings.registry, settings.curve, quorums, block.block).await?;
-        let same = self.newest.lock().as_ref().filter(|(known, _)| *known == answer).map(|(_, set)| Arc::clone(set));
-        let set = match same {
+        let unchanged_set =
+            self.newest.lock().as_ref().filter(|(known, _)| *known == reply).map(|(_, set)| Arc::clone(set));
+        let set = match unchanged_set {
             Some(set) => set,
             None => {
-                let set = Arc::new(answer.operators(block.block)?);
-                *self.newest.lock() = Some((answer, Arc::clone(&set)));
+                let set = Arc::new(reply.operators(block.block)?);
+                *self.newest.lock() = Some((reply, Arc::clone(&set)));
                 set
             }
         };
@@ -122,9 +123,9 @@ impl OperatorSets {
         Ok(TaskOperators { set, table_time: None })
     }
 
-    /// Reads the operators of a table, once per table. The set in the ledger is no substitute: the table's root proves keys and weights,
-    /// but not which operators they belong to.
-    async fn in_table(&self, registry: &TableRegistry, table: &Table) -> Result<Arc<OperatorSet>, Error> {
+    /// Reads the operators of an operator table, and caches them. The operator set in the ledger cannot be used instead: the table's root
+    /// proves keys and weights, but not which operators they belong to.
+    async fn read_table(&self, registry: &TableRegistry, table: &Table) -> Result<Arc<OperatorSet>, Error> {
         let key = (registry.verifier, table.root);
         if let Some(set) = find(&self.by_location, &key) {
             return Ok(set);

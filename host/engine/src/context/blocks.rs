@@ -24,7 +24,8 @@ fn final_or_assumed(finalized: Result<u64, Error>, head: u64) -> Result<u64, Err
     }
 }
 
-/// Whether a request for the `finalized` block failed because there is none. Some endpoints reply with null, others with an error.
+/// Whether a request for the `finalized` block failed because the endpoint has no such block. Some endpoints reply with null, others with
+/// an error.
 const fn lacks_finality(error: &Error) -> bool {
     matches!(error, Error::NotFinalized | Error::Refused { .. })
 }
@@ -36,7 +37,7 @@ pub(crate) async fn is_confirmed(ctx: &AvsContext, block: BlockRef) -> Result<bo
 }
 
 /// Number of the latest block with enough confirmations. If `confirmations` is not set, this is the latest finalized block, or the block at
-/// depth [`ASSUMED_FINAL_DEPTH`] if the endpoint has none. None if there is no such block yet.
+/// depth [`ASSUMED_FINAL_DEPTH`] if the endpoint reports no finalized block. None if no block has enough confirmations yet.
 pub(crate) async fn confirmed_number(ctx: &AvsContext) -> Result<Option<u64>, Error> {
     let confirmations = ctx.setting(|settings| settings.confirmations);
     let finalized = async { ctx.chain.finalized().await.map(|header| header.block.number) };

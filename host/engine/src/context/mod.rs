@@ -47,7 +47,8 @@ pub struct Timeouts {
     pub retry_most: Duration,
     /// After this time, a transaction without a receipt is replaced by one with a higher fee.
     pub stuck_after: Duration,
-    /// This long before a task expires, the aggregator asks the plugin for a final decision. Ignored for tasks that expire by block count.
+    /// This long before a task expires, the aggregator asks the plugin one last time whether to submit a result. Ignored for tasks that
+    /// expire by block count.
     pub final_call: Duration,
     /// Interval at which members, expiries, timers and transactions are checked while there is work.
     pub tick: Duration,
@@ -55,7 +56,7 @@ pub struct Timeouts {
     pub request: Duration,
     /// When a voter has been down for this long, the leader replaces it with a learner.
     pub replace_after: Duration,
-    /// When no task has started or ended for this long, members ask for another leader.
+    /// When no task has started or ended for this long, members request a leadership transfer.
     pub idle_turn: Duration,
     /// Members stop following a leader whose leadership transfer is overdue by this long. The delays for accusing and suspending a leader
     /// that stalls tasks are multiples of this value.
@@ -101,7 +102,8 @@ pub(crate) struct AvsContext {
     pub timeouts: Timeouts,
     /// Whether only contract events create tasks.
     pub events_only: bool,
-    /// When this node first saw each unsettled task. Lock order: take it inside a ledger read, or with no other lock.
+    /// When this node first saw each unsettled task (one that has not ended, or whose receipt is disputed). Lock order: take it inside a
+    /// ledger read, or with no other lock.
     pub first_seen: Mutex<Since<TaskId>>,
     pub events: EventFinder,
     pub refusals: Refusals,
@@ -117,12 +119,12 @@ impl AvsContext {
     }
 
     /// Spawns a component that runs until the AVS stops, and restarts it if it panics.
-    pub fn spawn_supervised<Part: Clone + Send + 'static, W: Future<Output = ()> + Send + 'static>(
+    pub fn spawn_supervised<Component: Clone + Send + 'static, W: Future<Output = ()> + Send + 'static>(
         self: &Arc<Self>,
-        part: Part,
-        work: impl Fn(Part) -> W + Send + 'static,
+        component: Component,
+        work: impl Fn(Component) -> W + Send + 'static,
     ) {
-        self.spawn(Arc::clone(self).restart_on_panic(move || work(part.clone())));
+        self.spawn(Arc::clone(self).restart_on_panic(move || work(component.clone())));
     }
 
     /// Runs `work` to completion. After a panic, backs off and restarts it.
@@ -141,8 +143,8 @@ impl AvsContext {
 
     /// The span for the work of one role on one task.
     ///
-    /// Its level is `ERROR`, so that every line that passes the log filter has it. It repeats the AVS, because a JSON line shows only its
-    /// innermost span.
+    /// The span's level is `ERROR`, so that every line that passes the log filter includes the span. The span repeats the `avs` field,
+    /// because a JSON line shows only its innermost span.
     pub fn task_span(&self, index: TaskIndex, role: &'static str) -> Span {
         tracing::error_span!("task", avs = %self.service.avs, index, role)
     }
@@ -168,7 +170,8 @@ impl AvsContext {
         }
     }
 
-    /// Decodes a task's request if it carries observations. If the logic does not observe, a user's request may merely look as if it did.
+    /// Decodes a task's request if it carries observations. Returns none if the task's logic uses no observations, because a user's request
+    /// may merely happen to have the same encoding.
     pub fn observed(&self, spec: &TaskSpec) -> Option<Observed> {
         Observed::decode(&spec.request).filter(|_| self.logic_of(spec).is_none_or(|logic| logic.observer().is_some()))
     }
@@ -196,7 +199,7 @@ impl AvsContext {
         self.ledger.read(|state| state.settings.as_ref().map(value).unwrap_or_default())
     }
 
-    /// The operators whose nodes receive the log from this leader. Includes members that are marked down only because they cannot be
+    /// The operators whose nodes receive the Raft log from this leader. Includes members that are marked down only because they cannot be
     /// elected: they still sign.
     pub fn reachable_operators(&self) -> BTreeSet<Address> {
         let peers = self.group.health().members;
@@ -209,7 +212,8 @@ impl AvsContext {
         })
     }
 
-    /// Whether this node leads: a majority has confirmed it, and this node has applied all earlier entries.
+    /// Whether this node is the leader: a majority of the voters has confirmed its leadership, and this node has applied all earlier
+    /// entries.
     pub fn leads(&self) -> bool {
         leads(self.identity.node, &self.group.leadership().borrow())
     }
@@ -226,9 +230,9 @@ impl AvsContext {
     /// Without this, a node that was offline would respond to tasks that ended long ago.
     pub async fn catch_up(&self) -> bool {
         let catching_up = async {
-            let Some(leaders) = self.index_at_leader().await else { return true };
+            let Some(leader_index) = self.index_at_leader().await else { return true };
             // An error means that this node has stopped applying entries.
-            self.ledger.changes().wait_for(|applied| *applied >= leaders).await.is_ok()
+            self.ledger.changes().wait_for(|applied| *applied >= leader_index).await.is_ok()
         };
         self.env.timeout(self.timeouts.down_after, catching_up).await.unwrap_or(false)
     }
@@ -246,9 +250,9 @@ impl AvsContext {
             if leader == self.identity.node {
                 return None;
             }
-            let asked =
+            let reply =
                 self.group.ask(leader, requests::APPLIED, bytes::Bytes::new(), self.timeouts.request).await.ok();
-            if let Some(applied) = asked.and_then(|answer| serde_json::from_slice(&answer).ok()) {
+            if let Some(applied) = reply.and_then(|body| serde_json::from_slice(&body).ok()) {
                 return Some(applied);
             }
             self.env.clock.sleep(backoff.next()).await;
@@ -287,7 +291,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_elected_node_leads_only_when_it_is_confirmed_and_has_applied_all_earlier_entries() {
+    fn an_elected_node_leads_only_once_it_is_ready() {
         let works = |(leader, ready)| leads(NodeId(1), &Leadership { term: 2, leader: Some(NodeId(leader)), ready });
         assert_eq!([(1, true), (1, false), (2, true)].map(works), [true, false, false]);
     }

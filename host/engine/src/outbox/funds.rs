@@ -10,8 +10,8 @@ use tokio::sync::Notify;
 use crate::context::AvsContext;
 use crate::outbox::spending::{PaymentError, Spending, SpendingStatus};
 
-/// How long a node leaves transactions to other members after one exceeded the operator's fee limit, was not allowed by the operator, or
-/// was rejected by the endpoint or the signer.
+/// How long a node leaves transactions to other members after one of its own transactions exceeded the operator's fee limit, was not
+/// allowed by the operator, or was rejected by the endpoint or the signer.
 const PAYMENT_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// Maximum age of the cached balance.
 const BALANCE_REFRESH_INTERVAL: Duration = Duration::from_secs(30);
@@ -36,12 +36,12 @@ impl Funds {
         Self { ctx, account, spending, unpaid: Mutex::default(), refused: Notify::new(), balance: Mutex::default() }
     }
 
-    pub(super) fn cannot_pay(&self, why: PaymentError) {
+    pub(super) fn record_payment_error(&self, why: PaymentError) {
         *self.unpaid.lock() = Some((why, self.ctx.now()));
         self.refused.notify_one();
     }
 
-    /// Why this node declined its last transaction. [`Funds::can_pay`] clears it once the cause is gone.
+    /// Why this node declined its last transaction. [`Funds::can_pay`] clears the error once its cause is gone.
     pub fn last_error(&self) -> Option<PaymentError> {
         self.unpaid.lock().as_ref().map(|(why, _)| why.clone())
     }

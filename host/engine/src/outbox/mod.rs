@@ -1,5 +1,5 @@
-//! Sends all transactions of one AVS. For each one it takes a nonce, signs, counts the cost, records the intent in the ledger, and
-//! broadcasts, in that order.
+//! Sends all transactions of one AVS. For each transaction, the outbox allocates a nonce, signs, counts the cost against the daily limit,
+//! records an intent, and broadcasts, in that order. An *intent* is the ledger's record of a signed transaction.
 //!
 //! The leader sends the transactions that create tasks on chain, and the aggregator those that submit results. The recorded intent tells a
 //! later leader or aggregator what may still be mined. The outbox keeps transactions in memory only: after a restart, it replaces those
@@ -40,7 +40,7 @@ use nonces::Sent;
 pub(crate) use records::{PendingTx, ReplacedTx};
 use records::{Records, TxRecord, intent_nonces};
 
-/// A transaction is abandoned after this many maximum backoff intervals without a check.
+/// A transaction counts as abandoned when no worker has checked on it for this many times the maximum backoff.
 const ABANDON_AFTER_BACKOFFS: u32 = 3;
 
 /// A call from the AVS's logic that this node may sign. Only [`Outbox::allow`] constructs one, so an unchecked plugin call is never signed.
@@ -86,14 +86,14 @@ impl Outbox {
         Self { ctx, sender, nonces, records: Mutex::default(), filling: tokio::sync::Mutex::default(), funds }
     }
 
-    /// Checks a transaction against the rules for the logic that produced it. If only this node's operator disallows it, the node leaves it
-    /// to other members.
+    /// Checks that `logic`, which produced `transaction`, is allowed to send it. If only the policy of this node's operator forbids it,
+    /// this node leaves the transaction to other members.
     pub fn allow(&self, logic: &dyn Callbacks, transaction: Transaction) -> Result<AllowedCall, TransactionError> {
         logic.check_transaction(&transaction).inspect_err(|error| {
             self.ctx.counters.count("transaction", error.code());
             tracing::error!(bundle = %logic.bundle_digest(), code = error.code(), "transaction refused: {error}");
             if error.is_operator_policy() {
-                self.funds.cannot_pay(error.clone().into());
+                self.funds.record_payment_error(error.clone().into());
             }
         })?;
         let Transaction { to, data, value } = transaction;
@@ -128,7 +128,8 @@ impl Outbox {
         let (nonce, replacements, lease) = match replaced {
             Some(replaced) => (replaced.nonce, replaced.bump(), None),
             None => {
-                // Another program may share the account. The pending count skips its transactions, so they are not replaced.
+                // Another program may share the account. Starting at the pending transaction count skips that program's nonces, so its
+                // transactions are not replaced.
                 let first = chain.pending_count(own).await?;
                 let recorded = ledger.read(|state| intent_nonces(state, self.ctx.identity.node, own));
                 let lease = self.nonces.take(first, recorded, self.ctx.now());
@@ -164,17 +165,17 @@ impl Outbox {
         bump: u32,
     ) -> Result<SignedTransaction, IntentError> {
         let chain = self.ctx.chain.as_ref();
-        let (unpaid, error) = match chain.prepare(self.sender.as_ref(), request, nonce, bump).await {
+        let (payment_error, error) = match chain.prepare(self.sender.as_ref(), request, nonce, bump).await {
             Ok(signed) => match self.funds.spending.count(chain, &signed).await {
                 Ok(()) => return Ok(signed),
                 Err(why) => (Some(why.clone()), why.into()),
             },
-            Err(error @ Error::Refused { .. }) if self.refuses_all().await => {
+            Err(error @ Error::Refused { .. }) if self.endpoint_rejects_all().await => {
                 (Some(PaymentError::Endpoint(error.clone())), error.into())
             }
             Err(error) => (PaymentError::of(&error), error.into()),
         };
-        if let Some(why) = unpaid {
+        if let Some(why) = payment_error {
             self.decline_payment(why);
         }
         Err(error)
@@ -185,13 +186,14 @@ impl Outbox {
         self.ctx.now() + self.ctx.timeouts.retry_most * ABANDON_AFTER_BACKOFFS
     }
 
-    fn empty(&self) -> TransactionRequest {
+    fn empty_transaction(&self) -> TransactionRequest {
         TransactionRequest::call(self.funds.account, Bytes::new())
     }
 
-    /// Whether the endpoint also rejects an empty transaction. If not, the transaction itself is at fault, and every node would reject it.
-    async fn refuses_all(&self) -> bool {
-        matches!(self.dry_run(&self.empty()).await, Err(Error::Refused { .. }))
+    /// Whether the endpoint also rejects an empty transaction. If it does not, the rejected transaction itself is at fault, and every
+    /// member's endpoint would reject it.
+    async fn endpoint_rejects_all(&self) -> bool {
+        matches!(self.dry_run(&self.empty_transaction()).await, Err(Error::Refused { .. }))
     }
 
     async fn dry_run(&self, request: &TransactionRequest) -> Result<(), Error> {
@@ -201,7 +203,7 @@ impl Outbox {
 
     fn decline_payment(&self, why: PaymentError) {
         self.ctx.counters.count("payment", why.code());
-        self.funds.cannot_pay(why);
+        self.funds.record_payment_error(why);
     }
 
     async fn send(&self, signed: &SignedTransaction) -> Result<(), Error> {
@@ -233,21 +235,21 @@ impl Outbox {
         matches!(self.dry_run(&request).await, Err(Error::Reverted(_)))
     }
 
-    /// Whether a planned transaction may come from this node before a restart. Any leader can name this node's account in a plan, so this
-    /// is true only if the nonce is reachable without filling a gap.
+    /// Whether this node may have signed a task-creating transaction before a restart. Any leader can record this node's account as the
+    /// sender, so this is true only if no nonce gap precedes `nonce`.
     pub async fn may_have_planned(&self, sender: Address, nonce: u64) -> Result<bool, Error> {
         Ok(sender == self.funds.account && nonce <= self.ctx.chain.pending_count(sender).await?)
     }
 
-    /// Determines the status of a transaction without a receipt. For this node's own, also fills any nonce gap that blocks it. The sender
-    /// address does not prove ownership: `is_own_intent` says whether this node recorded the intent.
+    /// Determines the status of a transaction without a receipt. If the transaction is this node's own, also fills any nonce gap that
+    /// blocks it. The sender address does not prove ownership: `is_own_intent` says whether this node recorded the intent.
     pub async fn tx_status(&self, sender: Address, nonce: u64, is_own_intent: bool) -> Result<TxStatus, Error> {
         let ctx = &self.ctx;
         let is_own = is_own_intent && sender == self.funds.account;
         let mined = ctx.chain.transaction_count(sender).await?;
         let head = ctx.chain.heads().borrow().block.number;
         if is_own {
-            self.nonces.see_mined(mined, ctx.now());
+            self.nonces.record_mined_count(mined, ctx.now());
         }
         if mined > nonce {
             return Ok(TxStatus::Lost);
@@ -267,8 +269,8 @@ impl Outbox {
     /// Sends an empty transaction for each nonce in `mined..end` whose transaction is missing or abandoned.
     ///
     /// An account's transactions are mined in nonce order, so a gap blocks all later ones indefinitely. A transaction is missing if the
-    /// node crashed before sending it, or a reorg dropped it, and its task has since ended. An abandoned one is pending with too low a fee,
-    /// which no worker raises any more.
+    /// node crashed before sending it, or a reorg dropped it, and its task has since ended. An abandoned transaction is pending with a fee
+    /// that is too low, and no worker bumps that fee any more.
     async fn fill_gap(&self, mined: u64, end: u64, bump: u32) -> Result<(), Error> {
         // Lower nonces have pending transactions that this node may not track: from another program, or from this node for a task that has
         // moved on.
@@ -276,11 +278,11 @@ impl Outbox {
         let head = self.ctx.chain.heads().borrow().block.number;
         let grace = self.ctx.setting(|settings| settings.reassign_grace);
         for nonce in mined..end {
-            let is_open = nonce >= first_missing || self.nonces.may_replace(nonce, head, grace);
-            if !is_open || self.nonces.is_tracked(nonce, self.ctx.now()) {
+            let is_fillable = nonce >= first_missing || self.nonces.may_replace(nonce, head, grace);
+            if !is_fillable || self.nonces.is_tracked(nonce, self.ctx.now()) {
                 continue;
             }
-            let signed = match self.sign(&self.empty(), nonce, bump).await {
+            let signed = match self.sign(&self.empty_transaction(), nonce, bump).await {
                 Ok(signed) => signed,
                 Err(IntentError::Chain(error)) => return Err(error),
                 Err(_) => return Ok(()),

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-/// Largest gap that this node fills. Ethereum nodes refuse transactions whose nonce is further ahead.
+/// Largest nonce gap that this node fills. Ethereum nodes refuse transactions whose nonce is further ahead.
 const MAX_GAP: u64 = 64;
 
-/// Maximum number of fee bumps for an empty transaction. Above the operator's fee limit, it would never be signed.
+/// Maximum number of fee bumps for an empty transaction. More bumps could exceed the operator's fee limit, and the transaction would then
+/// never be signed.
 const MAX_GAP_BUMP: u32 = 8;
 
 /// Number of used nonces that a host remembers. Far more than can be pending at once.
@@ -18,9 +19,9 @@ const MAX_SENT: usize = 1024;
 #[derive(Default)]
 pub(crate) struct Nonces {
     /// For each reserved nonce, the monotonic time until which an AVS tracks its transaction.
-    taken: Mutex<BTreeMap<u64, Duration>>,
-    /// None until an AVS has read the count.
-    mined: Mutex<Option<Mined>>,
+    reserved: Mutex<BTreeMap<u64, Duration>>,
+    /// None until an AVS has read the account's transaction count.
+    mined: Mutex<Option<MinedCount>>,
     /// The highest nonces that this host's AVSs have used. Any other nonce may belong to another program.
     sent: Mutex<BTreeMap<u64, Sent>>,
 }
@@ -35,14 +36,14 @@ pub(super) enum Sent {
     },
 }
 
-/// The account's number of mined transactions, and when this host first saw it.
+/// The account's number of mined transactions, and when this host first saw that number.
 #[derive(Clone, Copy)]
-struct Mined {
+struct MinedCount {
     count: u64,
-    /// Monotonic.
+    /// Monotonic time.
     at: Duration,
-    /// Set once a transaction waits behind a gap at this count: the head at which the current grace period began, and the number of elapsed
-    /// periods.
+    /// Set once a transaction waits behind a gap at this count: the block number at which the current grace period began, and the number of
+    /// elapsed periods.
     gap: Option<(u64, u32)>,
 }
 
@@ -62,7 +63,7 @@ impl Lease<'_> {
 
 impl Drop for Lease<'_> {
     fn drop(&mut self) {
-        self.nonces.taken.lock().remove(&self.nonce);
+        self.nonces.reserved.lock().remove(&self.nonce);
     }
 }
 
@@ -70,24 +71,24 @@ impl Nonces {
     /// Leases the lowest free nonce, so that a failed attempt leaves no gap. `first` is the lowest nonce that no known transaction of the
     /// account uses, and `recorded` lists the nonces in the ledger.
     pub fn take(&self, first: u64, recorded: impl IntoIterator<Item = u64>, now: Duration) -> Lease<'_> {
-        let mut taken = self.taken.lock();
+        let mut reserved = self.reserved.lock();
         for nonce in recorded {
-            taken.entry(nonce).or_default();
+            reserved.entry(nonce).or_default();
         }
         // Another AVS may have read an older `first`, or have an endpoint that lags.
-        taken.retain(|nonce, until| *nonce >= first || now < *until);
-        let free = (first..).find(|nonce| !taken.contains_key(nonce)).unwrap_or(first);
-        taken.insert(free, Duration::MAX);
+        reserved.retain(|nonce, until| *nonce >= first || now < *until);
+        let free = (first..).find(|nonce| !reserved.contains_key(nonce)).unwrap_or(first);
+        reserved.insert(free, Duration::MAX);
         Lease { nonces: self, nonce: free }
     }
 
     /// Notes that an AVS of this host will rebroadcast or replace the transaction with this nonce at least until `until` (monotonic).
     pub fn track(&self, nonce: u64, until: Duration) {
-        self.taken.lock().insert(nonce, until);
+        self.reserved.lock().insert(nonce, until);
     }
 
     pub fn is_tracked(&self, nonce: u64, now: Duration) -> bool {
-        self.taken.lock().get(&nonce).is_some_and(|until| now < *until)
+        self.reserved.lock().get(&nonce).is_some_and(|until| now < *until)
     }
 
     /// Call this before sending: the endpoint may accept a transaction even if its reply is lost.
@@ -100,7 +101,7 @@ impl Nonces {
     }
 
     /// Whether an empty transaction may replace the pending one with this nonce, provided that no AVS tracks it. Only this host's own
-    /// transactions qualify. A previous empty one gets `grace` blocks to be mined, because the fee is bumped only after that.
+    /// transactions qualify. A previous empty transaction gets `grace` blocks to be mined, because the fee is bumped only after that.
     pub fn may_replace(&self, nonce: u64, head: u64, grace: u64) -> bool {
         self.sent.lock().get(&nonce).is_some_and(|sent| match *sent {
             Sent::Call => true,
@@ -109,25 +110,25 @@ impl Nonces {
     }
 
     /// Notes the account's number of mined transactions.
-    pub fn see_mined(&self, count: u64, now: Duration) {
+    pub fn record_mined_count(&self, count: u64, now: Duration) {
         let mut known = self.mined.lock();
         if known.is_none_or(|known| known.count != count) {
-            *known = Some(Mined { count, at: now, gap: None });
+            *known = Some(MinedCount { count, at: now, gap: None });
         }
     }
 
     /// The monotonic time since which this nonce has been next in line. None if lower nonces are still unmined.
-    pub fn next_since(&self, nonce: u64) -> Option<Duration> {
+    pub fn next_in_line_since(&self, nonce: u64) -> Option<Duration> {
         self.mined.lock().filter(|mined| mined.count >= nonce).map(|mined| mined.at)
     }
 
     /// If `nonce` has waited behind a gap for `grace` blocks with nothing mined, returns the number of fee bumps for filling the gap. An
-    /// earlier transaction with a missing nonce may still be in some mempool, so each attempt pays more.
+    /// earlier transaction with one of the missing nonces may still be in some mempool, so each attempt to fill the gap pays a higher fee.
     pub fn gap_before(&self, nonce: u64, head: u64, grace: u64) -> Option<u32> {
         let mut mined = self.mined.lock();
         let mined = mined.as_mut().filter(|mined| (1..=MAX_GAP).contains(&nonce.saturating_sub(mined.count)))?;
         let (since, periods) = mined.gap.get_or_insert((head, 0));
-        // A long time without a check counts as one period.
+        // However many blocks have passed since the last check, they count as only one grace period.
         if head.saturating_sub(*since) >= grace.max(1) {
             (*since, *periods) = (head, (*periods + 1).min(MAX_GAP_BUMP));
         }
@@ -149,22 +150,22 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_is_filled_after_some_blocks_with_rising_fees_unless_it_is_too_large() {
+    fn small_nonce_gaps_are_filled_with_rising_fees_after_the_grace_period() {
         let nonces = Nonces::default();
         let after = |head| {
-            nonces.see_mined(5, at(0));
+            nonces.record_mined_count(5, at(0));
             nonces.gap_before(6, head, 5)
         };
         assert_eq!([100, 104, 105, 109, 110].map(after), [None, None, Some(1), Some(1), Some(2)]);
         assert_eq!([4, 5, 69, 70].map(|nonce| nonces.gap_before(nonce, 110, 5)), [None, None, Some(2), None]);
-        nonces.see_mined(6, at(0));
+        nonces.record_mined_count(6, at(0));
         assert_eq!([120, 120, 121].map(|head| nonces.gap_before(8, head, 0)), [None, None, Some(1)], "one was mined");
     }
 
     #[test]
-    fn neither_an_idle_account_nor_a_long_gap_makes_the_fee_huge() {
+    fn fee_bumps_stay_bounded_after_idle_time_or_a_long_gap() {
         let nonces = Nonces::default();
-        nonces.see_mined(6, at(0));
+        nonces.record_mined_count(6, at(0));
         assert_eq!(nonces.gap_before(6, 100, 5), None);
         assert_eq!([400, 900].map(|head| nonces.gap_before(7, head, 5)), [None, Some(1)]);
         assert_eq!((900..2000).filter_map(|head| nonces.gap_before(7, head, 5)).max(), Some(8));
@@ -195,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn an_avs_with_a_stale_count_gets_no_nonce_that_another_one_tracks() {
+    fn a_stale_transaction_count_never_yields_a_tracked_nonce() {
         let nonces = Nonces::default();
         let take = |first, now| {
             let lease = nonces.take(first, [], at(now));
@@ -212,7 +213,7 @@ mod tests {
 
         /// Workers lease nonces, then either record them or are cancelled. The chain mines what it can.
         #[test]
-        fn no_nonce_is_used_twice_or_stays_open_in_any_order_of_workers_and_blocks(
+        fn no_interleaving_reuses_a_nonce_or_leaves_a_gap(
             steps in proptest::collection::vec((0..4_u8, any::<prop::sample::Index>()), 1..80)
         ) {
             let nonces = Nonces::default();

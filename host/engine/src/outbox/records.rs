@@ -13,7 +13,8 @@ use super::{AllowedCall, Nonces};
 /// Number of sent transactions kept for rebroadcasting. A reorg rarely drops more than a few blocks.
 const MAX_SENT: usize = 256;
 
-/// Maximum number of replacements assumed for an unknown transaction. Other members can record dozens of intents.
+/// Maximum number of replacements assumed for an unknown transaction. The limit bounds the fee, because other members can record dozens of
+/// intents.
 const MAX_ASSUMED_REPLACEMENTS: u32 = 8;
 
 pub(super) struct TxRecord {
@@ -21,7 +22,7 @@ pub(super) struct TxRecord {
     pub signed: SignedTransaction,
     /// Number of earlier transactions with this nonce. Each pays more than the previous one.
     pub replacements: u32,
-    /// Monotonic.
+    /// Monotonic time.
     pub signed_at: Duration,
 }
 
@@ -57,7 +58,7 @@ impl ReplacedTx {
 impl TxRecord {
     pub fn pending_tx(&self, nonces: &Nonces, now: Duration, stuck_after: Duration) -> PendingTx {
         // A transaction that waits for a lower nonce is not stuck.
-        let waits_since = nonces.next_since(self.signed.nonce).map(|since| since.max(self.signed_at));
+        let waits_since = nonces.next_in_line_since(self.signed.nonce).map(|since| since.max(self.signed_at));
         PendingTx {
             replaced: ReplacedTx { nonce: self.signed.nonce, replacements: self.replacements },
             is_stuck: waits_since.is_some_and(|since| now.saturating_sub(since) >= stuck_after),
@@ -67,28 +68,29 @@ impl TxRecord {
 
 #[derive(Default)]
 pub(super) struct Records {
-    /// By hash: transactions whose intent is being recorded, those of unsettled tasks, and the latest of each plan.
-    followed: BTreeMap<B256, Arc<TxRecord>>,
+    /// Keyed by transaction hash. Holds the transactions whose intent is being recorded, the transactions of unsettled tasks, and the
+    /// latest transaction of each plan (see [`planned`](crate::tasks::create::planned)).
+    tracked: BTreeMap<B256, Arc<TxRecord>>,
     /// The last [`MAX_SENT`] sent transactions, including those of ended tasks.
     sent: VecDeque<SignedTransaction>,
 }
 
 impl Records {
-    /// Adds a transaction, and evicts those that neither a caller holds nor the ledger tracks.
+    /// Adds a transaction, and evicts every record that no caller holds and that the ledger does not reference.
     ///
     /// The intent is built from the returned record. So a worker never finds a transaction in the ledger that is still missing here, which
-    /// would make it send a replacement.
+    /// would make the worker send a replacement.
     pub fn add(&mut self, state: &State, record: TxRecord) -> Arc<TxRecord> {
         let record = Arc::new(record);
-        let answers = state.unsettled_tasks().flat_map(|task| &task.intents).map(|intent| intent.tx);
-        let followed: BTreeSet<B256> = answers.chain(state.plans.values().map(|plan| plan.latest.tx)).collect();
-        self.followed.retain(|tx, known| Arc::strong_count(known) > 1 || followed.contains(tx));
-        self.followed.insert(record.signed.hash, Arc::clone(&record));
+        let intent_txs = state.unsettled_tasks().flat_map(|task| &task.intents).map(|intent| intent.tx);
+        let tracked: BTreeSet<B256> = intent_txs.chain(state.plans.values().map(|plan| plan.latest.tx)).collect();
+        self.tracked.retain(|tx, known| Arc::strong_count(known) > 1 || tracked.contains(tx));
+        self.tracked.insert(record.signed.hash, Arc::clone(&record));
         record
     }
 
     pub fn get(&self, tx: B256) -> Option<Arc<TxRecord>> {
-        self.followed.get(&tx).cloned()
+        self.tracked.get(&tx).cloned()
     }
 
     pub fn note_sent(&mut self, signed: &SignedTransaction) {
@@ -106,8 +108,8 @@ impl Records {
     }
 }
 
-/// The nonces in the intents that a node recorded for its account, for the tasks that it aggregates. It may have sent them before a
-/// restart. Other intents are ignored, because any aggregator or leader can name this account.
+/// The nonces in the intents that a node recorded for its account, for the tasks that it aggregates. The node may have sent these
+/// transactions before a restart. Other intents are ignored, because any aggregator or leader can record this account as the sender.
 pub(super) fn intent_nonces(state: &State, node: NodeId, account: Address) -> Vec<u64> {
     let tasks = state.live_tasks().filter(|task| task.aggregator == node);
     let own =
@@ -142,7 +144,7 @@ mod tests {
         sim.log_as(0, &sim.certify(0, "k", &[0, 1, 2], 1));
         let mut add = |sim: &Sim, tx: u8| {
             let new = records.add(sim.state(), record(B256::repeat_byte(tx), 3));
-            (new, records.followed.keys().map(|tx| tx[0]).collect::<Vec<_>>())
+            (new, records.tracked.keys().map(|tx| tx[0]).collect::<Vec<_>>())
         };
         let (first, _) = add(&sim, 1);
         assert_eq!(add(&sim, 2).1, [1, 2], "the first one is not logged yet");
@@ -162,20 +164,20 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_is_stuck_a_minute_after_it_became_its_accounts_next_one() {
+    fn a_transaction_is_stuck_after_a_minute_as_next_in_line() {
         let nonces = Nonces::default();
         let at = Duration::from_secs;
         let is_stuck = |now| record(B256::ZERO, 3).pending_tx(&nonces, at(now), at(60)).is_stuck;
-        nonces.see_mined(3, at(0));
+        nonces.record_mined_count(3, at(0));
         assert_eq!([69, 70].map(is_stuck), [false, true]);
-        nonces.see_mined(2, at(80));
+        nonces.record_mined_count(2, at(80));
         assert!(!is_stuck(1000), "it waits for an earlier one");
-        nonces.see_mined(3, at(1000));
+        nonces.record_mined_count(3, at(1000));
         assert_eq!([1059, 1060].map(is_stuck), [false, true]);
     }
 
     #[test]
-    fn the_last_256_transactions_can_be_sent_again_each_once() {
+    fn the_last_256_transactions_are_kept_without_duplicates() {
         let mut records = Records::default();
         for nonce in (0..300).chain([299, 298]) {
             records.note_sent(&record(eigenshift_testing::ledger::block(nonce).hash, nonce).signed);
@@ -185,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn each_replacement_pays_more_and_no_member_can_make_it_pay_much_more() {
+    fn fee_bumps_are_capped_for_unknown_transactions() {
         assert_eq!(ReplacedTx { nonce: 3, replacements: 20 }.bump(), 21);
         assert_eq!([1, 8, 63].map(|recorded| ReplacedTx::unknown(3, recorded).bump()), [2, 9, 9]);
     }

@@ -1,7 +1,7 @@
 //! Detects reorgs, and rebroadcasts this node's dropped transactions.
 //!
-//! Events and receipts can count as soon as they are in a block, long before the block is finalized, so a reorg can roll them back.
-//! Components that depend on them watch a channel, and check again.
+//! A cluster can be configured to act on events and receipts as soon as they are in a block, long before the block is finalized, so a reorg
+//! can roll them back. Components that depend on them are notified through a channel, and then check them again.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 use super::Outbox;
 
-/// After a reorg, a node rebroadcasts at this many consecutive heads. A single attempt can fail, and the missing transaction would block
+/// After a reorg, a node rebroadcasts at each of this many new blocks. A single attempt can fail, and the missing transaction would block
 /// all later nonces.
 const REBROADCAST_HEADS: u32 = 8;
 

@@ -1,7 +1,8 @@
 //! Tracks and limits what one AVS's transactions cost this node per day.
 //!
-//! The AVS's logic decides how many transactions are sent and how much gas they use, so the operator sets a limit. A transaction counts at
-//! its maximum gas cost from before its intent is recorded until its receipt is known. A rollup's L1 data fee appears only in the receipt.
+//! The AVS's logic decides how many transactions are sent and how much gas they use, so the operator sets a limit. A transaction is counted
+//! before its intent is recorded in the ledger, and counts at its maximum gas cost until its receipt is known. A rollup's L1 data fee
+//! appears only in the receipt.
 
 use std::collections::BTreeMap;
 
@@ -16,10 +17,10 @@ use crate::util::json_file::JsonFile;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
-/// Maximum number of transactions awaiting a receipt. Beyond it, the oldest are settled at their maximum cost.
+/// Maximum number of transactions awaiting a receipt. Beyond this limit, the oldest transactions are counted as paid at their maximum cost.
 const MAX_OPEN: usize = 64;
 
-/// The node polls for receipts whenever the number of open transactions is a multiple of this.
+/// The node polls for receipts whenever the number of transactions awaiting a receipt is a multiple of this.
 const SETTLE_BATCH: usize = 8;
 
 /// The daily spending limit of an AVS if the operator sets none: 1 ether.
@@ -68,7 +69,7 @@ impl PaymentError {
         }
     }
 
-    /// Returns none if the error is unrelated to the account.
+    /// Converts a chain error. Returns none if the error is unrelated to the sender account.
     pub(crate) fn of(error: &Error) -> Option<Self> {
         match error {
             Error::NoFunds { account, have, need } => {
@@ -86,9 +87,9 @@ impl PaymentError {
 /// What the AVS's transactions cost this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpendingStatus {
-    /// The account that sends them.
+    /// The account that sends the transactions.
     pub account: Address,
-    /// Their cost today (UTC). Those without a receipt count at their maximum cost.
+    /// The cost of today's transactions (UTC). Transactions without a receipt count at their maximum cost.
     pub today: Amount,
     /// The operator's daily limit.
     pub most_per_day: Amount,
@@ -103,7 +104,7 @@ pub struct SpendingStatus {
 
 /// A nonce whose transaction has no known receipt yet.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Open {
+struct PendingCost {
     /// The highest possible cost of any of its transactions.
     cost: Amount,
     value: Amount,
@@ -112,16 +113,16 @@ struct Open {
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct Day {
+struct DailySpending {
     /// Days since 1970 (UTC).
     number: u64,
     /// Total cost of the settled transactions.
     paid: Amount,
-    /// By nonce.
-    open: BTreeMap<u64, Open>,
+    /// Transactions awaiting a receipt, keyed by nonce.
+    open: BTreeMap<u64, PendingCost>,
 }
 
-impl Day {
+impl DailySpending {
     fn spent(&self) -> Amount {
         Amount(self.open.values().fold(self.paid.0, |sum, open| sum.saturating_add(open.cost.0)))
     }
@@ -129,8 +130,8 @@ impl Day {
     /// Only one transaction per nonce is mined, so the most expensive one counts.
     fn add(&mut self, transaction: &SignedTransaction) {
         let cost = cost(transaction);
-        let none = || Open { cost, value: Amount(transaction.value), txs: Vec::new() };
-        let open = self.open.entry(transaction.nonce).or_insert_with(none);
+        let new_entry = || PendingCost { cost, value: Amount(transaction.value), txs: Vec::new() };
+        let open = self.open.entry(transaction.nonce).or_insert_with(new_entry);
         open.cost = open.cost.max(cost);
         open.value = open.value.max(Amount(transaction.value));
         if !open.txs.contains(&transaction.hash) {
@@ -174,7 +175,7 @@ fn cost(transaction: &SignedTransaction) -> Amount {
 pub(crate) struct Spending {
     file: JsonFile,
     pub limit: Amount,
-    day: Mutex<Day>,
+    day: Mutex<DailySpending>,
     /// Held while a transaction is checked and counted.
     counting: tokio::sync::Mutex<()>,
 }
@@ -185,13 +186,13 @@ impl Spending {
         Self { file, limit, day, counting: tokio::sync::Mutex::default() }
     }
 
-    fn today(&self) -> Day {
+    fn today(&self) -> DailySpending {
         let number = self.file.env.clock.unix_ms() / DAY_MS;
         let day = self.day.lock().clone();
-        if day.number == number { day } else { Day { number, ..Day::default() } }
+        if day.number == number { day } else { DailySpending { number, ..DailySpending::default() } }
     }
 
-    /// Today's spending, with open transactions at their maximum cost.
+    /// Today's spending, with each transaction that awaits a receipt counted at its maximum cost.
     pub fn spent(&self) -> Amount {
         self.today().spent()
     }
@@ -200,16 +201,16 @@ impl Spending {
     pub async fn count(&self, chain: &dyn Chain, transaction: &SignedTransaction) -> Result<(), PaymentError> {
         let _counting = self.counting.lock().await;
         let mut day = self.today();
-        let with = |day: &Day| {
+        let with_transaction = |day: &DailySpending| {
             let mut day = day.clone();
             day.add(transaction);
             day
         };
         let is_due = !day.open.is_empty() && day.open.len().is_multiple_of(SETTLE_BATCH);
-        if is_due || with(&day).spent() > self.limit {
+        if is_due || with_transaction(&day).spent() > self.limit {
             day.settle(chain).await;
         }
-        let counted = with(&day);
+        let counted = with_transaction(&day);
         let is_allowed = counted.spent() <= self.limit;
         let refusal = PaymentError::DayLimit { spent: day.spent(), next: cost(transaction), limit: self.limit };
         self.persist(if is_allowed { counted } else { day }).await;
@@ -220,7 +221,7 @@ impl Spending {
     pub async fn can_afford(&self, chain: &dyn Chain, next: Amount) -> bool {
         let _counting = self.counting.lock().await;
         let mut day = self.today();
-        let fits = |day: &Day| day.spent().0.saturating_add(next.0) <= self.limit.0;
+        let fits = |day: &DailySpending| day.spent().0.saturating_add(next.0) <= self.limit.0;
         if !fits(&day) && !day.open.is_empty() {
             day.settle(chain).await;
             self.persist(day.clone()).await;
@@ -228,7 +229,7 @@ impl Spending {
         fits(&day)
     }
 
-    async fn persist(&self, day: Day) {
+    async fn persist(&self, day: DailySpending) {
         self.day.lock().clone_from(&day);
         if let Err(why) = self.file.write(&day).await {
             tracing::warn!("failed to persist today's spending, so a restart would lose it: {why}");
@@ -241,7 +242,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mined_transaction_counts_with_its_whole_fee_also_if_a_rollup_charges_more_than_the_gas() {
+    fn the_receipt_fee_counts_even_if_it_exceeds_the_estimate() {
         let wei = |wei: u64| U256::from(wei);
         let transaction = SignedTransaction {
             hash: B256::ZERO,
@@ -252,7 +253,7 @@ mod tests {
             value: wei(5),
             max_fee: wei(100),
         };
-        let mut day = Day::default();
+        let mut day = DailySpending::default();
         day.add(&transaction);
         assert_eq!(day.spent(), Amount(wei(105)));
         day.pay(7, wei(300));

@@ -1,25 +1,25 @@
-//! The lifecycle of a task, with one folder per role.
+//! The lifecycle of a task, with one module per role.
 //!
 //! [`common::duties`] derives from the ledger what this node must do for each task, and [`runner`] keeps one worker per duty. Work
-//! therefore resumes after a restart and under a new leader. A ledger change only wakes the runner: the state alone determines what it
-//! does.
+//! therefore resumes after a restart and under a new leader. A ledger change only wakes the runner: the ledger's state, not the change,
+//! determines what the runner does.
 //!
 //! # Layout
 //! The roles, in the order in which a task passes through them:
 //! - [`triggers`] (leader): watches timers and contract events.
 //! - [`create`] (leader): turns those triggers, and requests, into tasks.
 //! - [`respond`] (every operator): validates a task, signs a response, and delivers it.
-//! - [`aggregate`] (aggregator): collects responses, and logs certificates.
+//! - [`aggregate`] (aggregator): collects responses, and proposes certificates.
 //! - [`submit`] (aggregator): submits the result on chain, and closes the task.
-//! - [`verify`] (every member): checks what the leader and aggregators logged, and detects withheld work.
+//! - [`verify`] (every member): checks what the leader and aggregators wrote to the ledger, and detects withheld work.
 //!
 //! Across the roles:
-//! - [`queue`]: retries each question until it is answered, rejected or past its deadline.
+//! - [`queue`]: retries each question (a contract event that needs a task) until it is answered, rejected or past its deadline.
 //! - [`common`]: rules and checks that several roles share.
 //! - [`runner`], `workers`: start and cancel the workers.
 //! - `outcomes`: logs and counts how tasks end.
 //!
-//! A folder imports only from folders before it in this order: `common`, `aggregate`, `submit`, `create`, `queue`, `verify`, `respond`,
+//! A module imports only from modules before it in this order: `common`, `aggregate`, `submit`, `create`, `queue`, `verify`, `respond`,
 //! `triggers`.
 
 pub(crate) mod aggregate;

@@ -11,21 +11,22 @@ use crate::telemetry::counters::Counters;
 use crate::telemetry::times::Times;
 
 /// An ended task, as this node's operator sees it.
-struct Ended {
+struct EndedTask {
     index: TaskIndex,
     outcome: Outcome,
-    /// Number of operators that signed, and of those eligible to sign.
+    /// Number of operators that signed.
     signers: usize,
+    /// Number of operators that were eligible to sign.
     operators: usize,
     /// Whether this operator is among the signers. None if it was not eligible.
     signed: Option<bool>,
     /// Whether enough operators signed the same result.
     is_certified: bool,
-    /// Whether its question gets no retry, because this ledger version has no queue.
+    /// Whether the task belongs to a question that gets no retry, because this ledger version has no queue.
     is_last_attempt: bool,
 }
 
-impl Ended {
+impl EndedTask {
     fn of(state: &State, task: &Task, own: OperatorId) -> Option<Self> {
         let Phase::Closed(outcome) = &task.phase else { return None };
         let signers = Signers::of(state, task)?;
@@ -90,10 +91,10 @@ impl Outcomes {
 
     /// Reports the tasks and questions that have ended since the last call.
     pub fn report_new(&mut self, ctx: &AvsContext, answers: &Answers, times: &Times) {
-        let (ended, closed): (Vec<Ended>, Vec<Closed>) = ctx.ledger.read(|state| {
+        let (ended, closed): (Vec<EndedTask>, Vec<Closed>) = ctx.ledger.read(|state| {
             let before = std::mem::replace(self, Self::after(state));
             times.update(state, state.ended_since(before.ends), ctx.now());
-            let ended = state.ended_since(before.ends).filter_map(|task| Ended::of(state, task, ctx.operator_id));
+            let ended = state.ended_since(before.ends).filter_map(|task| EndedTask::of(state, task, ctx.operator_id));
             let count = usize::try_from(self.closings.saturating_sub(before.closings)).unwrap_or(usize::MAX);
             (ended.collect(), state.queue.closed.iter().rev().take(count).copied().collect())
         });

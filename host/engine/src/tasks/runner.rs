@@ -1,4 +1,5 @@
-//! Keeps one worker for each of this node's [duties](crate::tasks::common::duties), and verifies what other members have logged.
+//! Keeps one worker for each of this node's [duties](crate::tasks::common::duties), and verifies what other members have written to the
+//! ledger.
 
 use std::sync::Arc;
 
@@ -38,7 +39,7 @@ impl Runner {
         let mut leadership = ctx.group.leadership();
         let mut reorgs = self.reorgs.subscribe();
         let mut catching_up = ctx.catch_up().boxed();
-        let mut answering = Workers::default();
+        let mut responding = Workers::default();
         let mut aggregating = Workers::default();
         let mut submitting = Workers::default();
         let mut following = Workers::default();
@@ -58,10 +59,10 @@ impl Runner {
                 new_certificates: &submitter.new_certificates,
                 now: ctx.now(),
             };
-            let Duties { answer, aggregate, submit, follow } =
+            let Duties { respond, aggregate, submit, follow } =
                 ctx.ledger.read(|state| duties::next(state, &local, &mut ctx.first_seen.lock()));
             aggregating.reconcile(&ctx.env, aggregate, worker(ctx, certifier, aggregate_span, Certifier::aggregate));
-            answering.reconcile(&ctx.env, answer, worker(ctx, responder, respond_span, Responder::respond));
+            responding.reconcile(&ctx.env, respond, worker(ctx, responder, respond_span, Responder::respond));
             submitting.reconcile(&ctx.env, submit, worker(ctx, submitter, submit_span, Submitter::submit));
             let plan = |outbox, trigger, _| planned::follow(outbox, trigger);
             following.reconcile(&ctx.env, follow, worker(ctx, &submitter.outbox, plan_span, plan));
@@ -81,19 +82,20 @@ impl Runner {
 
 /// Builds the workers for one kind of duty. A worker runs in its own span, and restarts if it panics. All are cancelled when the AVS stops,
 /// before the signing guard closes.
-fn worker<Part: Send + Sync + 'static, Key: Clone + Send + 'static, Value: Send + Sync + 'static, W>(
+fn worker<Component: Send + Sync + 'static, Key: Clone + Send + 'static, Value: Send + Sync + 'static, W>(
     ctx: &Arc<AvsContext>,
-    part: &Arc<Part>,
+    component: &Arc<Component>,
     span: impl Fn(&Key) -> Span,
-    work: fn(Arc<Part>, Key, watch::Receiver<Value>) -> W,
+    work: fn(Arc<Component>, Key, watch::Receiver<Value>) -> W,
 ) -> impl Fn(Key, watch::Receiver<Value>) -> futures::future::BoxFuture<'static, ()>
 where
     W: Future<Output = ()> + Send + 'static,
 {
     move |key, value| {
-        let part = Arc::clone(part);
+        let component = Arc::clone(component);
         let span = span(&key);
-        let working = Arc::clone(ctx).restart_on_panic(move || work(Arc::clone(&part), key.clone(), value.clone()));
+        let working =
+            Arc::clone(ctx).restart_on_panic(move || work(Arc::clone(&component), key.clone(), value.clone()));
         ctx.stop.clone().run_until_cancelled_owned(working).map(drop).instrument(span).boxed()
     }
 }

@@ -18,7 +18,7 @@ struct Worker<Value> {
 
 /// Dropping this cancels all workers.
 pub(crate) struct Workers<Key, Value> {
-    /// A finished worker stays here while its key is wanted, so that it is not restarted.
+    /// A finished worker stays here while its key is still passed to [`Workers::reconcile`], so that it is not restarted.
     wanted: BTreeMap<Key, Worker<Value>>,
     /// The locks of workers that were cancelled but are still running.
     ending: BTreeMap<Key, Arc<Mutex<()>>>,
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_worker_hears_new_values_ends_before_its_successor_begins_and_finishes_only_once() {
+    async fn workers_receive_updates_and_never_overlap_or_restart() {
         let env = Env::real();
         let mut workers = Workers::default();
         let (log, mut lines) = mpsc::unbounded_channel();

@@ -37,7 +37,7 @@ pub struct SignedAnswer {
 
 /// Longer payloads are truncated.
 const MAX_PAYLOAD_BYTES: usize = 256;
-/// Responses retained per operator and task.
+/// Maximum number of responses retained per operator and task.
 const MAX_RESPONSES: usize = 64;
 const MAX_REASON_CHARS: usize = 1024;
 
@@ -123,7 +123,7 @@ impl Answer {
     }
 }
 
-/// Tasks whose records are retained.
+/// Maximum number of tasks whose records are retained.
 const MAX_TASKS: usize = 256;
 
 /// What this operator did with one task.
@@ -155,14 +155,14 @@ impl Answers {
         self.set(task, Answer::missing(why));
     }
 
-    /// Records why the aggregator rejected a signed response, or (`None`) that it accepted one.
+    /// Records why the aggregator rejected a signed response, or clears that reason if `refusal` is none.
     pub fn delivered(&self, task: TaskIndex, refusal: Option<&str>) {
         if let Some(TaskRecord { answer: Answer::Signed { refused, .. }, .. }) = self.0.lock().get_mut(&task) {
             *refused = refusal.map(|why| sanitize(&format!("the aggregator rejects it: {why}")));
         }
     }
 
-    /// Records why the contract rejected the certified result, or (`None`) that it accepted it.
+    /// Records why the contract rejected the certified result, or clears that reason if `revert` is none.
     pub fn submitted(&self, task: TaskIndex, revert: Option<&str>) {
         if let Some(record) = self.0.lock().get_mut(&task) {
             record.revert = revert.map(|why| sanitize(&format!("the contract refuses the answer: {why}")));
@@ -178,7 +178,7 @@ impl Answers {
             (Answer::Signed { responses, .. }, Some(_)) => {
                 Answer::Signed { responses: responses.clone(), refused: revert.clone() }
             }
-            // The others certified a result, and this operator is the task's aggregator.
+            // The other operators certified a result, and this operator is the task's aggregator.
             (Answer::Missing { why }, Some(revert)) => Answer::missing(format_args!("{why}; {revert}")),
             _ => answer.clone(),
         }
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn the_aggregator_says_why_the_contract_refuses_the_answer_until_the_contract_takes_it() {
+    fn the_report_shows_the_revert_reason_until_submission_succeeds() {
         let answers = Answers::default();
         answers.missing(1, "its plugin has not answered yet");
         answers.submitted(1, Some("TooEarly"));
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn operators_with_the_same_answer_share_a_line() {
+    fn operators_with_the_same_report_share_a_line() {
         let signed = |payload: u8| {
             let key = ResponseKey::new(Bytes::from_static(b"price")).unwrap();
             let digest = B256::repeat_byte(payload);

@@ -10,8 +10,8 @@ type Counts = BTreeMap<(&'static str, String), u64>;
 
 /// Counters by event and code. Cheap to clone.
 ///
-/// The host has few codes of its own, but plugins and other nodes can send any number of foreign codes. The first [`MAX_FOREIGN`] get their
-/// own counters and the rest share [`OTHER`], which bounds memory use and metric cardinality.
+/// The node has few codes of its own, but plugins and other nodes can send any number of codes, called *foreign* here. The first
+/// [`MAX_FOREIGN`] foreign codes get their own counters and the rest share [`OTHER`], which bounds memory use and metric cardinality.
 #[derive(Clone, Default)]
 pub struct Counters(Arc<Mutex<CounterMaps>>);
 
@@ -21,7 +21,7 @@ struct CounterMaps {
     foreign: Counts,
 }
 
-/// Maximum number of counters for the host's own codes. Further codes are not counted.
+/// Maximum number of counters for the node's own codes. Further codes are not counted.
 const MAX_OWN: usize = 1024;
 
 /// Maximum number of counters for foreign codes, excluding those for [`OTHER`].
@@ -31,7 +31,7 @@ pub const MAX_FOREIGN: usize = 64;
 pub const OTHER: &str = "other";
 
 impl Counters {
-    /// Counts an event with one of the host's own codes.
+    /// Counts an event with one of the node's own codes.
     pub fn count(&self, event: &'static str, code: &str) {
         let mut all = self.0.lock();
         let has_capacity = all.own.len() < MAX_OWN;
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn foreign_codes_fill_neither_the_memory_nor_the_metrics() {
+    fn foreign_codes_are_bounded_in_memory_and_in_metrics() {
         let counters = Counters::default();
         counters.count("response-refused", "task-ended");
         for number in 0..10_000 {

@@ -13,7 +13,7 @@ const WARNING_DELAY: Duration = Duration::from_secs(30);
 /// Minimum time between two warnings while a loop keeps failing.
 const WARNING_INTERVAL: Duration = Duration::from_secs(300);
 
-/// Failures that are further apart are not consecutive: the loop was idle, for example because this node did not lead.
+/// Failures that are further apart than this are not consecutive: the loop was idle, for example because this node did not lead.
 const MAX_GAP: Duration = Duration::from_secs(120);
 
 /// An error that a loop retries.
@@ -26,7 +26,7 @@ pub(crate) trait Failure: Display {
 pub(crate) struct Failures {
     /// The counter's event. Its code is the failure's [label](Failure::label).
     event: &'static str,
-    /// Begins each log line.
+    /// The prefix of each log line.
     message: &'static str,
     task: Option<TaskIndex>,
     streak: Option<Streak>,

@@ -12,7 +12,7 @@ pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Tasks whose times are retained. Live tasks are never evicted.
+/// Maximum number of tasks whose times are retained. Live tasks are never evicted.
 const MAX_TASKS: usize = 256;
 
 /// The upper bounds of a histogram's buckets, in seconds.
@@ -23,11 +23,11 @@ pub const BOUNDS: [f64; 12] = [0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0,
 pub struct TaskTimes {
     /// How long this node has known the task.
     pub age_ms: u64,
-    /// The last certificate was logged.
+    /// When the last certificate was committed.
     pub certified_ms: Option<u64>,
-    /// The intent of the result's transaction was recorded.
+    /// When the transaction that submits the result was recorded in the ledger.
     pub sent_ms: Option<u64>,
-    /// The task ended.
+    /// When the task ended.
     pub ended_ms: Option<u64>,
 }
 
@@ -89,7 +89,7 @@ struct Inner {
     tasks: BTreeMap<TaskIndex, Timestamps>,
     /// The active bundle, and when it became active. The time is None if this node did not see the activation.
     bundle: B256,
-    swapped: Option<Duration>,
+    activated_at: Option<Duration>,
     steps: [Histogram; 3],
 }
 
@@ -130,7 +130,7 @@ impl Times {
     pub fn update<'a>(&self, state: &'a State, ended: impl Iterator<Item = &'a Task>, now: Duration) {
         let mut inner = self.0.lock();
         if inner.bundle != state.bundle {
-            inner.swapped = (!inner.bundle.is_zero()).then_some(now);
+            inner.activated_at = (!inner.bundle.is_zero()).then_some(now);
             inner.bundle = state.bundle;
         }
         for task in state.live_tasks().chain(ended) {
@@ -155,7 +155,7 @@ impl Times {
 
     /// How long ago this node saw the active bundle become active.
     pub fn since_swap(&self, now: Duration) -> Option<u64> {
-        self.0.lock().swapped.map(|at| millis(now.saturating_sub(at)))
+        self.0.lock().activated_at.map(|at| millis(now.saturating_sub(at)))
     }
 
     /// One histogram for each of [`Step::ALL`].

@@ -1,4 +1,4 @@
-//! Aggregates signatures and logs certificates. Runs on a task's aggregator.
+//! Aggregates signatures and proposes the resulting certificates to the ledger. Runs on a task's aggregator.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use tracing::Instrument;
 
 use crate::context::{AvsContext, Backoff};
 use crate::signing::evidence::EvidenceStore;
-use crate::tasks::aggregate::collect::{Collector, Counting};
+use crate::tasks::aggregate::collect::{Collector, OpenTaskGuard};
 use crate::tasks::common::new_certificates::NewCertificates;
 
 pub(crate) struct Certifier {
@@ -27,7 +27,7 @@ pub(crate) struct Certifier {
 }
 
 impl Certifier {
-    /// Keeps a task open for aggregation. Restarts the aggregation in each new assignment epoch.
+    /// Keeps a task open for aggregation. Restarts the aggregation in each new assignment epoch, that is, whenever the task is reassigned.
     pub(crate) async fn aggregate(self: Arc<Self>, index: TaskIndex, mut epoch: watch::Receiver<u64>) {
         let mut backoff = Backoff::new(&self.ctx.timeouts);
         loop {
@@ -47,7 +47,7 @@ impl Certifier {
         }
     }
 
-    async fn open(&self, index: TaskIndex, epoch: u64) -> Option<Counting<'_>> {
+    async fn open(&self, index: TaskIndex, epoch: u64) -> Option<OpenTaskGuard<'_>> {
         let (code, why) = match aggregation_of(&self.ctx, index).await.map(|task| self.collector.open(task, epoch)) {
             Some(Ok(counting)) => return Some(counting),
             Some(Err(error)) => ("error", error.to_string()),
@@ -60,7 +60,7 @@ impl Certifier {
         None
     }
 
-    /// Logs certificates and stores evidence until the AVS stops. Runs separately from the workers, which may be cancelled at any time.
+    /// Proposes certificates and stores evidence until the AVS stops. Runs separately from the workers, which may be cancelled at any time.
     pub async fn run(self: Arc<Self>) {
         let mut events = self.events.lock().await;
         while let Some(event) = events.next().await {
@@ -69,16 +69,16 @@ impl Certifier {
             match event {
                 Event::Certified(certificate) => {
                     let span = ctx.task_span(certificate.task, "aggregate");
-                    let logging = async move {
-                        log(&certifier, &certificate).await;
+                    let proposing = async move {
+                        propose_certificate(&certifier, &certificate).await;
                         certifier.new_certificates.remove(&certificate);
                     };
-                    drop(ctx.spawn(logging.instrument(span)));
+                    drop(ctx.spawn(proposing.instrument(span)));
                 }
                 Event::Equivocation(proof) => {
                     drop(self.ctx.spawn(store_evidence(ctx, Arc::clone(&self.evidence), proof)))
                 }
-                // The ledger says when a task has ended.
+                // Only the ledger decides when a task has ended.
                 Event::Expired { .. } => {}
             }
         }
@@ -119,15 +119,15 @@ async fn aggregation_of(ctx: &Arc<AvsContext>, index: TaskIndex) -> Option<TaskA
     })
 }
 
-/// Logs a certificate. Retries for as long as this node aggregates the task.
-async fn log(certifier: &Certifier, certificate: &Certificate) {
+/// Proposes a certificate to the ledger. Retries for as long as this node aggregates the task.
+async fn propose_certificate(certifier: &Certifier, certificate: &Certificate) {
     let Certifier { ctx, collector, new_certificates: new, .. } = certifier;
     let mut backoff = Backoff::new(&ctx.timeouts);
     loop {
         let assignment = ctx.ledger.read(|state| {
             let task = state.live_task(certificate.task)?;
-            let wanted = task.aggregator == ctx.identity.node && !task.certificates.contains_key(&certificate.key);
-            wanted.then_some((task.assignment_epoch, task.submits, task.created_at != task.first_created_at))
+            let is_needed = task.aggregator == ctx.identity.node && !task.certificates.contains_key(&certificate.key);
+            is_needed.then_some((task.assignment_epoch, task.submits, task.created_at != task.first_created_at))
         });
         let Some((assignment_epoch, submits, has_restarted)) = assignment else { return };
         // The certificate may predate a restart of the task with a different request. The ledger would not detect that.
@@ -136,8 +136,8 @@ async fn log(certifier: &Certifier, certificate: &Certificate) {
         }
         let command = Command::Certificate { assignment_epoch, certificate: Box::new(certificate.clone()) };
         let vouching = Arc::clone(ctx);
-        let made = certificate.clone();
-        let vouch = ctx.bls_pool.run(move || vouching.ledger.vouch(&made));
+        let own_certificate = certificate.clone();
+        let vouch = ctx.bls_pool.run(move || vouching.ledger.vouch(&own_certificate));
         // The ledger refuses a transaction intent that precedes its certificate, which costs the submitter a retry. So poll the proposal
         // once before waking the submitter. Waiting for the commit instead would add a round trip to every task.
         let mut proposal = pin!(ctx.ledger.propose(&command));
@@ -146,11 +146,11 @@ async fn log(certifier: &Certifier, certificate: &Certificate) {
             new.add(assignment_epoch, certificate);
             ctx.ledger.nudge();
         }
-        let logged = match finished {
-            Some(logged) => logged,
+        let result = match finished {
+            Some(result) => result,
             None => join(proposal, vouch).await.0,
         };
-        match logged {
+        match result {
             Ok(_) => return,
             Err(error) => {
                 ctx.counters.count("certificate-not-logged", "will-retry");

@@ -1,7 +1,8 @@
 //! Validates and counts the operators' responses. Runs on a task's aggregator.
 //!
 //! [`Collector::receive`] runs the cheap checks first: envelope, duplicate, open task, operator set, the digest that the plugin derives
-//! from the payload, and finally the BLS signature. The listener has already checked the size.
+//! from the payload, and finally the BLS signature. The listener has already checked the size. The *envelope* wraps a response with the ids
+//! of its cluster, task and sending node.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -26,7 +27,7 @@ use crate::rpc::requests::RequestCode;
 #[serde(deny_unknown_fields)]
 pub struct Ack {
     /// Random for each start of the aggregator. A changed value means that the aggregator has lost earlier responses. Senders may ignore
-    /// it, because they resend a response until its key is certified.
+    /// it, because they resend a response until its response key is certified.
     pub boot_id: B256,
     /// False if the aggregator has not opened the task yet. It then keeps the response for a minute.
     pub counted: bool,
@@ -67,7 +68,7 @@ pub enum Rejection {
         /// Whether the payload caused the failure by trapping the plugin or exhausting its limits.
         payload: bool,
     },
-    /// The key or digest that the plugin derives from the payload differs from the envelope's.
+    /// The response key or digest that the plugin derives from the payload differs from the one in the envelope.
     #[error("the payload yields key {key} and digest {digest}, which do not match the envelope")]
     WrongDigest { key: ResponseKey, digest: B256 },
     /// The aggregation service rejects the signature.
@@ -120,7 +121,8 @@ impl Rejection {
     }
 }
 
-/// Responses that arrive before their task are parked. These constants limit their number per operator, and their lifetime.
+/// Responses that arrive before their task are parked (buffered). These constants limit the number of parked responses per operator, and
+/// their lifetime.
 const MAX_PARKED_PER_OPERATOR: usize = 16;
 const PARKED_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -135,37 +137,37 @@ const MAX_DERIVED_PER_OPERATOR: usize = 32;
 #[derive(Clone, Copy, Default)]
 struct OperatorUsage {
     refused: u32,
-    /// Responses being checked. They count as rejected ones do, so that concurrent requests cannot bypass the limit.
+    /// Responses being checked. They count towards [`MAX_REFUSED_PER_OPERATOR`], so that concurrent requests cannot bypass that limit.
     in_flight: u32,
     /// Plugin results in [`OpenTask::derived`] that this operator caused.
-    remembered: usize,
+    cached_results: usize,
 }
 
 /// An open task that this node aggregates.
 #[derive(Default)]
 struct OpenTask {
-    /// If the ledger already has a later epoch, this entry is about to be dropped.
+    /// If the ledger already has a later assignment epoch, this entry is about to be dropped.
     assignment_epoch: u64,
     /// Responses that were counted.
     counted: BTreeSet<(NodeId, ResponseKey, B256)>,
-    /// What the plugin derived from each payload, by payload hash.
+    /// What the plugin derived from each payload, keyed by the hash of the payload. For a rejection, the hash also covers the operator.
     derived: BTreeMap<B256, Result<AggregateKey, Rejection>>,
-    costs: BTreeMap<NodeId, OperatorUsage>,
+    usage_by_node: BTreeMap<NodeId, OperatorUsage>,
 }
 
 impl OpenTask {
     /// Caches a plugin result, unless the cache or the sender's share of it is full.
-    fn remember(&mut self, sender: NodeId, hash: B256, derived: &Result<AggregateKey, Rejection>) {
-        let cost = self.costs.entry(sender).or_default();
-        if self.derived.len() < MAX_DERIVED && cost.remembered < MAX_DERIVED_PER_OPERATOR {
-            cost.remembered += 1;
+    fn cache_result(&mut self, sender: NodeId, hash: B256, derived: &Result<AggregateKey, Rejection>) {
+        let usage = self.usage_by_node.entry(sender).or_default();
+        if self.derived.len() < MAX_DERIVED && usage.cached_results < MAX_DERIVED_PER_OPERATOR {
+            usage.cached_results += 1;
             self.derived.insert(hash, derived.clone());
         }
     }
 }
 
 /// A response that arrived before its task.
-struct Parked {
+struct ParkedResponse {
     /// Monotonic time.
     since: Duration,
     envelope: ResponseEnvelope,
@@ -174,16 +176,16 @@ struct Parked {
 #[derive(Default)]
 struct Tasks {
     open: BTreeMap<TaskIndex, OpenTask>,
-    parked: BTreeMap<NodeId, VecDeque<Parked>>,
+    parked: BTreeMap<NodeId, VecDeque<ParkedResponse>>,
 }
 
 impl Tasks {
     /// The open task that would count a response.
     fn of(&self, envelope: &ResponseEnvelope) -> Option<&OpenTask> {
-        self.under(envelope.task, envelope.assignment_epoch)
+        self.in_epoch(envelope.task, envelope.assignment_epoch)
     }
 
-    fn under(&self, task: TaskIndex, assignment_epoch: u64) -> Option<&OpenTask> {
+    fn in_epoch(&self, task: TaskIndex, assignment_epoch: u64) -> Option<&OpenTask> {
         self.open.get(&task).filter(|open| open.assignment_epoch == assignment_epoch)
     }
 }
@@ -198,7 +200,7 @@ struct InFlight<'a> {
 impl<'a> InFlight<'a> {
     fn begin(tasks: &'a Mutex<Tasks>, task: TaskIndex, sender: NodeId) -> Self {
         if let Some(open) = tasks.lock().open.get_mut(&task) {
-            open.costs.entry(sender).or_default().in_flight += 1;
+            open.usage_by_node.entry(sender).or_default().in_flight += 1;
         }
         Self { tasks, task, sender }
     }
@@ -207,9 +209,9 @@ impl<'a> InFlight<'a> {
 impl Drop for InFlight<'_> {
     fn drop(&mut self) {
         let mut tasks = self.tasks.lock();
-        // If the task was closed and reopened, its costs do not include this response.
-        if let Some(cost) = tasks.open.get_mut(&self.task).and_then(|open| open.costs.get_mut(&self.sender)) {
-            cost.in_flight = cost.in_flight.saturating_sub(1);
+        // If the task was closed and reopened, its usage counters do not include this response.
+        if let Some(usage) = tasks.open.get_mut(&self.task).and_then(|open| open.usage_by_node.get_mut(&self.sender)) {
+            usage.in_flight = usage.in_flight.saturating_sub(1);
         }
     }
 }
@@ -229,8 +231,8 @@ impl Collector {
         Self { boot_id: B256::from(ctx.env.random_32()), ctx, aggregation, tasks: Arc::default() }
     }
 
-    /// Validates and counts a response. One that arrives before its task is parked and counted later. `from` is the authenticated member if
-    /// the response came over a peer connection.
+    /// Validates and counts a response. A response that arrives before its task is parked and counted later. `from` is the authenticated
+    /// member if the response came over a peer connection.
     pub async fn receive(&self, envelope: ResponseEnvelope, from: Option<NodeId>) -> Result<Ack, Rejection> {
         let task = envelope.task;
         let sender = envelope.node;
@@ -244,7 +246,7 @@ impl Collector {
                     self.ctx.counters.count("response-refused", rejection.code());
                 }
                 if rejection.blames_sender() {
-                    self.charge(task, sender);
+                    self.record_invalid(task, sender);
                 }
             }
         }
@@ -252,9 +254,9 @@ impl Collector {
     }
 
     /// Counts an invalid response against its operator.
-    fn charge(&self, task: TaskIndex, sender: NodeId) {
+    fn record_invalid(&self, task: TaskIndex, sender: NodeId) {
         if let Some(open) = self.tasks.lock().open.get_mut(&task) {
-            open.costs.entry(sender).or_default().refused += 1;
+            open.usage_by_node.entry(sender).or_default().refused += 1;
         }
     }
 
@@ -275,8 +277,8 @@ impl Collector {
             if open.counted.contains(&counted) {
                 return Ok(ack(true));
             }
-            let cost = open.costs.get(&sender).copied().unwrap_or_default();
-            if cost.refused.saturating_add(cost.in_flight) >= MAX_REFUSED_PER_OPERATOR {
+            let usage = open.usage_by_node.get(&sender).copied().unwrap_or_default();
+            if usage.refused.saturating_add(usage.in_flight) >= MAX_REFUSED_PER_OPERATOR {
                 return Err(Rejection::TooMany(sender));
             }
         }
@@ -307,9 +309,9 @@ impl Collector {
         };
         match self.aggregation.add(response).await {
             Ok(Accepted::AlreadyCertified { digest }) if digest != counted.2 => {
-                // A different digest is already certified, so the aggregation service did not verify this signature. Charge the operator,
-                // which could otherwise send any number of such digests.
-                self.charge(spec.index, sender);
+                // A different digest is already certified, so the aggregation service did not verify this signature. Count the response as
+                // invalid: otherwise the operator could send any number of unverified digests.
+                self.record_invalid(spec.index, sender);
                 Ok(ack(true))
             }
             Ok(Accepted::Counted | Accepted::Duplicate | Accepted::AlreadyCertified { .. }) => {
@@ -334,9 +336,9 @@ impl Collector {
         let is_open = self.tasks.lock().of(envelope).is_some();
         self.ctx.ledger.read(|state| {
             let Some(task) = state.tasks.get(&envelope.task) else {
-                // A contract's task indexes are lower than those that a successor assigns.
-                let is_contracts = first_index(self.ctx.identity.epoch).is_some_and(|first| envelope.task < first);
-                return if envelope.task >= state.index_floor || is_contracts {
+                // In a successor cluster, the task indexes that a contract assigns are lower than those that the cluster assigns.
+                let is_contract_index = first_index(self.ctx.identity.epoch).is_some_and(|first| envelope.task < first);
+                return if envelope.task >= state.index_floor || is_contract_index {
                     Ok(None)
                 } else {
                     Err(Rejection::TaskEnded(envelope.task))
@@ -375,27 +377,27 @@ impl Collector {
         if parked.len() >= MAX_PARKED_PER_OPERATOR {
             return Err(Rejection::TooMany(envelope.node));
         }
-        parked.push_back(Parked { since: now, envelope });
+        parked.push_back(ParkedResponse { since: now, envelope });
         Ok(())
     }
 
-    /// Asks the plugin for the key and digest of a payload, once per payload and task.
+    /// Asks the plugin for the response key and digest of a payload, once per payload and task.
     async fn derive(
         &self,
         spec: &TaskSpec,
         operator: OperatorId,
         envelope: &ResponseEnvelope,
     ) -> Result<AggregateKey, Rejection> {
-        // A payload's key and digest are the same for all operators. A rejection may depend on the sender, so it is cached for that
-        // operator only.
-        let of_payload = keccak256(frame::canonical(&(&envelope.payload, &envelope.extension)));
-        let of_sender = keccak256(frame::canonical(&(of_payload, operator)));
+        // A payload's response key and digest are the same for all operators. A rejection may depend on the sender, so it is cached for
+        // that operator only.
+        let payload_hash = keccak256(frame::canonical(&(&envelope.payload, &envelope.extension)));
+        let sender_hash = keccak256(frame::canonical(&(payload_hash, operator)));
         let known = self
             .tasks
             .lock()
             .open
             .get(&spec.index)
-            .and_then(|open| open.derived.get(&of_payload).or_else(|| open.derived.get(&of_sender)).cloned());
+            .and_then(|open| open.derived.get(&payload_hash).or_else(|| open.derived.get(&sender_hash)).cloned());
         if let Some(known) = known {
             return known;
         }
@@ -420,7 +422,7 @@ impl Collector {
             }
         };
         if let Some(open) = self.tasks.lock().open.get_mut(&spec.index) {
-            open.remember(envelope.node, if derived.is_ok() { of_payload } else { of_sender }, &derived);
+            open.cache_result(envelope.node, if derived.is_ok() { payload_hash } else { sender_hash }, &derived);
         }
         derived
     }
@@ -431,7 +433,7 @@ impl Collector {
             (&progress.key, progress.digest, progress.stage)
                 == (&certificate.key, certificate.digest, KeyStage::Certified)
         };
-        self.tasks.lock().under(certificate.task, assignment_epoch).is_some()
+        self.tasks.lock().in_epoch(certificate.task, assignment_epoch).is_some()
             && self.aggregation.progress(certificate.task).is_some_and(|keys| keys.iter().any(is_same))
     }
 
@@ -440,10 +442,10 @@ impl Collector {
         &self,
         aggregation: TaskAggregation,
         assignment_epoch: u64,
-    ) -> Result<Counting<'_>, eigenshift_aggregation::Error> {
+    ) -> Result<OpenTaskGuard<'_>, eigenshift_aggregation::Error> {
         let task = aggregation.task;
         self.aggregation.open(aggregation)?;
-        let counting = Counting { collector: self, task };
+        let counting = OpenTaskGuard { collector: self, task };
         let early: Vec<ResponseEnvelope> = {
             let mut tasks = self.tasks.lock();
             tasks.open.insert(task, OpenTask { assignment_epoch, ..OpenTask::default() });
@@ -470,12 +472,12 @@ impl Collector {
 }
 
 /// Keeps a task open for responses. Dropping it discards the task and its responses.
-pub(crate) struct Counting<'a> {
+pub(crate) struct OpenTaskGuard<'a> {
     collector: &'a Collector,
     task: TaskIndex,
 }
 
-impl Drop for Counting<'_> {
+impl Drop for OpenTaskGuard<'_> {
     fn drop(&mut self) {
         self.collector.tasks.lock().open.remove(&self.task);
         self.collector.aggregation.close(self.task);
@@ -487,18 +489,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_response_counts_only_under_the_assignment_that_is_open() {
+    fn a_response_counts_only_in_the_open_assignment_epoch() {
         let mut tasks = Tasks::default();
         tasks.open.insert(7, OpenTask { assignment_epoch: 1, ..OpenTask::default() });
-        assert_eq!([0, 1, 2].map(|epoch| tasks.under(7, epoch).is_some()), [false, true, false]);
+        assert_eq!([0, 1, 2].map(|epoch| tasks.in_epoch(7, epoch).is_some()), [false, true, false]);
     }
 
     #[test]
-    fn neither_one_member_nor_all_fill_the_memory_with_results_of_the_plugin() {
+    fn the_plugin_result_cache_is_bounded_per_member_and_in_total() {
         let mut open = OpenTask::default();
         let mut after = |sender: u64| {
             for number in 0..40 {
-                open.remember(
+                open.cache_result(
                     NodeId(sender),
                     eigenshift_testing::ledger::block(sender * 40 + number).hash,
                     &Err(Rejection::Stopping),

@@ -2,7 +2,7 @@
 //!
 //! # Layout
 //! - [`collect`]: validates each response, and passes it to the aggregation service.
-//! - [`certify`]: opens tasks for aggregation, logs their certificates, and stores evidence of equivocation.
+//! - [`certify`]: opens tasks for aggregation, proposes their certificates to the ledger, and stores evidence of equivocation.
 
 pub(crate) mod certify;
 pub(crate) mod collect;

@@ -1,4 +1,5 @@
-//! Assesses events against this node's own chain and plugin, and determines where the scan for questions starts.
+//! Assesses events using this node's own RPC endpoint and plugin, and determines where the scan for questions starts. A *question* is a
+//! contract event that the plugin turns into a task.
 
 use eigenshift_chain::Error;
 use eigenshift_ledger::queue::{Position, QuestionId};
@@ -16,8 +17,9 @@ use crate::tasks::common::errors::StepError;
 pub(crate) enum Assessment {
     /// The plugin ignores or rejects the event.
     Unwanted,
+    /// The contract already has an answer.
     Answered,
-    /// The plugin wants a task for it.
+    /// The plugin wants a task for the event.
     Open,
     /// The plugin wants to send a transaction.
     Transacts,
@@ -30,7 +32,7 @@ pub(crate) async fn filters(ctx: &AvsContext) -> Result<Vec<EventFilter>, StepEr
     Ok(caught(source.event_filters()).await?)
 }
 
-/// Returns an event if it is on this node's chain and matches the active plugin's filters.
+/// Returns an event if this node's RPC endpoint has it and it matches the active plugin's filters.
 pub(crate) async fn find_event(ctx: &AvsContext, id: &QuestionId) -> Result<Option<EventLog>, StepError> {
     let filters = filters(ctx).await?;
     let event = ctx.events.find(&*ctx.chain, &filters, id, ctx.now()).await?;
@@ -96,13 +98,13 @@ pub(crate) fn is_past_deadline(ctx: &AvsContext, task: &Task) -> bool {
         && ctx.ledger.read(|state| state.is_past_deadline(task.spec.reference_time, now))
 }
 
-/// The timestamp of a block on this node's chain.
+/// The timestamp of a block, read from this node's RPC endpoint.
 pub(crate) async fn block_time(ctx: &AvsContext, block: BlockRef) -> Result<u64, StepError> {
     let header = ctx.chain.header_by_hash(block.hash).await?.filter(|header| header.block == block);
     header.map(|header| header.timestamp).ok_or(StepError::UnknownBlock(block))
 }
 
-/// The position from which questions may be unknown to the ledger.
+/// The earliest chain position that may hold a question which the ledger does not know.
 pub(crate) async fn first_open(ctx: &AvsContext) -> Result<Position, Error> {
     let known = |state: &State| {
         (state.queue.cursor, state.event_block, state.cluster.as_ref().map_or(0, |cluster| cluster.start_block))
@@ -117,8 +119,8 @@ pub(crate) async fn first_open(ctx: &AvsContext) -> Result<Position, Error> {
     Ok(from.max(Position::start_of(start_block)).max(window_floor(ctx).await?))
 }
 
-/// Until the ledger has a cursor, it keeps only a window of recent triggers. Once the window is full, every event before the returned
-/// position has had its task, even if it is no longer in the window.
+/// Until the ledger has a [cursor](crate::tasks::queue::cursor), it remembers only a fixed number of recent triggers: the *window*. Once
+/// the window is full, every event before the returned position has had its task, even if that event is no longer in the window.
 pub(crate) async fn window_floor(ctx: &AvsContext) -> Result<Position, Error> {
     let samples = |state: &State| {
         let is_full = state.queue.cursor.is_none() && state.triggers.len() >= state.max_triggers();
@@ -126,10 +128,10 @@ pub(crate) async fn window_floor(ctx: &AvsContext) -> Result<Position, Error> {
     };
     let Some((samples, event_block)) = ctx.ledger.read(samples) else { return Ok(Position::default()) };
     if samples.is_empty() {
-        let has_begun =
+        let has_handled_events =
             ctx.ledger.read(|state| state.cluster.as_ref().is_some_and(|cluster| event_block > cluster.start_block));
-        let is_real = has_begun && event_block <= ctx.chain.heads().borrow().block.number;
-        return Ok(if is_real { Position::start_of(event_block.saturating_add(1)) } else { Position::default() });
+        let is_plausible = has_handled_events && event_block <= ctx.chain.heads().borrow().block.number;
+        return Ok(if is_plausible { Position::start_of(event_block.saturating_add(1)) } else { Position::default() });
     }
     let mut floor = Position::default();
     for trigger in samples {
@@ -141,7 +143,8 @@ pub(crate) async fn window_floor(ctx: &AvsContext) -> Result<Position, Error> {
     Ok(floor)
 }
 
-/// The oldest event in the window and one a quarter of the way in, because the oldest may have been handled out of order.
+/// Returns the oldest event in the trigger window, and the event a quarter of the way through the window. The second sample is needed
+/// because the oldest event may have been handled out of order.
 fn window_samples(state: &State) -> Vec<TriggerId> {
     let events = || state.triggers.iter().filter(|trigger| matches!(trigger, TriggerId::Event { .. }));
     [0, events().count() / 4].into_iter().filter_map(|at| events().nth(at).cloned()).collect()

@@ -8,7 +8,7 @@ use crate::logic::signer::DryRunSigner;
 use crate::logic::{Callbacks, answer, of_certified};
 
 /// The fault that this node's plugin finds in a certificate, if any. The ledger checks only that enough stake signed the digest, not which
-/// task it belongs to.
+/// task the digest belongs to.
 pub(crate) async fn certificate_fault(
     ctx: &AvsContext,
     logic: &dyn Callbacks,
@@ -22,7 +22,8 @@ pub(crate) async fn certificate_fault(
     {
         return Err(error.clone());
     }
-    // A certificate names no single operator and has no extension. A plugin that needs these rejects honest payloads, too.
+    // A certificate has no individual operator id and no response extension. A plugin that requires them also rejects honest payloads, so
+    // check whether it accepts this node's own payload.
     if derived.is_err()
         && let Ok(own) = answer(logic, &task, &ctx.seen(spec), &DryRunSigner).await
         && let Some(own) = own.first()
@@ -57,7 +58,7 @@ mod tests {
     use eigenshift_testing::ledger::{Sim, digest, key};
 
     #[test]
-    fn a_certificate_is_wrong_if_the_plugin_says_so_and_not_if_its_call_fails() {
+    fn only_the_plugins_verdict_makes_a_certificate_invalid() {
         let mut sim = Sim::with(|_| {});
         sim.log_as(0, &sim.create(0, false));
         let spec = sim.spec(0);

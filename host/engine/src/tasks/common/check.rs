@@ -1,4 +1,4 @@
-//! Checks what the leader logged about a task against this node's own chain and plugin. The leader is never trusted.
+//! Checks a task that the leader proposed, using this node's own RPC endpoint and plugin. The leader is never trusted.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,11 +24,11 @@ pub(crate) enum NoResponse {
     UnknownBlock(BlockRef),
     /// A transient failure, with the retry delay that the plugin asked for, if any.
     Later(String, Option<Duration>),
-    /// This node's chain or the leader cannot confirm the task yet. If this persists, the leader fabricated it.
+    /// The task cannot be verified yet with this node's RPC endpoint or with the leader. If this persists, the leader fabricated the task.
     Unconfirmed(String),
     /// The contract has an answer, though a reorg may still drop it.
     Answered,
-    /// No honest leader would log this task.
+    /// No honest leader would propose this task.
     Invalid(String),
     /// This node will never respond to the task.
     Final(String),
@@ -59,9 +59,9 @@ pub(crate) fn call_failed(error: CallError) -> NoResponse {
     }
 }
 
-/// Checks that a reorg has dropped `block`. An event in it created another task with the same index, which this node signed. While the
-/// block is canonical, a second response would conflict with the first.
-pub(crate) async fn check_dropped(chain: &dyn Chain, block: BlockRef) -> Result<(), NoResponse> {
+/// Checks that a reorg has dropped `block`. An event in `block` created an earlier task with the same index, and this node signed a
+/// response to that task. While the block is canonical, a second response would conflict with the first.
+pub(crate) async fn check_reorged_out(chain: &dyn Chain, block: BlockRef) -> Result<(), NoResponse> {
     match chain.header_by_number(block.number).await.map_err(NoResponse::later)? {
         Some(header) if header.block != block => Ok(()),
         // This node's endpoint may be behind.
@@ -71,18 +71,18 @@ pub(crate) async fn check_dropped(chain: &dyn Chain, block: BlockRef) -> Result<
     }
 }
 
-/// Checks that this operator has not signed a task's index for another event that is still canonical.
+/// Checks that this operator has not signed a response under the same task index for another event that is still canonical.
 pub(crate) async fn check_index(ctx: &AvsContext, spec: &TaskSpec) -> Result<(), NoResponse> {
     let guard = ctx.guard.clone();
     let index = spec.index;
     let blocks = ctx.io_pool.run(move || guard.event_blocks(index)).await.map_err(NoResponse::later)?;
     for block in blocks.map_err(NoResponse::later)?.into_iter().filter(|block| *block != spec.reference_block) {
-        check_dropped(&*ctx.chain, block).await?;
+        check_reorged_out(&*ctx.chain, block).await?;
     }
     Ok(())
 }
 
-/// Checks that this node's chain has the reference block, and that its timestamp matches.
+/// Checks that this node's RPC endpoint has the reference block, and that its timestamp matches.
 pub(crate) async fn check_block(chain: &dyn Chain, block: BlockRef, time: u64) -> Result<Header, NoResponse> {
     let header = chain.header_by_hash(block.hash).await.map_err(NoResponse::later)?;
     let header = header.ok_or(NoResponse::UnknownBlock(block))?;
@@ -94,8 +94,8 @@ pub(crate) async fn check_block(chain: &dyn Chain, block: BlockRef, time: u64) -
     Ok(header)
 }
 
-/// Checks what the leader logged about the chain against this node's own endpoint. `account` is the operator's, and `curve` is that of its
-/// BLS key.
+/// Checks the task's reference block and operator set against this node's own RPC endpoint, and that this operator is in the set. `account`
+/// is the operator's account, and `curve` is the curve of its BLS key.
 pub(crate) async fn check_against_chain(
     ctx: &AvsContext,
     task: &Task,
@@ -117,11 +117,12 @@ pub(crate) async fn check_against_chain(
     }
 }
 
-/// Returns a task's operator set if it matches this node's chain at the reference block. Logs a complaint if it differs.
+/// Returns a task's operator set if this node reads the same set at the reference block. Otherwise proposes a complaint.
 pub(crate) async fn check_operator_set(ctx: &AvsContext, spec: &TaskSpec) -> Result<Arc<OperatorSet>, NoResponse> {
     let header = check_block(&*ctx.chain, spec.reference_block, spec.reference_time).await?;
-    let is_logged = |state: &State| state.sets.contains_key(&spec.set_digest).then(|| state.settings.clone())?;
-    let settings = ctx.ledger.read(is_logged);
+    let settings_if_set_is_known =
+        |state: &State| state.sets.contains_key(&spec.set_digest).then(|| state.settings.clone())?;
+    let settings = ctx.ledger.read(settings_if_set_is_known);
     let settings = settings.ok_or_else(|| NoResponse::never("the task's operator set is not in the ledger"))?;
     // An open task keeps its quorums when the settings change.
     let settings = Settings { quorums: spec.quorums.clone(), ..settings };
@@ -140,7 +141,7 @@ pub(crate) async fn check_operator_set(ctx: &AvsContext, spec: &TaskSpec) -> Res
     Ok(own.set)
 }
 
-pub(crate) const OTHER_TASK: &str = "its plugin derives a different task, or none, from the task's trigger";
+pub(crate) const TASK_MISMATCH: &str = "its plugin derives a different task, or none, from the task's trigger";
 
 /// Returns the task that this node's plugin derives from an event in `block`. None if the trigger is not an event.
 pub(crate) async fn task_of_event(
@@ -161,11 +162,11 @@ pub(crate) async fn task_of_event(
     let event =
         event.ok_or_else(|| NoResponse::Unconfirmed("its chain endpoint does not have the task's event".to_owned()))?;
     if !is_selected(&filters, &event) {
-        return Err(NoResponse::invalid(OTHER_TASK));
+        return Err(NoResponse::invalid(TASK_MISMATCH));
     }
     match caught(source.on_trigger(block, &Trigger::Event(event))).await {
         Ok(TriggerPlan::Create(new)) => Ok(Some(new)),
-        Ok(_) | Err(CallError::InvalidTrigger(_)) => Err(NoResponse::invalid(OTHER_TASK)),
+        Ok(_) | Err(CallError::InvalidTrigger(_)) => Err(NoResponse::invalid(TASK_MISMATCH)),
         Err(error) => Err(call_failed(error)),
     }
 }

@@ -1,4 +1,5 @@
-//! Reports faults that this node detects to the cluster. The ledger acts when a majority of voters report the same one.
+//! Proposes complaints: ledger commands that report a fault which this node has detected. The ledger acts when a majority of the voters
+//! report the same fault.
 
 use eigenshift_ledger::State;
 use eigenshift_ledger::command::{Command, ComplaintKind};
@@ -7,42 +8,44 @@ use eigenshift_types::{NodeId, TaskIndex};
 
 use crate::context::AvsContext;
 
-/// Maximum number of retries for a complaint that does not appear in the log.
-const MAX_REPEATS: u32 = 20;
+/// Maximum number of retries for a complaint that does not appear in the Raft log.
+const MAX_RETRIES: u32 = 20;
 
-/// Logs a complaint about the current leader or an aggregator.
+/// Proposes a complaint about the current leader or an aggregator.
 pub(crate) async fn complain(ctx: &AvsContext, kind: ComplaintKind, task: Option<TaskIndex>, evidence: String) {
     ctx.counters.count("complaint", "logged");
     tracing::warn!(?task, "complaint: {evidence}");
     let ledger = ctx.ledger.clone();
     let own = ctx.identity.node;
-    let subject = task.and_then(|index| ledger.read(|state| unlogged_subject(state, own, kind, index)));
-    let log = async move || {
+    let target = task.and_then(|index| ledger.read(|state| pending_complaint_target(state, own, kind, index)));
+    let propose_complaint = async move || {
         let complaint =
             Command::Complaint { term: ledger.read(|state| state.term), kind, task, evidence: evidence.clone() };
         if let Err(error) = ledger.propose(&complaint).await {
             tracing::warn!(?task, "complaint not logged: {error}");
         }
     };
-    log().await;
-    // A malicious leader may drop the complaint that would release a question. Retry, so that the next leader receives it.
-    let Some(index) = task.filter(|_| subject.is_some()) else { return };
+    propose_complaint().await;
+    // A malicious leader may drop a complaint that would let a question get a new task. Retry, so that the next leader receives the
+    // complaint.
+    let Some(index) = task.filter(|_| target.is_some()) else { return };
     let ledger = ctx.ledger.clone();
     let clock = ctx.env.clock.clone();
     let interval = ctx.timeouts.overdue / 2;
     ctx.spawn(async move {
-        for _ in 0..MAX_REPEATS {
+        for _ in 0..MAX_RETRIES {
             clock.sleep(interval).await;
-            if ledger.read(|state| unlogged_subject(state, own, kind, index)) != subject {
+            if ledger.read(|state| pending_complaint_target(state, own, kind, index)) != target {
                 return;
             }
-            log().await;
+            propose_complaint().await;
         }
     });
 }
 
-/// The task attempt and assignment epoch that a voter's complaint would affect. None if it would have no effect, or is already logged.
-fn unlogged_subject(state: &State, voter: NodeId, kind: ComplaintKind, index: TaskIndex) -> Option<(u64, u64)> {
+/// The task attempt and assignment epoch that a voter's complaint would affect. None if the complaint would have no effect, or is already
+/// in the ledger.
+fn pending_complaint_target(state: &State, voter: NodeId, kind: ComplaintKind, index: TaskIndex) -> Option<(u64, u64)> {
     let task = state.tasks.get(&index).filter(|_| state.version() >= 4 && state.voters.contains(&voter))?;
     let is_own = |known: &Complaints| (known.kind, known.task) == (kind, Some(index)) && known.by.contains_key(&voter);
     let assignment = match kind {

@@ -17,20 +17,20 @@ pub(crate) struct LocalState<'a> {
     /// Whether this node has waited at startup to catch up with its leader.
     pub caught_up: bool,
     pub new_certificates: &'a NewCertificates,
-    /// Monotonic.
+    /// Monotonic time.
     pub now: Duration,
 }
 
 /// Each entry gets a worker, which wakes when the entry's value changes and is cancelled when the entry disappears.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Duties {
-    /// Sign this operator's response and deliver it to the aggregator: `respond`.
-    pub answer: BTreeMap<TaskId, Destination>,
-    /// Aggregate the operators' responses in this assignment epoch: `aggregate::certify`.
+    /// Sign this operator's response and deliver it to the aggregator. See `respond`.
+    pub respond: BTreeMap<TaskId, Destination>,
+    /// Aggregate the operators' responses in this assignment epoch. See `aggregate::certify`.
     pub aggregate: BTreeMap<TaskIndex, u64>,
-    /// Submit the result on chain and close the task: `submit`.
+    /// Submit the result on chain and close the task. See `submit`.
     pub submit: BTreeMap<TaskId, Progress>,
-    /// Track the transaction that creates a task on chain: `create::planned`.
+    /// Track the transaction that creates a task on chain. See `create::planned`.
     pub follow: BTreeMap<TriggerId, ()>,
 }
 
@@ -63,12 +63,12 @@ pub(crate) fn next(state: &State, local: &LocalState<'_>, first_seen: &mut Since
     let mut duties = Duties::default();
     for task in state.unsettled_tasks() {
         let Task { aggregator, assignment_epoch, disputed, .. } = *task;
-        // A node that has not caught up may see tasks as open that ended long ago. A task that predates this node's join may have been
-        // signed by an earlier node of the same operator, whose disk is lost.
+        // A node that has not caught up may still see tasks that ended long ago as open. A task that predates this node's join may have
+        // been signed by an earlier node of the same operator, whose disk is lost.
         if task.is_live() && local.caught_up && joined.is_some_and(|joined| task.first_created_at > joined) {
             let url = state.members.get(&aggregator).map(|member| member.join.join.http_url.clone());
             let certified = task.certificates.keys().cloned().collect();
-            duties.answer.insert(task.id(), Destination { aggregator, url, assignment_epoch, certified });
+            duties.respond.insert(task.id(), Destination { aggregator, url, assignment_epoch, certified });
         }
         if aggregator != local.node {
             continue;
@@ -84,7 +84,7 @@ pub(crate) fn next(state: &State, local: &LocalState<'_>, first_seen: &mut Since
             duties.submit.insert(task.id(), progress);
         }
     }
-    // A plan has no aggregator yet.
+    // A planned task has no aggregator yet, so the leader tracks the transaction that creates it.
     if local.leads {
         duties.follow.extend(state.plans.keys().map(|trigger| (trigger.clone(), ())));
     }

@@ -1,6 +1,7 @@
 //! Why a step in the work on a task failed.
 //!
-//! Workers retry each of these errors until the ledger ends their duty. A failure that ends a task is an outcome in the ledger instead.
+//! Workers retry each of these errors for as long as the ledger assigns them the duty. A failure that ends a task is not an error of this
+//! kind: it is recorded in the ledger as the task's outcome.
 
 use eigenshift_chain::Error as ChainError;
 use eigenshift_env::threads::PoolClosed;
@@ -13,7 +14,7 @@ use crate::replication::ledger::CommandError;
 use crate::rpc::requests::RequestError;
 use crate::telemetry::failures::Failure;
 
-/// Why this node could not complete a step that needs its chain, its plugin or the cluster.
+/// Why this node could not complete a step that needs its RPC endpoint, its plugin or the cluster.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StepError {
     #[error(transparent)]
@@ -40,7 +41,7 @@ pub(crate) enum StepError {
     NoSettings,
     #[error(transparent)]
     Ledger(#[from] CommandError),
-    /// A command that may need the voters' approval was not approved, or not logged.
+    /// A command that may need the voters' approval was not approved, or not committed.
     #[error(transparent)]
     Cluster(#[from] RequestError),
     #[error(transparent)]
@@ -111,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_endpoint_a_plugin_a_certificate_and_the_cluster_are_different_causes() {
+    fn each_source_of_errors_has_its_own_label() {
         let errors: [SubmitError; 4] = [
             ChainError::NotFinalized.into(),
             CallError::OutOfFuel.into(),

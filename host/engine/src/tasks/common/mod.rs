@@ -2,15 +2,15 @@
 //!
 //! # Layout
 //! - [`duties`]: derives this node's duties from the ledger.
-//! - [`check`]: checks a task's block, operator set and event against this node's own chain.
+//! - [`check`]: checks a task's block, operator set and event against this node's own RPC endpoint.
 //! - [`origin`]: checks that a task follows from its trigger.
 //! - [`assess`]: decides whether an event needs a task, and where the scan for questions starts.
 //! - [`observe`]: provides this operator's observations, and validates those in a task.
-//! - [`complaints`]: logs complaints about the leader or an aggregator.
+//! - [`complaints`]: proposes complaints about the leader or an aggregator.
 //! - [`new_certificates`]: certificates that are not in the ledger yet.
 //! - [`proofs`]: encodes certificates for the contract.
 //! - [`certificate`]: checks a certificate against this node's own plugin.
-//! - [`slots`]: the slots of timers.
+//! - [`slots`]: computes a timer's slots (its periods).
 //! - [`errors`]: why a step failed.
 
 pub(crate) mod assess;

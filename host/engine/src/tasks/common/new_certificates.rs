@@ -4,9 +4,9 @@ use eigenshift_ledger::Task;
 use eigenshift_types::Certificate;
 use parking_lot::Mutex;
 
-/// Unlogged certificates, each with its task's assignment epoch.
+/// Uncommitted certificates, each with its task's assignment epoch.
 ///
-/// The node starts submitting with them immediately, so the certificate and the transaction intent are logged in one round trip.
+/// The node starts submitting with them immediately, so the certificate and the transaction intent are committed in one round trip.
 #[derive(Default)]
 pub(crate) struct NewCertificates(Mutex<Vec<(u64, Certificate)>>);
 

@@ -1,4 +1,6 @@
 //! Provides this operator's observations to the leader, and validates the observations in a task. Runs on every member.
+//!
+//! An *observation* is one operator's signed value, for plugins whose operators may each see a different value.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +28,7 @@ use crate::tasks::common::complaints::complain;
 const MAX_CONCURRENT_CALLS: usize = 64;
 /// Maximum number of observed values awaiting their tasks.
 const MAX_KEPT: usize = 4096;
-/// Enough for all members and as many former ones.
+/// Maximum number of cached node keys of observers. Enough for all members and as many former members.
 const MAX_AUTHORS: usize = 2048;
 /// The ledger's limit for a timer name or request key.
 const MAX_NAME_BYTES: usize = 128;
@@ -36,7 +38,7 @@ struct CachedObservation {
     /// When the node was first asked (monotonic), and in which term.
     since: Duration,
     term: u64,
-    /// From the first query: the hash of its request, and the number and timestamp of its block.
+    /// From the leader's first query: the hash of the request, and the number and timestamp of the reference block.
     request: B256,
     block: u64,
     reference_time: u64,
@@ -47,9 +49,9 @@ struct CachedObservation {
 pub(crate) struct ObservationService {
     ctx: Arc<AvsContext>,
     health: Arc<Health>,
-    /// By trigger and bundle.
+    /// Keyed by trigger and bundle digest.
     kept: Mutex<BTreeMap<(TriggerId, B256), Arc<CachedObservation>>>,
-    has_kept: Notify,
+    entry_added: Notify,
     calls: Semaphore,
     /// When this process started (monotonic).
     started: Duration,
@@ -57,16 +59,16 @@ pub(crate) struct ObservationService {
     authors: Mutex<BTreeMap<NodeId, Author>>,
 }
 
-fn refused(why: impl std::fmt::Display) -> RequestError {
+fn not_observed_error(why: impl std::fmt::Display) -> RequestError {
     RequestCode::NotObserved.error(why)
 }
 
 impl From<NoResponse> for RequestError {
     fn from(why: NoResponse) -> Self {
         match why {
-            NoResponse::Final(why) | NoResponse::Invalid(why) => refused(why),
+            NoResponse::Final(why) | NoResponse::Invalid(why) => not_observed_error(why),
             NoResponse::Later(why, _) | NoResponse::Unconfirmed(why) => Self::not_now(why),
-            NoResponse::Answered => refused("the contract already has an answer"),
+            NoResponse::Answered => not_observed_error("the contract already has an answer"),
             NoResponse::NotLoaded => Self::not_now("the bundle is not active or not loaded here"),
             NoResponse::UnknownBlock(block) => Self::not_now(format_args!("its endpoint does not know block {block}")),
         }
@@ -81,7 +83,7 @@ impl ObservationService {
             ctx,
             health,
             kept: Mutex::default(),
-            has_kept: Notify::new(),
+            entry_added: Notify::new(),
             calls,
             authors: Mutex::default(),
         }
@@ -99,18 +101,18 @@ impl ObservationService {
         if leadership.leader != Some(from) {
             return Err(RequestError::not_now("it follows another leader"));
         }
-        let is_long = matches!(&asked.trigger, TriggerId::Timer { name: key, .. } | TriggerId::Request { key } if key.len() > MAX_NAME_BYTES);
+        let is_name_too_long = matches!(&asked.trigger, TriggerId::Timer { name: key, .. } | TriggerId::Request { key } if key.len() > MAX_NAME_BYTES);
         let limit = ctx.setting(|settings| Some(settings.max_request_bytes as usize));
         let limit = limit.ok_or_else(|| RequestError::not_now("it has not received the cluster's settings yet"))?;
-        if is_long || asked.request.len() > limit {
-            return Err(refused("the request or the trigger's name is too long"));
+        if is_name_too_long || asked.request.len() > limit {
+            return Err(not_observed_error("the request or the trigger's name is too long"));
         }
         if ctx.ledger.read(|state| state.is_used_at(&asked.trigger, asked.reference_block.number)) {
-            return Err(refused("the trigger already has a task"));
+            return Err(not_observed_error("the trigger already has a task"));
         }
         let logic = ctx.active_logic().filter(|logic| logic.bundle_digest() == asked.bundle);
         let logic = logic.ok_or(NoResponse::NotLoaded)?;
-        let observer = logic.observer().ok_or_else(|| refused("the active bundle does not observe"))?;
+        let observer = logic.observer().ok_or_else(|| not_observed_error("the active bundle does not observe"))?;
         let _call = self
             .calls
             .try_acquire()
@@ -119,27 +121,28 @@ impl ObservationService {
         if !matches!(asked.trigger, TriggerId::Event { .. }) {
             self.check_age(asked.reference_block.number).await?;
         }
-        let of_event = task_of_event(ctx, &asked.trigger, asked.reference_block, logic.as_ref()).await?;
-        if of_event.is_some_and(|task| task.request != asked.request) {
-            return Err(refused("its plugin derives a different task from the event"));
+        let event_task = task_of_event(ctx, &asked.trigger, asked.reference_block, logic.as_ref()).await?;
+        if event_task.is_some_and(|task| task.request != asked.request) {
+            return Err(not_observed_error("its plugin derives a different task from the event"));
         }
         // A request may be resent with a different payload.
         if !matches!(asked.trigger, TriggerId::Request { .. }) {
             self.check_refusals(&asked.trigger)?;
         }
-        self.learn_authors();
+        self.cache_member_keys();
         let kept = self.keep(asked, leadership.term)?;
         let (at, value) = kept.value.get_or_try_init(|| self.observe(observer, asked)).await?.clone();
         let signature = ctx.ledger.key().sign(&signed(asked.digest(ctx.identity), ctx.identity.node, at, &value));
         Ok(SignedObservation { at, value, signature })
     }
 
-    /// Prevents a leader from calling the plugin again too early. Each call may cost a request with the operator's API key.
+    /// Prevents a leader from making this node call its plugin again too soon after the plugin declined a trigger. Each call may cost a
+    /// request with the operator's API key.
     fn check_refusals(&self, trigger: &TriggerId) -> Result<(), RequestError> {
         let refusals = &self.ctx.refusals;
         let now = self.ctx.now();
         if let Some(delay) = refusals.delay(trigger, now) {
-            return Err(refused(CallError::RetryAfter(Duration::from_secs(delay.as_secs() + 1))));
+            return Err(not_observed_error(CallError::RetryAfter(Duration::from_secs(delay.as_secs() + 1))));
         }
         if refusals.is_invalid(trigger, self.ctx.timeouts.overdue * 5, now) {
             return Err(RequestCode::InvalidTask.error("its plugin rejected the question as invalid"));
@@ -147,25 +150,25 @@ impl ObservationService {
         Ok(())
     }
 
-    /// Rejects a reference block that is minutes out of date. An on-chain feed would return a stale value there.
+    /// Rejects a reference block that is minutes out of date. An on-chain data feed would return a stale value at that block.
     async fn check_age(&self, block: u64) -> Result<(), RequestError> {
         let chain = &self.ctx.chain;
         let lag = self.ctx.setting(|settings| settings.reference_lag);
         let head = *chain.heads().borrow();
-        let successor = block.saturating_add(lag).saturating_add(1);
-        if successor >= head.block.number {
+        let next_block = block.saturating_add(lag).saturating_add(1);
+        if next_block >= head.block.number {
             return Ok(());
         }
-        let header = chain.header_by_number(successor).await.map_err(RequestError::not_now)?;
-        let header = header.ok_or_else(|| RequestError::not_now(format_args!("block {successor} is not known")))?;
+        let header = chain.header_by_number(next_block).await.map_err(RequestError::not_now)?;
+        let header = header.ok_or_else(|| RequestError::not_now(format_args!("block {next_block} is not known")))?;
         if head.timestamp.saturating_sub(header.timestamp) > MAX_LOGGED_AGE.as_secs() {
-            return Err(refused("the reference block is more than two minutes behind"));
+            return Err(not_observed_error("the reference block is more than two minutes behind"));
         }
         Ok(())
     }
 
-    /// Returns the cache entry for the trigger's value. The next leader gets the same value for its newer block, but no leader can reuse a
-    /// value that was observed at an old block.
+    /// Returns the cache entry for the trigger's value. The next leader gets the same value even if its reference block is newer, but no
+    /// leader can reuse a value that was observed at an old block.
     fn keep(&self, asked: &ObservationRequest, term: u64) -> Result<Arc<CachedObservation>, RequestError> {
         let since = self.ctx.now();
         let request = keccak256(&asked.request);
@@ -185,13 +188,13 @@ impl ObservationService {
             })
         };
         let kept = all.entry((asked.trigger.clone(), asked.bundle)).or_insert_with(new);
-        // An attempt that ended without a value is not binding.
+        // If an earlier attempt ended without a value, replace its entry, so that the new request may differ.
         if Arc::strong_count(kept) == 1 && !kept.value.initialized() {
             *kept = new();
         }
-        self.has_kept.notify_one();
+        self.entry_added.notify_one();
         if kept.request != request || kept.reference_time.abs_diff(reference_time) > VALUE_LIFETIME.as_secs() {
-            return Err(refused("it received a different request for this trigger less than a minute ago"));
+            return Err(not_observed_error("it received a different request for this trigger less than a minute ago"));
         }
         Ok(Arc::clone(kept))
     }
@@ -205,12 +208,12 @@ impl ObservationService {
         let explain = |error| match error {
             CallError::Busy => RequestError::not_now(error),
             CallError::InvalidTask(_) => RequestCode::InvalidTask.error(error),
-            error => refused(error),
+            error => not_observed_error(error),
         };
         Ok((self.time(), value.map_err(explain)?))
     }
 
-    fn learn_authors(&self) {
+    fn cache_member_keys(&self) {
         self.ctx.ledger.read(|state| {
             let mut authors = self.authors.lock();
             if authors.len() >= MAX_AUTHORS {
@@ -220,7 +223,7 @@ impl ObservationService {
         });
     }
 
-    /// Validates the observations of a task that this node first saw at `arrived` (monotonic). Logs a complaint if they break a rule.
+    /// Validates the observations of a task that this node first saw at `arrived` (monotonic). Proposes a complaint if they are invalid.
     pub(crate) async fn check(
         &self,
         task: &Task,
@@ -236,7 +239,7 @@ impl ObservationService {
         {
             ctx.counters.count("observation", "left-out");
         }
-        self.learn_authors();
+        self.cache_member_keys();
         let set = ctx.ledger.read(|state| state.sets.get(&spec.set_digest).cloned());
         let set = set.ok_or_else(|| NoResponse::never("the task's operator set is not in the ledger"))?;
         let waited = crate::telemetry::times::millis(ctx.now().saturating_sub(arrived));
@@ -244,7 +247,8 @@ impl ObservationService {
         let times = || observed.iter().flat_map(|observed| &observed.entries).map(|entry| entry.given.at);
         let first = times().min().unwrap_or_default();
         let last = times().max().unwrap_or_default();
-        // Observation age is judged when the task is first logged. The voters that saw it then would have rejected stale ones.
+        // The age of the observations is checked only for a task's first attempt. The voters that saw that attempt would have rejected
+        // stale observations.
         let (is_question, is_retry) = ctx.ledger.read(|state| {
             (
                 state.version() >= 4 && QuestionId::of_task(task).is_some(),
@@ -253,7 +257,7 @@ impl ObservationService {
         });
         let now = if is_retry { first.midpoint(last) } else { self.time().saturating_sub(waited) };
         let uptime = crate::telemetry::times::millis(ctx.now().saturating_sub(self.started));
-        let is_witness = !is_retry && last.saturating_add(uptime) >= self.time();
+        let ran_at_observation_time = !is_retry && last.saturating_add(uptime) >= self.time();
         let authors = self.authors.lock().clone();
         let trigger = task.trigger.clone();
         let identity = ctx.identity;
@@ -265,34 +269,36 @@ impl ObservationService {
         };
         let Some(why) = ctx.bls_pool.run(checking).await.map_err(NoResponse::never)? else { return Ok(()) };
         let why = format!("the task's observations are invalid: {why}");
-        if is_question && !is_witness {
+        if is_question && !ran_at_observation_time {
             return Err(NoResponse::Final(why));
         }
         complain(ctx, ComplaintKind::Withholding, Some(task.spec.index), why.clone()).await;
         Err(if is_question { NoResponse::Invalid(why) } else { NoResponse::Final(why) })
     }
 
-    /// Evicts each value after a minute. Complains if the leader that requested it still leads but created no task: it may be withholding a
-    /// result that it dislikes.
+    /// Evicts each value after a minute. Complains if the leader that requested a value is still the leader but has created no task from
+    /// it. That leader may be withholding an unfavourable result.
     pub async fn run(self: Arc<Self>) {
         let ctx = &self.ctx;
-        let mut complained = 0;
+        let mut last_complaint_term = 0;
         loop {
             let oldest = self.kept.lock().values().map(|kept| kept.since).min();
             let Some(oldest) = oldest else {
-                self.has_kept.notified().await;
+                self.entry_added.notified().await;
                 continue;
             };
             let left = (oldest + VALUE_LIFETIME).saturating_sub(ctx.now());
             ctx.env.clock.sleep(left.max(ctx.timeouts.tick)).await;
             let now = ctx.now();
-            let over: Vec<_> = self.kept.lock().extract_if(.., |_, kept| kept.since + VALUE_LIFETIME <= now).collect();
-            let dropped = over.iter().find(|((trigger, _), kept)| {
-                let is_news = kept.term > complained && kept.value.initialized();
-                is_news && ctx.ledger.read(|state| state.term == kept.term && !state.is_used_at(trigger, kept.block))
+            let expired: Vec<_> =
+                self.kept.lock().extract_if(.., |_, kept| kept.since + VALUE_LIFETIME <= now).collect();
+            let dropped = expired.iter().find(|((trigger, _), kept)| {
+                let is_unreported = kept.term > last_complaint_term && kept.value.initialized();
+                is_unreported
+                    && ctx.ledger.read(|state| state.term == kept.term && !state.is_used_at(trigger, kept.block))
             });
             if let Some((_, kept)) = dropped.filter(|_| !ctx.leads()) {
-                complained = kept.term;
+                last_complaint_term = kept.term;
                 let evidence = "the leader has held this node's observation for a minute without creating a task";
                 complain(ctx, ComplaintKind::Withholding, None, evidence.to_owned()).await;
                 self.health.accuse(ctx.ledger.read(|state| state.leader), evidence);

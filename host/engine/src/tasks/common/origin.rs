@@ -1,9 +1,9 @@
 //! Checks that a task follows from its trigger before this operator signs. Otherwise a leader could get any request signed, and a contract
 //! whose digest covers only the response would not notice.
 //!
-//! Events are on chain, so every node can reproduce their tasks. But the log contains neither a request's payload nor the period of a timer
-//! in the leader's own configuration. If this node cannot reproduce such a task, it rejects it only if no honest leader could have created
-//! it.
+//! Events are on chain, so every node can reproduce their tasks. But the Raft log contains neither a request's payload nor the period of a
+//! timer that only the leader has configured. If this node cannot reproduce a request or timer task, it rejects the task only if no honest
+//! leader could have created it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,23 +23,24 @@ use crate::context::blocks::confirmed_number;
 use crate::health::Health;
 use crate::logic::{Callbacks, TaskSource, caught};
 use crate::rpc::requests;
-use crate::tasks::common::check::{NoResponse, OTHER_TASK, call_failed, task_of_event};
+use crate::tasks::common::check::{NoResponse, TASK_MISMATCH, call_failed, task_of_event};
 use crate::telemetry::times::millis;
 
 const PREDECESSORS_INDEX: &str = "the task's index belongs to a predecessor of this cluster";
-/// How early a leader may use a timer's slot, in milliseconds. The clock of a node of release 0.1 may be wrong.
+/// How long before the start of a timer's slot a leader may create the slot's task, in milliseconds. A node that runs release 0.1 may have
+/// a wrong clock.
 pub(crate) const MAX_EARLY_MS: u64 = 60_000;
-/// Number of tasks whose triggers their creator remembers.
-const MAX_CAUSES: usize = 256;
-/// Number of event tasks that a node remembers having confirmed.
-const MAX_CONFIRMED: usize = 1024;
+/// Number of recent tasks for which the node that created them remembers the trigger.
+const MAX_RECENT_TRIGGERS: usize = 256;
+/// Number of tasks that a node remembers having verified against their events.
+const MAX_VERIFIED_TASKS: usize = 1024;
 /// How far back a node searches for one of the plugin's events: in blocks on chain, and in tasks in the ledger.
 const EVENT_BLOCKS: u64 = 500;
 const EVENT_SAMPLES: usize = 4;
 /// How long a node caches the finding that no contract assigns the task indexes.
-const NUMBERING_INTERVAL: Duration = Duration::from_secs(60);
+const INDEX_SOURCE_LIFETIME: Duration = Duration::from_secs(60);
 
-/// The triggers of the latest timer and request tasks that this process logged, each with a hash of its task.
+/// The triggers of the latest timer and request tasks that this process proposed, each with a hash of its task.
 #[derive(Default)]
 pub(crate) struct RecentTriggers(Mutex<VecDeque<(TriggerId, B256, Trigger)>>);
 
@@ -50,7 +51,7 @@ fn hash(spec: &TaskSpec) -> B256 {
 impl RecentTriggers {
     pub(crate) fn note(&self, id: &TriggerId, trigger: &Trigger, spec: &TaskSpec) {
         let mut causes = self.0.lock();
-        causes.truncate(MAX_CAUSES - 1);
+        causes.truncate(MAX_RECENT_TRIGGERS - 1);
         causes.push_front((id.clone(), hash(spec), trigger.clone()));
     }
 
@@ -65,7 +66,7 @@ impl RecentTriggers {
 
 /// Whether a contract assigns the indexes of a bundle's tasks, and when this node determined that (monotonic).
 #[derive(Clone, Copy)]
-struct Numbering {
+struct IndexSource {
     bundle: B256,
     by_contract: bool,
     at: Duration,
@@ -77,8 +78,8 @@ pub(crate) struct OriginChecker {
     causes: Arc<RecentTriggers>,
     /// Number of a block that this node has seen finalized.
     finalized: AtomicU64,
-    numbering: Mutex<Option<Numbering>>,
-    confirmed: Mutex<VecDeque<TaskId>>,
+    index_source: Mutex<Option<IndexSource>>,
+    verified_tasks: Mutex<VecDeque<TaskId>>,
 }
 
 type Plan = Result<TriggerPlan, CallError>;
@@ -91,8 +92,8 @@ async fn plan(source: &dyn TaskSource, block: BlockRef, trigger: &Trigger) -> Re
     }
 }
 
-fn check_flag(task: &Task, logic: &dyn Callbacks) -> Result<(), NoResponse> {
-    // With the wrong flag, the task would end at its certificate, or never.
+fn check_submits_flag(task: &Task, logic: &dyn Callbacks) -> Result<(), NoResponse> {
+    // With a wrong `submits` flag, the task would either end as soon as it is certified, or never end.
     let is_flag_wrong =
         if task.submits { logic.source().is_some() && !logic.submits() } else { logic.submission().is_some() };
     if is_flag_wrong {
@@ -108,14 +109,14 @@ impl OriginChecker {
             health,
             causes,
             finalized: AtomicU64::new(0),
-            numbering: Mutex::default(),
-            confirmed: Mutex::default(),
+            index_source: Mutex::default(),
+            verified_tasks: Mutex::default(),
         }
     }
 
     /// `creator` is the member that was the leader when the task reached this node.
     pub(crate) async fn check(&self, task: &Task, logic: &dyn Callbacks, creator: NodeId) -> Result<(), NoResponse> {
-        check_flag(task, logic)?;
+        check_submits_flag(task, logic)?;
         if self.ctx.identity.epoch.0 > 0 && self.ctx.ledger.read(State::version) < 4 {
             return Err(NoResponse::never("a successor of a cluster needs ledger version 4"));
         }
@@ -126,7 +127,7 @@ impl OriginChecker {
                 Err(NoResponse::invalid("no event created the task, and `events-only` is set"))
             }
             (TriggerId::Request { .. }, None) if task.spec.keys_expected == 1 => Ok(()),
-            (_, None) => Err(NoResponse::invalid(OTHER_TASK)),
+            (_, None) => Err(NoResponse::invalid(TASK_MISMATCH)),
             _ if self.causes.has_created(task) => Ok(()),
             (_, Some(source)) => self.check_timer_or_request(task, logic, source, creator).await,
         }
@@ -134,8 +135,8 @@ impl OriginChecker {
 
     /// Rechecks a task that this operator has already signed. A leader could recreate it with different fields, and the signatures would
     /// still be valid. Inconclusive checks pass, because the endpoint may have pruned the state of the task's block.
-    pub(crate) async fn check_again(&self, task: &Task, logic: &dyn Callbacks) -> Result<(), NoResponse> {
-        check_flag(task, logic)?;
+    pub(crate) async fn recheck_signed(&self, task: &Task, logic: &dyn Callbacks) -> Result<(), NoResponse> {
+        check_submits_flag(task, logic)?;
         if !matches!(task.trigger, TriggerId::Event { .. }) {
             return Ok(());
         }
@@ -145,7 +146,8 @@ impl OriginChecker {
         }
     }
 
-    /// Whether the cluster may assign this index. An operator that lost its signing guard may already have signed a predecessor's indexes.
+    /// Whether the cluster may assign this index. Lower indexes belong to the clusters that this one succeeded. An operator may have signed
+    /// responses under them, and then lost its signing guard.
     fn is_own_index(&self, task: &Task) -> bool {
         first_index(self.ctx.identity.epoch).is_some_and(|first| task.spec.index >= first)
     }
@@ -169,21 +171,21 @@ impl OriginChecker {
         self.check_request(task, logic).await
     }
 
-    /// Whether this node has confirmed that a task matches its event.
-    pub(crate) fn has_confirmed(&self, task: &Task) -> bool {
-        self.confirmed.lock().contains(&task.id())
+    /// Whether this node has verified that `task` matches its event.
+    pub(crate) fn has_verified(&self, task: &Task) -> bool {
+        self.verified_tasks.lock().contains(&task.id())
     }
 
     /// Checks that the plugin derives this task from the task's event.
     pub(crate) async fn check_request(&self, task: &Task, logic: &dyn Callbacks) -> Result<(), NoResponse> {
         let own = task_of_event(&self.ctx, &task.trigger, task.spec.reference_block, logic).await?;
-        let new = own.filter(|new| self.is_same(new, &task.spec)).ok_or_else(|| NoResponse::invalid(OTHER_TASK))?;
+        let new = own.filter(|new| self.is_same(new, &task.spec)).ok_or_else(|| NoResponse::invalid(TASK_MISMATCH))?;
         if new.index.is_none() && !self.is_own_index(task) {
             return Err(NoResponse::invalid(PREDECESSORS_INDEX));
         }
-        let mut confirmed = self.confirmed.lock();
-        confirmed.truncate(MAX_CONFIRMED - 1);
-        confirmed.push_front(task.id());
+        let mut verified_tasks = self.verified_tasks.lock();
+        verified_tasks.truncate(MAX_VERIFIED_TASKS - 1);
+        verified_tasks.push_front(task.id());
         Ok(())
     }
 
@@ -220,7 +222,7 @@ impl OriginChecker {
             return Ok(());
         }
         if is_exact && source.is_reproducible() {
-            return Err(NoResponse::invalid(OTHER_TASK));
+            return Err(NoResponse::invalid(TASK_MISMATCH));
         }
         let why = if ignores_kind(source, block, &trigger, &own).await? {
             "its plugin ignores this kind of trigger"
@@ -231,10 +233,11 @@ impl OriginChecker {
         } else {
             return Ok(());
         };
-        // The plugin may create tasks only for certain payloads or slots. In that case the creator can supply the trigger that it used.
-        let named = if is_exact { Some(trigger) } else { self.ask_creator(creator, &task.trigger).await? };
-        let Some(named) = named else { return Err(NoResponse::invalid(why)) };
-        match plan(source, block, &named).await? {
+        // The plugin may create tasks only for certain payloads or slots. In that case the leader that created the task can supply the
+        // trigger that it used.
+        let supplied = if is_exact { Some(trigger) } else { self.ask_creator(creator, &task.trigger).await? };
+        let Some(supplied) = supplied else { return Err(NoResponse::invalid(why)) };
+        match plan(source, block, &supplied).await? {
             Ok(TriggerPlan::Create(new)) if self.is_same(&new, spec) => Ok(()),
             Ok(TriggerPlan::Create(new)) if !source.is_reproducible() && new.index.is_none() => Ok(()),
             _ => Err(NoResponse::invalid(why)),
@@ -260,19 +263,19 @@ impl OriginChecker {
     /// Returns the trigger that the creator passed to its plugin. None if the creator supplies none of the right kind.
     async fn ask_creator(&self, creator: NodeId, id: &TriggerId) -> Result<Option<Trigger>, NoResponse> {
         let ctx = &self.ctx;
-        let named = if creator == ctx.identity.node {
+        let supplied = if creator == ctx.identity.node {
             self.causes.trigger(id)
         } else {
-            let question = requests::json(id).unwrap_or_default();
-            match ctx.group.ask(creator, requests::CAUSE, question, ctx.timeouts.request).await {
-                Ok(answer) => serde_json::from_slice(&answer).ok().flatten(),
+            let body = requests::json(id).unwrap_or_default();
+            match ctx.group.ask(creator, requests::CAUSE, body, ctx.timeouts.request).await {
+                Ok(reply) => serde_json::from_slice(&reply).ok().flatten(),
                 Err(AskError::Refused { .. }) => None,
                 Err(error) => return Err(NoResponse::Unconfirmed(format!("the task's trigger is not known: {error}"))),
             }
         };
-        Ok(named.filter(|named| match (named, id) {
+        Ok(supplied.filter(|supplied| match (supplied, id) {
             (Trigger::Request(_), TriggerId::Request { .. }) => true,
-            (Trigger::Timer { name, .. }, TriggerId::Timer { name: logged, .. }) => name == logged,
+            (Trigger::Timer { name, .. }, TriggerId::Timer { name: recorded, .. }) => name == recorded,
             _ => false,
         }))
     }
@@ -285,19 +288,19 @@ impl OriginChecker {
     ) -> Result<bool, NoResponse> {
         let bundle = logic.bundle_digest();
         let now = self.ctx.now();
-        let is_valid = |known: &Numbering| {
-            known.bundle == bundle && (known.by_contract || now.saturating_sub(known.at) < NUMBERING_INTERVAL)
+        let is_valid = |known: &IndexSource| {
+            known.bundle == bundle && (known.by_contract || now.saturating_sub(known.at) < INDEX_SOURCE_LIFETIME)
         };
-        if let Some(known) = self.numbering.lock().filter(is_valid) {
+        if let Some(known) = self.index_source.lock().filter(is_valid) {
             return Ok(known.by_contract);
         }
-        let by_contract = self.find_numbering(logic, source, block).await?;
-        *self.numbering.lock() = Some(Numbering { bundle, by_contract, at: now });
+        let by_contract = self.detect_contract_numbering(logic, source, block).await?;
+        *self.index_source.lock() = Some(IndexSource { bundle, by_contract, at: now });
         Ok(by_contract)
     }
 
     /// A contract assigns the task indexes if the plugin creates tasks through it, or takes a task's index from an event.
-    async fn find_numbering(
+    async fn detect_contract_numbering(
         &self,
         logic: &dyn Callbacks,
         source: &dyn TaskSource,

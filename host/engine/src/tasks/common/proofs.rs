@@ -15,12 +15,12 @@ use crate::tasks::common::errors::StepError;
 /// The task's certificates in the form that contracts need.
 pub(crate) async fn certificates(ctx: &Arc<AvsContext>, task: &Task) -> Result<Vec<SubmissionCertificate>, StepError> {
     let settings = ctx.ledger.read(|state| state.settings.clone()).ok_or(StepError::NoSettings)?;
-    let own = Arc::clone(ctx);
+    let pool_ctx = Arc::clone(ctx);
     let spec = task.spec.clone();
     let certified = task.certificates.clone();
     let work = move || -> Option<Vec<ContractParts>> {
-        let set = own.ledger.read(|state| state.sets.get(&spec.set_digest).cloned())?;
-        let operators = own.operator_sets.decoded(&set)?;
+        let set = pool_ctx.ledger.read(|state| state.sets.get(&spec.set_digest).cloned())?;
+        let operators = pool_ctx.operator_sets.decoded(&set)?;
         certified.values().map(|certificate| contract_parts(&operators, &spec.quorums, certificate).ok()).collect()
     };
     let parts = ctx.bls_pool.run(work).await?;
@@ -28,7 +28,7 @@ pub(crate) async fn certificates(ctx: &Arc<AvsContext>, task: &Task) -> Result<V
     let mut unencoded = Vec::with_capacity(parts.len());
     for (parts, certificate) in parts.into_iter().zip(task.certificates.values()) {
         let form = match task.spec.table_time {
-            Some(time) => ProofForm::Table { time, message: message(ctx, task, certificate).await? },
+            Some(time) => ProofForm::Table { time, message: payload_digest(ctx, task, certificate).await? },
             None => {
                 let chain = ctx.chain.as_ref();
                 let block = task.spec.reference_block;
@@ -49,8 +49,9 @@ pub(crate) async fn certificates(ctx: &Arc<AvsContext>, task: &Task) -> Result<V
     Ok(task.certificates.values().zip(proofs?).map(certificate).collect())
 }
 
-/// The digest that the logic derives from a certified payload. The operators signed it together with the table's timestamp.
-async fn message(ctx: &AvsContext, task: &Task, certificate: &Certificate) -> Result<B256, StepError> {
+/// The digest that the logic derives from a certified payload. The operators signed this digest together with the operator table's
+/// timestamp.
+async fn payload_digest(ctx: &AvsContext, task: &Task, certificate: &Certificate) -> Result<B256, StepError> {
     let logic = ctx.logic_of(&task.spec).ok_or(StepError::BundleNotLoaded)?;
     let derived = of_certified(logic.as_ref(), &ctx.task(&task.spec), &certificate.payload).await;
     Ok(derived?.digest)

@@ -9,7 +9,7 @@ use crate::telemetry::times::millis;
 /// Maximum sleep before a timer's next slot, because the system clock may be adjusted meanwhile.
 pub(crate) const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Start time of a timer's latest slot that has a task or a plan.
+/// Start time of a timer's latest slot that has a task, or a recorded transaction that will create one.
 pub(crate) fn newest_slot(state: &State, name: &str) -> Option<u64> {
     let starts = state.triggers.iter().chain(state.plans.keys()).filter_map(|trigger| match trigger {
         TriggerId::Timer { name: other, start } if other == name => Some(*start),
@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slots_count_from_1970_and_the_leader_checks_the_clock_every_second() {
+    fn slots_count_from_the_unix_epoch_and_sleeps_are_capped() {
         let hour = Duration::from_secs(3600);
         let ms = Duration::from_millis;
         assert_eq!(slot_at(hour, 7_200_000), (2, 7_200_000, ms(1000)));

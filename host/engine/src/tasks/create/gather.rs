@@ -1,4 +1,4 @@
-//! Collects the members' observations for a new task. Runs on the leader.
+//! Collects the members' observations (their signed values) for a new task. Runs on the leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -106,23 +106,25 @@ async fn collect(
         let given = if is_own {
             observing.give(member.0, asked).await
         } else {
-            ask_other(&ctx.group, member.0, body.clone()).await
+            request_observation(&ctx.group, member.0, body.clone()).await
         };
         (member, backoff, given)
     };
-    let mut asking: FuturesUnordered<_> = members.into_iter().map(|member| ask(member, None)).collect();
-    let mut rejecting = Vec::new();
+    let mut pending_requests: FuturesUnordered<_> = members.into_iter().map(|member| ask(member, None)).collect();
+    let mut rejecting_operators = Vec::new();
     let mut entries = Vec::new();
     let mut missing = rules.missing(&[]);
     while let Some(Some((member, backoff, given))) =
-        ctx.env.timeout(deadline.saturating_sub(clock.monotonic()), asking.next()).await
+        ctx.env.timeout(deadline.saturating_sub(clock.monotonic()), pending_requests.next()).await
     {
         let (node, position, author) = member;
         // The member may briefly lack the latest block or log entry.
         if given.as_ref().is_err_and(|error| error.is(RequestCode::NotNow)) && ctx.leads() {
-            asking.push(ask(member, backoff.or_else(|| Some(Backoff::up_to(Duration::from_secs(1), &ctx.timeouts)))));
+            pending_requests
+                .push(ask(member, backoff.or_else(|| Some(Backoff::up_to(Duration::from_secs(1), &ctx.timeouts)))));
         }
-        rejecting.extend(given.as_ref().is_err_and(|error| error.is(RequestCode::InvalidTask)).then_some(author.0));
+        rejecting_operators
+            .extend(given.as_ref().is_err_and(|error| error.is(RequestCode::InvalidTask)).then_some(author.0));
         let entry = given.map(|given| Entry { node, position, given }).map_err(|error| error.message);
         match entry.and_then(|entry| rules.check_one(&entry, author).map(|()| entry).map_err(|fault| fault.to_string()))
         {
@@ -142,11 +144,15 @@ async fn collect(
     }
     let Some(missing) = missing else { return Ok(entries) };
     let reasons: String = reasons.iter().take(MAX_REASONS).map(|(node, why)| format!("; node {node}: {why}")).collect();
-    let is_invalid = missing_stake(rules.set, rules.quorums, rejecting.into_iter()).is_none();
+    let is_invalid = missing_stake(rules.set, rules.quorums, rejecting_operators.into_iter()).is_none();
     Err(GatherError::TooFewObservers { missing, reasons, is_invalid })
 }
 
-async fn ask_other(group: &Group, node: NodeId, body: bytes::Bytes) -> Result<SignedObservation, RequestError> {
+async fn request_observation(
+    group: &Group,
+    node: NodeId,
+    body: bytes::Bytes,
+) -> Result<SignedObservation, RequestError> {
     // The caller's timeout expires first.
     let reply = group.ask(node, requests::OBSERVE, body, GATHER_TIMEOUT * 2).await?;
     frame::from_canonical(&reply).map_err(|_| RequestCode::Malformed.error("its reply is not a valid observation"))

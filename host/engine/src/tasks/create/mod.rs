@@ -1,7 +1,7 @@
 //! The leader's role: create tasks from triggers.
 //!
 //! # Layout
-//! - this file: [`TaskCreator`] asks the plugin about a trigger, waits for capacity, and logs the task.
+//! - this file: [`TaskCreator`] asks the plugin about a trigger, waits for capacity, and proposes the task to the ledger.
 //! - [`gather`](mod@gather): collects observations for a new task.
 //! - [`planned`]: sends and tracks transactions that create tasks on chain.
 
@@ -38,9 +38,9 @@ use crate::tasks::create::gather::{GatherError, gather};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "outcome")]
 pub enum Triggered {
-    /// It created this task.
+    /// The leader created this task.
     Task { index: TaskIndex },
-    /// It sent this transaction, which creates the task on chain. The task follows when the transaction is confirmed.
+    /// The leader sent this transaction, which creates the task on chain. The task follows when the transaction is confirmed.
     Planned { tx: B256 },
     /// The plugin wants no task, for this reason.
     Ignored { reason: String },
@@ -69,10 +69,11 @@ pub enum TriggerError {
     /// The members have too little stake to certify a task, or the AVS's chain has no valid operator table.
     #[error("no task can be certified now: {0}; try again")]
     NoOperators(String),
-    /// Too little stake provided an observation in time, or the plugin's `combine` produced no result from the observations.
+    /// The operators that provided an observation in time hold too little stake, or the plugin's `combine` produced no result from the
+    /// observations.
     #[error("no task was created: {0}")]
     NotObserved(String),
-    /// The plugin cannot create tasks from this kind of trigger, or its plan is not allowed.
+    /// The plugin cannot create tasks from this kind of trigger, or what it returned is not allowed.
     #[error("invalid trigger: {0}")]
     Invalid(&'static str),
     /// The transaction that would create the task reverts in simulation.
@@ -170,17 +171,17 @@ pub(crate) struct TaskCreator {
     outbox: Arc<Outbox>,
     health: Arc<Health>,
     observing: Arc<ObservationService>,
-    slots: Arc<Semaphore>,
+    request_permits: Arc<Semaphore>,
     /// One above the highest index that this process proposed, so that concurrent requests take different ones.
     next_index: Arc<Mutex<TaskIndex>>,
-    /// Held by the request that logs an operator set.
-    logs_set: Arc<tokio::sync::Mutex<()>>,
+    /// Held while proposing an operator set.
+    set_proposal_lock: Arc<tokio::sync::Mutex<()>>,
     pub causes: Arc<RecentTriggers>,
-    /// The term in which this node leads. None while an event or timer is waiting for capacity.
-    served: watch::Sender<Option<u64>>,
+    /// The term in which this node leads, provided that no event or timer is waiting for capacity. Otherwise none.
+    idle_term: watch::Sender<Option<u64>>,
     /// Whether the last task that this node created came from a request.
     last_was_request: Arc<AtomicBool>,
-    /// Whether capacity for one task is reserved for a waiting question.
+    /// Whether capacity for one task is reserved for the retry of a question (a contract event) in the [queue](crate::tasks::queue).
     reserved: Arc<AtomicBool>,
 }
 
@@ -198,7 +199,8 @@ pub(crate) fn free_capacity(state: &State) -> usize {
     max.saturating_sub(state.live_tasks().count())
 }
 
-/// The tasks that an event's transaction created before a reorg moved it to another block or dropped its answer.
+/// The earlier tasks for an event's transaction. They exist if a reorg moved that transaction to another block, or dropped the answer to
+/// the event.
 fn former_tasks<'a>(state: &'a State, id: &'a TriggerId) -> impl Iterator<Item = &'a Task> {
     state.tasks.values().filter(move |task| match (&task.trigger, id) {
         (
@@ -223,7 +225,7 @@ pub(crate) fn lacks_stake(state: &State, set: &OperatorSet, up: &BTreeSet<Addres
     missing_stake(state, set, quorums).or_else(|| Some(format!("too few operators are up: {}", down()?)))
 }
 
-/// Returns a reason if no member can pay for a transaction. Attempts would then only fill the set of waiting questions.
+/// Returns a reason if no member can pay for a transaction. New tasks would then only fail, and fill the queue of waiting questions.
 pub(crate) fn lacks_funds(state: &State) -> Option<String> {
     let mut up = state.members.iter().filter(|(_, member)| !member.down);
     (state.deadline_ms().is_some()
@@ -243,49 +245,49 @@ impl TaskCreator {
             outbox,
             health,
             observing,
-            slots: Arc::new(Semaphore::new(MAX_CONCURRENT_REQUESTS)),
+            request_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_REQUESTS)),
             next_index: Arc::default(),
-            logs_set: Arc::default(),
+            set_proposal_lock: Arc::default(),
             causes: Arc::default(),
-            served: watch::Sender::new(None),
+            idle_term: watch::Sender::new(None),
             last_was_request: Arc::default(),
             reserved: Arc::default(),
         }
     }
 
-    pub(crate) fn note_served(&self, term: Option<u64>) {
-        self.served.send_if_modified(|served| std::mem::replace(served, term) != term);
+    pub(crate) fn set_idle_term(&self, term: Option<u64>) {
+        self.idle_term.send_if_modified(|idle_term| std::mem::replace(idle_term, term) != term);
     }
 
-    /// Whether a request must yield to an event or timer. Any member may send requests, so they get at most every second task while events
-    /// or timers wait.
+    /// Whether a request must yield to an event or timer. Any member may send requests, so requests get at most every other task while
+    /// events or timers wait.
     fn must_yield(&self, id: &TriggerId) -> bool {
         let is_request = |id: &TriggerId| matches!(id, TriggerId::Request { .. });
         let ctx = &self.ctx;
         is_request(id)
-            && self.triggers_wait()
+            && self.has_waiting_triggers()
             && ctx.active_logic().is_some_and(|logic| logic.source().is_some())
             && self.last_was_request.load(Ordering::Relaxed)
     }
 
-    fn triggers_wait(&self) -> bool {
-        *self.served.borrow() != Some(self.ctx.group.leadership().borrow().term)
+    fn has_waiting_triggers(&self) -> bool {
+        *self.idle_term.borrow() != Some(self.ctx.group.leadership().borrow().term)
     }
 
     /// Whether an event, timer or request is waiting for capacity.
     pub(crate) fn is_contested(&self) -> bool {
-        self.triggers_wait() || self.slots.available_permits() < MAX_CONCURRENT_REQUESTS
+        self.has_waiting_triggers() || self.request_permits.available_permits() < MAX_CONCURRENT_REQUESTS
     }
 
     pub(crate) fn reserve(&self, is_reserved: bool) {
         self.reserved.store(is_reserved, Ordering::Relaxed);
     }
 
-    /// Why no question at all can be answered now, if that is so.
+    /// Returns the reason if the cluster currently cannot answer any question.
     pub(crate) async fn blocker(&self) -> Option<String> {
         let ctx = &self.ctx;
         let up = self.ctx.reachable_operators();
-        let suspected = |state: &State| {
+        let settings_if_stake_is_low = |state: &State| {
             let latest = state.latest_set.and_then(|digest| state.sets.get(&digest));
             state.settings.clone().filter(|_| latest.is_none_or(|set| lacks_stake(state, set, &up).is_some()))
         };
@@ -293,13 +295,13 @@ impl TaskCreator {
             return Some(why);
         }
         // The missing operators may have left the registry since the last task.
-        match ctx.operator_sets.newest(&ctx.ledger.read(suspected)?).await {
+        match ctx.operator_sets.newest(&ctx.ledger.read(settings_if_stake_is_low)?).await {
             Ok(set) => ctx.ledger.read(|state| lacks_stake(state, &set, &up)),
             Err(error) => matches!(error, Error::NoTable).then(|| error.to_string()),
         }
     }
 
-    /// Rejects a question whose attempt would be futile.
+    /// Rejects a question that cannot be answered: no member can pay for a transaction, or the question's deadline has passed.
     async fn check_question(&self, block: BlockRef) -> Result<(), TriggerError> {
         let ctx = &self.ctx;
         if let Some(why) = ctx.ledger.read(lacks_funds) {
@@ -308,9 +310,9 @@ impl TaskCreator {
         if ctx.ledger.read(State::deadline_ms).is_none() {
             return Ok(());
         }
-        let asked = block_time(ctx, block).await.map_err(TriggerError::not_now)?;
+        let asked_at = block_time(ctx, block).await.map_err(TriggerError::not_now)?;
         let now = ctx.chain.heads().borrow().timestamp;
-        if ctx.ledger.read(|state| state.is_past_deadline(asked, now)) {
+        if ctx.ledger.read(|state| state.is_past_deadline(asked_at, now)) {
             return Err(TriggerError::Invalid("the question's deadline has passed"));
         }
         Ok(())
@@ -322,7 +324,7 @@ impl TaskCreator {
             return Err(TriggerError::Invalid(EVENTS_ONLY));
         }
         let id = TriggerId::Request { key };
-        let _slot = self.slots.acquire().await.map_err(|_| TriggerError::NotLeader)?;
+        let _permit = self.request_permits.acquire().await.map_err(|_| TriggerError::NotLeader)?;
         let trigger = Trigger::Request(payload);
         let deadline = self.ctx.now() + CAPACITY_TIMEOUT;
         loop {
@@ -397,9 +399,9 @@ impl TaskCreator {
                     return Ok(Triggered::Ignored { reason: "the contract already has an answer".to_owned() });
                 }
                 self.check_question(block).await?;
-                self.log(id, trigger, task, block, logic.as_ref()).await
+                self.propose_task(id, trigger, task, block, logic.as_ref()).await
             }
-            TriggerPlan::Create(task) => self.log(id, trigger, task, block, logic.as_ref()).await,
+            TriggerPlan::Create(task) => self.propose_task(id, trigger, task, block, logic.as_ref()).await,
             TriggerPlan::Transact(transaction) if !transaction.value.is_zero() => {
                 Err(TriggerError::Invalid("a transaction that creates a task must not transfer value"))
             }
@@ -421,20 +423,21 @@ impl TaskCreator {
     async fn wait_for_capacity(&self, id: &TriggerId, block: u64, timeout: Duration) -> Result<(), TriggerError> {
         let ctx = &self.ctx;
         let mut changes = ctx.ledger.changes();
-        let mut served = self.served.subscribe();
+        let mut idle_term = self.idle_term.subscribe();
         let deadline = ctx.now() + timeout;
         loop {
             changes.borrow_and_update();
-            served.borrow_and_update();
+            idle_term.borrow_and_update();
             if !ctx.leads() {
                 return Err(TriggerError::NotLeader);
             }
             // A restarted task replaces the former one, so it needs no extra capacity.
             let can_create = |state: &State| {
-                let has_waited =
+                let is_queued =
                     QuestionId::of_trigger(id, block).is_some_and(|id| state.queue.waiting.contains_key(&id));
-                let kept = usize::from(self.reserved.load(Ordering::Relaxed) && !has_waited);
-                (has_capacity(state) && free_capacity(state) > kept) || former_tasks(state, id).any(Task::is_live)
+                let reserved_capacity = usize::from(self.reserved.load(Ordering::Relaxed) && !is_queued);
+                (has_capacity(state) && free_capacity(state) > reserved_capacity)
+                    || former_tasks(state, id).any(Task::is_live)
             };
             if ctx.ledger.read(can_create) && !self.must_yield(id) {
                 return Ok(());
@@ -445,7 +448,7 @@ impl TaskCreator {
             }
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() { return Err(TriggerError::NotLeader) },
-                _ = served.changed() => {}
+                _ = idle_term.changed() => {}
                 // A node may lose leadership without applying an entry, so check again after a tick.
                 () = ctx.env.clock.sleep(left.min(ctx.timeouts.tick)) => {}
                 () = ctx.stop.cancelled() => return Err(TriggerError::NotLeader),
@@ -466,20 +469,20 @@ impl TaskCreator {
         header.map(|header| header.block).ok_or_else(|| TriggerError::NotNow(format!("block {number} is not known")))
     }
 
-    /// Logs an operator set if the ledger does not have it yet. If stakes change while many tasks are being created, only one of them logs
-    /// the new set.
-    async fn log_set(&self, set: &OperatorSet, block: BlockRef) -> Result<(), TriggerError> {
+    /// Proposes an operator set if the ledger does not have it yet. If stakes change while many tasks are being created, only one task
+    /// creation proposes the new set.
+    async fn propose_set(&self, set: &OperatorSet, block: BlockRef) -> Result<(), TriggerError> {
         let ledger = &self.ctx.ledger;
         let is_known = || ledger.read(|state| state.sets.contains_key(&set.digest));
         if is_known() {
             return Ok(());
         }
-        let _logging = self.logs_set.lock().await;
+        let _proposing = self.set_proposal_lock.lock().await;
         if is_known() {
             return Ok(());
         }
-        let logged = ledger.propose(&Command::OperatorSet(Box::new(set.clone()))).await;
-        logged.map(drop).map_err(|error| match error {
+        let proposed = ledger.propose(&Command::OperatorSet(Box::new(set.clone()))).await;
+        proposed.map(drop).map_err(|error| match error {
             CommandError::Refused { code, message }
                 if LedgerRefusal::of(&code) == LedgerRefusal::InvalidOperatorSet =>
             {
@@ -490,8 +493,8 @@ impl TaskCreator {
         })
     }
 
-    /// Logs a new task, and its operator set if the ledger does not have it yet.
-    async fn log(
+    /// Proposes a new task, and its operator set if the ledger does not have it yet.
+    async fn propose_task(
         &self,
         id: &TriggerId,
         trigger: &Trigger,
@@ -521,7 +524,7 @@ impl TaskCreator {
         if let Some(missing) = ctx.ledger.read(|state| lacks_stake(state, &set, &up)) {
             return Err(TriggerError::NoOperators(missing));
         }
-        self.log_set(&set, block).await?;
+        self.propose_set(&set, block).await?;
         let former = ctx.ledger.read(|state| {
             let former = former_tasks(state, id).find(|former| ctx.task(&former.spec).request == task.request);
             former.map(|former| former.spec.index)
@@ -549,7 +552,7 @@ impl TaskCreator {
             };
             spec.request = gathering.await.map_err(failed)?;
             // Other tasks may have replaced the set meanwhile.
-            self.log_set(&set, block).await?;
+            self.propose_set(&set, block).await?;
         }
         // Take the index last, so that a failure leaves no gap.
         let index = task.index.unwrap_or_else(|| {
@@ -563,13 +566,14 @@ impl TaskCreator {
             self.causes.note(id, trigger, &spec);
         }
         let create = CreateTask { trigger: id.clone(), spec, submits: logic.submits() };
-        let logged = ctx.ledger.propose(&Command::CreateTask(Box::new(create))).await;
-        if let Ok(Some(Accepted::Task { index, .. })) = logged {
+        let proposed = ctx.ledger.propose(&Command::CreateTask(Box::new(create))).await;
+        if let Ok(Some(Accepted::Task { index, .. })) = proposed {
             self.last_was_request.store(matches!(trigger, Trigger::Request(_)), Ordering::Relaxed);
             return Ok(Triggered::Task { index });
         }
-        // The reply to this proposal may have been lost, or a duplicate request may have won. A trigger that was released has no task yet.
-        let own = |state: &State| {
+        // The reply to this proposal may have been lost, or a duplicate request may have won. If the ledger has released the trigger
+        // (allowed it to get a new task), its former task does not count.
+        let existing_index = |state: &State| {
             state
                 .tasks
                 .values()
@@ -577,10 +581,10 @@ impl TaskCreator {
                 .filter(|_| state.is_used_at(id, block.number))
                 .map(|task| task.spec.index)
         };
-        if let Some(index) = ctx.ledger.read(own) {
+        if let Some(index) = ctx.ledger.read(existing_index) {
             return Ok(Triggered::Task { index });
         }
-        let Err(error) = logged else {
+        let Err(error) = proposed else {
             return Err(TriggerError::not_now("whether the task was created is not known yet"));
         };
         let CommandError::Refused { code, message } = &error else { return Err(TriggerError::not_now(error)) };
@@ -589,7 +593,7 @@ impl TaskCreator {
             return Err(TriggerError::NoRoom(CAPACITY_TIMEOUT));
         }
         Err(match LedgerRefusal::of(code) {
-            // A malicious leader may have taken the event's index. It becomes free when that task ends.
+            // A malicious leader may have used the event's index for another task. The index becomes free when that task ends.
             LedgerRefusal::IndexUsed
                 if matches!(trigger, Trigger::Event(_))
                     && ctx.ledger.read(|state| state.live_task(index).is_some()) =>
@@ -615,7 +619,7 @@ mod tests {
     use eigenshift_testing::ledger::Sim;
 
     #[test]
-    fn no_task_begins_before_members_have_the_stake_to_certify_it() {
+    fn no_task_is_created_while_members_lack_the_stake() {
         let mut sim = Sim::with(|_| {});
         let quorums = Quorums { numbers: vec![0], thresholds: vec![67] };
         let missing = |sim: &Sim| missing_stake(sim.state(), &sim.set, &quorums);

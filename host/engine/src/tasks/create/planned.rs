@@ -1,4 +1,7 @@
-//! Transactions that create tasks on chain. The leader records them as plans, tracks them, and replaces them when needed.
+//! Transactions that create tasks on chain.
+//!
+//! The ledger's record of these transactions for one trigger is a *plan*. The leader records each transaction before sending it, tracks it,
+//! and replaces it when needed.
 
 use std::sync::Arc;
 
@@ -41,14 +44,14 @@ pub(crate) async fn record_and_send(
 pub(crate) async fn follow(outbox: Arc<Outbox>, trigger: TriggerId) {
     let ctx = &outbox.ctx;
     let mut heads = ctx.chain.heads();
-    let mut memory = PlanState::default();
+    let mut plan_state = PlanState::default();
     let mut failures = Failures::new("plan-failure", "failed to track the transaction that creates the task");
     loop {
         heads.mark_unchanged();
         if let Some(plan) = ctx.ledger.read(|state| state.plans.get(&trigger).cloned()) {
-            let acted = act(&outbox, &plan, &mut memory).await;
-            failures.record(&ctx.counters, ctx.now(), &acted);
-            if acted.is_err() {
+            let result = advance_plan(&outbox, &plan, &mut plan_state).await;
+            failures.record(&ctx.counters, ctx.now(), &result);
+            if result.is_err() {
                 ctx.counters.count("plan", "failed");
             }
         }
@@ -61,7 +64,7 @@ pub(crate) async fn follow(outbox: Arc<Outbox>, trigger: TriggerId) {
 }
 
 /// Closes a plan once one of its transactions is confirmed. Until then, executes the steps from [`next`].
-async fn act(outbox: &Arc<Outbox>, plan: &PlannedTask, memory: &mut PlanState) -> Result<(), SubmitError> {
+async fn advance_plan(outbox: &Arc<Outbox>, plan: &PlannedTask, plan_state: &mut PlanState) -> Result<(), SubmitError> {
     let ctx = &outbox.ctx;
     let latest = &plan.latest;
     let trigger = &plan.latest.cause.id;
@@ -70,20 +73,20 @@ async fn act(outbox: &Arc<Outbox>, plan: &PlannedTask, memory: &mut PlanState) -
         return close(ctx.ledger.clone(), trigger.clone(), Approvals::new()).await;
     }
     if let Some(receipt) = receipt(&*ctx.chain, plan).await? {
-        *memory = PlanState::default();
+        *plan_state = PlanState::default();
         if !is_confirmed(ctx, receipt.block).await? {
             return Ok(());
         }
         let own_approval = approve_mined(ctx, trigger);
         let approvals =
             approvals::collect(ctx, Claim::Mined(trigger), requests::APPROVE_MINED, trigger, own_approval).await;
-        let own = Arc::clone(ctx);
+        let job_ctx = Arc::clone(ctx);
         let closing = close(ctx.ledger.clone(), trigger.clone(), approvals.map_err(StepError::Cluster)?);
         // Closing the plan cancels this worker, so update the counter in a separate job.
         let closed = ctx.spawn(async move {
             closing.await?;
             if !receipt.success {
-                own.counters.count("plan", "reverted");
+                job_ctx.counters.count("plan", "reverted");
                 tracing::warn!(tx = %receipt.tx, "the transaction that creates a task reverted");
             }
             Ok(())
@@ -95,7 +98,7 @@ async fn act(outbox: &Arc<Outbox>, plan: &PlannedTask, memory: &mut PlanState) -
     let tx_status = outbox.tx_status(latest.sender, latest.nonce, is_own_intent).await?;
     let head = ctx.chain.heads().borrow().block.number;
     let grace = ctx.setting(|settings| settings.reassign_grace);
-    let replaced = match next(plan, tx_status, outbox.pending_tx(latest.tx), (head, grace), &mut memory.waiting) {
+    let replaced = match next(plan, tx_status, outbox.pending_tx(latest.tx), (head, grace), &mut plan_state.waiting) {
         Step::RecordIntent(replaced) => replaced,
         Step::Rebroadcast => return Ok(outbox.rebroadcast(latest.tx).await?),
         Step::Wait => return Ok(()),
@@ -115,7 +118,7 @@ async fn act(outbox: &Arc<Outbox>, plan: &PlannedTask, memory: &mut PlanState) -
     match record_and_send(outbox, latest.cause.clone(), call, replaced).await {
         // An open plan keeps its nonce, which would block all later transactions of the account.
         Err(IntentError::Chain(Error::Reverted(data))) => {
-            if head <= memory.refused_since.get_or_insert(head).saturating_add(grace) {
+            if head <= plan_state.reverted_since.get_or_insert(head).saturating_add(grace) {
                 return Ok(outbox.rebroadcast(latest.tx).await?);
             }
             tracing::warn!(
@@ -125,12 +128,12 @@ async fn act(outbox: &Arc<Outbox>, plan: &PlannedTask, memory: &mut PlanState) -
             );
             close(ctx.ledger.clone(), trigger.clone(), Approvals::new()).await
         }
-        sent => sent.map(|_| memory.refused_since = None).map_err(SubmitError::Intent),
+        sent => sent.map(|_| plan_state.reverted_since = None).map_err(SubmitError::Intent),
     }
 }
 
-/// Whether a plan is for an event for which the plugin wants no transaction. Otherwise a leader could consume the event with any mined
-/// transaction.
+/// Whether the plan's trigger is an event that needs no transaction, according to this node's plugin. Without this check, a leader could
+/// mark the event as handled by pointing to any mined transaction.
 async fn is_misplanned(ctx: &AvsContext, cause: &Cause) -> Result<bool, StepError> {
     let Some(id) = QuestionId::of_trigger(&cause.id, cause.block.number) else { return Ok(false) };
     let Some(event) = find_event(ctx, &id).await? else { return Ok(true) };
@@ -143,13 +146,13 @@ async fn close(ledger: LedgerClient, trigger: TriggerId, approvals: Approvals) -
     Ok(())
 }
 
-/// Gets the call from this node's own plugin, because a former leader may have logged anything and this node's account pays. Returns none
-/// if the plugin does not want the transaction, or its manifest does not list it.
+/// Gets the call from this node's own plugin, because a former leader may have recorded any transaction, and this node's account pays.
+/// Returns none if the plugin does not want the transaction, or the plugin's manifest does not allow it.
 async fn ask_plugin(outbox: &Outbox, cause: &Cause) -> Result<Option<AllowedCall>, SubmitError> {
     let logic = outbox.ctx.active_logic().ok_or(StepError::ActiveBundleNotLoaded)?;
     let is_refused = outbox.ctx.events_only && matches!(cause.trigger, Trigger::Request(_));
     let Some(source) = logic.source().filter(|_| !is_refused) else { return Ok(None) };
-    let is_new = outbox.ctx.chain.heads().borrow().block.number.abs_diff(cause.block.number) < PLAN_TIMEOUT_BLOCKS;
+    let is_recent = outbox.ctx.chain.heads().borrow().block.number.abs_diff(cause.block.number) < PLAN_TIMEOUT_BLOCKS;
     match caught(source.on_trigger(cause.block, &cause.trigger)).await {
         Ok(TriggerPlan::Transact(transaction)) if transaction.value.is_zero() => {
             match outbox.allow(logic.as_ref(), transaction) {
@@ -157,7 +160,7 @@ async fn ask_plugin(outbox: &Outbox, cause: &Cause) -> Result<Option<AllowedCall
                 call => Ok(call.ok()),
             }
         }
-        Err(error) if error.is_transient() && is_new => Err(error.into()),
+        Err(error) if error.is_transient() && is_recent => Err(error.into()),
         _ => Ok(None),
     }
 }
@@ -171,28 +174,29 @@ enum Step {
     Close,
 }
 
-/// The leader's in-memory state for a plan. Numbers are head block numbers.
+/// The leader's in-memory state for a plan. Points in time are block numbers of the chain head.
 #[derive(Default)]
 struct PlanState {
-    waiting: Waiting,
+    waiting: StatusSince,
     /// When a new transaction first reverted in simulation.
-    refused_since: Option<u64>,
+    reverted_since: Option<u64>,
 }
 
-/// A transaction that this node cannot rebroadcast, its status, and the head at which that status began.
-type Waiting = Option<((B256, TxStatus), u64)>;
+/// A transaction that this node cannot rebroadcast, its status, and the block number at which this node first saw that status.
+type StatusSince = Option<((B256, TxStatus), u64)>;
 
-/// Decides the leader's next step while none of a plan's transactions is mined. Waits `grace` blocks for one that it cannot rebroadcast.
+/// Decides the leader's next step while none of a plan's transactions is mined. Waits `grace` blocks for a transaction that this node
+/// cannot rebroadcast.
 fn next(
     plan: &PlannedTask,
     tx_status: TxStatus,
     known: Option<PendingTx>,
     (head, grace): (u64, u64),
-    waiting: &mut Waiting,
+    waiting: &mut StatusSince,
 ) -> Step {
-    let fact = (plan.latest.tx, tx_status);
-    waiting.take_if(|(known, _)| *known != fact);
-    let has_waited = head >= waiting.get_or_insert((fact, head)).1.saturating_add(grace.max(1));
+    let observed_status = (plan.latest.tx, tx_status);
+    waiting.take_if(|(known, _)| *known != observed_status);
+    let has_waited = head >= waiting.get_or_insert((observed_status, head)).1.saturating_add(grace.max(1));
     let replaced = match (tx_status, known) {
         (TxStatus::Own, Some(sent)) if !sent.is_stuck => return Step::Rebroadcast,
         (TxStatus::Own, Some(sent)) => Some(sent.replaced),
@@ -206,7 +210,7 @@ fn next(
     if plan.txs.len() >= MAX_INTENTS { Step::Close } else { Step::RecordIntent(replaced) }
 }
 
-/// Looks for a mined transaction of a plan. An older one may have been mined before its replacement.
+/// Looks for a mined transaction of a plan. An older transaction may have been mined instead of its replacement.
 async fn receipt(chain: &dyn Chain, plan: &PlannedTask) -> Result<Option<Receipt>, Error> {
     for tx in plan.txs.iter().rev() {
         if let Some(receipt) = chain.receipt(*tx).await? {
@@ -255,9 +259,9 @@ mod tests {
         let known =
             |replacements, is_stuck| Some(PendingTx { replaced: ReplacedTx { nonce: NONCE, replacements }, is_stuck });
         let replace = |replacements| Step::RecordIntent(Some(ReplacedTx { nonce: NONCE, replacements }));
-        let own = |known| next(&plan, TxStatus::Own, known, (10, 5), &mut None);
-        assert_eq!([known(2, false), known(2, true)].map(own), [Step::Rebroadcast, replace(2)]);
-        assert_eq!(own(None), replace(1), "after a restart");
+        let own_step = |known| next(&plan, TxStatus::Own, known, (10, 5), &mut None);
+        assert_eq!([known(2, false), known(2, true)].map(own_step), [Step::Rebroadcast, replace(2)]);
+        assert_eq!(own_step(None), replace(1), "after a restart");
         for (tx_status, grace, end) in [(TxStatus::Foreign, 5, 15), (TxStatus::Lost, 5, 15), (TxStatus::Lost, 0, 11)] {
             let mut waiting = None;
             let steps = [10, end - 1, end].map(|head| next(&plan, tx_status, None, (head, grace), &mut waiting));
@@ -267,9 +271,9 @@ mod tests {
         assert_eq!(next(&plan, TxStatus::Own, None, (10, 5), &mut None), Step::Close);
     }
 
-    /// A transaction whose nonce is used may be mined. A second one would create the task twice.
+    /// A transaction whose nonce is used may be mined. A second transaction would create the task twice.
     #[test]
-    fn each_transaction_that_seems_lost_gets_its_own_time() {
+    fn each_new_transaction_or_status_restarts_the_grace_period() {
         let mut plan = plan();
         let mut waiting = None;
         let mut at = |plan: &PlannedTask, tx_status, head| next(plan, tx_status, None, (head, 5), &mut waiting);

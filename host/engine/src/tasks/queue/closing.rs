@@ -26,7 +26,8 @@ use crate::tasks::common::proofs::certificates;
 /// Timeout for asking a member whether its plugin rejects a question.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Why a question should be closed. None if it should get another attempt. Fails if no reason holds, and one could not be checked.
+/// Why a question should be closed. None if it should get another attempt. Fails if no reason applies and at least one reason could not be
+/// checked.
 pub(super) async fn reason(ctx: &Arc<AvsContext>, id: &QuestionId) -> Result<Option<Closing>, StepError> {
     let mut failure = None;
     for why in [Closing::Gone, Closing::Answered, Closing::Rejected, Closing::Deadline] {
@@ -39,6 +40,7 @@ pub(super) async fn reason(ctx: &Arc<AvsContext>, id: &QuestionId) -> Result<Opt
     failure.map_or(Ok(None), Err)
 }
 
+/// Whether `why` is a valid reason to close the question.
 pub(super) async fn holds(ctx: &Arc<AvsContext>, id: &QuestionId, why: Closing) -> Result<bool, StepError> {
     let task = ctx.ledger.read(|state| state.task_of(id).cloned());
     match why {
@@ -51,19 +53,19 @@ pub(super) async fn holds(ctx: &Arc<AvsContext>, id: &QuestionId, why: Closing) 
         Closing::Rejected => is_rejected(ctx, id, task.as_ref()).await,
         Closing::Deadline => {
             // The timestamp in the ledger comes from the leader, so read it from the chain.
-            let asked = block_time(ctx, id.block()).await?;
+            let asked_at = block_time(ctx, id.block()).await?;
             let now = ctx.chain.heads().borrow().timestamp;
-            Ok(ctx.ledger.read(|state| is_over(state, id, asked, now)))
+            Ok(ctx.ledger.read(|state| is_over(state, id, asked_at, now)))
         }
         // The ledger decides these.
         Closing::Abandoned | Closing::Overflow => Ok(false),
     }
 }
 
-/// Whether a question gets no further attempt. Both times are block timestamps.
-pub(super) fn is_over(state: &State, id: &QuestionId, asked: u64, now: u64) -> bool {
+/// Whether a question gets no further attempt. `asked_at` and `now` are block timestamps.
+pub(super) fn is_over(state: &State, id: &QuestionId, asked_at: u64, now: u64) -> bool {
     if state.deadline_ms().is_some() {
-        return state.is_past_deadline(asked, now);
+        return state.is_past_deadline(asked_at, now);
     }
     // Without a deadline, a question gets one attempt, and some time for its task to be created.
     let expiry = match state.settings.as_ref().map(|settings| settings.expiry) {
@@ -72,10 +74,11 @@ pub(super) fn is_over(state: &State, id: &QuestionId, asked: u64, now: u64) -> b
     };
     state.queue.waiting.get(id).is_some_and(|waiting| match waiting.task {
         Some(task) => !state.unsettled.contains(&task),
-        None => now.saturating_sub(asked) >= expiry.max(MIN_CREATION_TIMEOUT).as_secs(),
+        None => now.saturating_sub(asked_at) >= expiry.max(MIN_CREATION_TIMEOUT).as_secs(),
     })
 }
 
+/// Whether the question's event is missing from the canonical chain.
 async fn is_gone(ctx: &Arc<AvsContext>, id: &QuestionId) -> Result<bool, StepError> {
     let chain = &*ctx.chain;
     match chain.header_by_number(id.position.block).await? {
@@ -115,7 +118,7 @@ async fn has_own_index(ctx: &AvsContext, task: &Task) -> Result<bool, StepError>
     let block = task.spec.reference_block;
     let logic = ctx.logic_of(&task.spec).ok_or(StepError::BundleNotLoaded)?;
     let Ok(Some(new)) = task_of_event(ctx, &task.trigger, block, logic.as_ref()).await else { return Ok(false) };
-    Ok(new.index.is_none_or(|of_contract| of_contract == index) && check_index(ctx, &task.spec).await.is_ok())
+    Ok(new.index.is_none_or(|contract_index| contract_index == index) && check_index(ctx, &task.spec).await.is_ok())
 }
 
 async fn is_rejected(ctx: &Arc<AvsContext>, id: &QuestionId, task: Option<&Task>) -> Result<bool, StepError> {
@@ -124,7 +127,7 @@ async fn is_rejected(ctx: &Arc<AvsContext>, id: &QuestionId, task: Option<&Task>
     }
     match task {
         Some(task) => Ok(is_result_refused(ctx, task).await? && has_own_index(ctx, task).await?),
-        // The ledger also holds events that only a former plugin version listened for.
+        // The ledger also holds events that only an earlier bundle subscribed to.
         None => match find_event(ctx, id).await? {
             Some(event) => {
                 let head = ctx.chain.heads().borrow().block;
@@ -135,7 +138,7 @@ async fn is_rejected(ctx: &Arc<AvsContext>, id: &QuestionId, task: Option<&Task>
     }
 }
 
-/// Whether operators whose stake meets the thresholds reject a question as invalid. Each is asked directly.
+/// Whether operators whose stake meets the thresholds reject a question as invalid. This node asks each member directly.
 async fn is_called_invalid(ctx: &Arc<AvsContext>, id: &QuestionId) -> Result<bool, StepError> {
     let trigger = id.trigger(ctx.service.chain_id);
     let own = ctx.refusals.get(&trigger);
@@ -167,7 +170,8 @@ async fn is_called_invalid(ctx: &Arc<AvsContext>, id: &QuestionId) -> Result<boo
     Ok(missing_stake(&set, &settings.quorums, operators.into_iter()).is_none())
 }
 
-/// Whether the plugin's `submit` fails a complete and valid result, or returns a transaction that its manifest forbids.
+/// Whether the plugin's `submit` returns a failure for a complete and valid result, or returns a transaction that the plugin's manifest
+/// forbids.
 async fn is_result_refused(ctx: &Arc<AvsContext>, task: &Task) -> Result<bool, StepError> {
     let logic = ctx.logic_of(&task.spec).ok_or(StepError::BundleNotLoaded)?;
     let is_complete = task.certificates.len() >= task.spec.keys_expected as usize;

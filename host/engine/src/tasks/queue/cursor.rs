@@ -1,4 +1,6 @@
-//! Advances the ledger's cursor over final blocks. Each voter reads them itself, so neither a leader nor one faulty endpoint can skip a
+//! Advances the ledger's *cursor*: the chain position before which every question is closed, has a task, or waits for a retry.
+//!
+//! The cursor moves only over final blocks. Each voter reads those blocks itself, so neither a leader nor one faulty endpoint can skip a
 //! question.
 
 use std::sync::Arc;
@@ -15,23 +17,24 @@ use crate::tasks::common::assess::{Assessment, assess, block_time, filters, firs
 use crate::tasks::common::errors::StepError;
 use crate::telemetry::failures::Failures;
 
-/// Minimum step of the cursor in blocks, unless there are marks to drop. Keeps an idle cluster's log small.
+/// Minimum step of the cursor in blocks, unless the step lets the ledger drop marks (its records of handled events after the cursor). Keeps
+/// an idle cluster's Raft log small.
 const MIN_STEP_BLOCKS: u64 = 256;
 
 /// The position up to which this node has verified that all questions are handled.
 #[derive(Default)]
 pub(super) struct CursorProgress {
     position: Position,
-    /// The ledger's count of releases at that time.
+    /// The ledger's count of released events (events allowed to get a new task) when `position` was verified.
     releases: u64,
     pager: Pager,
 }
 
 /// Why a check stopped.
-enum Stop {
-    /// It has reached its target.
+enum StopReason {
+    /// The check has reached its target.
     Target,
-    /// It has reached the end of a page.
+    /// The check has reached the end of a page.
     Page,
     /// An event's transaction or answer is not final yet.
     Pending,
@@ -41,14 +44,14 @@ enum Stop {
 
 impl CursorProgress {
     /// Checks one page of the events before `target`. `last_final` is a final block at or after `target`.
-    async fn check(&mut self, ctx: &AvsContext, target: Position, last_final: u64) -> Result<Stop, StepError> {
+    async fn check(&mut self, ctx: &AvsContext, target: Position, last_final: u64) -> Result<StopReason, StepError> {
         let releases = ctx.ledger.read(|state| state.queue.releases);
         if std::mem::replace(&mut self.releases, releases) != releases {
             self.position = Position::default();
         }
         self.position = self.position.max(first_open(ctx).await?);
         if self.position >= target {
-            return Ok(Stop::Target);
+            return Ok(StopReason::Target);
         }
         let page = self.pager.read(&*ctx.chain, &filters(ctx).await?, self.position, target.block).await?;
         let mut at = None;
@@ -58,7 +61,7 @@ impl CursorProgress {
             let lookup =
                 |state: &State| (state.intake(&id), state.plans.contains_key(&id.trigger(ctx.service.chain_id)));
             match ctx.ledger.read(lookup) {
-                (_, true) => return Ok(Stop::Pending),
+                (_, true) => return Ok(StopReason::Pending),
                 (Intake::Taken | Intake::Deferred, _) => continue,
                 (Intake::New, _) => {}
             }
@@ -70,28 +73,29 @@ impl CursorProgress {
             }
         }
         self.position = Position::start_of(page.last_block.saturating_add(1)).min(target);
-        Ok(if self.position == target { Stop::Target } else { Stop::Page })
+        Ok(if self.position == target { StopReason::Target } else { StopReason::Page })
     }
 }
 
 /// Checks an event that the ledger does not know. None if it needs no task.
-async fn check_unknown(ctx: &AvsContext, event: &EventLog, last_final: BlockRef) -> Option<Stop> {
+async fn check_unknown(ctx: &AvsContext, event: &EventLog, last_final: BlockRef) -> Option<StopReason> {
     let id = QuestionId::of_event(event);
     let head = *ctx.chain.heads().borrow();
     let why = match assess(ctx, event, last_final).await {
         Ok(Assessment::Unwanted | Assessment::Answered) => return None,
-        Ok(_) if assess(ctx, event, head.block).await == Ok(Assessment::Answered) => return Some(Stop::Pending),
+        Ok(_) if assess(ctx, event, head.block).await == Ok(Assessment::Answered) => return Some(StopReason::Pending),
         Ok(_) => "no leader has read its event".to_owned(),
-        // The endpoint may lack the state of the final block only.
+        // The endpoint may have pruned the state of the final block, but still have the state of the head.
         Err(_) if assess(ctx, event, head.block).await == Ok(Assessment::Answered) => return None,
         Err(error) => error.to_string(),
     };
-    // If operators' plugins disagree on whether an event is a question, no leader may ever log it. That must not block the cursor forever.
+    // If operators' plugins disagree on whether an event is a question, it is possible that no leader ever creates a task for it. Such an
+    // event must not block the cursor forever.
     let limit = ctx.ledger.read(State::deadline_ms).unwrap_or_default().max(DEFAULT_DEADLINE_MS) / 1000;
     let is_lost = !ctx.leads()
-        && block_time(ctx, event.block).await.is_ok_and(|asked| head.timestamp > asked.saturating_add(2 * limit));
+        && block_time(ctx, event.block).await.is_ok_and(|asked_at| head.timestamp > asked_at.saturating_add(2 * limit));
     if !is_lost {
-        return Some(Stop::Missed(id, why));
+        return Some(StopReason::Missed(id, why));
     }
     ctx.counters.count("question", "deadline");
     tracing::warn!(question = %id, tx = %id.tx, "question given up: no leader has created a task for it");
@@ -108,9 +112,9 @@ pub(super) async fn confirms(queue: &Queue, target: Position, releases: u64) -> 
     let mut progress = queue.progress.lock().await;
     loop {
         match progress.check(ctx, target, last_final).await? {
-            Stop::Page => {}
-            Stop::Target => return Ok(progress.releases == releases),
-            Stop::Pending | Stop::Missed(..) => return Ok(false),
+            StopReason::Page => {}
+            StopReason::Target => return Ok(progress.releases == releases),
+            StopReason::Pending | StopReason::Missed(..) => return Ok(false),
         }
     }
 }
@@ -127,12 +131,12 @@ pub(crate) async fn run(queue: Arc<Queue>) {
         }
         let has_more = advance(&queue).await;
         failures.record(&ctx.counters, ctx.now(), &has_more);
-        let is_crowded = ctx.ledger.read(|state| {
+        let has_many_marks = ctx.ledger.read(|state| {
             state.settings.as_ref().is_some_and(|settings| state.queue.marks.len() >= settings.max_marks() / 2)
         });
         delay = match has_more {
             Ok(true) => ctx.timeouts.tick,
-            _ if is_crowded => ctx.timeouts.overdue / 12,
+            _ if has_many_marks => ctx.timeouts.overdue / 12,
             _ => ctx.timeouts.overdue / 2,
         };
     }
@@ -148,27 +152,28 @@ async fn advance(queue: &Queue) -> Result<bool, StepError> {
     // The margin covers endpoints that disagree on what is final.
     let target = Position::start_of(last_final.saturating_sub(OVERLAP));
     let from = first_open(ctx).await?;
-    let is_worth = |to: Position| {
+    let is_worth_advancing = |to: Position| {
         let has_marks =
             |state: &State| state.queue.marks.first().is_some_and(|mark| (mark.0, mark.1) < (to.block, to.log_index));
         to > from && (to.block >= from.block.saturating_add(MIN_STEP_BLOCKS) || ctx.ledger.read(has_marks))
     };
-    if !is_worth(target) {
+    if !is_worth_advancing(target) {
         return Ok(false);
     }
     let mut progress = queue.progress.lock().await;
     let stop = progress.check(ctx, target, last_final).await?;
-    if let Stop::Missed(id, why) = &stop
+    if let StopReason::Missed(id, why) = &stop
         && queue.has_read(id)
     {
         queue.defer(*id, why);
     }
-    if is_worth(progress.position)
-        && let Err(error) = queue.log(progress.releases, vec![QueueChange::Advance(progress.position)]).await
+    if is_worth_advancing(progress.position)
+        && let Err(error) =
+            queue.propose_changes(progress.releases, vec![QueueChange::Advance(progress.position)]).await
     {
         // The voters may see an event that this node's endpoint omitted.
         progress.position = Position::default();
         return Err(error.into());
     }
-    Ok(matches!(stop, Stop::Page))
+    Ok(matches!(stop, StopReason::Page))
 }

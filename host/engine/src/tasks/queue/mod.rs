@@ -1,7 +1,8 @@
-//! Keeps each question open until it is answered, rejected or past its deadline. Requires ledger version 4.
+//! Keeps each question (a contract event that needs a task) open until it is answered, rejected or past its deadline. Requires ledger
+//! version 4.
 //!
 //! The leader changes the ledger's [queue](eigenshift_ledger::queue) only with the approval of a majority of voters, who check each change
-//! against their own chain.
+//! against their own RPC endpoints.
 //!
 //! # Layout
 //! - this file: reports from the other roles, and the voters' approvals.
@@ -42,7 +43,7 @@ use schedule::Schedule;
 pub(crate) const MIN_CREATION_TIMEOUT: Duration = Duration::from_secs(1800);
 /// Maximum number of questions checked against chain and plugin concurrently.
 const MAX_CONCURRENT_CHECKS: usize = 8;
-/// When this many failed questions are not logged yet, the leader stops reading events.
+/// When this many failed questions are waiting to be recorded in the ledger, the leader stops reading events.
 const MAX_FAILED: usize = 4 * MAX_CHANGES;
 
 pub(crate) struct Queue {
@@ -50,8 +51,8 @@ pub(crate) struct Queue {
     health: Arc<Health>,
     /// Questions for which this node could not create a task, with the reasons.
     failed: Mutex<BTreeMap<QuestionId, String>>,
-    /// Questions whose running attempt may be useless.
-    suspects: Mutex<BTreeSet<QuestionId>>,
+    /// Questions with a running task that this node's plugin considers invalid or already answered.
+    closing_hints: Mutex<BTreeSet<QuestionId>>,
     /// This node has tried to create the tasks of all events before this position.
     read_to: Mutex<Position>,
     schedule: Mutex<Schedule>,
@@ -60,7 +61,7 @@ pub(crate) struct Queue {
     progress: tokio::sync::Mutex<CursorProgress>,
     /// Limits the number of updates checked concurrently.
     checks: Semaphore,
-    news: Notify,
+    wake: Notify,
 }
 
 impl Queue {
@@ -70,19 +71,19 @@ impl Queue {
             ctx,
             health,
             failed: Mutex::default(),
-            suspects: Mutex::default(),
+            closing_hints: Mutex::default(),
             read_to: Mutex::default(),
             unreadable: Mutex::default(),
             progress: tokio::sync::Mutex::default(),
             checks: Semaphore::new(2),
-            news: Notify::new(),
+            wake: Notify::new(),
         }
     }
 
     /// Reports that no task could be created for a question. It will be deferred or closed.
     pub(super) fn defer(&self, id: QuestionId, why: &str) {
         self.failed.lock().insert(id, short_reason(why));
-        self.news.notify_one();
+        self.wake.notify_one();
     }
 
     pub(super) fn note_read(&self, position: Position) {
@@ -100,8 +101,8 @@ impl Queue {
     /// Reports that this node's plugin considers a question's task invalid or already answered.
     pub(super) fn suspect(&self, id: QuestionId) {
         if self.ctx.leads() && self.ctx.setting(|settings| settings.ledger_version >= 4) {
-            self.suspects.lock().insert(id);
-            self.news.notify_one();
+            self.closing_hints.lock().insert(id);
+            self.wake.notify_one();
         }
     }
 
@@ -115,7 +116,7 @@ impl Queue {
             let wanted = state.queue.waiting.iter().filter(|(known, _)| id.is_none_or(|id| id == **known));
             wanted.filter(|(_, waiting)| gets_attempt(waiting)).map(|(id, _)| schedule.retry_now(id)).count()
         });
-        self.news.notify_one();
+        self.wake.notify_one();
         count
     }
 
@@ -158,8 +159,8 @@ impl Queue {
         }
     }
 
-    /// Logs changes that this node has checked.
-    async fn log(&self, releases: u64, changes: Vec<QueueChange>) -> Result<(), RequestError> {
+    /// Collects the voters' approvals for changes that this node has checked, and proposes the changes.
+    async fn propose_changes(&self, releases: u64, changes: Vec<QueueChange>) -> Result<(), RequestError> {
         let ctx = &self.ctx;
         let update = QueueUpdate { releases, changes };
         let claim = Claim::Queue(&update);

@@ -1,4 +1,5 @@
-//! Defers failed questions, retries them, and closes them. The leader acts, and the other members check that it does.
+//! Defers failed questions (adds them to the ledger's waiting list), retries them, and closes them. The leader acts, and the other members
+//! check that it does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +22,8 @@ use crate::util::since::Since;
 
 /// Maximum number of concurrent task creations for waiting questions. Each may wait for observations.
 const MAX_CREATIONS: usize = 8;
-/// How often the voters may refuse to defer a question. After that, the cursor finds it again.
+/// How many times the voters may refuse to defer a question before the leader stops proposing it. The [cursor](super::cursor) check later
+/// finds the question again.
 const MAX_REFUSALS: u32 = 5;
 
 struct Retries {
@@ -60,8 +62,8 @@ pub(crate) async fn run(queue: Arc<Queue>, creator: TaskCreator) {
             queue.schedule.lock().see(state, ctx.now());
             state.deadline_ms().is_some() && state.live_tasks().any(|task| QuestionId::of_task(task).is_some())
         });
-        retries.watch().await;
-        let wants_capacity = ctx.leads() && retries.lead().await;
+        retries.check_leader_and_endpoint().await;
+        let wants_capacity = ctx.leads() && retries.run_leader_pass().await;
         retries.creator.reserve(wants_capacity);
         let has_work =
             !queue.schedule.lock().is_empty() || (ctx.leads() && (has_attempts || !queue.failed.lock().is_empty()));
@@ -73,14 +75,15 @@ pub(crate) async fn run(queue: Arc<Queue>, creator: TaskCreator) {
         };
         tokio::select! {
             changed = change => if changed.is_err() { return },
-            () = queue.news.notified() => {}
+            () = queue.wake.notified() => {}
         }
     }
 }
 
 impl Retries {
-    /// Accuses a leader that neglects a question, and probes whether this node's endpoints have the state for the oldest one.
-    async fn watch(&mut self) {
+    /// Accuses a leader that neglects a question, and probes whether this node's endpoints have the chain state for the oldest waiting
+    /// question.
+    async fn check_leader_and_endpoint(&mut self) {
         let Queue { ctx, health, .. } = &*self.queue;
         let now = ctx.now();
         let unit = ctx.timeouts.overdue;
@@ -108,7 +111,7 @@ impl Retries {
     }
 
     /// Runs one pass of the leader's work. Returns whether to reserve capacity for a retry.
-    async fn lead(&mut self) -> bool {
+    async fn run_leader_pass(&mut self) -> bool {
         let queue = Arc::clone(&self.queue);
         let now = self.queue.ctx.now();
         self.creations.retain(|_, creation| !creation.is_finished());
@@ -144,7 +147,7 @@ impl Retries {
                 changes.insert(id, QueueChange::Defer { id, time, reason });
             }
         }
-        let refused = self.log(changes).await;
+        let refused = self.propose_changes(changes).await;
         for (id, _) in failed {
             let refusals = self.refusals.remove(&id).unwrap_or_default() + 1;
             if refused.contains(&id) && refusals < MAX_REFUSALS {
@@ -158,7 +161,7 @@ impl Retries {
         }
         // If the voters do not agree to close a question, it stays open.
         for id in due.into_iter().filter(|id| !closings.contains_key(id) || refused.contains(id)) {
-            self.begin(id).await;
+            self.start_attempt(id).await;
         }
         wants_capacity || !self.creations.is_empty()
     }
@@ -167,7 +170,7 @@ impl Retries {
     fn closing_candidates(&mut self, now: Duration) -> Vec<QuestionId> {
         let ctx = &self.queue.ctx;
         let time = ctx.chain.heads().borrow().timestamp;
-        let mut found = std::mem::take(&mut *self.queue.suspects.lock());
+        let mut found = std::mem::take(&mut *self.queue.closing_hints.lock());
         ctx.ledger.read(|state| {
             let open = state.live_tasks().filter(|task| state.version() >= 4 && task.phase == Phase::Open);
             let open: BTreeMap<_, _> = open.filter_map(|task| Some((QuestionId::of_task(task)?, task))).collect();
@@ -180,11 +183,11 @@ impl Retries {
                 .filter(|(_, waiting)| waiting.task.is_none_or(|task| !state.unsettled.contains(&task)));
             let asked = open.iter().map(|(id, task)| (*id, task.spec.reference_time));
             let asked = asked.chain(waiting.map(|(id, waiting)| (*id, waiting.time)));
-            let over = asked.filter(|(id, asked)| closing::is_over(state, id, *asked, time)).map(|(id, _)| id);
+            let overdue_ids = asked.filter(|(id, asked)| closing::is_over(state, id, *asked, time)).map(|(id, _)| id);
             let is_recent = |id: &QuestionId| {
                 self.examined.get(id).is_some_and(|at| now.saturating_sub(at) < ctx.timeouts.overdue / 12)
             };
-            let (recent, others): (Vec<_>, Vec<_>) = over.partition(is_recent);
+            let (recent, others): (Vec<_>, Vec<_>) = overdue_ids.partition(is_recent);
             let next: Vec<_> = others.into_iter().take(MAX_CHANGES / 4).collect();
             found.extend(&next);
             self.examined.see(recent.iter().copied(), now);
@@ -193,7 +196,7 @@ impl Retries {
         found.into_iter().collect()
     }
 
-    /// Returns up to `max` questions whose attempts can start now, and whether one is waiting only for capacity.
+    /// Returns up to `max` questions whose attempts can start now, and whether a due question is waiting only for capacity.
     async fn due(&mut self, max: usize, now: Duration) -> (Vec<QuestionId>, bool) {
         let ctx = &self.queue.ctx;
         let mut due = self.queue.schedule.lock().due(now);
@@ -216,17 +219,17 @@ impl Retries {
         (due, quota > 0 && free == 0)
     }
 
-    /// Logs changes. Returns the questions whose changes were not logged.
-    async fn log(&mut self, changes: BTreeMap<QuestionId, QueueChange>) -> BTreeSet<QuestionId> {
+    /// Proposes changes to the queue. Returns the questions whose changes were not committed.
+    async fn propose_changes(&mut self, changes: BTreeMap<QuestionId, QueueChange>) -> BTreeSet<QuestionId> {
         if changes.is_empty() {
             return BTreeSet::new();
         }
-        // Only the cursor depends on the number of releases.
-        let logged = self.queue.log(0, changes.values().cloned().collect()).await;
-        let is_disputed = logged.as_ref().is_err_and(|error| error.is(RequestCode::NotApproved));
-        let logged = logged.map_err(StepError::Cluster);
-        self.update_failures.record(&self.queue.ctx.counters, self.queue.ctx.now(), &logged);
-        if logged.is_ok() {
+        // Pass 0 as the count of released events: only a cursor advance depends on that count.
+        let result = self.queue.propose_changes(0, changes.values().cloned().collect()).await;
+        let is_disputed = result.as_ref().is_err_and(|error| error.is(RequestCode::NotApproved));
+        let result = result.map_err(StepError::Cluster);
+        self.update_failures.record(&self.queue.ctx.counters, self.queue.ctx.now(), &result);
+        if result.is_ok() {
             return BTreeSet::new();
         }
         if !is_disputed || changes.len() == 1 {
@@ -234,16 +237,16 @@ impl Retries {
         }
         // One question on which the voters disagree must not block the others.
         let mut refused = BTreeSet::new();
-        let give_up = self.queue.ctx.now() + self.queue.ctx.timeouts.request;
+        let deadline = self.queue.ctx.now() + self.queue.ctx.timeouts.request;
         for (id, change) in changes {
-            if self.queue.ctx.now() >= give_up || self.queue.log(0, vec![change]).await.is_err() {
+            if self.queue.ctx.now() >= deadline || self.queue.propose_changes(0, vec![change]).await.is_err() {
                 refused.insert(id);
             }
         }
         refused
     }
 
-    async fn begin(&mut self, id: QuestionId) {
+    async fn start_attempt(&mut self, id: QuestionId) {
         let ctx = &self.queue.ctx;
         self.queue.schedule.lock().start(&id, ctx.now());
         let Some((task, created_at)) = ctx.ledger.read(|state| state.task_of(&id).map(|task| task.id())) else {

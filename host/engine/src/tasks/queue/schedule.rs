@@ -35,11 +35,13 @@ impl Schedule {
         self.entries.is_empty()
     }
 
-    /// Half as long as the question has waited so far: 5 seconds to 5 minutes.
+    /// The delay before the next attempt: half of the time that the question has waited so far. With the default timeouts, it ranges from 5
+    /// seconds to 5 minutes.
     fn backoff(&self, waited: Duration) -> Duration {
         (waited / 2).clamp(self.unit / 12, self.unit * 5)
     }
 
+    /// Updates the schedule from the ledger's waiting questions.
     pub fn see(&mut self, state: &State, now: Duration) {
         let mut before = std::mem::take(&mut self.entries);
         for (id, waiting) in &state.queue.waiting {
@@ -68,17 +70,17 @@ impl Schedule {
         due.into_iter().map(|(_, id)| id).collect()
     }
 
-    /// How many retries may start now, given the limit of open tasks (`capacity`). Retries never use more than half of it. While new
-    /// triggers wait (`is_contested`), retries are spaced so that they use about a quarter, even if each lasts a minute.
+    /// How many retries may start now, given the limit of open tasks (`capacity`). Retries never use more than half of that capacity. While
+    /// new triggers wait (`is_contested`), retries are spaced so that they use about a quarter of it, even if each retry lasts a minute.
     pub fn quota(&self, capacity: usize, is_contested: bool, now: Duration) -> usize {
         let running = self.entries.values().filter(|entry| entry.is_running).count();
         let free = (capacity / 2).max(1).saturating_sub(running);
         let interval = self.unit * 4 / u32::try_from(capacity).unwrap_or(u32::MAX).max(1);
-        let is_rested = self.last_start.is_none_or(|start| now.saturating_sub(start) >= interval);
-        if is_contested { free.min(usize::from(is_rested)) } else { free }
+        let has_interval_passed = self.last_start.is_none_or(|start| now.saturating_sub(start) >= interval);
+        if is_contested { free.min(usize::from(has_interval_passed)) } else { free }
     }
 
-    /// Notes the start of an attempt. If it never appears in the ledger, the next one follows after a backoff.
+    /// Notes the start of an attempt. If the attempt never appears in the ledger, the next attempt follows after a backoff.
     pub fn start(&mut self, id: &QuestionId, now: Duration) {
         self.last_start = Some(now);
         let waited = self.entries.get(id).map_or(Duration::ZERO, |entry| now.saturating_sub(entry.first));

@@ -1,4 +1,4 @@
-//! Sends a signed response to the task's aggregator, and resends it until its key is certified.
+//! Sends a signed response to the task's aggregator, and resends it until its response key is certified.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ const DIRECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Why a response was not delivered.
 #[derive(Debug, thiserror::Error)]
-enum Undelivered {
+enum DeliveryError {
     #[error("the aggregator has left the cluster")]
     Gone,
     /// This node is the aggregator, and rejects its own response.
@@ -47,8 +47,8 @@ pub(crate) struct ResponseSender {
 }
 
 impl ResponseSender {
-    /// Idles rather than returns once the response's key is certified, because the voters may drop that certificate. The calling worker is
-    /// cancelled when the task ends.
+    /// Delivers a response, and resends it until its response key is certified. It then keeps waiting instead of returning, because the
+    /// voters may drop that certificate. The calling worker is cancelled when the task ends.
     pub(crate) async fn deliver(
         &self,
         task: TaskIndex,
@@ -75,7 +75,7 @@ impl ResponseSender {
                 Ok(Ack { counted: false, .. }) => backoff.next(),
                 Err(why) => {
                     self.answers.delivered(task, Some(&why.to_string()));
-                    let reached = !matches!(why, Undelivered::Unreachable { .. });
+                    let reached = !matches!(why, DeliveryError::Unreachable { .. });
                     self.health.own.lock().record_delivery(target.aggregator, reached, ctx.now());
                     ctx.counters.count("response-undelivered", "will-retry");
                     tracing::debug!(task, aggregator = %target.aggregator, "response not delivered yet: {why}");
@@ -89,7 +89,7 @@ impl ResponseSender {
         }
     }
 
-    async fn send(&self, task: TaskIndex, signed: &SignedResponse, target: &Destination) -> Result<Ack, Undelivered> {
+    async fn send(&self, task: TaskIndex, signed: &SignedResponse, target: &Destination) -> Result<Ack, DeliveryError> {
         let ctx = &self.ctx;
         let envelope = ResponseEnvelope {
             cluster_id: ctx.identity.cluster,
@@ -106,16 +106,16 @@ impl ResponseSender {
         };
         if target.aggregator == ctx.identity.node {
             let own = Some(ctx.identity.node);
-            return self.collector.receive(envelope, own).await.map_err(Undelivered::Rejected);
+            return self.collector.receive(envelope, own).await.map_err(DeliveryError::Rejected);
         }
-        let url = target.url.as_ref().ok_or(Undelivered::Gone)?;
+        let url = target.url.as_ref().ok_or(DeliveryError::Gone)?;
         let body = frame::canonical(&envelope).into();
         let direct = match ctx.group.ask(target.aggregator, requests::RESPONSE, body, DIRECT_TIMEOUT).await {
             Ok(ack) => {
-                return serde_json::from_slice(&ack).map_err(Undelivered::InvalidAck);
+                return serde_json::from_slice(&ack).map_err(DeliveryError::InvalidAck);
             }
             Err(AskError::Refused { code, message, .. }) => {
-                return Err(Undelivered::Refused { code, message });
+                return Err(DeliveryError::Refused { code, message });
             }
             Err(error) => error,
         };
@@ -126,8 +126,8 @@ impl ResponseSender {
         let path = format!("/v1/avs/{}/responses", ctx.service.avs);
         match self.http.post(url, &path, &envelope, ctx.timeouts.request).await {
             Ok(ack) => Ok(ack),
-            Err(error @ PostError::Refused { .. }) => Err(Undelivered::RefusedByListener(error)),
-            Err(public) => Err(Undelivered::Unreachable { direct, public }),
+            Err(error @ PostError::Refused { .. }) => Err(DeliveryError::RefusedByListener(error)),
+            Err(public) => Err(DeliveryError::Unreachable { direct, public }),
         }
     }
 }

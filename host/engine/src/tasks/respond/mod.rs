@@ -25,7 +25,7 @@ use crate::logic::signer::SignError;
 use crate::logic::{Callbacks, answer};
 use crate::signing::guard::{GuardError, GuardedTask, SignedResponse};
 use crate::tasks::common::assess::{is_answered, is_past_deadline};
-use crate::tasks::common::check::{NoResponse, call_failed, check_against_chain, check_dropped};
+use crate::tasks::common::check::{NoResponse, call_failed, check_against_chain, check_reorged_out};
 use crate::tasks::common::complaints::complain;
 use crate::tasks::common::duties::Destination;
 use crate::tasks::common::observe::ObservationService;
@@ -65,14 +65,14 @@ impl Responder {
         let mut backoff = Backoff::new(&ctx.timeouts);
         let arrived = ctx.now();
         let creator = ctx.ledger.read(|state| state.leader);
-        let mut has_objected = false;
+        let mut has_accused = false;
         self.answers.missing(index, "its plugin has not answered yet");
         let signed = loop {
             match self.prepare(&task, creator, arrived).await {
                 Ok(signed) => break signed,
                 Err(why) => {
-                    self.explain(&task, &why);
-                    has_objected = has_objected || self.object(&task, creator, arrived, &why).await;
+                    self.report_no_response(&task, &why);
+                    has_accused = has_accused || self.accuse_if_invalid(&task, creator, arrived, &why).await;
                     if !wait(ctx, &task, why, &mut backoff).await {
                         return;
                     }
@@ -91,15 +91,15 @@ impl Responder {
     }
 
     /// Accuses the creator of a task that is invalid, or that stays unconfirmed although this node's endpoint is up to date. Returns
-    /// whether it did.
-    async fn object(&self, task: &Task, creator: NodeId, arrived: Duration, why: &NoResponse) -> bool {
+    /// whether the creator was accused.
+    async fn accuse_if_invalid(&self, task: &Task, creator: NodeId, arrived: Duration, why: &NoResponse) -> bool {
         let ctx = &self.ctx;
         let health = &self.audit.health;
-        let has_lasted = ctx.now().saturating_sub(arrived) >= ctx.timeouts.overdue / 2;
+        let has_persisted = ctx.now().saturating_sub(arrived) >= ctx.timeouts.overdue / 2;
         let why = match why {
             NoResponse::Invalid(why) => why.as_str(),
-            NoResponse::Unconfirmed(why) if has_lasted && !health.is_behind().await => why.as_str(),
-            NoResponse::UnknownBlock(_) if has_lasted && !health.is_behind().await => {
+            NoResponse::Unconfirmed(why) if has_persisted && !health.is_behind().await => why.as_str(),
+            NoResponse::UnknownBlock(_) if has_persisted && !health.is_behind().await => {
                 "its reference block is not known"
             }
             _ => return false,
@@ -128,20 +128,20 @@ impl Responder {
         let (stored, event_blocks, other_task) = stored.map_err(NoResponse::never)?;
         if let Some(other) = other_task {
             let why = format!("this operator has already responded to the same trigger as task {other}");
-            // A successor cannot know what was signed in its predecessor.
+            // The leader of a successor cluster cannot know what was signed in the previous cluster, so it is not at fault.
             let is_inherited = first_index(ctx.identity.epoch).is_some_and(|first| other < first);
             return Err(if is_inherited { NoResponse::Final(why) } else { NoResponse::Invalid(why) });
         }
         if !stored.is_empty() {
             if let Some(logic) = ctx.logic_of(&task.spec) {
-                self.origins.check_again(task, logic.as_ref()).await?;
+                self.origins.recheck_signed(task, logic.as_ref()).await?;
             }
-            // This node signed them before a restart. Do not call the plugin again: it might return a different result.
+            // This node signed these responses before a restart. Do not call the plugin again: it might return a different result.
             return self.keys.complete(ctx, stored).await.map_err(NoResponse::later);
         }
         let logic = ctx.logic_of(&task.spec).ok_or(NoResponse::NotLoaded)?;
         for block in &event_blocks {
-            check_dropped(&*ctx.chain, *block).await?;
+            check_reorged_out(&*ctx.chain, *block).await?;
         }
         check_against_chain(ctx, task, self.keys.bls.curve(), self.account).await?;
         self.origins.check(task, logic.as_ref(), creator).await?;
@@ -153,14 +153,14 @@ impl Responder {
             self.check_question(id, task, logic.as_ref()).await?;
         }
         let signer = TaskSigner::new(Arc::clone(ctx), self.keys.clone(), task, Arc::clone(&logic), event_blocks);
-        let answered = answer(logic.as_ref(), &ctx.task(&task.spec), &ctx.seen(&task.spec), &signer).await;
+        let plugin_output = answer(logic.as_ref(), &ctx.task(&task.spec), &ctx.seen(&task.spec), &signer).await;
         if let Some(id) = question {
-            ctx.refusals.note(&task.trigger, answered.as_ref().err(), ctx.now());
-            if let Err(CallError::InvalidTask(_)) = answered {
+            ctx.refusals.note(&task.trigger, plugin_output.as_ref().err(), ctx.now());
+            if let Err(CallError::InvalidTask(_)) = plugin_output {
                 self.queue.suspect(id);
             }
         }
-        let signed = match answered {
+        let signed = match plugin_output {
             Ok(signables) => signer.sign_all(signables).await,
             Err(error) => Err(SignError::Call(error)),
         };
@@ -189,12 +189,12 @@ impl Responder {
     }
 
     /// Records and logs why there is no response. Warns if this node gives up, or if its operator has to act.
-    fn explain(&self, task: &Task, why: &NoResponse) {
+    fn report_no_response(&self, task: &Task, why: &NoResponse) {
         let ctx = &self.ctx;
         let index = task.spec.index;
         let bundle = task.spec.bundle_digest;
         let refused = |state: &State| state.bundle_reports.get(&bundle)?.refused.get(&ctx.identity.node).cloned();
-        let (text, warns) = match why {
+        let (text, should_warn) = match why {
             NoResponse::NotLoaded if self.bundles.unapproved.lock().contains_key(&bundle) => {
                 (format!("its operator has not approved the task's bundle: `eigenshift plugin approve {bundle}`"), true)
             }
@@ -210,7 +210,7 @@ impl Responder {
         let is_final = matches!(why, NoResponse::Final(_) | NoResponse::Invalid(_));
         ctx.counters.count("no-answer", if is_final { "given-up" } else { "will-retry" });
         self.answers.missing(index, &text);
-        if warns {
+        if should_warn {
             tracing::warn!(task = index, "no response: {text}");
         } else {
             tracing::debug!(task = index, "no response yet: {text}");
@@ -234,8 +234,8 @@ async fn wait(ctx: &AvsContext, task: &Task, why: NoResponse, backoff: &mut Back
             let mut heads = ctx.chain.heads();
             let delay = backoff.next();
             tokio::select! {
-                // A new block cuts the backoff short, unless it has reached its maximum. A Byzantine leader may name a nonexistent block,
-                // which this node would otherwise request at every new block.
+                // A new block cuts the backoff short, unless the backoff has reached its maximum. A Byzantine leader may reference a
+                // nonexistent block, which this node would otherwise request at every new block.
                 Ok(()) = heads.changed(), if delay < ctx.timeouts.retry_most => {}
                 () = ctx.env.clock.sleep(delay) => {}
             }

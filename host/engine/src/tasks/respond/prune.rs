@@ -1,4 +1,4 @@
-//! Prunes the signing guard as the ledger forgets tasks.
+//! Prunes the signing guard (this node's record of its signed responses) as the ledger drops old tasks.
 
 use std::sync::Arc;
 
@@ -6,14 +6,14 @@ use crate::context::AvsContext;
 use crate::signing::guard::Floor;
 
 pub(crate) async fn run(ctx: Arc<AvsContext>) {
-    let mut done = Floor::default();
+    let mut pruned_to = Floor::default();
     loop {
         ctx.env.clock.sleep(ctx.timeouts.overdue * 2).await;
-        let Some(floor) = ctx.ledger.read(Floor::of).filter(|floor| *floor != done) else { continue };
+        let Some(floor) = ctx.ledger.read(Floor::of).filter(|floor| *floor != pruned_to) else { continue };
         loop {
             let guard = ctx.guard.clone();
             match ctx.io_pool.run(move || guard.prune(floor)).await {
-                Ok(Ok(0)) => done = floor,
+                Ok(Ok(0)) => pruned_to = floor,
                 Ok(Ok(_)) => continue,
                 Ok(Err(error)) => tracing::warn!("failed to prune the signing guard: {error}"),
                 Err(_) => return,

@@ -1,4 +1,4 @@
-//! Signs this operator's responses to one task, and stores them in the signing guard.
+//! Signs this operator's responses to one task, and stores them in the signing guard (the node's slashing protection database).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,8 +26,8 @@ pub(crate) struct SigningKeys {
 
 /// Signs responses to one task.
 ///
-/// It first runs the aggregator's validation callback, and signs only if that yields the same task, key and digest. So it never signs what
-/// the aggregator would reject. It returns a signature only after the signing guard has persisted the response.
+/// It first runs the aggregator's validation callback, and signs only if that yields the same task, response key and digest. So it never
+/// signs what the aggregator would reject. It returns a signature only after the signing guard has persisted the response.
 pub(crate) struct TaskSigner {
     ctx: Arc<AvsContext>,
     keys: SigningKeys,
@@ -111,7 +111,7 @@ impl TaskSigner {
 }
 
 impl SigningKeys {
-    /// Adds missing signatures to stored responses. The signing guard need not store them, because BLS signatures are deterministic.
+    /// Adds missing signatures to stored responses. The signing guard need not store signatures, because BLS signatures are deterministic.
     pub(crate) async fn complete(
         &self,
         ctx: &AvsContext,

@@ -29,7 +29,8 @@ use crate::tasks::common::errors::{StepError, SubmitError};
 use crate::tasks::common::new_certificates::NewCertificates;
 use crate::tasks::common::proofs::certificates;
 use crate::tasks::submit::submission::{
-    BlockStatus, Decision, LocalView, Query, QueryResults, Receipts, Step, SubmissionState, WakeUp, next, refused,
+    BlockStatus, Decision, LocalView, Query, QueryResults, Receipts, Step, SubmissionState, WakeUp, next,
+    step_after_revert,
 };
 use crate::telemetry::answers::Answers;
 use crate::telemetry::failures::Failures;
@@ -43,11 +44,11 @@ pub(crate) struct Submitter {
 
 impl Submitter {
     /// Executes the steps from [`next`] until the task is settled or reassigned.
-    pub(crate) async fn submit(self: Arc<Self>, (index, _): TaskId, view: watch::Receiver<Progress>) {
+    pub(crate) async fn submit(self: Arc<Self>, (index, _): TaskId, progress: watch::Receiver<Progress>) {
         let Self { ctx, outbox, new_certificates, answers } = &*self;
-        let since = view.borrow().since;
-        let memory = SubmissionState::default();
-        Submission { ctx, outbox, new_certificates, answers, index, since, memory, call: None }.work(view).await;
+        let since = progress.borrow().since;
+        let state = SubmissionState::default();
+        Submission { ctx, outbox, new_certificates, answers, index, since, state, call: None }.work(progress).await;
     }
 }
 
@@ -59,41 +60,43 @@ struct Submission<'a> {
     index: TaskIndex,
     /// Monotonic time at which this node first saw the task.
     since: Duration,
-    memory: SubmissionState,
-    /// The latest call from the plugin.
+    state: SubmissionState,
+    /// The contract call that the plugin last returned.
     call: Option<AllowedCall>,
 }
 
 impl Submission<'_> {
-    async fn work(mut self, mut view: watch::Receiver<Progress>) {
+    async fn work(mut self, mut progress: watch::Receiver<Progress>) {
         let mut backoff = Backoff::new(&self.ctx.timeouts);
         let mut failures = Failures::new("submission-failure", "task not ended yet").of_task(self.index);
         let mut heads = self.ctx.chain.heads();
         loop {
             heads.mark_unchanged();
             let node = self.ctx.identity.node;
-            let task = self.ctx.ledger.read(|state| state.tasks.get(&self.index).cloned());
+            let task = self.ctx.ledger.read(|ledger| ledger.tasks.get(&self.index).cloned());
             let Some(mut task) = task.filter(|task| task.is_unsettled() && task.aggregator == node) else {
-                // The task may be reassigned to this node before the runner notices that it left. The runner then starts no new worker.
-                if view.changed().await.is_err() {
+                // The task may be reassigned away and back before the runner notices. The runner then starts no new worker, so this worker
+                // must keep running.
+                if progress.changed().await.is_err() {
                     return;
                 }
                 continue;
             };
             let new = self.new_certificates.of(&task).into_iter();
             task.certificates.extend(new.map(|certificate| (certificate.key.clone(), certificate)));
-            // The rules track the last intent. If the task has returned to this node, put its own intent last, whatever others have
-            // recorded meanwhile, so that it does not pay twice.
+            // `next` tracks only the last intent (the ledger's record of a signed transaction, written before it is sent). If the task was
+            // reassigned back to this node, move this node's intent to the end, even if other aggregators have recorded intents since.
+            // Otherwise this node would pay for a second transaction.
             if let Some(own) = task.intents.iter().rposition(|intent| self.outbox.pending_tx(intent.tx).is_some()) {
                 let own = task.intents.remove(own);
                 task.intents.push(own);
             }
-            let next = self.act(&task).await;
+            let next = self.run_steps(&task).await;
             failures.record(&self.ctx.counters, self.ctx.now(), &next);
-            let for_block = matches!(next, Ok(WakeUp::Block));
+            let wakes_on_block = matches!(next, Ok(WakeUp::Block));
             let delay = match next {
                 Ok(WakeUp::Tick) => self.ctx.timeouts.tick,
-                // The endpoint may report the block late, or before it has the block's receipts.
+                // The endpoint may report the block late, or may report it before the block's receipts are available.
                 Ok(WakeUp::Block | WakeUp::Long) => self.ctx.timeouts.retry_most,
                 Ok(WakeUp::Retry) => backoff.next(),
                 Err(_) => {
@@ -102,25 +105,25 @@ impl Submission<'_> {
                 }
             };
             tokio::select! {
-                changed = view.changed() => match changed {
+                changed = progress.changed() => match changed {
                     Ok(()) => backoff = Backoff::new(&self.ctx.timeouts),
                     Err(_) => return,
                 },
-                Ok(()) = heads.changed(), if for_block => {}
+                Ok(()) = heads.changed(), if wakes_on_block => {}
                 () = self.ctx.env.clock.sleep(delay) => {}
             }
         }
     }
 
     /// Executes steps until one requires waiting.
-    async fn act(&mut self, task: &Task) -> Result<WakeUp, SubmitError> {
-        let mut read = QueryResults::default();
-        let mut step = next(task, &self.local(task), &read, &mut self.memory);
+    async fn run_steps(&mut self, task: &Task) -> Result<WakeUp, SubmitError> {
+        let mut results = QueryResults::default();
+        let mut step = next(task, &self.local_view(task), &results, &mut self.state);
         loop {
             step = match step {
                 Step::Read(query) => {
-                    self.read(task, query, &mut read).await?;
-                    next(task, &self.local(task), &read, &mut self.memory)
+                    self.run_query(task, query, &mut results).await?;
+                    next(task, &self.local_view(task), &results, &mut self.state)
                 }
                 Step::RecordIntent { replaced: None, .. } if task.is_live() && is_past_deadline(self.ctx, task) => {
                     Step::Close(Outcome::Failed { reason: "the question's deadline has passed".to_owned() })
@@ -143,48 +146,48 @@ impl Submission<'_> {
         }
     }
 
-    /// Whether this node recorded an intent. Only the aggregator of an assignment epoch can record intents in that epoch.
+    /// Whether this node recorded `intent`. Only the aggregator of an assignment epoch can record intents in that epoch.
     fn is_own(&self, task: &Task, intent: &Intent) -> bool {
         intent.assignment_epoch == task.assignment_epoch || self.outbox.pending_tx(intent.tx).is_some()
     }
 
-    fn local(&self, task: &Task) -> LocalView {
+    fn local_view(&self, task: &Task) -> LocalView {
         let ctx = self.ctx;
         LocalView {
             submits: ctx.logic_of(&task.spec).map(|logic| logic.submission().is_some()),
             head: ctx.chain.heads().borrow().block,
             age: ctx.now().saturating_sub(self.since),
             expiry: ctx.setting(|settings| Some(settings.expiry)),
-            final_call: ctx.timeouts.final_call,
+            final_attempt_lead_time: ctx.timeouts.final_call,
             grace: ctx.setting(|settings| settings.reassign_grace),
             pending: task.intents.last().and_then(|latest| self.outbox.pending_tx(latest.tx)),
-            displaces: ctx.setting(|settings| settings.ledger_version >= 4),
+            evicts_former_intents: ctx.setting(|settings| settings.ledger_version >= 4),
         }
     }
 
-    async fn read(&mut self, task: &Task, query: Query, read: &mut QueryResults) -> Result<(), SubmitError> {
+    async fn run_query(&mut self, task: &Task, query: Query, results: &mut QueryResults) -> Result<(), SubmitError> {
         let ctx = self.ctx;
         match query {
-            Query::Receipts => read.receipts = Some(self.receipts(task).await?),
+            Query::Receipts => results.receipts = Some(self.receipts(task).await?),
             Query::Event => {
                 let block = task.spec.reference_block;
-                let now = ctx.chain.header_by_number(block.number).await?;
-                read.event_is_gone = Some(now.is_some_and(|header| header.block != block));
+                let canonical = ctx.chain.header_by_number(block.number).await?;
+                results.event_is_gone = Some(canonical.is_some_and(|header| header.block != block));
             }
             Query::TxStatus => {
                 let latest = task.intents.last().ok_or(SubmitError::NoIntent)?;
-                read.tx_status =
+                results.tx_status =
                     Some(self.outbox.tx_status(latest.sender, latest.nonce, self.is_own(task, latest)).await?);
             }
             Query::Contract => {
                 let logic = ctx.logic_of(&task.spec).ok_or(StepError::BundleNotLoaded)?;
                 let submission = logic.submission().ok_or(SubmitError::SubmitsNothing)?;
-                let view = ctx.task(&task.spec);
+                let plugin_task = ctx.task(&task.spec);
                 let head = ctx.chain.head().await?.block;
-                read.is_answered = Some(caught(submission.is_answered(&view, head)).await?);
+                results.is_answered = Some(caught(submission.is_answered(&plugin_task, head)).await?);
             }
             Query::BlockStatus(block) => {
-                read.block_status = Some(if is_confirmed(ctx, block).await? {
+                results.block_status = Some(if is_confirmed(ctx, block).await? {
                     BlockStatus::Confirmed
                 } else if ctx.chain.is_canonical(block).await? {
                     BlockStatus::Unconfirmed
@@ -192,20 +195,20 @@ impl Submission<'_> {
                     BlockStatus::Reorged
                 });
             }
-            Query::Plugin { is_final } => read.plugin = Some(self.ask_plugin(task, is_final).await?),
+            Query::Plugin { is_final } => results.plugin = Some(self.ask_plugin(task, is_final).await?),
         }
         Ok(())
     }
 
-    /// Asks the plugin what to do. A transaction that its manifest does not list fails the task, because the next aggregator's plugin would
-    /// return the same one.
+    /// Asks the plugin what to do. If the plugin returns a transaction that the plugin's manifest does not allow, the task fails, because
+    /// the next aggregator's plugin would return the same transaction.
     async fn ask_plugin(&mut self, task: &Task, is_final: bool) -> Result<Decision, SubmitError> {
         let logic = self.ctx.logic_of(&task.spec).ok_or(StepError::BundleNotLoaded)?;
         let submission = logic.submission().ok_or(SubmitError::SubmitsNothing)?;
         let head = self.ctx.chain.head().await?;
         let certificates = certificates(self.ctx, task).await?;
-        let view = self.ctx.task(&task.spec);
-        let decided = caught(submission.submit(&view, &certificates, is_final, head.block)).await?;
+        let plugin_task = self.ctx.task(&task.spec);
+        let decided = caught(submission.submit(&plugin_task, &certificates, is_final, head.block)).await?;
         Ok(match decided {
             SubmissionDecision::Submit(transaction) => match self.outbox.allow(logic.as_ref(), transaction) {
                 Ok(call) => {
@@ -243,24 +246,24 @@ impl Submission<'_> {
         };
         match self.outbox.record_and_send(call, replaced, intent).await {
             Ok(_) => {
-                self.memory.refused_since = None;
+                self.state.reverted_since = None;
                 self.answers.submitted(index, None);
                 Ok(Step::Wait(WakeUp::Block))
             }
             Err(IntentError::Chain(Error::Reverted(data))) => {
                 let why = revert::explain(&data);
                 tracing::debug!(task = index, "the contract refuses the answer: {why}");
-                // In later phases, a revert can also mean that the recorded transaction has already answered the task.
+                // In later phases, a revert can also mean that the recorded transaction has already submitted the result.
                 if task.phase == Phase::Open {
                     self.answers.submitted(index, Some(&why));
                 }
-                Ok(refused(task, &self.local(task), &mut self.memory, &why))
+                Ok(step_after_revert(task, &self.local_view(task), &mut self.state, &why))
             }
             Err(error) => Err(error.into()),
         }
     }
 
-    /// Looks for a confirmed transaction that has answered the task.
+    /// Looks for a confirmed transaction that has submitted the task's result.
     async fn receipts(&self, task: &Task) -> Result<Receipts, SubmitError> {
         let mut failed = 0;
         for intent in &task.intents {
@@ -272,9 +275,9 @@ impl Submission<'_> {
                     return Ok(Receipts::Unconfirmed);
                 }
                 // A malicious aggregator may have recorded a transaction that does something else.
-                if holds_answer(self.ctx, task, receipt.block).await? {
-                    let answered = Receipts::Answered { tx: intent.tx, block: receipt.block };
-                    return Ok(if is_unconfirmed { Receipts::Unconfirmed } else { answered });
+                if is_result_on_chain(self.ctx, task, receipt.block).await? {
+                    let submitted = Receipts::Submitted { tx: intent.tx, block: receipt.block };
+                    return Ok(if is_unconfirmed { Receipts::Unconfirmed } else { submitted });
                 }
             }
             // A malicious aggregator can also make its transactions revert, so only this node's own failures count.
@@ -284,9 +287,9 @@ impl Submission<'_> {
     }
 }
 
-/// Whether the contract has an answer to a task, according to this node's plugin. Also true if the plugin does not submit results, because
-/// the AVS's team then does. Fails if this node's chain has not reached `block`.
-pub(crate) async fn holds_answer(ctx: &AvsContext, task: &Task, block: BlockRef) -> Result<bool, StepError> {
+/// Whether the contract has the task's result, according to this node's plugin. Also true if the plugin does not submit results: in that
+/// case the AVS's developers submit them separately. Fails if this node's RPC endpoint has not reached `block`.
+pub(crate) async fn is_result_on_chain(ctx: &AvsContext, task: &Task, block: BlockRef) -> Result<bool, StepError> {
     let logic = ctx.logic_of(&task.spec).ok_or(StepError::BundleNotLoaded)?;
     let Some(submission) = logic.submission() else { return Ok(true) };
     let head = ctx.chain.head().await?.block;

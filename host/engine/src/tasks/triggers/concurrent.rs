@@ -1,4 +1,4 @@
-//! Creates tasks that need observations concurrently, so that a slow service delays only its own tasks.
+//! Gathers the observations for several new tasks concurrently, so that a slow data source delays only the tasks that use it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,17 +18,19 @@ use crate::tasks::create::{TaskCreator, TriggerError, Triggered, free_capacity, 
 pub(crate) const RESULT_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of triggers for which the leader gathers observations concurrently.
 const MAX_CONCURRENT: usize = 64;
-/// Gatherings allowed beyond the free capacity. They keep a slow service from blocking a cluster that allows only one open task.
+/// Number of triggers beyond the free task capacity for which observations may be gathered. These permits keep a slow data source from
+/// blocking a cluster that allows only one open task.
 const SPARE_PERMITS: usize = 4;
-/// Uncollected results are discarded at this count. Nobody polls a trigger that already has its task, or a timer's past slot.
+/// When this many creations are stored, the finished ones are discarded. They accumulate because no caller polls a trigger that already has
+/// its task, or a timer slot that has passed.
 const MAX_RESULTS: usize = 2048;
 
-type Created = Result<Triggered, TriggerError>;
+type CreationResult = Result<Triggered, TriggerError>;
 
 pub(crate) struct ConcurrentCreator {
     pub creator: TaskCreator,
     permits: Arc<Semaphore>,
-    started: Mutex<BTreeMap<TriggerId, oneshot::Receiver<Created>>>,
+    started: Mutex<BTreeMap<TriggerId, oneshot::Receiver<CreationResult>>>,
 }
 
 impl ConcurrentCreator {
@@ -43,7 +45,7 @@ impl ConcurrentCreator {
         id: TriggerId,
         trigger: Trigger,
         block: Option<BlockRef>,
-    ) -> Option<Created> {
+    ) -> Option<CreationResult> {
         let ended = self.started.lock().get_mut(&id).map(oneshot::Receiver::try_recv);
         match ended {
             Some(Err(TryRecvError::Empty)) => return None,
@@ -57,8 +59,8 @@ impl ConcurrentCreator {
             return Some(self.creator.create(&id, &trigger, block, Duration::ZERO).await);
         }
         let free = ctx.ledger.read(free_capacity);
-        let is_useful = MAX_CONCURRENT - self.permits.available_permits() < free + SPARE_PERMITS;
-        if let Some(permit) = Arc::clone(&self.permits).try_acquire_owned().ok().filter(|_| is_useful) {
+        let is_within_capacity = MAX_CONCURRENT - self.permits.available_permits() < free + SPARE_PERMITS;
+        if let Some(permit) = Arc::clone(&self.permits).try_acquire_owned().ok().filter(|_| is_within_capacity) {
             let mut started = self.started.lock();
             if started.len() >= MAX_RESULTS {
                 started.retain(|_, result| matches!(result.try_recv(), Err(TryRecvError::Empty)));

@@ -30,8 +30,9 @@ const MAX_BATCH: usize = 256;
 /// Maximum number of events that may wait for their tasks while later events overtake them.
 const MAX_WAITING: usize = 64;
 
-/// Before ledger version 4: maximum number of additional events that wait because operators could not observe for them. Any user of the
-/// contract can ask for something that does not exist, so these must not block others. Beyond this limit, the oldest is dropped.
+/// Before ledger version 4: maximum number of additional events that wait because the operators could not provide observations for them.
+/// Any user of the contract can ask for something that does not exist, so these events must not block others. Beyond this limit, the oldest
+/// is dropped.
 const MAX_UNOBSERVED: usize = 1024;
 
 /// Maximum number of unobserved events that the leader retries concurrently. The other permits of [`ConcurrentCreator`] stay free for new
@@ -46,7 +47,7 @@ struct WaitingEvent {
     /// Why the last attempt failed. None during the first attempt.
     why: Option<TriggerError>,
     /// Whether the leader is currently gathering observations for a retry.
-    is_repeated: bool,
+    is_gathering: bool,
     backoff: Backoff,
 }
 
@@ -57,14 +58,14 @@ impl WaitingEvent {
 }
 
 /// What to do after an attempt to create an event's task.
-enum Next {
+enum NextStep {
     /// Continue with the next event.
     Done,
     /// Retry after this delay. Later events may overtake this one.
     Later(Duration, TriggerError),
     /// The leader is gathering observations. Events in the next blocks may overtake this one.
     Gathering,
-    /// No event can get a task now, so stop for this long.
+    /// No event can get a task now, so suspend the scan for this long.
     Blocked(Duration),
 }
 
@@ -75,12 +76,12 @@ pub(crate) struct Events {
     term: u64,
     /// Set if scanned blocks may have been reorged, or scanned by other leaders.
     must_rewind: bool,
-    /// The ledger's count of released events at the last rewind.
+    /// The ledger's count of released events (events allowed to get a new task) at the last rewind.
     releases: u64,
     /// The block of an event that a former leader has withheld.
     withheld: Option<u64>,
     /// Whether the last scan stopped at an event for lack of task capacity.
-    pub waits_for_capacity: bool,
+    pub is_waiting_for_capacity: bool,
     /// The filters of the bundle with this digest.
     filters: Option<(B256, Vec<EventFilter>)>,
     pager: Pager,
@@ -88,7 +89,7 @@ pub(crate) struct Events {
     cursor: u64,
     /// Blocks before this one are not rescanned, because they have too many events.
     repeat_from: u64,
-    /// What is left of the last page.
+    /// The events of the last page that are not handled yet.
     unread: VecDeque<EventLog>,
     /// Events that created no task, in blocks that may be rescanned.
     ignored: BTreeSet<QuestionId>,
@@ -106,7 +107,7 @@ impl Events {
             must_rewind: true,
             releases: 0,
             withheld: None,
-            waits_for_capacity: false,
+            is_waiting_for_capacity: false,
             filters: None,
             pager: Pager::default(),
             cursor: 0,
@@ -132,9 +133,9 @@ impl Events {
         health.record_read(ChainRead::Events, None);
     }
 
-    pub fn see_reorg(&mut self) {
+    pub fn on_reorg(&mut self) {
         self.must_rewind = true;
-        // The chain may have dropped an answer.
+        // The reorg may have dropped an answer, so an ignored event may need a task again.
         self.ignored.clear();
     }
 
@@ -144,7 +145,7 @@ impl Events {
 
     /// Creates the tasks of the next events. Returns the delay until the next scan, or none if all confirmed blocks have been read.
     pub async fn scan(&mut self, ctx: &AvsContext, creator: &ConcurrentCreator) -> Result<Option<Duration>, StepError> {
-        self.waits_for_capacity = false;
+        self.is_waiting_for_capacity = false;
         let known = self.filters.take();
         let logic = ctx.active_logic().ok_or(StepError::ActiveBundleNotLoaded)?;
         let Some(source) = logic.source() else { return Ok(None) };
@@ -166,7 +167,7 @@ impl Events {
             self.rewind(ctx, releases).await?;
         }
         if let Some(delay) = self.retry_waiting(ctx, creator).await {
-            self.waits_for_capacity = true;
+            self.is_waiting_for_capacity = true;
             return Ok(Some(delay));
         }
         let has_more = !self.unread.is_empty() || self.read(ctx, &filters).await?;
@@ -219,17 +220,17 @@ impl Events {
                 handled += 1;
                 let backoff = Backoff::up_to(MAX_RETRY_DELAY, &ctx.timeouts);
                 let mut waiting =
-                    WaitingEvent { event, since: now, next_try: now, why: None, is_repeated: false, backoff };
+                    WaitingEvent { event, since: now, next_try: now, why: None, is_gathering: false, backoff };
                 match self.create_task(ctx, creator, &mut waiting).await {
-                    Next::Done => {}
-                    Next::Blocked(delay) => {
-                        self.waits_for_capacity = true;
+                    NextStep::Done => {}
+                    NextStep::Blocked(delay) => {
+                        self.is_waiting_for_capacity = true;
                         return Some(delay);
                     }
-                    Next::Gathering => {
+                    NextStep::Gathering => {
                         drop(self.waiting.insert(id, WaitingEvent { next_try: now + RESULT_POLL_INTERVAL, ..waiting }))
                     }
-                    Next::Later(delay, why) => {
+                    NextStep::Later(delay, why) => {
                         tracing::info!(block = %id.block(), "task creation for an event will be retried: {why}");
                         self.waiting.insert(id, WaitingEvent { next_try: now + delay, why: Some(why), ..waiting });
                     }
@@ -244,7 +245,7 @@ impl Events {
         !self.ignored.contains(id) && ctx.ledger.read(|state| state.intake(id)) == Intake::New
     }
 
-    /// Whether an event of this block may get its task before those that wait.
+    /// Whether an event in `block` may get its task before the waiting events do.
     fn may_overtake(&mut self, counters: &Counters, block: u64) -> bool {
         let mut unobserved = self.waiting.iter().filter(|(_, waiting)| waiting.is_unobserved());
         let count = unobserved.clone().count();
@@ -269,7 +270,7 @@ impl Events {
     fn next_tries(&self) -> Vec<(Duration, QuestionId)> {
         let (mut unobserved, others): (Vec<_>, Vec<_>) =
             self.waiting.iter().partition(|(_, waiting)| waiting.is_unobserved());
-        unobserved.sort_by_key(|(_, waiting)| (!waiting.is_repeated, waiting.next_try));
+        unobserved.sort_by_key(|(_, waiting)| (!waiting.is_gathering, waiting.next_try));
         unobserved.truncate(MAX_CONCURRENT_RETRIES);
         others.into_iter().chain(unobserved).map(|(id, waiting)| (waiting.next_try, *id)).collect()
     }
@@ -280,23 +281,23 @@ impl Events {
         for (_, id) in self.next_tries().into_iter().filter(|(at, _)| *at <= now) {
             let mut waiting = self.waiting.remove(&id)?;
             let next =
-                if self.is_new(ctx, &id) { self.create_task(ctx, creator, &mut waiting).await } else { Next::Done };
-            waiting.is_repeated = matches!(next, Next::Gathering);
+                if self.is_new(ctx, &id) { self.create_task(ctx, creator, &mut waiting).await } else { NextStep::Done };
+            waiting.is_gathering = matches!(next, NextStep::Gathering);
             match next {
-                Next::Done => continue,
-                Next::Blocked(delay) => {
+                NextStep::Done => continue,
+                NextStep::Blocked(delay) => {
                     self.waiting.insert(id, waiting);
                     return Some(delay);
                 }
-                Next::Later(_, why) if self.has_timed_out(ctx, &waiting).await => {
+                NextStep::Later(_, why) if self.has_timed_out(ctx, &waiting).await => {
                     self.drop_event(&ctx.counters, id, &why);
                     continue;
                 }
-                Next::Later(delay, why) => {
+                NextStep::Later(delay, why) => {
                     waiting.next_try = now + delay;
                     waiting.why = Some(why);
                 }
-                Next::Gathering => waiting.next_try = now + RESULT_POLL_INTERVAL,
+                NextStep::Gathering => waiting.next_try = now + RESULT_POLL_INTERVAL,
             }
             self.waiting.insert(id, waiting);
         }
@@ -321,7 +322,7 @@ impl Events {
 
     /// Reports a scan's outcome to `health`, and returns the delay until the next scan. A node whose scans fail for several seconds gives
     /// up leadership.
-    pub fn judge(
+    pub fn record_scan_result(
         &mut self,
         ctx: &AvsContext,
         health: &Health,
@@ -338,15 +339,16 @@ impl Events {
     /// Rewinds to the first block that may contain a new event. Non-final blocks may have been reorged since a leader scanned them.
     async fn rewind(&mut self, ctx: &AvsContext, releases: u64) -> Result<(), StepError> {
         let last_final = final_number(&*ctx.chain).await?;
-        let waits = self.waiting.keys().map(|id| id.position.block).chain(self.withheld).min().unwrap_or(u64::MAX);
+        let oldest_waiting_block =
+            self.waiting.keys().map(|id| id.position.block).chain(self.withheld).min().unwrap_or(u64::MAX);
         let read = self.unread.front().map_or(self.cursor, |event| event.block.number);
         let (version, event_block) = ctx.ledger.read(|state| (state.version(), state.event_block));
         self.cursor = if version < 4 {
             // All earlier blocks were read by this node, or by the leader that created the last event's task.
             self.repeat_from = 0;
-            read.max(event_block).min(last_final).min(waits)
+            read.max(event_block).min(last_final).min(oldest_waiting_block)
         } else {
-            let read = if releases == self.releases { read.min(last_final).min(waits) } else { 0 };
+            let read = if releases == self.releases { read.min(last_final).min(oldest_waiting_block) } else { 0 };
             self.repeat_from = first_open(ctx).await?.block;
             read.max(self.repeat_from)
         };
@@ -358,34 +360,42 @@ impl Events {
         Ok(())
     }
 
-    async fn create_task(&mut self, ctx: &AvsContext, creator: &ConcurrentCreator, waiting: &mut WaitingEvent) -> Next {
+    async fn create_task(
+        &mut self,
+        ctx: &AvsContext,
+        creator: &ConcurrentCreator,
+        waiting: &mut WaitingEvent,
+    ) -> NextStep {
         let block = waiting.event.block;
         let id = QuestionId::of_event(&waiting.event);
         let trigger = TriggerId::of_event(ctx.service.chain_id, &waiting.event);
         let created = creator.create(ctx, trigger.clone(), Trigger::Event(waiting.event.clone()), Some(block)).await;
         let error = match created {
-            None => return Next::Gathering,
+            None => return NextStep::Gathering,
             Some(Ok(Triggered::Ignored { reason })) => {
                 tracing::debug!(%block, "event ignored: {reason}");
                 self.ignored.insert(id);
-                return Next::Done;
+                return NextStep::Done;
             }
-            Some(Ok(_)) => return Next::Done,
-            Some(Err(TriggerError::NoRoom(_) | TriggerError::NotLeader)) => return Next::Blocked(ctx.timeouts.tick),
+            Some(Ok(_)) => return NextStep::Done,
+            Some(Err(TriggerError::NoRoom(_) | TriggerError::NotLeader)) => {
+                return NextStep::Blocked(ctx.timeouts.tick);
+            }
             Some(Err(TriggerError::NoOperators(_))) if creator.creator.blocker().await.is_some() => {
-                return Next::Blocked(ctx.timeouts.tick * 10);
+                return NextStep::Blocked(ctx.timeouts.tick * 10);
             }
             Some(Err(error)) => error,
         };
         let delay = retry_delay(&error, ctx.timeouts.tick, &mut waiting.backoff);
-        // Here only observing operators reject a question as invalid, and the voters must confirm that with them.
+        // At this point, `InvalidTask` comes only from the operators that were asked for observations. The voters must confirm the
+        // rejection with those operators, so the event is not dropped here.
         let is_dropped = matches!(&error, TriggerError::Plugin(error) if error.blame() == Blame::Input && !matches!(error, CallError::InvalidTask(_)));
         if ctx.ledger.read(State::version) < 4 || is_dropped {
             let Some(delay) = delay else {
                 self.drop_event(&ctx.counters, id, &error);
-                return Next::Done;
+                return NextStep::Done;
             };
-            return Next::Later(delay, error);
+            return NextStep::Later(delay, error);
         }
         // A brief failure is not worth a ledger entry.
         let waited = ctx.now().saturating_sub(waiting.since);
@@ -393,14 +403,14 @@ impl Events {
             waited + *delay < ctx.timeouts.overdue / 12 && !matches!(error, TriggerError::NotObserved(_))
         };
         if let Some(delay) = delay.filter(is_short) {
-            return Next::Later(delay, error);
+            return NextStep::Later(delay, error);
         }
         if let TriggerError::Plugin(delay @ CallError::RetryAfter(_)) = &error {
             ctx.refusals.note(&trigger, Some(delay), ctx.now());
         }
         self.queue.defer(id, &error.to_string());
         self.ignored.insert(id);
-        Next::Done
+        NextStep::Done
     }
 }
 

@@ -3,7 +3,7 @@
 //! # Layout
 //! - this file: the loop, and timers.
 //! - `events`: scans the chain for events.
-//! - `concurrent`: runs creations that wait for observations in the background.
+//! - `concurrent`: creates tasks in the background while their observations are gathered.
 
 mod concurrent;
 mod events;
@@ -56,10 +56,10 @@ pub(crate) async fn run(sources: TriggerSources) {
     let mut changes = ctx.ledger.changes();
     let mut reorgs = reorgs.subscribe();
     let mut events = Events::new(queue, Backoff::new(&ctx.timeouts));
-    let mut slots = Slots {
-        served: BTreeMap::new(),
+    let mut slots = TimerSlots {
+        last_handled: BTreeMap::new(),
         retry_at: BTreeMap::new(),
-        waits_for_capacity: false,
+        is_waiting_for_capacity: false,
         backoff: Backoff::new(&ctx.timeouts),
     };
     loop {
@@ -67,25 +67,26 @@ pub(crate) async fn run(sources: TriggerSources) {
         events.lead(ctx, health, &backlog, term);
         if reorgs.has_changed().unwrap_or_default() {
             reorgs.mark_unchanged();
-            events.see_reorg();
+            events.on_reorg();
         }
         heads.mark_unchanged();
         let known = ctx.ledger.read(TriggerInputs::of);
         health.compare_clocks().await;
         free_timers(ctx, health.agreed_time()).await;
         let scanned = events.scan(ctx, &creator).await;
-        let mut delay = events.judge(ctx, health, scanned);
+        let mut delay = events.record_scan_result(ctx, health, scanned);
         let logic = ctx.active_logic();
-        let of_logic = logic.as_ref().and_then(|logic| logic.source()).map(|source| source.timers());
-        slots.waits_for_capacity = false;
-        for timer in &all_timers(of_logic.unwrap_or_default(), &timers) {
+        let logic_timers = logic.as_ref().and_then(|logic| logic.source()).map(|source| source.timers());
+        slots.is_waiting_for_capacity = false;
+        for timer in &all_timers(logic_timers.unwrap_or_default(), &timers) {
             let next = slots.fire(ctx, &creator, timer, health.agreed_time()).await;
             delay = Some(delay.map_or(next, |delay| delay.min(next)));
         }
-        requests.note_served(Some(term).filter(|_| !events.waits_for_capacity && !slots.waits_for_capacity));
+        requests
+            .set_idle_term(Some(term).filter(|_| !events.is_waiting_for_capacity && !slots.is_waiting_for_capacity));
         tokio::select! {
             changed = heads.changed(), if events.wants_blocks() => if changed.is_err() { return },
-            Ok(()) = reorgs.changed() => events.see_reorg(),
+            Ok(()) = reorgs.changed() => events.on_reorg(),
             changed = known.changed(&ctx.ledger, &mut changes) => {
                 if changed.is_none() {
                     return;
@@ -97,7 +98,7 @@ pub(crate) async fn run(sources: TriggerSources) {
     }
 }
 
-/// Releases timer slots that were used long before their start time. Only a Byzantine leader does that.
+/// Frees timer slots (periods) that got a task long before their start time. Only a Byzantine leader uses a slot that early.
 async fn free_timers(ctx: &AvsContext, unix_ms: Option<u64>) {
     let Some(now) = unix_ms else { return };
     let after = now.saturating_add(MAX_EARLY_MS);
@@ -154,17 +155,17 @@ pub(crate) fn retry_delay(error: &TriggerError, tick: Duration, backoff: &mut Ba
 }
 
 /// The leader's in-memory state for timer slots.
-struct Slots {
+struct TimerSlots {
     /// Each timer's last slot that needs no further attempt, whether or not it created a task.
-    served: BTreeMap<String, u64>,
+    last_handled: BTreeMap<String, u64>,
     /// Monotonic time of the next attempt, for timers that failed.
     retry_at: BTreeMap<String, Duration>,
     /// Whether a slot lacked task capacity at the last check.
-    waits_for_capacity: bool,
+    is_waiting_for_capacity: bool,
     backoff: Backoff,
 }
 
-impl Slots {
+impl TimerSlots {
     /// Creates the task of the timer's current slot, unless it already has one. Returns the delay until the next check.
     async fn fire(
         &mut self,
@@ -177,14 +178,14 @@ impl Slots {
         let (slot, start, next) = slot_at(timer.every, unix_ms);
         let now = ctx.now();
         let id = TriggerId::Timer { name: timer.name.clone(), start };
-        // Another leader's clock may be a little ahead. The slots before its last one are over.
+        // Another leader's clock may be a little ahead. All slots up to the last one that it used count as handled.
         let (used, can_create) =
             ctx.ledger.read(|state| (newest_slot(state, &timer.name) >= Some(start), has_capacity(state)));
-        if used || self.served.get(&timer.name) == Some(&slot) {
+        if used || self.last_handled.get(&timer.name) == Some(&slot) {
             return next;
         }
         if !can_create {
-            self.waits_for_capacity = true;
+            self.is_waiting_for_capacity = true;
             return ctx.timeouts.tick;
         }
         if let Some(left) =
@@ -204,7 +205,7 @@ impl Slots {
             tracing::warn!(timer = timer.name, slot, "no task for the timer: {error}");
         }
         self.backoff = Backoff::new(&ctx.timeouts);
-        self.served.insert(timer.name.clone(), slot);
+        self.last_handled.insert(timer.name.clone(), slot);
         next
     }
 }
@@ -214,7 +215,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_plugins_timer_counts_if_the_node_has_one_of_the_same_name() {
+    fn a_plugin_timer_overrides_a_node_timer_with_the_same_name() {
         let timer = |name: &str, seconds| Timer { name: name.to_owned(), every: Duration::from_secs(seconds) };
         let all = all_timers(vec![timer("price", 5)], &[timer("price", 9), timer("own", 7)]);
         assert_eq!(all, [timer("price", 5), timer("own", 7)]);

@@ -1,5 +1,6 @@
-//! Checks on each voter that the leader makes progress. Accuses a leader that withholds a timer, leaves a task that this operator signed
-//! without a result, or keeps an expired task open. [`backlog`](crate::tasks::verify::backlog) does the same for events.
+//! Checks on each voter that the leader makes progress. The voter accuses the leader (requests a new leader) if a timer gets no task, if a
+//! task that this operator signed gets no result, or if an expired task stays open. [`backlog`](crate::tasks::verify::backlog) does the
+//! same for events.
 //!
 //! The leader may not be at fault. An honest leader then transfers leadership, which is harmless, and further accusations back off.
 
@@ -50,25 +51,25 @@ impl Deadline {
 }
 
 #[derive(Clone, Copy)]
-struct Watched {
+struct WatchedTask {
     deadline: Deadline,
     /// The assignment epoch in which this node found the task's certificate or receipt invalid.
-    doubted: Option<u64>,
+    invalid_in_epoch: Option<u64>,
 }
 
 /// What the ledger says about a watched task.
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
-    /// It is answered, or the voters have agreed that it cannot be.
+    /// The task has a result, or the voters have agreed that it cannot get one.
     Settled,
-    /// Only the contract can tell.
+    /// Only the contract can tell whether the task has a result.
     Unknown,
 }
 
-fn verdict(state: &State, task: &Task, doubted: Option<u64>) -> Verdict {
+fn verdict(state: &State, task: &Task, invalid_in_epoch: Option<u64>) -> Verdict {
     let is_settled = match task.phase {
         Phase::Closed(Outcome::Done | Outcome::Finalized { .. }) => {
-            !task.disputed && doubted != Some(task.assignment_epoch)
+            !task.disputed && invalid_in_epoch != Some(task.assignment_epoch)
         }
         Phase::Closed(Outcome::Failed { .. }) => state.version() >= 4,
         _ => false,
@@ -79,9 +80,9 @@ fn verdict(state: &State, task: &Task, doubted: Option<u64>) -> Verdict {
 pub(crate) struct Audit {
     pub ctx: Arc<AvsContext>,
     pub health: Arc<Health>,
-    tasks: Mutex<BTreeMap<TaskId, Watched>>,
+    tasks: Mutex<BTreeMap<TaskId, WatchedTask>>,
     /// When the next signed task is sampled (monotonic).
-    next_pick: Mutex<Duration>,
+    next_sample: Mutex<Duration>,
 }
 
 /// State that the audit loop keeps between checks.
@@ -95,26 +96,26 @@ struct AuditState {
 
 impl Audit {
     pub fn new(ctx: Arc<AvsContext>, health: Arc<Health>) -> Self {
-        Self { ctx, health, tasks: Mutex::default(), next_pick: Mutex::default() }
+        Self { ctx, health, tasks: Mutex::default(), next_sample: Mutex::default() }
     }
 
     /// Notes that this operator has signed a task, and watches it if a sample is due.
     pub(crate) fn signed(&self, task: &Task) {
         let now = self.ctx.now();
-        let mut next_pick = self.next_pick.lock();
-        if now >= *next_pick {
-            *next_pick = now + self.ctx.timeouts.overdue / CHECKS_PER_PERIOD;
-            drop(next_pick);
+        let mut next_sample = self.next_sample.lock();
+        if now >= *next_sample {
+            *next_sample = now + self.ctx.timeouts.overdue / CHECKS_PER_PERIOD;
+            drop(next_sample);
             self.watch(task, None);
         }
     }
 
     /// Watches a task whose certificate or receipt this node found invalid. The leader might censor the complaint.
-    pub(crate) fn doubt(&self, task: &Task) {
+    pub(crate) fn watch_invalid(&self, task: &Task) {
         self.watch(task, Some(task.assignment_epoch));
     }
 
-    fn watch(&self, task: &Task, doubted: Option<u64>) {
+    fn watch(&self, task: &Task, invalid_in_epoch: Option<u64>) {
         let ctx = &self.ctx;
         let extra = ctx.setting(|settings| match settings.expiry {
             // A plugin may wait for further response keys until the task is about to expire.
@@ -124,25 +125,25 @@ impl Audit {
         let deadline = Deadline::after(ctx.timeouts.overdue.saturating_add(Duration::from_millis(extra)), ctx.now());
         let mut tasks = self.tasks.lock();
         if tasks.len() < MAX_WATCHED || tasks.contains_key(&task.id()) {
-            let watched = tasks.entry(task.id()).or_insert(Watched { deadline, doubted });
-            watched.doubted = doubted.or(watched.doubted);
+            let watched = tasks.entry(task.id()).or_insert(WatchedTask { deadline, invalid_in_epoch });
+            watched.invalid_in_epoch = invalid_in_epoch.or(watched.invalid_in_epoch);
         }
     }
 
     pub async fn run(self: Arc<Self>) {
         let ctx = &self.ctx;
-        let mut memory = AuditState::default();
+        let mut audit_state = AuditState::default();
         loop {
             ctx.env.clock.sleep(ctx.timeouts.overdue / CHECKS_PER_PERIOD).await;
             if !self.is_auditor() {
                 self.tasks.lock().clear();
                 continue;
             }
-            self.judge_tasks().await;
-            self.judge_expiry(&mut memory);
+            self.check_tasks().await;
+            self.check_expiry(&mut audit_state);
             let logic = ctx.active_logic();
             let Some(source) = logic.as_ref().and_then(|logic| logic.source()) else { continue };
-            self.judge_timers(source, &mut memory).await;
+            self.check_timers(source, &mut audit_state).await;
         }
     }
 
@@ -157,38 +158,38 @@ impl Audit {
         deadline.next(self.ctx.now())
     }
 
-    async fn judge_tasks(&self) {
+    async fn check_tasks(&self) {
         let ctx = &self.ctx;
         let now = self.ctx.now();
         let due: Vec<_> = self.tasks.lock().extract_if(.., |_, watched| watched.deadline.at <= now).collect();
-        for (id, Watched { deadline, doubted }) in due {
+        for (id, WatchedTask { deadline, invalid_in_epoch }) in due {
             let unknown = |state: &State| {
                 let task = state.tasks.get(&id.0).filter(|task| task.id() == id)?;
-                (verdict(state, task, doubted) == Verdict::Unknown).then(|| task.clone())
+                (verdict(state, task, invalid_in_epoch) == Verdict::Unknown).then(|| task.clone())
             };
             let Some(task) = ctx.ledger.read(unknown) else { continue };
-            if !self.lacks_answer(&task).await {
+            if !self.lacks_result(&task).await {
                 continue;
             }
             let deadline =
                 self.accuse(deadline, &format!("task {} has had no result for {} s", id.0, deadline.wait.as_secs()));
             if task.is_unsettled() {
-                self.tasks.lock().insert(id, Watched { deadline, doubted });
+                self.tasks.lock().insert(id, WatchedTask { deadline, invalid_in_epoch });
             }
         }
     }
 
-    async fn lacks_answer(&self, task: &Task) -> bool {
+    async fn lacks_result(&self, task: &Task) -> bool {
         let Some(logic) = self.ctx.logic_of(&task.spec) else { return false };
         let head = self.ctx.chain.heads().borrow().block;
         match logic.submission() {
             Some(submission) => caught(submission.is_answered(&self.ctx.task(&task.spec), head)).await == Ok(false),
-            // If the AVS's team sends the transaction, the cluster's work ends with the certificates.
+            // If the AVS's developers send the transaction separately, the cluster's work ends with the certificates.
             None => !(task.submits && !task.certificates.is_empty() && is_complete(task)),
         }
     }
 
-    fn judge_expiry(&self, memory: &mut AuditState) {
+    fn check_expiry(&self, audit_state: &mut AuditState) {
         let ctx = &self.ctx;
         let now = self.ctx.now();
         let head = ctx.chain.heads().borrow().block.number;
@@ -201,7 +202,7 @@ impl Audit {
             let open = state.live_tasks().filter(|task| task.phase == Phase::Open);
             open.filter(has_expired).min_by_key(|task| task.created_at).map(Task::id)
         });
-        memory.expired = match (expired, memory.expired) {
+        audit_state.expired = match (expired, audit_state.expired) {
             (Some(id), Some((known, deadline))) if id == known && now >= deadline.at => {
                 Some((id, self.accuse(deadline, &format!("task {} has expired but is still open", id.0))))
             }
@@ -210,15 +211,15 @@ impl Audit {
         };
     }
 
-    async fn judge_timers(&self, source: &dyn TaskSource, memory: &mut AuditState) {
+    async fn check_timers(&self, source: &dyn TaskSource, audit_state: &mut AuditState) {
         let ctx = &self.ctx;
         let now = self.ctx.now();
-        let mut before = std::mem::take(&mut memory.timers);
+        let mut before = std::mem::take(&mut audit_state.timers);
         let Some(unix_ms) = self.health.agreed_time() else { return };
         for timer in source.timers() {
             let (slot, start, _) = slot_at(timer.every, unix_ms);
             let newest = ctx.ledger.read(|state| newest_slot(state, &timer.name));
-            // Compare for equality: using a future slot does not excuse the leader.
+            // Compare for equality: a task for a future slot must not hide that the current slot has none.
             if newest == Some(start) {
                 continue;
             }
@@ -237,20 +238,21 @@ impl Audit {
                     _ => deadline.next(now),
                 };
             }
-            memory.timers.insert(timer.name, (newest, deadline));
+            audit_state.timers.insert(timer.name, (newest, deadline));
         }
     }
 
     /// Whether a trigger is legitimately queued: at least half of the capacity is in use, and a task that `goes_first` is in progress. A
-    /// task that has run longer than a result and its confirmation take is no excuse, because the leader may keep it open on purpose.
+    /// task does not count if it has run for longer than it takes to produce and confirm a result, because the leader may keep it open on
+    /// purpose.
     pub(crate) async fn is_queued(&self, goes_first: impl Fn(&Task) -> bool) -> bool {
         let ctx = &self.ctx;
         let youngest = ctx.ledger.read(|state| {
             let ages = state.live_tasks().filter(|task| goes_first(task)).map(|task| ctx.age(task.id()));
             ages.min().filter(|_| free_capacity(state) <= state.live_tasks().count())
         });
-        let Some(beyond) = youngest.map(|age| age.saturating_sub(ctx.timeouts.overdue)) else { return false };
-        beyond.is_zero() || self.confirmation_time().await.is_some_and(|time| beyond < time)
+        let Some(excess_age) = youngest.map(|age| age.saturating_sub(ctx.timeouts.overdue)) else { return false };
+        excess_age.is_zero() || self.confirmation_time().await.is_some_and(|time| excess_age < time)
     }
 
     async fn confirmation_time(&self) -> Option<Duration> {
@@ -268,16 +270,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_end_counts_unless_this_node_doubts_it_or_one_member_can_log_it_alone() {
+    fn suspect_or_unapproved_outcomes_do_not_settle_a_task() {
         for version in [3, 4] {
             let mut sim = Sim::with(|settings| settings.ledger_version = version);
             sim.log_as(0, &sim.create(0, true));
-            let is_settled = |outcome, doubted| {
+            let is_settled = |outcome, invalid_in_epoch| {
                 let task = Task { phase: Phase::Closed(outcome), ..sim.state().tasks[&0].clone() };
-                verdict(sim.state(), &task, doubted) == Verdict::Settled
+                verdict(sim.state(), &task, invalid_in_epoch) == Verdict::Settled
             };
             let finalized = || Outcome::Finalized { tx: B256::ZERO, block: block(1) };
-            assert_eq!([None, Some(0), Some(7)].map(|doubted| is_settled(finalized(), doubted)), [true, false, true]);
+            assert_eq!(
+                [None, Some(0), Some(7)].map(|invalid_in_epoch| is_settled(finalized(), invalid_in_epoch)),
+                [true, false, true]
+            );
             assert!(!is_settled(Outcome::Expired, None));
             assert_eq!(is_settled(Outcome::Failed { reason: String::new() }, None), version == 4);
         }

@@ -1,4 +1,5 @@
-//! Finds questions on chain that have no task yet, counts them, and accuses a leader that withholds one. Runs on every member.
+//! Finds questions (contract events that need a task) that have no task yet, counts them, and accuses a leader that withholds one. Runs on
+//! every member.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,7 +29,7 @@ const MAX_COUNTED_BLOCKS: usize = 65_536;
 const MAX_ROUNDS: u32 = 3;
 
 #[derive(Clone, Copy)]
-struct Watched {
+struct WatchedQuestion {
     /// Timestamp of the event's block.
     time: u64,
     deadline: Deadline,
@@ -36,8 +37,8 @@ struct Watched {
 
 #[derive(Default)]
 struct Questions {
-    watched: BTreeMap<QuestionId, Watched>,
-    /// Number of events without a task after the watched ones, by block. The plugin has not assessed them.
+    watched: BTreeMap<QuestionId, WatchedQuestion>,
+    /// Number of events that follow the watched questions and have no task, keyed by block number. The plugin has not assessed them.
     counted: BTreeMap<u64, usize>,
 }
 
@@ -68,14 +69,15 @@ impl Backlog {
     pub fn size(&self, state: &State) -> (usize, Option<u64>) {
         let known = self.known.lock();
         let watched = || known.watched.iter().filter(|(id, _)| state.intake(id) == Intake::New);
-        // Tasks are created in chain order, so the latest mark shows the progress since the last scan.
+        // Tasks are created in chain order, so the ledger's latest mark (its record of a handled event) shows the progress since the last
+        // scan.
         let (block, _, _) = state.queue.marks.last().copied().unwrap_or_default();
-        let taken =
+        let handled =
             if known.counted.contains_key(&block) { state.queue.marks.range((block, 0, 0)..).count() } else { 0 };
         let counted: usize = known.counted.range(block..).map(|(_, count)| count).sum();
-        let oldest = known.watched.values().next().filter(|_| counted > taken);
+        let oldest = known.watched.values().next().filter(|_| counted > handled);
         let oldest = watched().map(|(_, watched)| watched).next().or(oldest);
-        (watched().count() + counted.saturating_sub(taken), oldest.map(|watched| watched.time))
+        (watched().count() + counted.saturating_sub(handled), oldest.map(|watched| watched.time))
     }
 
     /// The block of the oldest event that a leader may have withheld. When this node becomes the leader, it scans from there.
@@ -87,28 +89,28 @@ impl Backlog {
 
     pub async fn run(self: Arc<Self>) {
         let ctx = &self.audit.ctx;
-        let mut memory = ScanState::default();
+        let mut scan_state = ScanState::default();
         let mut check_failures = Failures::new("backlog-failure", "questions not compared with the ledger");
         let mut scan_failures = Failures::new("backlog-failure", "events not read");
         loop {
             ctx.env.clock.sleep(ctx.timeouts.overdue / CHECKS_PER_PERIOD).await;
             let was_full = self.known.lock().watched.len() >= MAX_WATCHED;
-            let judged = self.judge().await;
-            check_failures.record(&ctx.counters, ctx.now(), &judged);
+            let checked = self.check_watched().await;
+            check_failures.record(&ctx.counters, ctx.now(), &checked);
             let has_space = was_full && self.known.lock().watched.len() < MAX_WATCHED;
-            if has_space || ctx.now() >= memory.next_scan {
-                if let Err(error) = self.check_anchor(&mut memory.anchor).await {
+            if has_space || ctx.now() >= scan_state.next_scan {
+                if let Err(error) = self.check_anchor(&mut scan_state.anchor).await {
                     tracing::debug!("the block before the cursor is not readable: {error}");
                 }
-                let has_more = self.scan(&mut memory).await;
+                let has_more = self.scan(&mut scan_state).await;
                 scan_failures.record(&ctx.counters, ctx.now(), &has_more);
-                memory.next_scan =
+                scan_state.next_scan =
                     ctx.now() + if matches!(has_more, Ok(true)) { Duration::ZERO } else { ctx.timeouts.overdue / 2 };
             }
         }
     }
 
-    /// Reports a reorg across the cursor. The cursor cannot move back: the signing guard is pruned below it.
+    /// Reports a reorg across the cursor. The cursor cannot move back: the signing guard has pruned its records of earlier events.
     async fn check_anchor(&self, anchor: &mut Option<BlockRef>) -> Result<(), Error> {
         let ctx = &self.audit.ctx;
         let block = async |number| Ok::<_, Error>(ctx.chain.header_by_number(number).await?.map(|header| header.block));
@@ -131,21 +133,21 @@ impl Backlog {
         Ok(())
     }
 
-    async fn judge(&self) -> Result<(), StepError> {
+    async fn check_watched(&self) -> Result<(), StepError> {
         let ctx = &self.audit.ctx;
         let now = self.audit.ctx.now();
         let watched = self.known.lock().watched.clone();
         let floor = if watched.is_empty() { Position::default() } else { window_floor(ctx).await? };
         let mut has_accused = false;
-        for (id, Watched { time, deadline }) in watched {
+        for (id, WatchedQuestion { time, deadline }) in watched {
             let (intake, version) = ctx.ledger.read(|state| (state.intake(&id), state.version()));
             let is_earlier = |task: &Task| QuestionId::of_task(task).is_some_and(|other| other < id);
-            let is_spent = deadline.rounds >= MAX_ROUNDS && (version < 4 || intake == Intake::Deferred);
-            let next = if intake == Intake::Taken || id.position < floor || is_spent {
+            let has_max_accusations = deadline.rounds >= MAX_ROUNDS && (version < 4 || intake == Intake::Deferred);
+            let next = if intake == Intake::Taken || id.position < floor || has_max_accusations {
                 None
             } else if now < deadline.at {
                 continue;
-            } else if !self.is_open(&id).await? || (intake == Intake::Deferred && self.cannot_begin(&id).await) {
+            } else if !self.is_open(&id).await? || (intake == Intake::Deferred && self.cannot_create_task(&id).await) {
                 None
             } else if !self.audit.health.is_healthy() || self.audit.is_queued(is_earlier).await {
                 Some(Deadline { at: now + deadline.wait, ..deadline })
@@ -156,7 +158,7 @@ impl Backlog {
             };
             let watched = &mut self.known.lock().watched;
             match next {
-                Some(deadline) => watched.insert(id, Watched { time, deadline }),
+                Some(deadline) => watched.insert(id, WatchedQuestion { time, deadline }),
                 None => watched.remove(&id),
             };
         }
@@ -170,7 +172,7 @@ impl Backlog {
     }
 
     /// Whether this node could not create the task either.
-    async fn cannot_begin(&self, id: &QuestionId) -> bool {
+    async fn cannot_create_task(&self, id: &QuestionId) -> bool {
         let ctx = &self.audit.ctx;
         let read = async {
             let settings = ctx.ledger.read(|state| state.settings.clone())?;
@@ -181,7 +183,7 @@ impl Backlog {
     }
 
     /// Reads the events since the last scan. Returns whether there are more.
-    async fn scan(&self, memory: &mut ScanState) -> Result<bool, StepError> {
+    async fn scan(&self, scan_state: &mut ScanState) -> Result<bool, StepError> {
         let ctx = &self.audit.ctx;
         let filters = filters(ctx).await?;
         if filters.is_empty() {
@@ -194,19 +196,19 @@ impl Backlog {
         };
         let Some(to) = newest else { return Ok(false) };
         let (version, cursor) = ctx.ledger.read(|state| (state.version(), state.queue.cursor));
-        let from = match memory.position {
+        let from = match scan_state.position {
             Some(position) => position.max(cursor.unwrap_or_default()).max(window_floor(ctx).await?),
             None if version >= 4 => first_open(ctx).await?,
             // The ledger does not say which of the older events a leader has dropped.
             None => first_open(ctx).await?.max(Position::start_of(to.saturating_sub(OVERLAP))),
         };
-        memory.position = Some(from);
+        scan_state.position = Some(from);
         for _ in 0..MAX_PAGES {
             let is_full = self.known.lock().watched.len() >= MAX_WATCHED;
             let has_more = if is_full {
-                self.count(&filters, to, memory).await?
+                self.count(&filters, to, scan_state).await?
             } else {
-                self.watch(&filters, to, memory).await?
+                self.watch(&filters, to, scan_state).await?
             };
             if !has_more {
                 return Ok(false);
@@ -216,10 +218,10 @@ impl Backlog {
     }
 
     /// Reads a page, and watches its questions up to [`MAX_WATCHED`]. Returns whether there is more to read.
-    async fn watch(&self, filters: &[EventFilter], to: u64, memory: &mut ScanState) -> Result<bool, StepError> {
+    async fn watch(&self, filters: &[EventFilter], to: u64, scan_state: &mut ScanState) -> Result<bool, StepError> {
         let ctx = &self.audit.ctx;
-        let Some(from) = memory.position.filter(|from| from.block <= to) else { return Ok(false) };
-        let page = memory.pager.read(&*ctx.chain, filters, from, to).await?;
+        let Some(from) = scan_state.position.filter(|from| from.block <= to) else { return Ok(false) };
+        let page = scan_state.pager.read(&*ctx.chain, filters, from, to).await?;
         let mut position = Position::start_of(page.last_block.saturating_add(1));
         let mut rest: &[EventLog] = &[];
         for (at, event) in page.events.iter().enumerate() {
@@ -231,25 +233,25 @@ impl Backlog {
             }
             if ctx.ledger.read(|state| state.intake(&id)) != Intake::Taken && is_wanted(ctx, event).await {
                 let deadline = Deadline::after(ctx.timeouts.overdue / 2, ctx.now());
-                let watched = Watched { time: block_time(ctx, event.block).await?, deadline };
+                let watched = WatchedQuestion { time: block_time(ctx, event.block).await?, deadline };
                 self.known.lock().watched.insert(id, watched);
             }
         }
-        memory.position = Some(position);
+        scan_state.position = Some(position);
         self.note_counts(rest, ..=page.last_block);
-        memory.uncounted = memory.uncounted.max(page.last_block.saturating_add(1));
+        scan_state.uncounted = scan_state.uncounted.max(page.last_block.saturating_add(1));
         Ok(page.last_block < to)
     }
 
     /// Counts the events of the next page. Returns whether there is more to read.
-    async fn count(&self, filters: &[EventFilter], to: u64, memory: &mut ScanState) -> Result<bool, StepError> {
-        let from = Position::start_of(memory.uncounted).max(memory.position.unwrap_or_default());
+    async fn count(&self, filters: &[EventFilter], to: u64, scan_state: &mut ScanState) -> Result<bool, StepError> {
+        let from = Position::start_of(scan_state.uncounted).max(scan_state.position.unwrap_or_default());
         if from.block > to || self.known.lock().counted.len() >= MAX_COUNTED_BLOCKS {
             return Ok(false);
         }
-        let page = memory.pager.read(&*self.audit.ctx.chain, filters, from, to).await?;
+        let page = scan_state.pager.read(&*self.audit.ctx.chain, filters, from, to).await?;
         self.note_counts(&page.events, from.block..=page.last_block);
-        memory.uncounted = page.last_block.saturating_add(1);
+        scan_state.uncounted = page.last_block.saturating_add(1);
         Ok(page.last_block < to)
     }
 

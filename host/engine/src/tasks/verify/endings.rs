@@ -1,5 +1,5 @@
-//! Decides on a voter whether a task may end without a result. From ledger version 4 on, neither the leader nor the aggregator can do that
-//! alone.
+//! Decides whether a task may end without a result. Runs on each voter. From ledger version 4 on, neither the leader nor the aggregator can
+//! end a task in this way without the voters' approval.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +27,7 @@ use crate::tasks::submit::submission::{expires_soon, is_complete};
 const MAX_LAG: Duration = Duration::from_secs(1);
 /// This long after its expiry, a task may fail for any reason. This ends tasks whose transactions succeed only in simulation.
 const GIVE_UP_TIMEOUT: Duration = Duration::from_secs(3600);
-/// Maximum number of failures checked concurrently. Each check calls the plugin and the endpoint.
+/// Maximum number of proposed task failures that are checked concurrently. Each check calls the plugin and the endpoint.
 const MAX_CHECKS: usize = 4;
 
 pub(crate) struct EndingApprover {
@@ -36,16 +36,16 @@ pub(crate) struct EndingApprover {
 }
 
 /// Whether a task has timed out, for a node that has known it for `age` and whose latest block is `head`.
-fn is_over(task: &Task, expiry: Expiry, age: Duration, head: u64) -> bool {
+fn has_timed_out(task: &Task, expiry: Expiry, age: Duration, head: u64) -> bool {
     let has_expired = match expiry {
         Expiry::Ms(ms) => {
-            let life = Duration::from_millis(ms);
-            age.saturating_add(MAX_LAG.min(life / 10)) >= life
+            let lifetime = Duration::from_millis(ms);
+            age.saturating_add(MAX_LAG.min(lifetime / 10)) >= lifetime
         }
         Expiry::Blocks(blocks) => head >= task.spec.reference_block.number.saturating_add(blocks),
     };
-    let life = if let Expiry::Ms(ms) = expiry { Duration::from_millis(ms) } else { Duration::ZERO };
-    has_expired && (task.phase == Phase::Open || age >= life.saturating_add(GIVE_UP_TIMEOUT))
+    let lifetime = if let Expiry::Ms(ms) = expiry { Duration::from_millis(ms) } else { Duration::ZERO };
+    has_expired && (task.phase == Phase::Open || age >= lifetime.saturating_add(GIVE_UP_TIMEOUT))
 }
 
 impl EndingApprover {
@@ -66,7 +66,7 @@ impl EndingApprover {
             )
         })?;
         let head = ctx.chain.heads().borrow().block.number;
-        if !is_over(&task, settings.expiry, ctx.age(id), head) && !is_past_deadline(ctx, &task) {
+        if !has_timed_out(&task, settings.expiry, ctx.age(id), head) && !is_past_deadline(ctx, &task) {
             let _check = self.checks.acquire().await;
             if !self.cannot_finish(&task, &settings).await? {
                 return Err(RequestError::not_now("the task can still be answered"));
@@ -100,15 +100,15 @@ impl EndingApprover {
                 return Ok(false);
             }
         }
-        let view = ctx.task(&task.spec);
-        if caught(submission.is_answered(&view, head)).await.map_err(RequestError::not_now)? {
+        let plugin_task = ctx.task(&task.spec);
+        if caught(submission.is_answered(&plugin_task, head)).await.map_err(RequestError::not_now)? {
             return Ok(true);
         }
         let is_final = (task.phase != Phase::Open && is_complete(task))
             || expires_soon(task, settings.expiry, ctx.age(task.id()), head.number, ctx.timeouts.final_call);
         let certificates = certificates(ctx, task).await.map_err(RequestError::not_now)?;
         Ok(
-            match caught(submission.submit(&view, &certificates, is_final, head))
+            match caught(submission.submit(&plugin_task, &certificates, is_final, head))
                 .await
                 .map_err(RequestError::not_now)?
             {
@@ -116,7 +116,7 @@ impl EndingApprover {
                 SubmissionDecision::NotYet => false,
                 SubmissionDecision::Submit(transaction) => match logic.check_transaction(&transaction) {
                     Err(error) => !error.is_operator_policy(),
-                    // An open task expires instead. A contract may refuse an answer in the first blocks after its question.
+                    // An open task expires instead. A contract may reject an answer in the first blocks after the question.
                     Ok(()) => {
                         task.phase != Phase::Open
                             && head.number > reference.number.saturating_add(settings.reassign_grace)
@@ -135,16 +135,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_open_task_is_over_when_it_expires_and_one_with_a_transaction_an_hour_later() {
+    fn a_submitting_task_times_out_an_hour_after_an_open_task() {
         let mut sim = Sim::with(|_| {});
         sim.log_as(0, &sim.create(0, true));
         let open = sim.state().tasks[&0].clone();
         let submitting = Task { phase: Phase::Submitting, ..open.clone() };
-        let by_time = |task, seconds| is_over(task, Expiry::Ms(60_000), Duration::from_secs(seconds), 0);
+        let by_time = |task, seconds| has_timed_out(task, Expiry::Ms(60_000), Duration::from_secs(seconds), 0);
         assert_eq!([58, 59].map(|seconds| by_time(&open, seconds)), [false, true]);
         assert_eq!([3659, 3660].map(|seconds| by_time(&submitting, seconds)), [false, true]);
         // The reference block is 10.
-        let by_blocks = |task, head| is_over(task, Expiry::Blocks(5), Duration::ZERO, head);
+        let by_blocks = |task, head| has_timed_out(task, Expiry::Blocks(5), Duration::ZERO, head);
         assert_eq!([by_blocks(&open, 14), by_blocks(&open, 15), by_blocks(&submitting, 15)], [false, true, false]);
     }
 }

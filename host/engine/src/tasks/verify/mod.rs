@@ -1,8 +1,9 @@
-//! Every member's role: verify what the leader and the aggregators logged.
+//! Every member's role: verify what the leader and the aggregators wrote to the ledger.
 //!
 //! The ledger verifies signatures, but neither calls the plugin nor reads the chain. So each member asks its own plugin whether a
-//! certificate's payload yields the logged key and digest, and whether the rotation chooses the logged operator. It checks receipts and
-//! operator sets against its own chain, and logs a complaint on any mismatch. If members disagree about the state, it logs its own digest.
+//! certificate's payload yields the recorded response key and digest, and whether the rotation chooses the recorded operator. The member
+//! checks receipts and operator sets through its own RPC endpoint, and proposes a complaint on any mismatch. If members disagree about the
+//! ledger's state, each proposes its own state digest.
 //!
 //! # Layout
 //! - this file: the checks above.
@@ -37,7 +38,7 @@ use crate::tasks::common::certificate::certificate_fault;
 use crate::tasks::common::check::{NoResponse, check_index, check_operator_set};
 use crate::tasks::common::complaints::complain;
 use crate::tasks::common::origin::OriginChecker;
-use crate::tasks::submit::holds_answer;
+use crate::tasks::submit::is_result_on_chain;
 use crate::tasks::verify::audit::Audit;
 
 /// Number of blocks after a receipt's block that this node waits before it complains that the receipt is missing.
@@ -46,43 +47,44 @@ const RECEIPT_GRACE_BLOCKS: u64 = 2;
 /// A part of a task that this node checks once.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Subject {
-    /// The voters may drop a certificate. The next one comes under another assignment.
+    /// The voters may drop a certificate. The next certificate for the key then has another assignment epoch.
     Certificate { key: ResponseKey, assignment_epoch: u64 },
     /// After a dispute, members check the receipt again, even if it is the same one.
     Receipt { tx: B256, block: BlockRef, assignment_epoch: u64 },
 }
 
 /// What has already been checked. Everything in the ledger at startup counts as checked, until a member complains about it.
-struct Checked {
+struct CheckedEntries {
     subjects: BTreeSet<(TaskId, Subject)>,
     /// Tasks that were in the ledger at startup.
-    assumed: BTreeSet<TaskId>,
+    from_before_start: BTreeSet<TaskId>,
     /// Value of `State::ends` at the last call of `new_tasks`.
     ends: u64,
     /// Prune `subjects` when it has this many entries: twice as many as after the last pruning, plus [`PRUNE_THRESHOLD`].
     prune_at: usize,
     /// Seed of the last rotation choice that counts as checked.
     seed: Option<B256>,
-    /// Index of the last checkpoint for which this node has logged its digest.
+    /// Index of the last checkpoint for which this node has proposed its state digest.
     digest_index: u64,
 }
 
 const PRUNE_THRESHOLD: usize = 256;
 
-impl Checked {
+impl CheckedEntries {
     fn all_of(state: &State) -> Self {
         let subjects = state.tasks.values().flat_map(subjects).collect();
         let seed = state.rotation.choice.as_ref().map(|choice| choice.seed);
-        let assumed = state.tasks.values().map(Task::id).collect();
-        Self { subjects, assumed, ends: state.ends, prune_at: 0, seed, digest_index: 0 }
+        let from_before_start = state.tasks.values().map(Task::id).collect();
+        Self { subjects, from_before_start, ends: state.ends, prune_at: 0, seed, digest_index: 0 }
     }
 
     /// Returns the tasks that have something new to check.
     fn new_tasks(&mut self, state: &State) -> Vec<Task> {
         let ended = state.ended_since(std::mem::replace(&mut self.ends, state.ends));
-        // A voter that was restarting may hold the complaint that completes the majority.
+        // A voter that was restarting may be needed for a majority of complaints, so it also checks tasks from before its start once a
+        // member complains about them.
         let accused = state.complaints.iter().filter_map(|complaints| state.tasks.get(&complaints.task?));
-        let accused: Vec<&Task> = accused.filter(|task| self.assumed.remove(&task.id())).collect();
+        let accused: Vec<&Task> = accused.filter(|task| self.from_before_start.remove(&task.id())).collect();
         for subject in accused.iter().copied().flat_map(subjects) {
             self.subjects.remove(&subject);
         }
@@ -112,8 +114,8 @@ impl Checked {
         Some((choice, set))
     }
 
-    /// Returns this node's digest of the last checkpoint, once, if a member has logged a different one. A majority of voters decides who is
-    /// wrong.
+    /// Returns this node's digest of the last checkpoint, once, if a member has proposed a different digest. A majority of voters decides
+    /// who is wrong.
     fn new_digest(&mut self, state: &State) -> Option<(u64, B256)> {
         let (index, digest) = state.checkpoint;
         let is_new = index > self.digest_index && state.digests.values().any(|other| *other != digest);
@@ -124,7 +126,7 @@ impl Checked {
     }
 }
 
-/// The transaction that answered a task, and its block.
+/// The transaction that submitted a task's result, and its block.
 fn receipt(task: &Task) -> Option<(B256, BlockRef)> {
     match task.phase {
         Phase::Closed(Outcome::Finalized { tx, block }) => Some((tx, block)),
@@ -146,15 +148,15 @@ pub(crate) struct Verifier<'a> {
     ctx: &'a Arc<AvsContext>,
     audit: &'a Arc<Audit>,
     origins: &'a Arc<OriginChecker>,
-    checked: Checked,
-    /// Digests of operator sets that this node has found on its chain.
+    checked: CheckedEntries,
+    /// Digests of operator sets that this node has verified through its own RPC endpoint.
     genuine_sets: Arc<Mutex<BTreeSet<B256>>>,
 }
 
 impl<'a> Verifier<'a> {
     pub fn new(audit: &'a Arc<Audit>, origins: &'a Arc<OriginChecker>) -> Self {
         let ctx = &audit.ctx;
-        Self { ctx, audit, origins, checked: ctx.ledger.read(Checked::all_of), genuine_sets: Arc::default() }
+        Self { ctx, audit, origins, checked: ctx.ledger.read(CheckedEntries::all_of), genuine_sets: Arc::default() }
     }
 
     pub fn check_new_entries(&mut self) {
@@ -170,13 +172,13 @@ impl<'a> Verifier<'a> {
             ctx.spawn(check_choice(Arc::clone(ctx), choice, set));
         }
         if let Some((index, digest)) = digest {
-            ctx.spawn(log_digest(ctx.ledger.clone(), index, digest));
+            ctx.spawn(propose_digest(ctx.ledger.clone(), index, digest));
         }
     }
 
     fn check_task(&mut self, task: &Task) {
         let ctx = self.ctx;
-        // The aggregator checked its own entries before logging them. After a reassignment, they may come from another aggregator.
+        // The aggregator checked its own entries before proposing them. After a reassignment, they may come from another aggregator.
         let is_own = task.aggregator == ctx.identity.node && task.assignment_epoch == 0;
         let subjects = self.checked.new_subjects(task);
         if is_own || subjects.is_empty() {
@@ -184,7 +186,7 @@ impl<'a> Verifier<'a> {
         }
         // The spawned checks inherit the span.
         let _span = ctx.task_span(task.spec.index, "verify").entered();
-        if matches!(task.trigger, TriggerId::Event { .. }) && !self.origins.has_confirmed(task) {
+        if matches!(task.trigger, TriggerId::Event { .. }) && !self.origins.has_verified(task) {
             ctx.spawn(check_question(Arc::clone(ctx), Arc::clone(self.origins), task.clone()));
         }
         for subject in subjects {
@@ -218,11 +220,16 @@ impl<'a> Verifier<'a> {
 
 /// The undisputed tasks whose receipts are in blocks after `number`.
 fn receipts_after(state: &State, number: u64) -> Vec<(Task, (B256, BlockRef))> {
-    let answered = state.tasks.values().filter(|task| !task.disputed).filter_map(|task| Some((task, receipt(task)?)));
-    answered.filter(|(_, (_, block))| block.number > number).map(|(task, receipt)| (task.clone(), receipt)).collect()
+    let with_receipts =
+        state.tasks.values().filter(|task| !task.disputed).filter_map(|task| Some((task, receipt(task)?)));
+    with_receipts
+        .filter(|(_, (_, block))| block.number > number)
+        .map(|(task, receipt)| (task.clone(), receipt))
+        .collect()
 }
 
-/// With a fabricated operator set, a leader could certify its task alone, and end it before any operator has validated it.
+/// Verifies a task's operator set. With a fabricated set, a leader could certify its task alone, and end it before any operator has
+/// validated it.
 async fn check_set(ctx: Arc<AvsContext>, genuine: Arc<Mutex<BTreeSet<B256>>>, spec: TaskSpec) {
     if check_operator_set(&ctx, &spec).await.is_ok() {
         let mut genuine = genuine.lock();
@@ -233,19 +240,21 @@ async fn check_set(ctx: Arc<AvsContext>, genuine: Arc<Mutex<BTreeSet<B256>>>, sp
     }
 }
 
-/// A leader could consume a question by giving its event the index, certificate and receipt of an answered task, and ending that task
-/// before any operator has validated it.
+/// Verifies that a task matches its event. Otherwise a leader could mark a question as handled without answering it: the leader would
+/// create the question's task with the index, certificate and receipt of an earlier task, and end the new task before any operator has
+/// validated it.
 async fn check_question(ctx: Arc<AvsContext>, origins: Arc<OriginChecker>, task: Task) {
     let ctx = &*ctx;
     let index = task.spec.index;
     let Some(logic) = ctx.logic_of(&task.spec).filter(|_| ctx.ledger.read(State::version) >= 4) else { return };
     let mut backoff = Backoff::new(&ctx.timeouts);
-    let give_up = ctx.now() + ctx.timeouts.overdue;
+    let deadline = ctx.now() + ctx.timeouts.overdue;
     // Until then, this node's endpoint may simply have missed a reorg.
     let suspect_at = ctx.now() + ctx.timeouts.overdue / 2;
     let why = loop {
         let checked = match origins.check_request(&task, logic.as_ref()).await {
-            // If the cluster assigns the indexes, only the signers know that this one belongs to another question.
+            // If the cluster assigns the indexes, only the operators that signed the earlier task know that this index belongs to another
+            // question.
             Ok(()) => match check_index(ctx, &task.spec).await {
                 Err(NoResponse::Unconfirmed(why)) if ctx.now() >= suspect_at => Err(NoResponse::Invalid(why)),
                 checked => checked,
@@ -254,7 +263,7 @@ async fn check_question(ctx: Arc<AvsContext>, origins: Arc<OriginChecker>, task:
         };
         match checked {
             Err(NoResponse::Invalid(why)) => break why,
-            Err(NoResponse::Later(..) | NoResponse::Unconfirmed(_)) if ctx.now() < give_up => {
+            Err(NoResponse::Later(..) | NoResponse::Unconfirmed(_)) if ctx.now() < deadline => {
                 ctx.env.clock.sleep(backoff.next()).await;
             }
             _ => return,
@@ -279,7 +288,7 @@ async fn check_certificate(audit: Arc<Audit>, task: Task, key: ResponseKey) {
         }
         _ => return,
     };
-    audit.doubt(&task);
+    audit.watch_invalid(&task);
     complain(ctx, ComplaintKind::Certificate, Some(spec.index), problem).await;
 }
 
@@ -294,19 +303,21 @@ async fn contradicts_observations(
     if logic.observer().is_none() || ctx.ledger.read(position).is_some_and(|own| certificate.signers.contains(own)) {
         return false;
     }
-    let answers = answer(logic, &ctx.task(spec), &ctx.seen(spec), &DryRunSigner).await;
-    answers
-        .is_ok_and(|answers| answers.iter().all(|own| signed_digest(spec.table_time, own.digest) != certificate.digest))
+    let own_responses = answer(logic, &ctx.task(spec), &ctx.seen(spec), &DryRunSigner).await;
+    own_responses.is_ok_and(|responses| {
+        responses.iter().all(|own| signed_digest(spec.table_time, own.digest) != certificate.digest)
+    })
 }
 
-async fn log_digest(ledger: LedgerClient, index: u64, digest: B256) {
+async fn propose_digest(ledger: LedgerClient, index: u64, digest: B256) {
     tracing::warn!(index, %digest, "members disagree about the state; this node logs its digest");
     if let Err(error) = ledger.propose(&Command::StateDigest { index, digest }).await {
         tracing::warn!(index, "digest not logged: {error}");
     }
 }
 
-/// Polls for the receipt of the transaction that answered a task. Complains if it is still missing when this node's chain should have it.
+/// Polls for the receipt of the transaction that submitted a task's result. Complains if the receipt is still missing when this node's RPC
+/// endpoint should have it.
 async fn check_receipt(audit: Arc<Audit>, task: Task, tx: B256, block: BlockRef) {
     let Audit { ctx, health, .. } = &*audit;
     let index = task.spec.index;
@@ -319,10 +330,10 @@ async fn check_receipt(audit: Arc<Audit>, task: Task, tx: B256, block: BlockRef)
         let head = heads.borrow_and_update().block.number;
         match ctx.chain.receipt(tx).await {
             // After a reorg, the transaction may be in a different block.
-            Ok(Some(receipt)) if receipt.success => match holds_answer(ctx, &task, receipt.block).await {
+            Ok(Some(receipt)) if receipt.success => match is_result_on_chain(ctx, &task, receipt.block).await {
                 Ok(false) if head >= last && !health.is_behind().await => {
                     let problem = format!("transaction {tx} is mined, but the contract has no answer to the task");
-                    audit.doubt(&task);
+                    audit.watch_invalid(&task);
                     complain(ctx, ComplaintKind::Receipt, Some(index), problem).await;
                     return;
                 }
@@ -339,7 +350,7 @@ async fn check_receipt(audit: Arc<Audit>, task: Task, tx: B256, block: BlockRef)
         }
     }
     let problem = format!("transaction {tx} has no successful receipt, though this node sees block {last}");
-    audit.doubt(&task);
+    audit.watch_invalid(&task);
     complain(ctx, ComplaintKind::Receipt, Some(index), problem).await;
 }
 
@@ -366,13 +377,13 @@ mod tests {
             let aggregator = sim.operators.iter().position(|operator| operator.node == aggregator).unwrap();
             sim.log_as(aggregator, &sim.certify(index, key, &[0, 1, 2], 1));
         };
-        let new = |checked: &mut Checked, sim: &Sim| {
+        let new = |checked: &mut CheckedEntries, sim: &Sim| {
             let tasks = checked.new_tasks(sim.state());
             tasks.iter().flat_map(|task| checked.new_subjects(task)).collect::<Vec<_>>()
         };
         sim.log_as(0, &sim.create(0, true));
         certify(&mut sim, 0, "before");
-        let mut checked = Checked::all_of(sim.state());
+        let mut checked = CheckedEntries::all_of(sim.state());
         assert!(new(&mut checked, &sim).is_empty());
         certify(&mut sim, 0, "after");
         assert_eq!(new(&mut checked, &sim), [Subject::Certificate { key: key("after"), assignment_epoch: 0 }]);
@@ -387,7 +398,7 @@ mod tests {
         let outcome = Outcome::Finalized { tx: B256::ZERO, block: eigenshift_testing::ledger::block(20) };
         state.tasks.get_mut(&0).unwrap().phase = Phase::Closed(outcome);
         state.unsettled.clear();
-        let mut checked = Checked::all_of(&state);
+        let mut checked = CheckedEntries::all_of(&state);
         let mut new =
             |state: &State| checked.new_tasks(state).iter().flat_map(|task| checked.new_subjects(task)).count();
         assert_eq!(new(&state), 0);
@@ -402,7 +413,7 @@ mod tests {
         let mut sim = Sim::with(|_| {});
         sim.log_as(0, &sim.create(0, true));
         let mut state = sim.state().clone();
-        let mut checked = Checked::all_of(&state);
+        let mut checked = CheckedEntries::all_of(&state);
         let mut new = |tx, assignment_epoch| {
             let task = state.tasks.get_mut(&0).unwrap();
             task.phase = Phase::Closed(Outcome::Finalized {
@@ -416,9 +427,9 @@ mod tests {
     }
 
     #[test]
-    fn a_node_logs_its_digest_once_when_another_member_has_another_one() {
+    fn a_node_proposes_its_digest_once_after_a_mismatch() {
         let mut state = State { checkpoint: (64, B256::repeat_byte(1)), ..State::default() };
-        let mut checked = Checked::all_of(&state);
+        let mut checked = CheckedEntries::all_of(&state);
         state.digests.insert(NodeId(1), B256::repeat_byte(1));
         assert_eq!(checked.new_digest(&state), None);
         state.digests.insert(NodeId(2), B256::repeat_byte(2));

@@ -29,10 +29,10 @@ impl Nodes {
     }
 }
 
-/// How many tasks a node answers, aggregates and submits, and how many plans it follows.
+/// How many tasks a node responds to, aggregates and submits, and how many plans it follows.
 fn count(state: &State, node: NodeId) -> [usize; 4] {
-    let Duties { answer, aggregate, submit, follow } = Nodes::default().duties(state, node);
-    [answer.len(), aggregate.len(), submit.len(), follow.len()]
+    let Duties { respond, aggregate, submit, follow } = Nodes::default().duties(state, node);
+    [respond.len(), aggregate.len(), submit.len(), follow.len()]
 }
 
 /// A cluster with one open task, its aggregator, and another node.
@@ -45,7 +45,7 @@ fn with_task(submits: bool) -> (Sim, NodeId, NodeId) {
 }
 
 #[test]
-fn all_answer_a_task_and_its_aggregator_counts_and_submits_until_it_ends() {
+fn all_members_respond_and_only_the_aggregator_aggregates_and_submits() {
     let (sim, aggregator, other) = with_task(true);
     let mut state = sim.state().clone();
     assert_eq!([aggregator, other].map(|node| count(&state, node)), [[1, 1, 1, 0], [1, 0, 0, 0]]);
@@ -54,23 +54,23 @@ fn all_answer_a_task_and_its_aggregator_counts_and_submits_until_it_ends() {
     assert_eq!([aggregator, other].map(|node| count(&state, node)), [[0, 0, 1, 0], [0; 4]], "its receipt is disputed");
 
     let (mut sim, aggregator, _) = with_task(false);
-    assert_eq!(count(sim.state(), aggregator), [1, 1, 0, 0], "the answer stays off chain");
+    assert_eq!(count(sim.state(), aggregator), [1, 1, 0, 0], "the result stays off chain");
     sim.log_as(0, &sim.certify(0, "k", &[0, 1, 2], 1));
     assert_eq!(count(sim.state(), aggregator), [0; 4]);
 }
 
 #[test]
-fn a_node_that_has_not_caught_up_answers_nothing_and_does_the_rest() {
+fn a_node_that_has_not_caught_up_skips_only_responding() {
     let (sim, aggregator, _) = with_task(true);
     let duties = Nodes { is_starting: true, ..Nodes::default() }.duties(sim.state(), aggregator);
-    assert_eq!((duties.answer.len(), duties.aggregate.len(), duties.submit.len()), (0, 1, 1));
+    assert_eq!((duties.respond.len(), duties.aggregate.len(), duties.submit.len()), (0, 1, 1));
 }
 
 #[test]
-fn a_node_answers_only_tasks_that_began_after_it_joined() {
+fn a_node_responds_only_to_tasks_created_after_it_joined() {
     let mut sim = Sim::with(|settings| (settings.rotation.mode, settings.max_open_tasks) = (Mode::Assignment, 8));
     let tasks =
-        |state: &State, node| Nodes::default().duties(state, node).answer.keys().map(|id| id.0).collect::<Vec<_>>();
+        |state: &State, node| Nodes::default().duties(state, node).respond.keys().map(|id| id.0).collect::<Vec<_>>();
     sim.log_as(0, &sim.create(0, false));
     assert_eq!(tasks(sim.state(), sim.operators[3].node), [0]);
     // The operator lost its disk, and joins again.
@@ -87,17 +87,17 @@ fn a_node_answers_only_tasks_that_began_after_it_joined() {
 }
 
 #[test]
-fn responses_and_work_go_to_a_new_aggregator_and_the_tasks_time_runs_on() {
+fn reassignment_moves_the_duties_but_keeps_the_task_age() {
     let (mut sim, aggregator, other) = with_task(true);
     let mut nodes = Nodes { second: 10, ..Nodes::default() };
     let id = sim.state().tasks[&0].id();
-    assert_eq!(nodes.duties(sim.state(), other).answer[&id].aggregator, aggregator);
+    assert_eq!(nodes.duties(sim.state(), other).respond[&id].aggregator, aggregator);
     sim.elect(1);
     sim.log_as(1, &Command::Down { node: aggregator });
     sim.log_as(1, &Command::Assign { task: 0, aggregator: other, assignment_epoch: 1, idle: false });
     nodes.second = 50;
     let duties = nodes.duties(sim.state(), other);
-    let destination = &duties.answer[&id];
+    let destination = &duties.respond[&id];
     assert_eq!((destination.aggregator, destination.assignment_epoch, duties.aggregate[&0]), (other, 1, 1));
     assert_eq!(destination.url.as_ref(), Some(&sim.state().members[&other].join.join.http_url));
     assert_eq!(duties.submit[&id].since, Duration::from_secs(10));
@@ -105,13 +105,13 @@ fn responses_and_work_go_to_a_new_aggregator_and_the_tasks_time_runs_on() {
 }
 
 #[test]
-fn a_certificate_wakes_the_submission_before_it_is_logged_and_ends_the_responses_after_that() {
+fn an_uncommitted_certificate_starts_submission_but_does_not_stop_responses() {
     let (mut sim, aggregator, _) = with_task(true);
     let mut nodes = Nodes::default();
     let id = sim.state().tasks[&0].id();
     let counts = |nodes: &mut Nodes, sim: &Sim| {
         let duties = nodes.duties(sim.state(), aggregator);
-        (duties.answer[&id].certified.len(), duties.submit[&id].certificates, duties.submit[&id].intents)
+        (duties.respond[&id].certified.len(), duties.submit[&id].certificates, duties.submit[&id].intents)
     };
     nodes.new_certificates.add(7, &sim.certificate(0, "k", &[0, 1, 2], 1));
     assert_eq!(counts(&mut nodes, &sim), (0, 0, 0), "it was made under another assignment");

@@ -10,8 +10,8 @@ const TX: B256 = B256::repeat_byte(7);
 struct Aggregator {
     task: Task,
     local: LocalView,
-    read: QueryResults,
-    memory: SubmissionState,
+    results: QueryResults,
+    state: SubmissionState,
 }
 
 impl Aggregator {
@@ -27,16 +27,16 @@ impl Aggregator {
             head: block(20),
             age: Duration::ZERO,
             expiry: Some(Expiry::Ms(60_000)),
-            final_call: Duration::from_secs(5),
+            final_attempt_lead_time: Duration::from_secs(5),
             grace: 5,
             pending: None,
-            displaces: false,
+            evicts_former_intents: false,
         };
         Self {
             task: sim.state().tasks.get(&0).unwrap().clone(),
             local,
-            read: QueryResults::default(),
-            memory: SubmissionState::default(),
+            results: QueryResults::default(),
+            state: SubmissionState::default(),
         }
     }
 
@@ -52,19 +52,19 @@ impl Aggregator {
             tx: TX,
         };
         (new.task.phase, new.task.intents) = (Phase::Submitting, vec![intent]);
-        new.read.receipts = Some(Receipts::Failed(0));
+        new.results.receipts = Some(Receipts::Failed(0));
         new
     }
 
-    /// Another transaction has used the recorded transaction's nonce, and the contract has no answer.
+    /// Another transaction has used the recorded transaction's nonce, and the contract has no result.
     fn lost() -> Self {
         let mut lost = Self::submitting();
-        (lost.read.tx_status, lost.read.is_answered) = (Some(TxStatus::Lost), Some(false));
+        (lost.results.tx_status, lost.results.is_answered) = (Some(TxStatus::Lost), Some(false));
         lost
     }
 
     fn next(&mut self) -> Step {
-        next(&self.task, &self.local, &self.read, &mut self.memory)
+        next(&self.task, &self.local, &self.results, &mut self.state)
     }
 
     /// The next step after `blocks` more blocks.
@@ -81,31 +81,31 @@ fn fails_with(step: Step, words: &str) {
 }
 
 #[test]
-fn the_plugin_is_asked_once_for_each_number_of_certificates_and_once_before_the_task_expires() {
+fn the_plugin_is_asked_after_each_certificate_and_before_expiry() {
     let mut open = Aggregator::new();
     let certificates = std::mem::take(&mut open.task.certificates);
     assert_eq!(open.next(), Step::Wait(WakeUp::Tick), "there is nothing to submit");
     open.task.certificates = certificates;
     assert_eq!(open.next(), Step::Read(Query::Plugin { is_final: false }));
-    open.read.plugin = Some(Decision::NotYet);
+    open.results.plugin = Some(Decision::NotYet);
     assert_eq!(open.next(), Step::Wait(WakeUp::Tick));
-    open.read = QueryResults::default();
+    open.results = QueryResults::default();
     let first = open.task.certificates.values().next().unwrap().clone();
     open.task.certificates.insert(eigenshift_testing::ledger::key("second"), first);
     assert_eq!(open.next(), Step::Read(Query::Plugin { is_final: false }));
-    open.read.plugin = Some(Decision::NotYet);
+    open.results.plugin = Some(Decision::NotYet);
     assert_eq!(open.next(), Step::Wait(WakeUp::Tick));
-    open.read = QueryResults::default();
+    open.results = QueryResults::default();
     open.local.age = Duration::from_secs(54);
     assert_eq!(open.next(), Step::Wait(WakeUp::Tick));
     open.local.age = Duration::from_secs(55);
     assert_eq!(open.next(), Step::Read(Query::Plugin { is_final: true }));
-    open.read.plugin = Some(Decision::Submit);
+    open.results.plugin = Some(Decision::Submit);
     assert_eq!(open.next(), NEW);
-    open.read.plugin = Some(Decision::Fail("no price".to_owned()));
+    open.results.plugin = Some(Decision::Fail("no price".to_owned()));
     fails_with(open.next(), "no price");
 
-    (open.read, open.memory) = Default::default();
+    (open.results, open.state) = Default::default();
     let mut is_last = |expiry, seconds| {
         (open.local.expiry, open.local.age) = (expiry, Duration::from_secs(seconds));
         open.next() == Step::Read(Query::Plugin { is_final: true })
@@ -121,7 +121,7 @@ fn the_plugin_is_asked_once_for_each_number_of_certificates_and_once_before_the_
 }
 
 #[test]
-fn a_task_whose_team_submits_itself_waits_for_the_report() {
+fn an_externally_submitted_task_waits_for_the_transaction_report() {
     let mut open = Aggregator::new();
     open.local.submits = Some(false);
     assert_eq!(open.next(), Step::Wait(WakeUp::Long));
@@ -133,25 +133,25 @@ fn a_task_whose_team_submits_itself_waits_for_the_report() {
 }
 
 #[test]
-fn a_task_ends_with_a_confirmed_transaction_that_answered_it() {
+fn a_task_ends_when_its_transaction_is_confirmed() {
     let mut submitting = Aggregator::submitting();
-    submitting.read.receipts = None;
+    submitting.results.receipts = None;
     assert_eq!(submitting.next(), Step::Read(Query::Receipts));
-    submitting.read.receipts = Some(Receipts::Unconfirmed);
+    submitting.results.receipts = Some(Receipts::Unconfirmed);
     assert_eq!(submitting.next(), Step::Wait(WakeUp::Block));
-    submitting.read.receipts = Some(Receipts::Answered { tx: TX, block: block(19) });
+    submitting.results.receipts = Some(Receipts::Submitted { tx: TX, block: block(19) });
     assert_eq!(submitting.next(), Step::Close(Outcome::Finalized { tx: TX, block: block(19) }));
 }
 
 #[test]
-fn a_restarted_task_first_checks_for_its_former_answer_once_per_block() {
+fn a_restarted_task_checks_earlier_receipts_once_per_block() {
     let mut again = Aggregator::submitting();
     again.task.phase = Phase::Open;
-    again.read = QueryResults::default();
+    again.results = QueryResults::default();
     assert_eq!(again.next(), Step::Read(Query::Receipts));
-    again.read.receipts = Some(Receipts::Failed(0));
+    again.results.receipts = Some(Receipts::Failed(0));
     assert_eq!(again.next(), Step::Read(Query::Plugin { is_final: false }));
-    again.read = QueryResults::default();
+    again.results = QueryResults::default();
     assert_eq!(again.next(), Step::Read(Query::Plugin { is_final: false }));
     assert_eq!(again.after(1), Step::Read(Query::Receipts));
 }
@@ -160,7 +160,7 @@ fn a_restarted_task_first_checks_for_its_former_answer_once_per_block() {
 fn an_own_transaction_is_rebroadcast_until_stuck_and_replaced_immediately_after_a_restart() {
     let mut submitting = Aggregator::submitting();
     assert_eq!(submitting.next(), Step::Read(Query::TxStatus));
-    submitting.read.tx_status = Some(TxStatus::Own);
+    submitting.results.tx_status = Some(TxStatus::Own);
     let replaced = ReplacedTx { nonce: 3, replacements: 0 };
     submitting.local.pending = Some(PendingTx { replaced, is_stuck: false });
     assert_eq!(submitting.next(), Step::Rebroadcast);
@@ -169,47 +169,47 @@ fn an_own_transaction_is_rebroadcast_until_stuck_and_replaced_immediately_after_
 
     submitting.local.pending = None;
     assert_eq!(submitting.next(), Step::Read(Query::Plugin { is_final: true }));
-    submitting.read.plugin = Some(Decision::Submit);
+    submitting.results.plugin = Some(Decision::Submit);
     let replaced = Some(ReplacedTx { nonce: 3, replacements: 1 });
     assert_eq!(submitting.next(), Step::RecordIntent { replaced, same_call: false });
-    submitting.read.plugin = Some(Decision::NotYet);
+    submitting.results.plugin = Some(Decision::NotYet);
     assert_eq!(submitting.next(), Step::Wait(WakeUp::Block));
 }
 
 #[test]
-fn another_operators_transaction_has_some_blocks_to_be_mined() {
+fn another_operators_transaction_gets_a_grace_period() {
     let mut foreign = Aggregator::submitting();
-    foreign.read.tx_status = Some(TxStatus::Foreign);
+    foreign.results.tx_status = Some(TxStatus::Foreign);
     assert_eq!((foreign.next(), foreign.after(4)), (Step::Wait(WakeUp::Block), Step::Wait(WakeUp::Block)));
     assert_eq!(foreign.after(1), Step::Read(Query::Contract));
-    foreign.read.is_answered = Some(false);
+    foreign.results.is_answered = Some(false);
     assert_eq!(foreign.next(), Step::Read(Query::Plugin { is_final: true }));
-    foreign.read.plugin = Some(Decision::Submit);
+    foreign.results.plugin = Some(Decision::Submit);
     assert_eq!(foreign.next(), NEW);
 }
 
 #[test]
-fn an_answer_without_an_intent_fails_the_task_when_its_block_is_confirmed() {
+fn a_confirmed_result_without_an_intent_fails_the_task() {
     let mut lost = Aggregator::lost();
-    lost.read.is_answered = Some(true);
+    lost.results.is_answered = Some(true);
     assert_eq!((lost.next(), lost.after(5)), (Step::Wait(WakeUp::Block), Step::Wait(WakeUp::Block)));
     assert_eq!(lost.after(1), Step::Read(Query::BlockStatus(block(20))));
-    lost.read.block_status = Some(BlockStatus::Unconfirmed);
+    lost.results.block_status = Some(BlockStatus::Unconfirmed);
     assert_eq!(lost.next(), Step::Wait(WakeUp::Block));
-    lost.read.block_status = Some(BlockStatus::Reorged);
+    lost.results.block_status = Some(BlockStatus::Reorged);
     assert_eq!(lost.next(), Step::Wait(WakeUp::Block));
-    lost.read.block_status = None;
+    lost.results.block_status = None;
     assert_eq!(lost.after(5), Step::Wait(WakeUp::Block), "it waits again for the new block");
     assert_eq!(lost.after(1), Step::Read(Query::BlockStatus(block(26))));
-    lost.read.block_status = Some(BlockStatus::Confirmed);
+    lost.results.block_status = Some(BlockStatus::Confirmed);
     fails_with(lost.next(), "none of the recorded transactions");
 }
 
 #[test]
-fn an_answer_that_returns_after_a_reorg_gets_a_new_grace_period() {
+fn a_result_that_reappears_after_a_reorg_restarts_the_grace_period() {
     let mut lost = Aggregator::lost();
     for is_answered in [true, false, true] {
-        lost.read.is_answered = Some(is_answered);
+        lost.results.is_answered = Some(is_answered);
         assert!(!matches!(lost.after(10), Step::Read(Query::BlockStatus(_))));
     }
 }
@@ -218,13 +218,13 @@ fn an_answer_that_returns_after_a_reorg_gets_a_new_grace_period() {
 fn a_task_fails_when_its_event_is_gone_for_some_blocks() {
     let mut lost = Aggregator::lost();
     lost.task.trigger = TriggerId::Event { chain_id: 1, block_hash: B256::ZERO, tx: B256::ZERO, log_index: 0 };
-    lost.read.plugin = Some(Decision::NotYet);
+    lost.results.plugin = Some(Decision::NotYet);
     assert_eq!(lost.next(), Step::Read(Query::Event));
-    lost.read.event_is_gone = Some(true);
+    lost.results.event_is_gone = Some(true);
     assert_eq!((lost.next(), lost.after(5)), (Step::Wait(WakeUp::Retry), Step::Wait(WakeUp::Retry)));
-    lost.read.event_is_gone = Some(false);
+    lost.results.event_is_gone = Some(false);
     assert_eq!(lost.after(1), Step::Wait(WakeUp::Retry));
-    lost.read.event_is_gone = Some(true);
+    lost.results.event_is_gone = Some(true);
     assert_eq!((lost.next(), lost.after(5)), (Step::Wait(WakeUp::Retry), Step::Wait(WakeUp::Retry)));
     fails_with(lost.after(1), "dropped the event");
 }
@@ -232,26 +232,26 @@ fn a_task_fails_when_its_event_is_gone_for_some_blocks() {
 #[test]
 fn failed_and_unmined_transactions_are_limited() {
     let mut lost = Aggregator::lost();
-    lost.read.plugin = Some(Decision::Submit);
-    lost.read.receipts = Some(Receipts::Failed(2));
+    lost.results.plugin = Some(Decision::Submit);
+    lost.results.receipts = Some(Receipts::Failed(2));
     assert_eq!(lost.next(), NEW);
-    lost.read.receipts = Some(Receipts::Failed(3));
+    lost.results.receipts = Some(Receipts::Failed(3));
     fails_with(lost.next(), "3 transactions were mined and failed");
-    lost.read.receipts = Some(Receipts::Failed(0));
+    lost.results.receipts = Some(Receipts::Failed(0));
     let intent = lost.task.intents.last().unwrap().clone();
     lost.task.intents = vec![intent; MAX_INTENTS];
     fails_with(lost.next(), "none of 64 recorded transactions was mined");
     lost.task.assignment_epoch += 1;
-    lost.local.displaces = true;
+    lost.local.evicts_former_intents = true;
     assert_eq!(lost.next(), NEW, "they are those of a former aggregator");
 }
 
 #[test]
-fn an_answer_that_the_contract_refuses_fails_only_a_task_that_cannot_expire() {
+fn a_reverting_submission_fails_only_tasks_that_cannot_expire() {
     let refusing = |mut aggregator: Aggregator| {
         let mut after = |blocks| {
             aggregator.local.head = block(aggregator.local.head.number + blocks);
-            refused(&aggregator.task, &aggregator.local, &mut aggregator.memory, "too late")
+            step_after_revert(&aggregator.task, &aggregator.local, &mut aggregator.state, "too late")
         };
         [after(0), after(5), after(1)]
     };
