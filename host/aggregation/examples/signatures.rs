@@ -205,12 +205,12 @@ fn certify(count: usize) -> f64 {
     median(100, || {
         let mut core = Core::new(1);
         core.open(cluster.task(1, 100)).unwrap();
-        let ticket = |response: &Response| match core.admit(response) {
-            Ok(Admission::Verify(ticket)) => *ticket,
+        let admit = |response: &Response| match core.admit(response) {
+            Ok(Admission::Verify(admitted)) => *admitted,
             other => panic!("{other:?}"),
         };
-        let sums = batch::verify_sums(responses.iter().map(ticket).collect());
-        let (_, events) = core.count_sum(&sums.valid[0], Duration::ZERO);
+        let sums = batch::verify_aggregates(responses.iter().map(admit).collect());
+        let (_, events) = core.count_aggregate(&sums.valid[0], Duration::ZERO);
         assert!(matches!(events.as_slice(), [Event::Certified(_)]));
     })
 }
@@ -265,9 +265,9 @@ fn percentile(sorted: &[Duration], percent: usize) -> f64 {
 /// Wrong signatures that one operator sends during the flood.
 const FLOOD: u32 = 100_000;
 
-/// Measures the time from the first of 200 operators' responses to the certificate, which needs 67 percent of the
-/// stake. Runs one task after the other. Returns the sorted times. If `flooded`, one operator also sends [`FLOOD`]
-/// wrong signatures, spread over the tasks, as fast as they are answered.
+/// Measures the time from the first of 200 operators' responses to the certificate, which needs 67 percent of the stake. Runs one task
+/// after the other. Returns the sorted times. If `flooded`, one operator also sends [`FLOOD`] wrong signatures, spread over the tasks, as
+/// fast as the aggregator replies.
 async fn quorum_latencies(env: &Env, flooded: bool) -> Vec<Duration> {
     const TASKS: u32 = 100;
     const SENDERS: u32 = 16;

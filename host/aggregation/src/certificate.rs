@@ -27,7 +27,7 @@ pub enum CertificateError {
     BelowThreshold { quorum: u8, signed: Stake, total: Stake, threshold: u8 },
     #[error("the aggregate signature cannot be decoded: {0}")]
     Signature(#[from] DecodeError),
-    /// The signers' keys add up to the identity, so any signature would verify.
+    /// The signers' aggregate public key is the identity point, so any signature would verify.
     #[error("the signers' keys add up to the identity")]
     IdentityKey,
 }
@@ -35,7 +35,7 @@ pub enum CertificateError {
 /// A certificate that passed every check except the slow signature check, which is [`verifies`](Self::verifies).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateCheck {
-    /// Sum of the signers' verification keys, each weighted by its [`TaskQuorums::multiplicity`].
+    /// Aggregate of the signers' verification keys, each weighted by its [`TaskQuorums::multiplicity`].
     pub aggregate_key: PublicKey,
     pub digest: B256,
     pub signature: Signature,
@@ -58,8 +58,8 @@ impl CertificateCheck {
 }
 
 /// Checks everything about a certificate except the signature itself, which needs a slow pairing. The bitmap must match the set, every
-/// signer must have stake in the task's quorums, the thresholds must be reached in exact integer
-/// arithmetic, and the signature must be a point. The public keys come from the set, not from the certificate.
+/// signer must have stake in the task's quorums, the thresholds must be met in exact integer arithmetic, and the signature must be a valid
+/// curve point. The public keys come from the set, not from the certificate.
 pub fn check_certificate(
     operators: &Operators,
     quorums: &Quorums,
@@ -92,7 +92,9 @@ fn check_resolved(
         quorums.add(&mut signed, operator);
         keys.push((operator.public_key, multiplicity));
     }
-    if let Some(Shortfall { quorum, stake: QuorumStake { signed, total }, threshold }) = quorums.unreached(&signed) {
+    if let Some(Shortfall { quorum, stake: QuorumStake { signed, total }, threshold }) =
+        quorums.first_shortfall(&signed)
+    {
         return Err(CertificateError::BelowThreshold { quorum, signed, total, threshold });
     }
     let signature = Signature::decode(operators.curve(), &certificate.signature)?;
@@ -107,19 +109,19 @@ fn check_resolved(
 /// What a contract needs to check a certificate, besides the digest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ContractParts {
-    /// Contract keys of the operators that have stake in the task but did not sign, ascending by operator id. In an
-    /// operator table those without stake count too.
+    /// G1 public keys of the operators that have stake in the task but did not sign, ascending by operator id. If the set is an operator
+    /// table, non-signers without stake are listed too.
     pub non_signers: Vec<Bytes>,
     /// The non-signers of an operator table, with proofs, ascending by table index. Empty if the set is not a table.
     pub witnesses: Vec<BN254OperatorInfoWitness>,
-    /// Sum of the contract keys of each quorum, in the order of `quorums`.
+    /// The aggregate public key (APK) of each quorum, in the order of `quorums`.
     pub quorum_aggregate_keys: Vec<Bytes>,
     /// Numbers of the task's quorums, ascending.
     pub quorums: Vec<u8>,
-    /// Sum of the signers' verification keys, each weighted by its [`TaskQuorums::multiplicity`]. Over BN254 the
-    /// imaginary parts come first.
+    /// Aggregate of the signers' verification keys, each weighted by its [`TaskQuorums::multiplicity`]. Over BN254 the imaginary parts come
+    /// first.
     pub signers_aggregate_key: Bytes,
-    /// Sum of the signatures, with the same weights as the keys.
+    /// The aggregate signature, with the same weights as the verification keys.
     pub signature: Bytes,
 }
 

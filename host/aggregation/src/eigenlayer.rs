@@ -68,7 +68,7 @@ impl From<&G1> for G1Point {
 }
 
 pub(crate) fn g1(bytes: &[u8]) -> Result<G1Point, EigenLayerError> {
-    // A sum may be the identity.
+    // An aggregate may be the identity point.
     G1::decode_or_identity(bytes).map(|point| G1Point::from(&point)).map_err(|_| EigenLayerError::Curve)
 }
 
@@ -88,15 +88,15 @@ pub fn non_signer_stakes_and_signature(
     parts: &ContractParts,
     indices: CheckSignaturesIndices,
 ) -> Result<NonSignerStakesAndSignature, EigenLayerError> {
-    let absent = parts.non_signers.len();
+    let non_signer_count = parts.non_signers.len();
     let quorums = parts.quorums.len();
-    expect("nonSignerQuorumBitmapIndices", indices.nonSignerQuorumBitmapIndices.len(), absent)?;
+    expect("nonSignerQuorumBitmapIndices", indices.nonSignerQuorumBitmapIndices.len(), non_signer_count)?;
     expect("quorumApkIndices", indices.quorumApkIndices.len(), quorums)?;
     expect("totalStakeIndices", indices.totalStakeIndices.len(), quorums)?;
     expect("nonSignerStakeIndices", indices.nonSignerStakeIndices.len(), quorums)?;
-    // Each row has one index per non-signer of the quorum, so never more than there are non-signers.
-    if let Some(row) = indices.nonSignerStakeIndices.iter().find(|row| row.len() > absent) {
-        expect("indices in a row of nonSignerStakeIndices", row.len(), absent)?;
+    // Each row has one index per non-signer of the quorum, so no row is longer than the list of non-signers.
+    if let Some(row) = indices.nonSignerStakeIndices.iter().find(|row| row.len() > non_signer_count) {
+        expect("indices in a row of nonSignerStakeIndices", row.len(), non_signer_count)?;
     }
     Ok(NonSignerStakesAndSignature {
         nonSignerQuorumBitmapIndices: indices.nonSignerQuorumBitmapIndices,

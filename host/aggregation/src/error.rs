@@ -6,7 +6,7 @@ use eigenshift_types::TaskIndex;
 /// One of an operator's two keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Group {
-    /// The key that contracts add up. Its hash is the operator's id.
+    /// The public key that contracts aggregate. Its hash is the operator's id.
     G1,
     /// The key that verifies the operator's signatures.
     G2,

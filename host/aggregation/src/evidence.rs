@@ -1,4 +1,4 @@
-//! Evidence against an operator that signed two digests for one key of a task.
+//! Evidence against an operator that signed two digests for one response key of a task.
 
 use eigenshift_bls::any::verify;
 use eigenshift_bls::{Curve, PublicKey, Signature};
@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 /// One of two conflicting responses.
 ///
-/// The signature proves only that the operator signed the digest. To check that the digest belongs to the task and the
-/// key, run the AVS's `on-leader-process-task-response` with payload and extension.
+/// The signature proves only that the operator signed the digest. To check that the digest belongs to the task and the response key, run
+/// the AVS's `on-leader-process-task-response` with payload and extension.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ConflictingResponse {
@@ -20,7 +20,7 @@ pub struct ConflictingResponse {
     pub extension: Bytes,
 }
 
-/// An operator's signatures over two digests for one key of one task. Anybody can check both.
+/// An operator's signatures over two digests for one response key of one task. Anybody can check both.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Evidence {
@@ -36,7 +36,7 @@ pub struct Evidence {
 }
 
 impl Evidence {
-    /// Returns whether the key signed both digests, and the digests differ.
+    /// Returns whether `public_key` signed both digests, and the digests differ.
     #[must_use]
     pub fn holds(&self) -> bool {
         let Ok(key) = PublicKey::decode(self.curve, &self.public_key) else { return false };

@@ -2,6 +2,12 @@
 //!
 //! The engine's aggregator uses the service. The ledger checks the certificates.
 //!
+//! # Terms
+//! - A *response key* identifies one of a task's results. It is not a cryptographic key.
+//! - A digest *meets the thresholds* when, in each of the task's quorums, its signers hold the required share of the stake.
+//! - The *window* of a response key is the grace period after that, in which late signatures still join the certificate.
+//! - A *suspect* is an operator that recently sent an invalid signature.
+//!
 //! # Layout
 //! - [`operators`]: operator sets with decoded keys. [`operators::assemble`] makes a set.
 //! - [`quorums`]: a task's quorums and thresholds, checked against an operator set.
@@ -10,9 +16,9 @@
 //! - [`table`]: converts a certificate for EigenLayer's verifier of operator tables.
 //! - [`task`]: a task to collect responses for, and the events that the aggregator reports.
 //! - [`response`]: one operator's signed response, and why it is refused.
-//! - [`evidence`]: proof that an operator signed two digests for one key.
+//! - [`evidence`]: proof that an operator signed two digests for one response key.
 //! - [`batch`]: verifies many responses at once.
-//! - [`prepared`]: a cache of keys that are prepared for single verifications.
+//! - [`prepared`]: a cache of public keys that are prepared for single verifications.
 //! - [`core`]: the state machine. It does no I/O and reads no clock.
 //! - [`service`]: the async service around the state machine.
 //! - [`error`]: why an operator set, a task's quorums or a new task is refused.
@@ -20,17 +26,17 @@
 //! # Guarantees
 //! - Each response key of a task gets at most one certificate and at most one final event, [`Event::Certified`] or
 //!   [`Event::Expired`].
-//! - The first digest that reaches the quorums wins. While the aggregator waits for more signers, it adds only
-//!   signatures over this digest.
-//! - An operator counts for one digest per key. If it signs a second one, both signatures are kept as evidence, and the
-//!   second one counts nowhere.
-//! - A certificate adds a signature once for each quorum in which the signer has stake. Contracts that add up the
-//!   quorums' keys require this. Over an operator table each signature counts once.
-//! - If signatures were verified only as a sum, either all of them count or none. A signature becomes evidence only
-//!   after it was verified individually.
+//! - The first digest that meets the thresholds wins. While the aggregator waits for more signers, it adds only signatures over this
+//!   digest.
+//! - An operator counts for one digest per response key. If it signs a second one, both signatures are kept as evidence, and the second one
+//!   counts towards no certificate.
+//! - A certificate adds a signature once for each quorum in which the signer has stake. Contracts that aggregate the quorums' public keys
+//!   require this. With an operator table, each signature counts once.
+//! - If signatures were verified only as an aggregate, either all of them count or none. A signature becomes evidence only after it was
+//!   verified individually.
 //! - If an operator sends an invalid signature, its next responses are verified separately, after those of the others.
-//! - An invalid signature does not affect valid ones. A caller that stops waiting, a slow reader of events or a late
-//!   response delays nobody. Waiting responses are limited in number and bytes.
+//! - An invalid signature does not affect valid ones. A caller that stops waiting, a slow reader of events or a late response delays
+//!   nobody. Pending responses are limited in number and bytes.
 //! - [`check_certificate`] and [`operators::Operators`] are deterministic across nodes.
 //!
 //! # Not here

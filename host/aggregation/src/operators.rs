@@ -7,12 +7,12 @@ use eigenshift_types::{B256, BlockRef, OperatorId, OperatorRecord, OperatorSet, 
 use crate::Error;
 use crate::error::Group;
 
-/// Maximum number of operators in a set. It bounds the time of a certificate check, which is proportional to it.
+/// Maximum number of operators in a set. This bounds the time of a certificate check, which is linear in the number of operators.
 pub const MAX_OPERATORS: usize = 1024;
 
 #[derive(Clone, Debug)]
 pub struct Operator {
-    /// keccak256 of the contract key.
+    /// keccak256 of `contract_key`, the G1 public key that contracts aggregate.
     pub id: OperatorId,
     pub contract_key: ContractKey,
     /// The key that verifies the operator's signatures. It is the identity point if the registry does not have the key.
@@ -41,7 +41,7 @@ pub struct Quorum {
     pub number: u8,
     /// Sum of the operators' stakes in this quorum.
     pub total: Stake,
-    /// Sum of the contract keys of the operators with stake in this quorum.
+    /// Aggregate of the G1 public keys of the operators with stake in this quorum.
     pub aggregate: ContractKey,
 }
 
@@ -67,13 +67,13 @@ impl Operators {
         if set.quorums.is_empty() || !set.quorums.is_sorted_by(|a, b| a.number < b.number) {
             return Err(Error::SetQuorumOrder);
         }
-        // This comes before the slow checks, because a set with a wrong digest costs an attacker nothing to make.
+        // Check the digest before the slow checks, because a set with a wrong digest costs an attacker nothing to make.
         if set.digest != set.compute_digest() {
             return Err(Error::Digest);
         }
         let curve = curve_of(&set.operators);
         let operators = decode(curve, &set.operators, set.quorums.len())?;
-        let quorums = sums(curve, &operators, set.quorums.iter().map(|quorum| quorum.number))?;
+        let quorums = quorum_totals(curve, &operators, set.quorums.iter().map(|quorum| quorum.number))?;
         for (found, stated) in quorums.iter().zip(&set.quorums) {
             if found.total != stated.total_stake {
                 return Err(Error::StakeSum { quorum: found.number });
@@ -143,7 +143,7 @@ pub fn assemble(block: BlockRef, numbers: &[u8], mut records: Vec<OperatorRecord
     }
     records.sort_by_key(|record| record.id);
     let curve = curve_of(&records);
-    let quorums = sums(curve, &decode(curve, &records, numbers.len())?, numbers.iter().copied())?
+    let quorums = quorum_totals(curve, &decode(curve, &records, numbers.len())?, numbers.iter().copied())?
         .into_iter()
         .map(|quorum| QuorumRecord {
             number: quorum.number,
@@ -163,7 +163,7 @@ fn curve_of(records: &[OperatorRecord]) -> Curve {
 }
 
 /// Returns whether no operator has a table index, or the indices are a permutation of `0..len` and the curve is BN254.
-fn has_whole_table(curve: Curve, records: &[OperatorRecord]) -> bool {
+fn has_valid_table_indices(curve: Curve, records: &[OperatorRecord]) -> bool {
     let mut indices: Vec<u32> = records.iter().filter_map(|record| record.table_index).collect();
     indices.sort_unstable();
     let complete = indices.len() == records.len() && indices.iter().zip(0..).all(|(index, number)| *index == number);
@@ -171,7 +171,7 @@ fn has_whole_table(curve: Curve, records: &[OperatorRecord]) -> bool {
 }
 
 fn decode(curve: Curve, records: &[OperatorRecord], quorums: usize) -> Result<Vec<Operator>, Error> {
-    if !has_whole_table(curve, records) {
+    if !has_valid_table_indices(curve, records) {
         return Err(Error::TableIndices);
     }
     let mut operators: Vec<Operator> = Vec::with_capacity(records.len());
@@ -182,22 +182,22 @@ fn decode(curve: Curve, records: &[OperatorRecord], quorums: usize) -> Result<Ve
         if record.stakes.len() != quorums {
             return Err(Error::StakeCount { position, found: record.stakes.len(), quorums });
         }
-        let wrong = |group| move |source| Error::OperatorKey { position, group, source };
-        let contract_key = ContractKey::decode(curve, &record.g1).map_err(wrong(Group::G1))?;
+        let key_error = |group| move |source| Error::OperatorKey { position, group, source };
+        let contract_key = ContractKey::decode(curve, &record.g1).map_err(key_error(Group::G1))?;
         if contract_key.operator_id() != record.id {
             return Err(Error::OperatorId { position });
         }
         let public_key = match contract_key {
-            // Over BLS12-381 one key serves both purposes. A second key would give the set a second encoding.
+            // Over BLS12-381 the G1 key also verifies signatures. A second key would give the set a second encoding.
             ContractKey::Bls12381(key) if record.g2.is_empty() => PublicKey::Bls12381(key),
             ContractKey::Bls12381(_) => {
                 let source = DecodeError::Length { expected: 0, found: record.g2.len() };
-                return Err(wrong(Group::G2)(source));
+                return Err(key_error(Group::G2)(source));
             }
             // The operator registered before EigenLayer's contracts stored G2 keys. Its stake counts, but it cannot
             // sign.
             ContractKey::Bn254(_) if record.g2.is_empty() => PublicKey::weighted_sum(curve, []),
-            ContractKey::Bn254(_) => PublicKey::decode(curve, &record.g2).map_err(wrong(Group::G2))?,
+            ContractKey::Bn254(_) => PublicKey::decode(curve, &record.g2).map_err(key_error(Group::G2))?,
         };
         let stakes = record.stakes.clone();
         let table_index = record.table_index;
@@ -208,7 +208,11 @@ fn decode(curve: Curve, records: &[OperatorRecord], quorums: usize) -> Result<Ve
     if all_match(&keys) { Ok(operators) } else { Err(Error::KeysDiffer) }
 }
 
-fn sums(curve: Curve, operators: &[Operator], numbers: impl Iterator<Item = u8>) -> Result<Vec<Quorum>, Error> {
+fn quorum_totals(
+    curve: Curve,
+    operators: &[Operator],
+    numbers: impl Iterator<Item = u8>,
+) -> Result<Vec<Quorum>, Error> {
     let sum = |(index, number): (usize, u8)| {
         let stake = |operator: &Operator| operator.stakes.get(index).copied().unwrap_or_default();
         let total = operators

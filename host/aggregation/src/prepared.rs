@@ -48,7 +48,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prepared_key_gives_the_verdicts_of_the_key_also_after_the_key_changed() {
+    fn the_cached_prepared_key_follows_a_key_change() {
         for curve in [Curve::Bn254, Curve::Bls12381] {
             let keys = PreparedKeys::default();
             let old = secret(curve, 1);

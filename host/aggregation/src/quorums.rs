@@ -25,7 +25,7 @@ pub struct QuorumStake {
     pub total: Stake,
 }
 
-/// A quorum whose threshold is not reached.
+/// A quorum whose threshold is not met.
 pub(crate) struct Shortfall {
     pub(crate) quorum: u8,
     pub(crate) stake: QuorumStake,
@@ -68,8 +68,8 @@ impl TaskQuorums {
         self.0.iter().map(|quorum| quorum.index)
     }
 
-    /// Returns how many times a certificate adds the operator's key and signature: once for each of the task's quorums in
-    /// which the operator has stake. In an operator table it is only once.
+    /// Returns how many times a certificate adds the operator's key and signature: once for each of the task's quorums in which the
+    /// operator has stake. If the set is an operator table, they are added at most once.
     #[must_use]
     pub fn multiplicity(&self, operator: &Operator) -> u64 {
         let quorums = self.stakes_of(operator).filter(|stake| *stake != Stake::default()).count() as u64;
@@ -89,8 +89,8 @@ impl TaskQuorums {
         }
     }
 
-    /// Returns the first quorum whose threshold is not reached.
-    pub(crate) fn unreached(&self, signed: &[Stake]) -> Option<Shortfall> {
+    /// Returns the first quorum whose threshold is not met.
+    pub(crate) fn first_shortfall(&self, signed: &[Stake]) -> Option<Shortfall> {
         self.0.iter().zip(self.stakes(signed)).find_map(|(quorum, stake)| {
             let shortfall = Shortfall { quorum: quorum.number, stake, threshold: quorum.threshold };
             (!stake.signed.reaches(stake.total, quorum.threshold)).then_some(shortfall)

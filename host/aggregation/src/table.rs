@@ -1,7 +1,7 @@
 //! Convert certificates to the argument of EigenLayer's `BN254CertificateVerifier`.
 //!
-//! That contract does not store the operators. It has the root of a Merkle tree over them, the operator table. So a
-//! certificate proves for each operator that did not sign that it is in the table.
+//! That contract does not store the operators. It has the root of a Merkle tree over them, the operator table. So a certificate includes a
+//! Merkle proof that each non-signer is in the table.
 
 use alloy_sol_types::{SolValue, sol};
 use eigenshift_bls::ContractKey;
@@ -109,7 +109,7 @@ pub(crate) fn witnesses(operators: &Operators, signers: &Bitmap) -> Vec<BN254Ope
     table.into_iter().enumerate().filter(|(_, (_, signed, _))| !signed).map(witness).collect()
 }
 
-/// Returns the argument of `verifyCertificate`. `message` is what the signed digest was made of, see
+/// Returns the argument of `verifyCertificate`. `message` is the message from which the signed digest is derived, see
 /// [`certificate_digest`](eigenshift_types::certificate_digest).
 pub fn certificate(parts: &ContractParts, table_time: u32, message: B256) -> Result<BN254Certificate, EigenLayerError> {
     let signature = g1(&parts.signature)?;

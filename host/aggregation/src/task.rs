@@ -16,11 +16,11 @@ pub struct TaskAggregation {
     /// Maximum number of response keys per operator. The limit is not shared, so a malicious operator that invents keys
     /// takes no capacity from others.
     pub max_keys: usize,
-    /// Keys that an earlier aggregator certified, with their digests.
+    /// Response keys that an earlier aggregator certified, with their digests.
     pub certified: Vec<(ResponseKey, B256)>,
 }
 
-/// When to certify a key after one digest has reached the task's quorums.
+/// When to certify a response key after one digest has met the task's thresholds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Policy {
     /// Certify immediately. This is fastest, but leaves the most non-signers.
@@ -43,24 +43,24 @@ impl Policy {
     }
 }
 
-/// What the aggregator reports. Each key with a valid response gets one final event, `Certified` or `Expired`.
+/// What the aggregator reports. Each response key with a valid response gets one final event, `Certified` or `Expired`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     Certified(Certificate),
-    /// The task was closed before any digest for this key reached the quorums. Keys without a valid response get no event.
+    /// The task was closed before any digest for this response key met the thresholds. Keys without a valid response get no event.
     Expired {
         task: TaskIndex,
         key: ResponseKey,
     },
-    /// An operator signed two digests for one key. Reported once per operator and key.
+    /// An operator signed two digests for one response key. Reported once per operator and key.
     Equivocation(Evidence),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyStage {
-    /// No digest has reached the quorums.
+    /// No digest has met the thresholds.
     Collecting,
-    /// A digest has reached the quorums, and the aggregator waits for more signers.
+    /// A digest has met the thresholds, and the aggregator waits for more signers.
     Window,
     Certified,
 }
@@ -69,7 +69,7 @@ pub enum KeyStage {
 pub struct KeyProgress {
     pub key: ResponseKey,
     pub stage: KeyStage,
-    /// The digest that won, or the one that is nearest to the quorums.
+    /// The digest that won, or the one that is closest to the thresholds.
     pub digest: B256,
     /// Operators whose signatures over that digest this aggregator has counted.
     pub signers: usize,

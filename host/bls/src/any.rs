@@ -1,7 +1,7 @@
 //! Use keys and signatures without knowing their curve.
 //!
-//! A cluster's settings choose one curve for all its operators. The functions here also accept a mix of curves: sums
-//! skip the points of the other curve, and no signature verifies under a key of another curve.
+//! A cluster's settings choose one curve for all its operators. The functions here also accept a mix of curves: aggregation skips the
+//! points of the other curve, and no signature verifies under a key of another curve.
 
 use std::fmt;
 
@@ -39,8 +39,8 @@ pub enum SecretKey {
     Bls12381(bls12381::SecretKey),
 }
 
-/// The key in G1 that contracts add up. The operator's id is the hash of this key. Over BLS12-381, this key and the
-/// verification key are the same.
+/// The G1 public key, which contracts aggregate into a quorum's aggregate public key (APK). The operator's id is the hash of this key. Over
+/// BLS12-381, this key and the verification key are the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ContractKey {
     Bn254(bn254::G1),

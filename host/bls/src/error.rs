@@ -1,6 +1,6 @@
-//! Why bytes are not a point or a secret key.
+//! Why decoding a point or a secret key failed.
 
-/// Why bytes are not a point or a secret key. No variant carries the bytes, because they may be a secret.
+/// Why decoding a point or a secret key failed. No variant carries the bytes, because they may be a secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     #[error("the encoding has {expected} bytes, not {found}: check whether the sender compresses its points")]

@@ -5,7 +5,7 @@
 //!   callers need only this module.
 //! - [`bn254`]: EigenLayer's scheme. Signatures and operator ids are in G1, verification keys in G2.
 //! - [`bls12381`]: Ethereum's scheme. Keys are in G1, signatures in G2.
-//! - [`error`]: why bytes are not a point or a secret key.
+//! - [`error`]: why decoding a point or a secret key failed.
 //! - [`keystore`]: key files, which hold a secret encrypted under a password. Other tools read and write them too.
 //!
 //! # Guarantees

@@ -14,7 +14,7 @@ impl Transcript {
         Self(hasher)
     }
 
-    /// Adds a part. Parts must have fixed lengths, so that two different batches never have the same encoding.
+    /// Hashes one input. Inputs must have fixed lengths, so that two different batches never have the same encoding.
     pub(crate) fn absorb(&mut self, part: &[u8]) {
         self.0.update(part);
     }

@@ -67,16 +67,16 @@ pub struct RequestTotals {
 pub struct EndpointStatus {
     /// Its scheme, host and port.
     pub url: String,
-    /// Why it is out of service. `None` if it responds.
+    /// Why the endpoint is unavailable. `None` if it responds.
     pub out: Option<String>,
     /// How far its head lags behind another endpoint's. `None` if it is up to date.
     pub behind_seconds: Option<u64>,
-    /// Methods that it recently rejected, with its reasons.
+    /// JSON-RPC methods that the endpoint recently rejected, each with its error message.
     pub refuses: BTreeMap<String, String>,
 }
 
 impl EndpointStatus {
-    /// Describes its health issues. `None` if it is healthy.
+    /// Describes the endpoint's health issues. `None` if it is healthy.
     #[must_use]
     pub fn trouble(&self) -> Option<String> {
         let behind =

@@ -79,7 +79,7 @@ pub async fn send_and_wait(
 
 async fn wait_for_receipt(chain: &dyn Chain, mut heads: watch::Receiver<Header>, tx: B256) -> Result<Receipt, Error> {
     loop {
-        // Do this before the request: then a block that arrives during the request ends the wait below.
+        // Mark the head as seen before the request, so that a block that arrives during the request ends the wait below.
         heads.mark_unchanged();
         match chain.receipt(tx).await {
             Ok(Some(receipt)) => return Ok(receipt),

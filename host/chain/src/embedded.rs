@@ -34,8 +34,8 @@ impl EmbeddedChain {
         self.run(move |blockchain| blockchain.automine = automine).await
     }
 
-    /// Replaces the newest `depth` blocks, and adds one. The first new block has none of the replaced transactions; they
-    /// are in the next ones. Final blocks stay: `depth` is at most [`EmbeddedOptions::finality_depth`].
+    /// Replaces the newest `depth` blocks, and adds one. The first new block has none of the replaced transactions; they are mined again in
+    /// the following blocks. Finalized blocks cannot be replaced: `depth` is at most [`EmbeddedOptions::finality_depth`].
     pub async fn reorganise(&self, depth: u64) -> Result<Header, Error> {
         Ok(self.run(move |blockchain| blockchain.reorganise(depth)).await??)
     }

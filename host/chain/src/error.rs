@@ -43,7 +43,7 @@ pub enum Error {
     /// The endpoint did not reply, or is overloaded.
     #[error("the chain cannot be reached: {0}; try again later, or use another endpoint")]
     Unavailable(String),
-    /// The connection keeps failing until the configuration is changed. The text names the fix.
+    /// The connection keeps failing until the configuration is changed. The message gives the fix.
     #[error("the endpoint cannot be used: {0}")]
     Unusable(String),
     #[error("{what} took too long; try again")]

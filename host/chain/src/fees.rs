@@ -24,8 +24,8 @@ pub(crate) struct Fees {
 }
 
 impl Fees {
-    /// Returns fees that are still enough after five full blocks. Each full block raises the base fee by 12.5 %, and
-    /// six together double it.
+    /// Returns fees that still cover the base fee after five full blocks. Each full block raises the base fee by 12.5 %, so it takes six to
+    /// double it.
     pub(crate) fn for_base_fee(base_fee: u128, tip: u128) -> Self {
         Self { max: base_fee.saturating_mul(2).saturating_add(tip), tip }
     }
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_step_is_enough_for_a_pool_that_wants_ten_percent_more() {
+    fn each_fee_bump_meets_the_ten_percent_replacement_rule() {
         for start in [1, 7, 9, 1_000_000_000, u128::MAX / 3] {
             let mut last = Fees { max: start, tip: start };
             for step in 1..20 {

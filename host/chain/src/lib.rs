@@ -13,7 +13,7 @@
 //! - [`deploy`]: deploy a contract, or send a transaction, and wait for the receipt.
 //! - [`embedded`]: the development chain (`eigenshift-devchain`), which runs in this process, as a [`Chain`].
 //! - [`ethereum`]: an Ethereum endpoint (JSON-RPC over HTTP); [`ethereum::anvil`] starts a local one.
-//! - [`error`]: the crate's error type. [`revert`]: why a contract reverted, in words.
+//! - [`error`]: the crate's error type. [`revert`]: why a contract reverted, as readable text.
 //!
 //! # Guarantees
 //! - A contract read takes the hash of a block. It sees the state after exactly this block, or fails with
@@ -24,7 +24,7 @@
 //! - Replies from an endpoint are limited in size, and checked against the request.
 //! - The EVM never runs on the async runtime's threads.
 //! - A [`Wallet`]'s secret is zeroised on drop and cannot be printed or serialised.
-//! - A transaction goes to the next endpoint only if the one before does not reply, is overloaded, or lacks the method.
+//! - A transaction goes to the next endpoint only if the previous one does not reply, is overloaded, or lacks the method.
 //! - No error, log line or `Debug` output shows an endpoint's access key: see [`RpcUrl`].
 //!
 //! # Not here

@@ -79,7 +79,7 @@ const OWN_ERRORS: &str = "
     UnknownFeed(bytes32) UnknownNonSigner(bytes32) UnknownRequest(uint32) UnknownSource(bytes32) UnknownTask(uint32)
     WeightTooLarge(uint256) WrongTask(uint32,uint32) WrongTaskIndex(uint32,uint32) ZeroOwner() ZeroPubkey() ZeroRegistry()";
 
-/// Explains the revert data that it knows.
+/// A function that explains revert data, or returns `None` if it does not recognise the data.
 pub type Explainer = Box<dyn Fn(&Bytes) -> Option<String> + Send + Sync>;
 
 static EXTRA_EXPLAINER: OnceLock<Explainer> = OnceLock::new();

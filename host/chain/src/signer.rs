@@ -34,7 +34,7 @@ pub trait Signer: fmt::Debug + Send + Sync + 'static {
     }
 }
 
-/// An account of which this machine knows only the address. Its owner signs in a wallet.
+/// An account whose key is offline: this machine knows only its address. The owner signs with an external wallet.
 #[derive(Clone, Copy, Debug)]
 pub struct Elsewhere(pub Address);
 

@@ -1,7 +1,7 @@
 //! An account whose key is in Consensys's web3signer.
 //!
-//! The two routes are those of its `openapi-specs/eth1/web3signer.yaml`. Its JSON-RPC method `eth_sign` is of no use here: it
-//! puts a prefix before the message.
+//! The two routes used here are specified in web3signer's `openapi-specs/eth1/web3signer.yaml`. Its JSON-RPC method `eth_sign` is of no use
+//! here: it puts a prefix before the message.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -20,7 +20,7 @@ use crate::{Error, RpcUrl, Signer};
 
 /// Timeout for one signature, including the key lookup.
 const SIGN_TIMEOUT: Duration = Duration::from_secs(3);
-/// A list of 7,800 keys fits.
+/// Large enough for a list of 7,800 public keys.
 const MAX_REPLY_BYTES: usize = 1 << 20;
 
 /// An account whose key is in a web3signer that runs in mode `eth1`.
@@ -90,7 +90,7 @@ impl Web3Signer {
     }
 
     /// Returns the body of a reply with status 200.
-    async fn ask(&self, route: &str, json: Option<Value>) -> Result<Vec<u8>, Web3SignerError> {
+    async fn send_request(&self, route: &str, json: Option<Value>) -> Result<Vec<u8>, Web3SignerError> {
         let json = json.map(|json| json.to_string().into_bytes());
         let request = self.url.request(&format!("/api/v1/eth1/{route}"), json).map_err(Web3SignerError::Url)?;
         let reply = self.client.send(request, MAX_REPLY_BYTES).await?;
@@ -110,7 +110,7 @@ impl Web3Signer {
     }
 
     async fn find_key(&self) -> Result<B512, Web3SignerError> {
-        let reply = self.ask("publicKeys", None).await?;
+        let reply = self.send_request("publicKeys", None).await?;
         let keys: Vec<String> = serde_json::from_slice(&reply).map_err(|_| Web3SignerError::MalformedKeys)?;
         let key = keys
             .iter()
@@ -127,7 +127,7 @@ impl Web3Signer {
         };
         // web3signer hashes the data with Keccak-256.
         let body = json!({ "data": hex::encode_prefixed(message) });
-        let reply = self.ask(&format!("sign/{key}"), Some(body)).await?;
+        let reply = self.send_request(&format!("sign/{key}"), Some(body)).await?;
         let signature = hex::decode(reply.trim_ascii()).ok().and_then(|bytes| Signature::from_raw(&bytes).ok());
         // Ethereum refuses a transaction with a high s (EIP-2).
         let signature = signature.ok_or(Web3SignerError::MalformedSignature)?.normalized_s();
@@ -148,7 +148,7 @@ impl Signer for Web3Signer {
         self.with_timeout(self.signature(message)).await
     }
 
-    /// Asks for the list of keys: `/upcheck` says nothing about this account's key.
+    /// Requests the list of public keys, because `/upcheck` says nothing about this account's key.
     async fn health(&self) -> Option<Result<(), String>> {
         Some(self.with_timeout(self.find_key()).await.map(|_| ()).map_err(|error| error.to_string()))
     }

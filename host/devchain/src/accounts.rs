@@ -11,7 +11,7 @@ use crate::blocks::Blocks;
 
 /// The versions of a value, each with the number of the block that wrote it.
 ///
-/// Invariant: block numbers ascend strictly. `set` drops the versions that no kept block can read.
+/// Invariant: block numbers ascend strictly. `set` drops the versions that no retained block can read.
 #[derive(Debug)]
 struct Versions<V>(Vec<(u64, V)>);
 
@@ -33,7 +33,7 @@ impl<V> Versions<V> {
             Some((written, last)) if *written == block => *last = value,
             _ => self.0.push((block, value)),
         }
-        // The oldest kept block reads the last version up to its number. Drop all versions before that one.
+        // The oldest retained block reads the last version written at or before that block. Drop all versions before that one.
         let unreachable = self.0.partition_point(|(written, _)| *written <= oldest_kept).saturating_sub(1);
         self.0.drain(..unreachable);
     }
@@ -76,7 +76,7 @@ impl Accounts {
         self.accounts.get(&address)?.at(at)?.as_ref()
     }
 
-    /// Returns to the state after `block`.
+    /// Rolls back to the state after `block`.
     pub(crate) fn truncate(&mut self, block: u64) {
         self.accounts.values_mut().for_each(|versions| versions.truncate(block));
         self.storage.values_mut().for_each(|versions| versions.truncate(block));

@@ -28,7 +28,7 @@ const MIN_HISTORY: u64 = 256;
 /// Size of the call cache. All operators in one process make the same calls at a block.
 const MAX_CACHED_CALLS: usize = 16;
 
-/// A call of a contract at a block, with code that replaces the contract's.
+/// A contract call at a block, with an optional override of the contract's code.
 #[derive(Clone, PartialEq, Eq)]
 struct Call {
     at: B256,
@@ -165,8 +165,8 @@ impl Blockchain {
         if logs.len() > MAX_LOGS { Err(Error::TooManyLogs { max: MAX_LOGS }) } else { Ok(logs) }
     }
 
-    /// Returns the state after block `number`. While `execute` makes this block, that is the state after the
-    /// transactions that have run so far.
+    /// Returns the state after block `number`. While `execute` builds this block, that is the state after the transactions that have run so
+    /// far.
     pub(crate) fn view(&self, number: u64) -> View<'_> {
         View { accounts: &self.accounts, blocks: &self.blocks, number, replaced: None }
     }
@@ -204,7 +204,7 @@ impl Blockchain {
     pub fn estimate_gas(&self, from: Address, request: TransactionRequest) -> Result<u64, Error> {
         let head = self.blocks.head.block;
         let max_gas = request.gas.unwrap_or(BLOCK_GAS);
-        let used = |limit: u64| {
+        let gas_used_with = |limit: u64| {
             let block = block_env(head.number + 1, self.next_timestamp(), head.hash);
             let transaction = TxEnv::builder()
                 .caller(from)
@@ -215,15 +215,15 @@ impl Blockchain {
                 .build_fill();
             evm::simulate(self.view(head.number), self.chain_id, block, transaction).map(|done| done.gas)
         };
-        let mut too_little = used(max_gas)?;
+        let mut too_little = gas_used_with(max_gas)?;
         let mut enough = max_gas;
-        if used(too_little).is_ok() {
+        if gas_used_with(too_little).is_ok() {
             return Ok(too_little);
         }
         while enough - too_little > 100 {
-            // Most transactions need little more than they use.
+            // Bias the search towards the lower bound: most transactions need a limit only slightly above the gas that they use.
             let middle = (too_little + (enough - too_little) / 2).min(too_little + too_little / 10 + 1);
-            if used(middle).is_ok() { enough = middle } else { too_little = middle }
+            if gas_used_with(middle).is_ok() { enough = middle } else { too_little = middle }
         }
         Ok(enough)
     }
@@ -292,12 +292,12 @@ impl Blockchain {
                 let (topics, data) = log.data.split();
                 logs.push(EventLog { address: log.address, topics, data, block, tx, index });
             }
-            let own = logs.iter().skip(first).cloned().collect();
-            self.receipts.insert(tx, Receipt { tx, block, success, contract, fee, logs: own });
+            let receipt_logs = logs.iter().skip(first).cloned().collect();
+            self.receipts.insert(tx, Receipt { tx, block, success, contract, fee, logs: receipt_logs });
         }
         self.blocks.push(Block { header, sealed, transactions, logs });
-        while let Some(forgotten) = self.blocks.pop_beyond(self.history) {
-            for transaction in forgotten.transactions {
+        while let Some(pruned) = self.blocks.pop_beyond(self.history) {
+            for transaction in pruned.transactions {
                 self.receipts.remove(&transaction.hash);
             }
         }

@@ -45,7 +45,7 @@ pub(crate) struct Simulation {
     pub(crate) gas: u64,
 }
 
-/// Runs a transaction without fees and without a check of the nonce, as public endpoints do for reads and estimates.
+/// Runs a transaction without fees and without a nonce check, as public endpoints do for reads and estimates.
 pub(crate) fn simulate(
     view: View<'_>,
     chain_id: u64,

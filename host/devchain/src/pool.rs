@@ -25,7 +25,7 @@ pub(crate) struct VerifiedTransaction {
     pub(crate) from: Address,
     pub(crate) body: TxEip1559,
     pub(crate) signature: Signature,
-    /// Number of the transaction in the order of arrival.
+    /// Sequence number of the transaction, in order of arrival.
     arrival: u64,
 }
 

@@ -212,15 +212,15 @@ impl Blockchain {
             }
             "eth_getTransactionReceipt" => value(self.full_receipt(parameter(params, 0)?)),
             "eth_getBlockByNumber" | "eth_getBlockByHash" => {
-                let whole: Option<bool> = parameter(params, 1)?;
-                value(self.block(params, 0).ok().map(|block| full_block(block, whole.unwrap_or(false))))
+                let full_transactions: Option<bool> = parameter(params, 1)?;
+                value(self.block(params, 0).ok().map(|block| full_block(block, full_transactions.unwrap_or(false))))
             }
             "eth_getLogs" => self.eth_get_logs(&parameter(params, 0)?),
             _ => Err(Failure::new(-32601, format!("this chain has no method {method:.64}"))),
         }
     }
 
-    /// Finds the block that a parameter names by number, hash or tag. Defaults to the latest block.
+    /// Finds the block that a parameter identifies by number, hash or tag. Defaults to the latest block.
     fn block(&self, params: &[Value], at: usize) -> Result<&Block, Failure> {
         let wanted = parameter::<Option<BlockId>>(params, at)?.unwrap_or_default();
         let found = match wanted {
@@ -284,7 +284,7 @@ impl Blockchain {
             (fee / U256::from(transaction.price())).saturating_to::<u64>()
         };
         let receipt = self.receipt(tx)?;
-        let logs: Vec<rpc::Log> = receipt.logs.iter().map(|own| log(own, block)).collect();
+        let logs: Vec<rpc::Log> = receipt.logs.iter().map(|event| log(event, block)).collect();
         let logs_bloom = logs_bloom(logs.iter().map(|log| &log.inner));
         let inner = rpc::Receipt {
             status: Eip658Value::Eip658(receipt.success),
@@ -348,10 +348,10 @@ impl Blockchain {
 }
 
 /// Converts a block to its JSON-RPC form, with full transactions or only their hashes.
-fn full_block(block: &Block, whole: bool) -> rpc::Block {
+fn full_block(block: &Block, full_transactions: bool) -> rpc::Block {
     let header = Sealed::new_unchecked(block.sealed.clone(), block.header.block.hash);
     let transactions = block.transactions.iter();
-    let transactions = if whole {
+    let transactions = if full_transactions {
         let transactions = transactions.enumerate();
         BlockTransactions::Full(transactions.map(|(position, found)| transaction(found, position, block)).collect())
     } else {

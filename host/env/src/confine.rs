@@ -44,16 +44,16 @@ pub fn confine(to: Confinement) -> io::Result<()> {
     rustix::thread::set_no_new_privs(true)?;
     crate::real::lower_priority(Cores::Shared)?;
     let seconds = to.cpu.as_secs().max(1);
-    // The system sends SIGXCPU at the first limit. One second later it kills a process that ignored the signal.
+    // The kernel sends SIGXCPU at the soft limit. One second later it kills a process that ignored the signal.
     set(Resource::Cpu, seconds, seconds.saturating_add(1))?;
     set(Resource::As, to.memory_bytes, to.memory_bytes)?;
     forbid_core_dumps()?;
     set(Resource::Fsize, 0, 0)?;
-    forbid_paths()?;
+    apply_landlock()?;
     // Standard input, output and error stay usable. With a higher limit, the process could close one of them and open
     // another file in its place.
     set(Resource::Nofile, 0, 0)?;
-    allow_only_computing()
+    install_seccomp_filter()
 }
 
 /// Lets the calling thread of a confined process, and the threads that it starts, run only on idle cores.
@@ -62,7 +62,7 @@ pub fn use_only_idle_cores() {
 }
 
 /// Denies file and network access with Landlock, as far as the kernel supports it.
-fn forbid_paths() -> io::Result<()> {
+fn apply_landlock() -> io::Result<()> {
     let all = ABI::V6;
     let rules = Ruleset::default()
         .handle_access(AccessFs::from_all(all))
@@ -72,9 +72,9 @@ fn forbid_paths() -> io::Result<()> {
     rules.map(drop).map_err(io::Error::other)
 }
 
-/// The system calls of a process that computes, has threads, and reads and writes open files. Found with `strace`, for
-/// the compiler.
-const COMPUTING: &[i64] = &[
+/// The system calls that a process needs to compute, run threads, and read and write open files. The list comes from running the plugin
+/// compiler under `strace`.
+const ALLOWED_SYSCALLS: &[i64] = &[
     libc::SYS_brk,
     libc::SYS_clock_gettime,
     libc::SYS_clock_nanosleep,
@@ -107,18 +107,19 @@ const COMPUTING: &[i64] = &[
 ];
 
 /// Makes every other system call fail, if the kernel has seccomp filters.
-fn allow_only_computing() -> io::Result<()> {
+fn install_seccomp_filter() -> io::Result<()> {
     let filter = || -> Result<BpfProgram, seccompiler::BackendError> {
         let only_if = |argument, value| {
             let condition = SeccompCondition::new(argument, Qword, SeccompCmpOp::Eq, value)?;
             Ok::<_, seccompiler::BackendError>(vec![SeccompRule::new(vec![condition])?])
         };
-        let mut rules: BTreeMap<i64, Vec<SeccompRule>> = COMPUTING.iter().map(|call| (*call, Vec::new())).collect();
-        // Reading a limit, but not setting one.
+        let mut rules: BTreeMap<i64, Vec<SeccompRule>> =
+            ALLOWED_SYSCALLS.iter().map(|call| (*call, Vec::new())).collect();
+        // Allow reading a resource limit, but not setting one.
         rules.insert(libc::SYS_prlimit64, only_if(2, 0)?);
-        // Signals to the process itself: `abort` sends one.
+        // Allow signals to the process itself: `abort` sends one.
         rules.insert(libc::SYS_tgkill, only_if(0, u64::from(std::process::id()))?);
-        // The idle policy, for the calling thread.
+        // Allow switching the calling thread to `SCHED_IDLE`.
         let own_thread = SeccompCondition::new(0, Dword, SeccompCmpOp::Eq, 0)?;
         let idle = SeccompCondition::new(1, Dword, SeccompCmpOp::Eq, libc::SCHED_IDLE.cast_unsigned().into())?;
         rules.insert(libc::SYS_sched_setscheduler, vec![SeccompRule::new(vec![own_thread, idle])?]);

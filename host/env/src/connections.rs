@@ -1,4 +1,4 @@
-//! Accept connections, with limits that one client cannot use to lock out the others.
+//! Accept connections, with limits that keep one client from locking out the others.
 //!
 //! If a full listener refused new connections, one host could block it by holding connections open. So a full listener
 //! evicts a connection instead: the owner with the most connections loses the one that has been idle longest. An owner
@@ -64,7 +64,7 @@ struct Table<O> {
 struct Entry<O> {
     owner: O,
     /// Since when this node has been waiting for the peer. `None` while a request is being served: such a connection is never evicted.
-    waits_since: Option<Duration>,
+    idle_since: Option<Duration>,
     /// Size of the last reply. The peer may not have read it yet.
     reply_bytes: usize,
     close: Arc<Notify>,
@@ -96,8 +96,8 @@ impl<O: Copy + Ord> ConnectionLimiter<O> {
         let number = table.next;
         let close = Arc::<Notify>::default();
         table.next += 1;
-        let waits_since = Some(self.clock.monotonic());
-        table.taken.insert(number, Entry { owner, waits_since, reply_bytes: 0, close: Arc::clone(&close) });
+        let idle_since = Some(self.clock.monotonic());
+        table.taken.insert(number, Entry { owner, idle_since, reply_bytes: 0, close: Arc::clone(&close) });
         Some(ConnectionPermit { permits: Arc::clone(self), number, close })
     }
 }
@@ -111,7 +111,7 @@ impl<O: Copy + Ord> Table<O> {
         for (number, taken) in &self.taken {
             let cost = cost(*number, taken);
             *costs.entry(taken.owner).or_default() += cost;
-            if let Some(since) = taken.waits_since.filter(|_| cost > 0) {
+            if let Some(since) = taken.idle_since.filter(|_| cost > 0) {
                 waiting.push((taken.owner, (since, *number)));
             }
         }
@@ -131,7 +131,7 @@ impl<O: Copy + Ord> ConnectionPermit<O> {
     /// Records that a complete request has arrived. The connection cannot be evicted until [`ConnectionPermit::answered`].
     pub fn requested(&self) {
         if let Some(taken) = self.permits.table.lock().taken.get_mut(&self.number) {
-            taken.waits_since = None;
+            taken.idle_since = None;
         }
     }
 
@@ -139,7 +139,7 @@ impl<O: Copy + Ord> ConnectionPermit<O> {
     pub fn answered(&self, bytes: usize) {
         let mut table = self.permits.table.lock();
         if let Some(taken) = table.taken.get_mut(&self.number) {
-            taken.waits_since = Some(self.permits.clock.monotonic());
+            taken.idle_since = Some(self.permits.clock.monotonic());
             taken.reply_bytes = bytes;
         }
         while table.taken.values().map(|taken| taken.reply_bytes).sum::<usize>() > MAX_UNREAD_BYTES {
@@ -201,7 +201,7 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
 struct TimedWrites {
     stream: Box<dyn Stream>,
     clock: Arc<dyn Clock>,
-    /// Runs while a write waits for the peer.
+    /// The timer that runs while a write waits for the peer.
     stalled: Option<BoxFuture<'static, ()>>,
 }
 
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_listener_closes_the_longest_waiting_connection_of_the_owner_with_the_most() {
+    fn a_full_listener_evicts_the_idlest_connection_of_the_largest_owner() {
         let permits = ConnectionLimiter::new(&Env::real(), 5);
         let held = take(&permits, "abbab");
         let _newcomer = permits.take('c').unwrap();
@@ -275,20 +275,20 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_whose_peer_waits_for_an_answer_stays_open() {
+    fn a_connection_whose_peer_waits_for_a_reply_stays_open() {
         let permits = ConnectionLimiter::new(&Env::real(), 2);
         let held = take(&permits, "aa");
         held[0].requested();
         let newcomer = permits.take('b').unwrap();
         assert!(!is_closed(&held[0]) && is_closed(&held[1]));
         newcomer.requested();
-        assert!(permits.take('c').is_none(), "both wait for an answer");
+        assert!(permits.take('c').is_none(), "both wait for a reply");
         held[0].answered(10);
         assert!(permits.take('c').is_some() && is_closed(&held[0]));
     }
 
     #[test]
-    fn unread_answers_have_a_limit_and_the_owner_with_the_most_bytes_loses_its_own() {
+    fn too_many_unread_reply_bytes_evict_the_largest_owner() {
         let permits = ConnectionLimiter::new(&Env::real(), 9);
         let held = take(&permits, "abbc");
         for (permit, bytes) in held.iter().zip([MAX_UNREAD_BYTES / 4, MAX_UNREAD_BYTES / 2, MAX_UNREAD_BYTES / 4, 1]) {

@@ -16,7 +16,7 @@ use crate::Env;
 use crate::disk::{Disk, RandomAccess};
 use crate::journal::{self, Journal};
 
-/// The first error of a file.
+/// The first I/O error that occurred on a file.
 type Failure = Arc<watch::Sender<Option<String>>>;
 
 #[derive(Debug)]
@@ -124,11 +124,12 @@ fn open_monitored(
     Builder::new().set_cache_size(cache_bytes).create_with_backend(Backend { file, failure })
 }
 
-/// The journal's current round. Present only while a journal is in use.
+/// The journal's current round, which advances when the journal restarts from the beginning after a checkpoint. Present only while a
+/// journal is in use.
 const ROUND: TableDefinition<'_, (), u64> = TableDefinition::new("journal");
 /// The id of the journal file. Present only while a journal is in use. Release 0.1 did not have this table.
 const JOURNAL: TableDefinition<'_, (), u64> = TableDefinition::new("journal id");
-/// How often the journal was opened. Release 0.1 did not have this table.
+/// How many times the journal has been opened. Release 0.1 did not have this table.
 const OPENINGS: TableDefinition<'_, (), u64> = TableDefinition::new("journal openings");
 
 /// Replays the changes in a journal record. Must be idempotent: they may already be in the database.
@@ -167,15 +168,15 @@ impl Journaled {
         if let Some(round) = read_number(&database, ROUND)? {
             records = match read_number(&database, JOURNAL)? {
                 Some(id) => journal::read(&file, journal_bytes, id, round)?,
-                None => journal::read_of_0_1(&file, journal_bytes, round)?,
+                None => journal::read_release_0_1(&file, journal_bytes, round)?,
             };
         } else if last.used && last.number > openings && database.begin_read()?.list_tables()?.next().is_some() {
             // The database was closed cleanly and is consistent, but it lacks later writes.
             return Err(redb::Error::Corrupted("it is older than its journal".to_owned()));
         }
         let opening = last.number.max(openings).saturating_add(1);
-        // Before the journal file changes, checkpoint the database and count this opening in it. Then no crash can
-        // leave the journal ahead of its database: only a restored copy is behind.
+        // Before the journal file changes, checkpoint the database and increment its open counter. Then no crash can leave the journal
+        // ahead of its database: only a restored copy is behind.
         end_journal(&database, |write| {
             records.iter().try_for_each(|record| replay(write, record))?;
             write.open_table(OPENINGS)?.insert((), opening)?;
@@ -283,7 +284,7 @@ fn end_journal(
     commit_durably(write)
 }
 
-/// A database that its clones share. Each of them can close it for all.
+/// A database that its clones share. Any clone can close it for all of them.
 pub struct Shared<D = Database> {
     database: Arc<RwLock<Option<D>>>,
     failure: Failure,
@@ -323,8 +324,8 @@ impl<D> Shared<D> {
         drop(self.database.write().take());
     }
 
-    /// Holds the error once the disk has failed. redb then refuses all operations, because only a restart can determine
-    /// what reached the disk.
+    /// Returns a channel that holds the error once the disk has failed. redb then refuses all operations, because only a restart can
+    /// determine what reached the disk.
     #[must_use]
     pub fn failure(&self) -> watch::Receiver<Option<String>> {
         self.failure.subscribe()
@@ -690,7 +691,7 @@ mod tests {
     }
 
     #[test]
-    fn a_database_of_the_version_before_gets_a_journal() {
+    fn a_database_of_the_previous_version_gets_a_journal() {
         let machine = Machine::new(&World::default(), 1);
         let old = open(&machine.disk, Path::new(PATH), 1 << 20).unwrap();
         let write = old.begin_write().unwrap();
@@ -703,7 +704,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_failed_sync_a_journaled_database_takes_nothing() {
+    fn a_journaled_database_rejects_writes_after_a_failed_sync() {
         let machine = Machine::new(&World::default(), 1);
         let database = open_journaled(&machine).unwrap();
         add(&database, 1).unwrap();

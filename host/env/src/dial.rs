@@ -14,7 +14,7 @@ use crate::Clock;
 
 /// Head start of each address over the next one. RFC 8305 recommends this value.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
-/// Linux sends a SYN three times within this.
+/// Timeout of one connection attempt. Linux sends a SYN three times within this time.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_ADDRESSES: usize = 8;
 

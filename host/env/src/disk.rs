@@ -60,7 +60,8 @@ pub trait Disk: Send + Sync {
 /// What [`Disk::write_atomic`] appends to the name of its temporary file.
 pub(crate) const TEMPORARY: &str = "tmp";
 
-/// Removes the temporary files that a crash during [`Disk::write_atomic`] has left in a directory. No such call may run.
+/// Removes the temporary files that a crash during [`Disk::write_atomic`] has left in a directory. No `write_atomic` call may be in
+/// progress.
 pub fn remove_temporary(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
     let is_temporary = |path: &&PathBuf| path.extension().is_some_and(|extension| extension == TEMPORARY);
     disk.list(directory)?.iter().filter(is_temporary).try_for_each(|path| disk.remove(path))

@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_is_open_when_every_user_may_read_it() {
+    fn a_world_readable_secret_counts_as_exposed() {
         assert!(is_world_readable(0o100_644) && is_world_readable(0o100_004));
         assert!(!is_world_readable(0o100_600) && !is_world_readable(0o100_640));
     }

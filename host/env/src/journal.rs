@@ -8,9 +8,9 @@
 //! block 0    "EIGENJNL", version, id, CRC-32 of these; number of the opening, CRC-32 of all before it; flags
 //! block 1-   records, each from the beginning of a block: round, length, CRC-32 of round, offset and record; the record
 //! ```
-//! All numbers are big-endian. The id is the number of the file's first round. An *opening* is one run of the owner;
-//! openings are counted. The owner stores the id and the count too, so that it detects a journal from a different point
-//! in time.
+//! All numbers are big-endian. The id is the number of the file's first round. The *owner* is the database that uses the journal. An
+//! *opening* lasts from when the owner opens the file until it closes it; openings are numbered. The owner stores the id and the opening's
+//! number too, so that it detects a journal from a different point in time.
 
 use redb::{StorageBackend, StorageError};
 
@@ -21,7 +21,7 @@ const BLOCK_BYTES: usize = 4096;
 const HEADER_BYTES: usize = 16;
 
 const MAGIC: &[u8; 8] = b"EIGENJNL";
-/// Version of the file: of its layout and of its records. Release 0.1 wrote version 1, which has no block 0.
+/// Format version, which covers the file's layout and its records. Release 0.1 wrote version 1, which has no block 0.
 const VERSION: u32 = 2;
 
 /// Offset of the flags in block 0. Release 0.2 writes a zero there, and does not read it.
@@ -55,7 +55,7 @@ const fn padded_len(record: usize) -> usize {
     (HEADER_BYTES + record).next_multiple_of(BLOCK_BYTES)
 }
 
-/// Returns the record that begins here, and its round.
+/// Returns the record that begins at `offset`, and its round.
 fn record_at(bytes: &[u8], offset: usize) -> Option<(u64, &[u8])> {
     let (round, rest) = bytes.get(offset..)?.split_first_chunk()?;
     let (length, rest) = rest.split_first_chunk()?;
@@ -100,7 +100,7 @@ fn read_all<F: StorageBackend>(file: &F, length: usize) -> Result<Vec<u8>, Stora
 }
 
 /// Reads the records of a round in a file of release 0.1.
-pub(crate) fn read_of_0_1<F: StorageBackend>(
+pub(crate) fn read_release_0_1<F: StorageBackend>(
     file: &F,
     capacity: usize,
     round: u64,
@@ -172,11 +172,12 @@ pub(crate) fn first_blocks(id: u64, opening: u64) -> Vec<u8> {
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Opening {
     pub(crate) number: u64,
-    /// Whether the owner has certainly stored this number. Release 0.2 stored it after block 0, so there only a record proves that.
+    /// Whether the owner has certainly stored this number. Release 0.2 stored the number after writing block 0, so in its files only the
+    /// presence of a record proves this.
     pub(crate) used: bool,
 }
 
-/// Reads which opening of a file was the last. Release 0.1 did not count them.
+/// Reads the number of the file's last opening. Release 0.1 did not count openings.
 pub(crate) fn last_opening<F: StorageBackend>(file: &F, capacity: usize) -> Result<Opening, StorageError> {
     if file.len()? != length(capacity) as u64 {
         return Ok(Opening::default());

@@ -12,7 +12,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 /// Opens and accepts connections. The caller sets the timeouts.
 pub trait Net: Send + Sync {
-    /// Connects to `host:port`. The addresses of a name [race](crate::dial::race).
+    /// Connects to `host:port`. If the host has several addresses, connection attempts to them [race](crate::dial::race).
     fn connect(&self, authority: &str) -> BoxFuture<'static, io::Result<Box<dyn Stream>>>;
 
     /// Returns every address of a host name, or the address itself if `host` is an IP address.

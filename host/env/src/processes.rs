@@ -126,7 +126,7 @@ fn collect(
     let (sender, receiver) = mpsc::sync_channel(1);
     thread(name, move || {
         let mut bytes = Vec::new();
-        // After an error, the bytes read so far are sent. The program's ending tells the caller what happened.
+        // After an error, the bytes read so far are sent. The program's exit status tells the caller what happened.
         let _ = source.by_ref().take(keep as u64).read_to_end(&mut bytes);
         let _ = sender.send(bytes);
         if drain {
@@ -146,7 +146,7 @@ fn received(from: &Receiver<Vec<u8>>, within: Duration) -> Option<Vec<u8>> {
 }
 
 /// Returns why the program must be killed now, if it must.
-fn must_end(end: Instant, cancelled: &AtomicBool) -> Option<Ending> {
+fn kill_reason(end: Instant, cancelled: &AtomicBool) -> Option<Ending> {
     if cancelled.load(Ordering::Acquire) {
         Some(Ending::Cancelled)
     } else if Instant::now() >= end {
@@ -178,35 +178,36 @@ impl Processes for OsProcesses {
         let input = std::mem::take(&mut command.input);
         // Writing fails if the program ends before it has read all its input. That is not an error.
         thread("child-input", move || drop(stdin.write_all(&input)))?;
-        // One byte more than allowed shows that the program wrote too much.
+        // Read one byte more than allowed, to detect that the program wrote too much.
         let out = collect("child-output", stdout, command.max_output.saturating_add(1), false)?;
         let errors = collect("child-errors", stderr, MAX_STDERR_BYTES, true)?;
         let mut output = None;
-        let too_much = |output: &Option<Vec<u8>>| output.as_ref().is_some_and(|bytes| bytes.len() > command.max_output);
+        let exceeds_limit =
+            |output: &Option<Vec<u8>>| output.as_ref().is_some_and(|bytes| bytes.len() > command.max_output);
         let killed = loop {
             match &output {
                 None => output = received(&out, POLL_INTERVAL),
                 // The program has closed its output, so it probably ends soon.
                 Some(_) => std::thread::sleep(POLL_INTERVAL / 10),
             }
-            if too_much(&output) {
+            if exceeds_limit(&output) {
                 break Some(Ending::TooMuchOutput);
             }
             if group.has_ended()? {
                 break None;
             }
-            if let Some(ending) = must_end(end, &command.cancelled) {
+            if let Some(ending) = kill_reason(end, &command.cancelled) {
                 break Some(ending);
             }
         };
         let ended = group.end()?;
         // The group is dead, so the pipe is closed and the thread can finish reading.
         let output = output.or_else(|| received(&out, DRAIN_TIMEOUT));
-        let ending = killed.or(too_much(&output).then_some(Ending::TooMuchOutput)).unwrap_or(ended);
-        let whole = matches!(ending, Ending::Code(_) | Ending::Signal(_));
+        let ending = killed.or(exceeds_limit(&output).then_some(Ending::TooMuchOutput)).unwrap_or(ended);
+        let ended_by_itself = matches!(ending, Ending::Code(_) | Ending::Signal(_));
         Ok(Finished {
             ending,
-            output: output.filter(|_| whole).unwrap_or_default(),
+            output: output.filter(|_| ended_by_itself).unwrap_or_default(),
             errors: received(&errors, DRAIN_TIMEOUT).unwrap_or_default(),
         })
     }

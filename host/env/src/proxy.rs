@@ -20,7 +20,7 @@ use zeroize::Zeroizing;
 use crate::http::HttpError;
 use crate::{Clock, Net, Stream};
 
-/// The environment variables that name a proxy. Their lower-case forms are read too.
+/// The environment variables that specify a proxy. Their lower-case forms are read too.
 pub const VARIABLES: [&str; 3] = ["HTTPS_PROXY", "HTTP_PROXY", "ALL_PROXY"];
 
 const TUNNEL_TIMEOUT: Duration = Duration::from_secs(4);
@@ -161,7 +161,7 @@ impl Proxies {
         Self { http: Some(proxy.clone()), https: Some(proxy), exempt: String::new() }
     }
 
-    /// Follows [`VARIABLES`] and `NO_PROXY`, whose values `variable` returns.
+    /// Reads the proxies from the environment variables [`VARIABLES`] and `NO_PROXY`. `variable` looks up their values.
     pub fn from_variables(variable: impl Fn(&str) -> Option<String>) -> Result<Self, InvalidProxy> {
         let read = |name: &'static str| {
             let (name, url) = [name, "ALL_PROXY"].into_iter().find_map(|name| Some((name, variable(name)?)))?;

@@ -90,7 +90,7 @@ const REST_INTERVAL: Duration = Duration::from_millis(20);
 /// Length of a pause. It is long enough for a busy thread to finish its current piece of work and still pause.
 const REST_DURATION: Duration = Duration::from_millis(2);
 
-/// Returns the rest of the current pause, or `None` between pauses.
+/// Returns the remaining time of the current pause, or `None` between pauses.
 fn rest_left(now: Duration) -> Option<Duration> {
     let into = now.as_nanos() % REST_INTERVAL.as_nanos();
     let left = REST_DURATION.as_nanos().checked_sub(into).filter(|left| *left > 0)?;
@@ -107,8 +107,8 @@ pub(crate) fn lower_priority(cores: Cores) -> io::Result<()> {
     Ok(())
 }
 
-/// Gives the calling thread the idle policy: any other thread that wakes up takes its core at once. With only the lowest normal
-/// priority, it would keep the core until its time slice ends.
+/// Switches the calling thread to `SCHED_IDLE`: any other thread that wakes up preempts it immediately. With only the lowest normal
+/// priority, the calling thread would keep the core until its time slice ends.
 pub(crate) fn schedule_when_idle() {
     let none = libc::sched_param { sched_priority: 0 };
     #[allow(unsafe_code, reason = "the pointer is of a value that outlives the call; 0 is the calling thread")]
@@ -265,7 +265,7 @@ impl Disk for FileSystem {
             fs::rename(&temporary, path)
         };
         write().inspect_err(|_| {
-            // The disk may be full. If the file cannot be removed either, the next start of the process does it.
+            // The disk may be full. If the file cannot be removed either, the process removes it at its next start.
             let _ = fs::remove_file(&temporary);
         })?;
         sync_parent(path)
@@ -290,7 +290,7 @@ impl Disk for FileSystem {
     fn lock(&self, directory: &Path) -> io::Result<Option<Box<dyn Lock>>> {
         let path = directory.join("lock");
         let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path)?;
-        // Release 0.1 locks only the file. If somebody deletes that, the lock of the directory still keeps others out.
+        // Release 0.1 locks only the file. If somebody deletes the file, the lock on the directory still keeps other processes out.
         let directory = File::open(directory)?;
         match file.try_lock() {
             Ok(()) => {}
@@ -365,7 +365,7 @@ impl Net for Tcp {
 
     fn is_own(&self, address: IpAddr) -> bool {
         let any: IpAddr = if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-        // The system sends from the target's own address only when the target is this machine. Connecting a UDP socket
+        // The kernel chooses the destination address as the source address only if the destination is this machine. Connecting a UDP socket
         // sends nothing.
         let source = std::net::UdpSocket::bind((any, 0)).and_then(|socket| {
             socket.connect((address, 1))?;

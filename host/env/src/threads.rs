@@ -14,7 +14,7 @@ pub type Job = Box<dyn FnOnce() + Send>;
 pub enum Cores {
     /// Only cores that are otherwise idle. The work stalls while other programs keep all cores busy.
     Idle,
-    /// All, with a low priority: on a core with one busy thread, the work gets a quarter of the time.
+    /// All cores, with a low priority: on a core with one busy thread, the work gets a quarter of the time.
     Shared,
 }
 
@@ -24,7 +24,7 @@ pub trait Threads: Send + Sync {
         std::thread::Builder::new().name(name.to_owned()).spawn(body).map(drop)
     }
 
-    /// Runs `body` to its end on a thread of its own. `body` waits for nothing but channels, and may block that thread.
+    /// Runs `body` to completion on a dedicated thread. `body` must await only channels, and may block that thread.
     fn serve(&self, name: &str, body: BoxFuture<'static, ()>) -> io::Result<()> {
         self.spawn(name, Box::new(move || block_on(body)))
     }
@@ -34,14 +34,13 @@ pub trait Threads: Send + Sync {
         self.spawn(name, body)
     }
 
-    /// Pauses the calling thread if it is time for all background threads to pause. A background thread calls this
+    /// Pauses the calling thread if the periodic pause that all background threads share is in progress. A background thread calls this
     /// after each piece of work, which takes one or two milliseconds.
     ///
-    /// All background threads pause at the same moments, so that the cores are idle now and then. Without the pauses,
-    /// one process can keep all cores busy. Some schedulers then let all other sessions wait, even if the threads of
-    /// that process have the lowest priority. The kernel's workers wait too, and no fsync ends without them. Measured
-    /// on Linux 6.18 with six background threads on two cores: other programs waited up to 13 seconds without pauses,
-    /// and up to 15 milliseconds with them.
+    /// All background threads pause at the same moments, so that the cores are idle now and then. Without the pauses, one process can keep
+    /// all cores busy. Some schedulers then starve all other sessions, even if the threads of that process have the lowest priority. The
+    /// kernel's workers wait too, and no fsync completes without them. Measured on Linux 6.18 with six background threads on two cores:
+    /// other programs waited up to 13 seconds without pauses, and up to 15 milliseconds with them.
     fn rest(&self) {}
 
     /// Returns the CPU time that the calling thread has used, or zero if it is not measured.
@@ -83,7 +82,7 @@ impl Pool {
 
     /// Runs `work` on one of the pool's threads, in the caller's tracing span. Waits while the queue is full.
     ///
-    /// If the caller drops this future, work that has not begun is skipped. Work that has begun runs to its end.
+    /// If the caller drops this future, work that has not begun is skipped. Work that has begun runs to completion.
     pub async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, PoolClosed> {
         let Some(queue) = &self.queue else { return Ok(work()) };
         let (reply, result) = oneshot::channel();

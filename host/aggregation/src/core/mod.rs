@@ -1,11 +1,11 @@
 //! The aggregator's state machine. It does no I/O and reads no clock.
 //!
-//! A response passes three steps. [`Core::precheck`] decides whether to decode its signature. [`Core::admit_decoded`]
-//! decides whether to verify the signature, and returns a [`Ticket`] for that. [`Core::count`] takes the verdict. The
-//! caller decodes and verifies between the steps.
+//! A response goes through three steps. [`Core::precheck`] decides whether to decode its signature. [`Core::admit_decoded`] decides whether
+//! to verify the signature, and returns an [`AdmittedResponse`] to verify. [`Core::count`] records the verification result. The caller
+//! decodes and verifies the signature between the steps.
 //!
-//! The *window* of a response key begins when a digest has reached the quorums. During the window, the aggregator waits
-//! for more signers of this digest. Then it makes the certificate.
+//! The *window* of a response key begins when a digest has met the thresholds. During the window, the aggregator waits for more signers of
+//! this digest. Then it builds the certificate.
 //!
 //! `now` is the time of any monotonic clock. The caller must call [`Core::tick`] at the time of
 //! [`Core::next_deadline`].
@@ -25,13 +25,13 @@ use task::Task;
 
 /// After this many invalid signatures, an operator's further responses to the task are ignored. Each check costs
 /// pairings.
-pub const INCORRECT_LIMIT: u32 = 8;
+pub const MAX_INVALID_SIGNATURES: u32 = 8;
 
-/// A response whose signature must be verified.
+/// A response that has passed every check except signature verification.
 #[derive(Clone, Debug)]
-pub struct Ticket {
+pub struct AdmittedResponse {
     pub task: TaskIndex,
-    /// Distinguishes openings of the same task index, so that a verdict is discarded if its task was closed and reopened.
+    /// Changes each time the task is opened, so that a verification result is discarded if the task was closed and reopened meanwhile.
     pub(crate) generation: u64,
     /// The signer's position in the operator set.
     pub position: usize,
@@ -44,16 +44,16 @@ pub struct Ticket {
     pub signature: Signature,
     /// The signature's multiplicity in a certificate.
     pub weight: u64,
-    /// The operator's first response for this key, if it has another digest and was not verified individually. If both
-    /// signatures are valid, they are evidence.
+    /// The operator's first response for this response key, if that response has a different digest and was not verified individually. If
+    /// both signatures are valid, they are evidence of equivocation.
     pub first: Option<(B256, Signature)>,
 }
 
-/// The results of verifying a ticket's signatures individually.
+/// The results of verifying an admitted response's signatures individually.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Verdict {
     pub valid: bool,
-    /// The verdict on [`Ticket::first`], if the ticket has one.
+    /// Whether the signature in [`AdmittedResponse::first`] is valid, if there is one.
     pub first: Option<bool>,
 }
 
@@ -63,10 +63,9 @@ impl From<bool> for Verdict {
     }
 }
 
-/// Tickets with equal ids can be verified as one sum: their signatures would go into the same certificate, with the
-/// same weight.
+/// Responses with equal ids can be verified as one aggregate: their signatures would go into the same certificate, with the same weight.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct SumId {
+pub struct AggregateId {
     task: TaskIndex,
     generation: u64,
     key: ResponseKey,
@@ -74,7 +73,7 @@ pub struct SumId {
     weight: u64,
 }
 
-impl Ticket {
+impl AdmittedResponse {
     /// Returns the argument for [`verify_each`](eigenshift_bls::any::verify_each).
     #[must_use]
     pub fn item(&self) -> (PublicKey, B256, Signature) {
@@ -87,8 +86,8 @@ impl Ticket {
         self.first.map(|(digest, signature)| (self.public_key, digest, signature))
     }
 
-    pub(crate) fn sum_id(&self) -> SumId {
-        SumId {
+    pub(crate) fn aggregate_id(&self) -> AggregateId {
+        AggregateId {
             task: self.task,
             generation: self.generation,
             key: self.key.clone(),
@@ -112,13 +111,13 @@ pub enum Precheck {
 pub enum Admission {
     /// The response needs no verification.
     Known(Accepted),
-    Verify(Box<Ticket>),
+    Verify(Box<AdmittedResponse>),
 }
 
 /// The state machine.
 ///
-/// Invariants: a certified key stays certified while its task is open. `deadlines` has one entry for each open task
-/// with a key in its window.
+/// Invariants: a certified response key stays certified while its task is open. `deadlines` has one entry for each open task with a
+/// response key that is collecting late signatures.
 #[derive(Debug)]
 pub struct Core {
     max_open_tasks: usize,
@@ -185,103 +184,117 @@ impl Core {
         self.tasks.get(&response.task).ok_or(ResponseError::NotOpen(response.task))?.admit(response, signature)
     }
 
-    /// Returns whether verifying this response now could have an effect: it reaches the quorums together with the pending `others`, its key
-    /// has reached them already, or it may be evidence of equivocation.
-    pub fn may_settle<'a>(&self, ticket: &'a Ticket, others: impl Iterator<Item = &'a Ticket>) -> bool {
-        self.tasks.get(&ticket.task).is_none_or(|task| task.may_settle(ticket, others))
+    /// Returns whether verifying this response now could have an effect: it meets the thresholds together with the pending `others`, its
+    /// response key has met them already, or it may be evidence of equivocation.
+    pub fn could_reach_threshold<'a>(
+        &self,
+        response: &'a AdmittedResponse,
+        others: impl Iterator<Item = &'a AdmittedResponse>,
+    ) -> bool {
+        self.tasks.get(&response.task).is_none_or(|task| task.could_reach_threshold(response, others))
     }
 
     /// Records that the signature of a response cannot be decoded. It counts as an invalid signature.
-    pub fn malformed(&mut self, response: &Response) {
+    pub fn record_malformed(&mut self, response: &Response) {
         if let Some(task) = self.tasks.get_mut(&response.task) {
-            task.incorrect(response.operator);
-            self.suspect(response.operator);
+            task.record_invalid_signature(response.operator);
+            self.mark_suspect(response.operator);
         }
     }
 
-    /// Returns whether the operator sent an invalid signature recently. Verify the responses of suspects apart from the
-    /// others.
+    /// Returns whether the operator sent an invalid signature recently. Verify the responses of suspects separately from the others.
     #[must_use]
     pub fn is_suspect(&self, operator: OperatorId) -> bool {
         self.suspects.contains_key(&operator)
     }
 
-    fn suspect(&mut self, operator: OperatorId) {
+    fn mark_suspect(&mut self, operator: OperatorId) {
         if self.suspects.len() >= MAX_SUSPECTS && !self.suspects.contains_key(&operator) {
-            let least = self.suspects.iter().min_by_key(|(_, missing)| **missing).map(|(operator, _)| *operator);
-            least.map(|least| self.suspects.remove(&least));
+            let closest_to_trusted =
+                self.suspects.iter().min_by_key(|(_, remaining)| **remaining).map(|(operator, _)| *operator);
+            closest_to_trusted.map(|suspect| self.suspects.remove(&suspect));
         }
-        let missing = self.suspects.entry(operator).or_default();
-        *missing = missing.saturating_add(PROBATION_RESPONSES);
+        let remaining = self.suspects.entry(operator).or_default();
+        *remaining = remaining.saturating_add(PROBATION_RESPONSES);
     }
 
     /// Records a valid response. After enough of them, a suspect is trusted again.
-    fn trust(&mut self, operator: OperatorId) {
-        if let Entry::Occupied(mut missing) = self.suspects.entry(operator) {
-            *missing.get_mut() -= 1;
-            if *missing.get() == 0 {
-                missing.remove();
+    fn record_valid_response(&mut self, operator: OperatorId) {
+        if let Entry::Occupied(mut remaining) = self.suspects.entry(operator) {
+            *remaining.get_mut() -= 1;
+            if *remaining.get() == 0 {
+                remaining.remove();
             }
         }
     }
 
     /// Counts a response after its verification. Elapsed windows end first, so that their certificates exclude a late response.
-    pub fn count(&mut self, ticket: &Ticket, verdict: impl Into<Verdict>, now: Duration) -> (Outcome, Vec<Event>) {
+    pub fn count(
+        &mut self,
+        response: &AdmittedResponse,
+        verdict: impl Into<Verdict>,
+        now: Duration,
+    ) -> (Outcome, Vec<Event>) {
         let verdict = verdict.into();
         let mut events = self.tick(now);
         if !verdict.valid {
-            self.suspect(ticket.operator);
+            self.mark_suspect(response.operator);
         }
-        let open = self.tasks.get_mut(&ticket.task).filter(|task| task.generation == ticket.generation);
+        let open = self.tasks.get_mut(&response.task).filter(|task| task.generation == response.generation);
         let Some(task) = open else {
-            return (Err(ResponseError::NotOpen(ticket.task)), events);
+            return (Err(ResponseError::NotOpen(response.task)), events);
         };
         let before = task.next_deadline();
-        let outcome = task.count(ticket, verdict, now, &mut events);
-        self.schedule(ticket.task, before);
+        let outcome = task.count(response, verdict, now, &mut events);
+        self.update_deadline(response.task, before);
         if outcome.is_ok() {
-            self.trust(ticket.operator);
+            self.record_valid_response(response.operator);
         }
         (outcome, events)
     }
 
-    /// Counts responses whose plain sum is valid. Counts all or none, because a valid sum does not prove that each
-    /// response is valid. Returns `None` if some can no longer be counted; the caller must then verify each individually.
-    pub fn count_sum(&mut self, tickets: &[Ticket], now: Duration) -> (Option<Vec<Outcome>>, Vec<Event>) {
+    /// Counts responses whose aggregate signature (without random coefficients) is valid. Counts all or none, because a valid aggregate
+    /// does not prove that each response is valid. Returns `None` if some can no longer be counted; the caller must then verify each
+    /// individually.
+    pub fn count_aggregate(
+        &mut self,
+        responses: &[AdmittedResponse],
+        now: Duration,
+    ) -> (Option<Vec<Outcome>>, Vec<Event>) {
         let mut events = self.tick(now);
-        let Some(first) = tickets.first() else { return (Some(Vec::new()), events) };
-        if tickets.iter().any(|ticket| ticket.sum_id() != first.sum_id()) {
+        let Some(first) = responses.first() else { return (Some(Vec::new()), events) };
+        if responses.iter().any(|response| response.aggregate_id() != first.aggregate_id()) {
             return (None, events);
         }
         let open = self.tasks.get_mut(&first.task).filter(|task| task.generation == first.generation);
         let Some(task) = open else {
-            return (Some(vec![Err(ResponseError::NotOpen(first.task)); tickets.len()]), events);
+            return (Some(vec![Err(ResponseError::NotOpen(first.task)); responses.len()]), events);
         };
         let before = task.next_deadline();
-        let outcomes = task.count_sum(tickets, now, &mut events);
-        self.schedule(first.task, before);
+        let outcomes = task.count_aggregate(responses, now, &mut events);
+        self.update_deadline(first.task, before);
         if outcomes.is_some() {
-            for ticket in tickets {
-                self.trust(ticket.operator);
+            for response in responses {
+                self.record_valid_response(response.operator);
             }
         }
         (outcomes, events)
     }
 
-    /// Certifies the keys whose window has elapsed.
+    /// Certifies the response keys whose window has elapsed.
     pub fn tick(&mut self, now: Duration) -> Vec<Event> {
         let mut events = Vec::new();
         while let Some((_, index)) = self.deadlines.first().filter(|(at, _)| *at <= now).copied() {
             let Some(task) = self.tasks.get_mut(&index) else { break };
             let before = task.next_deadline();
             task.tick(now, &mut events);
-            self.schedule(index, before);
+            self.update_deadline(index, before);
         }
         events
     }
 
     /// Updates `deadlines` after a change of the task. `before` is the task's deadline before the change.
-    fn schedule(&mut self, index: TaskIndex, before: Option<Duration>) {
+    fn update_deadline(&mut self, index: TaskIndex, before: Option<Duration>) {
         let next = self.tasks.get(&index).and_then(Task::next_deadline);
         if next != before {
             before.map(|before| self.deadlines.remove(&(before, index)));
@@ -295,27 +308,28 @@ impl Core {
         self.deadlines.first().map(|(at, _)| *at)
     }
 
-    /// Records that the ledger has a certificate for this key, perhaps from another aggregator. Collection stops, and the key gets no final
-    /// event.
+    /// Records that the ledger has a certificate for this response key, perhaps from another aggregator. Collection stops, and the key gets
+    /// no final event.
     pub fn mark_certified(&mut self, task: TaskIndex, key: &ResponseKey, digest: B256) {
         if let Some(open) = self.tasks.get_mut(&task) {
             let before = open.next_deadline();
             open.mark_certified(key, digest);
-            self.schedule(task, before);
+            self.update_deadline(task, before);
         }
     }
 
-    /// Ends a task. Certifies the keys that are in their window, and reports the others as expired.
+    /// Ends a task. Certifies the response keys that have met the thresholds and are still collecting late signatures. Reports the other
+    /// uncertified ones as expired.
     pub fn close(&mut self, task: TaskIndex) -> Vec<Event> {
         let mut events = Vec::new();
         if let Some(mut open) = self.tasks.remove(&task) {
-            self.schedule(task, open.next_deadline());
+            self.update_deadline(task, open.next_deadline());
             open.close(&mut events);
         }
         events
     }
 
-    /// Returns the progress of each key of a task, ascending by key. `None` if the task is not open.
+    /// Returns the progress of each response key of a task, ascending by key. `None` if the task is not open.
     #[must_use]
     pub fn progress(&self, task: TaskIndex) -> Option<Vec<KeyProgress>> {
         self.tasks.get(&task).map(Task::progress)

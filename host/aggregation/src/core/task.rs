@@ -8,7 +8,7 @@ use eigenshift_bls::Signature;
 use eigenshift_types::{B256, Bitmap, Certificate, OperatorId, ResponseKey, Stake, TaskIndex};
 
 use super::key::{CountedResponse, KeyState};
-use super::{Admission, INCORRECT_LIMIT, Precheck, Ticket, Verdict};
+use super::{Admission, AdmittedResponse, MAX_INVALID_SIGNATURES, Precheck, Verdict};
 use crate::operators::Operator;
 use crate::{
     Accepted, ConflictingResponse, Error, Event, Evidence, KeyProgress, Operators, Outcome, Policy, Response,
@@ -24,14 +24,14 @@ pub(super) struct Task {
     policy: Policy,
     max_keys: usize,
     /// Number of operators with stake in the task. When all of them have responded, waiting longer is useless.
-    eligible: usize,
+    eligible_operators: usize,
     keys: BTreeMap<ResponseKey, KeyState>,
-    /// The keys that are in their window, ordered by its deadline.
+    /// The response keys that are collecting late signatures, ordered by deadline.
     windows: BTreeSet<(Duration, ResponseKey)>,
-    /// Number of keys that each operator has responded to, by position in the set.
-    answered: BTreeMap<usize, usize>,
-    /// Number of invalid signatures of each operator.
-    incorrect: BTreeMap<usize, u32>,
+    /// Number of response keys that each operator has responded to, keyed by the operator's index in the set.
+    keys_per_operator: BTreeMap<usize, usize>,
+    /// Number of invalid signatures from each operator, keyed by the operator's index in the set.
+    invalid_signatures: BTreeMap<usize, u32>,
 }
 
 impl Task {
@@ -40,7 +40,8 @@ impl Task {
             return Err(Error::NoKeys);
         }
         let quorums = TaskQuorums::resolve(&task.operators, &task.quorums)?;
-        let eligible = task.operators.all().iter().filter(|operator| quorums.multiplicity(operator) > 0).count();
+        let eligible_operators =
+            task.operators.all().iter().filter(|operator| quorums.multiplicity(operator) > 0).count();
         Ok(Self {
             index: task.task,
             generation,
@@ -48,11 +49,11 @@ impl Task {
             quorums,
             policy: task.policy,
             max_keys: task.max_keys,
-            eligible,
+            eligible_operators,
             keys: task.certified.into_iter().map(|(key, digest)| (key, KeyState::certified(digest))).collect(),
             windows: BTreeSet::new(),
-            answered: BTreeMap::new(),
-            incorrect: BTreeMap::new(),
+            keys_per_operator: BTreeMap::new(),
+            invalid_signatures: BTreeMap::new(),
         })
     }
 
@@ -67,11 +68,13 @@ impl Task {
         }
         // A counted response is acknowledged again, even if the operator has sent too many invalid ones since.
         let counted = self.counted(position, &response.key);
-        if counted.is_some_and(|own| own.digest == response.digest && own.signature.encode() == response.signature) {
+        if counted.is_some_and(|counted| {
+            counted.digest == response.digest && counted.signature.encode() == response.signature
+        }) {
             return Ok(Precheck::Known(Accepted::Duplicate));
         }
-        if self.incorrect.get(&position).is_some_and(|count| *count >= INCORRECT_LIMIT) {
-            return Err(ResponseError::TooManyIncorrect { limit: INCORRECT_LIMIT });
+        if self.invalid_signatures.get(&position).is_some_and(|count| *count >= MAX_INVALID_SIGNATURES) {
+            return Err(ResponseError::TooManyIncorrect { limit: MAX_INVALID_SIGNATURES });
         }
         Ok(Precheck::Decode(self.operators.curve()))
     }
@@ -83,14 +86,14 @@ impl Task {
         signer.ok_or(ResponseError::UnknownOperator(id))
     }
 
-    /// Returns the operator's response that counts for this key.
+    /// Returns the operator's response that counts for this response key.
     fn counted(&self, position: usize, key: &ResponseKey) -> Option<CountedResponse> {
         self.keys.get(key)?.response_of(position)
     }
 
-    pub(super) fn incorrect(&mut self, operator: OperatorId) {
+    pub(super) fn record_invalid_signature(&mut self, operator: OperatorId) {
         if let Some(position) = self.operators.position(operator) {
-            let count = self.incorrect.entry(position).or_default();
+            let count = self.invalid_signatures.entry(position).or_default();
             *count = count.saturating_add(1);
         }
     }
@@ -104,8 +107,8 @@ impl Task {
         if let Some(outcome) = self.known_outcome(position, &response.key, response.digest, signature) {
             return outcome.map(Admission::Known);
         }
-        let first = self.counted(position, &response.key).filter(|first| !first.valid_alone);
-        Ok(Admission::Verify(Box::new(Ticket {
+        let first = self.counted(position, &response.key).filter(|first| !first.verified_individually);
+        Ok(Admission::Verify(Box::new(AdmittedResponse {
             task: self.index,
             generation: self.generation,
             position,
@@ -130,151 +133,155 @@ impl Task {
                 Some(if same { Ok(Accepted::Duplicate) } else { Err(ResponseError::Incorrect) })
             }
             Some(first) if first.equivocated => Some(Err(ResponseError::Equivocation { first: first.digest })),
-            // A second digest is verified even if the key is certified, because it is evidence.
+            // A second digest is verified even if the key is certified, because it is evidence of equivocation.
             Some(_) => None,
             None => {
                 if let Some(digest) = self.keys.get(key).and_then(KeyState::certified_digest) {
                     return Some(Ok(Accepted::AlreadyCertified { digest }));
                 }
-                let answered = self.answered.get(&position).copied().unwrap_or_default();
-                (answered >= self.max_keys).then_some(Err(ResponseError::TooManyKeys { max: self.max_keys }))
+                let key_count = self.keys_per_operator.get(&position).copied().unwrap_or_default();
+                (key_count >= self.max_keys).then_some(Err(ResponseError::TooManyKeys { max: self.max_keys }))
             }
         }
     }
 
-    pub(super) fn may_settle<'a>(&self, ticket: &'a Ticket, others: impl Iterator<Item = &'a Ticket>) -> bool {
+    pub(super) fn could_reach_threshold<'a>(
+        &self,
+        response: &'a AdmittedResponse,
+        others: impl Iterator<Item = &'a AdmittedResponse>,
+    ) -> bool {
         let none = || Some(vec![Stake::default(); self.quorums.count()]);
-        let collected = self.keys.get(&ticket.key).map_or_else(none, |key| key.collected(ticket.digest, &self.quorums));
-        let Some(mut stakes) = collected else { return true };
-        let same = others.filter(|other| (&other.key, other.digest) == (&ticket.key, ticket.digest));
-        for operator in same.chain([ticket]).filter_map(|ticket| self.operators.get(ticket.position)) {
+        let collected_stakes =
+            self.keys.get(&response.key).map_or_else(none, |key| key.collected_stakes(response.digest, &self.quorums));
+        let Some(mut stakes) = collected_stakes else { return true };
+        let same = others.filter(|other| (&other.key, other.digest) == (&response.key, response.digest));
+        for operator in same.chain([response]).filter_map(|response| self.operators.get(response.position)) {
             self.quorums.add(&mut stakes, operator);
         }
-        ticket.first.is_some() || self.quorums.unreached(&stakes).is_none()
+        response.first.is_some() || self.quorums.first_shortfall(&stakes).is_none()
     }
 
-    fn known_outcome_of(&self, ticket: &Ticket) -> Option<Outcome> {
-        self.known_outcome(ticket.position, &ticket.key, ticket.digest, ticket.signature)
+    fn known_outcome_of(&self, response: &AdmittedResponse) -> Option<Outcome> {
+        self.known_outcome(response.position, &response.key, response.digest, response.signature)
     }
 
     pub(super) fn count(
         &mut self,
-        ticket: &Ticket,
+        response: &AdmittedResponse,
         verdict: Verdict,
         now: Duration,
         events: &mut Vec<Event>,
     ) -> Outcome {
         if !verdict.valid {
-            self.incorrect(ticket.operator);
+            self.record_invalid_signature(response.operator);
             return Err(ResponseError::Incorrect);
         }
         // Other responses may have been counted during the verification.
-        if let Some(outcome) = self.known_outcome_of(ticket) {
+        if let Some(outcome) = self.known_outcome_of(response) {
             return outcome;
         }
-        if let Some(first) = self.counted(ticket.position, &ticket.key) {
-            return Err(self.equivocation(ticket, first, verdict.first, events));
+        if let Some(first) = self.counted(response.position, &response.key) {
+            return Err(self.handle_equivocation(response, first, verdict.first, events));
         }
-        self.add(ticket, true)?;
-        self.settle(&ticket.key, ticket.digest, now, events);
+        self.add(response, true)?;
+        self.advance_stage(&response.key, response.digest, now, events);
         Ok(Accepted::Counted)
     }
 
-    pub(super) fn count_sum(
+    pub(super) fn count_aggregate(
         &mut self,
-        tickets: &[Ticket],
+        responses: &[AdmittedResponse],
         now: Duration,
         events: &mut Vec<Event>,
     ) -> Option<Vec<Outcome>> {
-        let first = tickets.first()?;
+        let first = responses.first()?;
         // During the verification, the key may have been certified, or the same responses may have been counted.
-        if let Some(outcomes) = tickets.iter().map(|ticket| self.known_outcome_of(ticket)).collect() {
+        if let Some(outcomes) = responses.iter().map(|response| self.known_outcome_of(response)).collect() {
             return Some(outcomes);
         }
         let mut positions = BTreeSet::new();
-        let can_be_added = |ticket: &Ticket| {
-            self.counted(ticket.position, &ticket.key).is_none()
-                && self.known_outcome_of(ticket).is_none()
-                && self.operators.get(ticket.position).is_some()
+        let can_be_added = |response: &AdmittedResponse| {
+            self.counted(response.position, &response.key).is_none()
+                && self.known_outcome_of(response).is_none()
+                && self.operators.get(response.position).is_some()
         };
-        if !tickets.iter().all(|ticket| can_be_added(ticket) && positions.insert(ticket.position)) {
+        if !responses.iter().all(|response| can_be_added(response) && positions.insert(response.position)) {
             return None;
         }
-        let outcomes = tickets.iter().map(|ticket| self.add(ticket, false).map(|()| Accepted::Counted)).collect();
-        // Certify only after all are added: a certificate must contain all of the sum or none of it.
-        self.settle(&first.key, first.digest, now, events);
+        let outcomes = responses.iter().map(|response| self.add(response, false).map(|()| Accepted::Counted)).collect();
+        // Certify only after all are added: a certificate must contain all signatures of the aggregate or none of them.
+        self.advance_stage(&first.key, first.digest, now, events);
         Some(outcomes)
     }
 
     /// Handles an operator's second digest for a key. Reports evidence if the first response is individually valid.
-    fn equivocation(
+    fn handle_equivocation(
         &mut self,
-        ticket: &Ticket,
+        response: &AdmittedResponse,
         first: CountedResponse,
         first_valid: Option<bool>,
         events: &mut Vec<Event>,
     ) -> ResponseError {
         let valid = match first_valid {
-            _ if first.valid_alone => true,
-            Some(valid) if ticket.first == Some((first.digest, first.signature)) => valid,
-            // The first response was counted during this verification. When the operator resends the second, both
-            // are verified.
+            _ if first.verified_individually => true,
+            Some(valid) if response.first == Some((first.digest, first.signature)) => valid,
+            // The first response was counted during this verification. When the operator resends the second response, both are verified.
             _ => return ResponseError::Busy,
         };
-        let first_evidence = self.keys.get_mut(&ticket.key).and_then(|key| {
-            key.judge_first(ticket.position, valid);
+        let first_evidence = self.keys.get_mut(&response.key).and_then(|key| {
+            key.record_equivocation(response.position, valid);
             key.evidence(&first)
         });
         if let Some(first) = first_evidence.filter(|_| valid) {
             events.push(Event::Equivocation(Evidence {
                 task: self.index,
-                key: ticket.key.clone(),
-                operator: ticket.operator,
+                key: response.key.clone(),
+                operator: response.operator,
                 curve: self.operators.curve(),
-                public_key: ticket.public_key.encode(),
+                public_key: response.public_key.encode(),
                 first,
                 second: ConflictingResponse {
-                    digest: ticket.digest,
-                    signature: ticket.signature.encode(),
-                    payload: ticket.payload.clone(),
-                    extension: ticket.extension.clone(),
+                    digest: response.digest,
+                    signature: response.signature.encode(),
+                    payload: response.payload.clone(),
+                    extension: response.extension.clone(),
                 },
             }));
         }
         ResponseError::Equivocation { first: first.digest }
     }
 
-    fn add(&mut self, ticket: &Ticket, valid_alone: bool) -> Result<(), ResponseError> {
-        let operator = self.operators.get(ticket.position).ok_or(ResponseError::UnknownOperator(ticket.operator))?;
-        let key = self.keys.entry(ticket.key.clone()).or_insert_with(KeyState::collecting);
-        key.add(ticket, operator, &self.quorums, valid_alone);
-        *self.answered.entry(ticket.position).or_default() += 1;
+    fn add(&mut self, response: &AdmittedResponse, verified_individually: bool) -> Result<(), ResponseError> {
+        let operator =
+            self.operators.get(response.position).ok_or(ResponseError::UnknownOperator(response.operator))?;
+        let key = self.keys.entry(response.key.clone()).or_insert_with(KeyState::collecting);
+        key.add(response, operator, &self.quorums, verified_individually);
+        *self.keys_per_operator.entry(response.position).or_default() += 1;
         Ok(())
     }
 
-    /// Starts the key's window if the digest has just reached the quorums. Certifies the key if waiting longer is
-    /// useless.
-    fn settle(&mut self, name: &ResponseKey, digest: B256, now: Duration, events: &mut Vec<Event>) {
-        let Some(key) = self.keys.get_mut(name) else { return };
-        if key.is_first_with_quorums(digest, &self.quorums) {
+    /// Starts the key's window if the digest has just met the thresholds. Certifies the key if waiting longer is useless.
+    fn advance_stage(&mut self, response_key: &ResponseKey, digest: B256, now: Duration, events: &mut Vec<Event>) {
+        let Some(key) = self.keys.get_mut(response_key) else { return };
+        if key.is_first_to_meet_thresholds(digest, &self.quorums) {
             let until = match self.policy {
                 Policy::AtQuorum => now,
                 Policy::Wait { at_most, .. } => now.saturating_add(at_most),
             };
             key.begin_window(digest, until);
-            self.windows.insert((until, name.clone()));
+            self.windows.insert((until, response_key.clone()));
         }
         let Some((_, winner)) = key.in_window() else { return };
         let enough = match self.policy {
             Policy::AtQuorum => true,
             Policy::Wait { at_most, non_signers } => {
                 at_most.is_zero()
-                    || key.responses() >= self.eligible
-                    || key.signers(winner).saturating_add(non_signers) >= self.eligible
+                    || key.response_count() >= self.eligible_operators
+                    || key.signers(winner).saturating_add(non_signers) >= self.eligible_operators
             }
         };
         if enough {
-            self.certify(name, events);
+            self.certify(response_key, events);
         }
     }
 
@@ -293,7 +300,7 @@ impl Task {
         if let Some((until, _)) = state.in_window() {
             self.windows.remove(&(until, key.clone()));
         }
-        state.end(digest);
+        state.mark_certified(digest);
     }
 
     pub(super) fn close(&mut self, events: &mut Vec<Event>) {
@@ -312,7 +319,7 @@ impl Task {
         self.keys.iter().map(|(key, state)| state.progress(key.clone(), &self.quorums)).collect()
     }
 
-    /// Certifies a key that is in its window.
+    /// Certifies a response key that has met the thresholds, and ends its window.
     fn certify(&mut self, key: &ResponseKey, events: &mut Vec<Event>) {
         let Some(state) = self.keys.get_mut(key) else { return };
         let Some((until, digest)) = state.in_window() else { return };

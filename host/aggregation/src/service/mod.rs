@@ -21,13 +21,13 @@ use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 
-use crate::batch::{self, Sums};
-use crate::core::{Admission, Core, Precheck, Ticket, Verdict};
+use crate::batch::{self, AggregateVerdicts};
+use crate::core::{Admission, AdmittedResponse, Core, Precheck, Verdict};
 use crate::prepared::PreparedKeys;
 use crate::{Accepted, Error, Event, KeyProgress, Outcome, Response, ResponseError, TaskAggregation};
 use queue::{Capacity, Lane, Queue, Waiter};
 
-/// The limits of a service. Zero counts as one.
+/// The limits of a service. A limit of zero is treated as one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
     pub max_open_tasks: usize,
@@ -36,11 +36,12 @@ pub struct Options {
     pub max_batch: usize,
     /// Maximum number of responses pending verification. Beyond this limit, callers get [`ResponseError::Busy`].
     pub max_waiting: usize,
-    /// Maximum total size of their payloads and keys. Beyond this limit, callers get [`ResponseError::Busy`] too.
+    /// Maximum total size of the payloads and response keys of the pending responses. Beyond this limit, callers get
+    /// [`ResponseError::Busy`] too.
     pub max_waiting_bytes: usize,
     /// Number of batches that are verified concurrently. Use the pool's thread count.
     pub concurrency: usize,
-    /// How long verification may be deferred while the pending responses cannot reach the quorums yet, so that one check covers them all.
+    /// How long verification may be deferred while the pending responses cannot meet the thresholds yet, so that one check covers them all.
     pub batch_delay: Duration,
 }
 
@@ -85,7 +86,7 @@ impl Service {
     }
 }
 
-/// The part that the handles and the driver share.
+/// The state and resources that the handles share with the driver.
 struct Aggregator {
     state: Mutex<AggregatorState>,
     /// Wakes the driver after a change of the state.
@@ -108,8 +109,8 @@ struct AggregatorState {
 impl AggregatorState {
     fn emit(&self, events: Vec<Event>) {
         for event in events {
-            // The channel is unbounded, so that a slow reader does not delay signatures. It stays small: there are only
-            // a few events for each key that operators with stake have responded to. A dropped receiver is not an error.
+            // The channel is unbounded, so that a slow reader does not delay signatures. It stays small: there are only a few events for
+            // each response key that operators with stake have responded to. A dropped receiver is not an error.
             let _ = self.events.send(event);
         }
     }
@@ -187,7 +188,7 @@ impl Handle {
         let signature = match signature {
             Ok(signature) => signature,
             Err(error) => {
-                self.aggregator().state.lock().core.malformed(response);
+                self.aggregator().state.lock().core.record_malformed(response);
                 return Err(error.into());
             }
         };
@@ -195,14 +196,14 @@ impl Handle {
             let mut state = self.aggregator().state.lock();
             match state.core.admit_decoded(response, signature)? {
                 Admission::Known(accepted) => return Ok(accepted),
-                Admission::Verify(ticket) => {
-                    let lane = if state.core.is_suspect(ticket.operator) { Lane::Suspect } else { Lane::Trusted };
+                Admission::Verify(response) => {
+                    let lane = if state.core.is_suspect(response.operator) { Lane::Suspect } else { Lane::Trusted };
                     let defer = lane == Lane::Trusted
                         && !self.aggregator().batch_delay.is_zero()
                         && state.queue.len() < DEFER_BELOW_QUEUE_LEN
-                        && !state.core.may_settle(&ticket, state.queue.of_task(ticket.task));
+                        && !state.core.could_reach_threshold(&response, state.queue.of_task(response.task));
                     let until = || self.aggregator().env.clock.monotonic() + self.aggregator().batch_delay;
-                    state.queue.push(*ticket, lane, defer.then(until))?
+                    state.queue.push(*response, lane, defer.then(until))?
                 }
             }
         };
@@ -210,14 +211,14 @@ impl Handle {
         outcome.await.unwrap_or(Err(ResponseError::Closed))
     }
 
-    /// Records that the ledger has a certificate for this key, perhaps from another aggregator. Collection stops, and the key gets no final
-    /// event.
+    /// Records that the ledger has a certificate for this response key, perhaps from another aggregator. Collection stops, and the key gets
+    /// no final event.
     pub fn mark_certified(&self, task: TaskIndex, key: &ResponseKey, digest: B256) {
         self.aggregator().state.lock().core.mark_certified(task, key, digest);
     }
 
-    /// Ends a task. Certifies the keys that are in their window, and reports the others as expired. Pending callers get
-    /// [`ResponseError::NotOpen`]. Does nothing if the task is not open.
+    /// Ends a task. Certifies the response keys that have met the thresholds and are still collecting late signatures. Reports the other
+    /// uncertified ones as expired. Pending callers get [`ResponseError::NotOpen`]. Does nothing if the task is not open.
     pub fn close(&self, task: TaskIndex) {
         let mut state = self.aggregator().state.lock();
         let events = state.core.close(task);
@@ -225,7 +226,7 @@ impl Handle {
         reply(state.queue.purge(task), Err(ResponseError::NotOpen(task)));
     }
 
-    /// Returns the progress of each key of a task. `None` if the task is not open.
+    /// Returns the progress of each response key of a task. `None` if the task is not open.
     #[must_use]
     pub fn progress(&self, task: TaskIndex) -> Option<Vec<KeyProgress>> {
         self.aggregator().state.lock().core.progress(task)
@@ -250,11 +251,11 @@ struct DecodingPermit<'a> {
 impl<'a> DecodingPermit<'a> {
     fn acquire(aggregator: &'a Aggregator, operator: OperatorId) -> Result<Self, ResponseError> {
         let mut state = aggregator.state.lock();
-        let own = state.decoding.entry(operator).or_default();
-        if *own >= MAX_DECODING {
+        let in_flight = state.decoding.entry(operator).or_default();
+        if *in_flight >= MAX_DECODING {
             return Err(ResponseError::Busy);
         }
-        *own += 1;
+        *in_flight += 1;
         drop(state);
         Ok(Self { aggregator, operator })
     }
@@ -263,10 +264,10 @@ impl<'a> DecodingPermit<'a> {
 impl Drop for DecodingPermit<'_> {
     fn drop(&mut self) {
         let mut state = self.aggregator.state.lock();
-        if let Entry::Occupied(mut own) = state.decoding.entry(self.operator) {
-            *own.get_mut() -= 1;
-            if *own.get() == 0 {
-                own.remove();
+        if let Entry::Occupied(mut in_flight) = state.decoding.entry(self.operator) {
+            *in_flight.get_mut() -= 1;
+            if *in_flight.get() == 0 {
+                in_flight.remove();
             }
         }
     }
@@ -283,23 +284,24 @@ impl Events {
     }
 }
 
-/// Maximum number of responses in a batch of suspects.
+/// Maximum size of a batch of responses from suspects (operators that recently sent an invalid signature).
 const MAX_SUSPECTS_PER_BATCH: usize = 8;
 
-/// Number of other batches after which a waiting batch of suspects gets its turn. Without this limit, suspects could starve under load.
+/// Number of other batches after which the waiting responses from suspects get their turn. Without this limit, suspects could starve under
+/// load.
 const BATCHES_BEFORE_SUSPECTS: u32 = 16;
 
-/// Maximum number of responses in a [`Batch::Unproven`]. Finding the invalid ones among them is slow.
-const MAX_UNPROVEN_PER_BATCH: usize = 64;
+/// Maximum number of responses in a [`Batch::NeedsIndividualCheck`]. Finding the invalid ones among them is slow.
+const MAX_INDIVIDUAL_CHECKS_PER_BATCH: usize = 64;
 
 /// Responses that are verified together.
 enum Batch {
-    /// New responses. Their sums are verified first.
-    New(Vec<Ticket>),
-    /// Responses without a valid sum. Each is verified individually.
-    Unproven(Vec<Ticket>),
-    /// Responses of suspects. Each is verified individually.
-    Suspect(Vec<Ticket>),
+    /// New responses. Their aggregate signatures are verified first.
+    New(Vec<AdmittedResponse>),
+    /// Responses that no aggregate check has validated. Each is verified individually.
+    NeedsIndividualCheck(Vec<AdmittedResponse>),
+    /// Responses from suspects. Each is verified individually.
+    Suspect(Vec<AdmittedResponse>),
 }
 
 struct VerifiedBatch {
@@ -310,76 +312,83 @@ struct VerifiedBatch {
 
 #[derive(Default)]
 struct Verdicts {
-    sums: Sums,
-    alone: Vec<(Ticket, Verdict)>,
+    aggregates: AggregateVerdicts,
+    individual: Vec<(AdmittedResponse, Verdict)>,
 }
 
 impl Batch {
-    fn tickets(&self) -> &[Ticket] {
-        let (Self::New(tickets) | Self::Unproven(tickets) | Self::Suspect(tickets)) = self;
-        tickets
+    fn responses(&self) -> &[AdmittedResponse] {
+        let (Self::New(responses) | Self::NeedsIndividualCheck(responses) | Self::Suspect(responses)) = self;
+        responses
     }
 
     async fn verify(self, pool: Pool, keys: Arc<PreparedKeys>) -> VerifiedBatch {
-        let tickets = self.tickets().to_vec();
+        let responses = self.responses().to_vec();
         let is_new = matches!(self, Self::New(_));
         let work = move || {
-            let sums = if is_new { batch::verify_sums(tickets) } else { Sums { unproven: tickets, ..Sums::default() } };
-            // Valid sums are counted immediately. The driver verifies the other responses in a later batch.
-            if sums.valid.is_empty() {
-                Verdicts { sums: Sums::default(), alone: batch::verify_alone(sums.unproven, &keys) }
+            let aggregates = if is_new {
+                batch::verify_aggregates(responses)
             } else {
-                Verdicts { sums, ..Verdicts::default() }
+                AggregateVerdicts { unverified: responses, ..AggregateVerdicts::default() }
+            };
+            // Responses in valid aggregates are counted immediately. The driver verifies the other responses in a later batch.
+            if aggregates.valid.is_empty() {
+                Verdicts {
+                    aggregates: AggregateVerdicts::default(),
+                    individual: batch::verify_individually(aggregates.unverified, &keys),
+                }
+            } else {
+                Verdicts { aggregates, ..Verdicts::default() }
             }
         };
         VerifiedBatch { verdicts: pool.run(work).await.ok(), batch: self }
     }
 }
 
-/// Decides which batch comes next. New responses and responses without a valid sum take turns. Suspects run when nothing else is pending,
-/// or after [`BATCHES_BEFORE_SUSPECTS`] other batches.
+/// Decides which batch comes next. New responses alternate with those that need an individual check. Responses from suspects are verified
+/// when nothing else is pending, or after [`BATCHES_BEFORE_SUSPECTS`] other batches.
 #[derive(Default)]
 struct Schedule {
     running: usize,
-    suspects_run: bool,
-    /// Batches of responses without a valid sum. They take turns with new responses.
-    unproven: VecDeque<Vec<Ticket>>,
+    suspect_batch_running: bool,
+    /// Batches of responses that no aggregate check has validated. They alternate with new responses.
+    unverified: VecDeque<Vec<AdmittedResponse>>,
     new_was_last: bool,
     batches_since_suspects: u32,
 }
 
 impl Schedule {
     fn next(&mut self, queue: &mut Queue, max: usize) -> Option<Batch> {
-        let suspects_wait = !self.suspects_run && queue.waits(Lane::Suspect);
-        let new_wait = queue.waits(Lane::Trusted);
-        let idle = self.running == 0 && !new_wait && self.unproven.is_empty();
-        let batch = if suspects_wait && (idle || self.batches_since_suspects >= BATCHES_BEFORE_SUSPECTS) {
+        let has_suspect = !self.suspect_batch_running && queue.has_ready(Lane::Suspect);
+        let has_new = queue.has_ready(Lane::Trusted);
+        let idle = self.running == 0 && !has_new && self.unverified.is_empty();
+        let batch = if has_suspect && (idle || self.batches_since_suspects >= BATCHES_BEFORE_SUSPECTS) {
             self.batches_since_suspects = 0;
-            self.suspects_run = true;
+            self.suspect_batch_running = true;
             Batch::Suspect(queue.take(Lane::Suspect, max.min(MAX_SUSPECTS_PER_BATCH))?)
-        } else if !self.unproven.is_empty() && (self.new_was_last || !new_wait) {
+        } else if !self.unverified.is_empty() && (self.new_was_last || !has_new) {
             self.new_was_last = false;
-            Batch::Unproven(self.unproven.pop_front()?)
+            Batch::NeedsIndividualCheck(self.unverified.pop_front()?)
         } else {
             self.new_was_last = true;
             Batch::New(queue.take(Lane::Trusted, max)?)
         };
-        if suspects_wait && !matches!(batch, Batch::Suspect(_)) {
+        if has_suspect && !matches!(batch, Batch::Suspect(_)) {
             self.batches_since_suspects += 1;
         }
         self.running += 1;
         Some(batch)
     }
 
-    fn end(&mut self, batch: &Batch) {
+    fn record_finished(&mut self, batch: &Batch) {
         self.running -= 1;
         if matches!(batch, Batch::Suspect(_)) {
-            self.suspects_run = false;
+            self.suspect_batch_running = false;
         }
     }
 
-    fn add_unproven(&mut self, tickets: &[Ticket]) {
-        self.unproven.extend(tickets.chunks(MAX_UNPROVEN_PER_BATCH).map(<[Ticket]>::to_vec));
+    fn queue_individual_checks(&mut self, responses: &[AdmittedResponse]) {
+        self.unverified.extend(responses.chunks(MAX_INDIVIDUAL_CHECKS_PER_BATCH).map(<[AdmittedResponse]>::to_vec));
     }
 }
 
@@ -423,7 +432,7 @@ impl Driver {
         }
         let events = state.core.tick(now);
         state.emit(events);
-        let next_turn = state.queue.wake(now);
+        let next_turn = state.queue.schedule_due(now);
         let free = self.options.concurrency.max(1).saturating_sub(schedule.running);
         let max = self.options.max_batch.max(1);
         let batches = (0..free).map_while(|_| schedule.next(&mut state.queue, max)).collect();
@@ -432,32 +441,32 @@ impl Driver {
 
     /// Counts the responses that have a verdict. Schedules those that must be verified individually.
     fn finish(&self, verified: VerifiedBatch, schedule: &mut Schedule) {
-        schedule.end(&verified.batch);
+        schedule.record_finished(&verified.batch);
         let now = self.aggregator.env.clock.monotonic();
         let mut state = self.aggregator.state.lock();
-        let Some(Verdicts { sums, alone }) = verified.verdicts else {
-            for ticket in verified.batch.tickets() {
-                reply(state.queue.remove(ticket), Err(ResponseError::Closed));
+        let Some(Verdicts { aggregates, individual }) = verified.verdicts else {
+            for response in verified.batch.responses() {
+                reply(state.queue.remove(response), Err(ResponseError::Closed));
             }
             return;
         };
-        for tickets in sums.valid {
-            let (outcomes, events) = state.core.count_sum(&tickets, now);
+        for responses in aggregates.valid {
+            let (outcomes, events) = state.core.count_aggregate(&responses, now);
             state.emit(events);
             match outcomes {
                 Some(outcomes) => {
-                    for (ticket, outcome) in tickets.iter().zip(outcomes) {
-                        reply(state.queue.remove(ticket), outcome);
+                    for (response, outcome) in responses.iter().zip(outcomes) {
+                        reply(state.queue.remove(response), outcome);
                     }
                 }
-                None => schedule.add_unproven(&tickets),
+                None => schedule.queue_individual_checks(&responses),
             }
         }
-        schedule.add_unproven(&sums.unproven);
-        for (ticket, verdict) in alone {
-            let (outcome, events) = state.core.count(&ticket, verdict, now);
+        schedule.queue_individual_checks(&aggregates.unverified);
+        for (response, verdict) in individual {
+            let (outcome, events) = state.core.count(&response, verdict, now);
             state.emit(events);
-            reply(state.queue.remove(&ticket), outcome);
+            reply(state.queue.remove(&response), outcome);
         }
     }
 }

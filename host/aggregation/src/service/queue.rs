@@ -7,21 +7,20 @@ use std::time::Duration;
 use eigenshift_types::{ResponseKey, TaskIndex};
 use tokio::sync::oneshot;
 
-use crate::core::Ticket;
+use crate::core::AdmittedResponse;
 use crate::{Outcome, ResponseError};
 
 /// Tells a caller the outcome of its response.
 pub(super) type Waiter = oneshot::Sender<Outcome>;
 
-/// Maximum number of callers that wait for the outcome of the same response. An operator that retries needs few.
+/// Maximum number of callers that wait for the outcome of the same response. Retries by one operator need only a few waiters.
 const MAX_WAITERS: usize = 8;
 
 /// Maximum number of waiting responses per operator and task. Without this limit, an operator could fill the queue with
 /// response keys that it invents.
 const MAX_PER_OPERATOR: usize = 32;
 
-/// Identifies a response in the queue. An operator has one slot per key, so that its retries cost no second
-/// verification.
+/// Identifies a response in the queue. An operator has one slot per response key, so that its retries cost no second verification.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Slot {
     task: TaskIndex,
@@ -32,13 +31,18 @@ struct Slot {
 }
 
 impl Slot {
-    fn of(ticket: &Ticket) -> Self {
-        Self { task: ticket.task, generation: ticket.generation, key: ticket.key.clone(), operator: ticket.position }
+    fn of(response: &AdmittedResponse) -> Self {
+        Self {
+            task: response.task,
+            generation: response.generation,
+            key: response.key.clone(),
+            operator: response.position,
+        }
     }
 }
 
 struct Waiting {
-    ticket: Ticket,
+    response: AdmittedResponse,
     waiters: Vec<Waiter>,
     /// Whether the response is being verified.
     taken: bool,
@@ -64,36 +68,37 @@ struct FairQueue {
 }
 
 impl FairQueue {
-    /// Adds a slot. A task without a turn gets one now, or at `defer_until`. A slot without `defer_until` ends its task's deferral.
+    /// Adds a slot. If the slot's task is not queued yet, the task is queued now, or at `defer_until`. A slot without `defer_until` ends
+    /// its task's deferral.
     fn push(&mut self, slot: Slot, defer_until: Option<Duration>) {
         let task = slot.task;
-        let own = self.slots.entry(task).or_default();
+        let task_slots = self.slots.entry(task).or_default();
         match defer_until {
-            Some(until) if own.is_empty() => drop(self.deferred.insert(task, until)),
-            None if own.is_empty() || self.deferred.remove(&task).is_some() => self.turns.push_back(task),
+            Some(until) if task_slots.is_empty() => drop(self.deferred.insert(task, until)),
+            None if task_slots.is_empty() || self.deferred.remove(&task).is_some() => self.turns.push_back(task),
             _ => {}
         }
-        own.push_back(slot);
+        task_slots.push_back(slot);
     }
 
     /// Schedules the deferred tasks that are due. Returns the time at which the next one is due.
-    fn wake(&mut self, now: Duration) -> Option<Duration> {
+    fn schedule_due(&mut self, now: Duration) -> Option<Duration> {
         self.turns.extend(self.deferred.extract_if(.., |_, until| *until <= now).map(|(task, _)| task));
         self.deferred.values().min().copied()
     }
 
-    /// Takes up to `max` slots: first the oldest ones of the next task, then those of the tasks after it. A task that
-    /// still has slots goes to the end.
+    /// Takes up to `max` slots: first the oldest ones of the next task, then those of the tasks after it. A task that still has slots goes
+    /// to the back of the queue.
     fn take(&mut self, max: usize) -> Vec<Slot> {
         let mut taken = Vec::new();
         while taken.len() < max
             && let Some(task) = self.turns.pop_front()
         {
-            let Entry::Occupied(mut own) = self.slots.entry(task) else { continue };
-            let count = own.get().len().min(max - taken.len());
-            taken.extend(own.get_mut().drain(..count));
-            if own.get().is_empty() {
-                own.remove();
+            let Entry::Occupied(mut entry) = self.slots.entry(task) else { continue };
+            let count = entry.get().len().min(max - taken.len());
+            taken.extend(entry.get_mut().drain(..count));
+            if entry.get().is_empty() {
+                entry.remove();
             } else {
                 self.turns.push_back(task);
             }
@@ -111,12 +116,12 @@ impl FairQueue {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Capacity {
     pub(super) responses: usize,
-    /// Bytes of payloads and keys.
+    /// Maximum total size of payloads and response keys.
     pub(super) bytes: usize,
 }
 
-/// Invariant: `waiting` has all responses without a verdict. `trusted` and `suspect` have the slots of those that are
-/// not being verified yet. `per_operator` and `bytes` sum up `waiting`.
+/// Invariant: `waiting` has all responses without a verdict. `trusted` and `suspect` have the slots of those that are not being verified
+/// yet. `per_operator` and `bytes` are running totals over `waiting`.
 pub(super) struct Queue {
     capacity: Capacity,
     waiting: BTreeMap<Slot, Waiting>,
@@ -126,8 +131,8 @@ pub(super) struct Queue {
     bytes: usize,
 }
 
-fn size(ticket: &Ticket) -> usize {
-    ticket.payload.len() + ticket.key.as_bytes().len()
+fn size(response: &AdmittedResponse) -> usize {
+    response.payload.len() + response.key.as_bytes().len()
 }
 
 impl Queue {
@@ -146,8 +151,8 @@ impl Queue {
         self.waiting.len()
     }
 
-    /// Returns whether a response waits in this lane.
-    pub(super) fn waits(&mut self, lane: Lane) -> bool {
+    /// Returns whether this lane has a response that is ready for verification. Deferred responses do not count.
+    pub(super) fn has_ready(&mut self, lane: Lane) -> bool {
         !self.lane(lane).turns.is_empty()
     }
 
@@ -159,75 +164,76 @@ impl Queue {
     }
 
     /// Returns a task's responses that have no verdict yet.
-    pub(super) fn of_task(&self, task: TaskIndex) -> impl Iterator<Item = &Ticket> {
-        self.waiting.values().map(|waiting| &waiting.ticket).filter(move |ticket| ticket.task == task)
+    pub(super) fn of_task(&self, task: TaskIndex) -> impl Iterator<Item = &AdmittedResponse> {
+        self.waiting.values().map(|waiting| &waiting.response).filter(move |response| response.task == task)
     }
 
     /// Schedules the deferred tasks that are due. Returns the time at which the next one is due.
-    pub(super) fn wake(&mut self, now: Duration) -> Option<Duration> {
-        self.trusted.wake(now)
+    pub(super) fn schedule_due(&mut self, now: Duration) -> Option<Duration> {
+        self.trusted.schedule_due(now)
     }
 
     /// Adds a response to a lane. If the same response is already queued, the caller shares its outcome. With `defer_until`, a trusted
     /// response may wait for others until then.
     pub(super) fn push(
         &mut self,
-        ticket: Ticket,
+        response: AdmittedResponse,
         lane: Lane,
         defer_until: Option<Duration>,
     ) -> Result<oneshot::Receiver<Outcome>, ResponseError> {
         let (waiter, outcome) = oneshot::channel();
-        let slot = Slot::of(&ticket);
+        let slot = Slot::of(&response);
         if let Some(present) = self.waiting.get_mut(&slot) {
-            let is_same = (present.ticket.digest, present.ticket.signature) == (ticket.digest, ticket.signature);
+            let is_same =
+                (present.response.digest, present.response.signature) == (response.digest, response.signature);
             if !is_same || present.waiters.len() >= MAX_WAITERS {
                 return Err(ResponseError::Busy);
             }
             present.waiters.push(waiter);
             return Ok(outcome);
         }
-        // Suspects may use only half of the queue, so that the others always have capacity.
-        let part = if lane == Lane::Trusted { 1 } else { 2 };
-        let size = size(&ticket);
-        let operator = (ticket.task, ticket.position);
-        let own = self.per_operator.get(&operator).copied().unwrap_or_default();
-        if own >= MAX_PER_OPERATOR
-            || self.waiting.len() >= self.capacity.responses / part
-            || self.bytes.saturating_add(size) > self.capacity.bytes / part
+        // Suspects may use only half of the queue, so that trusted operators always have capacity.
+        let divisor = if lane == Lane::Trusted { 1 } else { 2 };
+        let size = size(&response);
+        let operator = (response.task, response.position);
+        let count = self.per_operator.get(&operator).copied().unwrap_or_default();
+        if count >= MAX_PER_OPERATOR
+            || self.waiting.len() >= self.capacity.responses / divisor
+            || self.bytes.saturating_add(size) > self.capacity.bytes / divisor
         {
             return Err(ResponseError::Busy);
         }
-        self.per_operator.insert(operator, own + 1);
+        self.per_operator.insert(operator, count + 1);
         self.bytes += size;
         self.lane(lane).push(slot.clone(), defer_until);
-        self.waiting.insert(slot, Waiting { ticket, waiters: vec![waiter], taken: false });
+        self.waiting.insert(slot, Waiting { response, waiters: vec![waiter], taken: false });
         Ok(outcome)
     }
 
     /// Takes up to `max` responses of a lane for verification. `None` if no response waits there.
-    pub(super) fn take(&mut self, lane: Lane, max: usize) -> Option<Vec<Ticket>> {
+    pub(super) fn take(&mut self, lane: Lane, max: usize) -> Option<Vec<AdmittedResponse>> {
         let slots = self.lane(lane).take(max);
-        let ticket = |slot: &Slot| {
+        let response = |slot: &Slot| {
             let waiting = self.waiting.get_mut(slot)?;
             waiting.taken = true;
-            Some(waiting.ticket.clone())
+            Some(waiting.response.clone())
         };
-        let batch: Vec<Ticket> = slots.iter().filter_map(ticket).collect();
+        let batch: Vec<AdmittedResponse> = slots.iter().filter_map(response).collect();
         (!batch.is_empty()).then_some(batch)
     }
 
     /// Removes a response that has its verdict. Returns its callers.
-    pub(super) fn remove(&mut self, ticket: &Ticket) -> Vec<Waiter> {
-        self.remove_slot(&Slot::of(ticket))
+    pub(super) fn remove(&mut self, response: &AdmittedResponse) -> Vec<Waiter> {
+        self.remove_slot(&Slot::of(response))
     }
 
     fn remove_slot(&mut self, slot: &Slot) -> Vec<Waiter> {
         let Some(waiting) = self.waiting.remove(slot) else { return Vec::new() };
-        self.bytes = self.bytes.saturating_sub(size(&waiting.ticket));
-        if let Entry::Occupied(mut own) = self.per_operator.entry((slot.task, slot.operator)) {
-            *own.get_mut() -= 1;
-            if *own.get() == 0 {
-                own.remove();
+        self.bytes = self.bytes.saturating_sub(size(&waiting.response));
+        if let Entry::Occupied(mut entry) = self.per_operator.entry((slot.task, slot.operator)) {
+            *entry.get_mut() -= 1;
+            if *entry.get() == 0 {
+                entry.remove();
             }
         }
         waiting.waiters
@@ -253,7 +259,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tasks_take_turns_and_a_short_one_leaves_its_capacity_to_the_next() {
+    fn batches_are_filled_round_robin_across_tasks() {
         let mut queue = FairQueue::default();
         let slot = |task: TaskIndex, operator: usize| {
             let key = ResponseKey::new(&b"k"[..]).unwrap();

@@ -108,7 +108,7 @@ fn a_signature_that_is_no_point_is_refused(curve: Curve) {
 
 /// The secrets are s and -s. Each key is valid, but their sum is the identity, under which any signature would verify.
 #[test]
-fn signers_whose_keys_add_up_to_the_identity_are_refused() {
+fn an_identity_aggregate_key_is_refused() {
     let orders = [
         "21888242871839275222246405745257275088548364400416034343698204186575808495617",
         "52435875175126190479447740508185965837690552500527637822603658699938581184513",
@@ -119,15 +119,15 @@ fn signers_whose_keys_add_up_to_the_identity_are_refused() {
         let secrets = vec![secret(curve, 1001), minus, secret(curve, 1002)];
         let cluster = Cluster::of(secrets, &[0], &[&[100], &[100], &[100]]);
         let third = cluster.operators.position(secret(curve, 1002).operator_id()).unwrap();
-        let both = |answer| Certificate {
+        let both = |value| Certificate {
             signers: Bitmap::from_fn(3, |position| position != third),
-            ..cluster.certificate(&[(third, 1)], answer)
+            ..cluster.certificate(&[(third, 1)], value)
         };
-        for answer in [5, 6] {
-            let result = check_certificate(&cluster.operators, &quorums(&[60]), &both(answer));
+        for value in [5, 6] {
+            let result = check_certificate(&cluster.operators, &quorums(&[60]), &both(value));
             assert_eq!(result, Err(CertificateError::IdentityKey));
             assert_eq!(
-                contract_parts(&cluster.operators, &quorums(&[60]), &both(answer)),
+                contract_parts(&cluster.operators, &quorums(&[60]), &both(value)),
                 Err(CertificateError::IdentityKey)
             );
         }
@@ -145,7 +145,7 @@ fn signers_whose_keys_add_up_to_the_identity_are_refused() {
 }
 
 #[test]
-fn the_contract_parts_fit_the_contracts_own_sum() {
+fn contract_parts_match_the_aggregate_that_the_contract_computes() {
     let cluster = cluster(Curve::Bn254);
     let parts = contract_parts(&cluster.operators, &quorums(&[66, 60]), &valid(&cluster)).unwrap();
     assert_eq!(parts.quorums, [0, 1]);
@@ -172,7 +172,7 @@ fn non_signers_ascend_by_operator_id(curve: Curve) {
 }
 
 #[test]
-fn the_arguments_for_eigenlayers_contract_need_fitting_indices() {
+fn eigenlayer_arguments_need_matching_indices() {
     let cluster = cluster(Curve::Bn254);
     let parts = contract_parts(&cluster.operators, &quorums(&[66, 60]), &valid(&cluster)).unwrap();
     let indices = || CheckSignaturesIndices {

@@ -38,8 +38,8 @@ fn another_digest_in_the_window_does_not_replace_the_winner(curve: Curve) {
     // The threshold is 40 percent, so the last response reaches it alone, but later.
     core.open(cluster.task(1, &[40], ms(50))).unwrap();
     let mut events = Vec::new();
-    for (operator, answer) in [(0, 1), (1, 1), (2, 2)] {
-        let (counted, made) = give(&mut core, &cluster.response(1, "k", operator, answer), ms(1));
+    for (operator, value) in [(0, 1), (1, 1), (2, 2)] {
+        let (counted, made) = give(&mut core, &cluster.response(1, "k", operator, value), ms(1));
         assert_eq!(counted, Ok(Accepted::Counted));
         events.extend(made);
     }
@@ -273,8 +273,8 @@ fn summing_up_does_not_change_the_first_operators_signature(curve: Curve) {
     let of_the_sum = Response { signature: sum.clone(), ..responses[0].clone() };
     assert_eq!(give(&mut core, &of_the_sum, ms(0)).0, Err(ResponseError::Incorrect));
     let second = cluster.response(1, "k", 0, 2);
-    let (answer, events) = give(&mut core, &second, ms(0));
-    assert_eq!(answer, Err(ResponseError::Equivocation { first: digest(1) }));
+    let (outcome, events) = give(&mut core, &second, ms(0));
+    assert_eq!(outcome, Err(ResponseError::Equivocation { first: digest(1) }));
     let [Event::Equivocation(evidence)] = events.as_slice() else { panic!("{events:?}") };
     assert_eq!((evidence.first.digest, &evidence.first.signature), (digest(1), &Bytes::from(kept)));
     assert_eq!((evidence.second.digest, &evidence.second.signature), (digest(2), &second.signature));

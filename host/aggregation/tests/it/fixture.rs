@@ -114,33 +114,33 @@ impl Cluster {
         }
     }
 
-    /// Returns a valid response of the operator. `answer` decides the payload and the digest.
-    pub fn response(&self, task: TaskIndex, name: &str, operator: usize, answer: u8) -> Response {
-        let signature = self.secrets[operator].sign(digest(answer)).encode();
-        Response { signature, ..self.unsigned_response(task, name, operator, answer) }
+    /// Returns a valid response of the operator. `value` decides the payload and the digest.
+    pub fn response(&self, task: TaskIndex, name: &str, operator: usize, value: u8) -> Response {
+        let signature = self.secrets[operator].sign(digest(value)).encode();
+        Response { signature, ..self.unsigned_response(task, name, operator, value) }
     }
 
-    pub fn unsigned_response(&self, task: TaskIndex, name: &str, operator: usize, answer: u8) -> Response {
+    pub fn unsigned_response(&self, task: TaskIndex, name: &str, operator: usize, value: u8) -> Response {
         Response {
             task,
             key: key(name),
-            payload: Bytes::copy_from_slice(&[answer]),
+            payload: Bytes::copy_from_slice(&[value]),
             extension: Bytes::new(),
-            digest: digest(answer),
+            digest: digest(value),
             operator: self.operators.all()[operator].id,
             signature: Bytes::new(),
         }
     }
 
     /// Makes a certificate. `signers` are positions in the set, each with the weight of its signature.
-    pub fn certificate(&self, signers: &[(usize, u64)], answer: u8) -> Certificate {
-        let signatures = signers.iter().map(|(signer, weight)| (self.secrets[*signer].sign(digest(answer)), *weight));
+    pub fn certificate(&self, signers: &[(usize, u64)], value: u8) -> Certificate {
+        let signatures = signers.iter().map(|(signer, weight)| (self.secrets[*signer].sign(digest(value)), *weight));
         let signature = Signature::weighted_sum(self.operators.curve(), signatures);
         Certificate {
             task: 1,
             key: key("k"),
-            payload: Bytes::copy_from_slice(&[answer]),
-            digest: digest(answer),
+            payload: Bytes::copy_from_slice(&[value]),
+            digest: digest(value),
             signers: eigenshift_types::Bitmap::from_fn(self.secrets.len(), |position| {
                 signers.iter().any(|(signer, _)| *signer == position)
             }),
@@ -165,8 +165,8 @@ pub fn key(name: &str) -> ResponseKey {
     ResponseKey::new(name.as_bytes().to_vec()).unwrap()
 }
 
-pub fn digest(answer: u8) -> B256 {
-    B256::repeat_byte(answer)
+pub fn digest(value: u8) -> B256 {
+    B256::repeat_byte(value)
 }
 
 pub fn ms(milliseconds: u64) -> Duration {
@@ -200,10 +200,10 @@ pub fn give(core: &mut Core, response: &Response, now: Duration) -> (Result<Acce
     match core.admit(response) {
         Err(error) => (Err(error), Vec::new()),
         Ok(Admission::Known(accepted)) => (Ok(accepted), Vec::new()),
-        Ok(Admission::Verify(ticket)) => {
+        Ok(Admission::Verify(admitted)) => {
             let check = |(key, digest, signature)| verify(&key, digest, &signature);
-            let verdict = Verdict { valid: check(ticket.item()), first: ticket.first_item().map(check) };
-            core.count(&ticket, verdict, now)
+            let verdict = Verdict { valid: check(admitted.item()), first: admitted.first_item().map(check) };
+            core.count(&admitted, verdict, now)
         }
     }
 }

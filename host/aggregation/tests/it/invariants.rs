@@ -13,9 +13,9 @@ use proptest::test_runner::RngSeed;
 use crate::fixture::{Cluster, ms, quorums};
 
 const KEYS: [&str; 2] = ["a", "b"];
-const ANSWERS: u8 = 3;
+const VALUES: u8 = 3;
 
-/// By operator, index of the key and answer.
+/// Keyed by operator, response key index and signed value.
 type Responses = BTreeMap<(usize, usize, u8), Response>;
 
 /// All responses that a test may use, signed once because signing is slow.
@@ -27,8 +27,8 @@ fn responses(curve: Curve) -> (Cluster, Responses) {
     let mut responses = BTreeMap::new();
     for operator in 0..4 {
         for (index, name) in KEYS.iter().enumerate() {
-            for answer in 0..ANSWERS {
-                responses.insert((operator, index, answer), cluster.response(1, name, operator, answer));
+            for value in 0..VALUES {
+                responses.insert((operator, index, value), cluster.response(1, name, operator, value));
             }
         }
     }
@@ -37,15 +37,15 @@ fn responses(curve: Curve) -> (Cluster, Responses) {
 
 #[derive(Clone, Copy, Debug)]
 enum Input {
-    Response { operator: usize, key: usize, answer: u8, valid: bool },
+    Response { operator: usize, key: usize, value: u8, valid: bool },
     Wait(u64),
     Close,
 }
 
 fn input() -> impl Strategy<Value = Input> {
     prop_oneof![
-        12 => (0_usize..4, 0_usize..2, 0..ANSWERS, prop::bool::weighted(0.9))
-            .prop_map(|(operator, key, answer, valid)| Input::Response { operator, key, answer, valid }),
+        12 => (0_usize..4, 0_usize..2, 0..VALUES, prop::bool::weighted(0.9))
+            .prop_map(|(operator, key, value, valid)| Input::Response { operator, key, value, valid }),
         3 => (0_u64..60).prop_map(Input::Wait),
         1 => Just(Input::Close),
     ]
@@ -55,7 +55,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 96, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     #[test]
-    fn a_key_ends_once_and_its_certificate_holds_over_bn254(
+    fn a_response_key_ends_once_with_a_valid_certificate_over_bn254(
         inputs in prop::collection::vec(input(), 1..60),
         threshold in 20_u8..100,
         window in 0_u64..80,
@@ -64,7 +64,7 @@ proptest! {
     }
 
     #[test]
-    fn a_key_ends_once_and_its_certificate_holds_over_bls12381(
+    fn a_response_key_ends_once_with_a_valid_certificate_over_bls12381(
         inputs in prop::collection::vec(input(), 1..60),
         threshold in 20_u8..100,
         window in 0_u64..80,
@@ -87,9 +87,9 @@ fn holds(
     let mut winners = BTreeMap::new();
     for input in inputs {
         match input {
-            Input::Response { operator, key, answer, valid } => {
-                if let Ok(Admission::Verify(ticket)) = core.admit(&responses[&(operator, key, answer)]) {
-                    events.extend(core.count(&ticket, valid, ms(now)).1);
+            Input::Response { operator, key, value, valid } => {
+                if let Ok(Admission::Verify(admitted)) = core.admit(&responses[&(operator, key, value)]) {
+                    events.extend(core.count(&admitted, valid, ms(now)).1);
                 }
             }
             Input::Wait(time) => {

@@ -8,7 +8,7 @@ use eigenshift_types::{
 };
 
 #[test]
-fn an_operator_without_a_verification_key_stops_nobody_and_signs_nothing() {
+fn an_operator_without_a_g2_key_cannot_sign_or_block_others() {
     let mut keys: Vec<SecretKey> = (1..=4_u8).map(|n| SecretKey::from_bytes(&[n; 32]).unwrap()).collect();
     keys.sort_by_key(SecretKey::operator_id);
     let record = |(number, key): (usize, &SecretKey)| OperatorRecord {

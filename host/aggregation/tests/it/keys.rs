@@ -1,6 +1,6 @@
 //! Keys, tasks and limits of the state machine.
 
-use eigenshift_aggregation::core::{Admission, Core, INCORRECT_LIMIT};
+use eigenshift_aggregation::core::{Admission, Core, MAX_INVALID_SIGNATURES};
 use eigenshift_aggregation::{Accepted, Error, Event, KeyStage, ResponseError};
 use eigenshift_bls::Curve;
 use eigenshift_types::{B256, Bytes, OperatorId};
@@ -12,8 +12,8 @@ fn keys_of_a_task_are_certified_or_expire_independently(curve: Curve) {
     let mut core = Core::new(1);
     core.open(cluster.task(1, &[60], ms(0))).unwrap();
     let mut events = Vec::new();
-    for (name, operator, answer) in [("a", 0, 1), ("b", 0, 2), ("a", 1, 1), ("b", 1, 3)] {
-        let (result, new) = give(&mut core, &cluster.response(1, name, operator, answer), ms(0));
+    for (name, operator, value) in [("a", 0, 1), ("b", 0, 2), ("a", 1, 1), ("b", 1, 3)] {
+        let (result, new) = give(&mut core, &cluster.response(1, name, operator, value), ms(0));
         assert_eq!(result, Ok(Accepted::Counted));
         events.extend(new);
     }
@@ -57,10 +57,13 @@ fn an_operator_may_send_only_a_few_wrong_signatures(curve: Curve) {
     core.open(cluster.task(1, &[50], ms(0))).unwrap();
     let mut forged = cluster.response(1, "k", 0, 1);
     forged.digest = digest(2);
-    for _ in 0..INCORRECT_LIMIT {
+    for _ in 0..MAX_INVALID_SIGNATURES {
         assert_eq!(give(&mut core, &forged, ms(0)).0, Err(ResponseError::Incorrect));
     }
-    assert_eq!(give(&mut core, &forged, ms(0)).0, Err(ResponseError::TooManyIncorrect { limit: INCORRECT_LIMIT }));
+    assert_eq!(
+        give(&mut core, &forged, ms(0)).0,
+        Err(ResponseError::TooManyIncorrect { limit: MAX_INVALID_SIGNATURES })
+    );
     assert_eq!(give(&mut core, &cluster.response(1, "k", 1, 1), ms(0)).0, Ok(Accepted::Counted));
 }
 
@@ -80,8 +83,8 @@ fn keys_that_were_certified_before_the_task_was_opened_stay_certified(curve: Cur
     let mut task = cluster.task(1, &[50], ms(0));
     task.certified = vec![(key("old"), digest(1))];
     core.open(task).unwrap();
-    for answer in [1, 2] {
-        let (result, events) = give(&mut core, &cluster.response(1, "old", 0, answer), ms(0));
+    for value in [1, 2] {
+        let (result, events) = give(&mut core, &cluster.response(1, "old", 0, value), ms(0));
         assert_eq!((result, events), (Ok(Accepted::AlreadyCertified { digest: digest(1) }), vec![]));
     }
     assert_eq!(core.progress(1).unwrap()[0].stage, KeyStage::Certified);
@@ -103,10 +106,10 @@ fn a_verdict_from_before_the_task_was_reopened_does_not_count(curve: Curve) {
     let cluster = Cluster::equal_on(curve, 1);
     let mut core = Core::new(1);
     core.open(cluster.task(1, &[100], ms(0))).unwrap();
-    let Ok(Admission::Verify(ticket)) = core.admit(&cluster.response(1, "k", 0, 1)) else { panic!("unverified") };
+    let Ok(Admission::Verify(admitted)) = core.admit(&cluster.response(1, "k", 0, 1)) else { panic!("unverified") };
     core.close(1);
     core.open(cluster.task(1, &[100], ms(0))).unwrap();
-    assert_eq!(core.count(&ticket, true, ms(0)), (Err(ResponseError::NotOpen(1)), vec![]));
+    assert_eq!(core.count(&admitted, true, ms(0)), (Err(ResponseError::NotOpen(1)), vec![]));
     assert!(core.progress(1).unwrap().is_empty());
 }
 
@@ -114,9 +117,9 @@ fn two_verdicts_of_one_response_count_once(curve: Curve) {
     let cluster = Cluster::equal_on(curve, 2);
     let mut core = Core::new(1);
     core.open(cluster.task(1, &[100], ms(0))).unwrap();
-    let Ok(Admission::Verify(ticket)) = core.admit(&cluster.response(1, "k", 0, 1)) else { panic!("unverified") };
-    assert_eq!(core.count(&ticket, true, ms(0)).0, Ok(Accepted::Counted));
-    assert_eq!(core.count(&ticket, true, ms(0)).0, Ok(Accepted::Duplicate));
+    let Ok(Admission::Verify(admitted)) = core.admit(&cluster.response(1, "k", 0, 1)) else { panic!("unverified") };
+    assert_eq!(core.count(&admitted, true, ms(0)).0, Ok(Accepted::Counted));
+    assert_eq!(core.count(&admitted, true, ms(0)).0, Ok(Accepted::Duplicate));
     assert_eq!(core.progress(1).unwrap()[0].signers, 1);
 }
 

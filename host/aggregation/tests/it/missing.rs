@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use eigenshift_aggregation::core::{Core, INCORRECT_LIMIT};
+use eigenshift_aggregation::core::{Core, MAX_INVALID_SIGNATURES};
 use eigenshift_aggregation::{
     Accepted, Error, Event, Events, Handle, KeyStage, Operators, Options, Response, ResponseError, Service,
     TaskAggregation,
@@ -94,15 +94,15 @@ async fn minority_digest_in_the_window(curve: Curve) {
     let cluster = Cluster::on(curve, &[&[100], &[100], &[100], &[10], &[10]]);
     let (handle, mut events, env) = service();
     handle.open(cluster.task(1, &[60], ms(100))).unwrap();
-    for (operator, answer) in [(3, 6), (0, 5), (1, 5), (4, 6)] {
-        assert_eq!(in_time(handle.add(cluster.response(1, "k", operator, answer))).await, Ok(Accepted::Counted));
+    for (operator, value) in [(3, 6), (0, 5), (1, 5), (4, 6)] {
+        assert_eq!(in_time(handle.add(cluster.response(1, "k", operator, value))).await, Ok(Accepted::Counted));
     }
     let progress = handle.progress(1).unwrap();
     assert_eq!((progress[0].stage, progress[0].digest, progress[0].signers), (KeyStage::Window, digest(5), 2));
     env.clock.sleep(ms(50)).await;
     // A signer of the winning digest also signs the other one. This is evidence, but the certificate stays the same.
-    let answer = in_time(handle.add(cluster.response(1, "k", 0, 6))).await;
-    assert_eq!(answer, Err(ResponseError::Equivocation { first: digest(5) }));
+    let outcome = in_time(handle.add(cluster.response(1, "k", 0, 6))).await;
+    assert_eq!(outcome, Err(ResponseError::Equivocation { first: digest(5) }));
     assert!(matches!(in_time(events.next()).await, Some(Event::Equivocation(evidence)) if evidence.holds()));
     let made = certificate(&mut events).await;
     assert_eq!((made.digest, cluster.signers(&quorums(&[60]), &made)), (digest(5), vec![0, 1]));
@@ -117,10 +117,10 @@ async fn malformed_signatures(curve: Curve) {
     handle.open(cluster.task(1, &[60], ms(0))).unwrap();
     let valid = cluster.response(1, "k", 0, 1);
     let cases = malformed(curve, &valid.signature);
-    assert!(cases.len() > INCORRECT_LIMIT as usize);
+    assert!(cases.len() > MAX_INVALID_SIGNATURES as usize);
     for (number, (what, signature, expected)) in cases.into_iter().enumerate() {
         // One operator may send only a few wrong signatures, so a second one sends the rest.
-        let operator = cluster.operators.all()[usize::from(number >= INCORRECT_LIMIT as usize)].id;
+        let operator = cluster.operators.all()[usize::from(number >= MAX_INVALID_SIGNATURES as usize)].id;
         let response = Response { signature: signature.into(), operator, ..valid.clone() };
         assert_eq!(in_time(handle.add(response)).await, Err(ResponseError::Malformed(expected)), "{what}");
     }
@@ -137,7 +137,7 @@ async fn unknown_operator_and_operator_without_stake(curve: Curve) {
     let outsider = OperatorId(B256::repeat_byte(9));
     let unknown = Response { operator: outsider, ..cluster.response(1, "k", 0, 1) };
     let without = cluster.response(1, "k", 1, 1);
-    for _ in 0..=INCORRECT_LIMIT {
+    for _ in 0..=MAX_INVALID_SIGNATURES {
         assert_eq!(in_time(handle.add(unknown.clone())).await, Err(ResponseError::UnknownOperator(outsider)));
         let refused = Err(ResponseError::NoStake(without.operator));
         assert_eq!(in_time(handle.add(without.clone())).await, refused);

@@ -72,8 +72,8 @@ fn a_state_machine_killed_at_any_step_loses_and_repeats_no_certificate(curve: Cu
             let mut core = Core::new(1);
             core.open(task(&cluster, &ledger, window)).unwrap();
             for response in &responses {
-                let (answer, events) = give(&mut core, response, ms(5));
-                assert!(answer.is_ok(), "{when}: {answer:?}");
+                let (outcome, events) = give(&mut core, response, ms(5));
+                assert!(outcome.is_ok(), "{when}: {outcome:?}");
                 ledger.log(&cluster, &events);
             }
             ledger.log(&cluster, &core.tick(ms(5) + WINDOW));
@@ -113,8 +113,8 @@ async fn a_service_killed_at_any_step_loses_and_repeats_no_certificate(curve: Cu
             let (handle, mut events, env) = service();
             handle.open(task(&cluster, &ledger, window)).unwrap();
             for response in &responses {
-                let answer = in_time(handle.add(response.clone())).await;
-                assert!(answer.is_ok(), "{when}: {answer:?}");
+                let outcome = in_time(handle.add(response.clone())).await;
+                assert!(outcome.is_ok(), "{when}: {outcome:?}");
             }
             env.clock.sleep(WINDOW + ms(2)).await;
             ledger.log(&cluster, &drain(&mut events));
@@ -180,8 +180,8 @@ async fn a_new_service_does_not_certify_keys_that_the_ledger_has(curve: Curve) {
     opened.certified = vec![(key("k"), digest(1))];
     handle.open(opened).unwrap();
     for operator in 0..3 {
-        let answer = handle.add(cluster.response(1, "k", operator, 1)).await;
-        assert_eq!(answer, Ok(Accepted::AlreadyCertified { digest: digest(1) }));
+        let outcome = handle.add(cluster.response(1, "k", operator, 1)).await;
+        assert_eq!(outcome, Ok(Accepted::AlreadyCertified { digest: digest(1) }));
     }
     env.clock.sleep(ms(100)).await;
     handle.close(1);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use eigenshift_aggregation::core::INCORRECT_LIMIT;
+use eigenshift_aggregation::core::MAX_INVALID_SIGNATURES;
 use eigenshift_aggregation::{Accepted, Event, Events, Handle, Options, Response, ResponseError, Service};
 use eigenshift_bls::Curve;
 use eigenshift_env::threads::Job;
@@ -40,10 +40,10 @@ async fn a_batch_counts_its_valid_responses_and_refuses_the_invalid_ones(curve: 
         }
         response
     });
-    let answers = join_all(responses.map(|response| handle.add(response))).await;
-    for (operator, answer) in answers.into_iter().enumerate() {
+    let outcomes = join_all(responses.map(|response| handle.add(response))).await;
+    for (operator, outcome) in outcomes.into_iter().enumerate() {
         let expected = if bad.contains(&operator) { Err(ResponseError::Incorrect) } else { Ok(Accepted::Counted) };
-        assert_eq!(answer, expected, "operator {operator}");
+        assert_eq!(outcome, expected, "operator {operator}");
     }
     let certificate = certified(&mut events).await;
     let expected: Vec<usize> = (0..24).filter(|operator| !bad.contains(operator)).collect();
@@ -89,21 +89,21 @@ async fn a_lone_response_is_verified_at_once(curve: Curve) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn patience_saves_checks_and_delays_only_what_reaches_no_quorum() {
+async fn batch_delay_defers_only_responses_below_the_threshold() {
     let cluster = Cluster::equal(4);
     let (pool, mut jobs) = held_pool();
     let (handle, mut events, env) = start(Options { batch_delay: ms(5), ..Options::default() }, pool);
     handle.open(cluster.task(1, &[67], ms(0))).unwrap();
-    let submit = |operator, answer| {
+    let submit = |operator, value| {
         let handle = handle.clone();
-        let response = cluster.response(1, "k", operator, answer);
+        let response = cluster.response(1, "k", operator, value);
         env.spawn(async move { handle.add(response).await })
     };
     let begin = env.clock.monotonic();
     let other = submit(3, 2);
     let first = submit(0, 1);
     let late = jobs.recv().await.unwrap();
-    assert_eq!(env.clock.monotonic() - begin, ms(5), "two different answers reach nothing");
+    assert_eq!(env.clock.monotonic() - begin, ms(5), "two different digests meet no threshold");
     late();
     assert_eq!((other.await.unwrap(), first.await.unwrap()), (Ok(Accepted::Counted), Ok(Accepted::Counted)));
 
@@ -119,7 +119,7 @@ async fn patience_saves_checks_and_delays_only_what_reaches_no_quorum() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn with_patience_a_suspect_gets_its_verdicts_too() {
+async fn suspects_are_still_verified_with_a_batch_delay() {
     let cluster = Cluster::equal(4);
     let (handle, _events, _) = start(Options { batch_delay: ms(5), ..Options::default() }, Pool::inline());
     handle.open(cluster.task(1, &[100], ms(0))).unwrap();
@@ -159,7 +159,7 @@ async fn the_response_of_a_caller_that_gives_up_counts() {
         }
     };
     tokio::select! {
-        answer = in_time(other) => assert_eq!(answer, Ok(Accepted::Counted)),
+        outcome = in_time(other) => assert_eq!(outcome, Ok(Accepted::Counted)),
         () = work => panic!("the pool ended"),
     }
     assert_eq!(cluster.signers(&quorums(&[100]), &certified(&mut events).await), [0, 1]);
@@ -190,8 +190,8 @@ async fn a_caller_may_give_up_at_any_moment(curve: Curve) {
             }
         }));
         for operator in [1, 2] {
-            let answer = in_time(handle.add(cluster.response(1, "k", operator, 1))).await;
-            assert_eq!(answer, Ok(Accepted::Counted));
+            let outcome = in_time(handle.add(cluster.response(1, "k", operator, 1))).await;
+            assert_eq!(outcome, Ok(Accepted::Counted));
         }
         let again = in_time(handle.add(cluster.response(1, "k", 0, 1))).await;
         assert!(matches!(again, Ok(Accepted::Counted | Accepted::Duplicate)), "{again:?}");
@@ -237,11 +237,11 @@ async fn the_same_response_twice_at_once_counts_once_and_both_are_answered(curve
     let cluster = Cluster::equal_on(curve, 2);
     let (handle, _events, _) = start(Options::default(), Pool::inline());
     handle.open(cluster.task(1, &[100], ms(0))).unwrap();
-    let answers = join_all((0..3).map(|_| handle.add(cluster.response(1, "k", 0, 1)))).await;
-    assert_eq!(answers, [Ok(Accepted::Counted), Ok(Accepted::Duplicate), Ok(Accepted::Duplicate)]);
+    let outcomes = join_all((0..3).map(|_| handle.add(cluster.response(1, "k", 0, 1)))).await;
+    assert_eq!(outcomes, [Ok(Accepted::Counted), Ok(Accepted::Duplicate), Ok(Accepted::Duplicate)]);
     let forged = Response { digest: digest(9), ..cluster.response(1, "k", 1, 1) };
-    let answers = join_all((0..2).map(|_| handle.add(forged.clone()))).await;
-    assert_eq!(answers, [Err(ResponseError::Incorrect); 2]);
+    let outcomes = join_all((0..2).map(|_| handle.add(forged.clone()))).await;
+    assert_eq!(outcomes, [Err(ResponseError::Incorrect); 2]);
 }
 
 async fn callers_are_refused_while_the_queue_is_full(curve: Curve) {
@@ -249,9 +249,9 @@ async fn callers_are_refused_while_the_queue_is_full(curve: Curve) {
     let options = Options { max_waiting: 2, ..Options::default() };
     let (handle, _events, _) = start(options, Pool::inline());
     handle.open(cluster.task(1, &[100], ms(0))).unwrap();
-    let answers = join_all((0..4).map(|operator| handle.add(cluster.response(1, "k", operator, 1)))).await;
+    let outcomes = join_all((0..4).map(|operator| handle.add(cluster.response(1, "k", operator, 1)))).await;
     assert_eq!(
-        answers,
+        outcomes,
         [Ok(Accepted::Counted), Ok(Accepted::Counted), Err(ResponseError::Busy), Err(ResponseError::Busy)]
     );
     // When the queue is empty, there is capacity again.
@@ -263,7 +263,7 @@ async fn one_operator_has_one_response_per_key_in_the_queue(curve: Curve) {
     let cluster = Cluster::equal_on(curve, 2);
     let (handle, _events, _) = start(Options::default(), Pool::inline());
     handle.open(cluster.task(1, &[100], ms(0))).unwrap();
-    let responses = [1, 2].map(|answer| handle.add(cluster.response(1, "k", 0, answer)));
+    let responses = [1, 2].map(|value| handle.add(cluster.response(1, "k", 0, value)));
     assert_eq!(join_all(responses).await, [Ok(Accepted::Counted), Err(ResponseError::Busy)]);
 }
 
@@ -315,8 +315,8 @@ async fn many_tasks_at_once_on_real_threads_are_all_certified() {
             let cluster = Arc::clone(&cluster);
             callers.push(env.spawn(async move {
                 for task in 0..12 {
-                    let answer = handle.add(cluster.response(task, "k", operator, 1)).await;
-                    assert_eq!(answer, Ok(Accepted::Counted));
+                    let outcome = handle.add(cluster.response(task, "k", operator, 1)).await;
+                    assert_eq!(outcome, Ok(Accepted::Counted));
                 }
             }));
         }
@@ -347,14 +347,14 @@ async fn one_operator_cannot_fill_the_queue_with_invented_keys() {
         tried.push(handle.add(response).boxed().shared());
         let _ = tried.last().unwrap().clone().now_or_never();
     }
-    let refused = tried.iter().filter(|answer| answer.peek() == Some(&Err(ResponseError::Busy))).count();
+    let refused = tried.iter().filter(|outcome| outcome.peek() == Some(&Err(ResponseError::Busy))).count();
     assert_eq!((refused, handle.waiting()), (168, 32));
     drop(jobs);
 }
 
 /// The test runs the jobs of the pool one by one, to see how many of them an honest quorum waits for.
 #[tokio::test(start_paused = true)]
-async fn responses_of_suspects_are_verified_apart_from_the_others_and_after_them() {
+async fn responses_from_suspects_are_verified_separately_and_last() {
     let cluster = Cluster::equal(8);
     let (pool, mut jobs) = held_pool();
     let (handle, mut events, _) = start(Options { concurrency: 1, ..Options::default() }, pool);
@@ -429,9 +429,9 @@ async fn a_flood_of_wrong_signatures_costs_only_a_few_verifications() {
             Response { signature, ..cluster.unsigned_response(1 + number % 3, "k", 3, 1) }
         });
         for (number, response) in flood.enumerate() {
-            let answer = handle.add(response).await;
+            let outcome = handle.add(response).await;
             assert!(matches!(
-                answer,
+                outcome,
                 Err(ResponseError::Incorrect | ResponseError::Malformed(_) | ResponseError::TooManyIncorrect { .. })
             ));
             // The other operators respond during the flood.
@@ -444,9 +444,9 @@ async fn a_flood_of_wrong_signatures_costs_only_a_few_verifications() {
         }
         drop(handle);
         let verified = worker.await.unwrap();
-        // Per task, at most INCORRECT_LIMIT wrong responses are checked. Each takes two jobs at most, one to decode and
+        // Per task, at most `MAX_INVALID_SIGNATURES` invalid responses are checked. Each takes two jobs at most, one to decode and
         // one to verify. So do the three valid responses.
-        assert!(verified <= 2 * (3 * INCORRECT_LIMIT + 3), "{verified} jobs over {curve}");
+        assert!(verified <= 2 * (3 * MAX_INVALID_SIGNATURES + 3), "{verified} jobs over {curve}");
     }
 }
 

@@ -18,7 +18,7 @@ fn cluster() -> Cluster {
 }
 
 #[test]
-fn an_assembled_set_is_valid_and_its_sums_have_only_operators_with_stake() {
+fn an_assembled_set_aggregates_only_operators_with_stake() {
     let cluster = cluster();
     assert_eq!(check(&cluster.set), Ok(()));
     let quorum = &cluster.operators.quorums()[1];

@@ -31,8 +31,8 @@ fn the_policy_decides_for_how_many_non_signers_to_wait(curve: Curve) {
     // Nor does the aggregator wait for operators that have signed another digest.
     let mut core = Core::new(1);
     core.open(cluster.task(1, &[60], ms(50))).unwrap();
-    for (operator, answer) in [(0, 1), (1, 2), (2, 1), (3, 2)] {
-        assert_eq!(give(&mut core, &cluster.response(1, "k", operator, answer), NOW).1, []);
+    for (operator, value) in [(0, 1), (1, 2), (2, 1), (3, 2)] {
+        assert_eq!(give(&mut core, &cluster.response(1, "k", operator, value), NOW).1, []);
     }
     let (_, events) = give(&mut core, &cluster.response(1, "k", 4, 1), NOW);
     let [Event::Certified(certificate)] = events.as_slice() else { panic!("{events:?}") };

@@ -3,9 +3,9 @@
 //! Key aggregation is safe against rogue-key attacks only if each operator has given a proof of possession. The registry
 //! contract requires one.
 //!
-//! The arithmetic is blst's and runs on the calling thread. `encode` and `decode` use the encoding of ZCash:
-//! big-endian, with three flags in the top bits of the first byte (compressed, identity, larger y). Contracts use the
-//! encoding of EIP-2537, for which points have methods of their own.
+//! The arithmetic is blst's and runs on the calling thread. `encode` and `decode` use the encoding of ZCash: big-endian, with three flags
+//! in the top bits of the first byte (compressed, identity, larger y). Contracts use the encoding of EIP-2537, for which points have
+//! separate `*_eip2537` methods.
 
 mod eip2537;
 mod points;

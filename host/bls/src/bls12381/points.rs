@@ -16,7 +16,7 @@ fn decode_error(error: BLST_ERROR) -> DecodeError {
     }
 }
 
-pub(super) fn length(bytes: &[u8], expected: usize) -> Result<(), DecodeError> {
+pub(super) fn check_length(bytes: &[u8], expected: usize) -> Result<(), DecodeError> {
     if bytes.len() == expected { Ok(()) } else { Err(DecodeError::Length { expected, found: bytes.len() }) }
 }
 
@@ -35,17 +35,17 @@ macro_rules! point {
 
             /// Decodes an uncompressed point. Refuses the identity.
             pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-                length(bytes, Self::LEN)?;
-                Self::checked(<$inner>::deserialize(bytes))
+                check_length(bytes, Self::LEN)?;
+                Self::validate_decoded(<$inner>::deserialize(bytes))
             }
 
             /// Decodes a compressed point. Refuses the identity.
             pub fn decode_compressed(bytes: &[u8]) -> Result<Self, DecodeError> {
-                length(bytes, Self::COMPRESSED_LEN)?;
-                Self::checked(<$inner>::uncompress(bytes))
+                check_length(bytes, Self::COMPRESSED_LEN)?;
+                Self::validate_decoded(<$inner>::uncompress(bytes))
             }
 
-            fn checked(point: Result<$inner, BLST_ERROR>) -> Result<Self, DecodeError> {
+            fn validate_decoded(point: Result<$inner, BLST_ERROR>) -> Result<Self, DecodeError> {
                 let point = point.map_err(decode_error)?;
                 let validate: fn(&$inner) -> Result<(), BLST_ERROR> = $validate;
                 validate(&point).map_err(decode_error)?;
@@ -77,15 +77,15 @@ macro_rules! point {
             /// Returns the weighted sum of points.
             #[must_use]
             pub fn weighted_sum(points: impl IntoIterator<Item = (Self, u64)>) -> Self {
-                // There are few different weights, so points of equal weight are added up first and multiplied once.
+                // There are few different weights, so points of equal weight are summed first and multiplied once.
                 let mut by_weight: BTreeMap<u64, Vec<$inner>> = BTreeMap::new();
                 for (point, weight) in points.into_iter().filter(|(_, weight)| *weight > 0) {
                     by_weight.entry(weight).or_default().push(point.0);
                 }
                 let weighted = |(weight, points): (u64, Vec<$inner>)| {
                     let sum = Self::sum(&points);
-                    let is_product = weight == 1 || sum.is_identity();
-                    if is_product { sum.0 } else { Self::combine(&[sum.0], &weight.to_le_bytes(), 64).0 }
+                    let needs_no_scaling = weight == 1 || sum.is_identity();
+                    if needs_no_scaling { sum.0 } else { Self::combine(&[sum.0], &weight.to_le_bytes(), 64).0 }
                 };
                 Self::sum(&by_weight.into_iter().map(weighted).collect::<Vec<_>>())
             }
@@ -96,12 +96,12 @@ macro_rules! point {
             }
 
             /// Multi-scalar multiplication. Each scalar has `bits` bits, little-endian.
-            pub(super) fn combine(points: &[$inner], numbers: &[u8], bits: usize) -> Self {
+            pub(super) fn combine(points: &[$inner], scalars: &[u8], bits: usize) -> Self {
                 // blst panics if the lengths do not match.
-                if points.is_empty() || bits == 0 || numbers.len() < points.len() * bits.div_ceil(8) {
+                if points.is_empty() || bits == 0 || scalars.len() < points.len() * bits.div_ceil(8) {
                     return Self::identity();
                 }
-                Self(<$inner>::from_aggregate(&points.mult(numbers, bits)))
+                Self(<$inner>::from_aggregate(&points.mult(scalars, bits)))
             }
         }
 

@@ -1,4 +1,4 @@
-//! Verify signatures, alone and in batches.
+//! Verify signatures, individually and in batches.
 //!
 //! One product of pairings checks a whole batch. Each signature gets a random coefficient of 128 bits, which comes from
 //! a hash of the batch. `bn254/verify.rs` does the same and explains why this is secure.
@@ -26,7 +26,7 @@ pub fn verify_each(signatures: &[(PublicKey, B256, Signature)]) -> Vec<bool> {
 }
 
 /// Bits of a coefficient.
-const BITS: usize = 128;
+const COEFFICIENT_BITS: usize = 128;
 
 fn all_valid(items: &[Item<PublicKey, Signature>]) -> bool {
     match items {
@@ -42,23 +42,24 @@ fn all_valid(items: &[Item<PublicKey, Signature>]) -> bool {
     }
     let coefficients: Vec<[u8; 16]> = transcript.coefficients(items.len());
     let signatures: Vec<min_pk::Signature> = items.iter().map(|item| item.signature.0).collect();
-    let sum = Signature::combine(&signatures, coefficients.as_flattened(), BITS);
+    let aggregate_signature = Signature::combine(&signatures, coefficients.as_flattened(), COEFFICIENT_BITS);
 
     let mut pairing = Pairing::new(true, SIGNATURE_DST);
     let mut rest = coefficients.as_slice();
-    let mut signature = Some(blst_p2_affine::from(sum.0));
+    let mut signature = Some(blst_p2_affine::from(aggregate_signature.0));
     for group in items.chunk_by(|a, b| a.digest == b.digest) {
-        let (own, others) = rest.split_at(group.len().min(rest.len()));
-        rest = others;
+        let (group_coefficients, remaining) = rest.split_at(group.len().min(rest.len()));
+        rest = remaining;
         let keys: Vec<min_pk::PublicKey> = group.iter().map(|item| item.key.0).collect();
-        let key = blst_p1_affine::from(PublicKey::combine(&keys, own.as_flattened(), BITS).0);
+        let key =
+            blst_p1_affine::from(PublicKey::combine(&keys, group_coefficients.as_flattened(), COEFFICIENT_BITS).0);
         let digest = group.first().map(|item| item.digest).unwrap_or_default();
-        // The product needs the sum of the signatures once. blst takes it together with the first digest.
-        let taken = match signature.take() {
+        // The product of pairings needs the aggregate signature only once. Pass it to blst together with the first digest.
+        let status = match signature.take() {
             Some(signature) => pairing.aggregate(&key, false, &signature, false, digest.as_slice(), &[]),
             None => pairing.aggregate(&key, false, &(), false, digest.as_slice(), &[]),
         };
-        if taken != BLST_ERROR::BLST_SUCCESS {
+        if status != BLST_ERROR::BLST_SUCCESS {
             return false;
         }
     }

@@ -6,9 +6,8 @@
 //! `a + b * w = 0` modulo the order `r`, then `r` divides the norm `a^2 - a*b + b^2`. For `|a|, |b| < 2^64` the norm is
 //! below `3 * 2^128 < r`, and it is zero only for `a = b = 0`.
 //!
-//! The sum uses the bucket method (Pippenger) with signed windows. The points of all buckets are added up in affine
-//! coordinates, in rounds. The additions of one round share one inversion, so an addition takes about six
-//! multiplications instead of ten.
+//! The sum uses the bucket method (Pippenger) with signed windows. The points of all buckets are summed in affine coordinates, in rounds.
+//! The additions of one round share one inversion, so an addition takes about six multiplications instead of ten.
 
 use ark_bn254::{g1, g2};
 use ark_ec::short_weierstrass::{Affine, Projective, SWCurveConfig};
@@ -34,7 +33,7 @@ impl Endomorphism for g1::Config {
 }
 
 impl Endomorphism for g2::Config {
-    /// In G2, arkworks' coefficient belongs to `w^2`. So its square belongs to `w^4`, which is `w`.
+    /// In G2, arkworks' coefficient corresponds to `w^2`. So its square corresponds to `w^4`, which is `w`.
     fn beta() -> Self::BaseField {
         Self::ENDO_COEFFS.first().copied().unwrap_or_default().square()
     }
@@ -275,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn digits_make_up_the_number() {
+    fn signed_digits_reconstruct_the_scalar() {
         for width in 2..=12 {
             for number in numbers(50) {
                 let digits: Vec<i32> = signed_digits(number, width).collect();

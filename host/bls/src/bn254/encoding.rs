@@ -1,15 +1,15 @@
 //! Encodings of points.
 //!
-//! A coordinate has one part in G1 and two in G2: a real and an imaginary one. Each part has 32 bytes.
+//! A G1 coordinate is one field element (`Fq`); a G2 coordinate is two, the real and the imaginary part. Each element has 32 bytes.
 //!
-//! | encoding | parts | order | identity |
+//! | encoding | field elements | order | identity |
 //! |---|---|---|---|
 //! | contracts (EIP-196, EIP-197) | big-endian | x, y; the imaginary part first | all zeros |
 //! | arkworks, uncompressed | little-endian | x, y; the real part first | flag |
 //! | arkworks, compressed | little-endian | x; the real part first | flag |
 //!
-//! A coordinate's bytes in arkworks' encodings are thus the contracts' bytes in reverse order. The flags are the two
-//! top bits of the last byte, which no part needs.
+//! A coordinate's bytes in arkworks' encodings are thus the contracts' bytes in reverse order. The flags are the two top bits of the last
+//! byte, which are unused because a field element has 254 bits.
 
 use ark_bn254::Fq;
 use ark_ec::AffineRepr;
@@ -34,14 +34,14 @@ pub(super) fn integer(bytes: &[u8; 32]) -> BigInt<4> {
     BigInt::new(U256::from_be_bytes(*bytes).into_limbs())
 }
 
-/// Checks the length.
-pub(super) fn exact<const LEN: usize>(bytes: &[u8]) -> Result<[u8; LEN], DecodeError> {
+/// Converts `bytes` to an array. Fails unless it has exactly `LEN` bytes.
+pub(super) fn to_array<const LEN: usize>(bytes: &[u8]) -> Result<[u8; LEN], DecodeError> {
     bytes.try_into().map_err(|_| DecodeError::Length { expected: LEN, found: bytes.len() })
 }
 
 /// Writes a coordinate in the contracts' order.
 fn write<F: Field<BasePrimeField = Fq>>(coordinate: F, bytes: &mut [u8]) {
-    let limbs = coordinate.to_base_prime_field_elements().flat_map(|part| part.into_bigint().0);
+    let limbs = coordinate.to_base_prime_field_elements().flat_map(|element| element.into_bigint().0);
     for (chunk, limb) in bytes.rchunks_exact_mut(8).zip(limbs) {
         chunk.copy_from_slice(&limb.to_be_bytes());
     }
@@ -49,9 +49,9 @@ fn write<F: Field<BasePrimeField = Fq>>(coordinate: F, bytes: &mut [u8]) {
 
 /// Reads a coordinate in the contracts' order.
 fn read<F: Field<BasePrimeField = Fq>>(bytes: &[u8]) -> Result<F, DecodeError> {
-    let parts = bytes.as_chunks().0.iter().rev().map(|part| Fq::from_bigint(integer(part)));
-    let parts: Option<Vec<Fq>> = parts.collect();
-    parts.and_then(F::from_base_prime_field_elems).ok_or(DecodeError::NotCanonical)
+    let elements = bytes.as_chunks().0.iter().rev().map(|element| Fq::from_bigint(integer(element)));
+    let elements: Option<Vec<Fq>> = elements.collect();
+    elements.and_then(F::from_base_prime_field_elems).ok_or(DecodeError::NotCanonical)
 }
 
 /// Encodes a point as contracts do.
@@ -67,12 +67,12 @@ pub(super) fn encode<P: Group, const LEN: usize>(point: &Affine<P>) -> [u8; LEN]
 
 /// Decodes a point from the contracts' encoding.
 pub(super) fn decode_or_identity<P: Group, const LEN: usize>(bytes: &[u8]) -> Result<Affine<P>, DecodeError> {
-    let bytes = exact::<LEN>(bytes)?;
+    let bytes = to_array::<LEN>(bytes)?;
     if bytes == [0; LEN] {
         return Ok(Affine::identity());
     }
     let (x, y) = bytes.split_at(LEN / 2);
-    points::checked(read(x)?, read(y)?)
+    points::from_xy_checked(read(x)?, read(y)?)
 }
 
 /// arkworks' flag of the identity.
@@ -120,7 +120,7 @@ pub(super) fn decode_arkworks<P: Group, const LEN: usize>(bytes: &[u8]) -> Resul
     let (x, y) = bytes.split_at_mut(LEN / 2);
     x.reverse();
     y.reverse();
-    let point = points::checked(read(x)?, read(y)?)?;
+    let point = points::from_xy_checked(read(x)?, read(y)?)?;
     // arkworks accepts flags that do not match y. This decoder refuses them: a point must have only one encoding.
     if flags(&point) == found { Ok(point) } else { Err(DecodeError::NotCanonical) }
 }
@@ -131,12 +131,12 @@ pub(super) fn decode_compressed<P: Group, const LEN: usize>(bytes: &[u8]) -> Res
     x.reverse();
     let x = read(&x)?;
     let (smaller_y, larger_y) = Affine::<P>::get_ys_from_x_unchecked(x).ok_or(DecodeError::NotOnCurve)?;
-    points::checked(x, if flags == LARGER_Y { larger_y } else { smaller_y })
+    points::from_xy_checked(x, if flags == LARGER_Y { larger_y } else { smaller_y })
 }
 
 /// Returns the bytes with their flags cleared, and the flags. Refuses the identity.
 fn without_flags<const LEN: usize>(bytes: &[u8]) -> Result<([u8; LEN], u8), DecodeError> {
-    let mut bytes = exact::<LEN>(bytes)?;
+    let mut bytes = to_array::<LEN>(bytes)?;
     let mut flags = 0;
     if let Some(last) = bytes.last_mut() {
         flags = *last & (IDENTITY | LARGER_Y);

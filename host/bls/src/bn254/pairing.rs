@@ -1,10 +1,10 @@
 //! Check whether a product of pairings is one.
 //!
-//! On x86-64 with BMI2 and ADX this crate computes pairings itself, with the assembly in `field`. Elsewhere arkworks does
-//! everything, which takes nearly three times as long. Both give the same verdicts.
+//! On x86-64 with BMI2 and ADX this crate computes pairings itself, with the assembly in `field`. On other processors arkworks computes
+//! them, which takes nearly three times as long. Both give the same verdicts.
 //!
-//! The lines of a G2 point are computed once. Each line is divided by its factor of `y`, which saves multiplications. The
-//! verdict stays the same: the final exponentiation removes factors in a subfield.
+//! The lines of a G2 point are computed once. Each line is divided by its `y` coefficient, which saves multiplications. The verdict stays
+//! the same: the final exponentiation removes factors in a subfield.
 
 use ark_bn254::{G1Affine, G2Affine};
 use ark_ec::AffineRepr;
@@ -33,8 +33,9 @@ impl Prepared {
 pub(super) fn product_is_one(pairs: &[(G1Affine, &Prepared)]) -> bool {
     #[cfg(target_arch = "x86_64")]
     {
-        let with = pairs.iter().filter(|(point, _)| !point.is_zero());
-        let lines: Option<Vec<_>> = with.map(|(point, prepared)| Some((*point, prepared.lines.as_ref()?))).collect();
+        let non_identity = pairs.iter().filter(|(point, _)| !point.is_zero());
+        let lines: Option<Vec<_>> =
+            non_identity.map(|(point, prepared)| Some((*point, prepared.lines.as_ref()?))).collect();
         if let Some(pairs) = lines {
             return fast::product_is_one(&pairs);
         }
@@ -136,8 +137,8 @@ mod fast {
         Fq2::new(Fq12Config::FROBENIUS_COEFF_FP12_C1.get(times).copied().unwrap_or_default())
     }
 
-    /// Divides each line by its factor of `y`, with one inversion for all. No factor is zero for a point of the right
-    /// group, and decoding refuses all other points.
+    /// Divides each line by its `y` coefficient, with one batched inversion. No such coefficient is zero for a point of the right group,
+    /// and decoding refuses all other points.
     fn normalised(raw: &[RawLine]) -> Vec<Line> {
         let mut inverses: Vec<_> = raw.iter().map(|line| line.y.ark()).collect();
         ark_ff::batch_inversion(&mut inverses);
@@ -223,25 +224,24 @@ mod fast {
         is_one_after_exponentiation(product)
     }
 
-    /// Returns whether the element is one when it is raised to a multiple of `(modulus^12 - 1) / order`. The multiple's
-    /// factor is coprime to the order, so it changes no verdict. The formula for it is by Fuentes-Castaneda,
-    /// Knapp and Rodriguez-Henriquez.
+    /// Returns whether the element is one when it is raised to a multiple of `(modulus^12 - 1) / order`. The multiplier is coprime to the
+    /// order, so it changes no verdict. The formula for it is by Fuentes-Castaneda, Knapp and Rodriguez-Henriquez.
     fn is_one_after_exponentiation(element: Fq12) -> bool {
         let Some(inverse) = element.ark().inverse() else { return false };
         let base = element.conjugate() * Fq12::new(inverse);
         let base = base.frobenius(2, root(2)) * base;
         // From here on, the conjugate of each element is its inverse.
-        let a = to_the_x(base).unitary_square();
+        let a = pow_x(base).unitary_square();
         let b = a.unitary_square() * a;
-        let c = to_the_x(b);
-        let d = to_the_x(c.unitary_square()) * c * b;
+        let c = pow_x(b);
+        let d = pow_x(c.unitary_square()) * c * b;
         let e = d * a.conjugate();
         let last = (base.conjugate() * e).frobenius(3, root(3));
         d * c * base * e.frobenius(1, root(1)) * d.frobenius(2, root(2)) * last == Fq12::new(ark_bn254::Fq12::ONE)
     }
 
     /// Raises to the power of the curve's parameter.
-    fn to_the_x(base: Fq12) -> Fq12 {
+    fn pow_x(base: Fq12) -> Fq12 {
         let square = base.unitary_square();
         let third = base * square;
         let fifth = third * square;
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn both_libraries_tell_products_that_are_one_from_others() {
+    fn both_implementations_detect_whether_a_pairing_product_is_one() {
         assert_eq!(both(&[]), [true; 2]);
         for count in [1, 2, 3, 9] {
             let mut pairs = cancelling(count);

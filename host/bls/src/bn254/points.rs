@@ -11,7 +11,7 @@ use super::encoding::{self, FIELD_LEN};
 use crate::DecodeError;
 
 /// Returns the point with these coordinates if it is in the prime-order group.
-pub(super) fn checked<P: SWCurveConfig>(x: P::BaseField, y: P::BaseField) -> Result<Affine<P>, DecodeError> {
+pub(super) fn from_xy_checked<P: SWCurveConfig>(x: P::BaseField, y: P::BaseField) -> Result<Affine<P>, DecodeError> {
     let point = Affine::<P>::new_unchecked(x, y);
     if !point.is_on_curve() {
         Err(DecodeError::NotOnCurve)
@@ -25,7 +25,7 @@ pub(super) fn checked<P: SWCurveConfig>(x: P::BaseField, y: P::BaseField) -> Res
 /// Returns the weighted sum of points. Converts to affine coordinates once, at the end, because that is the
 /// expensive step.
 fn weighted_sum<P: SWCurveConfig>(points: impl Iterator<Item = (Affine<P>, u64)>) -> Affine<P> {
-    // There are few different weights, so points of equal weight are added up first and multiplied once.
+    // There are few different weights, so points of equal weight are summed first and multiplied once.
     let mut by_weight: BTreeMap<u64, Projective<P>> = BTreeMap::new();
     for (point, weight) in points {
         *by_weight.entry(weight).or_insert(Projective::ZERO) += point;
@@ -87,7 +87,7 @@ macro_rules! point {
                 if point.is_identity() { Err(DecodeError::Identity) } else { Ok(point) }
             }
 
-            /// Decodes a sum of keys or signatures, which may be the identity, from the contracts' encoding.
+            /// Decodes an aggregate key or signature, which may be the identity, from the contracts' encoding.
             pub fn decode_or_identity(bytes: &[u8]) -> Result<Self, DecodeError> {
                 encoding::decode_or_identity::<_, { Self::LEN }>(bytes).map(Self)
             }
@@ -146,7 +146,7 @@ macro_rules! point {
 }
 
 point! {
-    /// A point of G1: a signature, or the key that contracts add up.
+    /// A point of G1: a signature, or a G1 public key, which contracts aggregate into a quorum's aggregate public key (APK).
     G1, G1Affine, FIELD_LEN
 }
 
@@ -165,7 +165,7 @@ impl G2 {
     /// Decodes one operator's key from eigensdk-go's encoding. The bytes do not tell which encoding they are in, but
     /// almost always only one of the two gives a point of the curve. Refuses the identity.
     pub fn decode_real_first(bytes: &[u8]) -> Result<Self, DecodeError> {
-        Self::decode(&swap_parts(encoding::exact(bytes)?))
+        Self::decode(&swap_parts(encoding::to_array(bytes)?))
     }
 }
 

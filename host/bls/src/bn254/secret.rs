@@ -74,7 +74,7 @@ impl SecretKey {
         bytes
     }
 
-    /// Returns the key that contracts add up. The operator id is its hash.
+    /// Returns the G1 public key, which contracts aggregate. The operator id is its hash.
     #[must_use]
     pub fn g1(&self) -> G1 {
         G1((G1Affine::generator() * self.0).into_affine())

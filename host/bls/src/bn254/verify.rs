@@ -1,4 +1,4 @@
-//! Verify signatures, alone and in batches.
+//! Verify signatures, individually and in batches.
 //!
 //! A batch is checked with one product of pairings. Each signature gets a random coefficient `r`, and the check is
 //! `e(sum r*sig, -g2) * product over digests e(H(digest), sum r*key) = 1`. Without coefficients, two invalid signatures

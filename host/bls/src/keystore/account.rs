@@ -14,7 +14,8 @@ use super::{EncryptedSecret, Format, Kdf, KeystoreError, read, seal, write};
 pub struct AccountKeystore {
     /// The account's address. Foundry leaves it out.
     pub address: Option<Address>,
-    /// Whether the file has a valid seal. A seal rules out accidental damage, but not an attacker.
+    /// Whether the file has a valid seal: a digest of its whole content, which EigenShift adds. A seal rules out accidental damage, but not
+    /// an attacker.
     pub sealed: bool,
     pub(super) encrypted: EncryptedSecret,
 }
@@ -35,13 +36,13 @@ impl AccountKeystore {
         read::account(json)
     }
 
-    /// Returns the cost of trying one password.
+    /// Returns the key derivation parameters, which determine the cost of trying one password.
     #[must_use]
     pub const fn kdf(&self) -> Kdf {
         self.encrypted.kdf
     }
 
-    /// Decrypts the secret. The caller must compare its account with [`Self::address`].
+    /// Decrypts the secret. The caller must compare the secret's address with [`Self::address`].
     pub fn decrypt(&self, password: &str) -> Result<Zeroizing<[u8; 32]>, KeystoreError> {
         self.encrypted.decrypt(Format::Web3, password, self.sealed)
     }
@@ -64,6 +65,6 @@ impl AccountKeystore {
             "id": write::uuid_text(uuid),
             "version": 3,
         });
-        Ok(seal::close(file, ""))
+        Ok(seal::to_sealed_json(file, ""))
     }
 }

@@ -23,7 +23,7 @@ pub fn bn254_keystore(
 }
 
 /// Returns whether the secret belongs to the public key, which may have any form that a tool writes.
-pub(super) fn belongs(secret: &SecretKey, text: &str) -> bool {
+pub(super) fn matches_public_key(secret: &SecretKey, text: &str) -> bool {
     if text.starts_with("E(") {
         return text == gnark_text(&secret.g1());
     }

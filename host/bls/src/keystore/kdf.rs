@@ -43,20 +43,20 @@ const MAX_WORK: u64 = 1 << 25;
 impl Kdf {
     /// Checks the parameters of scrypt, so that a key file cannot exhaust the machine.
     pub(super) fn scrypt(n: u64, r: u64, p: u64) -> Result<Self, KeystoreError> {
-        let n_32 = within("n", n, 2, 1 << 20)?;
-        let r_32 = within("r", r, 1, 16)?;
-        let p_32 = within("p", p, 1, 16)?;
+        let n_32 = check_range("n", n, 2, 1 << 20)?;
+        let r_32 = check_range("r", r, 1, 16)?;
+        let p_32 = check_range("p", p, 1, 16)?;
         // RFC 7914 also requires n below 2^(16 * r), but that is an error (erratum 5971). Nethereum writes files with n = 2^18 and r = 1.
         if !n.is_power_of_two() {
             return Err(KeystoreError::OutOfBounds { parameter: "n (a power of two)", found: n, min: 2, max: 1 << 20 });
         }
-        within("memory in bytes", 128 * n * r, 1, MAX_MEMORY_BYTES)?;
-        within("n * r * p", n * r * p, 1, MAX_WORK)?;
+        check_range("memory in bytes", 128 * n * r, 1, MAX_MEMORY_BYTES)?;
+        check_range("n * r * p", n * r * p, 1, MAX_WORK)?;
         Ok(Self::Scrypt { n: n_32, r: r_32, p: p_32 })
     }
 
     pub(super) fn pbkdf2(c: u64) -> Result<Self, KeystoreError> {
-        Ok(Self::Pbkdf2 { c: within("c", c, 1, 10_000_000)? })
+        Ok(Self::Pbkdf2 { c: check_range("c", c, 1, 10_000_000)? })
     }
 
     /// Checks parameters that a caller chose.
@@ -73,12 +73,13 @@ impl Kdf {
         let mut key = Zeroizing::new([0; 32]);
         match self.checked()? {
             Self::Scrypt { n, r, p } => {
-                let refused = KeystoreError::OutOfBounds { parameter: "n", found: n.into(), min: 2, max: 1 << 20 };
+                let out_of_bounds =
+                    KeystoreError::OutOfBounds { parameter: "n", found: n.into(), min: 2, max: 1 << 20 };
                 u8::try_from(n.trailing_zeros())
                     .ok()
                     .and_then(|log_n| scrypt::Params::new(log_n, r, p).ok())
                     .and_then(|params| scrypt::scrypt(password, salt, &params, key.as_mut_slice()).ok())
-                    .ok_or(refused)?;
+                    .ok_or(out_of_bounds)?;
             }
             Self::Pbkdf2 { c } => pbkdf2_hmac::<Sha256>(password, salt, c, key.as_mut_slice()),
         }
@@ -86,7 +87,7 @@ impl Kdf {
     }
 }
 
-fn within(parameter: &'static str, found: u64, min: u64, max: u64) -> Result<u32, KeystoreError> {
+fn check_range(parameter: &'static str, found: u64, min: u64, max: u64) -> Result<u32, KeystoreError> {
     u32::try_from(found).ok().filter(|_| (min..=max).contains(&found)).ok_or(KeystoreError::OutOfBounds {
         parameter,
         found,

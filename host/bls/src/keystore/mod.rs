@@ -7,24 +7,24 @@
 //! | [`Format`] | written by | password | checksum | public key |
 //! |---|---|---|---|---|
 //! | [`Eip2335`](Format::Eip2335) | staking tools (EIP-2335, BLS12-381); Layr-Labs/rust-bls-bn254 (BN254) | NFKD, no control characters | SHA-256 | `pubkey`, hexadecimal |
-//! | [`Eip2335WithCurve`](Format::Eip2335WithCurve) | Layr-Labs/crypto-libs and hourglass (member `curveType`), Layr-Labs/bn254-keystore-go and cerberus (member `curve`, version 0) | the same | the same | `pubkey`, hexadecimal: over BN254 the uncompressed G2 key, or a compressed key as gnark writes it |
-//! | [`Web3`](Format::Web3) | eigensdk-go, eigenlayer-cli (member `pubKey`), hourglass before EIP-2335 (member `publicKey`) | its UTF-8 bytes | Keccak-256 | `E([x,y])` with the G1 key in decimal, or hexadecimal as above |
+//! | [`Eip2335WithCurve`](Format::Eip2335WithCurve) | Layr-Labs/crypto-libs and hourglass (field `curveType`), Layr-Labs/bn254-keystore-go and cerberus (field `curve`, version 0) | the same | the same | `pubkey`, hexadecimal: over BN254 the uncompressed G2 key, or a compressed key as gnark writes it |
+//! | [`Web3`](Format::Web3) | eigensdk-go, eigenlayer-cli (field `pubKey`), hourglass before EIP-2335 (field `publicKey`) | its UTF-8 bytes | Keccak-256 | `E([x,y])` with the G1 key in decimal, or hexadecimal as above |
 //!
-//! The keys of Ethereum accounts are in files of the last layout, without a BLS public key: [`AccountKeystore`].
+//! The keys of Ethereum accounts are in files of the `Web3` layout, without a BLS public key: [`AccountKeystore`].
 //!
-//! The key derivation is scrypt or PBKDF2-HMAC-SHA-256, the cipher AES-128-CTR. If a file names no curve, the length of
-//! its public key tells the curve. crypto-libs drops the leading zero bytes of a secret, which one secret in 48 has;
-//! such files can be read too.
+//! The key derivation is scrypt or PBKDF2-HMAC-SHA-256, the cipher AES-128-CTR. If a file specifies no curve, the length of its public key
+//! determines the curve. crypto-libs drops the leading zero bytes of a secret, which affects one secret in 48; this module reads such files
+//! too.
 //!
 //! # Wrong password, damaged file, wrong curve
 //! These are three errors with three codes. The formats alone do not tell them apart: one checksum covers the password
 //! and the ciphertext together, and no checksum covers the rest of the file. If one bit of the initialisation vector
 //! changes, such a file silently gives another key.
 //!
-//! So files written here have a seal over the whole file. It is in the description, where every reader accepts any
-//! text. The seal is checked before the password is used. In a file without a seal, a wrong checksum is reported as a
-//! wrong password, and the message says that the file may have been changed. [`Keystore::open`] also compares the key
-//! with the public key in the file, whether there is a seal or not.
+//! So files written by this module have a *seal*: a digest of the whole file. The seal is in the description, where every reader accepts
+//! any text. The seal is checked before the password is used. In a file without a seal, a wrong checksum is reported as a wrong password,
+//! and the message says that the file may have been changed. [`Keystore::open`] also compares the key with the public key in the file,
+//! whether there is a seal or not.
 //!
 //! # Guarantees
 //! - No file causes a panic, takes much more than 512 MiB of memory or much more than ten seconds. The parameters of
@@ -66,7 +66,7 @@ pub const MAX_LEN: usize = 64 << 10;
 pub enum Format {
     /// Plain EIP-2335, which staking tools read.
     Eip2335,
-    /// EIP-2335 and a member with the curve's name, which crypto-libs and hourglass read.
+    /// EIP-2335 plus a JSON field with the curve's name, which crypto-libs and hourglass read.
     Eip2335WithCurve,
     /// Version 3 of go-ethereum's format around a BLS key, which eigensdk-go and eigenlayer-cli read.
     Web3,
@@ -75,15 +75,16 @@ pub enum Format {
 /// A key file that is parsed but not decrypted.
 pub struct Keystore {
     pub format: Format,
-    /// The curve that the file names, or else the one that its public key implies.
+    /// The curve that the file specifies, or else the one that its public key implies.
     pub curve: Curve,
-    /// The public key in the form that the file has it.
+    /// The public key, as written in the file.
     pub public_key: Option<String>,
     /// The description without the seal.
     pub description: String,
     /// The key's path in a tree of keys (EIP-2334), which is often empty.
     pub path: String,
-    /// Whether the file has a valid seal. A seal rules out accidental damage, but not an attacker.
+    /// Whether the file has a valid seal: a digest of its whole content, which EigenShift adds. A seal rules out accidental damage, but not
+    /// an attacker.
     pub sealed: bool,
     encrypted: EncryptedSecret,
 }
@@ -155,7 +156,8 @@ impl Keystore {
         read::keystore(json)
     }
 
-    /// Returns the cost of trying one password. Callers with little memory or time can check it before [`Self::open`].
+    /// Returns the key derivation parameters, which determine the cost of trying one password. Callers with little memory or time can check
+    /// it before [`Self::open`].
     #[must_use]
     pub const fn kdf(&self) -> Kdf {
         self.encrypted.kdf
@@ -178,7 +180,7 @@ impl Keystore {
         let public_key = self.public_key.as_deref().ok_or(Damage::Member("pubkey"))?;
         let key = SecretKey::from_bytes(curve, &secret).map_err(|_| Damage::Secret)?;
         let belongs = match &key {
-            SecretKey::Bn254(key) => bn254::belongs(key, public_key),
+            SecretKey::Bn254(key) => bn254::matches_public_key(key, public_key),
             SecretKey::Bls12381(key) => {
                 let bytes = hex::decode(public_key.strip_prefix("0x").unwrap_or(public_key));
                 bytes.is_ok_and(|bytes| bytes == key.public_key().encode_compressed())
@@ -263,7 +265,7 @@ pub fn secret_from_text(text: &str) -> Result<Zeroizing<[u8; 32]>, KeystoreError
     let text = text.trim();
     let digits = text.strip_prefix("0x").unwrap_or(text);
     match digits.len() {
-        // Anything shorter is truncated, not just stripped of leading zeros.
+        // A shorter string is assumed to have been cut off, and not just stripped of leading zeros.
         60..=64 => secret_from_hex(&Zeroizing::new(format!("{digits:0>64}"))),
         65..=78 if text.bytes().all(|digit| digit.is_ascii_digit()) => {
             let mut secret = Zeroizing::new([0; 32]);

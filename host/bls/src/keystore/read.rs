@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::{AccountKeystore, Curve, Damage, EncryptedSecret, Format, Kdf, Keystore, KeystoreError, MAX_LEN, seal};
 
-/// What BLS key files and those of accounts have in common.
+/// What BLS key files and account key files have in common.
 struct Parts {
     file: Value,
     sealed: bool,
@@ -14,20 +14,20 @@ struct Parts {
     encrypted: EncryptedSecret,
 }
 
-/// Returns a member that must exist.
-fn need<'a>(parent: &'a Value, name: &'static str) -> Result<&'a Value, Damage> {
+/// Returns a required JSON field.
+fn required<'a>(parent: &'a Value, name: &'static str) -> Result<&'a Value, Damage> {
     parent.get(name).ok_or(Damage::Member(name))
 }
 
-fn need_text<'a>(parent: &'a Value, name: &'static str) -> Result<&'a str, Damage> {
-    need(parent, name)?.as_str().ok_or(Damage::Member(name))
+fn required_text<'a>(parent: &'a Value, name: &'static str) -> Result<&'a str, Damage> {
+    required(parent, name)?.as_str().ok_or(Damage::Member(name))
 }
 
-fn need_number(parent: &Value, name: &'static str) -> Result<u64, Damage> {
-    need(parent, name)?.as_u64().ok_or(Damage::Member(name))
+fn required_number(parent: &Value, name: &'static str) -> Result<u64, Damage> {
+    required(parent, name)?.as_u64().ok_or(Damage::Member(name))
 }
 
-/// Returns the text of a member, or an empty text if the member is missing. Any other value is an error.
+/// Returns a JSON string field, or an empty string if the field is missing. Any other value is an error.
 fn text_or_empty<'a>(parent: &'a Value, name: &'static str) -> Result<&'a str, Damage> {
     parent.get(name).map_or(Ok(""), |value| value.as_str().ok_or(Damage::Member(name)))
 }
@@ -43,11 +43,11 @@ fn parts(json: &[u8]) -> Result<Parts, KeystoreError> {
         (Some(_), Some(_)) => return Err(Damage::NotJson.into()),
         // The library ethers writes the name with a capital letter.
         (None, Some(crypto)) => crypto,
-        _ => need(&file, "crypto")?,
+        _ => required(&file, "crypto")?,
     };
-    let (format, encrypted) = match need(crypto, "kdf")? {
+    let (format, encrypted) = match required(crypto, "kdf")? {
         Value::String(_) => (Format::Web3, web3(&file, crypto)?),
-        _ => (Format::Eip2335, modules(&file, crypto)?),
+        _ => (Format::Eip2335, eip2335_secret(&file, crypto)?),
     };
     Ok(Parts { sealed, format, encrypted, file })
 }
@@ -60,7 +60,7 @@ pub(super) fn account(json: &[u8]) -> Result<AccountKeystore, KeystoreError> {
     }
     let address = match text_or_empty(&file, "address")? {
         "" => None,
-        text => Some(Address::from(fixed("address", text.strip_prefix("0x").unwrap_or(text))?)),
+        text => Some(Address::from(decode_hex_array("address", text.strip_prefix("0x").unwrap_or(text))?)),
     };
     Ok(AccountKeystore { address, sealed, encrypted })
 }
@@ -82,7 +82,7 @@ pub(super) fn keystore(json: &[u8]) -> Result<Keystore, KeystoreError> {
         format: if format == Format::Eip2335 && named.is_some() { Format::Eip2335WithCurve } else { format },
         curve,
         public_key: public_key.map(str::to_owned),
-        description: seal::without(text_or_empty(&file, "description")?).to_owned(),
+        description: seal::strip(text_or_empty(&file, "description")?).to_owned(),
         path: text_or_empty(&file, "path")?.to_owned(),
         sealed,
         encrypted,
@@ -90,20 +90,20 @@ pub(super) fn keystore(json: &[u8]) -> Result<Keystore, KeystoreError> {
 }
 
 /// Reads the encrypted secret of an EIP-2335 file. It has three modules: `kdf`, `checksum` and `cipher`.
-fn modules(file: &Value, crypto: &Value) -> Result<EncryptedSecret, KeystoreError> {
+fn eip2335_secret(file: &Value, crypto: &Value) -> Result<EncryptedSecret, KeystoreError> {
     // bn254-keystore-go writes version 0.
     check_version(file, &[0, 4])?;
-    let kdf = need(crypto, "kdf")?;
-    let checksum = need(crypto, "checksum")?;
-    let cipher = need(crypto, "cipher")?;
-    only("checksum function", need_text(checksum, "function")?, "sha256")?;
-    only("cipher", need_text(cipher, "function")?, "aes-128-ctr")?;
-    let (kdf, salt) = derivation(need_text(kdf, "function")?, need(kdf, "params")?)?;
+    let kdf = required(crypto, "kdf")?;
+    let checksum = required(crypto, "checksum")?;
+    let cipher = required(crypto, "cipher")?;
+    check_supported("checksum function", required_text(checksum, "function")?, "sha256")?;
+    check_supported("cipher", required_text(cipher, "function")?, "aes-128-ctr")?;
+    let (kdf, salt) = parse_kdf(required_text(kdf, "function")?, required(kdf, "params")?)?;
     Ok(EncryptedSecret {
         kdf,
         salt,
-        iv: member(need(cipher, "params")?, "iv")?,
-        ciphertext: bytes("cipher message", need_text(cipher, "message")?, 1, 32)?,
+        iv: member(required(cipher, "params")?, "iv")?,
+        ciphertext: bytes("cipher message", required_text(cipher, "message")?, 1, 32)?,
         checksum: member(checksum, "message")?,
     })
 }
@@ -112,33 +112,35 @@ fn modules(file: &Value, crypto: &Value) -> Result<EncryptedSecret, KeystoreErro
 fn web3(file: &Value, crypto: &Value) -> Result<EncryptedSecret, KeystoreError> {
     // eigensdk-go writes no version, hourglass wrote 4.
     check_version(file, &[3, 4])?;
-    only("cipher", need_text(crypto, "cipher")?, "aes-128-ctr")?;
-    let (kdf, salt) = derivation(need_text(crypto, "kdf")?, need(crypto, "kdfparams")?)?;
+    check_supported("cipher", required_text(crypto, "cipher")?, "aes-128-ctr")?;
+    let (kdf, salt) = parse_kdf(required_text(crypto, "kdf")?, required(crypto, "kdfparams")?)?;
     Ok(EncryptedSecret {
         kdf,
         salt,
-        iv: member(need(crypto, "cipherparams")?, "iv")?,
-        ciphertext: bytes("ciphertext", need_text(crypto, "ciphertext")?, 1, 32)?,
+        iv: member(required(crypto, "cipherparams")?, "iv")?,
+        ciphertext: bytes("ciphertext", required_text(crypto, "ciphertext")?, 1, 32)?,
         checksum: member(crypto, "mac")?,
     })
 }
 
-fn derivation(function: &str, params: &Value) -> Result<(Kdf, Vec<u8>), KeystoreError> {
+fn parse_kdf(function: &str, params: &Value) -> Result<(Kdf, Vec<u8>), KeystoreError> {
     let kdf = match function {
-        "scrypt" => Kdf::scrypt(need_number(params, "n")?, need_number(params, "r")?, need_number(params, "p")?)?,
+        "scrypt" => {
+            Kdf::scrypt(required_number(params, "n")?, required_number(params, "r")?, required_number(params, "p")?)?
+        }
         "pbkdf2" => {
-            only("pbkdf2 function", need_text(params, "prf")?, "hmac-sha256")?;
-            Kdf::pbkdf2(need_number(params, "c")?)?
+            check_supported("pbkdf2 function", required_text(params, "prf")?, "hmac-sha256")?;
+            Kdf::pbkdf2(required_number(params, "c")?)?
         }
         other => return Err(unsupported("key derivation", other)),
     };
     let min = 32;
     let max = 64;
-    match need_number(params, "dklen")? {
+    match required_number(params, "dklen")? {
         length if (min..=max).contains(&length) => {}
         found => return Err(KeystoreError::OutOfBounds { parameter: "dklen", found, min, max }),
     }
-    Ok((kdf, bytes("salt", need_text(params, "salt")?, 8, 64)?))
+    Ok((kdf, bytes("salt", required_text(params, "salt")?, 8, 64)?))
 }
 
 fn check_version(file: &Value, known: &[u64]) -> Result<(), KeystoreError> {
@@ -162,7 +164,7 @@ fn public_key(file: &Value) -> Result<Option<&str>, Damage> {
     Ok(None)
 }
 
-/// Returns the curve that the file names.
+/// Returns the curve that the file specifies.
 fn named_curve(file: &Value) -> Result<Option<Curve>, KeystoreError> {
     let mut curve = None;
     for member in ["curveType", "curve"] {
@@ -196,7 +198,7 @@ fn implied_curve(format: Format, public_key: Option<&str>) -> Result<Curve, Keys
     }
 }
 
-/// Checks the length. crypto-libs drops the leading zero bytes of BN254 secrets; other tools do not.
+/// Checks the ciphertext's length. crypto-libs drops the leading zero bytes of BN254 secrets; other tools do not.
 fn check_length(ciphertext: &[u8], curve: Curve) -> Result<(), Damage> {
     match (ciphertext.len(), curve) {
         (32, _) | (..32, Curve::Bn254) => Ok(()),
@@ -205,7 +207,7 @@ fn check_length(ciphertext: &[u8], curve: Curve) -> Result<(), Damage> {
 }
 
 /// Checks that a part of the file has the only value that is supported.
-fn only(part: &'static str, found: &str, known: &str) -> Result<(), KeystoreError> {
+fn check_supported(part: &'static str, found: &str, known: &str) -> Result<(), KeystoreError> {
     if found == known { Ok(()) } else { Err(unsupported(part, found)) }
 }
 
@@ -223,9 +225,9 @@ fn bytes(member: &'static str, digits: &str, min: usize, max: usize) -> Result<V
 }
 
 fn member<const N: usize>(parent: &Value, member: &'static str) -> Result<[u8; N], Damage> {
-    fixed(member, need_text(parent, member)?)
+    decode_hex_array(member, required_text(parent, member)?)
 }
 
-fn fixed<const N: usize>(member: &'static str, digits: &str) -> Result<[u8; N], Damage> {
+fn decode_hex_array<const N: usize>(member: &'static str, digits: &str) -> Result<[u8; N], Damage> {
     bytes(member, digits, N, N)?.try_into().map_err(|_| Damage::Member(member))
 }

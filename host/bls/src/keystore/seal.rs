@@ -1,10 +1,10 @@
 //! Seal a key file with a digest of its whole content, so that a changed file is not mistaken for a wrong password.
 //!
-//! The seal is at the end of the member `description`, which EIP-2335 leaves to free text. A member of its own would
-//! not work: Lighthouse refuses files with unknown members (`deny_unknown_fields` on its `JsonKeystore`).
+//! The seal is at the end of the JSON field `description`, which is free text in EIP-2335. A separate field would not work: Lighthouse
+//! refuses files with unknown fields (`deny_unknown_fields` on its `JsonKeystore`).
 //!
-//! The digest is SHA-256 of the file as compact JSON with sorted members, without the digest's own digits. So white
-//! space and the order of members may change, but nothing else.
+//! The digest is SHA-256 of the file as compact JSON with sorted fields, without the digest's own digits. So white space and the order of
+//! fields may change, but nothing else.
 //!
 //! The seal detects accidental corruption, not attacks: an attacker who can write the file can also seal it again. Only
 //! the checksum and the public key protect against such a file.
@@ -18,12 +18,12 @@ const MARK: &str = "[eigenshift-seal sha256:";
 const END: &str = "]";
 const DIGITS: usize = 64;
 
-/// How many bytes of the mark may be wrong. Otherwise a sealed file with a damaged mark would pass as a file without a
-/// seal. Random text differs from the mark in at least a dozen bytes.
+/// How many bytes of [`MARK`] may be wrong in a file that still counts as sealed. Without this tolerance, a sealed file with a damaged mark
+/// would pass as a file without a seal. Random text differs from the mark in at least a dozen bytes.
 const MAX_DAMAGED_MARK_BYTES: usize = 3;
 
 /// Returns the text of the file with a seal after its description.
-pub(super) fn close(mut file: Value, description: &str) -> String {
+pub(super) fn to_sealed_json(mut file: Value, description: &str) -> String {
     let gap = if description.is_empty() { "" } else { " " };
     let before = format!("{description}{gap}{MARK}");
     let digits = digest(&file, &before);
@@ -41,7 +41,7 @@ pub(super) fn check(json: &[u8], file: &Value) -> Result<bool, Damage> {
 }
 
 /// Removes the seal from a description.
-pub(super) fn without(description: &str) -> &str {
+pub(super) fn strip(description: &str) -> &str {
     let Some((before, _)) = parts(description) else { return description };
     let before = before.strip_suffix(MARK).unwrap_or(before);
     before.strip_suffix(' ').unwrap_or(before)
@@ -54,7 +54,7 @@ fn parts(description: &str) -> Option<(&str, &str)> {
     before.ends_with(MARK).then_some((before, digits))
 }
 
-/// Sets the description. Sorts the members, so that the serialisation is canonical.
+/// Sets the description. Sorts the fields, so that the serialisation is canonical.
 fn describe(file: &mut Value, text: String) {
     if let Value::Object(members) = file {
         members.insert("description".to_owned(), text.into());

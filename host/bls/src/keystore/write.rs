@@ -15,7 +15,8 @@ pub struct NewKeystore<'a> {
     pub description: &'a str,
     /// The key's path in a tree of keys (EIP-2334); may be empty. [`Format::Web3`] leaves it out.
     pub path: &'a str,
-    /// The cost of trying one password. Other tools refuse files whose cost is much lower than the default.
+    /// The key derivation parameters, which determine the cost of trying one password. Other tools refuse files whose cost is much lower
+    /// than the default.
     pub kdf: Kdf,
 }
 
@@ -34,27 +35,29 @@ impl NewKeystore<'_> {
         fill(&mut uuid);
         let file = match self.format {
             Format::Web3 => json!({ "pubKey": self.public_key, "crypto": web3_crypto(&encrypted) }),
-            Format::Eip2335 | Format::Eip2335WithCurve => self.modules(&encrypted, uuid),
+            Format::Eip2335 | Format::Eip2335WithCurve => self.eip2335_json(&encrypted, uuid),
         };
-        Ok(seal::close(file, self.description))
+        Ok(seal::to_sealed_json(file, self.description))
     }
 
     /// Checks that the tools for this format can read the file.
     fn check(&self) -> Result<(), KeystoreError> {
-        let plain = |text: &str, max: usize| text.len() <= max && !text.chars().any(char::is_control);
-        let refused = match (self.format, self.curve) {
+        let is_printable = |text: &str, max: usize| text.len() <= max && !text.chars().any(char::is_control);
+        let problem = match (self.format, self.curve) {
             (Format::Eip2335, Curve::Bn254) => Some("plain EIP-2335 is for BLS12-381: choose EIP-2335 with the curve"),
             (Format::Web3, Curve::Bls12381) => Some("eigensdk-go's format is for BN254: choose EIP-2335"),
             _ if self.public_key.is_empty() => Some("the public key is missing"),
-            _ if !plain(self.public_key, 512) => Some("the public key has control characters or over 512 bytes"),
-            _ if !plain(self.description, 1024) => Some("the description has control characters or over 1024 bytes"),
-            _ if !plain(self.path, 256) => Some("the path has control characters or over 256 bytes"),
+            _ if !is_printable(self.public_key, 512) => Some("the public key has control characters or over 512 bytes"),
+            _ if !is_printable(self.description, 1024) => {
+                Some("the description has control characters or over 1024 bytes")
+            }
+            _ if !is_printable(self.path, 256) => Some("the path has control characters or over 256 bytes"),
             _ => None,
         };
-        refused.map_or(Ok(()), |reason| Err(KeystoreError::Unwritable(reason)))
+        problem.map_or(Ok(()), |reason| Err(KeystoreError::Unwritable(reason)))
     }
 
-    fn modules(&self, encrypted: &EncryptedSecret, uuid: [u8; 16]) -> Value {
+    fn eip2335_json(&self, encrypted: &EncryptedSecret, uuid: [u8; 16]) -> Value {
         let (function, params) = kdf_members(encrypted);
         let module = |function: &str, params: Value, message: String| json!({ "function": function, "params": params, "message": message });
         let mut file = json!({
@@ -79,7 +82,7 @@ impl NewKeystore<'_> {
     }
 }
 
-/// Returns the member `crypto` of a file in go-ethereum's format.
+/// Returns the JSON field `crypto` of a file in go-ethereum's format.
 pub(super) fn web3_crypto(encrypted: &EncryptedSecret) -> Value {
     let (kdf, params) = kdf_members(encrypted);
     json!({

@@ -207,7 +207,7 @@ fn our_files_open_again_and_have_the_members_of_go_ethereum() {
 }
 
 #[test]
-fn a_bls_key_file_is_no_account_key_file_and_the_other_way_round() {
+fn bls_and_account_key_files_are_not_interchangeable() {
     for curve in [Curve::Bn254, Curve::Bls12381] {
         let key = SecretKey::from_bytes(curve, &[3; 32]).unwrap();
         let file = new_key_file(&key, PASSWORD, CHEAP, |bytes| bytes.fill(9)).unwrap();

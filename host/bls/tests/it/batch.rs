@@ -77,7 +77,7 @@ fn a_batch_over_many_digests_names_exactly_the_invalid_signatures() {
 }
 
 #[test]
-fn signatures_added_up_verify_under_the_added_keys_with_equal_weights_only() {
+fn an_aggregate_signature_verifies_only_with_matching_key_weights() {
     let batch = signed(6, digest(3));
     let weights = [1, 2, 3, 1, 2, 3];
     let key = G2::weighted_sum(batch.iter().map(|entry| entry.0).zip(weights));
@@ -90,7 +90,7 @@ fn signatures_added_up_verify_under_the_added_keys_with_equal_weights_only() {
 }
 
 #[test]
-fn keys_of_two_secrets_do_not_match_alone_or_in_a_batch() {
+fn mismatched_key_pairs_are_detected_individually_and_in_a_batch() {
     let mut keys: Vec<(G1, G2)> = (1..=7).map(|n| (secret(n).g1(), secret(n).g2())).collect();
     assert!(all_match(&keys) && all_match(&[]));
     assert!(matches(&keys[0].0, &keys[0].1));

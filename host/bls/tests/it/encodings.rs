@@ -118,7 +118,7 @@ proptest! {
     }
 
     #[test]
-    fn arkworks_reads_our_encodings_and_we_read_its((seed, digest, _) in random()) {
+    fn encodings_are_compatible_with_arkworks_in_both_directions((seed, digest, _) in random()) {
         let secret = bn254_secret(seed);
         for point in [secret.g1(), -secret.g1(), secret.sign(digest.into())] {
             let theirs = ark_bn254::G1Affine::deserialize_uncompressed(&point.encode_arkworks()[..]).unwrap();

@@ -36,7 +36,7 @@ fn short_and_long_encodings_are_refused() {
 }
 
 #[test]
-fn the_identity_is_a_sum_but_no_operators_key() {
+fn the_identity_decodes_as_an_aggregate_but_not_as_an_operator_key() {
     assert_eq!(G1::decode(&[0; 64]), Err(DecodeError::Identity));
     assert_eq!(G2::decode(&[0; 128]), Err(DecodeError::Identity));
     assert_eq!(G2::decode_real_first(&[0; 128]), Err(DecodeError::Identity));

@@ -101,7 +101,7 @@ impl AnvilNode {
         let failed = |why: String| Error::Unavailable(format!("anvil ({}): {why}", options.program.display()));
         let mut process = command.spawn().map_err(|error| failed(error.to_string()))?;
         let output = process.stdout.take();
-        // If a step below fails, dropping the node ends the process.
+        // If a step below fails, dropping `node` kills the process.
         let mut node = Self { process, url: String::new() };
 
         let (found, address) = oneshot::channel();

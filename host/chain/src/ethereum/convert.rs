@@ -16,7 +16,7 @@ use crate::{Error, Header, LogFilter, Receipt};
 const REVERTED: i64 = 3;
 
 /// Converts the error of a request that runs no contract.
-pub(super) fn plain(error: TransportError) -> Error {
+pub(super) fn request_error(error: TransportError) -> Error {
     match error {
         RpcError::ErrorResp(payload) => refused(&payload),
         RpcError::Transport(kind) => exchange_error(kind),
@@ -30,10 +30,10 @@ pub(super) fn plain(error: TransportError) -> Error {
     }
 }
 
-/// Converts the error of a simulated call. It is a revert if it has a revert's code, or revert data.
-pub(super) fn simulated(error: TransportError) -> Error {
+/// Converts the error of a simulated call. The error is a revert if it has the JSON-RPC code for reverts, or revert data.
+pub(super) fn simulation_error(error: TransportError) -> Error {
     let RpcError::ErrorResp(payload) = error else {
-        return plain(error);
+        return request_error(error);
     };
     reverted(&payload).map_or_else(|| refused(&payload), Error::Reverted)
 }
@@ -117,7 +117,7 @@ pub(super) struct RpcReceipt {
     /// The rollup operator's fee per transaction, in wei.
     #[serde(rename = "operatorFeeConstant")]
     operator_fee_constant: Option<U256>,
-    /// Receipts have this since Jovian.
+    /// Present since the Jovian upgrade. It selects the unit of `operator_fee_scalar`.
     #[serde(rename = "daFootprintGasScalar")]
     da_footprint: Option<U256>,
 }
@@ -151,8 +151,8 @@ pub(super) fn receipt(tx: B256, reply: RpcReceipt) -> Result<Option<Receipt>, Er
 mod tests {
     use super::*;
 
-    fn answered(error: &str) -> Error {
-        simulated(RpcError::ErrorResp(serde_json::from_str(error).unwrap()))
+    fn convert_error(error: &str) -> Error {
+        simulation_error(RpcError::ErrorResp(serde_json::from_str(error).unwrap()))
     }
 
     #[test]
@@ -164,24 +164,24 @@ mod tests {
             r#"{"code":-32000,"message":"m","data":{"data":"0xabcd"}}"#,
             r#"{"code":-32000,"message":"m","data":{"message":"x","data":{"data":"0xabcd"}}}"#,
         ] {
-            assert_eq!(answered(error), reverted, "{error}");
+            assert_eq!(convert_error(error), reverted, "{error}");
         }
-        assert_eq!(answered(r#"{"code":3,"message":""}"#), Error::Reverted(Bytes::new()));
-        let other = answered(r#"{"code":-32000,"message":"execution reverted"}"#);
+        assert_eq!(convert_error(r#"{"code":3,"message":""}"#), Error::Reverted(Bytes::new()));
+        let other = convert_error(r#"{"code":-32000,"message":"execution reverted"}"#);
         assert_eq!(other, Error::Refused { code: -32000, message: "execution reverted".to_owned() });
     }
 
     #[test]
     fn errors_of_a_busy_endpoint_are_transient_and_refusals_are_not() {
-        assert!(answered(r#"{"code":-32005,"message":"limit exceeded"}"#).is_transient());
-        assert!(answered(r#"{"code":429,"message":"slow down"}"#).is_transient());
-        assert!(!answered(r#"{"code":-32602,"message":"invalid params"}"#).is_transient());
+        assert!(convert_error(r#"{"code":-32005,"message":"limit exceeded"}"#).is_transient());
+        assert!(convert_error(r#"{"code":429,"message":"slow down"}"#).is_transient());
+        assert!(!convert_error(r#"{"code":-32602,"message":"invalid params"}"#).is_transient());
     }
 
     #[test]
     fn deeply_nested_revert_data_and_long_messages_are_bounded() {
         let nested = (0..100).fold("\"0xab\"".to_owned(), |inner, _| format!("{{\"data\":{inner}}}"));
-        let reply = answered(&format!("{{\"code\":-1,\"message\":\"{}\",\"data\":{nested}}}", "x".repeat(10_000)));
+        let reply = convert_error(&format!("{{\"code\":-1,\"message\":\"{}\",\"data\":{nested}}}", "x".repeat(10_000)));
         assert_eq!(reply, Error::Refused { code: -1, message: "x".repeat(256) });
     }
 }

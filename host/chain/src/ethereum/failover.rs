@@ -72,13 +72,13 @@ impl Failover {
     pub fn expect_chain(&self, chain_id: u64) {
         let _ = self.chain_id.set(chain_id);
         if let Some(target) = self.targets.get(self.current.load(Ordering::Relaxed)) {
-            target.checked.store(true, Ordering::Relaxed);
+            target.is_chain_id_verified.store(true, Ordering::Relaxed);
         }
     }
 
     /// Makes each endpoint confirm its chain id again before its next request.
     pub fn recheck_chain_id(&self) {
-        self.targets.iter().for_each(|target| target.checked.store(false, Ordering::Relaxed));
+        self.targets.iter().for_each(|target| target.is_chain_id_verified.store(false, Ordering::Relaxed));
     }
 
     pub fn endpoints(&self) -> Vec<EndpointStatus> {
@@ -90,34 +90,34 @@ impl Failover {
         self.env.clock.monotonic()
     }
 
-    /// How long to wait for one endpoint before also trying the next.
+    /// How long to wait for one endpoint before sending the request to the next one too (hedging).
     fn hedge_delay(&self, method: &str) -> Duration {
-        // A header is cheap, and a node that gets none for two seconds gives up its duties.
-        if method == "eth_getBlockByNumber" { self.share() / 4 } else { self.share() }
+        // Hedge header requests sooner: they are cheap, and a node that gets no header for two seconds gives up its duties.
+        if method == "eth_getBlockByNumber" { self.timeout_share() / 4 } else { self.timeout_share() }
     }
 
     /// One endpoint's share of the timeout.
-    fn share(&self) -> Duration {
+    fn timeout_share(&self) -> Duration {
         self.timeout / u32::try_from(self.targets.len()).unwrap_or(u32::MAX)
     }
 
-    /// Whether the backoff of a failed endpoint is over.
+    /// Whether the backoff of any failed endpoint has elapsed.
     pub fn is_probe_due(&self) -> bool {
         self.targets.iter().any(|target| target.is_probe_due(self.now()))
     }
 
-    /// Probes the heads of all endpoints. Those that lag are used last until the next comparison. If the next block is overdue (`is_late`),
-    /// missing a single block counts as lagging.
+    /// Probes the heads of all endpoints. Lagging endpoints are used last until the next comparison. If the next block is overdue
+    /// (`is_late`), missing a single block counts as lagging.
     pub async fn compare_heads(&self, is_late: bool) {
         if self.targets.len() < 2 {
             return;
         }
         let heads = join_all(self.targets.iter().map(async |target| {
             let started_at = self.now();
-            let head = self.within(self.timeout, self.newest(target)).await;
+            let head = self.with_timeout(self.timeout, self.fetch_head(target)).await;
             match &head {
-                Ok(_) => target.recovered(),
-                Err(why) => target.failed(self.now(), self.now().saturating_sub(started_at), why),
+                Ok(_) => target.record_recovery(),
+                Err(why) => target.record_failure(self.now(), self.now().saturating_sub(started_at), why),
             }
             head.ok()
         }));
@@ -130,12 +130,12 @@ impl Failover {
             if let Some(head) = head {
                 let seconds = newest.time.saturating_sub(head.time);
                 let is_behind = seconds > MAX_LAG_SECONDS || (is_late && head.number < newest.number);
-                target.compared(is_behind.then_some(seconds));
+                target.record_lag(is_behind.then_some(seconds));
             }
         }
     }
 
-    async fn within<T>(
+    async fn with_timeout<T>(
         &self,
         timeout: Duration,
         work: impl Future<Output = Result<T, TransportError>>,
@@ -143,8 +143,8 @@ impl Failover {
         self.env.timeout(timeout, work).await.unwrap_or_else(|| Err(custom(TIMED_OUT)))
     }
 
-    /// Tries the endpoints in turn until one gives a final reply, or else returns the best reply. A plugin's request may be slow or
-    /// rejected through its own fault, so it never marks an endpoint as unhealthy.
+    /// Tries the endpoints in turn until one gives a [final](ReplyQuality::Final) reply, or else returns the best reply. A plugin's request
+    /// may be slow or rejected through its own fault, so it never marks an endpoint as unhealthy.
     pub async fn request(&self, packet: &RequestPacket, is_plugin: bool) -> Reply {
         let method = packet.method_names().next().unwrap_or_default();
         let started_at = self.now();
@@ -153,7 +153,7 @@ impl Failover {
         let mut untried = untried.into_iter();
         let mut attempts = FuturesUnordered::new();
         // The targets of the running attempts, and when each began.
-        let mut awaited = BTreeMap::new();
+        let mut in_flight = BTreeMap::new();
         let mut overloaded: Vec<(&Target, String)> = Vec::new();
         // Among equal replies, the preferred endpoint wins: a misconfigured fallback must not make an outage look permanent.
         let mut best = ((ReplyQuality::NoReply, Reverse(usize::MAX)), Err(TransportErrorKind::backend_gone()));
@@ -161,9 +161,11 @@ impl Failover {
             let has_reply = best.0.0 > ReplyQuality::NoReply;
             if let Some((index, target)) = untried.find(|(_, target)| !(has_reply && target.is_unresponsive())) {
                 let left = self.timeout.saturating_sub(self.now().saturating_sub(started_at));
-                let timeout = if has_reply { self.share() } else { left.max(self.share()) };
-                awaited.insert(index, (target, self.now()));
-                attempts.push(async move { (index, self.within(timeout, self.ask_clarified(target, packet)).await) });
+                let timeout = if has_reply { self.timeout_share() } else { left.max(self.timeout_share()) };
+                in_flight.insert(index, (target, self.now()));
+                attempts.push(async move {
+                    (index, self.with_timeout(timeout, self.send_and_disambiguate(target, packet)).await)
+                });
             }
             let ended = match untried.len() {
                 0 => Some(attempts.next().await),
@@ -171,26 +173,26 @@ impl Failover {
             };
             let Some(ended) = ended else { continue };
             let Some((index, reply)) = ended else { break };
-            let Some((target, asked_at)) = awaited.remove(&index) else { break };
+            let Some((target, sent_at)) = in_flight.remove(&index) else { break };
             let quality = quality(method, &reply);
             let now = self.now();
             match (&reply, refusal(&reply)) {
                 _ if quality == ReplyQuality::Final => {
-                    target.answered(method);
+                    target.record_reply(method);
                     self.current.store(index, Ordering::Relaxed);
-                    overloaded.iter().for_each(|(other, why)| other.failed(now, Duration::ZERO, why));
-                    let overtaken = awaited.values().filter(|(_, since)| !is_plugin && *since <= asked_at);
-                    overtaken.for_each(|(other, _)| other.failed(now, self.timeout, &TIMED_OUT));
+                    overloaded.iter().for_each(|(other, why)| other.record_failure(now, Duration::ZERO, why));
+                    let overtaken = in_flight.values().filter(|(_, since)| !is_plugin && *since <= sent_at);
+                    overtaken.for_each(|(other, _)| other.record_failure(now, self.timeout, &TIMED_OUT));
                     return reply;
                 }
                 _ if is_plugin => {}
                 (Err(why), _) if quality == ReplyQuality::NoReply => {
-                    target.failed(now, now.saturating_sub(asked_at), why)
+                    target.record_failure(now, now.saturating_sub(sent_at), why)
                 }
                 (_, Some(why)) if error_of(&reply).is_some_and(|error| OVERLOADED.contains(&error.code)) => {
                     overloaded.push((target, why));
                 }
-                (_, Some(why)) => target.refused(method, now, &why),
+                (_, Some(why)) => target.record_rejection(method, now, &why),
                 _ => {}
             }
             if (quality, Reverse(index)) > best.0 {
@@ -198,13 +200,13 @@ impl Failover {
             }
         }
         // If no endpoint did better, the request itself may exceed a limit.
-        overloaded.iter().for_each(|(target, why)| target.refused(method, self.now(), why));
+        overloaded.iter().for_each(|(target, why)| target.record_rejection(method, self.now(), why));
         best.1
     }
 
-    async fn newest(&self, target: &Target) -> Result<Head, TransportError> {
-        let request = single("eth_getBlockByNumber", json!(["latest", false]))?;
-        let reply = Ok(self.ask_checked(target, &request).await?);
+    async fn fetch_head(&self, target: &Target) -> Result<Head, TransportError> {
+        let request = single_request("eth_getBlockByNumber", json!(["latest", false]))?;
+        let reply = Ok(self.send_with_chain_check(target, &request).await?);
         let head = || {
             let block: Value = serde_json::from_str(result_of(&reply)?).ok()?;
             let field = |name| serde_json::from_value::<U64>(block.get(name)?.clone()).ok().map(|value| value.to());
@@ -216,12 +218,13 @@ impl Failover {
         })
     }
 
-    /// Replaces an ambiguous error code if a second request shows that the error is about the request, and not about the endpoint.
-    async fn ask_clarified(&self, target: &Target, packet: &RequestPacket) -> Reply {
-        let mut reply = self.ask_checked(target, packet).await;
+    /// Sends a request. If the reply has an ambiguous error code, sends a control request too. If that succeeds, the original request is at
+    /// fault and not the endpoint, so the code is replaced with [`INVALID_INPUT`].
+    async fn send_and_disambiguate(&self, target: &Target, packet: &RequestPacket) -> Reply {
+        let mut reply = self.send_with_chain_check(target, packet).await;
         if error_of(&reply).is_some_and(|error| AMBIGUOUS.contains(&error.code))
             && let Some(control) = control_request(packet)
-            && result_of(&self.ask(target, &control).await).is_some()
+            && result_of(&self.send(target, &control).await).is_some()
             && let Ok(ResponsePacket::Single(response)) = &mut reply
             && let ResponsePayload::Failure(error) = &mut response.payload
         {
@@ -230,11 +233,11 @@ impl Failover {
         reply
     }
 
-    async fn ask_checked(&self, target: &Target, packet: &RequestPacket) -> Reply {
-        if let Some(expected) = self.chain_id.get().filter(|_| !target.checked.load(Ordering::Relaxed)) {
-            let reply = Ok(self.ask(target, &single("eth_chainId", json!([]))?).await?);
+    async fn send_with_chain_check(&self, target: &Target, packet: &RequestPacket) -> Reply {
+        if let Some(expected) = self.chain_id.get().filter(|_| !target.is_chain_id_verified.load(Ordering::Relaxed)) {
+            let reply = Ok(self.send(target, &single_request("eth_chainId", json!([]))?).await?);
             let Some(found) = result_of(&reply) else {
-                // The endpoint has not seen the request, so this is no verdict on a transaction.
+                // The endpoint has not seen the request, so its error must not be reported as a rejection of the transaction.
                 let is_send = packet.method_names().any(|method| method == SEND);
                 let why = shortened(&refusal(&reply).unwrap_or_default());
                 return if is_send { Err(custom(Error::Unavailable(why))) } else { reply };
@@ -245,12 +248,12 @@ impl Failover {
                 let why = format!("{url} serves another chain: {found}, not {expected}; correct the URL");
                 return Err(custom(Error::Unusable(why)));
             }
-            target.checked.store(true, Ordering::Relaxed);
+            target.is_chain_id_verified.store(true, Ordering::Relaxed);
         }
-        self.ask(target, packet).await
+        self.send(target, packet).await
     }
 
-    async fn ask(&self, target: &Target, packet: &RequestPacket) -> Reply {
+    async fn send(&self, target: &Target, packet: &RequestPacket) -> Reply {
         let json = serde_json::to_vec(packet).map_err(RpcError::ser_err)?;
         let request = target.url.request("", Some(json)).map_err(custom)?;
         let max = self.max_bytes.saturating_mul(if is_indivisible(packet) { INDIVISIBLE_SIZE_FACTOR } else { 1 });
@@ -264,7 +267,7 @@ impl Failover {
         // A body that is not UTF-8 is not JSON either.
         let body = target.url.redact(String::from_utf8(response.into_body().into()).unwrap_or_default());
         match serde_json::from_str(&body) {
-            Ok(answer) => Ok(answer),
+            Ok(reply) => Ok(reply),
             Err(err) if status.is_success() => Err(RpcError::DeserError { err, text: String::new() }),
             Err(_) => {
                 let message = "the code is the HTTP status; check the URL and its access key";
@@ -274,7 +277,7 @@ impl Failover {
     }
 }
 
-fn single(method: &'static str, params: Value) -> Result<RequestPacket, TransportError> {
+fn single_request(method: &'static str, params: Value) -> Result<RequestPacket, TransportError> {
     Ok(RequestPacket::Single(RpcRequest::new(method, Id::Number(0), params).serialize().map_err(RpcError::ser_err)?))
 }
 
@@ -282,10 +285,10 @@ fn single(method: &'static str, params: Value) -> Result<RequestPacket, Transpor
 fn control_request(packet: &RequestPacket) -> Option<RequestPacket> {
     let request = packet.as_single()?;
     match request.method() {
-        "eth_call" => single("eth_call", json!([{ "to": Address::ZERO }, "latest"])).ok(),
+        "eth_call" => single_request("eth_call", json!([{ "to": Address::ZERO }, "latest"])).ok(),
         SEND => {
             let [raw]: [Bytes; 1] = serde_json::from_str(request.params()?.get()).ok()?;
-            single("eth_getTransactionByHash", json!([keccak256(raw)])).ok()
+            single_request("eth_getTransactionByHash", json!([keccak256(raw)])).ok()
         }
         _ => None,
     }
@@ -294,7 +297,8 @@ fn control_request(packet: &RequestPacket) -> Option<RequestPacket> {
 /// The reply to a request that cannot be split may exceed the size limit by this factor. By default that is 64 MiB, or 100,000 events.
 const INDIVISIBLE_SIZE_FACTOR: usize = 8;
 
-/// Whether a request asks for the events of one block or of one transaction. Anybody can fill either with events.
+/// Whether a request asks for the events of one block or of one transaction. Such a request cannot be split, and anybody can fill a block
+/// or a transaction with events.
 fn is_indivisible(packet: &RequestPacket) -> bool {
     let Some(request) = packet.as_single() else { return false };
     let is_one_block = || {

@@ -31,10 +31,10 @@ use eigenshift_env::{Clock, Env};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use self::convert::{RpcReceipt, plain, simulated};
+use self::convert::{RpcReceipt, request_error, simulation_error};
 use self::headers::HeaderCache;
 use self::offers::Offers;
-use self::replies::{METHOD_NOT_FOUND, is_about_request};
+use self::replies::{METHOD_NOT_FOUND, is_request_at_fault};
 use self::spans::Spans;
 
 pub use self::shared::Endpoints;
@@ -52,7 +52,7 @@ use eigenshift_types::EventLog;
 /// Code that returns `block.number`: NUMBER, PUSH 0, MSTORE, PUSH 32, PUSH 0, RETURN.
 pub(crate) const BLOCK_NUMBER: [u8; 9] = [0x43, 0x60, 0, 0x52, 0x60, 32, 0x60, 0, 0xf3];
 
-/// Delays before retrying a call that was rejected at a known block.
+/// Delays before retrying a call that the endpoint rejected although it knows the block.
 const CALL_RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(200), Duration::from_millis(800)];
 
 /// Priority fee for endpoints that suggest none, in wei per gas.
@@ -66,8 +66,8 @@ pub struct EthereumOptions {
     pub fallbacks: Vec<RpcUrl>,
     /// How often the latest block is polled.
     pub poll_interval: Duration,
-    /// Timeout of one request. With n endpoints, the request is hedged to the next one after 1/n of it. A request may first wait just as
-    /// long for a permit, see `max_in_flight`.
+    /// Timeout of one request. With n endpoints, the request is hedged to the next one after 1/n of it. Before that, a request may wait up
+    /// to the same timeout for a permit, see `max_in_flight`.
     pub request_timeout: Duration,
     /// Maximum number of concurrent requests, plus one for each AVS's plugin. Further requests wait. Each plugin gets a fair share, see
     /// [`Chain::for_plugin`].
@@ -131,8 +131,8 @@ impl EthereumChain {
     pub async fn connect(url: &RpcUrl, options: EthereumOptions, env: &Env) -> Result<Self, Error> {
         let transport = BoundedHttp::new(url, &options, env)?;
         let provider = RootProvider::new(RpcClient::new(transport.clone(), false));
-        let poller = RootProvider::new(RpcClient::new(transport.counted_apart(), false));
-        let chain_id = provider.get_chain_id().await.map_err(plain)?;
+        let poller = RootProvider::new(RpcClient::new(transport.with_separate_meter(), false));
+        let chain_id = provider.get_chain_id().await.map_err(request_error)?;
         if let Some(expected) = options.chain_id.filter(|expected| *expected != chain_id) {
             return Err(Error::WrongChain { expected, found: chain_id });
         }
@@ -174,7 +174,7 @@ impl EthereumChain {
 
     /// Sends any JSON-RPC request, such as the `anvil_*` and `evm_*` methods of development nodes.
     pub async fn raw_request(&self, method: &str, params: serde_json::Value) -> Result<serde_json::Value, Error> {
-        self.provider.raw_request(method.to_owned().into(), params).await.map_err(plain)
+        self.provider.raw_request(method.to_owned().into(), params).await.map_err(request_error)
     }
 
     /// Compares the heads of all endpoints. [`Chain::endpoints`] returns the result.
@@ -191,7 +191,7 @@ impl EthereumChain {
 
     /// Whether there is a contract at an address.
     pub async fn has_code(&self, address: Address) -> Result<bool, Error> {
-        Ok(!self.provider.get_code_at(address).await.map_err(plain)?.is_empty())
+        Ok(!self.provider.get_code_at(address).await.map_err(request_error)?.is_empty())
     }
 
     /// Returns the number of an account's pending transactions.
@@ -200,10 +200,16 @@ impl EthereumChain {
     }
 
     /// Like [`Chain::call`], but overrides the block number that the contract sees.
-    pub async fn call_as_if(&self, to: Address, data: Bytes, at: B256, number: u64) -> Result<Bytes, Error> {
+    pub async fn call_with_block_number(
+        &self,
+        to: Address,
+        data: Bytes,
+        at: B256,
+        number: u64,
+    ) -> Result<Bytes, Error> {
         let block = BlockOverrides { number: Some(U256::from(number)), ..BlockOverrides::default() };
         let call = self.provider.call(rpc_request(&TransactionRequest::call(to, data)));
-        call.block(BlockId::hash_canonical(at)).with_block_overrides(block).await.map_err(simulated)
+        call.block(BlockId::hash_canonical(at)).with_block_overrides(block).await.map_err(simulation_error)
     }
 
     async fn call_with(&self, changes: StateOverride, to: Address, data: Bytes, at: B256) -> Result<Bytes, Error> {
@@ -215,7 +221,7 @@ impl EthereumChain {
             let call = if changes.is_empty() { call } else { call.overrides(changes.clone()) };
             let error = match call.await {
                 Ok(output) => return Ok(output),
-                Err(error) => self.unknown_block_or(simulated(error), at).await,
+                Err(error) => self.unknown_block_or(simulation_error(error), at).await,
             };
             match delays.next() {
                 // One of the servers behind a load balancer may lack the block.
@@ -244,11 +250,11 @@ impl EthereumChain {
     }
 
     async fn fees(&self, from: Address, nonce: u64, bump: u32) -> Result<Fees, Error> {
-        let head = self.provider.get_block(BlockId::latest()).hashes().await.map_err(plain)?;
+        let head = self.provider.get_block(BlockId::latest()).hashes().await.map_err(request_error)?;
         let base_fee = head
             .and_then(|head| head.header.inner.base_fee_per_gas)
             .ok_or_else(|| Error::malformed("the newest block has no base fee, so the chain lacks EIP-1559"))?;
-        let tip = match self.provider.get_max_priority_fee_per_gas().await.map_err(plain) {
+        let tip = match self.provider.get_max_priority_fee_per_gas().await.map_err(request_error) {
             Err(Error::Refused { code: METHOD_NOT_FOUND, .. }) => DEFAULT_TIP,
             // Bumping a tip of 0 would keep it at 0, and no block builder would prefer the replacement.
             tip => tip?.max(1),
@@ -268,7 +274,7 @@ impl EthereumChain {
 }
 
 async fn header_at(provider: &RootProvider<Ethereum>, at: BlockId) -> Result<Option<Header>, Error> {
-    let block = provider.get_block(at).hashes().await.map_err(plain)?;
+    let block = provider.get_block(at).hashes().await.map_err(request_error)?;
     Ok(block.as_ref().map(convert::header))
 }
 
@@ -300,7 +306,7 @@ impl Chain for EthereumChain {
                 has_finality.store(true, Ordering::Relaxed);
                 Ok(header)
             }
-            // Callers would fall back to a fixed depth, which can be far less than finality.
+            // Report an outage. Otherwise callers would fall back to a fixed confirmation depth, which can be far shallower than finality.
             Ok(None) | Err(Error::Refused { .. }) if has_finality.load(Ordering::Relaxed) => {
                 Err(Error::Unavailable("the endpoint has stopped returning the block `finalized`".to_owned()))
             }
@@ -340,7 +346,7 @@ impl Chain for EthereumChain {
     async fn logs(&self, filter: &LogFilter) -> Result<Vec<EventLog>, Error> {
         check_range(filter)?;
         let max = self.connection.options.max_logs;
-        // Stop at the newest block: a caller may give a last block that is far in the future.
+        // Stop at the newest block: a caller's range may end far in the future.
         let end = filter.to.min(self.head().await?.block.number);
         let mut logs = Vec::new();
         let mut part = filter.clone();
@@ -353,14 +359,14 @@ impl Chain for EthereumChain {
             }
             let blocks = part.to - part.from + 1;
             let reply = match self.provider.get_logs(&request).await {
-                Err(error) if blocks > 1 && is_about_request(&error) => {
+                Err(error) if blocks > 1 && is_request_at_fault(&error) => {
                     self.connection.spans.refused(blocks, self.connection.clock.monotonic());
                     continue;
                 }
-                reply => reply.map_err(plain)?,
+                reply => reply.map_err(request_error)?,
             };
             self.connection.spans.accepted(blocks);
-            // A caller cannot split one block.
+            // The limit does not apply to a single block, because a caller cannot split that range.
             if logs.len().saturating_add(reply.len()) > max && filter.from < end {
                 return Err(Error::TooLarge { max, unit: "logs" });
             }
@@ -372,19 +378,19 @@ impl Chain for EthereumChain {
     }
 
     async fn transaction_count(&self, account: Address) -> Result<u64, Error> {
-        self.provider.get_transaction_count(account).block_id(BlockId::latest()).await.map_err(plain)
+        self.provider.get_transaction_count(account).block_id(BlockId::latest()).await.map_err(request_error)
     }
 
     async fn pending_count(&self, account: Address) -> Result<u64, Error> {
         match self.provider.get_transaction_count(account).block_id(BlockId::pending()).await {
             // Some rollups and providers have no pending state.
-            Err(error) if is_about_request(&error) => self.transaction_count(account).await,
-            count => count.map_err(plain),
+            Err(error) if is_request_at_fault(&error) => self.transaction_count(account).await,
+            count => count.map_err(request_error),
         }
     }
 
     async fn balance(&self, account: Address) -> Result<U256, Error> {
-        self.provider.get_balance(account).block_id(BlockId::latest()).await.map_err(plain)
+        self.provider.get_balance(account).block_id(BlockId::latest()).await.map_err(request_error)
     }
 
     async fn prepare(
@@ -401,7 +407,7 @@ impl Chain for EthereumChain {
         // A new transaction runs after the pending ones, so simulate it on the pending state. Simulate a replacement on the latest block,
         // because the pending state already includes the transaction that it replaces.
         let estimate_at =
-            async |state| self.provider.estimate_gas(simulation.clone()).block(state).await.map_err(simulated);
+            async |state| self.provider.estimate_gas(simulation.clone()).block(state).await.map_err(simulation_error);
         let estimating = async {
             match if bump == 0 { estimate_at(BlockId::pending()).await } else { estimate_at(BlockId::latest()).await } {
                 // Some rollups and providers have no pending state.
@@ -426,7 +432,7 @@ impl Chain for EthereumChain {
         transaction.check_hash()?;
         let raw = (transaction.raw.clone(),);
         let sent: Result<B256, _> = self.provider.client().request("eth_sendRawTransaction", raw).await;
-        let error = match sent.map_err(plain) {
+        let error = match sent.map_err(request_error) {
             Ok(hash) if hash == transaction.hash => return Ok(()),
             Ok(_) => return Err(Error::malformed("the endpoint returned another transaction hash")),
             Err(error @ Error::Refused { .. }) => error,
@@ -448,7 +454,7 @@ impl Chain for EthereumChain {
     async fn receipt(&self, tx: B256) -> Result<Option<Receipt>, Error> {
         let reply: Result<Option<RpcReceipt>, _> =
             self.provider.client().request("eth_getTransactionReceipt", (tx,)).await;
-        match reply.map_err(plain)? {
+        match reply.map_err(request_error)? {
             Some(reply) => convert::receipt(tx, reply),
             None => Ok(None),
         }

@@ -15,7 +15,7 @@ const MAX_OFFERS: usize = 1024;
 #[derive(Default)]
 pub(super) struct Offers {
     last: BTreeMap<(Address, u64), Offer>,
-    /// How many offers were added so far.
+    /// How many offers have been added so far.
     added: u64,
 }
 
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_offer_is_dropped_first_and_not_that_of_the_lowest_account() {
+    fn offers_are_evicted_by_age_and_not_by_account() {
         let low = Address::repeat_byte(1);
         let high = Address::repeat_byte(2);
         let fees = Fees { max: 80, tip: 8 };

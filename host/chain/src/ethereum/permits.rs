@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn however_many_permits_some_avss_want_others_and_the_host_get_theirs() {
+    fn greedy_avss_cannot_starve_the_host_or_other_avss() {
         let permits = Permits::new(32);
         let shares: Vec<Share> = (0..9).map(|_| Share::default()).collect();
         let taken: Vec<Vec<Permit>> = shares.iter().map(|share| take_all(&permits, Some(share))).collect();

@@ -38,7 +38,7 @@ impl BlockTimes {
     }
 
     /// How late the next block is.
-    fn late(&self, now: Duration) -> Duration {
+    fn overdue(&self, now: Duration) -> Duration {
         now.saturating_sub(self.newest).saturating_sub(self.average * 3 / 2 + LATE_BLOCK_GRACE)
     }
 }
@@ -69,11 +69,11 @@ async fn compare(
     while let Some(transport) = connection.upgrade().map(|connection| connection.transport.clone()) {
         let now = clock.monotonic();
         // Back off: the longer no block arrives, the less a comparison is likely to help.
-        let late = block_times.lock().late(now);
-        let delay = if late.is_zero() { COMPARE_INTERVAL } else { late.min(COMPARE_INTERVAL) };
+        let overdue = block_times.lock().overdue(now);
+        let delay = if overdue.is_zero() { COMPARE_INTERVAL } else { overdue.min(COMPARE_INTERVAL) };
         if transport.failover().is_probe_due() || compared_at.is_none_or(|at| now.saturating_sub(at) >= delay) {
             compared_at = Some(now);
-            transport.failover().compare_heads(!late.is_zero()).await;
+            transport.failover().compare_heads(!overdue.is_zero()).await;
         }
         drop(transport);
         clock.sleep(interval).await;

@@ -1,4 +1,4 @@
-//! Classify an endpoint's replies: which are final, and which another endpoint may improve.
+//! Classify an endpoint's replies: which ones end the request, and which ones are worth retrying at another endpoint.
 
 use alloy::rpc::json_rpc::{ErrorPayload, ResponsePacket, ResponsePayload, RpcError};
 use alloy::transports::{TransportError, TransportErrorKind};
@@ -40,7 +40,7 @@ pub(super) enum ReplyQuality {
     Unavailable,
     /// The endpoint rejects the request. Another one may have different limits, or keep older state.
     Refusal,
-    /// A result, a revert, or the verdict on a transaction.
+    /// A result, a revert, or the acceptance or rejection of a transaction. No other endpoint is tried.
     Final,
 }
 
@@ -57,14 +57,14 @@ pub(super) fn result_of(reply: &Reply) -> Option<&str> {
 pub(super) fn refusal(reply: &Reply) -> Option<String> {
     match reply {
         Ok(reply) => reply.first_payload()?.as_error().map(|error| error.message.to_string()),
-        Err(error) => is_about_request(error).then(|| error.to_string()),
+        Err(error) => is_request_at_fault(error).then(|| error.to_string()),
     }
 }
 
 pub(super) fn quality(method: &str, reply: &Reply) -> ReplyQuality {
     let payload = match reply {
         Ok(reply) => reply.first_payload(),
-        Err(error) if is_about_request(error) => return ReplyQuality::Refusal,
+        Err(error) if is_request_at_fault(error) => return ReplyQuality::Refusal,
         Err(_) => return ReplyQuality::NoReply,
     };
     match payload {
@@ -87,7 +87,7 @@ pub(super) fn quality(method: &str, reply: &Reply) -> ReplyQuality {
 }
 
 /// Whether the request itself is at fault: the endpoint rejected it, or the reply is too large.
-pub(super) fn is_about_request(error: &TransportError) -> bool {
+pub(super) fn is_request_at_fault(error: &TransportError) -> bool {
     match error {
         RpcError::ErrorResp(_) => true,
         RpcError::Transport(TransportErrorKind::Custom(source)) => {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-/// How long a rejected span is not retried.
+/// How long to wait before retrying a span (a number of blocks per request) that the endpoint rejected.
 const REJECTION_TTL: Duration = Duration::from_secs(600);
 
 pub(super) struct Spans {
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_span_fits_the_endpoint_soon_and_a_longer_one_is_tried_now_and_then() {
+    fn the_span_shrinks_to_the_endpoint_limit_and_periodically_grows() {
         let spans = Spans::new(2_000);
         let mut refusals = 0;
         let mut blocks = 0;

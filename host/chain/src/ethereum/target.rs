@@ -24,8 +24,8 @@ const REJECTION_TTL: Duration = Duration::from_secs(600);
 pub(super) struct Target {
     pub client: Client,
     pub url: RpcUrl,
-    /// Whether its chain id has been verified.
-    pub checked: AtomicBool,
+    /// Whether the endpoint's chain id has been verified.
+    pub is_chain_id_verified: AtomicBool,
     record: Mutex<Record>,
 }
 
@@ -35,25 +35,25 @@ struct Record {
     /// Consecutive failures, and the reason for the first.
     failures: u32,
     why: String,
-    /// Whether the last failure was slow.
+    /// Whether the last failure took at least [`SLOW_FAILURE_THRESHOLD`].
     is_unresponsive: bool,
     probe_at: Duration,
-    /// Its lag behind another endpoint at the last comparison, in seconds, if that was excessive.
+    /// How many seconds this endpoint was behind another one at the last comparison. `None` if it did not count as lagging.
     behind: Option<u64>,
-    /// Methods that it rejected, with the message and the time.
+    /// Methods that the endpoint rejected, with the message and the time.
     refused: BTreeMap<String, (String, Duration)>,
 }
 
 impl Target {
     pub fn new(client: Client, url: RpcUrl) -> Self {
-        Self { client, url, checked: AtomicBool::new(false), record: Mutex::default() }
+        Self { client, url, is_chain_id_verified: AtomicBool::new(false), record: Mutex::default() }
     }
 
     /// The sort key for a request: healthy endpoints come first, then those that reject the method, failed ones, and lagging ones.
     pub fn priority(&self, method: &str, now: Duration) -> impl Ord + use<> {
         let record = self.record.lock();
         let refuses = record.refused.get(method).is_some_and(|(_, at)| now.saturating_sub(*at) < REJECTION_TTL);
-        // A private endpoint keeps getting the transactions, even if its reads fail.
+        // Lag and failed reads do not demote an endpoint for transactions: it may be a private endpoint, and the next one public.
         let is_read = method != SEND;
         (is_read && record.behind.is_some(), record.is_unresponsive, is_read && record.failures > 0, refuses)
     }
@@ -68,9 +68,9 @@ impl Target {
     }
 
     /// Records a request that failed after `waited`.
-    pub fn failed(&self, now: Duration, waited: Duration, why: &dyn Display) {
+    pub fn record_failure(&self, now: Duration, waited: Duration, why: &dyn Display) {
         // A different server may be behind the URL next time.
-        self.checked.store(false, Ordering::Relaxed);
+        self.is_chain_id_verified.store(false, Ordering::Relaxed);
         let mut record = self.record.lock();
         record.is_unresponsive = waited >= SLOW_FAILURE_THRESHOLD;
         if now < record.probe_at {
@@ -85,8 +85,8 @@ impl Target {
         record.probe_at = now.saturating_add(backoff.min(MAX_BACKOFF));
     }
 
-    /// Records that it rejected a request for this method.
-    pub fn refused(&self, method: &str, now: Duration, why: &dyn Display) {
+    /// Records that the endpoint rejected a request for this method.
+    pub fn record_rejection(&self, method: &str, now: Duration, why: &dyn Display) {
         let mut record = self.record.lock();
         let why = shortened(&why.to_string());
         if record.refused.insert(method.to_owned(), (why.clone(), now)).is_none() {
@@ -95,12 +95,12 @@ impl Target {
     }
 
     /// Records a final reply to a request for this method.
-    pub fn answered(&self, method: &str) {
+    pub fn record_reply(&self, method: &str) {
         self.record.lock().refused.remove(method);
-        self.recovered();
+        self.record_recovery();
     }
 
-    pub fn recovered(&self) {
+    pub fn record_recovery(&self) {
         let mut record = self.record.lock();
         record.is_unresponsive = false;
         if record.failures > 0 {
@@ -110,8 +110,8 @@ impl Target {
         }
     }
 
-    /// Records its lag behind another endpoint, in seconds, or `None` if it is up to date.
-    pub fn compared(&self, behind: Option<u64>) {
+    /// Records the endpoint's lag behind another endpoint, in seconds, or `None` if it is up to date.
+    pub fn record_lag(&self, behind: Option<u64>) {
         let before = std::mem::replace(&mut self.record.lock().behind, behind);
         match behind {
             Some(seconds) if before.is_none() => {

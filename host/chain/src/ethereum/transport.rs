@@ -57,11 +57,11 @@ impl BoundedHttp {
     }
 
     /// Returns a transport that shares the limits, but has its own count of requests.
-    pub(super) fn counted_apart(&self) -> Self {
+    pub(super) fn with_separate_meter(&self) -> Self {
         Self { meter: Arc::default(), ..self.clone() }
     }
 
-    /// Returns a transport for the plugin of one more AVS.
+    /// Returns a transport with a separate share of the permits, for one AVS's plugin.
     pub(super) fn for_plugin(&self) -> Self {
         Self { share: Some(Share::default()), ..self.clone() }
     }

@@ -22,8 +22,8 @@ const MIN_KEY_BYTES: usize = 16;
 /// Providers put the access key in the path, the query or the user name, so `Display` and `Debug` show only scheme, host and port.
 #[derive(Clone, PartialEq, Eq)]
 pub struct RpcUrl {
-    whole: Zeroizing<String>,
-    shown: String,
+    full_url: Zeroizing<String>,
+    redacted: String,
     /// All values are marked as sensitive.
     headers: HeaderMap,
 }
@@ -49,13 +49,17 @@ impl FromStr for RpcUrl {
             let authorization = basic_authorization(url.username(), url.password().unwrap_or_default());
             headers.insert(AUTHORIZATION, authorization.ok_or_else(wrong)?);
         }
-        Ok(Self { shown: format!("{}://{server}", url.scheme()), whole: Zeroizing::new(text.to_owned()), headers })
+        Ok(Self {
+            redacted: format!("{}://{server}", url.scheme()),
+            full_url: Zeroizing::new(text.to_owned()),
+            headers,
+        })
     }
 }
 
 impl fmt::Display for RpcUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.shown)
+        f.write_str(&self.redacted)
     }
 }
 
@@ -79,14 +83,14 @@ impl RpcUrl {
 
     /// Returns a client for this URL. Loads the system's root certificates only for `https`.
     pub(crate) fn client(&self, env: &Env, extra_roots_pem: &str, proxies: &Proxies) -> Result<Client, HttpError> {
-        let tls = self.shown.starts_with("https:").then(|| Tls::new(extra_roots_pem)).transpose()?;
+        let tls = self.redacted.starts_with("https:").then(|| Tls::new(extra_roots_pem)).transpose()?;
         Ok(Client::new(env, tls, proxies.clone()))
     }
 
     /// Returns a POST of `json`, or a GET without it. `route` is appended to the URL's path.
     pub(crate) fn request(&self, route: &str, json: Option<Vec<u8>>) -> Result<Request<Bytes>, Error> {
         let invalid = || Error::InvalidInput("the URL is too long, or has a character that needs an escape".to_owned());
-        let mut url = Url::parse(&self.whole).map_err(|_| invalid())?;
+        let mut url = Url::parse(&self.full_url).map_err(|_| invalid())?;
         if !route.is_empty() {
             url.set_path(&format!("{}{route}", url.path().trim_end_matches('/')));
         }
@@ -104,14 +108,14 @@ impl RpcUrl {
     /// Whether the URL has an unexpanded shell variable, like `${KEY}`, in place of an access key.
     #[must_use]
     pub fn has_variable(&self) -> bool {
-        ["/${", "=${"].iter().any(|variable| self.whole.contains(variable))
+        ["/${", "=${"].iter().any(|variable| self.full_url.contains(variable))
     }
 
     /// Redacts possible access keys from a reply: an endpoint can echo its URL or a header in an error, and errors are logged.
     pub(super) fn redact(&self, reply: String) -> String {
         let of_headers = self.headers.values().filter_map(|value| value.to_str().ok()).flat_map(|text| text.split(' '));
-        let parts = self.whole.split(['/', '?', '&', '=', '@', ':', '#']).chain(of_headers);
-        let secret = parts.filter(|part| part.len() >= MIN_KEY_BYTES && !self.shown.contains(part));
+        let parts = self.full_url.split(['/', '?', '&', '=', '@', ':', '#']).chain(of_headers);
+        let secret = parts.filter(|part| part.len() >= MIN_KEY_BYTES && !self.redacted.contains(part));
         secret.fold(reply, |reply, part| if reply.contains(part) { reply.replace(part, "...") } else { reply })
     }
 }
@@ -122,14 +126,14 @@ mod tests {
 
     #[test]
     fn only_scheme_host_and_port_are_shown() {
-        for (text, shown) in [
+        for (text, redacted) in [
             ("https://rpc.example.org/v3/0123456789abcdef", "https://rpc.example.org"),
             ("https://0123456789abcdef@rpc.example.org:8545/?key=0123456789abcdef", "https://rpc.example.org:8545"),
             ("http://user:0123456789abcdef@[::1]:80/#0123456789abcdef", "http://[::1]"),
             ("http://user:12/0123456789abcdef@rpc.example.org", "http://..."),
         ] {
             let url: RpcUrl = text.parse().unwrap();
-            assert_eq!((url.to_string(), format!("{url:?}")), (shown.to_owned(), format!("RpcUrl({shown})")));
+            assert_eq!((url.to_string(), format!("{url:?}")), (redacted.to_owned(), format!("RpcUrl({redacted})")));
             let reply = url.redact(format!("no access to {text}, v3"));
             assert!(!reply.contains("0123456789abcdef") && reply.ends_with(", v3"), "{reply}");
         }

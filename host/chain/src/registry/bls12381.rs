@@ -6,7 +6,7 @@ use eigenshift_aggregation::ContractParts;
 use eigenshift_bls::bls12381::{PublicKey, Signature};
 use eigenshift_types::{OperatorId, OperatorRecord};
 
-use super::state::{RegistryState, stakes, wrong};
+use super::state::{RegistryState, invalid_state, stakes};
 use crate::Error;
 
 pub(super) mod abi {
@@ -28,11 +28,11 @@ pub(super) mod abi {
 }
 
 /// Validates the keys that the contract returned, and encodes them for an operator set.
-pub(super) fn state(answer: abi::operatorStateReturn) -> Result<RegistryState, Error> {
-    RegistryState::check_size(answer.operators.len())?;
+pub(super) fn state(reply: abi::operatorStateReturn) -> Result<RegistryState, Error> {
+    RegistryState::check_size(reply.operators.len())?;
     let operator = |operator: abi::Operator| {
         let key = PublicKey::decode_eip2537(&operator.pubkey)
-            .map_err(|error| wrong(format_args!("key of operator {}: {error}", operator.operator)))?;
+            .map_err(|error| invalid_state(format_args!("key of operator {}: {error}", operator.operator)))?;
         Ok(OperatorRecord {
             id: OperatorId(operator.id),
             address: operator.operator,
@@ -45,13 +45,13 @@ pub(super) fn state(answer: abi::operatorStateReturn) -> Result<RegistryState, E
     };
     let apk = |apk: Bytes| {
         let key = PublicKey::decode_eip2537_or_identity(&apk)
-            .map_err(|error| wrong(format_args!("aggregate key: {error}")))?;
+            .map_err(|error| invalid_state(format_args!("aggregate key: {error}")))?;
         Ok(Bytes::copy_from_slice(&key.encode()))
     };
     Ok(RegistryState {
-        operators: answer.operators.into_iter().map(operator).collect::<Result<_, Error>>()?,
-        total_stakes: stakes(answer.totalStakes),
-        apks: answer.apks.into_iter().map(apk).collect::<Result<_, Error>>()?,
+        operators: reply.operators.into_iter().map(operator).collect::<Result<_, Error>>()?,
+        total_stakes: stakes(reply.totalStakes),
+        apks: reply.apks.into_iter().map(apk).collect::<Result<_, Error>>()?,
     })
 }
 
@@ -85,7 +85,7 @@ mod tests {
         SecretKey::from_bytes(&[7; 32]).unwrap().public_key()
     }
 
-    fn answer() -> abi::operatorStateReturn {
+    fn reply() -> abi::operatorStateReturn {
         let pubkey = Bytes::copy_from_slice(&key().encode_eip2537());
         let operator = abi::Operator {
             operator: Address::repeat_byte(1),
@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn points_in_the_precompiles_encoding_are_read() {
-        let state = state(answer()).unwrap();
+        let state = state(reply()).unwrap();
         assert_eq!(state.operators[0].g1[..], key().encode());
         assert_eq!(state.operators[0].g2.len(), 0);
         assert_eq!(state.apks[0][..], key().encode());
@@ -111,18 +111,18 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_with_an_invalid_point_is_refused() {
+    fn a_reply_with_an_invalid_point_is_refused() {
         type Damage = fn(&mut abi::operatorStateReturn);
         let cases: [(&str, Damage); 4] = [
-            ("the identity as a key", |answer| answer.operators[0].pubkey = vec![0; 128].into()),
-            ("a short key", |answer| answer.operators[0].pubkey = vec![0; 96].into()),
-            ("a key off the curve", |answer| answer.operators[0].pubkey = vec![1; 128].into()),
-            ("an aggregate key off the curve", |answer| answer.apks[1] = vec![1; 128].into()),
+            ("the identity as a key", |reply| reply.operators[0].pubkey = vec![0; 128].into()),
+            ("a short key", |reply| reply.operators[0].pubkey = vec![0; 96].into()),
+            ("a key off the curve", |reply| reply.operators[0].pubkey = vec![1; 128].into()),
+            ("an aggregate key off the curve", |reply| reply.apks[1] = vec![1; 128].into()),
         ];
         for (name, damage) in cases {
-            let mut answer = answer();
-            damage(&mut answer);
-            assert!(matches!(state(answer), Err(Error::Malformed(_))), "{name}");
+            let mut reply = reply();
+            damage(&mut reply);
+            assert!(matches!(state(reply), Err(Error::Malformed(_))), "{name}");
         }
     }
 }

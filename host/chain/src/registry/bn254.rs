@@ -31,7 +31,7 @@ pub(super) mod abi {
 }
 
 /// Converts a reply without validating its points: `Operators::from_set` (`eigenshift-aggregation`) does that.
-pub(super) fn state(answer: abi::operatorStateReturn) -> RegistryState {
+pub(super) fn state(reply: abi::operatorStateReturn) -> RegistryState {
     let operator = |operator: abi::Operator| OperatorRecord {
         id: OperatorId(operator.id),
         address: operator.operator,
@@ -41,9 +41,9 @@ pub(super) fn state(answer: abi::operatorStateReturn) -> RegistryState {
         table_index: None,
     };
     RegistryState {
-        operators: answer.operators.into_iter().map(operator).collect(),
-        total_stakes: stakes(answer.totalStakes),
-        apks: answer.apks.iter().map(|apk| apk.abi_encode().into()).collect(),
+        operators: reply.operators.into_iter().map(operator).collect(),
+        total_stakes: stakes(reply.totalStakes),
+        apks: reply.apks.iter().map(|apk| apk.abi_encode().into()).collect(),
     }
 }
 
@@ -78,7 +78,7 @@ mod tests {
         assert_eq!(calldata[4..], plain, "imaginary parts come first, as in our own encoding");
 
         let call = abi::registerCall::abi_decode_validate(&calldata).unwrap();
-        let answer = abi::operatorStateReturn {
+        let reply = abi::operatorStateReturn {
             operators: vec![abi::Operator {
                 operator: Address::repeat_byte(1),
                 id: B256::repeat_byte(2),
@@ -89,7 +89,7 @@ mod tests {
             totalStakes: vec![U96::from(3)],
             apks: vec![call.pubkeyG1, abi::G1Point { X: U256::ZERO, Y: U256::ZERO }],
         };
-        let state = state(answer);
+        let state = state(reply);
         assert_eq!(state.operators[0].g1[..], secret.g1().encode());
         assert_eq!(state.operators[0].g2[..], secret.g2().encode());
         assert_eq!(state.apks[0][..], secret.g1().encode());

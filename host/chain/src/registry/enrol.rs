@@ -59,7 +59,7 @@ pub struct Enrolment {
     pub is_operator: bool,
     /// Whether the operator is registered with the AVS.
     pub is_registered: bool,
-    /// The operator's BLS key in the registry.
+    /// The id (hash) of the operator's BLS public key in the registry.
     pub key: Option<OperatorId>,
     /// URL or other text that the operator has published.
     pub socket: String,
@@ -75,7 +75,7 @@ pub struct QuorumEnrolment {
     pub minimum_stake: u128,
 }
 
-/// An AVS's registry coordinator, and the contracts that it names.
+/// An AVS's registry coordinator, and the contracts that it references.
 pub struct Coordinator<'a> {
     chain: &'a dyn Chain,
     address: Address,
@@ -103,23 +103,23 @@ impl<'a> Coordinator<'a> {
         })
     }
 
-    async fn ask<C: SolCall>(&self, contract: Address, call: C) -> Result<C::Return, Error> {
+    async fn query<C: SolCall>(&self, contract: Address, call: C) -> Result<C::Return, Error> {
         read(self.chain, contract, &call, self.at).await
     }
 
     pub async fn quorum_count(&self) -> Result<u8, Error> {
-        self.ask(self.address, abi::quorumCountCall {}).await
+        self.query(self.address, abi::quorumCountCall {}).await
     }
 
     /// Reads an operator's registration status.
     pub async fn enrolment(&self, operator: Address, quorums: &[u8]) -> Result<Enrolment, Error> {
-        let key_id = self.ask(self.address, abi::getOperatorIdCall { operator }).await?;
-        let bitmap = U256::from(self.ask(self.address, abi::getCurrentQuorumBitmapCall { id: key_id }).await?);
+        let key_id = self.query(self.address, abi::getOperatorIdCall { operator }).await?;
+        let bitmap = U256::from(self.query(self.address, abi::getCurrentQuorumBitmapCall { id: key_id }).await?);
         let mut entries = Vec::with_capacity(quorums.len());
         for number in quorums {
             let quorum = *number;
-            let stake = self.ask(self.stakes, abi::weightOfOperatorForQuorumCall { quorum, operator }).await?;
-            let minimum = self.ask(self.stakes, abi::minimumStakeForQuorumCall { quorum }).await?;
+            let stake = self.query(self.stakes, abi::weightOfOperatorForQuorumCall { quorum, operator }).await?;
+            let minimum = self.query(self.stakes, abi::minimumStakeForQuorumCall { quorum }).await?;
             entries.push(QuorumEnrolment {
                 number: quorum,
                 is_member: bitmap.bit(quorum.into()),
@@ -128,10 +128,10 @@ impl<'a> Coordinator<'a> {
             });
         }
         Ok(Enrolment {
-            is_operator: self.ask(self.delegation, abi::isOperatorCall { operator }).await?,
-            is_registered: self.ask(self.address, abi::getOperatorStatusCall { operator }).await? == REGISTERED,
+            is_operator: self.query(self.delegation, abi::isOperatorCall { operator }).await?,
+            is_registered: self.query(self.address, abi::getOperatorStatusCall { operator }).await? == REGISTERED,
             key: Some(OperatorId(key_id)).filter(|key| !key.0.is_zero()),
-            socket: self.ask(self.sockets, abi::getOperatorSocketCall { id: key_id }).await?,
+            socket: self.query(self.sockets, abi::getOperatorSocketCall { id: key_id }).await?,
             quorums: entries,
         })
     }
@@ -150,7 +150,7 @@ impl<'a> Coordinator<'a> {
         socket: &str,
         quorums: &[u8],
     ) -> Result<TransactionRequest, Error> {
-        let digest = self.ask(self.address, abi::calculatePubkeyRegistrationMessageHashCall { operator }).await?;
+        let digest = self.query(self.address, abi::calculatePubkeyRegistrationMessageHashCall { operator }).await?;
         let points = (key.sign(digest), key.contract_key(), key.public_key());
         let (Signature::Bn254(proof), ContractKey::Bn254(g1), PublicKey::Bn254(g2)) = points else {
             return Err(Error::InvalidInput("EigenLayer's middleware takes keys over bn254 only".to_owned()));
@@ -197,7 +197,7 @@ pub(super) fn become_operator(delegation: Address, metadata_uri: &str) -> Transa
     TransactionRequest::call(delegation, call.abi_encode())
 }
 
-/// Returns the ids of EigenLayer's operator sets that belong to the middleware's quorums. The numbers are equal.
+/// Returns the ids of EigenLayer's operator sets that belong to the middleware's quorums. A set's id equals its quorum's number.
 fn sets(quorums: &[u8]) -> Vec<u32> {
     quorums.iter().map(|quorum| u32::from(*quorum)).collect()
 }

@@ -18,7 +18,7 @@ use crate::{Chain, Error, TransactionRequest};
 pub struct Enrolment {
     /// Whether the account is an operator of EigenLayer.
     pub is_operator: bool,
-    /// The BLS key that the operator has registered for the set.
+    /// The id (hash) of the BLS public key that the operator has registered for the set.
     pub key: Option<OperatorId>,
     /// The operator's allocation from each of the set's strategies.
     pub allocations: Vec<Allocation>,
@@ -37,7 +37,7 @@ pub struct Enrolment {
 pub struct Allocation {
     pub strategy: Address,
     pub magnitude: u64,
-    /// What `magnitude` changes by at `effect_block`. 0 if no change is pending.
+    /// The change to `magnitude` that takes effect at `effect_block`. 0 if no change is pending.
     pub pending: i128,
     pub effect_block: u32,
 }
@@ -71,7 +71,7 @@ impl<'a> SetContracts<'a> {
         (&self.set).into()
     }
 
-    async fn ask<C: SolCall>(&self, contract: Address, call: C) -> Result<C::Return, Error> {
+    async fn query<C: SolCall>(&self, contract: Address, call: C) -> Result<C::Return, Error> {
         read(self.source, contract, &call, self.at).await
     }
 
@@ -86,10 +86,10 @@ impl<'a> SetContracts<'a> {
                 Err(error) => return Err(error),
             },
         };
-        let calculator = self.ask(self.set.registry, abi::getOperatorTableCalculatorCall { set: self.set() }).await?;
-        let weights = self.ask(calculator, abi::getOperatorWeightsCall { set: self.set(), operator }).await?;
+        let calculator = self.query(self.set.registry, abi::getOperatorTableCalculatorCall { set: self.set() }).await?;
+        let weights = self.query(calculator, abi::getOperatorWeightsCall { set: self.set(), operator }).await?;
         Ok(Enrolment {
-            is_operator: self.ask(self.delegation, core::isOperatorCall { operator }).await?,
+            is_operator: self.query(self.delegation, core::isOperatorCall { operator }).await?,
             key: self.registered_key(operator).await?,
             allocations: self.allocations(operator).await?,
             is_member: table::is_member(self.source, &self.set, operator, self.at).await?,
@@ -100,22 +100,22 @@ impl<'a> SetContracts<'a> {
     }
 
     async fn registered_key(&self, operator: Address) -> Result<Option<OperatorId>, Error> {
-        if !self.ask(self.keys, abi::isRegisteredCall { set: self.set(), operator }).await? {
+        if !self.query(self.keys, abi::isRegisteredCall { set: self.set(), operator }).await? {
             return Ok(None);
         }
-        let key = self.ask(self.keys, abi::getBN254KeyCall { set: self.set(), operator }).await?;
+        let key = self.query(self.keys, abi::getBN254KeyCall { set: self.set(), operator }).await?;
         Ok(Some(OperatorId(keccak256(key.g1.abi_encode()))))
     }
 
     async fn strategies(&self) -> Result<Vec<Address>, Error> {
-        self.ask(self.allocations, abi::getStrategiesInOperatorSetCall { set: self.set() }).await
+        self.query(self.allocations, abi::getStrategiesInOperatorSetCall { set: self.set() }).await
     }
 
     async fn allocations(&self, operator: Address) -> Result<Vec<Allocation>, Error> {
         let mut allocations = Vec::new();
         for strategy in self.strategies().await? {
             let call = abi::getAllocationCall { operator, set: self.set(), strategy };
-            let found = self.ask(self.allocations, call).await?;
+            let found = self.query(self.allocations, call).await?;
             let magnitude = found.currentMagnitude;
             let pending = found.pendingDiff;
             let effect_block = found.effectBlock;
@@ -140,7 +140,7 @@ impl<'a> SetContracts<'a> {
         let set = self.set();
         let data = key_data.clone();
         let digest = abi::getBN254KeyRegistrationMessageHashCall { operator, set, keyData: data };
-        let signature = Bytes::copy_from_slice(&key.sign(self.ask(self.keys, digest).await?).encode());
+        let signature = Bytes::copy_from_slice(&key.sign(self.query(self.keys, digest).await?).encode());
         let call = abi::registerKeyCall { operator, set: self.set(), keyData: key_data, signature };
         Ok(TransactionRequest::call(self.keys, call.abi_encode()))
     }
@@ -151,7 +151,7 @@ impl<'a> SetContracts<'a> {
         let strategies = self.strategies().await?;
         let whole = abi::getMaxMagnitudesCall { operator, strategies: strategies.clone() };
         let part = |whole: u64| whole / 100 * u64::from(percent.min(100));
-        let magnitudes = self.ask(self.allocations, whole).await?.into_iter().map(part).collect();
+        let magnitudes = self.query(self.allocations, whole).await?.into_iter().map(part).collect();
         let params = abi::AllocateParams { set: self.set(), strategies, newMagnitudes: magnitudes };
         let call = abi::modifyAllocationsCall { operator, params: vec![params] };
         Ok(TransactionRequest::call(self.allocations, call.abi_encode()))

@@ -7,7 +7,7 @@ use eigenshift_aggregation::eigenlayer::{CheckSignaturesIndices, non_signer_stak
 use eigenshift_types::{BlockRef, OperatorId, OperatorRecord, OperatorSet, Stake};
 
 use super::run_reader;
-use super::state::{RegistryState, stakes, wrong};
+use super::state::{RegistryState, invalid_state, stakes};
 use crate::{Chain, Error};
 
 const READER: &str = include_str!("../../../../contracts/readers/out/MiddlewareReader.json");
@@ -32,7 +32,7 @@ fn undecodable(_: alloy_sol_types::Error) -> Error {
     Error::malformed("the registry does not respond like EigenLayer's middleware")
 }
 
-pub(super) async fn answer(
+pub(super) async fn read_state(
     chain: &dyn Chain,
     coordinator: Address,
     numbers: Vec<u8>,
@@ -41,17 +41,17 @@ pub(super) async fn answer(
     run_reader(chain, READER, &abi::operatorsCall { coordinator, numbers }, at.hash).await
 }
 
-pub(super) fn operators(answer: &Bytes, quorums: &[u8], at: BlockRef) -> Result<OperatorSet, Error> {
-    let answer = abi::operatorsCall::abi_decode_returns_validate(answer).map_err(undecodable)?;
-    RegistryState::check_size(answer.found.len())?;
-    if answer.quorums.len() != quorums.len() {
-        return Err(wrong("expected one entry per quorum"));
+pub(super) fn operators(output: &Bytes, quorums: &[u8], at: BlockRef) -> Result<OperatorSet, Error> {
+    let output = abi::operatorsCall::abi_decode_returns_validate(output).map_err(undecodable)?;
+    RegistryState::check_size(output.found.len())?;
+    if output.quorums.len() != quorums.len() {
+        return Err(invalid_state("expected one entry per quorum"));
     }
-    let mut total_stakes = stakes(answer.quorums.iter().map(|quorum| quorum.totalStake).collect());
+    let mut total_stakes = stakes(output.quorums.iter().map(|quorum| quorum.totalStake).collect());
     let mut operators: Vec<OperatorRecord> =
-        answer.found.into_iter().map(|operator| record(operator, &mut total_stakes)).collect();
+        output.found.into_iter().map(|operator| record(operator, &mut total_stakes)).collect();
     operators.sort_by_key(|operator| operator.id);
-    let apks = answer.quorums.iter().map(|quorum| quorum.apk.abi_encode().into()).collect();
+    let apks = output.quorums.iter().map(|quorum| quorum.apk.abi_encode().into()).collect();
     RegistryState { operators, total_stakes, apks }.into_set(quorums, at)
 }
 
@@ -95,8 +95,8 @@ pub(super) async fn indices(
             .map_err(|_| Error::InvalidInput("the middleware has 32 bits for block numbers".to_owned()))?,
         nonSigners: parts.non_signers.iter().map(keccak256).collect(),
     };
-    let answer = run_reader(chain, READER, &call, chain.head().await?.block.hash).await?;
-    CheckSignaturesIndices::abi_decode_validate(&answer).map_err(undecodable)
+    let output = run_reader(chain, READER, &call, chain.head().await?.block.hash).await?;
+    CheckSignaturesIndices::abi_decode_validate(&output).map_err(undecodable)
 }
 
 /// Encodes the struct `NonSignerStakesAndSignature`, the last argument of `checkSignatures`.

@@ -81,8 +81,8 @@ impl ProofForm {
         }
     }
 
-    /// Returns the ABI encoding of the last argument of `checkSignatures`: the signature and the non-signers. The check
-    /// of a point can take 0.1 ms, so call this function on a thread for curve arithmetic.
+    /// Returns the ABI encoding of the last argument of `checkSignatures`: the signature and the non-signers. Validating a point can take
+    /// 0.1 ms, so call this function on the thread pool for curve arithmetic.
     pub fn encode(self, parts: &ContractParts) -> Result<Bytes, Error> {
         match self {
             Self::SignatureParams(Curve::Bn254) => bn254::proof(parts),
@@ -97,7 +97,7 @@ fn needs_table() -> Error {
     Error::InvalidInput("the operators are in an operator table: this function does not know which one".to_owned())
 }
 
-/// A registry's undecoded operator state. It stays equal as long as the operators do not change.
+/// A registry's undecoded operator state. Two reads compare equal as long as the operators have not changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
     registry: Registry,
@@ -126,12 +126,12 @@ pub async fn answer(
     let numbers = quorums.to_vec();
     let bytes = match (registry, curve) {
         (Registry::OperatorRegistry(address), Curve::Bn254) => {
-            ask(chain, address, &bn254::abi::operatorStateCall { quorums: numbers }, at.hash).await?
+            call_registry(chain, address, &bn254::abi::operatorStateCall { quorums: numbers }, at.hash).await?
         }
         (Registry::OperatorRegistry(address), Curve::Bls12381) => {
-            ask(chain, address, &bls12381::abi::operatorStateCall { quorums: numbers }, at.hash).await?
+            call_registry(chain, address, &bls12381::abi::operatorStateCall { quorums: numbers }, at.hash).await?
         }
-        (Registry::Middleware { address }, _) => middleware::answer(chain, address, numbers, at).await?,
+        (Registry::Middleware { address }, _) => middleware::read_state(chain, address, numbers, at).await?,
         (Registry::OperatorSet(_), _) => return Err(needs_table()),
     };
     Ok(Answer { registry, curve, quorums: quorums.to_vec(), bytes })
@@ -247,27 +247,27 @@ async fn run_reader<C: SolCall>(chain: &dyn Chain, compiled: &str, call: &C, at:
     let reader: Reader =
         serde_json::from_str(compiled).map_err(|error| Error::InvalidInput(format!("a reader's code: {error}")))?;
     let why = "the registry's contracts do not implement EigenLayer's interfaces";
-    or_without_function(chain.run_code(reader.code, call.abi_encode().into(), at).await, || Error::malformed(why))
+    map_empty_revert(chain.run_code(reader.code, call.abi_encode().into(), at).await, || Error::malformed(why))
 }
 
 async fn read<C: SolCall>(chain: &dyn Chain, registry: Address, call: &C, at: B256) -> Result<C::Return, Error> {
-    decode::<C>(registry, &ask(chain, registry, call, at).await?)
+    decode::<C>(registry, &call_registry(chain, registry, call, at).await?)
 }
 
-async fn ask<C: SolCall>(chain: &dyn Chain, registry: Address, call: &C, at: B256) -> Result<Bytes, Error> {
-    or_without_function(chain.call(registry, call.abi_encode().into(), at).await, || no_registry::<C>(registry))
+async fn call_registry<C: SolCall>(chain: &dyn Chain, registry: Address, call: &C, at: B256) -> Result<Bytes, Error> {
+    map_empty_revert(chain.call(registry, call.abi_encode().into(), at).await, || no_registry::<C>(registry))
 }
 
-/// A contract that lacks the called function reverts without a reason.
-fn or_without_function(answer: Result<Bytes, Error>, error: impl FnOnce() -> Error) -> Result<Bytes, Error> {
-    match answer {
+/// Replaces a revert without a reason by `error()`: a contract that lacks the called function reverts in that way.
+fn map_empty_revert(result: Result<Bytes, Error>, error: impl FnOnce() -> Error) -> Result<Bytes, Error> {
+    match result {
         Err(Error::Reverted(reason)) if reason.is_empty() => Err(error()),
-        answer => answer,
+        result => result,
     }
 }
 
-fn decode<C: SolCall>(registry: Address, answer: &Bytes) -> Result<C::Return, Error> {
-    C::abi_decode_returns_validate(answer).map_err(|_| no_registry::<C>(registry))
+fn decode<C: SolCall>(registry: Address, output: &Bytes) -> Result<C::Return, Error> {
+    C::abi_decode_returns_validate(output).map_err(|_| no_registry::<C>(registry))
 }
 
 fn no_registry<C: SolCall>(address: Address) -> Error {

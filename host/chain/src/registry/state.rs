@@ -15,7 +15,7 @@ pub(super) struct RegistryState {
     pub(super) apks: Vec<Bytes>,
 }
 
-pub(super) fn wrong(what: impl std::fmt::Display) -> Error {
+pub(super) fn invalid_state(what: impl std::fmt::Display) -> Error {
     Error::malformed(format_args!("operatorState: {what}"))
 }
 
@@ -37,18 +37,24 @@ impl RegistryState {
         let Self { operators, total_stakes, apks } = self;
         Self::check_size(operators.len())?;
         if total_stakes.len() != quorums.len() || apks.len() != quorums.len() {
-            return Err(wrong("expected one total stake and one aggregate key per quorum"));
+            return Err(invalid_state("expected one total stake and one aggregate key per quorum"));
         }
         for operator in &operators {
             if operator.stakes.len() != quorums.len() {
-                return Err(wrong(format_args!("expected one stake per quorum of operator {}", operator.address)));
+                return Err(invalid_state(format_args!(
+                    "expected one stake per quorum of operator {}",
+                    operator.address
+                )));
             }
             if keccak256(&operator.g1) != operator.id.0 {
-                return Err(wrong(format_args!("the id of operator {} is not the hash of its key", operator.address)));
+                return Err(invalid_state(format_args!(
+                    "the id of operator {} is not the hash of its key",
+                    operator.address
+                )));
             }
         }
         if !operators.is_sorted_by(|a, b| a.id < b.id) {
-            return Err(wrong("the operators are not sorted by id"));
+            return Err(invalid_state("the operators are not sorted by id"));
         }
 
         let mut records = Vec::with_capacity(quorums.len());
@@ -57,7 +63,7 @@ impl RegistryState {
                 operator.stakes.get(position).and_then(|stake| sum.checked_add(*stake))
             });
             if sum != Some(total_stake) {
-                return Err(wrong("a total stake is not the sum of the operators' stakes"));
+                return Err(invalid_state("a total stake is not the sum of the operators' stakes"));
             }
             records.push(QuorumRecord { number: *number, total_stake, aggregate_g1: apk });
         }
@@ -109,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_contradicts_itself_is_refused() {
+    fn an_inconsistent_registry_state_is_refused() {
         type Damage = fn(&mut RegistryState);
         let cases: [(&str, Damage); 7] = [
             ("wrong order", |state| state.operators.reverse()),

@@ -12,7 +12,7 @@ use eigenshift_aggregation::table::{Tree, certificate, leaf, operator_info, tabl
 use eigenshift_bls::bn254::G1;
 use eigenshift_types::{BlockRef, OperatorId, OperatorRecord, OperatorSet, Stake, TableRegistry};
 
-use super::state::{RegistryState, wrong};
+use super::state::{RegistryState, invalid_state};
 use super::{operator_set as abi, read, run_reader};
 use crate::{Chain, Error, TransactionRequest};
 
@@ -33,7 +33,7 @@ pub struct Table {
     pub source_block: u64,
     /// Root of the tree over the operators.
     pub root: B256,
-    /// Seconds after `time` in which the verifier accepts certificates. 0 is no limit.
+    /// For how many seconds after `time` the verifier accepts certificates. 0 means no limit.
     pub max_staleness: u32,
     /// Whether EigenLayer has disabled the table.
     pub is_disabled: bool,
@@ -55,8 +55,8 @@ pub async fn newest(chain: &dyn Chain, set: &TableRegistry, at: B256) -> Result<
 /// Returns the table with the reference timestamp `time`, as [`newest`] does.
 pub async fn of_time(chain: &dyn Chain, set: &TableRegistry, time: u32, at: B256) -> Result<Option<Table>, Error> {
     let call = abi::tableCall { verifier: set.verifier, set: set.into(), time };
-    let answer = run_reader(chain, READER, &call, at).await?;
-    let found = abi::tableCall::abi_decode_returns_validate(&answer).map_err(undecodable)?;
+    let output = run_reader(chain, READER, &call, at).await?;
+    let found = abi::tableCall::abi_decode_returns_validate(&output).map_err(undecodable)?;
     let table = Table {
         time: found.time,
         source_block: found.sourceBlock.into(),
@@ -105,13 +105,13 @@ async fn as_of<T, F: Future<Output = Result<Option<T>, Error>>>(
     }
 }
 
-/// Reads the operators in the order of a table that is made at the block `at`.
+/// Reads the operators, in the order that they have in a table computed at the block `at`.
 async fn state(source: &dyn Chain, set: &TableRegistry, at: B256) -> Result<RegistryState, Error> {
     let call = abi::operatorsCall { registry: set.registry, set: set.into() };
-    let answer = run_reader(source, READER, &call, at).await?;
-    let answer = abi::operatorsCall::abi_decode_returns_validate(&answer).map_err(undecodable)?;
-    RegistryState::check_size(answer.found.len())?;
-    if answer.sums.len() > MAX_WEIGHTS {
+    let output = run_reader(source, READER, &call, at).await?;
+    let output = abi::operatorsCall::abi_decode_returns_validate(&output).map_err(undecodable)?;
+    RegistryState::check_size(output.found.len())?;
+    if output.sums.len() > MAX_WEIGHTS {
         return Err(Error::TooLarge { max: MAX_WEIGHTS, unit: "types of weight" });
     }
     let record = |(index, operator): (u32, abi::Operator)| {
@@ -126,16 +126,16 @@ async fn state(source: &dyn Chain, set: &TableRegistry, at: B256) -> Result<Regi
         }
     };
     Ok(RegistryState {
-        operators: (0..).zip(answer.found).map(record).collect(),
-        total_stakes: answer.sums.iter().map(|sum| Stake::from(sum.weight)).collect(),
-        apks: answer.sums.iter().map(|sum| sum.apk.abi_encode().into()).collect(),
+        operators: (0..).zip(output.found).map(record).collect(),
+        total_stakes: output.sums.iter().map(|sum| Stake::from(sum.weight)).collect(),
+        apks: output.sums.iter().map(|sum| sum.apk.abi_encode().into()).collect(),
     })
 }
 
 fn root(operators: &[OperatorRecord]) -> Result<B256, Error> {
     let leaf = |operator: &OperatorRecord| {
         let key = G1::decode(&operator.g1);
-        let key = key.map_err(|error| wrong(format_args!("key of operator {}: {error}", operator.address)))?;
+        let key = key.map_err(|error| invalid_state(format_args!("key of operator {}: {error}", operator.address)))?;
         Ok(leaf(&operator_info(&key, &operator.stakes)))
     };
     Ok(Tree::new(operators.iter().map(leaf).collect::<Result<_, Error>>()?).root())
@@ -191,7 +191,7 @@ pub async fn update(
     Ok(Some(TransactionRequest::call(updater, call.abi_encode())))
 }
 
-/// The operator table of one set, as it goes to other chains.
+/// The operator table of one set, in the form in which it is transported to other chains.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SetTable {
     pub avs: Address,
@@ -219,8 +219,8 @@ pub async fn all(source: &dyn Chain, registry: Address, at: B256) -> Result<Vec<
     for set in sets {
         let calculate = abi::calculateOperatorTableBytesCall { set: set.clone() };
         match source.call(registry, calculate.abi_encode().into(), at).await {
-            Ok(answer) => {
-                let table = super::decode::<abi::calculateOperatorTableBytesCall>(registry, &answer)?;
+            Ok(output) => {
+                let table = super::decode::<abi::calculateOperatorTableBytesCall>(registry, &output)?;
                 tables.push(SetTable { avs: set.avs, id: set.id, table });
             }
             // EigenLayer leaves out a set whose calculator fails.

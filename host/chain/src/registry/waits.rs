@@ -39,13 +39,13 @@ pub struct Allocations<'a> {
 }
 
 impl Allocations<'_> {
-    async fn ask<C: SolCall>(&self, call: &C, number: u64) -> Result<C::Return, Error> {
+    async fn query<C: SolCall>(&self, call: &C, number: u64) -> Result<C::Return, Error> {
         let head = self.source.head().await?.block;
         let data = call.abi_encode().into();
         let output = if number <= head.number {
             self.source.call(self.manager, data, head.hash).await?
         } else {
-            self.source.call_as_if(self.manager, data, head.hash, number).await?
+            self.source.call_with_block_number(self.manager, data, head.hash, number).await?
         };
         super::decode::<C>(self.manager, &output)
     }
@@ -53,15 +53,15 @@ impl Allocations<'_> {
     async fn is_allowed(&self, action: &Action, number: u64) -> Result<bool, Error> {
         let operator = self.operator;
         Ok(match action {
-            Action::Allocate => self.ask(&abi::getAllocationDelayCall { operator }, number).await?.isSet,
+            Action::Allocate => self.query(&abi::getAllocationDelayCall { operator }, number).await?.isSet,
             Action::Join(set) => {
-                !self.ask(&abi::isOperatorSlashableCall { operator, set: set.clone() }, number).await?
+                !self.query(&abi::isOperatorSlashableCall { operator, set: set.clone() }, number).await?
             }
         })
     }
 
     /// Whether the endpoint honours a block number override in `eth_call`.
-    async fn overrides_number(&self, number: u64) -> Result<bool, Error> {
+    async fn honours_block_override(&self, number: u64) -> Result<bool, Error> {
         let number = U256::from(number);
         let state = BTreeMap::from([(READER, json!({ "code": Bytes::from(BLOCK_NUMBER) }))]);
         let params = json!([{ "to": READER }, "latest", state, { "number": number }]);
@@ -76,26 +76,27 @@ impl Allocations<'_> {
     /// Finds the first block in which the action is allowed, at most `max_blocks` from now.
     async fn wait(&self, action: &Action, max_blocks: u32) -> Result<Wait, Error> {
         let now = self.source.head().await?.block.number;
-        let mut last_held = now;
-        let mut free = now + u64::from(max_blocks) + 2;
+        let mut last_blocked = now;
+        let mut first_allowed = now + u64::from(max_blocks) + 2;
         if self.is_allowed(action, now).await? {
             return Ok(Wait::No);
         }
-        if !self.is_allowed(action, free).await? {
-            // Without the override, a wait that will end looks the same. Setting the allocation delay again would restart it.
-            return Ok(if self.overrides_number(free).await? { Wait::Forever } else { Wait::Unknown });
+        if !self.is_allowed(action, first_allowed).await? {
+            // If the endpoint ignores the override, a finite wait looks endless. Reporting it as endless would make the operator set the
+            // allocation delay again, which restarts the wait.
+            return Ok(if self.honours_block_override(first_allowed).await? { Wait::Forever } else { Wait::Unknown });
         }
-        while free - last_held > 1 {
-            let middle = last_held.midpoint(free);
-            if self.is_allowed(action, middle).await? { free = middle } else { last_held = middle }
+        while first_allowed - last_blocked > 1 {
+            let middle = last_blocked.midpoint(first_allowed);
+            if self.is_allowed(action, middle).await? { first_allowed = middle } else { last_blocked = middle }
         }
-        Ok(Wait::Until(free))
+        Ok(Wait::Until(first_allowed))
     }
 
     /// Returns how long until the operator can allocate stake. Operators that registered before allocations existed must first set an
     /// allocation delay.
     pub async fn until_allocating(&self) -> Result<Wait, Error> {
-        let max_blocks = self.ask(&abi::ALLOCATION_CONFIGURATION_DELAYCall {}, 0).await?;
+        let max_blocks = self.query(&abi::ALLOCATION_CONFIGURATION_DELAYCall {}, 0).await?;
         self.wait(&Action::Allocate, max_blocks).await
     }
 
@@ -108,7 +109,7 @@ impl Allocations<'_> {
 
     /// Returns how long until an operator that recently left a set can rejoin it.
     pub async fn until_joining(&self, set: &TableRegistry) -> Result<Wait, Error> {
-        let max_blocks = self.ask(&abi::DEALLOCATION_DELAYCall {}, 0).await?;
+        let max_blocks = self.query(&abi::DEALLOCATION_DELAYCall {}, 0).await?;
         self.wait(&Action::Join(set.into()), max_blocks).await
     }
 }

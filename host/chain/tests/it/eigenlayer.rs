@@ -135,9 +135,9 @@ impl Avs {
     /// Signed and total stake of each quorum, or the contract's error.
     async fn check(&self, call: &checkSignaturesCall) -> Result<Vec<(u128, u128)>, String> {
         let head = self.world.head().await;
-        let answer = self.world.chain().call(self.middleware.task_manager, call.abi_encode().into(), head.hash).await;
-        let answer = answer.map_err(|error| error.to_string())?;
-        let totals = checkSignaturesCall::abi_decode_returns_validate(&answer).unwrap().totals;
+        let output = self.world.chain().call(self.middleware.task_manager, call.abi_encode().into(), head.hash).await;
+        let output = output.map_err(|error| error.to_string())?;
+        let totals = checkSignaturesCall::abi_decode_returns_validate(&output).unwrap().totals;
         Ok(totals.signed.iter().zip(&totals.total).map(|(signed, total)| (signed.to(), total.to())).collect())
     }
 
@@ -241,7 +241,7 @@ async fn an_operator_without_enough_stake_learns_why_it_cannot_register() {
 const FORWARDER: &str = include_str!("../../../../contracts/out/AggregatorForwarder.json");
 
 #[tokio::test]
-async fn the_forwarder_lets_in_operators_and_the_accounts_that_they_name() {
+async fn the_forwarder_admits_operators_and_their_authorized_senders() {
     sol! {
         function latestTaskNum() external view returns (uint32);
         function nameSubmitter(address submitter, bool allowed) external;

@@ -97,7 +97,7 @@ async fn blocks_older_than_the_history_are_unknown_and_later_ones_can_be_read() 
     );
     assert_eq!(chain.receipt(transaction.hash).await, Ok(None));
     let logs = eigenshift_chain::LogFilter { address: wallet(9).address(), topics0: vec![], from: 0, to: 300 };
-    assert!(matches!(chain.logs(&logs).await, Err(Error::Refused { .. })), "missing logs are not an empty answer");
+    assert!(matches!(chain.logs(&logs).await, Err(Error::Refused { .. })), "missing logs are not an empty list");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -22,7 +22,7 @@ pub fn at(url: &str) -> RpcUrl {
     url.parse().unwrap()
 }
 
-/// A block in the form of an endpoint's answer.
+/// A block in the form of an endpoint's reply.
 pub fn block(number: u64, hash: u8) -> Value {
     let zero = B256::ZERO;
     json!({
@@ -34,7 +34,7 @@ pub fn block(number: u64, hash: u8) -> Value {
     })
 }
 
-/// The answers that [`EthereumChain::connect`] expects.
+/// The replies that [`EthereumChain::connect`] expects.
 pub fn healthy(method: &str) -> Reply {
     match method {
         "eth_chainId" => Reply::Result(json!("0x7a69")),
@@ -43,8 +43,7 @@ pub fn healthy(method: &str) -> Reply {
     }
 }
 
-/// Connects to an endpoint that gives the answers of `script`. Where `script` returns none, the endpoint gives the
-/// answer of [`healthy`].
+/// Connects to an endpoint that gives the replies of `script`. Where `script` returns none, the endpoint gives the reply of [`healthy`].
 pub async fn chain(
     options: EthereumOptions,
     script: impl Fn(&str, &Value) -> Option<Reply> + Send + Sync + 'static,
@@ -122,16 +121,16 @@ async fn a_rollups_receipts_parse_and_their_fee_includes_the_charge_for_data_on_
         ("daFootprintGasScalar", "0x190", 43_007 + 21_000 * 2_000_000 * 100),
     ] {
         receipt[field] = json!(value);
-        let answer = receipt.clone();
+        let reply = receipt.clone();
         let is_receipt =
-            move |method: &str| (method == "eth_getTransactionReceipt").then(|| Reply::Result(answer.clone()));
+            move |method: &str| (method == "eth_getTransactionReceipt").then(|| Reply::Result(reply.clone()));
         let chain = chain(idle(), move |method, _| is_receipt(method)).await;
         assert_eq!(chain.receipt(B256::ZERO).await.unwrap().unwrap().fee, U256::from(fee), "{field}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_answer_above_the_size_limit_is_refused() {
+async fn a_reply_above_the_size_limit_is_refused() {
     let options = EthereumOptions { max_response_bytes: 64 * 1024, ..idle() };
     let chain = chain(options, |method, _| match method {
         "eth_getTransactionCount" => Some(Reply::Endless),
@@ -147,7 +146,7 @@ async fn an_answer_above_the_size_limit_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_errors_that_can_pass_are_transient() {
+async fn only_retryable_errors_are_transient() {
     type Case = (&'static str, fn() -> Reply, fn(&Error) -> bool);
     let cases: [Case; 8] = [
         (
@@ -176,7 +175,7 @@ async fn only_errors_that_can_pass_are_transient() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_endpoint_that_never_answers_times_out() {
+async fn an_endpoint_that_never_replies_times_out() {
     let silent = serve(None, |_, _| Reply::Silence).await;
     let options = EthereumOptions { request_timeout: Duration::from_millis(100), ..idle() };
     let outcome = EthereumChain::connect(&at(&format!("http://{silent}/v3/{KEY}")), options, &Env::real()).await;
@@ -197,7 +196,7 @@ async fn mortal(chain_id: &'static str) -> (RpcUrl, Arc<AtomicBool>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_next_endpoint_of_the_same_chain_answers_when_one_is_dead() {
+async fn requests_fail_over_to_the_next_endpoint_of_the_same_chain() {
     let (first, dead) = mortal("0x7a69").await;
     let (foreign, _) = mortal("0x1").await;
     let (last, last_dead) = mortal("0x7a69").await;
@@ -233,7 +232,7 @@ pub async fn until(what: &str, holds: impl Fn() -> bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn reads_of_a_plugin_that_hang_hold_up_neither_the_host_nor_the_plugin_of_another_avs() {
+async fn hanging_plugin_reads_block_neither_the_host_nor_other_plugins() {
     let hanging = Arc::new(AtomicU64::new(0));
     let counted = Arc::clone(&hanging);
     let chain = chain(idle(), move |method, _| match method {
@@ -303,7 +302,7 @@ async fn errors_do_not_show_the_access_key() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn answers_that_do_not_fit_the_request_are_refused() {
+async fn replies_that_do_not_match_the_request_are_refused() {
     let feed = Address::repeat_byte(6);
     let chain = chain(idle(), move |method, _| {
         let log = |address: Address, number: u64| {
@@ -495,7 +494,7 @@ impl Clock for FirstAttemptExpires {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_healthy_endpoint_answers_whatever_the_first_one_does() {
+async fn a_healthy_fallback_replies_however_the_first_endpoint_fails() {
     let faults: [(&str, Fault); 14] = [
         ("its quota is used up, as JSON", |_| {
             Reply::Error(json!({"code": -32005, "message": "daily request count exceeded"}))
@@ -508,8 +507,8 @@ async fn a_healthy_endpoint_answers_whatever_the_first_one_does() {
         ("too many requests", |_| Reply::Status(429, String::new())),
         ("a server error", |_| Reply::Status(502, String::new())),
         ("a web page", |_| Reply::Status(200, "<html>maintenance</html>".into())),
-        ("it never ends its answer", |_| Reply::Endless),
-        ("it never answers", |_| Reply::Silence),
+        ("it never ends its reply", |_| Reply::Endless),
+        ("it never replies", |_| Reply::Silence),
         ("it lacks blocks", |_| Reply::Result(Value::Null)),
         ("its state is pruned (Nethermind)", |_| {
             Reply::Error(json!({"code": -32002, "message": "No state available"}))
@@ -611,7 +610,7 @@ async fn contracts_that_see_other_block_numbers_are_noticed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn transactions_that_wait_take_nonces_if_the_endpoint_knows_them() {
+async fn pending_transactions_known_to_the_endpoint_count_towards_the_nonce() {
     for (knows, first) in [(true, 7), (false, 5)] {
         let chain = chain(idle(), move |method, params| match (method, params[1].as_str()) {
             ("eth_getTransactionCount", Some("pending")) if knows => Some(Reply::Result(json!("0x7"))),
@@ -625,7 +624,7 @@ async fn transactions_that_wait_take_nonces_if_the_endpoint_knows_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_endpoint_that_leads_to_another_chain_is_not_used_any_more() {
+async fn an_endpoint_that_switches_chains_is_no_longer_used() {
     let changed = Arc::new(AtomicBool::new(false));
     let has_changed = Arc::clone(&changed);
     let options = EthereumOptions { poll_interval: Duration::from_millis(10), ..idle() };

@@ -131,7 +131,7 @@ async fn past_sets_do_not_change(world: &World, registry: Address, before_stakes
     world.setup().send(world.owner.address(), Bytes::new()).await.unwrap();
     let unchanged = head(chain).await;
     assert_ne!(unchanged, set.block);
-    assert_eq!(answer(unchanged).await, answer(set.block).await, "the same operators give the same answer");
+    assert_eq!(answer(unchanged).await, answer(set.block).await, "the same operators give the same state");
 
     world.setup().send(registry, registry::deregister_calldata()).await.unwrap();
     let late = head(chain).await;

@@ -109,9 +109,9 @@ async fn ask_with_proof(world: &World, enrolled: &Enrolled, question: &Question,
 
 async fn call(world: &World, enrolled: &Enrolled, data: Bytes) -> Verdict {
     match world.chain().call(enrolled.registry, data, enrolled.head.hash).await {
-        Ok(answer) => {
+        Ok(output) => {
             // Both contracts return the same type.
-            let stakes = bn254::checkSignaturesCall::abi_decode_returns_validate(&answer).unwrap();
+            let stakes = bn254::checkSignaturesCall::abi_decode_returns_validate(&output).unwrap();
             let number = |stake: &alloy_primitives::aliases::U96| stake.to::<U256>();
             Ok(stakes.signedStakes.iter().map(number).zip(stakes.totalStakes.iter().map(number)).collect())
         }

@@ -170,7 +170,7 @@ fn question(set: &TableRegistry, certificate: &abi::Certificate, thresholds: &[u
     abi::verifyCertificateProportionCall { set, certificate, thresholds }.abi_encode().into()
 }
 
-/// The verifier's answer, or its error. `thresholds` are in basis points, one for each type of weight.
+/// The verifier's result, or its error. `thresholds` are in basis points, one for each type of weight.
 async fn check(
     world: &World,
     set: &TableRegistry,
@@ -178,9 +178,9 @@ async fn check(
     thresholds: &[u16],
 ) -> Result<bool, String> {
     let call = question(set, certificate, thresholds);
-    let answer = world.chain().call(set.verifier, call, world.head().await.hash).await;
-    let answer = answer.map_err(|error| error.to_string())?;
-    Ok(abi::verifyCertificateProportionCall::abi_decode_returns_validate(&answer).unwrap())
+    let output = world.chain().call(set.verifier, call, world.head().await.hash).await;
+    let output = output.map_err(|error| error.to_string())?;
+    Ok(abi::verifyCertificateProportionCall::abi_decode_returns_validate(&output).unwrap())
 }
 
 #[tokio::test]
@@ -307,12 +307,12 @@ async fn a_table_that_is_stale_is_stale_for_the_contract_too() {
     loop {
         let head = *heads.borrow_and_update();
         let call = question(&set, &certificate, &[10_000]);
-        let answer = avs.world.chain().call(set.verifier, call, head.block.hash).await;
+        let output = avs.world.chain().call(set.verifier, call, head.block.hash).await;
         if table.is_stale(head.timestamp) {
-            assert!(answer.unwrap_err().to_string().contains("CertificateStale: the operator table is too old"));
+            assert!(output.unwrap_err().to_string().contains("CertificateStale: the operator table is too old"));
             return;
         }
-        answer.unwrap();
+        output.unwrap();
         heads.changed().await.unwrap();
     }
 }

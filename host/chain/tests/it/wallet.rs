@@ -113,7 +113,7 @@ impl Signer for Remote {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_signer_elsewhere_sees_whole_transactions_and_messages() {
+async fn a_remote_signer_sees_whole_transactions_and_messages() {
     let world = World::embedded(Blocks::OnTimer).await;
     let remote = Remote { wallet: world.owner.clone(), seen: Default::default() };
     let request = TransactionRequest::call(Address::repeat_byte(9), vec![0xab; 40]);

@@ -35,7 +35,7 @@ const DOCUMENTED_KEY: &str = "0x8f9f6d21603e5b5c0d7cd41ae41774709d6d934a8cb16ee8
 const PASSWORD: &str = "password-of-the-proxy";
 const LIST: &str = "GET /api/v1/eth1/publicKeys";
 
-/// Answers a request, given as method and path, with status and body.
+/// Replies to a request, given as method and path, with status and body.
 fn web3signer(request: &str, body: &str) -> (u16, String) {
     if request == LIST {
         return (200, json!([DOCUMENTED_KEY, KEY]).to_string());
@@ -51,7 +51,7 @@ fn web3signer(request: &str, body: &str) -> (u16, String) {
 }
 
 /// Listens on a free loopback port until the runtime ends.
-async fn serve(answer: impl Fn(&str, &str) -> (u16, String) + Send + 'static) -> SocketAddr {
+async fn serve(handler: impl Fn(&str, &str) -> (u16, String) + Send + 'static) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move {
@@ -64,21 +64,21 @@ async fn serve(answer: impl Fn(&str, &str) -> (u16, String) + Send + 'static) ->
             let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
             let mut body = vec![0_u8; length.unwrap_or("0").parse().unwrap()];
             stream.read_exact(&mut body).await.unwrap();
-            let (status, text) = answer(head.split_once(" HTTP/").unwrap().0, &String::from_utf8(body).unwrap());
+            let (status, text) = handler(head.split_once(" HTTP/").unwrap().0, &String::from_utf8(body).unwrap());
             let kind = if text.starts_with(['[', '{']) { "application/json" } else { "text/plain" };
             let whole = format!(
                 "HTTP/1.1 {status} Status\r\ncontent-type: {kind}; charset=utf-8\r\ncontent-length: {}\r\n\
                  connection: close\r\n\r\n{text}",
                 text.len()
             );
-            // The client closes the connection when the answer is too long.
+            // The client closes the connection when the reply is too long.
             let _ = stream.write_all(whole.as_bytes()).await;
         }
     });
     address
 }
 
-/// Starts a server that lists its keys, and has one answer to all other requests.
+/// Starts a server that lists its keys, and gives the same reply to all other requests.
 async fn answering(status: u16, text: &str) -> SocketAddr {
     let text = text.to_owned();
     serve(move |request, body| if request == LIST { web3signer(request, body) } else { (status, text.clone()) }).await
@@ -138,7 +138,7 @@ async fn a_high_s_is_lowered() {
 }
 
 #[tokio::test]
-async fn a_signature_of_another_key_and_other_wrong_answers_are_refused() {
+async fn invalid_signer_replies_are_refused() {
     let other = Wallet::from_bytes(&[7; 32]).unwrap().sign_hash(keccak256(MESSAGE)).unwrap();
     for (status, text, part) in [
         (200, other.to_string(), "is not from"),
@@ -163,7 +163,7 @@ async fn a_dead_or_slow_signer_fails_within_the_time_limit() {
     let signer = client(socket.local_addr().unwrap(), ACCOUNT);
     assert_fails(&signer, "cannot be reached").await;
     assert!(matches!(signer.health().await, Some(Err(_))));
-    // Now the connection succeeds, and no answer comes.
+    // Now the connection succeeds, and no reply comes.
     let _silent = socket.listen(8).unwrap();
     assert_fails(&signer, "within 3 s").await;
 }

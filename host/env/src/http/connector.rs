@@ -24,7 +24,7 @@ use super::HttpError;
 use crate::proxy::Proxies;
 use crate::{Env, Stream};
 
-/// hyper finishes a connection in the background after its request has taken another one. This bounds that work.
+/// If a request gets another connection first, hyper keeps connecting in the background. This timeout bounds that work.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 const HTTP_2: &[u8] = b"h2";
 
@@ -33,7 +33,8 @@ const HTTP_2: &[u8] = b"h2";
 pub struct Tls(TlsConnector);
 
 impl Tls {
-    /// Trusts those in `extra_pem`, and the system's or those that `SSL_CERT_FILE` and `SSL_CERT_DIR` name. Reads files.
+    /// Trusts the authorities in `extra_pem` and the system's root certificates, which `SSL_CERT_FILE` and `SSL_CERT_DIR` can override.
+    /// Reads files, so it blocks.
     pub fn new(extra_pem: &str) -> Result<Self, HttpError> {
         let invalid = |error: &dyn std::error::Error| HttpError::Roots(error.to_string());
         let system = rustls_native_certs::load_native_certs();
@@ -65,7 +66,7 @@ impl Tls {
         let name = name.map_err(|error| HttpError::Handshake(error.to_string()))?;
         self.0.connect(name, stream).await.map_err(|error| {
             match error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>()) {
-                // The signature is bad if a known authority has the same name.
+                // An unknown authority is reported as `BadSignature` if a trusted authority has the same name.
                 Some(rustls::Error::InvalidCertificate(
                     CertificateError::UnknownIssuer | CertificateError::BadSignature,
                 )) => HttpError::UnknownIssuer,

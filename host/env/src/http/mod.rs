@@ -1,6 +1,6 @@
 //! The HTTP client for endpoints, signers and members' public listeners.
 //!
-//! It keeps connections open between requests, and never follows a redirect, which could lead into the node's own network. It has no
+//! It keeps connections open between requests, and never follows a redirect, which could point into the node's own network. It has no
 //! timeout of its own. When a caller abandons a slow request, all connections to that server are replaced: a load balancer can stall them
 //! without closing them.
 
@@ -58,7 +58,7 @@ impl HttpError {
         matches!(self, Self::Connection(_))
     }
 
-    /// Returns the connector's error among the causes of `error`, or else all their texts.
+    /// Returns the connector's error if it is among the causes of `error`. Otherwise joins the messages of all causes.
     fn of(error: &(dyn std::error::Error + 'static)) -> Self {
         let causes = || std::iter::successors(Some(error), |error| error.source());
         let known = causes().find_map(|cause| cause.downcast_ref::<Self>()).cloned();
@@ -72,7 +72,7 @@ type Pool = legacy::Client<Connector, Full<Bytes>>;
 #[derive(Clone)]
 pub struct Client {
     connector: Connector,
-    /// By host and port.
+    /// Keyed by host and port.
     pools: Arc<Mutex<BTreeMap<String, Arc<Pool>>>>,
 }
 
@@ -120,7 +120,7 @@ impl Client {
 
     /// Sends a request with an absolute URL, and reads a reply of at most `max_bytes`.
     pub async fn send(&self, mut request: Request<Bytes>, max_bytes: usize) -> Result<Response<Bytes>, HttpError> {
-        // An `https` request passes in a tunnel, and its server must not see the proxy's credentials.
+        // An `https` request goes through a `CONNECT` tunnel, and its server must not see the proxy's credentials.
         let is_plain = request.uri().scheme() == Some(&Scheme::HTTP);
         let proxy = self.connector.proxies.of(request.uri()).filter(|_| is_plain);
         if let Some(authorization) = proxy.and_then(|proxy| proxy.authorization()) {

@@ -54,7 +54,7 @@ impl Change {
 #[derive(Clone, Default)]
 struct File {
     /// The content that readers see, as through the page cache.
-    seen: Vec<u8>,
+    visible: Vec<u8>,
     /// The content that is guaranteed to survive a crash.
     durable: Vec<u8>,
     /// Changes that were not synced, oldest first.
@@ -64,7 +64,7 @@ struct File {
 
 impl File {
     fn durable(bytes: Vec<u8>, used_ms: u64) -> Self {
-        Self { seen: bytes.clone(), durable: bytes, pending: Vec::new(), used_ms }
+        Self { visible: bytes.clone(), durable: bytes, pending: Vec::new(), used_ms }
     }
 
     fn after_crash(&self, dice: &Dice) -> Self {
@@ -134,7 +134,7 @@ impl SimDisk {
         Self { state: Arc::default(), world: world.clone(), machine, off: Arc::new(watch::Sender::new(false)) }
     }
 
-    /// Breaks the disk, or repairs it.
+    /// Injects a disk fault, or clears it with `None`.
     pub fn set_fault(&self, fault: Option<DiskFault>) {
         self.world.note(("disk", self.machine, fault));
         self.state.lock().fault = fault;
@@ -167,13 +167,13 @@ impl SimDisk {
     /// Returns all files, as a backup taken now would contain them.
     #[must_use]
     pub fn files(&self) -> Vec<(PathBuf, Vec<u8>)> {
-        self.state.lock().files.iter().map(|(path, file)| (path.clone(), file.seen.clone())).collect()
+        self.state.lock().files.iter().map(|(path, file)| (path.clone(), file.visible.clone())).collect()
     }
 
     /// Bytes in all files.
     #[must_use]
     pub fn bytes(&self) -> u64 {
-        self.state.lock().files.values().map(|file| file.seen.len() as u64).sum()
+        self.state.lock().files.values().map(|file| file.visible.len() as u64).sum()
     }
 
     /// Bytes that the machine's processes have read from open files.
@@ -224,7 +224,7 @@ impl SimDisk {
         written
     }
 
-    /// Returns the disk for the machine's next processes. The earlier ones cannot use it any more.
+    /// Returns the disk for the processes that start after a kill. The killed processes can no longer use it.
     pub(super) fn after_process_kill(&self) -> Self {
         let mut old = self.state.lock();
         old.is_off = true;
@@ -234,7 +234,7 @@ impl SimDisk {
         Self { state: Arc::new(Mutex::new(state)), ..Self::new(&self.world, self.machine) }
     }
 
-    /// Runs an operation that changes something.
+    /// Runs a mutating operation, unless the power fails at it.
     fn change<T>(&self, operation: &str, change: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
         self.read_state(|state| {
             state.operations += 1;
@@ -295,11 +295,11 @@ impl OpenFile {
                 Change::Write(at, data) => at + data.len(),
                 Change::SetLen(len) => *len,
             };
-            if state.files.get(&self.path).is_none_or(|file| end > file.seen.len()) {
+            if state.files.get(&self.path).is_none_or(|file| end > file.visible.len()) {
                 state.may_grow()?;
             }
             let file = state.files.entry(self.path.clone()).or_default();
-            change.apply(&mut file.seen);
+            change.apply(&mut file.visible);
             file.pending.push(change);
             Ok(())
         })
@@ -308,14 +308,14 @@ impl OpenFile {
 
 impl RandomAccess for OpenFile {
     fn len(&self) -> io::Result<u64> {
-        self.disk.read_state(|state| Ok(state.files.get(&self.path).map_or(0, |file| file.seen.len() as u64)))
+        self.disk.read_state(|state| Ok(state.files.get(&self.path).map_or(0, |file| file.visible.len() as u64)))
     }
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         let start = position(offset)?;
         self.disk.read_state(|state| {
             let file = state.files.get(&self.path);
-            let part = file.and_then(|file| file.seen.get(start..start.saturating_add(buffer.len())));
+            let part = file.and_then(|file| file.visible.get(start..start.saturating_add(buffer.len())));
             buffer.copy_from_slice(part.ok_or(io::ErrorKind::UnexpectedEof)?);
             state.bytes_read += buffer.len() as u64;
             Ok(())
@@ -344,8 +344,8 @@ impl Disk for SimDisk {
 
     fn read(&self, path: &Path, max: u64) -> io::Result<Option<Vec<u8>>> {
         self.read_state(|state| match state.files.get(path) {
-            Some(file) if file.seen.len() as u64 > max => Err(longer_than(max, path)),
-            found => Ok(found.map(|file| file.seen.clone())),
+            Some(file) if file.visible.len() as u64 > max => Err(longer_than(max, path)),
+            found => Ok(found.map(|file| file.visible.clone())),
         })
     }
 
@@ -378,7 +378,7 @@ impl Disk for SimDisk {
 
     fn usage(&self, path: &Path) -> io::Result<Option<Usage>> {
         self.read_state(|state| {
-            let usage = |file: &File| Usage { len: file.seen.len() as u64, used_ms: file.used_ms };
+            let usage = |file: &File| Usage { len: file.visible.len() as u64, used_ms: file.used_ms };
             Ok(state.files.get(path).map(usage))
         })
     }

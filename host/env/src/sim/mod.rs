@@ -1,11 +1,11 @@
 //! A simulation of the outside world, in memory.
 //!
-//! - [`World`]: what all simulated machines share: the network, the random number generator and the fingerprint.
+//! - [`World`]: what all simulated machines share: the network, the random number generator and the fingerprint (a hash of all events).
 //! - [`Machine`]: one computer. Its files outlive the processes on it, and a crash loses what was not synced.
 //! - [`disk`]: files. [`net`]: connections. `threads`: threads as tasks.
 //!
-//! [`World::default`] has no delays and no faults, for tests of one part. [`World::rough`] draws delays from a seed:
-//! connections are slow, and threads take time for their work. With [`World::steady`], a caller counts round trips.
+//! [`World::default`] has no delays and no faults, for tests of a single component. [`World::rough`] draws delays from a seed: connections
+//! are slow, and threads take time for their work. [`World::steady`] has a fixed latency, so that a caller can count round trips.
 //!
 //! If the caller runs everything on one thread with tokio's paused time, the simulation is deterministic for a given
 //! seed. Two runs are identical if their [`World::fingerprint`]s are.
@@ -119,13 +119,13 @@ impl World {
         }))
     }
 
-    /// A world in which everything takes time. `seed` determines how long.
+    /// A world with random delays, which `seed` determines.
     #[must_use]
     pub fn rough(seed: u64) -> Self {
         Self::new(seed, Some(Dice::new(seed)), Duration::ZERO)
     }
 
-    /// A world in which each message takes the same time, and nothing else takes any.
+    /// A world in which each message takes the same time, and nothing else takes any time.
     #[must_use]
     pub fn steady(one_way: Duration) -> Self {
         Self::new(0, None, one_way)

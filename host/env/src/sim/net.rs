@@ -145,7 +145,7 @@ impl World {
         listening.cloned().ok_or_else(|| io::ErrorKind::ConnectionRefused.into())
     }
 
-    /// Makes a machine refuse new connections, or accept them again. Its own connections work.
+    /// Makes a machine refuse new connections, or accept them again. Its outgoing and existing connections still work.
     pub fn firewall(&self, machine: u64, is_closed: bool) {
         let firewalled = &mut self.0.net.lock().firewalled;
         if is_closed {
@@ -374,7 +374,7 @@ impl Net for SimNet {
             let back = world.pipe(owner, life);
             let near = End::new(&world, &back, &there);
             let far: Box<dyn Stream> = Box::new(End::new(&world, &there, &back));
-            // The simulation does not count the callers' ports.
+            // The simulation does not assign source ports.
             let caller = SocketAddr::new(ip, 0);
             incoming.send((far, caller)).await.map_err(|_| io::ErrorKind::ConnectionRefused)?;
             Ok(Box::new(near) as Box<dyn Stream>)

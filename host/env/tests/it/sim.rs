@@ -39,7 +39,7 @@ async fn the_power_fails_at_one_of_the_next_operations() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_broken_disk_refuses_what_its_fault_says() {
+async fn each_disk_fault_fails_the_matching_operations() {
     let disk = Machine::new(&World::default(), 1).disk;
     let file = disk.open(Path::new("/file")).unwrap();
     file.write_at(0, b"1234").unwrap();
@@ -103,7 +103,7 @@ async fn a_paused_machine_stands_still_and_the_others_go_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_clock_that_is_set_changes_the_wall_time_alone() {
+async fn a_clock_jump_changes_only_the_wall_time() {
     let clock = Machine::new(&World::default(), 1).clock;
     let wall = clock.unix_ms();
     let monotonic = clock.monotonic();

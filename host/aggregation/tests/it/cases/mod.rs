@@ -38,11 +38,11 @@ enum Expected {
 
 #[derive(Clone, Copy, Debug)]
 enum Do {
-    /// (task, operator, answer): the operator sends a valid response.
+    /// (task, operator, value): the operator sends a valid response.
     Sign(TaskIndex, usize, u8, Expected),
     /// (task, operator, stated, signed): the operator signs another digest than its response states.
     Forge(TaskIndex, usize, u8, u8, Expected),
-    /// (task, answer): somebody outside the operator set sends a response.
+    /// (task, value): somebody outside the operator set sends a response.
     Outsider(TaskIndex, u8, Expected),
     /// Time passes. The number is in milliseconds since the tasks were opened.
     At(u64),
@@ -51,13 +51,13 @@ enum Do {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Seen {
-    Certified { task: TaskIndex, answer: u8, signers: Vec<usize>, non_signers: Vec<usize> },
+    Certified { task: TaskIndex, value: u8, signers: Vec<usize>, non_signers: Vec<usize> },
     Expired(TaskIndex),
     Equivocation(usize),
 }
 
-fn certified(task: TaskIndex, answer: u8, signers: &[usize], non_signers: &[usize]) -> Seen {
-    Seen::Certified { task, answer, signers: signers.to_vec(), non_signers: non_signers.to_vec() }
+fn certified(task: TaskIndex, value: u8, signers: &[usize], non_signers: &[usize]) -> Seen {
+    Seen::Certified { task, value, signers: signers.to_vec(), non_signers: non_signers.to_vec() }
 }
 
 struct Case {
@@ -110,9 +110,9 @@ impl Aggregator for Pure {
     }
 
     async fn give(&mut self, response: &Response) -> Result<Accepted, ResponseError> {
-        let (answer, events) = give(&mut self.core, response, self.now);
+        let (outcome, events) = give(&mut self.core, response, self.now);
         self.events.extend(events);
-        answer
+        outcome
     }
 
     async fn at(&mut self, time: Duration) {
@@ -206,13 +206,13 @@ impl Case {
         }
         for step in &self.steps {
             let (response, expected) = match *step {
-                Do::Sign(task, operator, answer, expected) => (cluster.response(task, "k", operator, answer), expected),
+                Do::Sign(task, operator, value, expected) => (cluster.response(task, "k", operator, value), expected),
                 Do::Forge(task, operator, stated, signed, expected) => {
                     let response = cluster.response(task, "k", operator, signed);
                     (Response { digest: digest(stated), ..response }, expected)
                 }
-                Do::Outsider(task, answer, expected) => {
-                    (outsider_response(cluster.operators.curve(), task, answer), expected)
+                Do::Outsider(task, value, expected) => {
+                    (outsider_response(cluster.operators.curve(), task, value), expected)
                 }
                 Do::At(time) => {
                     aggregator.at(ms(time)).await;
@@ -223,8 +223,8 @@ impl Case {
                     continue;
                 }
             };
-            let answer = aggregator.give(&response).await;
-            assert!(expected.is(answer), "{whom}: {step:?} gave {answer:?}");
+            let outcome = aggregator.give(&response).await;
+            assert!(expected.is(outcome), "{whom}: {step:?} gave {outcome:?}");
         }
         let quorums = self.task_quorums();
         let seen: Vec<Seen> =
@@ -234,29 +234,29 @@ impl Case {
 }
 
 impl Expected {
-    fn is(self, answer: Result<Accepted, ResponseError>) -> bool {
+    fn is(self, outcome: Result<Accepted, ResponseError>) -> bool {
         match self {
-            Self::Is(accepted) => answer == Ok(accepted),
-            Self::Late => matches!(answer, Ok(Accepted::AlreadyCertified { .. })),
-            Self::NotOpen => matches!(answer, Err(ResponseError::NotOpen(_))),
-            Self::NoStake => matches!(answer, Err(ResponseError::NoStake(_))),
-            Self::Unknown => matches!(answer, Err(ResponseError::UnknownOperator(_))),
-            Self::Incorrect => answer == Err(ResponseError::Incorrect),
-            Self::Equivocation => matches!(answer, Err(ResponseError::Equivocation { .. })),
+            Self::Is(accepted) => outcome == Ok(accepted),
+            Self::Late => matches!(outcome, Ok(Accepted::AlreadyCertified { .. })),
+            Self::NotOpen => matches!(outcome, Err(ResponseError::NotOpen(_))),
+            Self::NoStake => matches!(outcome, Err(ResponseError::NoStake(_))),
+            Self::Unknown => matches!(outcome, Err(ResponseError::UnknownOperator(_))),
+            Self::Incorrect => outcome == Err(ResponseError::Incorrect),
+            Self::Equivocation => matches!(outcome, Err(ResponseError::Equivocation { .. })),
         }
     }
 }
 
-fn outsider_response(curve: Curve, task: TaskIndex, answer: u8) -> Response {
+fn outsider_response(curve: Curve, task: TaskIndex, value: u8) -> Response {
     let outsider: SecretKey = secret(curve, 99);
     Response {
         task,
         key: key("k"),
-        payload: Bytes::copy_from_slice(&[answer]),
+        payload: Bytes::copy_from_slice(&[value]),
         extension: Bytes::new(),
-        digest: digest(answer),
+        digest: digest(value),
         operator: outsider.operator_id(),
-        signature: outsider.sign(digest(answer)).encode(),
+        signature: outsider.sign(digest(value)).encode(),
     }
 }
 
@@ -264,7 +264,7 @@ fn seen(cluster: &Cluster, quorums: &Quorums, event: Event) -> Seen {
     match event {
         Event::Certified(certificate) => {
             let (signers, non_signers) = checked(cluster, quorums, &certificate);
-            Seen::Certified { task: certificate.task, answer: certificate.payload[0], signers, non_signers }
+            Seen::Certified { task: certificate.task, value: certificate.payload[0], signers, non_signers }
         }
         Event::Expired { task, .. } => Seen::Expired(task),
         Event::Equivocation(evidence) => {

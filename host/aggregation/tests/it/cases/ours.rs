@@ -164,7 +164,7 @@ fn a_task_that_is_closed_during_the_window_is_certified_and_does_not_expire() {
 }
 
 #[test]
-fn the_window_ends_early_when_every_operator_has_answered() {
+fn the_window_ends_early_when_every_operator_has_responded() {
     run(&Case {
         set: &[0],
         stakes: &[&[100], &[100], &[100]],

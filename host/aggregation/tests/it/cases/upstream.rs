@@ -12,7 +12,7 @@ use super::Seen::Expired;
 use super::{COUNTED, Case, DUPLICATE, Expected, certified, checked, run};
 use crate::fixture::{Cluster, both_curves, ms, quorums};
 
-/// eigensdk's services expire their tasks. Here the ledger decides that, and the engine closes the task.
+/// eigensdk's services expire their tasks. In EigenShift the ledger decides that, and the engine closes the task.
 const EXPIRED: super::Do = Close(1);
 
 /// Stakes of eigensdk's tests. If a task needs quorum 0 only, the second column does not count.
@@ -184,7 +184,7 @@ fn signature_of_a_task_that_is_not_initialized_task_not_found() {
 /// This test is called "send new signedTaskDigest before listen on responseChan" in Go. There, the second caller waits
 /// until its own deadline.
 #[test]
-fn signature_while_nobody_listens_for_responses_is_answered_at_once() {
+fn signature_while_nobody_listens_for_responses_gets_an_immediate_reply() {
     run(&Case {
         stakes: ONE,
         steps: vec![Sign(1, 0, 5, COUNTED), Outsider(1, 6, Expected::Unknown), Sign(1, 0, 5, DUPLICATE)],
