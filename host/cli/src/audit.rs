@@ -31,7 +31,7 @@ pub(crate) fn is_audit(metadata: &Metadata<'_>) -> bool {
     metadata.target() == "eigenshift::audit"
 }
 
-/// Appends to the newest file of the trail.
+/// Appends records to the newest file of the audit trail.
 pub(crate) struct Trail {
     folder: PathBuf,
     max_file_bytes: u64,

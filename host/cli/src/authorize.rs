@@ -62,7 +62,7 @@ const MESSAGE: [(&str, &str, &str); 10] = [
     ("challenge", "bytes32", "/challenge"),
 ];
 
-/// Returns the argument of `eth_signTypedData_v4`, with the signature beside it if there is one.
+/// Returns the argument of `eth_signTypedData_v4`, with an additional `signature` field if it is signed.
 fn typed_data(join: &Join, signature: Option<&Bytes>) -> Value {
     let known = [json!(join), json!({ "name": "EigenShift", "version": "1" })];
     let types = |fields: &[(&str, &str, &str)]| {
@@ -106,7 +106,7 @@ fn write(path: &Path, join: &Join, signature: Option<&Bytes>) -> Result<(), CliE
     Ok(std::fs::write(path, format!("{:#}\n", typed_data(join, signature))).map_err(|error| unusable(path, &error))?)
 }
 
-fn checked(avs: &AvsConfig, path: &Path, authorization: SignedJoin) -> Result<SignedJoin, CliError> {
+fn verify_authorization(avs: &AvsConfig, path: &Path, authorization: SignedJoin) -> Result<SignedJoin, CliError> {
     let operator = authorization.join.operator;
     if authorization.join.service != avs.service() || Some(operator) != avs.operator {
         let why = "it is for another AVS, chain, service manager or operator: write a new one with `eigenshift operator authorize`";
@@ -126,7 +126,7 @@ fn checked(avs: &AvsConfig, path: &Path, authorization: SignedJoin) -> Result<Si
 pub fn configured(avs: &AvsConfig) -> Result<Option<SignedJoin>, CliError> {
     let Some(path) = avs.operator_join.as_deref().filter(|path| path.exists()) else { return Ok(None) };
     let (join, signature) = read(path)?;
-    signature.map(|signature| checked(avs, path, SignedJoin { join, signature })).transpose()
+    signature.map(|signature| verify_authorization(avs, path, SignedJoin { join, signature })).transpose()
 }
 
 pub async fn run(args: AuthorizeArgs) -> Result<(), CliError> {
@@ -152,11 +152,12 @@ pub async fn run(args: AuthorizeArgs) -> Result<(), CliError> {
         println!("With a Trezor, connect it to a browser wallet, and replace --ledger with --browser.");
         return Ok(());
     };
-    // Some devices return 0 or 1 for `v`, or a high `s`. The ledger accepts only the normalized form.
+    // Some devices return 0 or 1 for `v`, or a high `s`. The cluster's ledger (its replicated state machine) accepts only the
+    // normalized form.
     let signature =
         signature.trim().parse::<alloy_primitives::Signature>().map_err(|_| AuthorizeError::MalformedSignature)?;
     let signature = signature.normalized_s().as_bytes().into();
-    let authorization = checked(avs, path, SignedJoin { join: read(path)?.0, signature })?;
+    let authorization = verify_authorization(avs, path, SignedJoin { join: read(path)?.0, signature })?;
     write(path, &authorization.join, Some(&authorization.signature))?;
     let is_configured = configured(avs).is_ok_and(|configured| configured == Some(authorization));
     println!("{name} is signed: {}start the node", if is_configured { "" } else { "name it in `operator-join`, and " });

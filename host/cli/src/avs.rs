@@ -21,7 +21,8 @@ pub enum AvsCommand {
     Pause(NameArgs),
     /// Restart a paused or failed AVS with the current configuration.
     Resume(NameArgs),
-    /// Leave the cluster of a paused or failed AVS, and erase the AVS's data on this node. The signing guard's records are kept.
+    /// Leave the cluster of a paused or failed AVS, and erase the AVS's data on this node. The records of the signing guard (slashing
+    /// protection) are kept.
     Remove(RemoveArgs),
     /// Show the newest log lines of an AVS.
     Logs(LogsArgs),
@@ -77,7 +78,7 @@ pub struct LogsArgs {
 pub(crate) enum StartError {
     #[error("{0} was removed during startup")]
     Removed(AvsId),
-    /// The code and the message are the node's.
+    /// Holds the error code and the message that the node reported.
     #[error("{avs} failed ({code}): {message}")]
     Failed { avs: AvsId, code: String, message: String },
 }

@@ -18,7 +18,7 @@ use crate::{CliError, authorize, config, keys, provided, say, validate};
 
 #[derive(Subcommand, Debug)]
 pub enum ConfigCommand {
-    /// Check the configuration and all files that it names. Starts nothing and changes nothing.
+    /// Check the configuration and all files that it references. Starts nothing and changes nothing.
     Check(NodeArgs),
 }
 
@@ -80,7 +80,7 @@ fn unusable(key: &'static str, error: impl Into<CliError>) -> FilesError {
 pub(crate) fn files(config: &Config) -> Vec<Result<AvsFiles, Vec<FilesError>>> {
     let mut keys: Vec<(&AvsConfig, OperatorId)> = Vec::new();
     let read = |avs| {
-        let files = files_of(avs)?;
+        let files = read_avs_files(avs)?;
         let key = files.keys().1.operator_id();
         let sharing = keys.iter().find(|(other, known)| *known == key && !(other.share_bls_key && avs.share_bls_key));
         if let Some((other, _)) = sharing {
@@ -100,14 +100,15 @@ pub(crate) fn missing_join_authorization(avs: &AvsConfig, node: &NodeConfig) -> 
     })
 }
 
-/// Warns if an AVS has timers that its plugin cannot use. This is not an error: a later version may use them.
-pub(crate) fn idle_timers(avs: &AvsConfig, files: &AvsFiles) -> Option<&'static str> {
+/// Returns a warning if an AVS has timers that its plugin cannot use. This is not an error: a later version may use them.
+pub(crate) fn idle_timers_warning(avs: &AvsConfig, files: &AvsFiles) -> Option<&'static str> {
     let is_idle = !avs.timers.is_empty() && lacks_task_source(files);
     is_idle.then_some("this plugin has no task-source, so timers create no tasks")
 }
 
-/// Warns if `events-only` leaves no task that the node would sign. A later version of the plugin may handle events.
-pub(crate) fn no_events(avs: &AvsConfig, files: &AvsFiles) -> Option<&'static str> {
+/// Returns a warning if `events-only` is set but the plugin handles no events, so that the node would sign no task. A later version of
+/// the plugin may handle events.
+pub(crate) fn events_only_warning(avs: &AvsConfig, files: &AvsFiles) -> Option<&'static str> {
     (avs.events_only && lacks_task_source(files))
         .then_some("this plugin has no task-source, so with events-only the node signs no task: delete events-only")
 }
@@ -117,8 +118,8 @@ fn lacks_task_source(files: &AvsFiles) -> bool {
     inspect(files.bundle.component()).is_ok_and(|component| !component.exports.iter().any(is_source))
 }
 
-/// Warns if anybody can sign a new version of the plugin. Earlier releases accepted this, so the file stays valid.
-pub(crate) fn public_publisher(avs: &AvsConfig) -> Option<String> {
+/// Returns a warning if anybody can sign a new plugin version. This is not an error, because earlier releases accepted it.
+pub(crate) fn public_publisher_warning(avs: &AvsConfig) -> Option<String> {
     let account = avs.development_publisher()?;
     Some(format!(
         "the publisher {account} is a development account whose secret key is public, so anybody can sign a plugin version: \
@@ -126,7 +127,7 @@ pub(crate) fn public_publisher(avs: &AvsConfig) -> Option<String> {
     ))
 }
 
-fn files_of(avs: &AvsConfig) -> Result<AvsFiles, Vec<FilesError>> {
+fn read_avs_files(avs: &AvsConfig) -> Result<AvsFiles, Vec<FilesError>> {
     let mut errors = Vec::new();
     match manifest(&avs.manifest) {
         Ok(manifest) => {
@@ -139,19 +140,19 @@ fn files_of(avs: &AvsConfig) -> Result<AvsFiles, Vec<FilesError>> {
     let files = match AvsFiles::read(avs) {
         Ok(files) => files,
         Err(_) => {
-            errors.extend(unreadable(avs));
+            errors.extend(read_errors(avs));
             return Err(errors);
         }
     };
     errors.extend(files::structural_error(files.bundle.component()).map(FilesError::Malformed));
     if errors.is_empty() {
-        errors.extend(refusal(avs, &files));
+        errors.extend(load_error(avs, &files));
     }
     if errors.is_empty() { Ok(files) } else { Err(errors) }
 }
 
 /// Returns the reason why a node would reject the plugin with this configuration. Compiles and runs nothing.
-fn refusal(avs: &AvsConfig, files: &AvsFiles) -> Option<FilesError> {
+fn load_error(avs: &AvsConfig, files: &AvsFiles) -> Option<FilesError> {
     let host = match author::host(&Env::real()) {
         Ok(host) => host,
         Err(error) => return Some(FilesError::NoHost(Box::new(error))),
@@ -167,15 +168,15 @@ fn manifest(path: &Path) -> Result<Manifest, FileError> {
 }
 
 /// Reads each file separately, so that one error does not hide another.
-fn unreadable(avs: &AvsConfig) -> Vec<FilesError> {
-    // The `validate` module reports a section that names no operator.
-    let operator = keys::account_of_operator(avs).err().filter(|_| avs.operator_key.is_some());
+fn read_errors(avs: &AvsConfig) -> Vec<FilesError> {
+    // The `validate` module reports a section that sets neither `operator` nor `operator-key`.
+    let operator = keys::open_operator_account(avs).err().filter(|_| avs.operator_key.is_some());
     let sender = if avs.sender_signer.is_some() { "sender-signer" } else { "sender-key" };
     let read: [(&'static str, Option<CliError>); 5] = [
         ("component", files::component(&avs.component).err().map(Into::into)),
         ("operator-key", operator.map(Into::into)),
-        (sender, keys::of_sender(avs).err().map(Into::into)),
-        ("bls-key", keys::bls_of_operator(avs).err().map(Into::into)),
+        (sender, keys::open_sender(avs).err().map(Into::into)),
+        ("bls-key", keys::open_operator_bls_key(avs).err().map(Into::into)),
         ("secrets", provided::secrets(&avs.secrets).err().map(Into::into)),
     ];
     let of_endpoints = avs.endpoints().map(|(key, list)| (key, avs.connection(list, None).err().map(Into::into)));
@@ -194,8 +195,9 @@ pub fn run(command: &ConfigCommand) -> Result<(), CliError> {
     let mut warnings = BTreeSet::new();
     for (index, (avs, files)) in config.avss.iter().zip(files(&config)).enumerate() {
         warnings.extend(avs.secret_files().into_iter().filter_map(exposed));
-        warnings.extend(public_publisher(avs).map(|why| format!("{}: {why}", avs.id)));
-        let of_plugin = files.iter().flat_map(|files| [idle_timers(avs, files), no_events(avs, files)]).flatten();
+        warnings.extend(public_publisher_warning(avs).map(|why| format!("{}: {why}", avs.id)));
+        let of_plugin =
+            files.iter().flat_map(|files| [idle_timers_warning(avs, files), events_only_warning(avs, files)]).flatten();
         warnings.extend(of_plugin.map(|why| format!("{}: {why}", avs.id)));
         let wrong = files
             .err()

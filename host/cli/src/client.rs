@@ -98,7 +98,7 @@ impl NodeClient {
 
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, CliError> {
         let base = format!("http://{}", self.config.node.http);
-        self.http.get(&base, path, REQUEST_TIMEOUT).await.map_err(|error| failed(error, "http"))
+        self.http.get(&base, path, REQUEST_TIMEOUT).await.map_err(|error| request_error(error, "http"))
     }
 
     /// Reads the admin token from the node's data directory.
@@ -130,14 +130,14 @@ impl AdminClient {
 
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, CliError> {
         let reply = self.http.get_with(&self.base, path, &[self.header()], REQUEST_TIMEOUT).await;
-        reply.map_err(|error| failed(error, "admin"))
+        reply.map_err(|error| request_error(error, "admin"))
     }
 
     pub async fn post<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> Result<T, CliError> {
         self.post_with(path, &[self.header()], body).await
     }
 
-    /// Posts an idempotent request: the node acts only once for each key.
+    /// Posts an idempotent request: the node acts only once for each idempotency key.
     pub async fn post_once<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -149,13 +149,13 @@ impl AdminClient {
             Err(error @ (PostError::Timeout { .. } | PostError::Refused { status: 503, .. })) => {
                 Err(ClientError::OutcomeUnknown { error, key: key.to_owned() }.into())
             }
-            reply => reply.map_err(|error| failed(error, "admin")),
+            reply => reply.map_err(|error| request_error(error, "admin")),
         }
     }
 
     pub async fn post_bytes<T: DeserializeOwned>(&self, path: &str, body: Bytes) -> Result<T, CliError> {
         let reply = self.http.post_bytes(&self.base, path, &[self.header()], body.0, REQUEST_TIMEOUT).await;
-        reply.map_err(|error| failed(error, "admin"))
+        reply.map_err(|error| request_error(error, "admin"))
     }
 
     async fn post_with<T: DeserializeOwned>(
@@ -165,7 +165,7 @@ impl AdminClient {
         body: &impl Serialize,
     ) -> Result<T, CliError> {
         let reply = self.http.post_with(&self.base, path, headers, body, REQUEST_TIMEOUT).await;
-        reply.map_err(|error| failed(error, "admin"))
+        reply.map_err(|error| request_error(error, "admin"))
     }
 
     fn header(&self) -> (&str, &str) {
@@ -173,8 +173,8 @@ impl AdminClient {
     }
 }
 
-/// Passes on the node's message if it refused the request. Adds a troubleshooting hint if it did not reply.
-fn failed(error: PostError, listener: &'static str) -> CliError {
+/// Converts a request error. Keeps the node's message if the node refused the request, and adds a hint if the node did not reply.
+fn request_error(error: PostError, listener: &'static str) -> CliError {
     match error {
         PostError::Unreachable { .. } | PostError::Timeout { .. } => ClientError::NoReply { error, listener }.into(),
         _ => CliError::Refused(error),

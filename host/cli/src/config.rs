@@ -56,7 +56,7 @@ const fn no_listener() -> SocketAddr {
     SocketAddr::new(IpAddr::V4(Ipv4Addr::BROADCAST), 0)
 }
 
-/// Reads `[node]`, and gives an outbound-only node its reserved URLs.
+/// Reads `[node]`. For an outbound-only node, fills in the reserved placeholder URLs that mark it as having no listener.
 fn node_section<'de, D: Deserializer<'de>>(deserializer: D) -> Result<NodeConfig, D::Error> {
     let node = NodeConfig::deserialize(deserializer)?;
     if !node.outbound_only {
@@ -112,7 +112,8 @@ pub struct NodeConfig {
     /// Example: `http-url = "http://node.example.org:8100"`
     pub http_url: Option<String>,
     /// Runs the node without an open inbound port, and replaces `raft-url` and `http-url`. The node signs and observes, but never
-    /// votes, leads or aggregates. No other member uses `http` then, so bind it to loopback. Its clusters need ledger version 4.
+    /// votes, leads or aggregates. No other member uses `http` then, so bind it to loopback. Each of its clusters must have ledger
+    /// version 4 (see `ledger-version`).
     /// Default: `false`.
     /// Example: `outbound-only = true`
     #[serde(default)]
@@ -203,13 +204,14 @@ pub struct AvsConfig {
     /// Example: `registry = "0x5FbDB2315678afecb367f032d93F642f64180aa3"`
     #[serde(with = "text")]
     pub registry: Address,
-    /// What `registry` is: `operator-registry` (this project's), `middleware` (EigenLayer's), or `operator-set` (an operator
-    /// set of EigenLayer, with the four keys below).
+    /// The kind of contract at `registry`: `operator-registry` (this project's), `middleware` (EigenLayer's), or `operator-set` (an
+    /// operator set of EigenLayer, with the four keys below).
     /// Default: `operator-registry`
     /// Example: `registry-kind = "middleware"`
     #[serde(default)]
     pub registry_kind: RegistryKind,
-    /// Address of EigenLayer's `BN254CertificateVerifier` on the AVS's chain. Only for an operator set, and required there.
+    /// Address of EigenLayer's `BN254CertificateVerifier` on the AVS's chain. Required with `registry-kind = "operator-set"`, and not
+    /// allowed otherwise.
     /// Default: none.
     /// Example: `verifier = "0x3F55654b2b2b86bB11bE2f72657f9C33bf88120A"`
     #[serde(default, with = "text")]
@@ -229,7 +231,7 @@ pub struct AvsConfig {
     /// Default: the value of `rpc`.
     /// Example: `source-rpc = "https://rpc.example.org"`
     pub source_rpc: Option<Endpoints>,
-    /// Share of the operator's stake that the AVS may slash, in percent. Registering allocates it to the operator set.
+    /// Share of the operator's stake that the AVS may slash, in percent. Registration allocates this share to the operator set.
     /// Default: none; registering does not change allocations.
     /// Example: `allocate = 10`
     pub allocate: Option<u8>,
@@ -252,8 +254,9 @@ pub struct AvsConfig {
     /// Required.
     /// Example: `grants = ["chain", "log"]`
     pub grants: Vec<Import>,
-    /// Which new plugin versions need your approval (`eigenshift plugin approve`) before this node runs them. `automatic`: those
-    /// that request more than the last approved version, such as another host, another secret or more memory. `manual`: all.
+    /// Which new plugin versions need your approval (`eigenshift plugin approve`) before this node runs them. With `automatic`, a
+    /// version needs it only if it requests more than the last approved one, such as another server, another secret or more memory.
+    /// With `manual`, every version needs it.
     /// Default: `automatic`.
     /// Example: `bundle-approval = "manual"`
     #[serde(default)]
@@ -276,7 +279,7 @@ pub struct AvsConfig {
     pub secrets: BTreeMap<String, PathBuf>,
     /// The URLs that the plugin's HTTP requests may reach: scheme, host and port. The plugin's manifest must list them
     /// too.
-    /// Default: all that the manifest lists.
+    /// Default: all URLs that the manifest lists.
     /// Example: `http-allow = ["https://api.example.org"]`
     #[serde(default, with = "text")]
     pub http_allow: Option<Vec<Rule>>,
@@ -286,7 +289,8 @@ pub struct AvsConfig {
     /// Example: `http-addresses = ["api.internal=10.1.0.0/16"]`
     #[serde(default, with = "text")]
     pub http_addresses: Vec<AddressException>,
-    /// HTTP proxy for the plugin's requests, written like `proxy`. The node still resolves each name and checks its addresses.
+    /// HTTP proxy for the plugin's requests, in the same format as `proxy`. The node still resolves each host name itself, and checks
+    /// the resulting addresses.
     /// Default: none.
     /// Example: `http-proxy = "environment"`
     pub http_proxy: Option<ProxySetting>,
@@ -306,8 +310,8 @@ pub struct AvsConfig {
     /// Default: `16777216`.
     /// Example: `http-response-bytes = 1048576`
     pub http_response_bytes: Option<u64>,
-    /// Address of the operator's account, whose key stays in your wallet. It needs `sender-key` or `sender-signer`. Set this key or
-    /// `operator-key`, not both.
+    /// Address of the operator's account, whose secret key stays in your wallet. Requires `sender-key` or `sender-signer`. Set either
+    /// `operator` or `operator-key`, not both.
     /// Default: none.
     /// Example: `operator = "0x70997970C51812dc3A010C7d01b50e0d17dc79C8"`
     #[serde(default, with = "text")]
@@ -319,7 +323,7 @@ pub struct AvsConfig {
     pub operator_join: Option<PathBuf>,
     /// File with the secret key of the operator's account: a key file (web3 secret storage, which EigenLayer's command line,
     /// geth and Foundry write) when `operator-password` is set, otherwise 64 hexadecimal digits.
-    /// Default: none; `operator` names the account, which is safer.
+    /// Default: none; set `operator` instead, which is safer.
     /// Example: `operator-key = "operator.json"`
     pub operator_key: Option<PathBuf>,
     /// File with the password of the account's key file, on one line.
@@ -327,12 +331,12 @@ pub struct AvsConfig {
     /// Example: `operator-password = "operator.password"`
     pub operator_password: Option<PathBuf>,
     /// File with the secret key of a separate account, which sends and pays for the AVS's transactions. The operator's account then
-    /// signs only join authorizations and registrations. Give the sender a little ether, and no permissions. If a contract accepts
+    /// signs only join authorizations and registrations. Give this sender account a little ether, and no permissions. If a contract accepts
     /// transactions from operators only, authorize the sender with `eigenshift operator name-sender`.
     /// Default: the operator's account sends them.
     /// Example: `sender-key = "sender.key"`
     pub sender_key: Option<PathBuf>,
-    /// File with the password of that account's key file, on one line.
+    /// File with the password of the key file in `sender-key`, on one line.
     /// Default: none; `sender-key` is not encrypted.
     /// Example: `sender-password = "sender.password"`
     pub sender_password: Option<PathBuf>,
@@ -341,7 +345,7 @@ pub struct AvsConfig {
     /// Example: `sender-signer = "http://127.0.0.1:9000"`
     #[serde(default, deserialize_with = "signer_url")]
     pub sender_signer: Option<RpcUrl>,
-    /// Address of the account in that web3signer. Only with `sender-signer`, and required there.
+    /// Address of the web3signer account that sends the transactions. Required with `sender-signer`, and not allowed otherwise.
     /// Default: none.
     /// Example: `sender = "0x90F79bf6EB2c4f870365E785982E1f101E93b906"`
     #[serde(default, with = "text")]
@@ -351,9 +355,9 @@ pub struct AvsConfig {
     /// Example: `max-fee-per-gas = "100 gwei"`
     #[serde(default, with = "text")]
     max_fee_per_gas: Option<Amount>,
-    /// Daily (UTC) limit on the cost of the AVS's transactions, including their value. Once it is reached, other members send them.
-    /// A transaction without a receipt counts at its maximum gas cost. A rollup's L1 data fee counts when the node reads the
-    /// receipt.
+    /// Daily (UTC) limit on the cost of the AVS's transactions, including their value. Once the limit is reached, other members send
+    /// the transactions. A transaction without a receipt is counted at its maximum gas cost. A rollup's L1 data fee counts when the
+    /// node reads the receipt.
     /// Default: `1 ether`.
     /// Example: `max-spending-per-day = "0.2 ether"`
     #[serde(default, with = "text")]
@@ -367,8 +371,8 @@ pub struct AvsConfig {
     /// Default: none; `bls-key` is not encrypted.
     /// Example: `bls-password = "bls.password"`
     pub bls_password: Option<PathBuf>,
-    /// Allows several AVSs of this node to use the same BLS key; each of them must set it. Dangerous: a signature for
-    /// one AVS could count for the other.
+    /// Allows several AVSs of this node to use the same BLS key; each of them must set it. Dangerous: a signature made for one AVS
+    /// could be accepted by another.
     /// Default: `false`.
     /// Example: `share-bls-key = true`
     #[serde(default)]
@@ -381,12 +385,12 @@ pub struct AvsConfig {
     pub curve: Curve,
     /// Accounts whose plugin versions this node runs, at most 64. It never runs a version signed by another account, even if the
     /// cluster's settings allow it.
-    /// Default: those of `[avs.cluster]`; without them, the node runs only the plugin in `component`.
+    /// Default: `publishers` in `[avs.cluster]`; if that is not set either, the node runs only the plugin in `component`.
     /// Example: `publishers = ["0x1111111111111111111111111111111111111111"]`
     #[serde(default, with = "text")]
     publishers: Option<Vec<Address>>,
     /// Public URLs of members. A node with an empty data directory joins the cluster through one of them. The bootstrap node needs
-    /// them too, to rejoin after losing its disk.
+    /// these URLs too, to rejoin after losing its disk.
     /// Default: empty.
     /// Example: `join = ["http://10.0.0.1:8101", "http://10.0.0.2:8101"]`
     #[serde(default)]
@@ -430,7 +434,7 @@ pub struct TimerConfig {
 }
 
 /// `[[avs.transactions]]`: transactions that the plugin may send from the operator's account. Without this section, it may
-/// call the functions of the service manager that its `avs.toml` lists, without value. The plugin's `avs.toml` must list
+/// call the functions of the service manager that its `avs.toml` lists, but cannot send ether. The plugin's `avs.toml` must list
 /// everything that is allowed here, too.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
@@ -441,7 +445,7 @@ pub struct TransactionConfig {
     #[serde(with = "text")]
     pub contract: Receiver,
     /// The functions to call, with the types of their arguments.
-    /// Default: all that `avs.toml` lists, except those that delegate the account's permissions to another account.
+    /// Default: all functions that `avs.toml` lists, except those that delegate the account's permissions to another account.
     /// Example: `functions = ["respond(uint32,bytes)"]`
     #[serde(default, with = "text")]
     pub functions: Option<Vec<Function>>,
@@ -477,7 +481,8 @@ impl AvsConfig {
         self.publishers.clone().or_else(of_cluster).unwrap_or_default()
     }
 
-    /// Returns a publisher of the node or of its new cluster whose secret key is public. Always `None` on a development chain.
+    /// Returns a publisher whose secret key is publicly known, from `publishers` in `[[avs]]` or in `[avs.cluster]`. Always `None` on a
+    /// development chain.
     pub fn development_publisher(&self) -> Option<Address> {
         if DEVELOPMENT_CHAINS.contains(&self.chain_id) {
             return None;
@@ -515,7 +520,7 @@ impl AvsConfig {
         given.unwrap_or_else(|| EthereumOptions::default().max_fee_per_gas)
     }
 
-    /// Returns the contract that holds the operators.
+    /// Returns the operator registry.
     pub fn registry(&self) -> Registry {
         let address = self.registry;
         match self.registry_kind {

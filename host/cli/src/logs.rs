@@ -1,8 +1,8 @@
 //! The log of `eigenshift run`: all lines go to standard error, and each AVS's lines also to memory for `eigenshift avs
 //! logs`.
 //!
-//! Once the log is installed, nothing may write to standard output or standard error directly: that blocks when their
-//! reader stalls.
+//! Once the log is installed, nothing may write to standard output or standard error directly: such a write blocks if the process that
+//! reads the stream stalls.
 
 mod queue;
 
@@ -62,7 +62,7 @@ pub(crate) fn print_error(text: &str) {
     }
 }
 
-/// Waits until standard error has taken all queued lines, or until `timeout` has passed.
+/// Waits until all queued lines are written to standard error, or until `timeout` has passed.
 pub(crate) fn flush(timeout: Duration) {
     if let Some(queue) = STDERR.get() {
         queue.drain(timeout);
@@ -91,13 +91,13 @@ fn queue_panics() {
     }));
 }
 
-/// Whether a span names its AVS.
-fn names_avs(metadata: &Metadata<'_>) -> bool {
+/// Whether `metadata` describes a span with an `avs` field.
+fn is_avs_span(metadata: &Metadata<'_>) -> bool {
     metadata.is_span() && metadata.fields().field(AVS).is_some()
 }
 
 /// Returns the first directive that is neither a level nor one of this program's targets. Such a filter would log nothing.
-pub(crate) fn unknown_word(text: &str) -> Option<&str> {
+pub(crate) fn unknown_directive(text: &str) -> Option<&str> {
     let is_known = |part: &&str| {
         part.is_empty()
             || part.contains(['=', '['])
@@ -118,7 +118,7 @@ fn canonical_level(level: &str) -> &str {
 }
 
 /// Reads the user's filter. The Raft library is silent unless the filter names it.
-fn levels(text: &str) -> EnvFilter {
+fn parse_filter(text: &str) -> EnvFilter {
     let part = |part: &str| match part.trim().rsplit_once('=') {
         Some((of, level)) => format!("{of}={}", canonical_level(level)),
         None => canonical_level(part.trim()).to_owned(),
@@ -130,10 +130,10 @@ fn levels(text: &str) -> EnvFilter {
     }
 }
 
-/// Applies the user's filter to log lines. Spans that name an AVS always pass: without them, lines would have no AVS.
+/// Applies the user's filter to log lines. Spans with an `avs` field always pass, because they attribute log lines to their AVS.
 fn filter<S: Subscriber + for<'a> LookupSpan<'a>>(text: &str) -> impl Filter<S> + Send + Sync + 'static {
     let is_log = filter_fn(|metadata| !is_audit(metadata));
-    levels(text).and(is_log).or(filter_fn(names_avs).with_max_level_hint(LevelFilter::ERROR))
+    parse_filter(text).and(is_log).or(filter_fn(is_avs_span).with_max_level_hint(LevelFilter::ERROR))
 }
 
 /// Starts logging with a `tracing` filter. `RUST_LOG` overrides `text`; neither affects the audit trail.
@@ -147,9 +147,10 @@ pub(crate) fn install(text: &str, format: LogFormat, logs: Logs, trail: Option<T
         LogFormat::Json => lines.json().with_span_list(false).boxed(),
     };
     let registry = tracing_subscriber::registry();
-    let audit = filter_fn(|metadata| is_audit(metadata) || names_avs(metadata)).with_max_level_hint(LevelFilter::INFO);
+    let audit =
+        filter_fn(|metadata| is_audit(metadata) || is_avs_span(metadata)).with_max_level_hint(LevelFilter::INFO);
     let layers = registry.with(lines.with_filter(filter(&text))).with(PerAvs(logs).with_filter(filter(&text)));
-    // Fails only if a subscriber is already installed, which then stays.
+    // Fails only if a subscriber is already installed. That subscriber stays in place.
     let _ = layers.with(trail.map(|trail| trail.with_filter(audit))).try_init();
     Ok(())
 }
@@ -166,7 +167,7 @@ where
 /// Writes each line to the log of its AVS.
 struct PerAvs(Logs);
 
-/// The AVS that a span names, stored in the span's extensions.
+/// The value of a span's `avs` field, stored in the span's extensions.
 struct SpanAvs(String);
 
 #[derive(Default)]
@@ -291,8 +292,8 @@ mod tests {
         for (written, meant) in
             [("warning", "warn"), ("err", "error"), ("none, eigenshift=warning", "off,eigenshift=warn")]
         {
-            assert_eq!(levels(written).to_string(), levels(meant).to_string());
+            assert_eq!(parse_filter(written).to_string(), parse_filter(meant).to_string());
         }
-        assert_eq!(levels("warning").max_level_hint(), Some(LevelFilter::WARN));
+        assert_eq!(parse_filter("warning").max_level_hint(), Some(LevelFilter::WARN));
     }
 }

@@ -56,12 +56,12 @@ struct Cli {
 
 #[derive(Subcommand, Debug)]
 enum Command {
-    /// Show how a cluster of operators puts prices on a chain. Everything runs in this process.
+    /// Run a demo in which a cluster of operators publishes prices on chain. Everything runs in this process.
     Demo(demo::DemoArgs),
     /// Set up a running development chain (anvil) for the example configurations: deploy the price oracle's contracts.
     #[command(alias = "develop")]
     Devnet(demo::DevelopArgs),
-    /// Run your plugin with three operators in this process, and replace it after each build.
+    /// Run your plugin with three operators in this process, and reload the plugin after each build.
     Dev(dev::DevArgs),
     /// Run a node.
     Run(run::RunArgs),
@@ -95,7 +95,7 @@ enum Command {
         #[command(subcommand)]
         command: plugin::PluginCommand,
     },
-    /// Register the operator of a configuration with EigenLayer and with its AVS.
+    /// Register the configured operator with EigenLayer and with its AVS.
     Operator {
         #[command(subcommand)]
         command: operator::OperatorCommand,
@@ -194,7 +194,7 @@ async fn command() -> ExitCode {
             Ok(_) => return ExitCode::FAILURE,
             Err(error) => Err(error.into()),
         },
-        Command::Devnet(args) => demo::develop(args, keys::of_example).await.map_err(Into::into),
+        Command::Devnet(args) => demo::develop(args, keys::open_example_keys).await.map_err(Into::into),
         Command::Dev(args) => dev::dev(args).await.map_err(Into::into),
         Command::Run(args) => run::run(args).await,
         Command::Config { command } => tokio::task::block_in_place(|| check::run(&command)),

@@ -17,13 +17,14 @@ use crate::{CliError, say};
 pub enum ClusterCommand {
     /// Show the leader, the members and their health issues. The same as `eigenshift status`.
     Status(StatusArgs),
-    /// Transfer leadership to the next operator. If the operators take turns as aggregators, assign the next task to the next one
-    /// instead.
+    /// Transfer leadership to the next operator. If the operators take turns as aggregators, assign the next task to the next
+    /// aggregator instead.
     Rotate(AvsArgs),
     /// Remove a member whose operator has left the AVS. A majority of the voters must confirm that it is no longer registered.
     Remove(RemoveArgs),
-    /// Move to a successor after a cluster has permanently lost the disks of more than half of its voters. One survivor runs this
-    /// with --bootstrap, then the others with --join. Operators that lost their data join last, as new members.
+    /// Replace the cluster with a new one (its successor) after more than half of its voters have permanently lost their disks. One
+    /// surviving member runs this with --bootstrap, then the others run it with --join. Operators that lost their data join last, as
+    /// new members.
     Recover(RecoverArgs),
     #[command(flatten)]
     Settings(SettingsCommand),
@@ -39,7 +40,7 @@ pub struct RemoveArgs {
 }
 
 /// Whether a rotation would change anything. The leader itself need not be healthy.
-pub(crate) fn has_successor(healthy: &[NodeId], leader: Option<NodeId>, is_assignment: bool) -> bool {
+pub(crate) fn can_rotate(healthy: &[NodeId], leader: Option<NodeId>, is_assignment: bool) -> bool {
     if is_assignment { healthy.len() > 1 } else { healthy.iter().any(|node| Some(*node) != leader) }
 }
 
@@ -54,7 +55,7 @@ pub async fn run(command: ClusterCommand) -> Result<(), CliError> {
             let is_assignment = status.settings.is_some_and(|settings| settings.rotation.mode == Mode::Assignment);
             let healthy: Vec<NodeId> =
                 status.members.iter().filter(|member| member.fit).map(|member| member.node).collect();
-            if !has_successor(&healthy, status.leader, is_assignment) {
+            if !can_rotate(&healthy, status.leader, is_assignment) {
                 return Err(CliError::NoHealthyMember);
             }
             let () = node.admin()?.post(&format!("/v1/avs/{avs}/rotate"), &()).await?;

@@ -79,7 +79,7 @@ pub struct RollbackArgs {
 pub struct ApproveArgs {
     #[command(flatten)]
     avs: AvsArgs,
-    /// The digest of the version. `eigenshift plugin list` shows it, and what the version asks for.
+    /// The digest of the version. `eigenshift plugin list` shows the digest, and the permissions and limits that the version requests.
     #[arg(value_parser = B256::from_text)]
     digest: B256,
 }
@@ -180,7 +180,7 @@ async fn avs_status(node: &NodeClient, avs: &AvsId) -> Result<AvsStatus, CliErro
     node.get(&format!("/v1/avs/{avs}/status")).await
 }
 
-/// Signs the next activation as a publisher.
+/// Signs the activation of the version `digest` with the publisher's key. The signature is valid for the next activation only.
 fn sign(publisher: &Publisher, status: &AvsStatus, digest: B256, shadow: Option<Shadow>) -> Result<Bytes, CliError> {
     let password = Password::Command(&publisher.password);
     let wallet = tokio::task::block_in_place(|| keys::account(&publisher.publisher_key, password))?;
@@ -210,7 +210,7 @@ async fn deploy(args: DeployArgs) -> Result<(), CliError> {
     }
     let deployed: Deployed = node.admin()?.post_bytes(&path, bundle.to_bytes()).await?;
     println!("proposed {}", deployed.digest);
-    if let Some(old) = crate::settings::of_first_release(&status).filter(|_| manifest.observe.is_some()) {
+    if let Some(old) = crate::settings::members_on_release_0_1(&status).filter(|_| manifest.observe.is_some()) {
         println!(
             "release 0.1 cannot run a plugin that observes, and refuses it; ask the operators to upgrade node {old}"
         );

@@ -90,7 +90,7 @@ pub(crate) enum LimitError {
     ResponseBytes(u64),
 }
 
-/// Checks `[[avs.transactions]]` and the `http-` limits. No limit may exceed the host's own, which is also the default.
+/// Checks `[[avs.transactions]]` and the `http-` limits. No limit may exceed the plugin host's maximum, which is also its default.
 pub(crate) fn check(avs: &AvsConfig) -> Result<(), LimitError> {
     if avs.transactions.iter().any(|rule| rule.contract == Receiver::Any) {
         return Err(LimitError::AnyContract);

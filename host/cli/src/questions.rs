@@ -1,4 +1,5 @@
-//! `eigenshift task questions`, `retry` and `abandon`: the contract's questions that have no result yet.
+//! `eigenshift task questions`, `retry` and `abandon`: manage open questions. A *question* is a contract event that the plugin turns
+//! into a task. The cluster retries it until it is closed.
 
 use clap::{Args, Subcommand};
 use eigenshift_api::admin::{Abandoned, Retried};
@@ -10,17 +11,18 @@ use crate::client::AvsArgs;
 
 #[derive(Subcommand, Debug)]
 pub enum QuestionCommand {
-    /// List the open questions that have a task or are waiting for one, and the most recent ones that were closed without a result.
+    /// List the open questions (contract events that need an answer) that have a task or are waiting for one. Also list the most recent
+    /// questions that were closed without a result.
     Questions(AvsArgs),
-    /// Retry a waiting question now. The deadline and any delay that the plugin requested still apply.
+    /// Immediately retry a question that waits for its next attempt. The deadline and any delay that the plugin requested still apply.
     Retry(RetryArgs),
-    /// Abandon a waiting question. This takes effect once the operators of a majority of the voters have done so.
+    /// Abandon a waiting question. This takes effect once a majority of the voters have run this command.
     Abandon(AbandonArgs),
 }
 
 #[derive(Args, Debug)]
 pub struct RetryArgs {
-    /// The index of its task, or BLOCK:LOG_INDEX of its event [default: all waiting questions]
+    /// The question: its task index, or BLOCK:LOG_INDEX of its event [default: all waiting questions]
     #[arg(value_parser = name)]
     question: Option<QuestionName>,
     #[command(flatten)]
@@ -29,7 +31,7 @@ pub struct RetryArgs {
 
 #[derive(Args, Debug)]
 pub struct AbandonArgs {
-    /// The index of its task, or BLOCK:LOG_INDEX of its event.
+    /// The question: its task index, or BLOCK:LOG_INDEX of its event.
     #[arg(value_parser = name)]
     question: QuestionName,
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! `eigenshift cluster recover`: move to the successor of a cluster that has lost its majority.
+//! `eigenshift cluster recover`: replace a cluster that has lost its majority with a new cluster, its *successor*.
 
 use clap::{ArgGroup, Args};
 use eigenshift_api::hosting::{RecoverRequest, Recovering};
@@ -14,7 +14,7 @@ use crate::client::AvsArgs;
 #[derive(Args, Debug)]
 #[command(group = ArgGroup::new("role").required(true))]
 pub struct RecoverArgs {
-    /// Bootstrap the successor. Do this on one survivor: the one that has the highest applied log index.
+    /// Bootstrap the successor cluster. Do this on one surviving member: the one with the highest applied log index.
     #[arg(long, alias = "found", group = "role")]
     bootstrap: bool,
     /// Join the successor through this URL of a member's public listener.
@@ -23,7 +23,7 @@ pub struct RecoverArgs {
     /// Join only a successor with this id.
     #[arg(long, value_name = "ID", conflicts_with = "bootstrap", value_parser = B256::from_text)]
     cluster_id: Option<B256>,
-    /// Run the checks and list the open questions, but change nothing.
+    /// Run the checks and list the open questions (unanswered contract events), but change nothing.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]

@@ -16,7 +16,7 @@ use eigenshift_engine::{AvsHandle, Timeouts, Timer};
 use eigenshift_env::real::{ignore_hangups, termination};
 use eigenshift_env::{Env, Pool};
 use eigenshift_node::{
-    AvsOptions, AvsSetup, Entrance, Logic, Logs, Node, NodeError, NodeOptions, PluginHost, PluginOptions, Snapshots,
+    AvsOptions, AvsSetup, JoinMode, Logic, Logs, Node, NodeError, NodeOptions, PluginHost, PluginOptions, Snapshots,
     Source, TransactionOptions,
 };
 use eigenshift_plugin::egress::{Host, Target};
@@ -84,7 +84,7 @@ fn node_options(config: &NodeConfig, compiler: Compiler, logs: Logs) -> NodeOpti
     }
 }
 
-/// The contents of the files that an AVS's configuration names.
+/// The contents of the files that an AVS's configuration references.
 pub(crate) struct AvsFiles {
     wallet: Arc<dyn Signer>,
     authorization: Option<SignedJoin>,
@@ -108,8 +108,8 @@ impl AvsFiles {
 
     /// Blocks: decrypting the keys takes seconds.
     pub fn read(avs: &AvsConfig) -> Result<Self, CliError> {
-        let (wallet, bls) = keys::of_operator(avs)?;
-        let sender = keys::of_sender(avs)?;
+        let (wallet, bls) = keys::open_operator_keys(avs)?;
+        let sender = keys::open_sender(avs)?;
         // An existing member needs no join authorization, so an invalid one must not stop it.
         let authorization = crate::authorize::configured(avs)
             .inspect_err(|why| tracing::warn!(avs = %avs.id, "{why}"))
@@ -137,7 +137,7 @@ struct Shared {
     registering: Arc<tokio::sync::Mutex<()>>,
 }
 
-/// Returns the hosts of the node's URLs, each once: every HTTP request of a plugin looks them up.
+/// Returns the hosts of the node's URLs. They are deduplicated, because every HTTP request of a plugin resolves them.
 fn own_hosts(raft_url: &str, http_url: &str) -> Vec<Host> {
     if raft_url == eigenshift_types::join::OUTBOUND_RAFT_URL {
         return Vec::new();
@@ -179,7 +179,8 @@ async fn avs_options(avs: &AvsConfig, files: AvsFiles, shared: &Shared) -> Resul
     if let (Ok(_), Err(why)) = (Manifest::parse(files.bundle.manifest()), Manifest::parse_new(files.bundle.manifest()))
     {
         let why = format!("{}: {}", avs.manifest.display(), why.without_file());
-        // An existing cluster may have activated this bundle. Its members, including new ones, cannot change it.
+        // An existing cluster may have activated this bundle. Its members, including new ones, cannot change the manifest, so only a
+        // new cluster is refused.
         if shared.bootstrap.lock().contains(&avs.id) && !has_run(data_dir, &avs.id) {
             return Err(invalid(why));
         }
@@ -225,9 +226,9 @@ async fn avs_options(avs: &AvsConfig, files: AvsFiles, shared: &Shared) -> Resul
             None => chain.head().await.map_err(|error| NodeError::Chain(error.to_string()))?.block.number,
         };
         let settings = cluster.settings(avs.registry(), avs.curve).map_err(invalid)?;
-        Entrance::Found { settings: Box::new(settings), start_block }
+        JoinMode::Found { settings: Box::new(settings), start_block }
     } else {
-        Entrance::Join { urls: avs.join.clone(), registry: avs.registry() }
+        JoinMode::Join { urls: avs.join.clone(), registry: avs.registry() }
     };
     let mut provided = files.provided;
     provided.http.own_hosts.extend_from_slice(own_hosts);
@@ -295,7 +296,7 @@ async fn check_registry(chain: &EthereumChain, avs: &AvsConfig) -> Result<(), No
     }
 }
 
-/// Fails if contracts see block numbers that differ from the chain's, as on Arbitrum. Operator registries compare them with a
+/// Fails if contracts see block numbers that differ from the chain's, as on Arbitrum. Operator registries compare these numbers with a
 /// task's reference block; operator tables do not.
 async fn check_block_numbers(chain: &EthereumChain, avs: &AvsConfig) -> Result<(), NodeError> {
     if avs.registry_kind == RegistryKind::OperatorSet {
@@ -330,8 +331,8 @@ fn invalid(error: impl std::fmt::Display) -> NodeError {
 }
 
 impl ConfigSource {
-    /// Reads an AVS's section of the configuration, and calls `more` with it, for example to read the files that it
-    /// names. Works on a thread of the pool, because reading files and deriving keys block.
+    /// Reads an AVS's section of the configuration, and calls `more` with it, for example to read the files that it references. Runs on
+    /// a thread of the pool, because reading files and deriving keys block.
     async fn section<T: Send + 'static>(
         &self,
         avs: &AvsId,
@@ -428,7 +429,7 @@ pub async fn run(args: RunArgs) -> Result<(), CliError> {
         tracing::warn!("continuing despite a configuration error: {why}");
     }
     for avs in &config.avss {
-        if let Some(why) = crate::check::public_publisher(avs) {
+        if let Some(why) = crate::check::public_publisher_warning(avs) {
             tracing::warn!("{}: {why}", avs.id);
         }
     }

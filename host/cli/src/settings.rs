@@ -27,7 +27,7 @@ pub enum SettingsCommand {
         #[command(flatten)]
         avs: AvsArgs,
     },
-    /// Propose new settings. They take effect when the operators of a majority of the voters approve.
+    /// Propose new settings. They take effect when a majority of the voters approve.
     Set {
         /// Keys of [avs.cluster] with their new values: 'thresholds=[75]' expiry=5m
         #[arg(value_name = "KEY=VALUE", required = true)]
@@ -35,7 +35,7 @@ pub enum SettingsCommand {
         #[command(flatten)]
         avs: AvsArgs,
     },
-    /// Approve settings that another operator has proposed, in place of your earlier proposal or approval.
+    /// Approve settings that another operator has proposed. This replaces your earlier proposal or approval.
     Approve {
         /// The proposal's digest, as `eigenshift cluster settings` shows it.
         #[arg(value_parser = B256::from_text)]
@@ -45,7 +45,8 @@ pub enum SettingsCommand {
     },
     /// Withdraw your proposal or approval.
     Withdraw(AvsArgs),
-    /// Propose the next ledger version. Members whose release does not support it halt until they are upgraded.
+    /// Propose the next ledger version (the version of the replicated state machine's rules). Members whose release does not support it
+    /// halt until they are upgraded.
     Upgrade(AvsArgs),
 }
 
@@ -87,12 +88,13 @@ pub async fn run(command: SettingsCommand) -> Result<(), CliError> {
             }
             Ok(())
         }
-        SettingsCommand::Set { changes, avs } => propose(&avs, |now| changed(now, &changes)).await.map(drop),
+        SettingsCommand::Set { changes, avs } => propose(&avs, |now| apply_changes(now, &changes)).await.map(drop),
         SettingsCommand::Upgrade(avs) => {
-            let proposed =
-                propose(&avs, |now| upgraded(&now.settings).map(|next| Proposal::new(now.revision + 1, next)))
-                    .await?
-                    .ledger_version;
+            let proposed = propose(&avs, |now| {
+                with_next_ledger_version(&now.settings).map(|next| Proposal::new(now.revision + 1, next))
+            })
+            .await?
+            .ledger_version;
             let newest = *LEDGER_VERSIONS.end();
             if proposed < newest {
                 println!(
@@ -116,14 +118,15 @@ pub async fn run(command: SettingsCommand) -> Result<(), CliError> {
     }
 }
 
-/// Earlier releases do not know the key `deadline`, and their ledger versions have none.
+/// Returns the keys of `[avs.cluster]` with their values. Omits `deadline` below ledger version 4: those versions have no deadline, and
+/// earlier releases do not know the key.
 fn all_keys(now: &Proposal) -> Vec<(&'static str, serde_json::Value)> {
     let deadline = now.deadline_ms.filter(|_| now.settings.ledger_version >= 4).map(deadline_key);
     keys(&now.settings).into_iter().chain(deadline).collect()
 }
 
-/// Returns the `[avs.cluster]` section that bootstraps a cluster with these settings. It names an older ledger version, so
-/// that the same members can join.
+/// Returns the `[avs.cluster]` section that bootstraps a cluster with these settings. If the cluster has an older ledger version, the
+/// section pins it, so that the same members can join.
 fn section(now: &Proposal) -> String {
     let mut lines = vec!["[avs.cluster]".to_owned()];
     lines.extend(all_keys(now).iter().map(|(key, value)| format!("{key} = {value}")));
@@ -144,7 +147,7 @@ async fn current(args: &AvsArgs) -> Result<(AvsStatus, Proposal), CliError> {
     Ok((status, now))
 }
 
-/// Returns the proposed settings.
+/// Proposes the result of applying `change` to the current settings, and returns the proposed settings.
 async fn propose(
     args: &AvsArgs,
     change: impl FnOnce(&Proposal) -> Result<Proposal, ChangeError>,
@@ -176,11 +179,11 @@ pub fn print_proposals(status: &AvsStatus) {
         }
         waits.iter().for_each(|why| println!("  {why}"));
     }
-    if let Some(old) = of_first_release(status).filter(|_| !status.proposed_settings.is_empty()) {
+    if let Some(old) = members_on_release_0_1(status).filter(|_| !status.proposed_settings.is_empty()) {
         println!("release 0.1 cannot approve settings; it runs on node {old}");
     }
     if let Some(version) = proposed_ledger_version(status)
-        && let Some(old) = without_ledger_version(&status.members, version)
+        && let Some(old) = members_without_ledger_version(&status.members, version)
     {
         println!(
             "the release of node {old} does not support ledger version {version}, and halts there until it is upgraded"
@@ -190,14 +193,14 @@ pub fn print_proposals(status: &AvsStatus) {
 
 /// Returns the next ledger version, if a member proposes it.
 fn proposed_ledger_version(status: &AvsStatus) -> Option<u32> {
-    let settings = upgraded(status.settings.as_ref()?).ok()?;
+    let settings = with_next_ledger_version(status.settings.as_ref()?).ok()?;
     let version = settings.ledger_version;
     let digest = Proposal::new(status.settings_revision + 1, settings).digest();
     status.proposed_settings.iter().any(|proposed| proposed.digest == digest).then_some(version)
 }
 
 /// Lists the members whose release does not support a ledger version, if there are any.
-pub fn without_ledger_version(members: &[MemberStatus], version: u32) -> Option<String> {
+pub fn members_without_ledger_version(members: &[MemberStatus], version: u32) -> Option<String> {
     let is_too_old = |release: &str| {
         EARLIER_RELEASES.iter().any(|&(prefix, newest)| release.starts_with(prefix) && newest < version)
     };
@@ -205,7 +208,7 @@ pub fn without_ledger_version(members: &[MemberStatus], version: u32) -> Option<
 }
 
 /// Lists the members that run release 0.1, if there are any.
-pub fn of_first_release(status: &AvsStatus) -> Option<String> {
+pub fn members_on_release_0_1(status: &AvsStatus) -> Option<String> {
     list(status.members.iter().filter(|member| member.release.as_deref() == Some(FIRST_RELEASE)))
 }
 
@@ -213,7 +216,7 @@ fn list<'a>(members: impl Iterator<Item = &'a MemberStatus>) -> Option<String> {
     members.map(|member| member.node.to_string()).reduce(|list, node| format!("{list}, {node}"))
 }
 
-fn upgraded(now: &Settings) -> Result<Settings, ChangeError> {
+fn with_next_ledger_version(now: &Settings) -> Result<Settings, ChangeError> {
     let version = now.ledger_version;
     if version >= *LEDGER_VERSIONS.end() {
         return Err(ChangeError::NewestVersion(version));
@@ -230,8 +233,8 @@ const REPLACES: [(&str, &str); 5] = [
     ("rotation", "rotation-interval"),
 ];
 
-/// Applies arguments like `expiry=5m`. They go through the reader of `[avs.cluster]`, so they mean the same as there.
-fn changed(now: &Proposal, changes: &[String]) -> Result<Proposal, ChangeError> {
+/// Applies arguments like `expiry=5m`. The parser for `[avs.cluster]` reads them, so they mean the same as in the configuration file.
+fn apply_changes(now: &Proposal, changes: &[String]) -> Result<Proposal, ChangeError> {
     let mut given: Vec<(&str, String)> = Vec::new();
     for change in changes {
         let parts = change.split_once('=').filter(|_| !change.contains('\n'));
@@ -296,7 +299,7 @@ mod tests {
 
     fn propose(now: &Settings, deadline_ms: u64, changes: &str) -> Result<Proposal, String> {
         let now = Proposal { revision: 0, settings: now.clone(), deadline_ms: Some(deadline_ms) };
-        changed(&now, &changes.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
+        apply_changes(&now, &changes.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
             .map_err(|error| error.to_string())
     }
 

@@ -1,4 +1,4 @@
-//! One deadline for the whole shutdown of `eigenshift run`: the process is gone ten seconds after the signal.
+//! One deadline for the whole shutdown of `eigenshift run`: the process exits within ten seconds of the signal.
 //!
 //! A dedicated thread receives the signal and enforces the deadline, so both work while the node's runtime is blocked.
 
@@ -10,7 +10,7 @@ use eigenshift_env::real::termination;
 use eigenshift_node::Node;
 use tokio::sync::{oneshot, watch};
 
-/// The time for leadership transfers and open tasks. The rest is for closing the databases.
+/// The time for leadership transfers and open tasks. The rest of `SHUTDOWN_TIMEOUT` is for closing the databases.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(7);
 /// The time after which the process exits, whatever it is doing. Like a crash, this loses nothing that was acknowledged.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(9_500);
@@ -66,7 +66,7 @@ impl Shutdown {
             };
             runtime.block_on(async {
                 tokio::select! {
-                    // The first poll installs the signal handlers, so it must precede the report.
+                    // The first poll installs the signal handlers, so it must happen before `report` signals that the thread is ready.
                     biased;
                     () = signal => {}
                     () = requested => {}
@@ -76,7 +76,7 @@ impl Shutdown {
             std::thread::sleep(timeout);
             expire();
         })?;
-        // No report means that the signal had already arrived.
+        // If `report` was dropped without a message, the signal had already arrived.
         started.await.unwrap_or(Ok(()))?;
         Ok(Self { has_begun })
     }
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_that_is_cut_off_closes_its_files_before_the_deadline_which_also_covers_that() {
+    async fn a_partitioned_node_closes_its_files_within_the_shutdown_deadline() {
         let clock = Arc::new(JumpingClock::default());
         let mut env = Env::real();
         env.clock = clock.clone();

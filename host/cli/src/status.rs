@@ -26,7 +26,7 @@ pub async fn status(args: StatusArgs) -> Result<(), CliError> {
     let status: AvsStatus = node.get(&format!("/v1/avs/{avs}/status")).await?;
     let tasks: Vec<TaskStatus> = node.get(&format!("/v1/avs/{avs}/tasks?limit=10")).await?;
     let mut answers = BTreeMap::new();
-    for task in tasks.iter().filter(|task| !is_answered(task)) {
+    for task in tasks.iter().filter(|task| !has_result(task)) {
         let path = format!("/v1/avs/{avs}/tasks/{}/answers", task.index);
         // Nodes of earlier releases lack this route.
         if let Ok(given) = node.get::<BTreeMap<NodeId, Answer>>(&path).await {
@@ -43,7 +43,7 @@ pub async fn status(args: StatusArgs) -> Result<(), CliError> {
 }
 
 /// Whether a task is complete, or its result is being submitted.
-fn is_answered(task: &TaskStatus) -> bool {
+fn has_result(task: &TaskStatus) -> bool {
     matches!(task.phase.as_str(), "submitting" | "finalized" | "done")
 }
 
@@ -84,7 +84,7 @@ fn print(status: &AvsStatus, tasks: &[TaskStatus], answers: &BTreeMap<TaskIndex,
         );
     }
     println!("\nmembers");
-    // The ledger has no stakes before the first task.
+    // The replicated state contains no stakes before the first task.
     let unknown = if status.members.iter().any(|member| member.stake_percent.is_some()) {
         "no stake"
     } else {

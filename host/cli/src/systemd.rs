@@ -14,9 +14,9 @@ pub(crate) fn set_status(status: &str) {
     notify(&format!("STATUS={}", status.replace('\n', "; ")));
 }
 
-/// Sends keep-alive messages if the unit has `WatchdogSec`. They come from a task, so they cease when the runtime hangs.
+/// Sends keep-alive messages if the unit has `WatchdogSec`. A tokio task sends them, so they stop when the runtime hangs.
 ///
-/// They do not depend on readiness: a restart brings back neither an RPC endpoint nor a quorum.
+/// They do not depend on readiness: restarting the node would not fix an unavailable RPC endpoint or a lost quorum.
 pub(crate) fn start_watchdog() {
     let number = |name: &str| std::env::var(name).ok()?.parse::<u64>().ok();
     let is_for_this_process = number("WATCHDOG_PID").is_none_or(|pid| pid == u64::from(std::process::id()));

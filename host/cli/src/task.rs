@@ -28,7 +28,7 @@ use crate::{CliError, say};
 pub enum TaskCommand {
     /// Create a task, and print its index.
     Send(SendArgs),
-    /// Verify against the stakes on your own RPC endpoint that enough operators signed a task's digests.
+    /// Verify that operators with enough stake signed a task's digests. Keys and stakes are read from your own RPC endpoint.
     Verify(VerifyArgs),
     #[command(flatten)]
     Question(QuestionCommand),
@@ -38,8 +38,8 @@ pub enum TaskCommand {
 pub struct SendArgs {
     #[command(flatten)]
     avs: AvsArgs,
-    /// The request as the plugin describes it, such as 12 for a number; or its encoding in hexadecimal after 0x. If the plugin has
-    /// a `task-source`, its input: text, or hexadecimal after 0x.
+    /// The request, as a value of the plugin's request type (such as 12 for a number) or already encoded as 0x-prefixed hexadecimal. If
+    /// the plugin has a `task-source`, give its input instead, as text or 0x-prefixed hexadecimal.
     payload: String,
     /// Send the payload as it is, without encoding it for the plugin: the bytes after 0x, or else the text.
     #[arg(long)]
@@ -50,13 +50,13 @@ pub struct SendArgs {
     /// Wait until the task ends, and print its result.
     #[arg(long)]
     wait: bool,
-    /// Timeout for the task to start, and again for it to end.
+    /// How long to wait for the task to start. The same timeout then applies to waiting for its end.
     #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = Duration::from_text)]
     timeout: Duration,
 }
 
 impl SendArgs {
-    /// Returns the payload to send, and the one to retry with if the plugin cannot read it.
+    /// Returns the payload to send, and the one to retry with if the plugin rejects the first as invalid.
     pub(crate) fn payloads(&self, schema: &Schema, has_source: bool) -> Result<(Bytes, Option<Bytes>), InputError> {
         if self.raw {
             // Scripts written for release 0.1 rely on exactly these bytes.
@@ -116,7 +116,7 @@ pub(crate) enum InvalidResult {
 #[error("write 1 to 128 ASCII characters")]
 struct InvalidKey;
 
-/// The key travels in an HTTP header.
+/// Parses an idempotency key, which must be a valid HTTP header value.
 fn key(text: &str) -> Result<String, InvalidKey> {
     let fits =
         (1..=128).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic() || b" \t".contains(&byte));
@@ -158,7 +158,7 @@ async fn send(args: SendArgs) -> Result<(), CliError> {
             let created = created(&node, &avs, &txs, applied, has_reverted);
             tokio::select! {
                 task = within(args.timeout, "no task has started", created) => task?,
-                never = follow(&admin, &avs, tx, &txs) => match never {},
+                never = track_replacements(&admin, &avs, tx, &txs) => match never {},
             }
         }
         Triggered::Ignored { reason } => {
@@ -185,7 +185,7 @@ pub(crate) fn payloads(schema: &Schema, text: &str, has_source: bool) -> Result<
     Ok((encoded.clone(), raw.filter(|raw| *raw != encoded)))
 }
 
-/// Asks for a task with the first payload. Uses the second one if the plugin cannot read the first.
+/// Requests a task with the first payload. Retries with the second one if the plugin rejects the first as invalid.
 pub(crate) async fn request(
     admin: &AdminClient,
     avs: &AvsId,
@@ -213,7 +213,7 @@ pub(crate) async fn within<T>(
 }
 
 /// Adds the transactions that replace `last` to `txs`. The chain may mine any one of them.
-async fn follow(admin: &AdminClient, avs: &AvsId, mut last: B256, txs: &RefCell<Vec<B256>>) -> Infallible {
+async fn track_replacements(admin: &AdminClient, avs: &AvsId, mut last: B256, txs: &RefCell<Vec<B256>>) -> Infallible {
     // A node of release 0.1 has no such route. Then the command waits for the first transaction.
     while let Ok(newer) = admin.get::<Vec<B256>>(&format!("/v1/avs/{avs}/replacements/{last}")).await {
         for tx in newer {
@@ -225,7 +225,7 @@ async fn follow(admin: &AdminClient, avs: &AvsId, mut last: B256, txs: &RefCell<
     std::future::pending().await
 }
 
-/// Waits for the task of one of the transactions. The task is newer than the log entry `applied`.
+/// Waits until one of the transactions in `txs` has created a task. Searches only back to the Raft log index `applied`.
 pub(crate) async fn created(
     node: &NodeClient,
     avs: &AvsId,
@@ -256,7 +256,7 @@ pub(crate) async fn created(
 
 /// Waits until a task ends, and prints its result.
 pub(crate) async fn wait(node: &NodeClient, avs: &AvsId, task: TaskIndex, schema: &Schema) -> Result<(), CliError> {
-    // Ask for a list: a follower may not have the task yet, and that is no error.
+    // Use the list route, which does not fail if a follower has not applied the task yet.
     let path = format!("/v1/avs/{avs}/tasks?before={}&limit=1", task.saturating_add(1));
     loop {
         let status = node.get::<Vec<TaskStatus>>(&path).await?.pop().filter(|status| status.index == task);
@@ -310,7 +310,7 @@ async fn verify(args: &VerifyArgs) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Reads the operators that could sign a task from the chains in the configuration.
+/// Reads the task's operator set from the configured RPC endpoints.
 async fn operators(avs: &AvsConfig, quorums: &[u8], task: &TaskStatus) -> Result<OperatorSet, CliError> {
     let env = Env::real();
     let chain = avs.connect(&avs.rpc, Some(avs.chain_id), &env).await?;

@@ -1,8 +1,8 @@
 //! Validates a configuration: reports parse errors, and values that are invalid or conflict.
 //!
 //! Each error names the line, the key and the fix. `eigenshift run` rejects an invalid file before the node starts, unless the
-//! errors are minor. `eigenshift config check` shows the first parse error, or else all errors, including those in the files that
-//! the configuration names.
+//! errors are minor. `eigenshift config check` shows the first parse error, or else all errors, including those in the files that the
+//! configuration references.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -163,7 +163,8 @@ fn node_errors(node: &NodeConfig) -> Vec<ConfigError> {
 const INVALID_LOG_FILTER: &str =
     "log: write error, warn, info or debug, or comma-separated directives like eigenshift_engine=debug";
 
-/// Returns the errors that release 0.1 accepted. Skips each AVS for which `is_exempt` is true, so that it keeps running.
+/// Returns the errors that release 0.1 accepted. Skips each AVS for which `is_exempt` is true, so that such an AVS keeps running after
+/// an upgrade.
 pub fn find_legacy(text: &str, config: &Config, is_exempt: impl Fn(&AvsConfig) -> bool) -> Vec<String> {
     let mut found = Vec::new();
     if !config.avss.iter().any(&is_exempt) {
@@ -176,7 +177,7 @@ pub fn find_legacy(text: &str, config: &Config, is_exempt: impl Fn(&AvsConfig) -
         let log = node
             .log
             .as_ref()
-            .filter(|log| crate::logs::unknown_word(log).is_some())
+            .filter(|log| crate::logs::unknown_directive(log).is_some())
             .map(|_| INVALID_LOG_FILTER.to_owned());
         let errors =
             urls.into_iter().filter_map(wrong).chain(log).chain(unexpanded_variable("data-dir", &node.data_dir));
@@ -231,7 +232,7 @@ pub fn find_minor(text: &str, config: &Config) -> Vec<String> {
     found
 }
 
-/// Returns an error if the AVS's tasks would expire prematurely and their expiry is of this kind.
+/// Returns an error if the AVS's tasks would expire prematurely and `is_of_kind` matches their expiry.
 fn expiry_error(avs: &AvsConfig, is_of_kind: impl Fn(&Expiry) -> bool) -> Option<ConfigError> {
     let settings = avs.cluster.clone()?.settings(avs.registry(), avs.curve).ok()?;
     contradiction(&settings).filter(|_| is_of_kind(&settings.expiry)).map(|why| format!("cluster: {why}"))

@@ -12,7 +12,7 @@
 //! - [`toml`]: deserializes a TOML file.
 //!
 //! # Guarantees
-//! - An error about a value says what to write instead. An error in a TOML file also names the line and the key.
+//! - An error about a value states the expected format. An error in a TOML file also names the line and the key.
 //! - [`toml::from_str_strict`] accepts the same text in every release, because all nodes must agree on what an
 //!   `avs.toml` means.
 //!

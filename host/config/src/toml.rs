@@ -1,4 +1,4 @@
-//! Read a TOML file into a type. An error names the key and its line, and says what to write there.
+//! Read a TOML file into a type. An error names the key and its line, and states the expected format.
 
 use std::fmt;
 use std::ops::Range;
@@ -27,7 +27,7 @@ pub enum TomlErrorKind {
     /// The key is unknown. Holds the valid keys of its section.
     Unknown(&'static [&'static str]),
     Missing,
-    /// The value cannot be used. The text says what to write.
+    /// The value is invalid. The text states the expected format.
     Value(String),
 }
 
@@ -56,7 +56,7 @@ pub fn line(text: &str, at: usize) -> usize {
     text.bytes().take(at).filter(|byte| *byte == b'\n').count() + 1
 }
 
-/// Returns the name that a misspelt one is closest to.
+/// Returns the entry of `known` that is closest to the misspelt `name`, if one is close enough.
 pub fn nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
     let distance = |other: &&str| strsim::damerau_levenshtein(name, other);
     known.iter().copied().min_by_key(distance).filter(|other| distance(other) <= 1 + name.len() / 5)
@@ -143,7 +143,7 @@ fn syntax(text: &str, error: &Error) -> TomlError {
     let content = text.lines().nth(line(text, span.start) - 1).unwrap_or_default();
     let value = content.split_once('=').map(|(_, value)| value.split(" #").next().unwrap_or_default().trim());
     let is_flag = |value: &str| ["true", "false", "yes", "no"].iter().any(|flag| value.eq_ignore_ascii_case(flag));
-    // The rest of the message names the parser's tokens.
+    // Keep only the first clause of the parser's message: the rest lists grammar tokens.
     let why = match (error.message().split([',', '\n']).next().unwrap_or_default(), value) {
         ("duplicate key", _) => "duplicate key or heading: delete one of the two",
         (_, Some(value)) if value.starts_with('"') && value.contains('\\') => {
@@ -208,7 +208,7 @@ struct Node<'a> {
 }
 
 impl Node<'_> {
-    /// Whether the value begins with a line like `[avs]`, and not after a `=`.
+    /// Whether the value is introduced by a table header like `[avs]`, rather than by `key =`.
     fn is_heading(self) -> bool {
         let before = self.file.text.get(..self.value.span().start).unwrap_or_default();
         !before.rsplit('\n').next().unwrap_or_default().contains('=')

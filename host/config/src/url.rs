@@ -1,6 +1,6 @@
 //! Parse HTTP URLs.
 //!
-//! URLs are parsed strictly. A URL is refused if parsers could disagree about it, or if some would silently correct it:
+//! URLs are parsed strictly. A URL is refused if parsers could disagree about it, or if some parsers would silently correct it:
 //! most allow-list bypasses exploit such a difference.
 
 use std::fmt;
@@ -93,7 +93,7 @@ impl Target {
         format!("{}://{}{root}{after}", self.scheme.as_str(), self.authority())
     }
 
-    /// Returns the host, with the port when it is not the scheme's default, as the `Host` header has it.
+    /// Returns the host, with the port when it is not the scheme's default, in the format of the `Host` header.
     #[must_use]
     pub fn authority(&self) -> String {
         if self.port == self.scheme.default_port() {
@@ -110,7 +110,7 @@ impl fmt::Display for Target {
     }
 }
 
-/// Why a URL is refused. The quoted text is not shortened: do so before logging the error for an untrusted URL.
+/// Why a URL is refused. The quoted text is not truncated. If the URL is untrusted, truncate the text before logging the error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UrlError {
     #[error("the URL is refused: {0}")]

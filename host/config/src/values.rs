@@ -11,7 +11,7 @@ use crate::url::Target;
 
 /// A value that people write as text. Like [`FromStr`], but also for foreign types, and with errors for end users.
 pub trait FromText: Sized {
-    /// Its message says what to write instead.
+    /// The error's message states the expected format.
     type Error: std::error::Error + Send + Sync + 'static;
 
     fn from_text(text: &str) -> Result<Self, Self::Error>;

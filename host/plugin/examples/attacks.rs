@@ -4,10 +4,10 @@
 //! Prints two figures for each attack: the p99 of the other tenant's calls during the attack, divided by the p99
 //! without it, and the difference of the two in milliseconds.
 //!
-//! An attack is felt when it more than doubles the p99 and adds more than a millisecond. With four operators, the
+//! An attack is *noticeable* when it more than doubles the p99 and adds more than a millisecond. With four operators, the
 //! aggregator waits for six calls per task, so a smaller effect makes a task of 18 ms (the p99 of `bench hosting`) at
 //! most a third longer. Other programs and the kernel can also slow down calls. So the bench repeats a measurement in
-//! which an attack is felt. It fails when the attack is felt each time, or when there is no valid measurement.
+//! which an attack is noticeable. It fails when the attack is noticeable each time, or when there is no valid measurement.
 //!
 //! Arguments: names of attacks, in quotation marks. Without arguments, all attacks run.
 #![allow(
@@ -32,15 +32,15 @@ use eigenshift_testing::sandbox::stage::Stage;
 const CALLS: usize = 300;
 /// Delay between two calls.
 const CALL_INTERVAL: Duration = Duration::from_millis(2);
-/// The bench fails when an attack is felt in this many valid measurements.
+/// The bench fails when an attack is noticeable in this many valid measurements.
 const TRIES: usize = 4;
 /// Maximum number of measurements of one attack, valid and invalid ones together.
 const MEASUREMENTS: usize = 8;
-/// An attack is felt when it slows calls down by more than this factor, and by more than this time.
+/// An attack is noticeable when it slows calls down by more than this factor, and by more than this time.
 const MAX_FACTOR: f64 = 2.0;
 const MAX_ADDED: Duration = Duration::from_millis(1);
 /// A measurement is valid when the p99 before and after the attack differ by less than this factor.
-const STEADY: f64 = 2.0;
+const MAX_BASELINE_DRIFT: f64 = 2.0;
 /// Deadline of a call.
 const DEADLINE: Duration = Duration::from_secs(3);
 /// With this argument, the program runs as the compiler's child process.
@@ -48,13 +48,13 @@ const COMPILE: &str = "compile-child";
 
 /// How much an attack slows down calls.
 #[derive(Clone, Copy)]
-struct Slowed {
+struct Slowdown {
     times: f64,
     added: Duration,
 }
 
-impl Slowed {
-    fn is_felt(self) -> bool {
+impl Slowdown {
+    fn is_noticeable(self) -> bool {
         self.times > MAX_FACTOR && self.added > MAX_ADDED
     }
 }
@@ -76,8 +76,8 @@ impl Others {
     }
 
     /// Measures how much the attack slows down the other tenant's calls. Returns `None` when the measurement is
-    /// invalid. Adds a message to `wrong` when the attack itself does not end as it must.
-    async fn slowed(&self, attack: &Arc<Attack>, wrong: &mut Vec<String>) -> Option<Slowed> {
+    /// invalid. Adds a message to `wrong` when the attack itself does not end with its expected outcome.
+    async fn slowed(&self, attack: &Arc<Attack>, wrong: &mut Vec<String>) -> Option<Slowdown> {
         let loaded = self.0.load(attack).await.ok();
         let before = self.p99().await;
         let stop = Arc::new(AtomicBool::new(false));
@@ -96,8 +96,8 @@ impl Others {
         let least = before.min(after);
         let quiet = before.max(after);
         let times = during.as_secs_f64() / quiet.as_secs_f64();
-        let steady = quiet.as_secs_f64() <= STEADY * least.as_secs_f64();
-        steady.then_some(Slowed { times, added: during.saturating_sub(quiet) })
+        let steady = quiet.as_secs_f64() <= MAX_BASELINE_DRIFT * least.as_secs_f64();
+        steady.then_some(Slowdown { times, added: during.saturating_sub(quiet) })
     }
 }
 
@@ -119,7 +119,9 @@ async fn measure(names: &[String]) -> bool {
         let mut wrong = Vec::new();
         for _ in 0..MEASUREMENTS {
             measured.extend(others.slowed(&attack, &mut wrong).await);
-            if measured.iter().any(|slowed: &Slowed| !slowed.is_felt()) || measured.len() >= TRIES || !wrong.is_empty()
+            if measured.iter().any(|slowed: &Slowdown| !slowed.is_noticeable())
+                || measured.len() >= TRIES
+                || !wrong.is_empty()
             {
                 break;
             }
@@ -130,7 +132,7 @@ async fn measure(names: &[String]) -> bool {
                 println!("attack_{name}_others_p99_times {:.2} x", best.times);
                 println!("attack_{name}_others_p99_added_ms {:.2} ms", best.added.as_secs_f64() * 1e3);
                 (worst, max_added) = (worst.max(best.times), max_added.max(best.added));
-                fine &= !best.is_felt();
+                fine &= !best.is_noticeable();
             }
             None => wrong.push(format!("{name}: no valid measurement, because the machine is too busy")),
         }

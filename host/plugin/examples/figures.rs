@@ -4,10 +4,10 @@
 //!
 //! - `cpu`: processor time of the guest thread for the call. It sets the limits, creates the instance, calls it and
 //!   drops it.
-//! - `around`: processor time of the guest thread between calls. It wakes up, takes the call and hands over the result.
+//! - `around`: processor time of the guest thread between calls. It wakes up, dequeues the call and delivers the result.
 //! - `caller`: processor time of the calling thread. On virtual processors, most of `around` and `caller` is the
 //!   hypervisor's cost of waking another processor.
-//! - `per_core_per_second`: calls in a second of a guest thread's processor time.
+//! - `per_core_per_second`: calls per second of a guest thread's processor time.
 //! - `reused`: the call in a kept instance, for languages whose interpreter takes long to start.
 //!
 //! Another AVS sends two calls at a time and keeps the guest thread busy, as on a host with many AVSs. So the wall time
@@ -93,10 +93,10 @@ async fn calls(name: &str, plugin: &Plugin, env: &Env) {
         let before = plugin.totals();
         let own = env.threads.cpu_time();
         let start = Instant::now();
-        let answer = plugin.on_task_request(&task, Arc::clone(&chain)).await;
+        let result = plugin.on_task_request(&task, Arc::clone(&chain)).await;
         let elapsed = start.elapsed();
         if round == 0
-            && let Err(error) = answer
+            && let Err(error) = result
         {
             eprintln!("{name}: {error}");
         }
@@ -116,7 +116,7 @@ async fn calls(name: &str, plugin: &Plugin, env: &Env) {
     print(&format!("{name}_caller_cpu_p50_us"), percentile(&mut caller, 50), "us");
 }
 
-/// Calls a plugin without a pause.
+/// Calls a plugin continuously.
 async fn keep_busy(neighbour: &Plugin) {
     let task = task();
     let chain = Arc::new(NoChain) as Arc<dyn ChainReader>;

@@ -44,8 +44,8 @@ pub enum LoadError {
         "avs.toml has [observe], but the component does not export `observer`: export it (in Rust: `export!(MyAvs; Observe)`), or remove [observe]"
     )]
     ObserveWithoutObserver,
-    /// The component exports the interface `observer`, but `avs.toml` has no table `[observe]`. The table makes nodes of
-    /// release 0.1 refuse the bundle. Without it, they would call `on-task-request`.
+    /// The component exports the interface `observer`, but `avs.toml` has no table `[observe]`. The table is required because it makes
+    /// nodes of release 0.1 refuse the bundle. Otherwise those nodes would call `on-task-request`.
     #[error("the component exports `observer`, but avs.toml has no [observe]: add the line [observe] at its end")]
     ObserverWithoutObserve,
     /// The component has more bytes than the host accepts (`HostOptions::max_component_bytes`).
@@ -56,7 +56,7 @@ pub enum LoadError {
     /// The file does not start with a WebAssembly header.
     #[error("this is not a WebAssembly component: check which file the bundle was made from")]
     NotWasm,
-    /// The file is a core WebAssembly module, as compilers write it. The host runs components, which also describe
+    /// The file is a core WebAssembly module, the usual output of a compiler. The host runs components, which also describe
     /// their interfaces.
     #[error(
         "this is a core WebAssembly module, not a component: build it with `eigenshift plugin build`, or convert it with `wasm-tools component new`"
@@ -97,10 +97,10 @@ pub enum LoadError {
         /// `interface`, or `interface#function`.
         name: String,
     },
-    /// The component was built against a version of an interface that the host does not have.
+    /// The component was built against a version of an interface that the host does not implement.
     #[error("the component has {found}, but this host has {expected}: build the component against that version")]
     OtherTrack { found: String, expected: String },
-    /// The component imports an interface that the host does not have.
+    /// The component imports an interface that the host does not implement.
     #[error("the component imports {name}, which this host does not have: build the component without it")]
     UnknownImport { name: String },
     /// `avs.toml` lists an import that the operator does not grant the AVS.
@@ -156,7 +156,7 @@ pub enum LoadError {
     /// The host calls `describe` once when it loads a plugin, and this call failed. Other calls would fail too.
     #[error("the call of `describe` failed: {0}")]
     Describe(CallError),
-    /// `avs.toml` has a `[[golden]]` task with a known result. The plugin returned a different result, or its call failed.
+    /// `avs.toml` has a `[[golden]]` task, a self-test with a known result. The plugin returned a different result, or its call failed.
     #[error("golden task {number} of avs.toml (counted from 0) failed: {why}; correct the plugin or the task")]
     Golden { number: usize, why: GoldenError },
     /// The host is shutting down, or one of its threads died. The bundle may be fine.

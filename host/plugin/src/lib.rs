@@ -32,7 +32,7 @@
 //! - Compiling a component stays within the operator's limits. With [`Compiler::Child`], a component that crashes the
 //!   compiler does not harm the host's process.
 //! - A guest uses only imports that its manifest lists, the operator grants, and the running callback may use.
-//! - An HTTP request goes only to hosts that both the manifest and the operator allow, and only to an address that was
+//! - An HTTP request goes only to servers that both the manifest and the operator allow, and only to an address that was
 //!   checked. The host does not follow redirects.
 //! - Logs and errors about a guest do not contain its secrets.
 //! - The host checks the sizes of what a plugin returns: response keys have 1 to 64 bytes, digests have 32, and there

@@ -1,6 +1,6 @@
 //! The host's fixed limits. They are the same on every operator, so that all operators load the same components and abort the same calls.
 //!
-//! - [`MAX_HOST_CALLS`]: host calls of one call. A limit of a single import, such as chain reads or log lines, is a
+//! - [`MAX_HOST_CALLS`]: how often one plugin call may call the host. A limit on a single import, such as chain reads or log lines, is a
 //!   constant in that import's module in `capability`.
 //! - [`Limit`]: how complex a component may be.
 //!
@@ -31,10 +31,10 @@ macro_rules! limits {
     ($($(#[$doc:meta])* $limit:ident = ($name:literal, $max:expr);)+) => {
         /// Something that is counted in a component before it is compiled.
         ///
-        /// The host sets the maxima and not the operator, so that a component which one operator loads is loaded by
-        /// all. The largest measured components stay far below them. StarlingMonkey for JavaScript (12 MB) has 12,681
-        /// functions, the largest of 172 KB, weight 9 million, and 10,000 data segments. `CPython` (18 MB) has 38
-        /// modules and 13,492 functions, the largest of 427 KB, weight 3.5 million, and 1,464 aliases.
+        /// The maxima are not configurable, so that all operators accept the same components. The largest measured
+        /// components stay far below them. StarlingMonkey for JavaScript (12 MB) has 12,681 functions, the largest of 172 KB, weight 9
+        /// million, and 10,000 data segments. `CPython` (18 MB) has 38 modules and 13,492 functions, the largest of 427 KB, weight 3.5
+        /// million, and 1,464 aliases.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Limit {
             $($(#[$doc])* $limit,)+
@@ -93,7 +93,7 @@ limits! {
     TypeNesting = ("type-nesting", 8);
     /// Levels of the deepest component type: a list of lists has two.
     TypeDepth = ("type-depth", 32);
-    /// Parts of the largest component type when it is written out in full.
+    /// Parts of the largest component type when it is fully expanded.
     TypeParts = ("type-parts", 20_000);
     /// Functions that are lifted into the component model or lowered out of it.
     CanonicalFunctions = ("canonical-functions", 10_000);

@@ -36,7 +36,7 @@ pub struct ClusterConfig {
     /// Default: `0ms`.
     /// Example: `window = "500ms"`
     window: Option<Span>,
-    /// Ends the wait of `window` early when at most this many operators have not signed.
+    /// The aggregator stops waiting before the end of `window` once at most this many operators have not signed.
     /// Default: `0`.
     /// Example: `window-non-signers = 1`
     window_non_signers: Option<u32>,
@@ -48,14 +48,15 @@ pub struct ClusterConfig {
     /// Default: none.
     /// Example: `expiry-blocks = 50`
     expiry_blocks: Option<u64>,
-    /// How long after its block a contract event is retried, at most `365d`. Keep it short if a late answer is harmful. `"expiry"`
-    /// gives each event one attempt. A duration needs ledger version 4, and cannot be combined with `expiry-blocks`.
+    /// How long the cluster retries a question (a contract event that creates a task), counted from the event's block, at most `365d`.
+    /// Keep it short if a late answer is harmful. `"expiry"` gives each event one attempt. A duration needs ledger version 4, and
+    /// cannot be combined with `expiry-blocks`.
     /// Default: `1d`; `"expiry"` if `expiry` or `expiry-blocks` is set.
     /// Example: `deadline = "10m"`
     deadline: Option<DeadlineKey>,
     /// How many blocks must follow the block of an event or a transaction before it counts as confirmed, at most 10000. With
-    /// `"finalized"`, the node waits for the chain's finality, about 13 minutes on Ethereum. Events and answers that a reorg drops
-    /// later are processed again.
+    /// `"finalized"`, the node waits for the chain's finality, about 13 minutes on Ethereum. If a later reorg drops an event or the
+    /// transaction that answered it, the event is processed again.
     /// Default: `0`.
     /// Example: `confirmations = 3`
     confirmations: Option<Confirmations>,
@@ -73,20 +74,20 @@ pub struct ClusterConfig {
     /// Default: `after-task`.
     /// Example: `rotation = "sticky"`
     rotation: Option<PolicyName>,
-    /// Number of tasks until the next operator takes over. Only with `rotation = "every"`, and required there.
+    /// Number of tasks until the next operator takes over. Required with `rotation = "every"`, and not allowed otherwise.
     /// Default: none.
     /// Example: `rotation-every = 10`
     rotation_every: Option<u32>,
-    /// Time until the next operator takes over. Only with `rotation = "interval"`, and required there.
+    /// Time until the next operator takes over. Required with `rotation = "interval"`, and not allowed otherwise.
     /// Default: none.
     /// Example: `rotation-interval = "1h"`
     rotation_interval: Option<Span>,
-    /// What the next operator takes over. `assignment`: the aggregation of the next task, with many open tasks.
-    /// `leadership`: Raft leadership, with one open task at a time.
+    /// Which role rotates. With `assignment`, the next operator aggregates the next task, and many tasks may be open. With
+    /// `leadership`, the next operator becomes the Raft leader, and only one task is open at a time.
     /// Default: `assignment`, or `leadership` with `rotation-order = "plugin"`.
     /// Example: `rotation-mode = "leadership"`
     rotation_mode: Option<Mode>,
-    /// Which operator is next: `round-robin`, `block-hash` (at random), `stake` (at random, by stake), or `plugin` (the
+    /// Which operator is next: `round-robin`, `block-hash` (at random), `stake` (at random, weighted by stake), or `plugin` (the
     /// plugin decides; only with `rotation-mode = "leadership"`).
     /// Default: `round-robin`.
     /// Example: `rotation-order = "stake"`
@@ -103,7 +104,7 @@ pub struct ClusterConfig {
     /// Default: `256`, or `1` with `rotation-mode = "leadership"`.
     /// Example: `max-open-tasks = 64`
     max_open_tasks: Option<u32>,
-    /// Maximum number of response keys per task, 1 to 256. A plugin returns one response for each key, for example for each price
+    /// Maximum number of response keys per task, 1 to 256. A plugin returns one response for each response key, for example for each price
     /// source.
     /// Default: `16`.
     /// Example: `keys-per-task = 1`
@@ -113,8 +114,8 @@ pub struct ClusterConfig {
     /// Example: `publishers = ["0x1111111111111111111111111111111111111111"]`
     #[serde(default, with = "text")]
     pub(super) publishers: Option<Vec<Address>>,
-    /// Length of a new version's trial, in tasks, at most 1024. If a third of the stake responds differently during the trial, the
-    /// cluster rolls back to the previous version. `0` disables the trial.
+    /// Length of a new plugin version's trial period, in tasks, at most 1024. If operators with a third of the stake give differing
+    /// responses during the trial, the cluster rolls back to the previous version. `0` disables the trial.
     /// Default: `128`.
     /// Example: `trial-tasks = 500`
     trial_tasks: Option<u32>,
@@ -163,7 +164,7 @@ enum PolicyName {
     Sticky,
 }
 
-/// A number of blocks, or none for `"finalized"`.
+/// A number of blocks, or `None` for `"finalized"`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "toml::Value")]
 struct Confirmations(Option<u64>);
@@ -216,7 +217,7 @@ fn set<T>(setting: &mut T, value: Option<T>) {
     }
 }
 
-/// Detects settings under which valid tasks would expire. The ledger itself accepts such settings.
+/// Detects settings under which valid tasks would expire. The ledger (the replicated state machine) does not reject them.
 pub fn contradiction(settings: &Settings) -> Option<&'static str> {
     match settings.expiry {
         Expiry::Blocks(blocks) if blocks <= settings.reference_lag => {
@@ -238,7 +239,7 @@ pub enum ClusterError {
         "rotation = \"every\" needs rotation-every, and rotation = \"interval\" needs rotation-interval; other rotations take neither key"
     )]
     RotationKeys,
-    /// The settings break a rule of the ledger or of deadlines, which the text states.
+    /// The settings or the deadline fail the ledger's validation. Holds the reason.
     #[error("{0}")]
     Rule(&'static str),
 }

@@ -22,7 +22,7 @@ pub struct Endpoint {
     pub header_files: BTreeMap<String, PathBuf>,
 }
 
-/// Omits the paths, because `doctor --report` prints this and a user may have pasted a token in place of a path.
+/// Omits the paths, because `doctor --report` prints this output, and a user may have pasted a token in place of a path.
 impl fmt::Debug for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?}", self.url)?;
@@ -142,7 +142,8 @@ impl AvsConfig {
         Ok(proxies.except(&self.no_proxy))
     }
 
-    /// Returns the first of `endpoints`, and the options with the others. Reads the headers' files, so it blocks.
+    /// Returns the URL of the first of `endpoints`, and connection options that list the other endpoints as fallbacks. Reads the
+    /// headers' files, so it blocks.
     pub fn connection(&self, endpoints: &Endpoints, chain_id: Option<u64>) -> Result<(RpcUrl, EthereumOptions), Error> {
         let mut urls = endpoints.0.iter().map(Endpoint::with_headers);
         let first = urls.next().ok_or_else(|| Error::InvalidInput(NO_URL.to_owned()))??;
@@ -169,7 +170,7 @@ impl AvsConfig {
         EthereumChain::connect(&url, options, env).await
     }
 
-    /// Returns the endpoints of `rpc` and `source-rpc`, each with its key.
+    /// Returns the endpoints of `rpc` and `source-rpc`, each with its configuration key.
     pub fn endpoints(&self) -> impl Iterator<Item = (&'static str, &Endpoints)> {
         std::iter::once(("rpc", &self.rpc)).chain(self.source_rpc.iter().map(|endpoints| ("source-rpc", endpoints)))
     }

@@ -32,7 +32,7 @@ enum ParseError {
 /// releases accepted.
 pub fn read(path: &Path) -> Result<Config, FileError> {
     let (text, config) = read_unchecked(path)?;
-    checked(&text, config).map_err(|why| file(path, why))
+    validate_config(&text, config).map_err(|why| file(path, why))
 }
 
 /// Returns the configuration errors that [`read`] may tolerate.
@@ -91,7 +91,7 @@ fn hidden_cause(text: &str, error: &TomlError) -> Option<ParseError> {
     }
     let line = error.line;
     let (column, lookalike) = Lookalike::find(text.lines().nth(line.checked_sub(1)?)?)?;
-    // Comments and strings may contain any character, so blame this one only if the parser gets further without it.
+    // Comments and strings may contain any character, so report this character only if replacing it lets the parser get further.
     let is_syntax = |error: &TomlError| matches!(error.kind, TomlErrorKind::Syntax(_));
     let repair = |(index, content): (usize, &str)| {
         if index + 1 == line { lookalikes::replaced(content) } else { content.to_owned() }
@@ -120,7 +120,7 @@ fn deserialize(text: &str) -> Result<Config, ParseError> {
 }
 
 /// Returns the configuration if it is valid.
-fn checked(text: &str, config: Config) -> Result<Config, ParseError> {
+fn validate_config(text: &str, config: Config) -> Result<Config, ParseError> {
     let mut errors = validate::find(text, &config);
     errors.extend(validate::find_legacy(text, &config, |avs| has_run(&config.node.data_dir, &avs.id)));
     if errors.is_empty() { Ok(config) } else { Err(ParseError::Invalid(errors)) }
@@ -134,7 +134,7 @@ pub fn has_run(data_dir: &Path, avs: &AvsId) -> bool {
 /// Parses and checks the text of a configuration file.
 #[cfg(test)]
 pub(crate) fn parse(text: &str) -> Result<Config, String> {
-    deserialize(text).and_then(|config| checked(text, config)).map_err(|error| error.to_string())
+    deserialize(text).and_then(|config| validate_config(text, config)).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

@@ -47,9 +47,9 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The outcome of a check, with its line of the report.
 enum Finding {
-    /// A fact.
+    /// The check passed. Holds what it found.
     Passed(String),
-    /// A problem, with its fix.
+    /// The check failed. Holds the problem and its fix.
     Failed(String),
 }
 
@@ -208,13 +208,14 @@ async fn check_peers(env: &Env, avs: &AvsConfig, account: Address, is_running: b
     findings
 }
 
-/// Says what an upgrade would prevent, if the cluster's ledger version is not the newest.
-fn old_ledger(version: u32, members: &[MemberStatus]) -> Option<String> {
+/// If the cluster's ledger version (the version of its state machine's rules) is not the newest, returns a warning that lists the
+/// attacks an upgrade would prevent.
+fn old_ledger_warning(version: u32, members: &[MemberStatus]) -> Option<String> {
     let newest = *LEDGER_VERSIONS.end();
     if version >= newest {
         return None;
     }
-    let old = settings::without_ledger_version(members, newest);
+    let old = settings::members_without_ledger_version(members, newest);
     let old = old.map_or(String::new(), |nodes| format!(" (upgrade node {nodes})"));
     Some(format!(
         "the cluster has ledger version {version}, on which one malicious member can fail or expire a task, use up an \
@@ -224,8 +225,8 @@ fn old_ledger(version: u32, members: &[MemberStatus]) -> Option<String> {
     ))
 }
 
-/// Warns if the cluster lacks voters because too few of its members have a listener.
-fn few_reachable(members: &[MemberStatus]) -> Option<String> {
+/// Returns a warning if the cluster lacks voters because too few of its members have a listener.
+fn too_few_voters_warning(members: &[MemberStatus]) -> Option<String> {
     let all = members.len();
     let reachable = members.iter().filter(|member| !member.is_outbound_only()).count();
     (reachable < all.min(3)).then(|| {
@@ -248,7 +249,7 @@ fn exposed_secrets(avs: &AvsConfig) -> impl Iterator<Item = String> {
 }
 
 /// Explains how to move the operator's key off this machine, if it is stored here.
-fn key_on_machine(avs: &AvsConfig, account: Address) -> Option<String> {
+fn operator_key_advice(avs: &AvsConfig, account: Address) -> Option<String> {
     let path = avs.operator_key.as_ref()?.display();
     let sender = if avs.sender_key.is_some() || avs.sender.is_some() {
         ""
@@ -266,7 +267,7 @@ fn key_on_machine(avs: &AvsConfig, account: Address) -> Option<String> {
 /// Asks the signer in `sender-signer` whether it has the sender's key.
 async fn signer(avs: &AvsConfig) -> Option<Finding> {
     let url = avs.sender_signer.as_ref()?;
-    let sender = keys::of_sender(avs).ok().flatten()?;
+    let sender = keys::open_sender(avs).ok().flatten()?;
     let health = sender.health().await?;
     Some(health.map(|()| format!("{url} has the key of {}", sender.address())).into())
 }
@@ -283,7 +284,7 @@ async fn check_avs(
     for finding in exposed_secrets(avs) {
         report.add(&about("files"), Failed(finding));
     }
-    if let Some(why) = check::public_publisher(avs) {
+    if let Some(why) = check::public_publisher_warning(avs) {
         report.add(&about("publishers"), Failed(why));
     }
     if let Some(note) = avs.unused_proxy_variables(|name| proxy::variable(name).is_some()) {
@@ -299,13 +300,13 @@ async fn check_avs(
         }
     };
     report.add(&about("files"), Passed("keys, plugin and secrets are readable".to_owned()));
-    if let Some(advice) = key_on_machine(avs, files.keys().0.address()) {
+    if let Some(advice) = operator_key_advice(avs, files.keys().0.address()) {
         report.line("note", &about("operator key"), &advice);
     }
-    if let Some(why) = check::idle_timers(avs, &files) {
+    if let Some(why) = check::idle_timers_warning(avs, &files) {
         report.line("note", &about("timers"), why);
     }
-    if let Some(why) = check::no_events(avs, &files) {
+    if let Some(why) = check::events_only_warning(avs, &files) {
         report.line("warn", &about("events-only"), why);
     }
     if let Some(why) = check::missing_join_authorization(avs, node) {
@@ -388,10 +389,10 @@ pub async fn run(args: &DoctorArgs) -> Result<(), CliError> {
     for (avs, files) in avss.iter().zip(tokio::task::block_in_place(|| check::files(&config))) {
         check_avs(&env, avs, files, &node, is_running, &mut report).await;
         if is_running && let Some(AvsStatus { settings, members, .. }) = cluster_status(&env, &own, avs).await {
-            if let Some(warning) = settings.and_then(|settings| old_ledger(settings.ledger_version, &members)) {
+            if let Some(warning) = settings.and_then(|settings| old_ledger_warning(settings.ledger_version, &members)) {
                 report.line("warn", &format!("{} ledger", avs.id), &warning);
             }
-            if let Some(warning) = few_reachable(&members) {
+            if let Some(warning) = too_few_voters_warning(&members) {
                 report.line("warn", &format!("{} voters", avs.id), &warning);
             }
         }
@@ -446,15 +447,15 @@ mod tests {
             serde_json::from_str(&member.to_string()).unwrap()
         };
         let members = [(1, "0.3.0"), (2, "0.20.0"), (4, "0.2.1"), (7, "0.1.0")].map(member);
-        assert_eq!(old_ledger(*LEDGER_VERSIONS.end(), &members), None);
+        assert_eq!(old_ledger_warning(*LEDGER_VERSIONS.end(), &members), None);
         for version in [2, 3] {
-            let warning = old_ledger(version, &members).unwrap();
+            let warning = old_ledger_warning(version, &members).unwrap();
             for part in ["fail or expire a task", "(upgrade node 4, 7)", "`eigenshift cluster upgrade`"] {
                 assert!(warning.contains(part), "{part}: {warning}");
             }
         }
-        assert!(!old_ledger(3, &members[..2]).unwrap().contains("upgrade node"));
-        assert_eq!(settings::without_ledger_version(&members, 3).as_deref(), Some("7"));
+        assert!(!old_ledger_warning(3, &members[..2]).unwrap().contains("upgrade node"));
+        assert_eq!(settings::members_without_ledger_version(&members, 3).as_deref(), Some("7"));
     }
 
     #[test]
@@ -467,7 +468,7 @@ mod tests {
             serde_json::from_str(&member.to_string()).unwrap()
         };
         let warning = |reachable: usize, outbound_only: usize| {
-            few_reachable(
+            too_few_voters_warning(
                 &[vec![member("http://node:1"); reachable], vec![member(OUTBOUND_HTTP_URL); outbound_only]].concat(),
             )
         };

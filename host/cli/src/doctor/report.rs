@@ -23,7 +23,7 @@ fn section(report: &mut String, title: &str, text: impl std::fmt::Display) {
     let _ = writeln!(report, "== {title}\n{text}\n");
 }
 
-/// Formats the parsed configuration. Omits the paths of endpoint URLs, which may hold access keys, and the plugin's values.
+/// Formats the parsed configuration. Omits the paths of endpoint URLs, which may hold access keys, and the plugin's configuration values.
 fn redacted(mut config: Config) -> String {
     for value in config.avss.iter_mut().flat_map(|avs| avs.config.values_mut()) {
         *value = ConfigValue::Text("not shown".to_owned());
@@ -31,7 +31,7 @@ fn redacted(mut config: Config) -> String {
     format!("{config:#?}")
 }
 
-/// Returns the report. If the node is not running, its sections contain the request's error instead.
+/// Returns the report. If the node is not running, the sections that query it contain the request error instead.
 pub async fn collect(path: &Path, config: Config, findings: &str) -> String {
     let mut report = String::new();
     section(&mut report, "eigenshift", env!("CARGO_PKG_VERSION"));

@@ -28,10 +28,10 @@ pub enum KeyError {
     /// The file of a plain key has more than one line of text.
     #[error("{path}: line {line} is a second line of text: the file must have only the key, on one line", path = path.display())]
     KeyLines { path: PathBuf, line: usize },
-    /// The key file is encrypted, and the configuration names no file with its password.
+    /// The key file is encrypted, and the configuration sets no password file for it.
     #[error("{path}: the key is encrypted; write the password into a file, and name the file in `{key}`", path = path.display())]
     NoPassword { path: PathBuf, key: &'static str },
-    /// The configuration or the command gives a password, but the key is not encrypted, so it is less protected than its operator
+    /// The configuration or the command gives a password, but the key is not encrypted, so the key is less protected than its operator
     /// believes.
     #[error("{}: the key is not encrypted, but a password is given; encrypt the key with `eigenshift keys import`, or give no password", .0.display())]
     NotEncrypted(PathBuf),
@@ -41,10 +41,10 @@ pub enum KeyError {
     /// The command must prompt for a password or a key, but standard input is not a terminal.
     #[error("there is no terminal to ask for {what}; give {instead}")]
     NoTerminal { what: &'static str, instead: &'static str },
-    /// The password does not open the key file, and it begins or ends with a space.
+    /// The password does not decrypt the key file. The password begins or ends with a space.
     #[error("{}: the password does not open the key file, and it begins or ends with a space: remove the space, if it is not a part of it", .0.display())]
     Spaces(PathBuf),
-    /// The password does not open the key file, and it has a line break. All lines of a password file belong to the password.
+    /// The password does not decrypt the key file. The password contains a line break. All lines of a password file belong to the password.
     #[error("{}: the password does not open the key file, and it has more than one line: delete the other lines from the password file", .0.display())]
     PasswordLines(PathBuf),
     /// The two passwords for a new key file are not the same.

@@ -17,7 +17,9 @@ use eigenshift_env::files::{create_private, file, unusable};
 use zeroize::Zeroizing;
 
 pub use error::KeyError;
-pub(crate) use open::{account, account_of_operator, bls_of_operator, of_example, of_operator, of_sender};
+pub(crate) use open::{
+    account, open_example_keys, open_operator_account, open_operator_bls_key, open_operator_keys, open_sender,
+};
 pub use password::{Password, PasswordArgs};
 
 use self::open::{Content, refused};
@@ -155,7 +157,7 @@ pub fn run(command: KeysCommand) -> Result<(), crate::CliError> {
         }
         KeysCommand::Import { to, from } => {
             check_new(&to.file)?;
-            let key = Key::from_bytes(to.key_type, &*given(from.as_deref())?);
+            let key = Key::from_bytes(to.key_type, &*key_to_import(from.as_deref())?);
             let key = key.ok_or_else(|| KeyError::Number(from.unwrap_or_else(|| "the key".into())))?;
             Ok(encrypt(&to, &key, &env)?)
         }
@@ -169,13 +171,13 @@ fn check_new(path: &Path) -> Result<(), KeyError> {
 }
 
 /// Returns the key to import: from its file, or from the terminal.
-fn given(from: Option<&Path>) -> Result<Zeroizing<[u8; 32]>, KeyError> {
+fn key_to_import(from: Option<&Path>) -> Result<Zeroizing<[u8; 32]>, KeyError> {
     let Some(path) = from else {
         let without = KeyError::NoTerminal { what: "the key", instead: "its file with --from" };
-        let typed = password::ask("Secret key, 64 hexadecimal digits or a decimal number", without)?;
+        let typed = password::prompt("Secret key, 64 hexadecimal digits or a decimal number", without)?;
         return open::plain_secret(Path::new("the key"), &typed);
     };
-    // The user passed the key itself in place of a path. A "no such file" error would print it.
+    // Detect a secret key that was passed in place of a path: a "no such file" error would print the key.
     if !path.exists()
         && path.to_str().is_some_and(|text| {
             text.len() >= 64 && text.trim_start_matches("0x").bytes().all(|byte| byte.is_ascii_hexdigit())

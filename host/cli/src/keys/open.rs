@@ -18,7 +18,7 @@ use crate::{CliError, logs};
 
 /// The content of a key file.
 pub(super) enum Content {
-    /// A secret key, 32 bytes big-endian. The file does not say of which type.
+    /// A secret key, 32 bytes big-endian. The file does not record the key's type.
     Plain(Zeroizing<[u8; 32]>),
     /// The JSON of an encrypted key.
     Encrypted(Zeroizing<Vec<u8>>),
@@ -114,12 +114,12 @@ pub(crate) fn bls(path: &Path, curve: Curve, password: Password<'_>) -> Result<S
 }
 
 /// Returns the operator's account and BLS key. Blocks.
-pub(crate) fn of_operator(avs: &AvsConfig) -> Result<(Arc<dyn Signer>, SecretKey), KeyError> {
-    Ok((account_of_operator(avs)?, bls_of_operator(avs)?))
+pub(crate) fn open_operator_keys(avs: &AvsConfig) -> Result<(Arc<dyn Signer>, SecretKey), KeyError> {
+    Ok((open_operator_account(avs)?, open_operator_bls_key(avs)?))
 }
 
-/// Opens `operator-key`. With `operator` instead, returns an account that cannot sign. Blocks.
-pub(crate) fn account_of_operator(avs: &AvsConfig) -> Result<Arc<dyn Signer>, KeyError> {
+/// Opens `operator-key`. If the configuration sets `operator` instead, returns an account that cannot sign. Blocks.
+pub(crate) fn open_operator_account(avs: &AvsConfig) -> Result<Arc<dyn Signer>, KeyError> {
     let Some(path) = &avs.operator_key else {
         return Ok(Arc::new(Elsewhere(avs.operator.ok_or(KeyError::NoOperator)?)));
     };
@@ -128,13 +128,13 @@ pub(crate) fn account_of_operator(avs: &AvsConfig) -> Result<Arc<dyn Signer>, Ke
     Ok(Arc::new(wallet))
 }
 
-pub(crate) fn bls_of_operator(avs: &AvsConfig) -> Result<SecretKey, KeyError> {
+pub(crate) fn open_operator_bls_key(avs: &AvsConfig) -> Result<SecretKey, KeyError> {
     let password = Password::Configured { key: "bls-password", file: avs.bls_password.as_deref() };
     bls(&avs.bls_key, avs.curve, password)
 }
 
 /// Returns the account that sends the AVS's transactions, if the configuration names one. Blocks.
-pub(crate) fn of_sender(avs: &AvsConfig) -> Result<Option<Arc<dyn Signer>>, KeyError> {
+pub(crate) fn open_sender(avs: &AvsConfig) -> Result<Option<Arc<dyn Signer>>, KeyError> {
     if let (Some(address), Some(url)) = (avs.sender, &avs.sender_signer) {
         let signer = avs
             .proxies(avs.proxy.as_ref())
@@ -147,8 +147,8 @@ pub(crate) fn of_sender(avs: &AvsConfig) -> Result<Option<Arc<dyn Signer>>, KeyE
     Ok(Some(Arc::new(wallet)))
 }
 
-/// Opens the keys of an operator in the example. The command asks for passwords.
-pub(crate) fn of_example(operator: &Path, bls_key: &Path) -> Result<OperatorKeys, CliError> {
+/// Opens an operator's keys for `eigenshift devnet`. Passwords come from the environment variable or from a prompt.
+pub(crate) fn open_example_keys(operator: &Path, bls_key: &Path) -> Result<OperatorKeys, CliError> {
     let args = PasswordArgs::default();
     let wallet = account(operator, Password::Command(&args))?;
     Ok(OperatorKeys { wallet, bls: Arc::new(bls(bls_key, Curve::Bn254, Password::Command(&args))?) })

@@ -29,7 +29,7 @@ pub struct PasswordArgs {
 /// Where the password of an existing key file comes from.
 #[derive(Clone, Copy, Debug)]
 pub enum Password<'a> {
-    /// The file that the configuration names under this key, if it does.
+    /// The password file, if the configuration sets one. `key` is the configuration key for it.
     Configured {
         key: &'static str,
         file: Option<&'a Path>,
@@ -38,7 +38,7 @@ pub enum Password<'a> {
 }
 
 impl Password<'_> {
-    /// Whether a password file is named. That makes sense only for an encrypted key.
+    /// Whether a password file is specified. That makes sense only for an encrypted key.
     pub(super) fn is_named(&self) -> bool {
         match self {
             Self::Configured { file, .. } => file.is_some(),
@@ -52,14 +52,14 @@ impl Password<'_> {
             Self::Configured { file: Some(file), .. } => read(file),
             Self::Configured { key, file: None } => Err(KeyError::NoPassword { path: path.to_owned(), key }),
             Self::Command(args) => {
-                args.given().unwrap_or_else(|| ask_password(&format!("Password of {}", path.display())))
+                args.given().unwrap_or_else(|| prompt_password(&format!("Password of {}", path.display())))
             }
         }
     }
 }
 
 impl PasswordArgs {
-    /// Returns the password from the file or the variable, if one is given.
+    /// Returns the password from `--password-file` or the environment variable, if one is given.
     fn given(&self) -> Option<Result<Zeroizing<String>, KeyError>> {
         if let Some(file) = &self.password_file {
             return Some(read(file));
@@ -76,8 +76,12 @@ impl PasswordArgs {
         if let Some(given) = self.given() {
             return given.map(|given| Zeroizing::new(given.trim_start_matches('\u{feff}').to_owned()));
         }
-        let password = ask_password("New password")?;
-        if password == ask_password("The same password again")? { Ok(password) } else { Err(KeyError::PasswordsDiffer) }
+        let password = prompt_password("New password")?;
+        if password == prompt_password("The same password again")? {
+            Ok(password)
+        } else {
+            Err(KeyError::PasswordsDiffer)
+        }
     }
 }
 
@@ -97,16 +101,16 @@ fn read(path: &Path) -> Result<Zeroizing<String>, KeyError> {
     Ok(Zeroizing::new(password.to_owned()))
 }
 
-fn ask_password(question: &str) -> Result<Zeroizing<String>, KeyError> {
+fn prompt_password(question: &str) -> Result<Zeroizing<String>, KeyError> {
     let without = KeyError::NoTerminal {
         what: "the password",
         instead: "--password-file, or set the environment variable EIGENSHIFT_PASSWORD",
     };
-    ask(question, without)
+    prompt(question, without)
 }
 
 /// Prompts on the terminal with echo disabled. Fails with `without` if there is no terminal.
-pub(super) fn ask(question: &str, without: KeyError) -> Result<Zeroizing<String>, KeyError> {
+pub(super) fn prompt(question: &str, without: KeyError) -> Result<Zeroizing<String>, KeyError> {
     let terminal = std::io::stdin();
     let Ok(original) = tcgetattr(&terminal) else { return Err(without) };
     let failed = |error: std::io::Error| KeyError::File(file(Path::new("the terminal"), error));

@@ -12,7 +12,7 @@ use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 
 use crate::config::LogFormat;
 
-/// Accepts lines without blocking, and drops those that do not fit. A warning in their place gives the number dropped.
+/// Accepts lines without blocking, and drops those that do not fit. In place of the dropped lines, it writes a warning with their count.
 pub(super) struct Queue(Arc<Shared>);
 
 struct Shared {
@@ -98,7 +98,7 @@ impl Shared {
     }
 
     fn write_to(&self, mut sink: impl Write, format: LogFormat) {
-        // Also counts the lines that the sink refuses, as a file on a full disk does.
+        // Lost lines that no warning has reported yet. This includes lines that the sink failed to write, for example on a full disk.
         let mut unreported = 0_u64;
         loop {
             let entry = self.next_entry();

@@ -5,7 +5,7 @@ use eigenshift_types::{Address, OperatorId};
 use super::send::TRANSACTION_TIMEOUT;
 use crate::CliError;
 
-/// A step that needs a change of the command, the configuration or the chain first.
+/// Why a step is impossible until the arguments, the configuration or the state on chain change.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OperatorError {
     #[error("choose an AVS with --avs; the configuration has {}", .0.join(", "))]
@@ -28,7 +28,7 @@ pub(crate) enum OperatorError {
     NoOperatorOf(Address),
     #[error("the operator is registered with another BLS key ({0}); configure that key in bls-key")]
     OtherBlsKey(OperatorId),
-    /// Holds what the transaction does.
+    /// Holds the description of the step.
     #[error(
         "the transaction to {0} was mined, but the endpoint still shows this step as missing; it is not sent again: check the \
          endpoint, and run `eigenshift operator status`"
@@ -44,7 +44,7 @@ pub(crate) enum OperatorError {
     TooLittleStake { error: Box<CliError>, shortfall: String },
 }
 
-/// A step that becomes possible by waiting. `what` is the condition to wait for.
+/// Why a step is not possible yet. `what` is the condition to wait for.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NotYet {
     #[error("{what} from block {block} on, in about {days} days; run `eigenshift operator register` then")]

@@ -1,6 +1,6 @@
-//! `eigenshift operator`: register the operator of a configuration with EigenLayer and with its AVS.
+//! `eigenshift operator`: register the configured operator with EigenLayer and with its AVS.
 //!
-//! `steps` finds the next transaction, `send` sends or prints it, `safe` writes it for a Safe, `status` shows what is done.
+//! `steps` finds the next transaction, `send` sends or prints it, `safe` writes it for a Safe, `status` shows the completed steps.
 //! `error` says why a step is not possible.
 
 mod error;
@@ -42,7 +42,7 @@ pub enum OperatorCommand {
     /// Write this node's join authorization for your wallet to sign, or add the signature to it.
     #[command(alias = "statement")]
     Authorize(authorize::AuthorizeArgs),
-    /// Leave the AVS. With EigenLayer's middleware, --quorums leaves only some of its quorums.
+    /// Deregister from the AVS. With EigenLayer's middleware, --quorums deregisters from the given quorums only.
     Deregister(StepArgs),
     /// Publish the node's URL in the registry of EigenLayer's middleware, even if another program published the current socket.
     UpdateSocket(StepArgs),
@@ -50,7 +50,7 @@ pub enum OperatorCommand {
     UpdateTable {
         #[command(flatten)]
         step: StepArgs,
-        /// Send it from the account in `sender-key` or `sender`. Any account may transport a table.
+        /// Send the transaction from the account in `sender-key` or `sender`. Any account may transport a table.
         #[arg(long, conflicts_with = "safe")]
         from_sender: bool,
     },
@@ -85,7 +85,7 @@ pub struct Delivery {
 
 #[derive(Args, Debug)]
 pub struct OperatorArgs {
-    /// The node's configuration file, which names the keys, the chain and the AVS's contracts.
+    /// The node's configuration file, which specifies the keys, the chain and the AVS's contracts.
     #[arg(long, value_name = "FILE", default_value = config::FILE)]
     config: PathBuf,
     /// Name of the AVS. Not needed if the configuration has only one.
@@ -125,7 +125,7 @@ pub(crate) struct Operator {
     pub env: Env,
     /// The AVS's chain.
     pub chain: EthereumChain,
-    /// The chain on which the operator registers. Usually the same one.
+    /// The chain on which the operator registers. Usually the same as `chain`.
     pub source: EthereumChain,
     pub avs: AvsConfig,
     pub wallet: Arc<dyn Signer>,
@@ -140,8 +140,8 @@ impl Operator {
         Self::open_for(args, false).await
     }
 
-    /// With `leaves`, rejects `--quorums` if the registry ignores it: the operator would leave more than it asked to.
-    async fn open_for(args: OperatorArgs, leaves: bool) -> Result<Self, CliError> {
+    /// If `is_leaving`, rejects `--quorums` for a registry that ignores it: the operator would leave the whole AVS unintentionally.
+    async fn open_for(args: OperatorArgs, is_leaving: bool) -> Result<Self, CliError> {
         let config = config::read(&args.config)?;
         let names: Vec<String> = config.avss.iter().map(|avs| avs.id.to_string()).collect();
         let mut chosen = config.avss.into_iter().filter(|avs| args.avs.as_ref().is_none_or(|id| *id == avs.id));
@@ -149,12 +149,12 @@ impl Operator {
             return Err(OperatorError::NoAvsChosen(names).into());
         };
         if avs.registry_kind != RegistryKind::Middleware && args.quorums.iter().any(|quorum| *quorum != 0) {
-            if leaves {
+            if is_leaving {
                 return Err(OperatorError::PartialLeave.into());
             }
             eprintln!("warning: --quorums has an effect only with EigenLayer's middleware");
         }
-        let (wallet, bls) = tokio::task::block_in_place(|| keys::of_operator(&avs))?;
+        let (wallet, bls) = tokio::task::block_in_place(|| keys::open_operator_keys(&avs))?;
         Self::connect(&Env::real(), avs, (wallet, Arc::new(bls)), &config.node, sorted(args.quorums)).await
     }
 
@@ -177,7 +177,7 @@ impl Operator {
 
     /// Returns the account that sends the AVS's transactions.
     fn sender(&self) -> Result<Arc<dyn Signer>, CliError> {
-        let sender = tokio::task::block_in_place(|| keys::of_sender(&self.avs))?;
+        let sender = tokio::task::block_in_place(|| keys::open_sender(&self.avs))?;
         Ok(sender.ok_or(OperatorError::NoSender)?)
     }
 }
@@ -192,7 +192,7 @@ pub async fn run(command: OperatorCommand) -> Result<(), CliError> {
                     say("nothing is missing");
                     return Ok(());
                 };
-                operator.take((what, ""), &operator.source, Some(request), &delivery).await?;
+                operator.send_or_print((what, ""), &operator.source, Some(request), &delivery).await?;
                 say("Later steps depend on this one.");
                 return Ok(());
             }
@@ -205,12 +205,12 @@ pub async fn run(command: OperatorCommand) -> Result<(), CliError> {
             let operator = Operator::open_for(args.operator, true).await?;
             let step = operator.deregister_request().await?;
             let done = "The operator is in none of these quorums.";
-            operator.take(("leave the AVS", done), &operator.source, step, &args.delivery).await
+            operator.send_or_print(("leave the AVS", done), &operator.source, step, &args.delivery).await
         }
         OperatorCommand::UpdateSocket(args) => {
             let operator = Operator::open(args.operator).await?;
             let step = operator.publish_request().await?;
-            operator.take((PUBLISH, "The URL is published."), &operator.source, step, &args.delivery).await
+            operator.send_or_print((PUBLISH, "The URL is published."), &operator.source, step, &args.delivery).await
         }
         OperatorCommand::UpdateTable { step: args, from_sender } => {
             let mut operator = Operator::open(args.operator).await?;
@@ -219,14 +219,14 @@ pub async fn run(command: OperatorCommand) -> Result<(), CliError> {
             }
             let step = operator.table_update_request().await?;
             let done = "The AVS's chain has the newest operator table.";
-            operator.take(("transport the operator table", done), &operator.chain, step, &args.delivery).await
+            operator.send_or_print(("transport the operator table", done), &operator.chain, step, &args.delivery).await
         }
         OperatorCommand::NameSender { step: args, contract } => {
             let operator = Operator::open(args.operator).await?;
             let step = operator.name_sender_request(contract.unwrap_or(operator.avs.service_manager)).await?;
             let done = "The contract knows the account.";
             let what = if operator.avs.sender.is_some() { "name the sender" } else { "name the account in sender-key" };
-            operator.take((what, done), &operator.chain, step, &args.delivery).await
+            operator.send_or_print((what, done), &operator.chain, step, &args.delivery).await
         }
     }
 }

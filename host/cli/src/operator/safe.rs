@@ -32,7 +32,8 @@ pub(super) fn batch(what: &str, chain_id: u64, safe: Address, request: &Transact
     with(json!({ "name": what, "createdFromSafeAddress": safe, "checksum": checksum }))
 }
 
-/// Returns the text whose hash is the checksum. An object is the list of its sorted keys, then each value with a comma.
+/// Returns the text whose hash is the checksum. An object is serialized as the list of its sorted keys, then its values, each followed
+/// by a comma.
 fn hashed_text(value: &Value) -> String {
     match value {
         Value::Object(fields) => {
@@ -47,7 +48,7 @@ fn hashed_text(value: &Value) -> String {
     }
 }
 
-/// Replaces an earlier batch, but no other file: key files end in `.json`, too.
+/// Writes the batch. Overwrites an earlier batch, but no other file: key files end in `.json`, too.
 pub(super) fn write(path: &Path, batch: &Value) -> Result<(), FileError> {
     if path.exists() {
         let old: Value = serde_json::from_slice(&read_bounded(path, MAX_FILE_BYTES)?).unwrap_or_default();

@@ -43,7 +43,7 @@ impl Operator {
             let Some((what, request)) = self.next_step(metadata_url).await? else { return Ok(()) };
             taken.add(what)?;
             let sent = if self.uses_own_wallet(batch) {
-                self.ask_for(what, &request, batch).await
+                self.print_and_wait(what, &request, batch).await
             } else {
                 self.send(what, &self.source, &request).await
             };
@@ -133,7 +133,12 @@ impl Operator {
     }
 
     /// Prints a registration step, and waits until it is mined. There is no timeout, because a person must sign it.
-    async fn ask_for(&self, what: &str, request: &TransactionRequest, batch: Option<&Path>) -> Result<(), CliError> {
+    async fn print_and_wait(
+        &self,
+        what: &str,
+        request: &TransactionRequest,
+        batch: Option<&Path>,
+    ) -> Result<(), CliError> {
         self.simulate(&self.source, request).await?;
         self.print(what, &self.source, request, batch)?;
         say("Waiting until it is mined. You can stop this command, and run it again later.");
@@ -153,7 +158,7 @@ impl Operator {
     }
 
     /// Sends or prints a command's only transaction. `what` describes it, and `done` is printed if there is nothing to send.
-    pub(super) async fn take(
+    pub(super) async fn send_or_print(
         &self,
         (what, done): (&str, &str),
         chain: &EthereumChain,

@@ -4,7 +4,7 @@ use eigenshift_chain::Chain;
 use eigenshift_types::{Registry, RegistryKind, TableRegistry};
 
 use super::Operator;
-use super::steps::is_foreign;
+use super::steps::is_foreign_socket;
 use crate::{CliError, say};
 
 fn yes(value: bool) -> &'static str {
@@ -73,7 +73,7 @@ pub(super) async fn run(operator: &Operator) -> Result<(), CliError> {
         if let Some(stake) = operator.missing_stake(&enrolment).filter(|_| enrolment.is_operator) {
             say(&format!("note: {stake}"));
         }
-        if is_foreign(&enrolment.socket) {
+        if is_foreign_socket(&enrolment.socket) {
             say("note: another program published this socket; replace it with `eigenshift operator update-socket`");
         }
     }

@@ -23,7 +23,7 @@ const MAY_ALLOCATE: &str = "EigenLayer lets the operator allocate stake";
 const MAY_JOIN: &str = "the operator can join the operator set that it has left";
 
 /// Returns whether another program published this socket: nodes of this project publish URLs.
-pub(super) fn is_foreign(socket: &str) -> bool {
+pub(super) fn is_foreign_socket(socket: &str) -> bool {
     !(socket.is_empty() || socket.starts_with("http://") || socket.starts_with("https://"))
 }
 
@@ -41,12 +41,12 @@ impl Operator {
         Ok(Coordinator::find(&self.source, self.avs.registry, head.hash).await?)
     }
 
-    /// Returns what the next transaction of the registration does. Returns `None` if nothing is missing.
+    /// Returns the description of the next registration step. Returns `None` if nothing is missing.
     pub async fn missing_step(&self) -> Result<Option<&'static str>, CliError> {
         Ok(self.next_step("").await?.map(|(what, _)| what))
     }
 
-    /// Returns the next transaction of the registration, with a text that says what it does. Returns `None` if nothing
+    /// Returns the next transaction of the registration, with its description. Returns `None` if nothing
     /// is missing.
     pub(super) async fn next_step(
         &self,
@@ -69,16 +69,16 @@ impl Operator {
             enrolment.quorums.iter().filter(|quorum| !quorum.is_member).map(|quorum| quorum.number).collect();
         if !missing.is_empty() {
             // Registering also overwrites the socket of the quorums that the operator is already in.
-            let is_in_use = enrolment.is_registered && is_foreign(&enrolment.socket);
+            let is_in_use = enrolment.is_registered && is_foreign_socket(&enrolment.socket);
             let socket = if is_in_use { &enrolment.socket } else { url };
             let request = coordinator.register(account, &self.bls, socket, &missing).await?;
             return Ok(Some((REGISTER, request)));
         }
-        let is_right = enrolment.socket == url || is_foreign(&enrolment.socket);
+        let is_right = enrolment.socket == url || is_foreign_socket(&enrolment.socket);
         Ok((!is_right).then(|| (PUBLISH, coordinator.update_socket(url))))
     }
 
-    /// Returns the transaction that publishes the node's URL. Returns `None` if it is published.
+    /// Returns the transaction that publishes the node's URL. Returns `None` if the URL is already published.
     pub(super) async fn publish_request(&self) -> Result<Option<TransactionRequest>, CliError> {
         let Registry::Middleware { .. } = self.avs.registry() else {
             return Err(OperatorError::NoSockets.into());
@@ -92,7 +92,7 @@ impl Operator {
         Ok((enrolment.socket != url).then(|| coordinator.update_socket(url)))
     }
 
-    /// Returns the transaction that transports the newest operator table. Returns `None` if the AVS's chain has it.
+    /// Returns the transaction that transports the newest operator table. Returns `None` if the AVS's chain already has that table.
     pub(super) async fn table_update_request(&self) -> Result<Option<TransactionRequest>, CliError> {
         let Registry::OperatorSet(set) = self.avs.registry() else {
             return Err(OperatorError::NoTables.into());
@@ -121,7 +121,7 @@ impl Operator {
         Ok(SetContracts::find(&self.source, set, head.hash).await?)
     }
 
-    /// Does the same as `next_step` for an operator set. The operator is in the next operator table after all steps.
+    /// Does the same as `next_step` for an operator set. Once all steps are done, the next operator table includes the operator.
     async fn operator_set_step(
         &self,
         set: TableRegistry,
@@ -198,7 +198,7 @@ impl Operator {
         Ok((!member.is_empty()).then(|| coordinator.deregister(account, &member)))
     }
 
-    /// Returns the transaction that names the sender. Returns `None` if the contract knows it.
+    /// Returns the transaction that authorizes the sender account. Returns `None` if `contract` already maps it to this operator.
     pub(super) async fn name_sender_request(&self, contract: Address) -> Result<Option<TransactionRequest>, CliError> {
         let submitter = self.sender()?.address();
         let head = self.chain.head().await?.block.hash;

@@ -11,7 +11,7 @@ use eigenshift_types::{Address, NodeId};
 use serde_json::json;
 
 use crate::config::parse;
-use crate::members::has_successor;
+use crate::members::can_rotate;
 
 const EXAMPLE: &str = include_str!("../../../../examples/price-oracle/operator-1.toml");
 
@@ -244,7 +244,7 @@ const REFUSED: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn values_are_understood_as_their_writers_mean_them() {
+fn common_spellings_of_values_are_accepted() {
     let mut wrong = Vec::new();
     for (line, part) in UNDERSTOOD {
         match parse(&with(line)) {
@@ -256,7 +256,7 @@ fn values_are_understood_as_their_writers_mean_them() {
 }
 
 #[test]
-fn what_cannot_be_understood_is_refused_with_its_line_and_the_fix() {
+fn an_invalid_value_is_refused_with_its_line_and_the_fix() {
     let mut wrong = Vec::new();
     for (line, message) in REFUSED {
         let text = with(line);
@@ -283,7 +283,7 @@ const JARGON: [&str; 9] = [
 ];
 
 #[test]
-fn no_option_or_argument_is_refused_in_the_words_of_a_parser() {
+fn invalid_arguments_never_show_a_raw_parser_error() {
     let mut commands = vec![<crate::Cli as clap::CommandFactory>::command()];
     let mut refusals = Vec::new();
     while let Some(command) = commands.pop() {
@@ -335,7 +335,7 @@ fn no_help_text_shows_an_old_name() {
 }
 
 #[test]
-fn line_ends_and_marks_of_editors_change_nothing() {
+fn line_endings_and_byte_order_marks_are_ignored() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("eigenshift.toml");
     let read = |text: Vec<u8>| {
@@ -369,7 +369,7 @@ fn an_existing_avs_tolerates_an_error_that_release_0_1_accepted() {
 }
 
 #[test]
-fn a_path_may_begin_in_the_home_folder_unless_release_0_1_has_made_a_folder_with_that_name() {
+fn a_tilde_expands_to_home_unless_a_literal_tilde_folder_exists() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("eigenshift.toml");
     std::fs::write(&path, with("data-dir = \"~/eigenshift\"")).unwrap();
@@ -525,7 +525,7 @@ fn a_development_account_is_flagged_as_publisher_except_on_a_development_chain()
         let text =
             EXAMPLE.replacen("chain-id = 31337", &format!("chain-id = {chain_id}\npublishers = [\"{of_node}\"]"), 1);
         let config = parse(&format!("{text}\npublishers = [\"{of_cluster}\"]\n")).unwrap();
-        crate::check::public_publisher(&config.avss[0])
+        crate::check::public_publisher_warning(&config.avss[0])
     };
     let private = Address::repeat_byte(0x11);
     assert_eq!(warning(1, private, private), None);
@@ -594,14 +594,14 @@ fn keys_for_accounts_that_do_not_go_together_are_named_with_the_fix() {
 fn an_unhealthy_leader_can_transfer_leadership_to_the_only_healthy_member() {
     let leader = NodeId(1);
     let other = NodeId(2);
-    assert!(has_successor(&[other], Some(leader), false));
-    assert!(!has_successor(&[leader], Some(leader), false));
-    assert!(!has_successor(&[other], Some(leader), true));
-    assert!(has_successor(&[leader, other], Some(leader), true));
+    assert!(can_rotate(&[other], Some(leader), false));
+    assert!(!can_rotate(&[leader], Some(leader), false));
+    assert!(!can_rotate(&[other], Some(leader), true));
+    assert!(can_rotate(&[leader, other], Some(leader), true));
 }
 
 #[test]
-fn the_doctor_advises_other_urls_only_to_a_running_node_that_others_do_not_reach() {
+fn doctor_suggests_other_urls_only_for_a_running_unreachable_node() {
     for (down, issue, is_running, advice) in [
         (true, None, true, "; make raft-url and http-url reachable for all members"),
         (false, Some(HealthIssue::Unreachable), true, "; make raft-url and http-url reachable for all members"),

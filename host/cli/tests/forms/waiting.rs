@@ -1,4 +1,4 @@
-//! `eigenshift task send --wait` with a node that gives prepared answers.
+//! `eigenshift task send --wait` with a node that sends canned replies.
 
 use std::cell::RefCell;
 use std::io::{BufRead, BufReader, Write};
@@ -130,7 +130,7 @@ fn admin(address: SocketAddr) -> AdminClient {
 }
 
 #[tokio::test]
-async fn the_advice_to_try_again_names_the_key() {
+async fn the_retry_advice_includes_the_idempotency_key() {
     let admin = admin(serve(503, |_| json!({ "code": "no-room", "message": "try again" })));
     let why = admin.post_once::<Value>("/", "1f", &()).await.unwrap_err().to_string();
     assert!(why.ends_with("try again; retry with `--key 1f` to avoid a duplicate task"), "{why}");

@@ -1,4 +1,4 @@
-//! `eigenshift plugin new|build|test`: from a new project to recorded answers, and every error on the way.
+//! `eigenshift plugin new|build|test`: from a new project to recorded responses, and every error on the way.
 //!
 //! `cargo xtask test walkthroughs` builds projects in each language, because that takes minutes and downloads packages.
 
@@ -53,7 +53,7 @@ fn handmade(folder: &Path, guest: &Guest) {
 }
 
 #[test]
-fn a_project_is_made_whole_or_not_at_all() {
+fn a_project_is_created_atomically() {
     let workspace = tempfile::tempdir().unwrap();
     for language in ["rust", "js", "python"] {
         let said = plugin(workspace.path(), &["new", language, "--lang", language]).success();
@@ -98,7 +98,7 @@ fn a_build_names_the_missing_tool_and_how_to_get_it() {
 }
 
 #[test]
-fn answers_are_compared_with_the_recorded_ones_and_can_be_recorded_again() {
+fn responses_are_compared_with_the_recording_and_can_be_rerecorded() {
     let workspace = tempfile::tempdir().unwrap();
     built(workspace.path(), "my-avs");
     let out = plugin(workspace.path(), &["test", "my-avs"]).success();
@@ -135,7 +135,7 @@ fn answers_are_compared_with_the_recorded_ones_and_can_be_recorded_again() {
 }
 
 #[test]
-fn versions_that_answer_differently_are_shown_side_by_side() {
+fn versions_with_different_responses_are_shown_side_by_side() {
     let workspace = tempfile::tempdir().unwrap();
     built(workspace.path(), "one");
     built(workspace.path(), "two");
@@ -155,7 +155,7 @@ fn versions_that_answer_differently_are_shown_side_by_side() {
 }
 
 #[test]
-fn an_answer_that_depends_on_other_tasks_is_found() {
+fn a_response_that_depends_on_other_tasks_is_detected() {
     let workspace = tempfile::tempdir().unwrap();
     const OUT: u32 = 8192;
     let mut guest = Guest { imports: IMPORT_KEYVALUE.to_owned(), ..Guest::default() };
@@ -163,7 +163,7 @@ fn an_answer_that_depends_on_other_tasks_is_found() {
     guest.world.push_str(&format!("import {KEYVALUE};"));
     guest.manifest = eigenshift_testing::sandbox::guest::manifest("imports = [\"keyvalue\"]", "");
     let answer = result(&[0, SCRATCH + 12, 1, ANSWER, 4]);
-    // The plugin answers only if its store is empty, and then writes into the store. So the second run fails.
+    // The plugin responds only if its store is empty, and then writes into the store. So the second run fails.
     let body = format!(
         "(local $b i32)
          (call $kv_open (i32.const 0) (i32.const 0) (i32.const {OUT})) (local.set $b (i32.load (i32.const {})))
@@ -202,10 +202,10 @@ fn an_answer_that_depends_on_other_tasks_is_found() {
 }
 
 #[test]
-fn an_answer_that_the_plugin_itself_does_not_count_is_refused() {
+fn a_response_that_its_own_plugin_does_not_count_is_refused() {
     let workspace = tempfile::tempdir().unwrap();
     let index = format!("(i32.store (i32.const {}) (i32.load (local.get 0)))", SCRATCH + 4);
-    // The plugin signs one digest, but counts the answer for another.
+    // The plugin signs one digest, but counts the response towards another.
     let body = format!("{} {index}", result(&[0, 0, KEY, 1, DIGEST + 1, 32]));
     handmade(workspace.path(), &Guest::with("on-leader-process-task-response", &body));
     for words in [&["test"][..], &["test", "--record"]] {
@@ -216,7 +216,7 @@ fn an_answer_that_the_plugin_itself_does_not_count_is_refused() {
 }
 
 #[test]
-fn chain_reads_are_answered_from_the_file_and_missing_entries_are_shown() {
+fn chain_reads_are_replayed_and_missing_entries_are_shown() {
     let workspace = tempfile::tempdir().unwrap();
     const OUT: u32 = 8192;
     let body = format!(
@@ -238,7 +238,7 @@ fn chain_reads_are_answered_from_the_file_and_missing_entries_are_shown() {
     let text = recorded_with(workspace.path(), &missing);
     assert!(text.contains("payload = \"0x01020304\"") && text.contains("[[task.call]]"), "{text}");
 
-    // A real chain has the answer, too: nobody lives at this address.
+    // A real chain can serve the read, too: there is no contract at this address.
     handmade(workspace.path(), &guest);
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let anvil = runtime.block_on(AnvilNode::start(&AnvilOptions::new(anvil_program()), &Env::real())).unwrap();
@@ -254,7 +254,7 @@ fn missing(out: &str, table: &str) -> String {
     lines.join("\n")
 }
 
-/// Adds the entry to the file, records the answers, and checks them. Returns the new file.
+/// Adds the entry to the file, records the responses, and checks them. Returns the new file.
 fn recorded_with(folder: &Path, missing: &str) -> String {
     let tasks = folder.join("tasks.toml");
     let text = format!("{}\n{missing}\n", std::fs::read_to_string(&tasks).unwrap());
@@ -269,7 +269,7 @@ fn recorded_with(folder: &Path, missing: &str) -> String {
 fn signing_answers_of(authority: &str) -> Guest {
     let mut guest = asking(authority);
     guest.bodies.extend(Guest::default().bodies.into_iter().filter(|(name, _)| name.ends_with("task-response")));
-    // Parameter 12 is the list of answers.
+    // Parameter 12 is the list of responses.
     let body = format!(
         "{} (i32.store (i32.const {}) (i32.load (local.get 12)))
          (i32.store (i32.const {}) (i32.load offset=4 (local.get 12)))",
@@ -282,7 +282,7 @@ fn signing_answers_of(authority: &str) -> Guest {
 }
 
 #[test]
-fn requests_are_answered_from_the_file_and_missing_entries_are_shown() {
+fn http_requests_are_replayed_and_missing_entries_are_shown() {
     let workspace = tempfile::tempdir().unwrap();
     handmade(workspace.path(), &signing_answers_of("api.example.org"));
     let finished = plugin(workspace.path(), &["test"]);
@@ -304,7 +304,7 @@ fn requests_are_answered_from_the_file_and_missing_entries_are_shown() {
 }
 
 #[test]
-fn the_answers_of_real_hosts_are_written_down() {
+fn responses_of_real_servers_are_recorded() {
     let workspace = tempfile::tempdir().unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let host = listener.local_addr().unwrap();
@@ -312,7 +312,7 @@ fn the_answers_of_real_hosts_are_written_down() {
     let manifest = workspace.path().join("avs.toml");
     let text = std::fs::read_to_string(&manifest).unwrap().replace("http://api.example.org", &format!("http://{host}"));
     std::fs::write(&manifest, text).unwrap();
-    // Each further request gets another answer. The second run must not ask again.
+    // Each further request gets a different response. The second run must not ask again.
     std::thread::spawn(move || {
         for (number, stream) in listener.incoming().enumerate() {
             let mut stream = stream.unwrap();
@@ -376,12 +376,12 @@ fn builds_and_answers_as_recorded(language: &str) {
 
 #[test]
 #[ignore = "needs packages from npm: run `cargo xtask test languages`"]
-fn the_template_that_observes_answers_in_typescript_as_in_rust() {
+fn the_template_that_observes_responds_in_typescript_as_in_rust() {
     builds_and_answers_as_recorded("js");
 }
 
 #[test]
 #[ignore = "needs packages from PyPI: run `cargo xtask test languages`"]
-fn the_template_that_observes_answers_in_python_as_in_rust() {
+fn the_template_that_observes_responds_in_python_as_in_rust() {
     builds_and_answers_as_recorded("python");
 }

@@ -1,4 +1,4 @@
-//! The page *Change and upgrade a cluster*, with four processes that begin as an earlier release and answer tasks all the time.
+//! The page *Change and upgrade a cluster*, with four processes that begin as an earlier release and process tasks throughout.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -260,7 +260,7 @@ async fn operators_upgrade_and_change_threshold_publisher_and_all_addresses_as_t
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program of release 0.1: `cargo xtask mixed`"]
-async fn members_of_0_1_are_named_when_they_cannot_observe_or_take_a_statement_and_they_apply_such_a_join() {
+async fn members_on_0_1_are_flagged_for_newer_features_and_apply_an_authorized_join() {
     let _alone = alone();
     let mut readers = Readers::with_selected_release().await;
     readers.upgrade_node(1).await;

@@ -13,16 +13,16 @@ use crate::program::eigenshift;
 
 const FEEDS: [&str; 3] = ["EUR/USD", "EUR/GBP", "EUR/JPY"];
 
-/// Leaders that are killed between sending an answer and its receipt. `cargo xtask endurance` asks for 50.
+/// Leaders that are killed between sending a result and its receipt. `cargo xtask endurance` asks for 50.
 const KILLS: usize = 1;
 
 /// How many tasks may end unobserved before a test gives up killing a leader in the middle of one.
 const MAX_MISSED_TASKS: usize = 10;
 
-/// How soon a task is answered after a leadership transfer. `cargo xtask endurance`, which runs nothing else meanwhile, asks for 10 s.
+/// How soon a task is confirmed after a leadership transfer. `cargo xtask endurance`, which runs nothing else meanwhile, asks for 10 s.
 const MAX_TASK_LATENCY: Duration = Duration::from_secs(20);
 
-/// A running cluster, and the number of tasks that it must answer.
+/// A running cluster, and the number of tasks that it must complete.
 pub struct Cluster {
     pub workspace: Workspace,
     pub operators: BTreeMap<usize, Operator>,
@@ -67,7 +67,7 @@ impl Cluster {
         self.asked += 1;
     }
 
-    /// Waits until an operator knows the last requested task, and all tasks are answered on chain. The contract numbers tasks
+    /// Waits until an operator knows the last requested task, and all tasks are confirmed on chain. The contract numbers tasks
     /// from 0.
     pub async fn all_answered(&self, number: usize) -> Vec<TaskStatus> {
         let probe = async || {
@@ -80,7 +80,7 @@ impl Cluster {
     }
 
     /// Creates a task, waits until it is in one of these phases, and kills its aggregator's process. No block brings the
-    /// task's answer once the task was seen open. If it ends between two polls, another task takes its place.
+    /// task's result once the task was seen open. If it ends between two polls, another task takes its place.
     async fn kill_leader_of_task(&mut self, phases: &[&str]) -> usize {
         let observer = self.any_running();
         for _ in 0..MAX_MISSED_TASKS {
@@ -218,9 +218,9 @@ impl Cluster {
     }
 }
 
-/// The answer needs the signatures of three of the four.
+/// The result needs the signatures of three of the four.
 #[tokio::test(flavor = "multi_thread")]
-async fn operators_whose_manifests_differ_only_in_line_ends_give_an_answer_that_a_command_awaits_and_verifies() {
+async fn manifests_that_differ_only_in_line_endings_give_a_verifiable_result() {
     let _alone = alone();
     let workspace = Workspace::new().await;
     workspace.save_manifest_again(2, |text| text.replace('\n', "\r\n"));
@@ -230,7 +230,7 @@ async fn operators_whose_manifests_differ_only_in_line_ends_give_an_answer_that_
     assert!(refused.contains("creates the task: UnknownFeed; correct the request"), "{refused}");
     let said = cluster.workspace.command(4, &["task", "send", "EUR/USD", "--wait"]).success();
     assert!(said.contains("\ntask 0\n"), "{said}");
-    // Operator 1 verifies the answer below, and may learn of it later than operator 4.
+    // Operator 1 verifies the result below, and may learn of it later than operator 4.
     cluster.asked += 1;
     cluster.all_answered(1).await;
     let is_said =
@@ -246,7 +246,7 @@ async fn operators_whose_manifests_differ_only_in_line_ends_give_an_answer_that_
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long-running: `cargo xtask test long`"]
-async fn long_every_task_is_finalized_once_although_leaders_are_killed() {
+async fn long_every_task_is_confirmed_once_although_leaders_are_killed() {
     let _alone = alone();
     let began = Instant::now();
     let step = |what: &str| eprintln!("{:>5.1} s: {what}", began.elapsed().as_secs_f64());
@@ -284,7 +284,7 @@ async fn long_every_task_is_finalized_once_although_leaders_are_killed() {
     step("all have ended");
 }
 
-/// Runs one task in each turn while nobody reaches one operator. With `limit`, each task must be answered within it.
+/// Runs one task in each turn while nobody reaches one operator. With `limit`, each task must be confirmed within that time.
 async fn transfer_leadership_with_broken_links(turns: usize, limit: Option<Duration>) {
     let _alone = alone();
     let mut cluster = Cluster::start().await;
@@ -309,7 +309,7 @@ async fn transfer_leadership_with_broken_links(turns: usize, limit: Option<Durat
 /// Each operator is unreachable once. Only `cargo xtask endurance`, which asks for 100 leadership transfers, checks how soon.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long-running: `cargo xtask test long`"]
-async fn long_a_task_is_answered_soon_after_each_leadership_transfer_though_links_break_one_way() {
+async fn long_a_task_is_confirmed_soon_after_each_leadership_transfer_despite_one_way_links() {
     match std::env::var("EIGENSHIFT_HAND_OVERS") {
         Ok(turns) => transfer_leadership_with_broken_links(turns.parse().unwrap(), Some(MAX_TASK_LATENCY / 2)).await,
         Err(_) => transfer_leadership_with_broken_links(OPERATORS, None).await,
@@ -322,7 +322,7 @@ async fn timing_links_that_break_one_way_delay_no_task_for_long() {
     transfer_leadership_with_broken_links(10, Some(MAX_TASK_LATENCY)).await;
 }
 
-/// Runs a task for each operator while nobody reaches operator 1. With `limit`, each task must be answered within it.
+/// Runs a task for each operator while nobody reaches operator 1. With `limit`, each task must be confirmed within that time.
 async fn answer_with_an_unreachable_bootstrap_node(limit: Option<Duration>) {
     let _alone = alone();
     let workspace = Workspace::new().await;
@@ -487,7 +487,7 @@ async fn a_data_directory_has_one_process_at_a_time() {
     let said = workspace.command(1, &["run"]).refused();
     assert!(said.contains("is in use by another process"), "{said}");
 
-    // The first process still runs and answers.
+    // The first process still runs and replies.
     let shown = workspace.command(1, &["status"]).success();
     assert!(shown.contains("price-oracle on chain 31337") && shown.contains("voter"), "{shown}");
     let json: Value = serde_json::from_str(&workspace.command(1, &["status", "--json"]).success()).unwrap();
@@ -528,7 +528,7 @@ async fn a_data_directory_has_one_process_at_a_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_tells_the_truth_about_a_half_dead_cluster_and_never_a_secret() {
+async fn a_node_reports_a_degraded_cluster_without_leaking_secrets() {
     let _alone = alone();
     let mut cluster = Cluster::start().await;
     cluster.ask().await;

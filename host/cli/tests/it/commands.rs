@@ -122,7 +122,7 @@ fn all_errors_of_a_configuration_and_its_files_are_shown_with_their_lines_and_no
 }
 
 #[test]
-fn an_error_about_a_secret_s_file_never_shows_the_secret() {
+fn an_error_about_a_secret_file_never_shows_the_secret() {
     let folder = tempfile::tempdir().unwrap();
     let secret = "feedfacefeedfacefeedfacefeedfacefeedfacefeedfacefeedfacefeedface99";
     let path = folder.path().join("long.key");
@@ -192,7 +192,7 @@ fn a_command_without_a_running_node_says_what_to_do() {
 
 /// As `eigenshift keys show FILE | head -0` does.
 #[test]
-fn output_that_nobody_reads_any_more_ends_a_command_in_silence() {
+fn a_closed_output_pipe_ends_a_command_silently() {
     let key = root().join("examples/price-oracle/keys/operator-1.bls");
     let folder = tempfile::tempdir().unwrap();
     let plugin = root().join("testing/releases/0.1/plugins/incredible-squaring/plugin.wasm");
@@ -214,7 +214,7 @@ fn output_that_nobody_reads_any_more_ends_a_command_in_silence() {
 }
 
 #[test]
-fn a_node_stops_although_its_chain_does_not_answer() {
+fn a_node_stops_although_its_endpoint_does_not_reply() {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("eigenshift.toml"), config()).unwrap();
     let (mut node, _) = start_until(folder.path(), "is not responding yet");
@@ -245,14 +245,14 @@ fn a_node_writes_no_core_dumps() {
 }
 
 #[test]
-fn a_node_shows_the_access_key_of_its_endpoint_nowhere() {
+fn a_node_never_shows_the_access_key_of_its_endpoint() {
     const KEY: &str = "0123456789abcdef0123456789abcdef";
     let folder = tempfile::tempdir().unwrap();
     let valid = config();
     let line = valid.lines().find(|line| line.starts_with("rpc")).unwrap();
     let with = |url: &str| valid.replacen(line, &format!("rpc = \"{url}\""), 1);
 
-    // An endpoint that does not answer.
+    // An endpoint that does not reply.
     let text = with(&format!("http://user:{KEY}@127.0.0.1:{}/v3/{KEY}?key={KEY}", free_port()));
     std::fs::write(folder.path().join("eigenshift.toml"), text).unwrap();
     let (node, log) = start_until(folder.path(), "is not responding yet");

@@ -52,8 +52,8 @@ impl Dev {
         }
     }
 
-    /// Waits for a task that this version answered and that all operators signed. A task that was open while the version
-    /// changed is still answered by the old version. On a busy machine, an operator may be late for some tasks.
+    /// Waits for a task that this version handled and that all operators signed. A task that was open while the version
+    /// changed is still handled by the old version. On a busy machine, an operator may be late for some tasks.
     fn answered(&mut self, mut from: usize, version: &str) -> usize {
         let deadline = Instant::now() + TIMEOUT;
         loop {
@@ -173,7 +173,7 @@ fn unusable_arguments_are_refused_before_anything_starts() {
     let registry = root().join("contracts/out/OperatorRegistry.json");
     let said = refused(&["my-avs", "--contract", registry.to_str().unwrap(), "--argument", "7"]);
     assert!(said.contains("eigenshift: contract-invalid: ") && said.contains("takes ()"), "{said}");
-    // The price oracle sends its answers to a contract.
+    // The price oracle sends its results to a contract.
     let oracle = components().join("price-oracle.wasm");
     let oracle = oracle.to_str().unwrap();
     assert!(refused(&[oracle]).contains("eigenshift: nothing-to-ask: "));
@@ -204,7 +204,7 @@ async fn long_tools_can_use_its_chain_and_contracts_keep_their_addresses() {
         // A second start would append to the log.
         drop(std::fs::remove_file(workspace.path().join("log")));
         let mut dev = Dev::start(workspace.path(), &[]);
-        // The first answer is to the plugin's own timer.
+        // The first result is for the task of the plugin's own timer.
         dev.wait(0, "on chain) in");
         let said = dev.said();
         let contract: Address = after(&said, "service manager ").parse().unwrap();
@@ -256,7 +256,7 @@ fn bridge(service: &str, tasks: &str, words: &[&str]) -> String {
 
 #[test]
 #[ignore = "long-running: `cargo xtask test long`"]
-fn long_recorded_answers_take_the_place_of_a_service() {
+fn long_recorded_responses_replace_a_service() {
     let tasks = format!(
         "[[task]]\nname = \"twelve\"\nrequest = \"0x{:064x}\"\n\
          [[task.http]]\nmethod = \"POST\"\nurl = \"http://{SERVICE}/\"\n\
@@ -296,7 +296,7 @@ fn serve_squares(listener: &TcpListener) {
 
 #[test]
 #[ignore = "long-running: `cargo xtask test long`"]
-fn long_one_of_three_operators_that_differs_stops_nobody() {
+fn long_one_divergent_operator_of_three_does_not_block_tasks() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let service = listener.local_addr().unwrap().to_string();
     std::thread::spawn(move || serve_squares(&listener));
@@ -305,7 +305,7 @@ fn long_one_of_three_operators_that_differs_stops_nobody() {
 }
 
 #[test]
-fn observations_come_before_the_answer_and_a_run_without_any_fails() {
+fn observations_precede_the_result_and_a_run_without_observations_fails() {
     let _alone = alone();
     let workspace = tempfile::tempdir().unwrap();
     observing(workspace.path());
@@ -317,7 +317,7 @@ fn observations_come_before_the_answer_and_a_run_without_any_fails() {
     let (before, answer) = out.split_once("asked station 42").unwrap_or_else(|| panic!("{out}"));
     assert!(before.matches(" saw 215").count() >= 2 && answer.contains("tenths 215"), "{out}");
 
-    // tasks.toml has no answer about this station.
+    // tasks.toml has no recorded response for this station.
     let failed = dev("43");
     assert!(failed.code == Some(1) && failed.err.contains("no task was created"), "{failed:#?}");
 }

@@ -42,7 +42,7 @@ fn a_key_file_is_refused_with_its_encoding_character_or_line() {
 }
 
 #[test]
-fn a_second_line_of_a_password_is_named_and_still_opens_a_key_that_was_made_with_it() {
+fn a_multiline_password_causes_a_warning_but_still_opens_its_key() {
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path();
     let sender = "[[avs]]\nsender-key = \"key\"\nsender-password = \"password\"";

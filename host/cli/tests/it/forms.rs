@@ -163,7 +163,7 @@ const FORMS: &[(&str, &str, &str, i32, &str)] = &[
         0,
         "has 63 of 64 digits; if it was cut",
     ),
-    // The plugin has a store, also for the doctor. The endpoint does not answer.
+    // The plugin has a store, also for the doctor. The endpoint does not reply.
     ("none", "", "doctor", 1, "plugin: squares 1.0.0 loads"),
 ];
 
@@ -248,7 +248,7 @@ fn check_and_doctor_warn_of_a_development_publisher_and_of_events_only_without_a
 }
 
 #[test]
-fn a_password_from_notepad_is_the_typed_one_and_a_space_at_its_end_is_named() {
+fn a_password_saved_by_notepad_works_and_a_trailing_space_is_reported() {
     let folder = tempfile::tempdir().unwrap();
     let sender = "[[avs]]\nsender-key = \"new.key\"\nsender-password = \"password\"";
     write(&folder.path().join("eigenshift.toml"), &config().replace("[[avs]]", sender));

@@ -90,7 +90,7 @@ async fn avss_are_added_paused_resumed_and_removed_while_the_process_runs() {
     assert_eq!(operator.stop(), Some(0));
 }
 
-/// Number of AVSs that a node lists and that are no longer starting; 0 while it does not answer.
+/// Number of AVSs that a node lists and that are no longer starting; 0 while it does not reply.
 fn started(workspace: &Workspace) -> usize {
     let said = workspace.command(1, &["avs", "list"]);
     if said.code == Some(0) { said.out.lines().filter(|line| !line.contains("starting")).count() } else { 0 }

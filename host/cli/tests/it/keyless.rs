@@ -293,7 +293,7 @@ impl Workspace {
         ids
     }
 
-    /// Creates a task, and waits until the contract has taken an answer that all these nodes signed.
+    /// Creates a task, and waits until the contract has accepted a result that all these nodes signed.
     async fn answer(&self, machines: &[Machine], index: u32) {
         let creation = create_squaring_task(u64::from(index) + 5, 60, &[0]);
         setup(&self.chain, &self.env, &self.owner).send(self.avs.task_manager, creation).await.unwrap();
@@ -309,7 +309,7 @@ impl Workspace {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long-running: `cargo xtask test long`"]
-async fn long_operators_register_join_answer_restart_move_and_leave_with_their_keys_on_no_node() {
+async fn long_operators_complete_their_lifecycle_without_account_keys_on_nodes() {
     let _alone = alone();
     let workspace = Workspace::new().await;
     let ports = [(); 4].map(|()| free_port());

@@ -88,7 +88,7 @@ fn an_imported_key_is_the_same_key_and_its_password_may_come_from_the_environmen
     assert!(refused.contains("not-hex: operator.json: this key is already encrypted"), "{refused}");
 }
 
-/// Runs a command on a terminal and answers its questions. Returns the result, and what the terminal showed of the answers.
+/// Runs a command on a terminal and types the input for its prompts. Returns the result, and what the terminal echoed of that input.
 fn on_terminal(folder: &Path, words: &[&str], answers: &[&str]) -> (Finished, String) {
     let ours = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
     grantpt(&ours).unwrap();

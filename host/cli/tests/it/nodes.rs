@@ -44,7 +44,7 @@ const BLOCK_INTERVAL: Duration = Duration::from_millis(250);
 /// Interval for polling another process.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The event that the contract emits for each answer.
+/// The event that the contract emits for each result.
 const TASK_ANSWERED: &str = "TaskAnswered(uint32,bytes32,int256,uint32)";
 
 /// The chain, and the operators' files.
@@ -409,7 +409,7 @@ impl Workspace {
         self.http.get(&self.url(number), &format!("/v1/avs/price-oracle/{what}"), REPLY_TIMEOUT).await
     }
 
-    /// Returns what the public listener answers, whatever its form.
+    /// Returns the public listener's reply, in any format.
     pub async fn page(&self, number: usize, path: &str) -> Option<String> {
         let mut node = TcpStream::connect(("127.0.0.1", self.port(1, number))).await.ok()?;
         let request = format!("GET {path} HTTP/1.1\r\nhost: node\r\nconnection: close\r\n\r\n");
@@ -438,12 +438,12 @@ impl Workspace {
         std::fs::read_to_string(self.log(number)).unwrap() + &audit.join("\n")
     }
 
-    /// Returns a node's status, or `None` while it does not answer.
+    /// Returns a node's status, or `None` while it does not reply.
     pub async fn status(&self, number: usize) -> Option<AvsStatus> {
         self.get(number, "status").await.ok()
     }
 
-    /// Returns a node's tasks, or `None` while it does not answer.
+    /// Returns a node's tasks, or `None` while it does not reply.
     pub async fn tasks(&self, number: usize) -> Option<Vec<TaskStatus>> {
         self.get(number, "tasks?limit=100").await.ok()
     }
@@ -483,7 +483,7 @@ impl Workspace {
         queued.to()
     }
 
-    /// Counts the contract's answers to each task.
+    /// Counts the results that the contract has accepted for each task.
     pub async fn answers_on_chain(&self) -> BTreeMap<usize, usize> {
         let to = self.chain.head().await.unwrap().block.number;
         let topic = alloy_primitives::keccak256(TASK_ANSWERED);

@@ -251,7 +251,7 @@ async fn registering_leaves_the_socket_of_other_software_until_it_is_told_to_rep
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long-running: `cargo xtask test long`"]
-async fn long_a_registration_that_a_reorg_took_back_can_be_repeated() {
+async fn long_a_registration_dropped_by_a_reorg_can_be_repeated() {
     let workspace = Workspace::new().await;
     workspace.deposit(100).await;
     workspace.run(&["register"]).success();

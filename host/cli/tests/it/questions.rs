@@ -269,7 +269,7 @@ async fn long_a_survivor_recovers_as_the_page_says_and_each_question_is_answered
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long-running: `cargo xtask test long`"]
-async fn long_a_successor_beside_the_living_cluster_creates_no_task_and_its_node_can_go_back() {
+async fn long_a_successor_of_a_live_cluster_creates_no_task_and_can_be_undone() {
     let _alone = alone();
     let mut squares = Squares::start("").await;
     let Cluster { workspace, operators, .. } = &mut squares.cluster;

@@ -11,7 +11,7 @@ use crate::program::eigenshift;
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long-running: `cargo xtask test long`"]
-async fn long_a_bootstrap_node_on_the_usual_port_leads_and_commands_say_what_one_member_cannot_do() {
+async fn long_a_single_node_on_the_default_port_leads_and_reports_its_limits() {
     let _alone = alone();
     let workspace = Workspace::new().await;
     workspace.edit(1, |config| config["node"]["raft-url"] = "https://127.4.4.3".into());
@@ -34,7 +34,7 @@ async fn long_a_bootstrap_node_on_the_usual_port_leads_and_commands_say_what_one
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_typed_number_is_encoded_as_the_plugin_says_and_what_it_cannot_read_makes_no_task() {
+async fn a_request_is_encoded_by_schema_and_invalid_input_creates_no_task() {
     let _alone = alone();
     let workspace = Workspace::new().await;
     let file = |ending: &str| format!("{}/incredible-squaring.{ending}", components().display());

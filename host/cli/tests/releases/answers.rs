@@ -1,4 +1,4 @@
-//! The shape of all HTTP answers, and the metrics.
+//! The shape of all HTTP replies, and the metrics.
 
 use serde_json::{Value, json};
 
@@ -85,7 +85,7 @@ fn record(node: &Node, is_admin: bool, method: &str, path: &str, body: &str, lin
     answer
 }
 
-/// Returns what programs can read from a node that has answered a task, a line for each field and each metric.
+/// Returns what programs can read from a node that has completed a task, a line for each field and each metric.
 pub fn lines(node: &Node) -> Vec<String> {
     let mut lines = Vec::new();
     for (is_admin, method, path, body) in REQUESTS {

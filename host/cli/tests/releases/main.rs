@@ -1,4 +1,4 @@
-//! What a release stored and answered is still valid.
+//! The stored data and the HTTP replies of earlier releases are still valid.
 //!
 //! `cargo xtask freeze` writes the files in `testing/releases` with the ignored tests here, and with the release's program.
 #![allow(
@@ -45,7 +45,7 @@ fn read_json(path: &Path) -> Value {
     serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap()
 }
 
-/// Bootstraps a cluster of one node that uses the features of `release`, and lets it answer a task.
+/// Bootstraps a cluster of one node that uses the features of `release`, and lets it complete a task.
 async fn bootstrap(program: &Path, release: Release, folder: &Path, chain: &Chain) -> Node {
     let mut node = Node::new(program, release, folder, chain);
     // Earlier releases bootstrap on version 2, and do not know the key.
@@ -195,7 +195,7 @@ async fn a_node_of_0_2_that_was_killed_goes_on() {
     goes_on(V0_2, "killed.tar.gz").await;
 }
 
-/// The shape of the HTTP answers of a node that uses the features of `release`.
+/// The shape of the HTTP replies of a node that uses the features of `release`.
 async fn http_answers(program: &Path, release: Release) -> Vec<String> {
     let _alone = alone();
     let folder = tempfile::tempdir().unwrap();
@@ -275,7 +275,7 @@ fn plugins(release: Release) -> Vec<PathBuf> {
     folders
 }
 
-/// Runs a plugin's recorded tasks. Returns what is printed about them, without the time that each took: the answers and the fuel.
+/// Runs a plugin's recorded tasks. Returns what is printed about them, without the time that each took: the responses and the fuel.
 fn tested(program: &Path, plugin: &Path) -> String {
     let said = finish(&mut of_release(program, plugin, ["plugin", "test"]), COMMAND_TIMEOUT).success();
     let lines = said.lines().map(|line| line.rsplit_once("  memory ").map_or(line, |(line, _)| line));

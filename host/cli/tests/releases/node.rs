@@ -234,7 +234,7 @@ impl Node {
         tasks
     }
 
-    /// Asks for a task, and waits until its answer is on chain.
+    /// Requests a task, and waits until its result is on chain.
     pub async fn answer(&self, key: &str) {
         let before = self.answered().len();
         let send =

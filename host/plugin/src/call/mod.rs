@@ -58,7 +58,7 @@ pub(crate) struct Program {
     /// The bundle's name.
     pub name: Arc<str>,
     pub limits: Limits,
-    /// What the manifest lists. The operator grants all of it, otherwise the bundle is not loaded.
+    /// The imports that the manifest lists. A bundle is loaded only if the operator grants all of them.
     pub imports: BTreeSet<Import>,
     pub config: Config,
     pub keyvalue: keyvalue::Access,
@@ -126,7 +126,7 @@ impl Program {
         let listed = |import| self.imports.contains(&import);
         let may_log = !matches!(uses, Uses::Nothing);
         // Only callbacks that may be non-deterministic get the key-value store, secrets and HTTP.
-        let may_differ = matches!(uses, Uses::All(..));
+        let is_nondeterministic = matches!(uses, Uses::All(..));
         let config = match uses {
             Uses::ManifestConfig if listed(Import::Config) => self.config.defaults.clone(),
             Uses::OperatorConfig | Uses::Chain(..) | Uses::All(..) if listed(Import::Config) => {
@@ -140,7 +140,7 @@ impl Program {
             }
             _ => chain::Access::default(),
         };
-        let http = self.http.as_ref().filter(|_| may_differ).cloned();
+        let http = self.http.as_ref().filter(|_| is_nondeterministic).cloned();
         let http = http.map(|http| http::Access { hint: hint.clone(), ..http });
         CallSetup {
             memory: MemoryLimiter::new(usize::try_from(self.limits.memory_bytes).unwrap_or(usize::MAX)),
@@ -157,8 +157,8 @@ impl Program {
             },
             chain,
             config,
-            keyvalue: if may_differ { self.keyvalue.clone() } else { keyvalue::Access::default() },
-            secrets: if may_differ { self.secrets.clone() } else { secrets::Access::default() },
+            keyvalue: if is_nondeterministic { self.keyvalue.clone() } else { keyvalue::Access::default() },
+            secrets: if is_nondeterministic { self.secrets.clone() } else { secrets::Access::default() },
             wasi: self.wasi.then_some((context, http)),
             totals: Arc::clone(&self.usage.totals),
             sources: self.sources.clone(),
@@ -268,7 +268,7 @@ impl Budget {
     }
 
     /// Adds what a call has used to the plugin's totals.
-    fn count(self, store: &Store<CallState>) {
+    fn record_usage(self, store: &Store<CallState>) {
         let state = store.data();
         let fuel = self.used_fuel(store);
         let memory_bytes = store.data().memory.used;
@@ -291,8 +291,8 @@ fn yield_once() -> impl Future<Output = ()> + Send {
     })
 }
 
-/// Runs a call in a kept instance if there is one. A failure there may be caused by state left over from earlier calls,
-/// so the call is retried in a fresh instance. Both attempts share one deadline.
+/// Runs a call in an instance that was kept from an earlier call, if there is one. A failure there may be caused by state left over
+/// from earlier calls, so the call is retried in a fresh instance. Both attempts share one deadline.
 async fn run<R: Send + 'static>(
     pre: InstancePre<CallState>,
     mut setup: CallSetup,
@@ -305,13 +305,13 @@ async fn run<R: Send + 'static>(
         kept.store.data_mut().start_next_call(setup.clone());
         budget.apply(&mut kept.store, kept.start_fuel).map_err(|error| CallError::Internal(engine_error(&error)))?;
         let result = body.clone()(&mut kept.store, kept.instance).await;
-        budget.count(&kept.store);
+        budget.record_usage(&kept.store);
         if let Ok(result) = result {
             setup.totals.reused.fetch_add(1, Ordering::Relaxed);
             reuse.keep(kept);
             return Ok(result);
         }
-        setup = setup.after(kept.store.data());
+        setup = setup.for_retry(kept.store.data());
     }
     run_fresh(pre, setup, budget, Some(reuse), body).await
 }
@@ -338,7 +338,7 @@ async fn run_fresh<R: Send + 'static>(
             (result, Some((instance, start_fuel)))
         }
     };
-    budget.count(&store);
+    budget.record_usage(&store);
     if let (Ok(_), Some((instance, start_fuel)), Some(reuse)) = (&result, start, reuse) {
         reuse.keep(KeptInstance { store, instance, start_fuel, served: 0 });
     }

@@ -1,8 +1,8 @@
 //! Keep instances for later calls, for bundles that ask for it (`runtime.reuse-calls` in `avs.toml`).
 //!
 //! JavaScript and Python plugins contain an interpreter, which takes longer to start than most calls take. Earlier
-//! calls leave data in the memory of a kept instance, and later calls can read it. So an instance serves only one
-//! callback of one bundle, a limited number of calls, and no call after a failed one.
+//! calls leave data in the memory of a kept instance, and later calls can read it. So an instance serves only one callback of one
+//! bundle. It is dropped after a limited number of calls, or as soon as a call fails.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,9 +51,9 @@ impl KeptInstances {
         Arc::new(Self { limits, entries: Mutex::default() })
     }
 
-    /// Returns the index of the next instance to evict, or `None` if all limits are met. If the tenant `newest` has too
-    /// many instances, that is its oldest one. If the host-wide instance or memory limit is exceeded, it is the oldest
-    /// one of the tenant with the most instances.
+    /// Returns the index of the next instance to evict, or `None` if all limits are met. If the tenant `newest` has too many instances,
+    /// its oldest one is evicted. If the host-wide instance or memory limit is exceeded, the tenant with the most instances loses its
+    /// oldest one.
     fn next_to_evict(&self, entries: &[Entry], newest: TenantId) -> Option<usize> {
         let mut counts = BTreeMap::<TenantId, usize>::new();
         for entry in entries {

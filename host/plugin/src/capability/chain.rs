@@ -51,13 +51,13 @@ pub struct BlockHeader {
     pub timestamp: u64,
 }
 
-/// Reads one chain. Blocks are named by hash, so that two operators never read different states for one task.
+/// Reads one chain. Blocks are identified by hash, so that two operators never read different states for one task.
 ///
 /// A method needs no timeout of its own: the host drops its future at the call's deadline. Methods run on the tokio
 /// runtime of the plugin's caller.
 #[async_trait]
 pub trait ChainReader: Send + Sync {
-    /// Calls a contract in the state after block `at`. The request names the block by its hash and requires that it is
+    /// Calls a contract in the state after block `at`. The request identifies the block by its hash and requires that it is
     /// canonical (EIP-1898).
     async fn call(&self, to: Address, data: Bytes, at: BlockRef) -> Result<Bytes, ChainReadError>;
 

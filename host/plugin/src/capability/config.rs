@@ -1,6 +1,6 @@
 //! `wasi:config/store`: give a plugin the configuration values that its bundle declares.
 //!
-//! An operator may set other values than the bundle's defaults. The callbacks `combine`, `on-submit-task-to-leader`
+//! An operator may override the bundle's defaults. The callbacks `combine`, `on-submit-task-to-leader`
 //! and `on-leader-process-task-response` must give equal results on every operator. So they see only the defaults,
 //! which the bundle's digest covers.
 

@@ -35,17 +35,17 @@ pub(crate) use hint::{ErrorFormatter, ErrorHint};
 pub(crate) use state::{CallSetup, CallState, TooManyHostCalls};
 pub(crate) use transactions::Transactions;
 
-/// The version of the WIT package `eigenshift:avs` that this host has.
+/// The version of the WIT package `eigenshift:avs` that this host implements.
 pub(crate) const AVS_VERSION: &str = "0.1.0";
 
 /// The imports that an operator grants a bundle, and the operator's configuration for it. By default there are none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Grants {
     pub imports: BTreeSet<Import>,
-    /// Values for keys that the manifest declares. A key that is not here has the manifest's default.
+    /// Values for keys that the manifest declares. A key that is not set here takes the manifest's default.
     pub config: BTreeMap<String, String>,
     /// The contracts that the plugin may call with transactions, besides the service manager. Without a rule for the
-    /// service manager, the plugin may call it without value.
+    /// service manager, the plugin may call the service manager, but cannot send it ether.
     pub transactions: Vec<TransactionRule>,
 }
 
@@ -86,10 +86,10 @@ pub enum Verdict {
     NotGranted(Import),
     /// The host supports only another version of the interface, and refuses the bundle.
     OtherTrack {
-        /// Name and version of the interface that this host has.
+        /// Name and version of the interface that this host implements.
         expected: String,
     },
-    /// The host does not have the interface and refuses the bundle.
+    /// The host does not implement the interface and refuses the bundle.
     Unknown,
 }
 

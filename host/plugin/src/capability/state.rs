@@ -1,4 +1,4 @@
-//! The state of one call: what its imports work on.
+//! The per-call state that the host's import implementations operate on.
 
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ impl CallSetup {
     /// Prepares the retry of a failed attempt. Key-value operations and HTTP requests count across both attempts. Fuel,
     /// host calls and chain reads are reset, because the result must match that of operators that needed only one
     /// attempt.
-    pub(crate) fn after(mut self, failed: &CallState) -> Self {
+    pub(crate) fn for_retry(mut self, failed: &CallState) -> Self {
         self.keyvalue = failed.keyvalue.clone();
         if let (Some((_, Some(http))), Some(wasi)) = (&mut self.wasi, &failed.wasi) {
             http.sent = wasi.hooks.sent();

@@ -1,7 +1,7 @@
 //! Decide which transactions the host signs for a plugin.
 //!
 //! The operator's account pays for them and is their sender. So both `avs.toml` and the operator must allow each one: its
-//! contract, its function and its value. A transfer without a call is never allowed.
+//! contract, its function and its value. A plain ether transfer, which calls no function, is never allowed.
 
 use eigenshift_types::logic::{Transaction, TransactionError};
 use eigenshift_types::{Address, Amount};
@@ -31,7 +31,7 @@ impl Grants {
 }
 
 /// Refuses a bundle that lists a transaction which the operator does not allow. The default rule is always accepted,
-/// because even plugins that send nothing have it.
+/// because every manifest without `[[transactions]]` has it, even if its plugin sends nothing.
 pub(super) fn check_grants(manifest: &Manifest, grants: &Grants) -> Result<(), LoadError> {
     let granted = grants.transaction_rules();
     let is_granted = |listed: &TransactionRule| match listed.receiver {

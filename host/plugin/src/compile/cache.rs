@@ -95,7 +95,7 @@ impl Cache {
             None => {
                 env.random.fill(key.as_mut_slice());
                 match env.disk.write_atomic(&path, key.as_slice()) {
-                    // Another process started at the same time, and its key won. This one will recompile after a restart.
+                    // Another process started at the same time, and its key won. This process will recompile after a restart.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                     written => written?,
                 }
@@ -166,8 +166,8 @@ impl Cache {
         component.ok()
     }
 
-    /// Stores code for the next start, evicting old files if necessary, but never those of components that are
-    /// `in_use`. A failure is only logged: it just costs a recompilation.
+    /// Stores code for the next start, evicting old files if necessary, but never the files of components that are `in_use`. A failure
+    /// is only logged: it just costs a recompilation.
     pub(crate) fn store(&self, component: B256, code: &[u8], in_use: &BTreeSet<B256>) {
         let name = self.name(component);
         let path = self.directory.join(&name);
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_that_begin_in_one_new_directory_at_the_same_time_all_start() {
+    fn hosts_can_open_a_new_cache_directory_concurrently() {
         let folder = tempfile::tempdir().unwrap();
         let together = std::sync::Barrier::new(4);
         let begin = |round: u8| {

@@ -16,7 +16,7 @@ use crate::error::LoadError;
 /// `Weak` does not keep the component in memory: the plugins that use it do.
 type SharedComponent = Arc<tokio::sync::Mutex<Weak<Component>>>;
 
-/// The components of a host, by their digest.
+/// The components of a host, keyed by digest.
 pub(crate) struct Components {
     loader: Arc<ComponentLoader>,
     pool: Pool,
@@ -63,13 +63,13 @@ impl Components {
         result
     }
 
-    /// Returns the components that a plugin has or a load waits for.
+    /// Returns the components that a loaded plugin uses or that are being loaded.
     fn in_use(&self) -> BTreeSet<B256> {
         self.known.lock().iter().filter(|(_, shared)| is_in_use(shared)).map(|(digest, _)| *digest).collect()
     }
 }
 
-/// Returns true when a plugin has the component, or while it is being compiled.
+/// Returns true if a loaded plugin uses the component, or if the component is being compiled.
 fn is_in_use(shared: &SharedComponent) -> bool {
     shared.try_lock().map_or(true, |component| component.strong_count() > 0)
 }

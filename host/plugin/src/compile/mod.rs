@@ -6,10 +6,9 @@
 //! child shares the cores at low priority.
 //!
 //! One risk remains: the host runs the code that the child returns. A component that exploits a bug in the compiler can
-//! take over the child and return any code. Compiling in the host's own process would have the same risk. The key in
-//! `frame` proves only that the reply comes from the child, and not from a library that prints to the same output. The
-//! child can open no file and no connection, and it has no more privileges than the host, but it runs as the host's
-//! user.
+//! take over the child and return any code. Compiling in the host's own process would have the same risk. The HMAC in `frame` proves
+//! only that the reply comes from the child, and not from a library that prints to the same output. The child can open no file and no
+//! connection, and it has no more privileges than the host, but it runs as the host's user.
 //!
 //! - `components`: shares the work when several bundles have the same component.
 //! - `cache`: machine code on disk.
@@ -55,7 +54,7 @@ const MAX_THREADS: usize = 4;
 /// Signal that the system sends when the CPU time is used up.
 const SIGXCPU: i32 = 24;
 
-/// Returns the number of threads for a child. One core stays free, because the compiler does not pause for other work
+/// Returns the number of threads for a child. One core stays free, because the compiler does not yield the CPU to other work
 /// as the host's background threads do ([`eigenshift_env::Threads::rest`]).
 fn threads(cores: usize) -> usize {
     cores.saturating_sub(1).clamp(1, MAX_THREADS)
@@ -82,7 +81,7 @@ impl Compiler {
     /// Compiles in a child process that runs this executable with these arguments.
     pub fn this_executable(args: impl IntoIterator<Item = OsString>) -> io::Result<Self> {
         let args = args.into_iter().collect();
-        // This path leads to the running executable even after an upgrade has replaced the file.
+        // This path refers to the running executable even after an upgrade has replaced the file.
         let running = PathBuf::from("/proc/self/exe");
         let program = if running.exists() { running } else { std::env::current_exe()? };
         Ok(Self::Child { program, args })
@@ -161,7 +160,7 @@ impl ComponentLoader {
         // These come from this process, or they carry a tag under a key that was created for this one compilation and
         // given only to the compiler, and `read_reply` has checked that the compiler has the same engine.
         let component = unsafe { Component::deserialize(&self.engine, &code) };
-        // Fails when the component needs more than a call slot has.
+        // Fails if the component exceeds the resource limits of one slot in the engine's instance pool.
         let component = component.map_err(failed)?;
         if let Some(cache) = &self.cache {
             cache.store(digest, &code, in_use);

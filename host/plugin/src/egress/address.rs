@@ -17,7 +17,7 @@ pub enum Blocked {
     /// Many systems connect to themselves when they dial such an address.
     Unspecified,
     Loopback,
-    /// A public address of this node. The node would answer its own plugin.
+    /// A public address of this node. The request would reach the node's own listeners.
     Own,
     Private,
     LinkLocal,
@@ -189,7 +189,7 @@ impl fmt::Display for Network {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Policy {
     /// Hosts, each with the blocked range that it may resolve to. A range of more than one address never unblocks a
-    /// metadata service: the operator has to name its exact address.
+    /// metadata service: the operator has to list its exact address.
     pub allow: Vec<(Pattern, Network)>,
     /// The node's own public addresses. They are blocked like private ones.
     pub own: Vec<IpAddr>,
@@ -220,7 +220,7 @@ impl Policy {
         if !allowed {
             return Some(why);
         }
-        // An exception for a translator's range does not open the blocked addresses behind the translator.
+        // An exception for a translator's range does not unblock the addresses behind the translator.
         translated(address).and_then(|behind| self.refuses(host, behind))
     }
 }

@@ -24,19 +24,19 @@ use crate::text::clean;
 /// Errors quote at most this much of the rejected text.
 const SHOWN_BYTES: usize = 64;
 
-/// CONNECT is missing because it opens a tunnel past every check, TRACE because its response contains headers that the
-/// guest must not see.
+/// The allowed methods. CONNECT is excluded because its tunnel would bypass every check. TRACE is excluded because its response
+/// contains headers that the guest must not see.
 const METHODS: [&str; 7] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
 
 /// Why a plugin's HTTP request is not sent. Texts that come from the guest are shortened and escaped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Denied {
     /// The plugin used an HTTP method that the host never sends. CONNECT and TRACE are among these, because they would
-    /// get around the checks of this host.
+    /// bypass the checks of this host.
     #[error("the method {0:?} is not allowed: use GET, HEAD, POST, PUT, PATCH, DELETE or OPTIONS")]
     Method(String),
-    /// This bundle version is not active: the node runs it alongside the active version to compare them. It may only
-    /// read, because the active version already sends the requests that have side effects.
+    /// This bundle version is not active: the node runs it alongside the active version to compare them. The inactive version may send
+    /// only GET and HEAD, because the active version already sends the requests that have side effects.
     #[error("the method {0:?} is not allowed while this version of the bundle is not active: use GET or HEAD")]
     ReadsOnly(String),
     /// The URL is malformed, or two programs could read it in two different ways.

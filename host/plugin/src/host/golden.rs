@@ -1,4 +1,4 @@
-//! Run a bundle's golden tasks, which have known results. The host does not load a plugin that fails one.
+//! Run a bundle's golden tasks: self-tests in the manifest, each with a known result. The host does not load a plugin that fails one.
 
 use eigenshift_types::logic::{CallError, Task};
 use eigenshift_types::{Address, B256, BlockRef, Service};
@@ -29,8 +29,8 @@ async fn run(golden: &Golden, plugin: &Plugin) -> Result<(), GoldenError> {
         reference_block: BlockRef { number: 0, hash: B256::ZERO },
         reference_time: 0,
     };
-    let answers = plugin.answers(&task, Uses::ManifestConfig).await?;
-    let items = plugin.on_submit_task_to_leader(&task, &answers).await?;
+    let responses = plugin.run_task(&task, Uses::ManifestConfig).await?;
+    let items = plugin.on_submit_task_to_leader(&task, &responses).await?;
     if items.iter().any(|item| item.digest == golden.digest) {
         return Ok(());
     }

@@ -44,11 +44,11 @@ const MAX_KEPT_PER_TENANT: usize = 4;
 /// What the node provides for one AVS. By default it provides nothing, and the host refuses a bundle that needs more.
 #[derive(Clone, Debug, Default)]
 pub struct TenantOptions {
-    /// The AVS's key-value store. It stays when another version of the bundle is loaded.
+    /// The AVS's key-value store. It persists when another version of the bundle is loaded.
     pub keyvalue: Option<KeyValueStore>,
     /// The operator's secrets. A plugin gets those that its manifest lists.
     pub secrets: Secrets,
-    /// The operator's rules for HTTP requests to other hosts.
+    /// The operator's rules for outgoing HTTP requests.
     pub http: HttpPolicy,
     /// The plugin's sources. With them, errors name the source line of a trap.
     pub sources: Option<Arc<dyn Sources>>,
@@ -64,7 +64,7 @@ pub struct Tenant {
 }
 
 /// A checked manifest, and what the operator provides for it.
-struct Provided {
+struct CheckedManifest {
     manifest: Manifest,
     config: Config,
     keyvalue: keyvalue::Access,
@@ -177,11 +177,11 @@ impl Host {
     ///
     /// 1. Checks the manifest against the operator's limits, grants and configuration.
     /// 2. Checks what the component imports and how complex it is.
-    /// 3. Compiles the component, or takes the compiled code from the cache. Loads of one component at the same time
-    ///    compile it once.
+    /// 3. Compiles the component, or takes the compiled code from the cache. Concurrent loads of the same component compile it only once.
     /// 4. Checks the exports and their types, calls `describe`, and runs the golden tasks.
     pub async fn load_for(&self, tenant: &Tenant, bundle: Bundle, grants: &Grants) -> Result<Plugin, LoadError> {
-        let Provided { manifest, config, keyvalue, secrets } = self.provide(tenant, bundle.manifest(), grants)?;
+        let CheckedManifest { manifest, config, keyvalue, secrets } =
+            self.provide(tenant, bundle.manifest(), grants)?;
         let lists = |import| manifest.imports.contains(&import);
         let redactor = Arc::new(secrets.redactor());
         let secrets = if lists(Import::Secrets) { secrets::Access::new(secrets) } else { secrets::Access::default() };
@@ -258,7 +258,7 @@ impl Host {
         Ok(manifest)
     }
 
-    fn provide(&self, tenant: &Tenant, manifest: &str, grants: &Grants) -> Result<Provided, LoadError> {
+    fn provide(&self, tenant: &Tenant, manifest: &str, grants: &Grants) -> Result<CheckedManifest, LoadError> {
         let manifest = self.check_manifest(tenant, manifest, grants)?;
         let config = Config::resolve(&manifest, &grants.config)?;
         let keyvalue = if manifest.imports.contains(&Import::Keyvalue) {
@@ -268,7 +268,7 @@ impl Host {
             keyvalue::Access::default()
         };
         let secrets = tenant.options.secrets.listed(&manifest)?;
-        Ok(Provided { manifest, config, keyvalue, secrets })
+        Ok(CheckedManifest { manifest, config, keyvalue, secrets })
     }
 
     fn check_limits(&self, manifest: &Manifest) -> Result<(), LoadError> {

@@ -28,12 +28,12 @@ impl Instances {
 #[derive(Default)]
 struct Scope {
     is_component: bool,
-    made: Instances,
-    /// The components that this one can instantiate, by index: how many instances each of them makes.
+    created: Instances,
+    /// For each component that this one can instantiate, the number of instances that it creates. Indexed by component index.
     components: Vec<Instances>,
 }
 
-/// The module or component at the pass's position, and those around it, outermost first.
+/// The module or component at the pass's position, and its enclosing components, outermost first.
 #[derive(Default)]
 pub(super) struct Scopes(Vec<Scope>);
 
@@ -62,7 +62,7 @@ impl Scopes {
             && closed.is_component
             && let Some(outer) = self.0.last_mut()
         {
-            outer.components.push(closed.made);
+            outer.components.push(closed.created);
         }
     }
 
@@ -82,12 +82,12 @@ impl Scopes {
         Ok(())
     }
 
-    fn add_instances(&mut self, made: Instances, tally: &mut Tally) -> Result<(), LoadError> {
+    fn add_instances(&mut self, created: Instances, tally: &mut Tally) -> Result<(), LoadError> {
         let Some(scope) = self.0.last_mut() else { return Ok(()) };
-        scope.made = scope.made.and(made);
-        // An inner component that makes too many instances is refused at once, even if nothing instantiates it.
-        tally.raise_to(Limit::ComponentInstances, scope.made.components)?;
-        tally.raise_to(Limit::CoreInstances, scope.made.core_modules)
+        scope.created = scope.created.and(created);
+        // An inner component that creates too many instances is refused at once, even if nothing instantiates it.
+        tally.raise_to(Limit::ComponentInstances, scope.created.components)?;
+        tally.raise_to(Limit::CoreInstances, scope.created.core_modules)
     }
 
     pub(super) fn core_instances(

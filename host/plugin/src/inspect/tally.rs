@@ -1,4 +1,4 @@
-//! The counts of a component.
+//! Count the parts of a component, and check each count against its limit.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ impl Tally {
         self.raise_to(limit, self.get(limit).saturating_add(more))
     }
 
-    /// Raises a count to `found` if it is lower: for limits on the largest item.
+    /// Raises a count to `found` if the count is lower. Used for limits on the largest item.
     pub(super) fn raise_to(&mut self, limit: Limit, found: u64) -> Result<(), LoadError> {
         if found > limit.max() {
             return Err(LoadError::TooComplex { limit, found, max: limit.max() });

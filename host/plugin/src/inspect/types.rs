@@ -1,6 +1,6 @@
 //! Limit component types before any code recurses over them.
 //!
-//! `wasmparser` reads nested component types with unlimited recursion, and wasmtime uses it: 3 KB of nested
+//! `wasmparser` reads nested component types with unlimited recursion, and wasmtime uses `wasmparser`: 3 KB of nested
 //! declarations overflow the stack and end the process. So [`Cursor`] first reads the same bytes in a loop and limits
 //! the nesting. Then the validator gets the types one by one. Each type can contain the one before it twice, so sizes
 //! can double from type to type. The pass stops at the first type that is too large.
@@ -42,7 +42,7 @@ impl<'a> Cursor<'a> {
 
     /// Reads one type with everything that is declared in it.
     fn read_type(&mut self, tally: &mut Tally) -> Result<(), LoadError> {
-        // For each type around the position, outermost first: how many of its declarations are left.
+        // The number of unread declarations in each enclosing type, outermost first.
         let mut open: Vec<u32> = Vec::new();
         self.begin(&mut open, tally)?;
         while let Some(left) = open.last_mut() {
@@ -95,7 +95,7 @@ impl<'a> Cursor<'a> {
     }
 }
 
-/// The size of a type when it is written out in full.
+/// The size of a type when it is fully expanded.
 #[derive(Clone, Copy, Default)]
 struct Extent {
     /// Levels of nesting.

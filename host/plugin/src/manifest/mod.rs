@@ -434,7 +434,7 @@ pub struct Manifest {
     pub triggers: Vec<Trigger>,
     /// Transactions that the plugin may send from the operator's account. Without this key, it may call the service manager, without
     /// value. The operator has to allow everything else under `[[avs.transactions]]` in the node's configuration.
-    #[serde(default = "TransactionRule::usual", deserialize_with = "entries::<16, _, _>")]
+    #[serde(default = "TransactionRule::default_rules", deserialize_with = "entries::<16, _, _>")]
     #[schemars(length(max = 16), extend("default" = null))]
     pub transactions: Vec<TransactionRule>,
     /// How many calls one instance serves. 0: every call gets a fresh instance.
@@ -475,14 +475,14 @@ pub enum ManifestError {
         line: usize,
         key: String,
     },
-    /// A value in `avs.toml` has the wrong type, is outside its limits, or contradicts another key. The message names
-    /// the key and says what to write.
+    /// A value in `avs.toml` has the wrong type, is outside its limits, or contradicts another key. The message names the key and
+    /// states the expected value.
     #[error("avs.toml line {line} ({key}): {fix}")]
     Value { line: usize, key: String, fix: String },
 }
 
 impl ManifestError {
-    /// The message without the name `avs.toml`, for callers that name the file's path before it.
+    /// The message without the name `avs.toml`, for callers that prefix it with the file's path.
     #[must_use]
     pub fn without_file(&self) -> String {
         self.to_string().trim_start_matches("avs.toml ").to_owned()

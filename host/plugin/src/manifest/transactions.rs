@@ -40,7 +40,8 @@ pub enum Receiver {
     #[default]
     ServiceManager,
     Contract(Address),
-    /// Every contract that the other side allows. In `avs.toml`, for an author who does not know the address.
+    /// Any contract, provided that a rule in the other list (the manifest's or the operator's) allows it. Plugin authors use it in
+    /// `avs.toml` when they do not know the address.
     Any,
 }
 
@@ -152,7 +153,7 @@ fn functions<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<Fu
 
 impl TransactionRule {
     /// The rules of a bundle that lists none.
-    pub(super) fn usual() -> Vec<Self> {
+    pub(super) fn default_rules() -> Vec<Self> {
         vec![Self::default()]
     }
 
@@ -177,13 +178,13 @@ impl TransactionRule {
         functions.iter().all(|function| self.has_function(function.selector))
     }
 
-    /// Whether the operator's configuration must allow what this rule of `avs.toml` lists.
+    /// Whether this rule from `avs.toml` needs an explicit grant in the operator's configuration.
     #[must_use]
     pub fn needs_consent(&self) -> bool {
         self.receiver == Receiver::Any || !Self::default().grants(self)
     }
 
-    /// Whether this rule allows at least what the other one allows.
+    /// Whether this rule allows every transaction that `other` allows.
     pub(super) fn includes(&self, other: &Self) -> bool {
         let has_functions = match &other.functions {
             Some(functions) => self.has_functions(functions),
@@ -192,7 +193,7 @@ impl TransactionRule {
         self.receiver == other.receiver && has_functions && other.max_value <= self.max_value
     }
 
-    /// Whether an operator with this rule agrees to a rule of `avs.toml`.
+    /// Whether this rule, from the operator's configuration, grants the rule `listed` from `avs.toml`.
     pub(crate) fn grants(&self, listed: &Self) -> bool {
         let is_receiver = [listed.receiver, self.receiver].contains(&Receiver::Any) || listed.receiver == self.receiver;
         let has_functions = listed.functions.as_ref().is_none_or(|functions| self.has_functions(functions));

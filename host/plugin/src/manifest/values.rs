@@ -18,7 +18,7 @@ use super::Import;
 use super::transactions::{Function, Receiver};
 use crate::egress::{Rule, RuleError};
 
-/// Why a value in `avs.toml` is rejected. The message says what to write instead.
+/// Why a value in `avs.toml` is rejected. The message states the expected format.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum InvalidValue {
@@ -189,7 +189,7 @@ impl<'de, K: Kind> Deserialize<'de> for Item<K> {
     }
 }
 
-/// Fails, so that the schema gets no default for a string. The key's description states it.
+/// A serializer that always fails, so that the schema gets no default for a string. The key's description states the default.
 fn no_default<S: Serializer>(_: S) -> Result<S::Ok, S::Error> {
     Err(ser::Error::custom("not written"))
 }

@@ -114,7 +114,7 @@ pub(super) fn signables(
     max: u32,
     redactor: &Redactor,
 ) -> Result<Vec<Signable>, CallError> {
-    at_most("answers to sign", items.len(), max as usize)?;
+    at_most("responses to sign", items.len(), max as usize)?;
     let mut keys = BTreeSet::new();
     let mut signables = Vec::with_capacity(items.len());
     for item in items {

@@ -200,7 +200,7 @@ impl Plugin {
         self.0.exports.source.is_some()
     }
 
-    /// Whether the plugin encodes the transactions that answer tasks ([`Plugin::submit`], [`Plugin::is_answered`]).
+    /// Whether the plugin encodes the transactions that submit task results ([`Plugin::submit`], [`Plugin::is_answered`]).
     #[must_use]
     pub fn has_task_submission(&self) -> bool {
         self.0.exports.submission.is_some()
@@ -243,26 +243,27 @@ impl Plugin {
     /// Does the AVS's work on a task. Returns the responses: at most `keys_per_task`, each at most 16 KiB. Chain reads
     /// see the task's reference block.
     pub async fn on_task_request(&self, task: &Task, chain: Arc<dyn ChainReader>) -> Result<Vec<Bytes>, CallError> {
-        self.answers(task, Uses::All(chain, task.reference_block)).await
+        self.run_task(task, Uses::All(chain, task.reference_block)).await
     }
 
     /// Calls `on-task-request`. `uses` says which imports the plugin may use: a golden task gets fewer than a real one.
-    pub(crate) async fn answers(&self, task: &Task, uses: Uses) -> Result<Vec<Bytes>, CallError> {
+    pub(crate) async fn run_task(&self, task: &Task, uses: Uses) -> Result<Vec<Bytes>, CallError> {
         let argument = from_task(task);
         let callback = task_callback("on-task-request", task, uses);
         let formatter = self.formatter(&callback);
-        let answers = invoke!(self, self.0.exports.lifecycle, callback, |guest, store| guest
+        let responses = invoke!(self, self.0.exports.lifecycle, callback, |guest, store| guest
             .call_on_task_request(store, &argument))
         .await?;
-        self.bounded(answers.map_err(|error| task_error(error, &formatter))?)
+        self.check_responses(responses.map_err(|error| task_error(error, &formatter))?)
     }
 
-    fn bounded(&self, answers: Vec<Vec<u8>>) -> Result<Vec<Bytes>, CallError> {
-        at_most("answers", answers.len(), self.0.program.limits.keys_per_task as usize)?;
-        answers.into_iter().map(|answer| bytes("an answer", answer, MAX_PAYLOAD_BYTES)).collect()
+    fn check_responses(&self, responses: Vec<Vec<u8>>) -> Result<Vec<Bytes>, CallError> {
+        at_most("responses", responses.len(), self.0.program.limits.keys_per_task as usize)?;
+        responses.into_iter().map(|response| bytes("a response", response, MAX_PAYLOAD_BYTES)).collect()
     }
 
-    /// Returns this operator's value: at most `observe.max-bytes`. Chain reads see the question's reference block.
+    /// Returns the value that this operator observes for `question`, a request that is not yet a task. The value has at most
+    /// `observe.max-bytes` bytes. Chain reads see the question's reference block.
     pub async fn observe(&self, question: &Question, chain: Arc<dyn ChainReader>) -> Result<Bytes, CallError> {
         let indices = self.0.exports.observer.as_ref().ok_or(CallError::Unsupported)?;
         let settings = self.observe_settings().ok_or(CallError::Unsupported)?;
@@ -284,12 +285,13 @@ impl Plugin {
         let seen: Vec<_> = observations.iter().map(from_observation).collect();
         let callback = task_callback("combine", task, Uses::ManifestConfig);
         let formatter = self.formatter(&callback);
-        let answers =
+        let responses =
             invoke!(self, indices, callback, |guest, store| guest.call_combine(store, &argument, &seen)).await?;
-        self.bounded(answers.map_err(|error| task_error(error, &formatter))?)
+        self.check_responses(responses.map_err(|error| task_error(error, &formatter))?)
     }
 
-    /// Turns the responses into what the operator signs. Response keys are unique, at most `keys_per_task`. Deterministic across nodes.
+    /// Turns the responses into what the operator signs. The response keys are unique, and there are at most `keys_per_task` of them.
+    /// Deterministic across nodes.
     pub async fn on_submit_task_to_leader(&self, task: &Task, responses: &[Bytes]) -> Result<Vec<Signable>, CallError> {
         let argument = from_task(task);
         let responses: Vec<Vec<u8>> = responses.iter().map(|response| response.to_vec()).collect();
@@ -363,7 +365,7 @@ impl Plugin {
         plan(planned, self.0.program.limits.keys_per_task, self.redactor())
     }
 
-    /// Decides whether the certificates answer the task, and encodes the transaction. `is_final` is true for the last
+    /// Decides whether the certificates suffice to submit the task's result, and encodes the transaction. `is_final` is true for the last
     /// call before the task expires. Chain reads see `block`, the newest one.
     pub async fn submit(
         &self,
@@ -390,7 +392,7 @@ impl Plugin {
         decision(decided.map_err(|error| submission_error(error, &formatter))?, self.redactor())
     }
 
-    /// Returns whether the contract already has an answer to the task at `block`.
+    /// Returns whether the contract already has the task's result at `block`.
     pub async fn is_answered(
         &self,
         task: &Task,

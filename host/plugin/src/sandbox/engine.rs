@@ -27,7 +27,7 @@ fn pool(slots: u32, max_memory_bytes: usize) -> PoolingAllocationConfig {
     pool.max_tables_per_module(MAX_TABLES);
     pool.total_tables(slots.saturating_mul(MAX_TABLES));
     pool.table_elements(MAX_TABLE_ELEMENTS);
-    // Memory for wasmtime's own data about one component instance. Components with an interpreter need much of it.
+    // Memory for wasmtime's own data about one component instance. Components with an interpreter need a lot.
     pool.max_component_instance_size(16 * 1024 * 1024);
     // Reserve only what a manifest may ask for, instead of 4 GiB for each memory.
     pool.max_memory_size(max_memory_bytes);
@@ -39,7 +39,7 @@ fn pool(slots: u32, max_memory_bytes: usize) -> PoolingAllocationConfig {
     // Free slots one by one. With batches, a slot could still wait for its batch after the call has ended, and the next
     // call would find the pool full.
     pool.decommit_batch_size(1);
-    // Off, because the scan misses changed pages that were swapped out. The next guest could read them.
+    // Disabled, because the pagemap scan misses dirty pages that were swapped out. The next guest could read them.
     pool.pagemap_scan(Enabled::No);
     pool
 }
@@ -77,8 +77,8 @@ fn code_settings() -> Config {
     config.concurrency_support(false);
     // Fill each stack with zeros, because another plugin uses it later.
     config.async_stack_zeroing(true);
-    // A guest and the host functions that it calls share a stack. Host functions get the difference between the two
-    // sizes. If they overflowed it, the process would abort.
+    // A guest and the host functions that it calls share a stack. Host functions can rely on `async_stack_size` minus `max_wasm_stack`.
+    // If they overflowed the stack, the process would abort.
     config.max_wasm_stack(512 * 1024);
     config.async_stack_size(2 * 1024 * 1024);
 

@@ -1,4 +1,4 @@
-//! Limit the memory of a call: one sum over all its memories and tables.
+//! Limit the memory of a call: one limit applies to the total size of its memories and tables.
 
 use wasmtime::ResourceLimiter;
 
@@ -44,7 +44,7 @@ impl MemoryLimiter {
 
     /// Handles a failed growth. Either the machine is out of memory, or the growth exceeds the maximum in the memory's
     /// type. The second case is deterministic, so the guest may continue. wasmtime reports it as a plain string error.
-    fn failed(&mut self, error: &wasmtime::Error) -> wasmtime::Result<()> {
+    fn handle_failed_growth(&mut self, error: &wasmtime::Error) -> wasmtime::Result<()> {
         if error.is::<&'static str>() || error.is::<String>() {
             self.refused = true;
             return Ok(());
@@ -60,7 +60,7 @@ impl ResourceLimiter for MemoryLimiter {
     }
 
     fn memory_grow_failed(&mut self, error: wasmtime::Error) -> wasmtime::Result<()> {
-        self.failed(&error)
+        self.handle_failed_growth(&error)
     }
 
     fn table_growing(&mut self, current: usize, desired: usize, maximum: Option<usize>) -> wasmtime::Result<bool> {
@@ -69,7 +69,7 @@ impl ResourceLimiter for MemoryLimiter {
     }
 
     fn table_grow_failed(&mut self, error: wasmtime::Error) -> wasmtime::Result<()> {
-        self.failed(&error)
+        self.handle_failed_growth(&error)
     }
 
     fn instances(&self) -> usize {
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_machine_fails_to_give_ends_the_call_instead_of_being_told_to_the_guest() {
+    fn a_host_allocation_failure_aborts_the_call() {
         let mut limiter = MemoryLimiter::new(1000);
         assert!(limiter.memory_growing(0, 900, None).unwrap());
         let error = std::io::Error::from(std::io::ErrorKind::OutOfMemory);
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_growth_beyond_its_type_is_the_guests_business_and_gives_nothing_back() {
+    fn growth_beyond_the_declared_maximum_neither_aborts_nor_refunds_memory() {
         let mut limiter = MemoryLimiter::new(1000);
         assert!(limiter.memory_growing(0, 900, None).unwrap());
         limiter.memory_grow_failed(wasmtime::format_err!("memory growth exceeds memory type's limits")).unwrap();

@@ -13,7 +13,7 @@ pub(crate) struct SlotLimits {
     /// Maximum number of concurrent calls. The engine's pool must be at least this large.
     pub slots: usize,
     pub slots_per_tenant: usize,
-    /// In bytes, as all memory in this module.
+    /// Total memory for all calls. All sizes in this module are in bytes.
     pub memory: u64,
     pub memory_per_tenant: u64,
 }
@@ -34,20 +34,20 @@ pub(crate) struct CallSlots {
 
 #[derive(Default)]
 struct State {
-    free: Held,
-    running: BTreeMap<TenantId, Held>,
-    waiting: BTreeMap<TenantId, VecDeque<Waiting>>,
+    free: SlotUsage,
+    running: BTreeMap<TenantId, SlotUsage>,
+    waiting: BTreeMap<TenantId, VecDeque<WaitingCall>>,
     /// Tenants with waiting calls, each once. The first one is served next.
     turns: VecDeque<TenantId>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Held {
+struct SlotUsage {
     slots: usize,
     memory: u64,
 }
 
-struct Waiting {
+struct WaitingCall {
     sender: oneshot::Sender<CallSlot>,
     memory: u64,
 }
@@ -77,7 +77,7 @@ impl Drop for CallSlot {
 
 impl CallSlots {
     pub(crate) fn new(limits: SlotLimits) -> Arc<Self> {
-        let free = Held { slots: limits.slots, memory: limits.memory };
+        let free = SlotUsage { slots: limits.slots, memory: limits.memory };
         let limits = SlotLimits { slots_per_tenant: limits.slots_per_tenant.max(1), ..limits };
         Arc::new(Self { state: Mutex::new(State { free, ..State::default() }), limits })
     }
@@ -86,8 +86,8 @@ impl CallSlots {
     fn may_take(&self, state: &State, tenant: TenantId, memory: u64) -> bool {
         let own = state.running.get(&tenant).copied().unwrap_or_default();
         let reserve = match own.slots {
-            0 => Held::default(),
-            _ => Held { slots: self.limits.slots / 4, memory: self.limits.memory / 4 },
+            0 => SlotUsage::default(),
+            _ => SlotUsage { slots: self.limits.slots / 4, memory: self.limits.memory / 4 },
         };
         own.slots < self.limits.slots_per_tenant
             && state.free.slots > reserve.slots
@@ -117,14 +117,14 @@ impl CallSlots {
         }
         let (sender, receiver) = oneshot::channel();
         let own = state.waiting.entry(tenant).or_default();
-        own.push_back(Waiting { sender, memory });
+        own.push_back(WaitingCall { sender, memory });
         if own.len() == 1 {
             state.turns.push_back(tenant);
         }
         Err(receiver)
     }
 
-    /// Gives free slots to waiting calls, one per tenant and turn. Ends when no waiting tenant can take a slot.
+    /// Gives free slots to waiting calls, round-robin, one slot per tenant in each round. Ends when no waiting tenant can take a slot.
     fn serve(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
         let mut given = Vec::new();
         let mut passed_over = 0;
@@ -167,9 +167,9 @@ impl CallSlots {
 
     /// Returns what is free and what all tenants hold together.
     #[cfg(test)]
-    fn counts(&self) -> (Held, Held) {
+    fn counts(&self) -> (SlotUsage, SlotUsage) {
         let state = self.state.lock();
-        let running = state.running.values().fold(Held::default(), |sum, held| Held {
+        let running = state.running.values().fold(SlotUsage::default(), |sum, held| SlotUsage {
             slots: sum.slots + held.slots,
             memory: sum.memory + held.memory,
         });
@@ -229,7 +229,7 @@ mod tests {
         let slot = large.try_recv().expect("60 are free");
         assert_eq!(all.counts().0.memory, 0);
         drop((slot, held));
-        assert_eq!(all.counts(), (Held { slots: 100, memory: 80 }, Held::default()));
+        assert_eq!(all.counts(), (SlotUsage { slots: 100, memory: 80 }, SlotUsage::default()));
     }
 
     #[test]
@@ -254,7 +254,7 @@ mod tests {
         let mut other = all.enter(OTHER, 1).err().unwrap();
         drop(first);
         assert!(other.try_recv().is_ok());
-        assert_eq!(all.counts().0, Held { slots: 1, memory: 1000 });
+        assert_eq!(all.counts().0, SlotUsage { slots: 1, memory: 1000 });
     }
 
     proptest! {

@@ -19,7 +19,7 @@ pub(crate) struct TenantId(pub u64);
 pub(crate) enum Speed {
     Fast,
     Slow,
-    /// Slow, on a machine that leaves no core to the slow threads.
+    /// The call got no CPU time on the slow threads, so it runs on the extra thread that shares the busy cores.
     Starved,
 }
 
@@ -44,16 +44,16 @@ impl SandboxTenant {
     }
 
     /// Records that a call has used up its budget on the fast threads.
-    pub(crate) fn took_long(&self) {
+    pub(crate) fn record_long_call(&self) {
         if self.since_long.swap(0, Ordering::Relaxed) < LONG_CALL_WINDOW {
             self.slow_calls.fetch_max(PENALTY_CALLS, Ordering::Relaxed);
         }
     }
 
-    /// Returns whether a call took long and none has begun since, and how many of the next calls begin on the slow
+    /// Returns whether a long call was recorded after the last call began, and how many of the next calls begin on the slow
     /// threads.
     #[cfg(test)]
-    pub(super) fn noted(&self) -> (bool, u32) {
+    pub(super) fn long_call_state(&self) -> (bool, u32) {
         (self.since_long.load(Ordering::Relaxed) == 0, self.slow_calls.load(Ordering::Relaxed))
     }
 
@@ -85,8 +85,8 @@ mod tests {
             assert!(shadow.first_speed() == Speed::Slow);
             assert!(other.first_speed() == Speed::Fast);
         }
-        shadow.took_long();
-        shadow.took_long();
+        shadow.record_long_call();
+        shadow.record_long_call();
         for _ in 0..=2 * PENALTY_CALLS {
             assert!(shadow.first_speed() == Speed::Slow, "it stays slow");
         }
@@ -98,23 +98,23 @@ mod tests {
     }
 
     #[test]
-    fn calls_after_two_long_ones_begin_on_slow_threads_until_there_were_enough_short_ones() {
+    fn two_long_calls_move_a_tenant_to_the_slow_threads_temporarily() {
         let tenant = SandboxTenant::new(TenantId(1));
         for _ in 0..3 {
-            tenant.took_long();
+            tenant.record_long_call();
             assert_eq!(speeds(&tenant, LONG_CALL_WINDOW), [true; LONG_CALL_WINDOW as usize], "one long call alone");
         }
-        tenant.took_long();
+        tenant.record_long_call();
         assert_eq!(speeds(&tenant, LONG_CALL_WINDOW - 1), [true; LONG_CALL_WINDOW as usize - 1]);
-        tenant.took_long();
+        tenant.record_long_call();
         assert_eq!(speeds(&tenant, PENALTY_CALLS), [false; PENALTY_CALLS as usize]);
         assert_eq!(speeds(&tenant, 1), [true]);
         // A tenant whose calls are all long stays on the slow threads.
-        tenant.took_long();
-        tenant.took_long();
+        tenant.record_long_call();
+        tenant.record_long_call();
         for _ in 0..3 * PENALTY_CALLS {
             assert_eq!(speeds(&tenant, 1), [false]);
-            tenant.took_long();
+            tenant.record_long_call();
         }
     }
 }

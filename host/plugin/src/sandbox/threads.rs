@@ -3,7 +3,7 @@
 //! A long-running guest would block I/O on the caller's runtime, so guests have dedicated threads: fast ones and slow
 //! ones. A call usually starts on a fast thread, and most calls finish there, however often they wait for I/O. A call
 //! that uses more than [`FAST_CPU_BUDGET`] of CPU time moves to the slow threads. These have the lowest scheduling priority, and
-//! periodically all pause together so that other programs can run. If other programs starve a call there, it moves to
+//! periodically all pause together so that other programs can run. If other programs starve a call there, the call moves to
 //! one extra thread that gets a share of the busy cores.
 //!
 //! After two long calls, the tenant's next calls start on the slow threads. Otherwise a tenant could send one long call
@@ -34,10 +34,11 @@ use crate::usage::Totals;
 /// Interval between epochs. A CPU-bound guest yields after one to two ticks.
 pub(crate) const TICK_INTERVAL: Duration = Duration::from_millis(1);
 
-/// CPU time that a call may use on the fast threads, over all its turns.
+/// CPU time that a call may use on the fast threads, over all its turns. A *turn* is one poll of the call's future.
 const FAST_CPU_BUDGET: Duration = Duration::from_millis(1);
 
-/// The cores of the slow threads. In an unoptimised build, ordinary calls use more than [`FAST_CPU_BUDGET`], and a busy machine would starve them.
+/// Which cores the slow threads may use. An unoptimised build shares the busy cores, because its ordinary calls use more than
+/// [`FAST_CPU_BUDGET`], and a busy machine would starve them.
 const SLOW_CORES: Cores = if cfg!(debug_assertions) { Cores::Shared } else { Cores::Idle };
 
 /// A turn on a slow thread ends after two ticks of CPU time. If it takes this much wall time, the thread is being starved.
@@ -110,7 +111,7 @@ struct Scheduler {
     wake_ticker: Notify,
     threads: Arc<dyn env::Threads>,
     clock: Arc<dyn env::Clock>,
-    /// Calls by the time at which they time out. A call that ends in its first turn is never entered here.
+    /// Running calls, keyed by deadline. A call that ends in its first turn is never entered here.
     timeouts: Mutex<BTreeMap<Duration, Vec<Weak<Job>>>>,
 }
 
@@ -166,8 +167,8 @@ impl Wake for Job {
 }
 
 impl Job {
-    /// Drops a job that no thread will run any more. If a thread runs the job now, that thread drops it. This does not
-    /// wait for it: the caller may be the ticker, and the job yields only while the ticker runs.
+    /// Drops a job that no thread will run any more. If a thread runs the job now, that thread drops it. This method does not wait for
+    /// that thread: the caller may be the ticker, and the job yields only while the ticker runs.
     fn abandon(&self) {
         if let Some(mut future) = self.future.try_lock()
             && future.take().is_some()
@@ -232,7 +233,7 @@ impl Job {
         progress.used = before.saturating_add(used);
         if before < FAST_CPU_BUDGET && progress.used >= FAST_CPU_BUDGET {
             progress.speed = Speed::Slow;
-            self.tenant.took_long();
+            self.tenant.record_long_call();
         } else if progress.speed == Speed::Slow && took >= STARVATION_THRESHOLD {
             progress.speed = Speed::Starved;
         }
@@ -240,7 +241,7 @@ impl Job {
 }
 
 impl ThreadGroup {
-    /// Queues a job. Returns it when the threads are stopping, because no thread would run it.
+    /// Queues a job. Gives the job back as the error when the threads are stopping, because no thread would run it.
     fn push(&self, job: Arc<Job>, stopping: &AtomicBool) -> Result<(), Arc<Job>> {
         let mut queue = self.queue.lock();
         // Checked under the lock: `GuestThreads::drop` drops every job that is in the queue by then.
@@ -418,16 +419,16 @@ impl Drop for AbandonOnDrop<'_> {
 /// Starts the thread that raises the engine's epoch every [`TICK_INTERVAL`] while calls run. When the host stops, the thread
 /// ends after the last call.
 fn start_ticker(env: &Env, engine: &Engine, scheduler: Arc<Scheduler>) -> io::Result<()> {
-    // The ticker needs a thread of its own. On a guest thread, a guest that computes would stop the ticks that
+    // The ticker needs a thread of its own. On a guest thread, a CPU-bound guest would stop the ticks that
     // interrupt it.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
     let engine = engine.weak();
     let clock = Arc::clone(&env.clock);
     let body = move || {
         runtime.block_on(async move {
-            // The first call wakes it.
+            // Start asleep: the first call wakes the ticker.
             let mut idle = LINGER_TICKS;
-            // Continue while a guest computes: without epochs it would never notice that the threads are stopping.
+            // Keep ticking while a guest runs: without epochs the guest would never notice that the threads are stopping.
             while !scheduler.stopping.load(Ordering::Acquire) || scheduler.active.load(Ordering::Acquire) > 0 {
                 if idle >= LINGER_TICKS {
                     scheduler.ticker_sleeps.store(true, Ordering::SeqCst);
@@ -470,10 +471,10 @@ mod tests {
         assert!(run(Duration::ZERO).await);
         assert!(run(FAST_CPU_BUDGET).await);
         // The caller has the result a moment before the time is noted.
-        while !tenant.noted().0 {
+        while !tenant.long_call_state().0 {
             tokio::task::yield_now().await;
         }
-        assert_eq!(tenant.noted(), (true, 0), "one long call alone");
+        assert_eq!(tenant.long_call_state(), (true, 0), "one long call alone");
     }
 
     /// The system's threads. They note the name of a thread that would pause, instead of pausing.

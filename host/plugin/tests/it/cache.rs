@@ -134,7 +134,7 @@ fn a_directory_that_everybody_can_read_is_refused() {
 }
 
 #[tokio::test]
-async fn a_directory_that_its_group_could_use_is_closed_and_nothing_in_it_is_trusted() {
+async fn a_group_accessible_cache_is_made_private_and_not_trusted() {
     let directory = tempfile::tempdir().unwrap();
     let folder = directory.path().join("compiled");
     load(directory.path(), &Guest::default()).await;

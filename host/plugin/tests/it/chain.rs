@@ -26,14 +26,14 @@ fn call(at: Option<u64>, len: u32) -> String {
     )
 }
 
-/// Returns guest code that ends a callback with one answer. Other code has to write the answer's address to
+/// Returns guest code that ends a callback with one response. Other code has to write the response's address to
 /// `SCRATCH + 12`, and its length behind it.
 fn return_one_answer() -> String {
-    // 0 stands for success. The list of answers begins at `SCRATCH + 12` and has one item.
+    // 0 stands for success. The list of responses begins at `SCRATCH + 12` and has one item.
     result(&[0, SCRATCH + 12, 1])
 }
 
-/// Returns guest code that answers with the list that the import returned. After an error, the answer has two bytes: 1,
+/// Returns guest code that responds with the list that the import returned. After an error, the response has two bytes: 1,
 /// and the number of the error's case.
 fn answer_with_result() -> String {
     let list = |at: String, len: String| {
@@ -71,7 +71,7 @@ const INVALID_ARGUMENT: [u8; 2] = [1, 3];
 
 #[tokio::test]
 async fn reads_happen_at_the_tasks_block_or_below_it() {
-    // The fixture's chain answers with the block's number and the calldata.
+    // The fixture's chain replies with the block's number and the calldata.
     assert_eq!(answer(&caller(None, 4)).await, [100, 1, 2, 3, 4]);
     assert_eq!(answer(&caller(Some(100), 4)).await, [100, 1, 2, 3, 4]);
     assert_eq!(answer(&caller(Some(60), 4)).await, [60, 1, 2, 3, 4]);
@@ -101,7 +101,7 @@ async fn invalid_arguments_are_reported_to_the_guest() {
     assert_eq!(answer(&short).await, INVALID_ARGUMENT);
 }
 
-/// Returns a guest that reads logs. It answers with the data of the first log, or with the error.
+/// Returns a guest that reads logs. It responds with the data of the first log, or with the error.
 fn logs(topics: u32, start: u64, end: u64) -> Guest {
     // The address of the list of logs is at OUT + 4. In a log, the fifth word is the address of its data.
     let body = format!(
@@ -186,7 +186,7 @@ async fn a_pure_callback_has_no_chain() {
 
 #[tokio::test]
 async fn chain_reads_of_a_call_are_limited() {
-    // The guest reads 70 times and returns how many reads succeeded: one answer of 4 bytes at ANSWER.
+    // The guest reads 70 times and returns how many reads succeeded: one response of 4 bytes at ANSWER.
     let body = format!(
         "(local $i i32) (local $given i32)
          (loop $l {} (local.set $given (i32.add (local.get $given) (i32.eqz (i32.load8_u (i32.const {OUT})))))
@@ -206,7 +206,7 @@ async fn chain_reads_of_a_call_are_limited() {
     assert_eq!(plugin.totals().chain_reads, 128);
 }
 
-/// A chain with one answer for every call. Without an answer, a call never ends. The sender reports when the first call
+/// A chain with the same reply to every call. Without a reply, a call never ends. The sender reports when the first call
 /// has ended or was dropped.
 struct Fixed(Mutex<Option<Result<Bytes, ChainReadError>>>, Mutex<Option<oneshot::Sender<()>>>);
 

@@ -201,7 +201,7 @@ async fn an_old_or_changed_reply_is_refused() {
     programs.install("/compiler", move |command: &Command| {
         let mut finished = real(command)?;
         let middle = finished.output.len() / 2;
-        // A compiler that finds no idle core answers nothing. Then the host starts another one.
+        // A compiler that finds no idle core writes no reply. Then the host starts another one.
         finished.output.get_mut(middle).into_iter().for_each(|byte| *byte ^= 1);
         Ok(finished)
     });

@@ -416,7 +416,7 @@ fn a_metadata_service_must_be_named_by_its_own_address() {
 }
 
 #[test]
-fn an_exception_for_a_translator_does_not_open_the_addresses_behind_it() {
+fn a_nat64_exception_does_not_unblock_the_embedded_addresses() {
     let host = "price.internal.example.org";
     let target = target("https://price.internal.example.org/");
     let translator = policy(host, "64:ff9b::/96");

@@ -205,7 +205,7 @@ async fn every_language_gives_the_same_bytes_and_refusals_for_the_same_fuel_each
         // Even the largest input must stay far below the plugin's limit.
         assert!(max <= plugin.manifest().limits.fuel / 2, "{name}: a call takes {max} fuel of its limit");
         let mean = |run: &Run| run.cpu.as_secs_f64() * 1e3 / cases.len() as f64;
-        // Calls in kept instances use other amounts of fuel, but return the same answers.
+        // Calls in kept instances use other amounts of fuel, but return the same responses.
         let (keeping, _) = load(&host, &folder, name, "\n[runtime]\nreuse-calls = 1000\n").await;
         run(name, &keeping, &cases).await;
         let kept = run(name, &keeping, &cases).await;

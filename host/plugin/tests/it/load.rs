@@ -139,7 +139,7 @@ async fn a_missing_export_is_refused_by_name() {
 }
 
 #[tokio::test]
-async fn another_track_and_other_types_have_different_errors() {
+async fn version_and_type_mismatches_have_different_errors() {
     let mut guest = Guest::default();
     guest.wit = Some(wit_text().replace("0.1.0", "0.2.0"));
     guest.world = "export eigenshift:avs/task-lifecycle@0.2.0;".to_owned();

@@ -491,7 +491,7 @@ fn a_bundle_asks_for_more_exactly_when_it_can_reach_more_or_cost_the_operator_mo
 }
 
 #[test]
-fn a_bundle_that_would_give_the_operators_rights_away_asks_for_more() {
+fn delegating_privileges_counts_as_a_new_permission() {
     let before = Manifest::parse(&manifest("", "")).unwrap();
     let later = |function: &str| {
         let rule = format!("[[transactions]]\ncontract = \"service-manager\"\nfunctions = [\"{function}\"]");

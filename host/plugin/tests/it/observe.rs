@@ -43,7 +43,7 @@ fn the_table_has_defaults_and_ranges_and_excludes_golden_tasks() {
 }
 
 #[tokio::test]
-async fn the_table_is_there_exactly_if_the_component_observes() {
+async fn the_observe_table_and_the_observer_export_require_each_other() {
     assert_eq!(load(&Guest::default().limits("[observe]")).await.unwrap_err().code(), "observe-without-observer");
     assert_eq!(load(&Guest::observing("", "").limits("")).await.unwrap_err().code(), "observer-without-observe");
     assert_eq!(load(&Guest::observing("", "")).await.unwrap().observe_settings(), Some(ObserveSettings::default()));
@@ -54,7 +54,7 @@ async fn the_table_is_there_exactly_if_the_component_observes() {
 }
 
 #[tokio::test]
-async fn too_long_a_value_and_too_many_answers_are_bad_output() {
+async fn an_oversized_value_and_too_many_responses_are_bad_output() {
     let guest = Guest::observing("", &format!("{} return", result(&[0, SCRATCH + 12, 2, ANSWER, 4, ANSWER, 4])));
     let fits = load(&guest.clone().limits("[observe]\nmax-bytes = 4")).await.unwrap();
     assert_eq!(fits.observe(&question(), chain()).await, Ok(Bytes::from_static(&[1, 2, 3, 4])));

@@ -77,7 +77,7 @@ async fn a_plugin_may_call_only_what_both_its_manifest_and_the_operator_allow() 
 }
 
 #[tokio::test]
-async fn a_plugin_gives_the_operators_rights_away_only_when_manifest_and_operator_name_the_function() {
+async fn delegating_privileges_must_be_listed_by_both_manifest_and_operator() {
     let manager = service().service_manager;
     for function in ["nameSubmitter(address,bool)", "transferOwnership(address)"] {
         let naming = format!("[[transactions]]\ncontract = \"service-manager\"\nfunctions = [\"{function}\"]\n");

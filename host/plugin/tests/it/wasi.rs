@@ -42,7 +42,7 @@ fn guest(body: &str) -> Guest {
     guest
 }
 
-/// Returns guest code that answers with the `len` bytes at the address `at`.
+/// Returns guest code that responds with the `len` bytes at the address `at`.
 fn answer(at: u32, len: u32) -> String {
     result(&[0, SCRATCH + 12, 1, at, len])
 }

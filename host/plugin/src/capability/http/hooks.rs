@@ -38,21 +38,21 @@ impl Access {
     /// Counts and logs a refused request, and returns the error for the guest.
     fn refuse(&self, denied: &Denied) -> Error {
         self.totals.http_refused.fetch_add(1, Ordering::Relaxed);
-        self.explain(denied);
+        self.record_denial(denied);
         to_wasi_error(denied)
     }
 
     /// Records the reason if the error was caused by a body size limit.
-    fn explained(&self, error: Error) -> Error {
+    fn note_size_limit(&self, error: Error) -> Error {
         match error {
-            Error::HttpRequestBodySize(_) => self.explain(&Denied::RequestSize(self.limits.request_bytes)),
-            Error::HttpResponseBodySize(_) => self.explain(&Denied::ResponseSize(self.limits.response_bytes)),
+            Error::HttpRequestBodySize(_) => self.record_denial(&Denied::RequestSize(self.limits.request_bytes)),
+            Error::HttpResponseBodySize(_) => self.record_denial(&Denied::ResponseSize(self.limits.response_bytes)),
             _ => {}
         }
         error
     }
 
-    fn explain(&self, denied: &Denied) {
+    fn record_denial(&self, denied: &Denied) {
         let why = self.redactor.text(&denied.to_string());
         if let Some(answers) = &self.client.policy.answers {
             answers.denied(&why);
@@ -146,9 +146,9 @@ impl WasiHttpHooks for Hooks {
             let StreamingResponse { response, connection } = match outcome {
                 Ok(outcome) => outcome,
                 Err(SendError::Denied(denied)) => return Err(access.refuse(&denied)),
-                Err(SendError::Error(error)) => return Err(access.explained(error)),
+                Err(SendError::Error(error)) => return Err(access.note_size_limit(error)),
             };
-            let response = response.map(|body| body.map_err(move |error| access.explained(error)).boxed_unsync());
+            let response = response.map(|body| body.map_err(move |error| access.note_size_limit(error)).boxed_unsync());
             Ok((response, Box::new(connection) as Connection))
         };
         Box::new(sending)

@@ -1,4 +1,4 @@
-//! `wasi:http/outgoing-handler`: send a plugin's requests to other hosts.
+//! `wasi:http/outgoing-handler`: send a plugin's requests to external servers.
 //!
 //! wasmtime implements the interface for guests. This module sends the requests. For each request it
 //! 1. checks the target against the manifest's allow-list and the operator's ([`egress`](crate::egress)),
@@ -39,8 +39,8 @@ pub use tls::{Roots, RootsError};
 /// Replaces the network for a plugin's requests, in tests that replay recorded responses. All checks and limits still
 /// apply, but there is no DNS lookup and https needs no root certificates.
 pub trait Answers: fmt::Debug + Send + Sync {
-    /// Returns the response to an allowed request. With `None`, the request fails as if the host could not be reached.
-    /// The request has its full URL: the host in lower case, the port only when it is not the scheme's default.
+    /// Returns the response to an allowed request. With `None`, the request fails as if the server were unreachable.
+    /// `request` has an absolute URL, with the host in lower case. The port is omitted if it is the scheme's default.
     fn answer(&self, request: &Request<Bytes>) -> Option<Response<Bytes>>;
 
     /// Whether a request without a recorded response goes to the network. The response is then passed to `learn`.
@@ -129,7 +129,7 @@ impl Client {
         Self { net, clock, policy, slots, lookups: Arc::new(Semaphore::new(MAX_LOOKUPS)) }
     }
 
-    /// Returns the limits on one bundle's requests: for each, the stricter one of the manifest's and the operator's.
+    /// Returns the limits on one bundle's requests: the manifest's or the operator's value, whichever is stricter.
     pub(crate) fn limits(&self, manifest: &Http) -> Http {
         Http {
             request_bytes: manifest.request_bytes.min(self.policy.request_bytes),

@@ -21,7 +21,7 @@ use wasmtime_wasi_http::{DEFAULT_FORBIDDEN_HEADERS, Error, RequestOptions, WasiB
 
 use super::Client;
 use super::tls::server_name;
-use super::wire::{AbortReason, AbortSignal, Limited, Metered};
+use super::wire::{AbortReason, AbortSignal, LimitedBody, MeteredStream};
 use crate::egress::{Denied, Host, Policy, Scheme, Target, filter};
 use crate::manifest::Http;
 
@@ -194,9 +194,8 @@ impl Client {
         }
     }
 
-    /// Returns the addresses of the node's public URLs, plus those of the target's addresses that belong to this
-    /// machine. Both are needed: behind a router, the public address is not the machine's, and the machine may have
-    /// others.
+    /// Returns this node's addresses: the addresses of its public URLs, plus those of the target's addresses that belong to this
+    /// machine. Both are needed: behind NAT, the public address is not assigned to the machine, and the machine may have further addresses.
     async fn own_addresses(&self, target: &Target, resolved: &[IpAddr]) -> Vec<IpAddr> {
         let mut own: Vec<IpAddr> = match &target.host {
             Host::Address(address) => vec![*address],
@@ -212,7 +211,8 @@ impl Client {
         own
     }
 
-    /// Connects to one of the checked addresses. A proxy also gets the address, because it might resolve the name to a blocked one.
+    /// Connects to one of the checked addresses. A proxy is given the IP address too, not the host name, because the proxy might
+    /// resolve the name to a blocked address.
     async fn dial(&self, target: &Target, addresses: Vec<SocketAddr>) -> Result<Box<dyn Stream>, Error> {
         let url = Uri::try_from(target.url("/")).map_err(|_| Error::HttpRequestUriInvalid)?;
         let net = self.net.as_ref();
@@ -246,7 +246,7 @@ impl Client {
         let own = self.own_addresses(target, &resolved).await;
         let addresses = Policy { own, ..self.policy.addresses.clone() };
         let stream = self.dial(target, filter(target, &resolved, &addresses)?).await?;
-        let metered = Metered::new(stream, limits.request_bytes, limits.response_bytes, Arc::clone(abort));
+        let metered = MeteredStream::new(stream, limits.request_bytes, limits.response_bytes, Arc::clone(abort));
         if target.scheme == Scheme::Http {
             return Ok(Box::new(metered));
         }
@@ -280,7 +280,7 @@ async fn buffer_request(
     let (mut head, body) = request.into_parts();
     let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
     head.uri = Uri::try_from(target.url(path)).map_err(|_| Error::HttpRequestUriInvalid)?;
-    let body = Limited::request(body, limits.request_bytes, Arc::clone(abort)).collect().await?.to_bytes();
+    let body = LimitedBody::request(body, limits.request_bytes, Arc::clone(abort)).collect().await?.to_bytes();
     Ok(Request::from_parts(head, body.into()))
 }
 
@@ -320,7 +320,7 @@ async fn send_on_connection(
         Ok(())
     };
     let mut connection: BoxFuture<'static, Result<(), Error>> = connection.boxed();
-    let request = request.map(|body| Limited::request(body, limits.request_bytes, Arc::clone(abort)));
+    let request = request.map(|body| LimitedBody::request(body, limits.request_bytes, Arc::clone(abort)));
     let (outcome, connection) = match select(pin!(sender.send_request(request)), &mut connection).await {
         Either::Left((outcome, _)) => (outcome, connection),
         // The connection closed first, so `sending` resolves immediately, with a response or an error.
@@ -334,6 +334,6 @@ async fn send_on_connection(
         return Err(Error::HttpResponseBodySize(Some(bytes)));
     }
     let response =
-        response.map(|body| Limited::response(body, limits.response_bytes, Arc::clone(abort)).boxed_unsync());
+        response.map(|body| LimitedBody::response(body, limits.response_bytes, Arc::clone(abort)).boxed_unsync());
     Ok(StreamingResponse { response, connection })
 }

@@ -49,14 +49,14 @@ impl AbortSignal {
 }
 
 /// A connection that fails when it has carried too many bytes in one direction.
-pub(super) struct Metered {
+pub(super) struct MeteredStream {
     stream: Box<dyn Stream>,
     read_budget: u64,
     write_budget: u64,
     abort: Arc<AbortSignal>,
 }
 
-impl Metered {
+impl MeteredStream {
     /// `request_bytes` and `response_bytes` are the limits on the bodies.
     pub(super) fn new(
         stream: Box<dyn Stream>,
@@ -74,7 +74,7 @@ impl Metered {
     }
 }
 
-impl AsyncRead for Metered {
+impl AsyncRead for MeteredStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
@@ -89,7 +89,7 @@ impl AsyncRead for Metered {
     }
 }
 
-impl AsyncWrite for Metered {
+impl AsyncWrite for MeteredStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         if bytes.len() as u64 > self.write_budget {
             return Poll::Ready(Err(self.quota_exceeded(AbortReason::RequestTooLarge)));
@@ -109,7 +109,7 @@ impl AsyncWrite for Metered {
 }
 
 /// A body that fails when it becomes too long. Trailers are dropped.
-pub(super) struct Limited {
+pub(super) struct LimitedBody {
     body: WasiBody,
     left: u64,
     /// The reason to record when the body becomes too long.
@@ -117,7 +117,7 @@ pub(super) struct Limited {
     abort: Arc<AbortSignal>,
 }
 
-impl Limited {
+impl LimitedBody {
     pub(super) fn request(body: WasiBody, max: u64, abort: Arc<AbortSignal>) -> Self {
         Self { body, left: max, too_large: AbortReason::RequestTooLarge, abort }
     }
@@ -129,7 +129,7 @@ impl Limited {
     }
 }
 
-impl Body for Limited {
+impl Body for LimitedBody {
     type Data = Bytes;
     type Error = Error;
 

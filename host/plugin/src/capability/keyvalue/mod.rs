@@ -35,7 +35,8 @@ pub enum KeyValueError {
     /// The node is stopping this AVS and has closed its store.
     #[error("the store is closed: the AVS is stopping")]
     Closed,
-    /// A bundle version on trial writes to a copy of the store. A store of more than 64 MiB is not copied, and is read-only for it.
+    /// A plugin version that runs alongside the active one writes to a copy of the store. A store of more than 64 MiB is not copied, so
+    /// that version can only read it.
     #[error("this version of the bundle is on trial, and the store is too large for a copy: it may only read")]
     ReadOnly,
     /// The plugin used an empty key or one that is too long.

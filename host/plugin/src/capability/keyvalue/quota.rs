@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_and_keys_are_counted_to_the_last() {
+    fn byte_and_key_quotas_are_exact() {
         let one = Usage::default().after(change(10, None, Some(40)), &QUOTA);
         assert_eq!(one.as_ref().map(|usage| (usage.bytes, usage.keys, usage.version)).ok(), Some((50, 1, 1)));
         let full = one.and_then(|usage| usage.after(change(10, None, Some(40)), &QUOTA)).unwrap_or_default();

@@ -184,7 +184,7 @@ impl KeyValueStore {
         self.database.close();
     }
 
-    /// Holds the error once the disk has failed. All operations then fail until the node restarts.
+    /// Returns a channel that holds the error once the disk has failed. All operations then fail until the node restarts.
     #[must_use]
     pub fn failure(&self) -> watch::Receiver<Option<String>> {
         self.database.failure()

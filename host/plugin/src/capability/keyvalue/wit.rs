@@ -69,7 +69,7 @@ impl CallState {
         })
     }
 
-    /// Reads a key, and returns the state for a handle together with the value.
+    /// Reads a key, and returns the state of a compare-and-swap handle together with the value.
     async fn read_for_swap(&mut self, key: String) -> Result<(Cas, Option<Vec<u8>>), wit::Error> {
         let (store, _) = self.keyvalue()?;
         let found = store.get(key.clone()).await.map_err(|error| refused(&error))?;

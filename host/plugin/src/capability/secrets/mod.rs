@@ -1,7 +1,7 @@
 //! Secrets, such as API keys, that an operator gives to a plugin.
 //!
 //! The manifest lists the names, the operator provides the values. A guest that calls `reveal` gets the bytes of a
-//! secret. It can then send them to every host that it may reach. The plugin host removes the secrets, and their usual
+//! secret. It can then send them to any server that it may reach. The plugin host removes the secrets, and their usual
 //! encodings, from every text about the guest: log lines, traps, rejections and errors.
 //!
 //! - `redact`: removes secrets from texts.

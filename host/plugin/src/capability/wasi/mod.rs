@@ -100,7 +100,7 @@ pub(crate) struct WasiState {
     random: Random,
     http: WasiHttpCtx,
     pub hooks: Hooks,
-    /// `ctx` has clones of the clock and the outputs. They are kept here to set them for the next call.
+    /// `ctx` has clones of the clock and the outputs. These handles are kept to reconfigure them for the next call.
     clock: FrozenClock,
     stdout: Output,
     stderr: Output,

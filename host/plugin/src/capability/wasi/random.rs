@@ -70,7 +70,7 @@ impl Random {
         Self { secure, insecure, seed: seed_of_guest, left: MAX_BYTES }
     }
 
-    /// Counts bytes that the guest reads. Too many end the call with a trap, because the interfaces have no error.
+    /// Counts bytes that the guest reads. Exceeding the limit traps, because the WASI random interfaces cannot return an error.
     fn draw(&mut self, len: u64) -> wasmtime::Result<()> {
         match self.left.checked_sub(len) {
             Some(left) => {

@@ -57,7 +57,7 @@ fn get() -> String {
     format!("(call $kv_get (local.get $b) (i32.const {}) (i32.const {}) (i32.const {OUT}))", NAME.0, NAME.1)
 }
 
-/// Returns guest code that answers with a value or an error's text. The third and fourth word at `OUT` are the address
+/// Returns guest code that responds with a value or an error's text. The third and fourth word at `OUT` are the address
 /// and length of this text.
 fn answer_text() -> String {
     format!(
@@ -192,7 +192,7 @@ async fn another_bucket_name_does_not_open_another_store() {
     assert_eq!(requested(&plugin).await, "0", "no-such-store");
 }
 
-/// Returns guest code that repeats a step until it fails, at most `times` times, and answers with the error's text.
+/// Returns guest code that repeats a step until it fails, at most `times` times, and responds with the error's text.
 fn repeated(times: u32, what: &str) -> String {
     format!(
         "(loop $l {what} (local.set $i (i32.add (local.get $i) (i32.const 1)))

@@ -9,7 +9,7 @@ use crate::capability::ErrorHint;
 use crate::capability::http::{Access, Hooks};
 use crate::capability::secrets::Secrets;
 
-/// Pause between two writes of a server. tokio's paused clock advances only while all tasks wait. Without pauses it
+/// Delay between two writes of a server. tokio's paused clock advances only while all tasks wait. Without delays it
 /// would never reach a deadline.
 const TICK: Duration = Duration::from_millis(1);
 
@@ -17,7 +17,7 @@ fn plain() -> Request<WasiBody> {
     get("http://api.example.org/")
 }
 
-/// A server that answers with `first`, then repeats `repeated` after each `interval` until the client closes the connection.
+/// A server that replies with `first`, then repeats `repeated` after each `interval` until the client closes the connection.
 fn endless(first: &'static [u8], repeated: &'static [u8], interval: Duration) -> Serve {
     Arc::new(move |mut stream| {
         async move {

@@ -1,5 +1,5 @@
 //! A plugin must not reach blocked addresses. The tests replace the network with a [`Recorder`]: it records what the
-//! client dials, and answers from memory. So no test opens a real connection, even when the tested check is broken.
+//! client dials, and replies from memory. So no test opens a real connection, even when the tested check is broken.
 mod limits;
 mod tls;
 
@@ -27,10 +27,10 @@ use crate::manifest::Http;
 
 type Serve = Arc<dyn Fn(DuplexStream) -> BoxFuture<'static, ()> + Send + Sync>;
 
-/// The network of a test. `serve` answers at every address.
+/// The network of a test. `serve` replies at every address.
 #[derive(Clone)]
 struct Recorder {
-    /// The resolver's answers, one per lookup. The last one is repeated.
+    /// The resolver's results, one per lookup. The last one is repeated.
     answers: Arc<Mutex<Vec<Vec<&'static str>>>>,
     lookup_time: Duration,
     /// An address of the machine that the client runs on.
@@ -118,7 +118,7 @@ async fn head(stream: &mut DuplexStream) -> String {
     String::from_utf8(head).unwrap()
 }
 
-/// Returns a server that answers with these bytes and closes the connection, and the heads of the requests that it
+/// Returns a server that replies with these bytes and closes the connection, and the heads of the requests that it
 /// receives.
 fn replying(reply: &'static [u8]) -> (Serve, Arc<Mutex<Vec<String>>>) {
     let seen = Arc::new(Mutex::new(Vec::new()));
@@ -261,7 +261,7 @@ async fn a_request_does_not_reach_the_node_itself() {
 }
 
 #[tokio::test]
-async fn each_request_looks_its_name_up_once_and_checks_that_answer() {
+async fn each_request_resolves_its_host_once_and_checks_the_result() {
     let net = Recorder::new(replying(HELLO).0).resolving_to(&[&[PUBLIC], &["127.0.0.1"]]);
     let client = client(&net, HttpPolicy::default());
     fetch(&client, limits(), get("http://api.example.org/")).await.unwrap();
