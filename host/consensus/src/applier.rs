@@ -46,7 +46,7 @@ pub(crate) struct Applier {
 }
 
 impl Applier {
-    async fn members_changed(&mut self, index: u64, membership: &Membership) -> io::Result<()> {
+    async fn apply_membership(&mut self, index: u64, membership: &Membership) -> io::Result<()> {
         if membership.get_node(&self.node).is_some() {
             self.was_member = true;
         } else if self.was_member {
@@ -68,7 +68,7 @@ impl Applier {
         let replies = self.machine.apply(batch.entries).await?;
         self.last_applied = Some(last);
         for (id, membership) in batch.memberships {
-            self.members_changed(id.index, &membership).await?;
+            self.apply_membership(id.index, &membership).await?;
             self.membership = StoredMembership::new(Some(id), membership);
         }
         self.applied.send_replace(Some(last.index));
@@ -167,17 +167,18 @@ impl RaftStateMachine<Types> for Applier {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, body: Bytes) -> Result<(), io::Error> {
-        // The machine checks the snapshot first: a snapshot that it refuses must not replace the one on disk.
+        // The state machine checks the snapshot first: a refused snapshot must not replace the one on disk.
         self.machine.restore(body.clone(), meta.last_log_id.map(|id| id.index)).await?;
         let on_disk = self.store.snapshot().await?;
         if on_disk.is_none_or(|file| file.last.map(LogId::from) != meta.last_log_id) {
-            // An error stops only this group, and its log is purged only afterwards. When it restarts, the leader sends the snapshot again.
+            // An error here stops only this group. The log is purged only after a successful save, so when the group restarts, the leader
+            // sends the snapshot again.
             self.store.save_snapshot(SnapshotFile::new(meta, body)).await?;
         }
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         if let Some(id) = *meta.last_membership.log_id() {
-            self.members_changed(id.index, meta.last_membership.membership()).await?;
+            self.apply_membership(id.index, meta.last_membership.membership()).await?;
         }
         self.applied.send_replace(meta.last_log_id.map(|id| id.index));
         Ok(())

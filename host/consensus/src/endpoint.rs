@@ -33,7 +33,7 @@ const TRANSFER_NOTICE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a granted [`Call::PreVote`] stays valid. During this time, this node votes for that candidate despite the leader's lease.
 const PRE_VOTE_TTL: Duration = Duration::from_millis(500);
 
-/// How long an append waits for an earlier one that it has overtaken.
+/// How long an append that arrived out of order waits for the preceding append.
 const REORDER_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// A partially received snapshot.
@@ -136,9 +136,9 @@ impl Endpoint {
             Call::Append(call) => self.append(from, call).await,
             Call::Vote(call) => {
                 self.check_vote(from, call.vote)?;
-                let skips_lease =
+                let bypasses_lease =
                     self.has_pre_voted_for(from) || (call.transfer && self.is_transfer_target(from).await);
-                let response = self.raft.vote(vote_request(VoteCall { transfer: skips_lease, ..call })).await;
+                let response = self.raft.vote(vote_request(VoteCall { transfer: bypasses_lease, ..call })).await;
                 response.map(vote_reply).map_err(stopped)
             }
             Call::PreVote(call) => {
@@ -169,7 +169,7 @@ impl Endpoint {
                 Ok(CallReply::Probe { as_of, members, former: self.book.former() })
             }
             Call::Goodbye => {
-                // One member alone cannot remove this node: the group asks the others too.
+                // A single member's removal notice is not trusted: this node verifies it with the other members.
                 self.recheck_members.notify_one();
                 Ok(CallReply::Goodbye)
             }
@@ -178,7 +178,8 @@ impl Endpoint {
         }
     }
 
-    /// Refuses a vote that does not name its sender, comes from a shunned leader, or has an implausibly high term.
+    /// Refuses a vote that does not name its sender, comes from a leader that this node has stopped following, or has an implausibly high
+    /// term.
     fn check_vote(&self, from: NodeId, vote: VoteRecord) -> Result<(), Refusal> {
         if vote.node != from.0 {
             return Err(Refusal::new(code::WRONG_SENDER, "the vote names another node"));
@@ -208,8 +209,8 @@ impl Endpoint {
         matches!(self.proposer.env.timeout(TRANSFER_NOTICE_TIMEOUT, named).await, Some(Ok(_)))
     }
 
-    /// Whether this node has just granted `to` a pre-vote. That member has since started a new term. If this node stayed with its leader,
-    /// whose heartbeat was merely late, the member could follow no leader for a while.
+    /// Whether this node has just granted `to` a pre-vote. If so, `to` has already started a new term, and this node must vote even if its
+    /// old leader's heartbeat was merely late. Otherwise `to` would be unable to follow any leader for a while.
     fn has_pre_voted_for(&self, to: NodeId) -> bool {
         let now = self.proposer.env.clock.monotonic();
         self.last_pre_vote.lock().is_some_and(|(node, since)| node == to && now.saturating_sub(since) < PRE_VOTE_TTL)
@@ -226,9 +227,9 @@ impl Endpoint {
         Ok(CallReply::Ask(reply))
     }
 
-    /// Waits briefly if the preceding entry is not in the log yet. It may be in an append that was overtaken, or is still in progress. A
-    /// new member does not wait, so that the leader quickly learns that its log is empty.
-    async fn until_logged(&self, before: Option<LogIdRecord>) {
+    /// Waits briefly if the preceding entry is not in the log yet. That entry may be in an append that arrives late, or is still in
+    /// progress. A new member does not wait, so that the leader quickly learns that its log is empty.
+    async fn wait_for_preceding_entry(&self, before: Option<LogIdRecord>) {
         let Some(before) = before else { return };
         let mut metrics = self.raft.metrics();
         let env = &self.proposer.env;
@@ -248,7 +249,7 @@ impl Endpoint {
     async fn append(&self, from: NodeId, call: AppendCall) -> CallResult {
         self.check_leader(from, call.vote).await?;
         check_entries(&call)?;
-        self.until_logged(call.prev).await;
+        self.wait_for_preceding_entry(call.prev).await;
         let _in_progress = Arc::clone(&self.appends_in_progress);
         // A deposed leader may have uncommitted entries. It must learn that another leader was elected.
         let own = self.elections.vote();
@@ -256,48 +257,48 @@ impl Endpoint {
             return Ok(CallReply::Append(AppendReply::HigherVote(own)));
         }
         let claimed = call.prev.into_iter().chain(call.entries.iter().map(|entry| entry.id));
-        self.log.check_committed(claimed).await.map_err(|refusal| self.distrust(from, refusal))?;
+        self.log.check_committed(claimed).await.map_err(|refusal| self.stop_following_if_faulty(from, refusal))?;
 
-        // A membership change can be checked only once everything before it is logged. So split the entries into parts, with each change at
-        // the start of a part.
+        // A membership change can be checked only once all earlier entries are in the log. So split the entries into parts, with each
+        // change at the start of a part.
         let AppendCall { vote, mut prev, entries, commit } = call;
         let clock = &self.proposer.env.clock;
-        let begun = clock.monotonic();
+        let started_at = clock.monotonic();
         let mut entries = entries.into_iter().peekable();
         let is_change = |entry: &EntryRecord| matches!(entry.payload, PayloadRecord::Membership(_));
         loop {
             let mut part: Vec<EntryRecord> = entries.next().into_iter().collect();
             part.extend(std::iter::from_fn(|| entries.next_if(|entry| !is_change(entry))));
             let last = part.last().map_or(prev, |entry| Some(entry.id));
-            let reply = self.log_part(from, AppendCall { vote, prev, entries: part, commit }).await?;
+            let reply = self.append_part(from, AppendCall { vote, prev, entries: part, commit }).await?;
             if reply != AppendReply::Success || entries.peek().is_none() {
                 return Ok(CallReply::Append(reply));
             }
             prev = last;
             // The leader's request is about to time out. It will resend the rest.
-            if clock.monotonic().saturating_sub(begun) > self.elections.client.timing.election_min {
+            if clock.monotonic().saturating_sub(started_at) > self.elections.client.timing.election_min {
                 return Ok(CallReply::Append(AppendReply::Partial(prev)));
             }
         }
     }
 
     /// Appends entries, of which only the first may be a membership change.
-    async fn log_part(&self, from: NodeId, call: AppendCall) -> Result<AppendReply, Refusal> {
+    async fn append_part(&self, from: NodeId, call: AppendCall) -> Result<AppendReply, Refusal> {
         if let Some(EntryRecord { id, payload: PayloadRecord::Membership(members) }) = call.entries.first() {
-            // The leader's commit may include the approval of this change.
+            // Advance the commit index first: the newly committed entries may include the approval of this change.
             let AppendCall { vote, prev, commit, .. } = call;
-            let reply = self.log_entries(AppendCall { vote, prev, entries: Vec::new(), commit }).await?;
+            let reply = self.append_to_log(AppendCall { vote, prev, entries: Vec::new(), commit }).await?;
             if reply != AppendReply::Success {
                 return Ok(reply);
             }
             let checked = self.log.check_members(&self.elections, from, *id, members, call.commit).await;
-            checked.map_err(|refusal| self.distrust(from, refusal))?;
+            checked.map_err(|refusal| self.stop_following_if_faulty(from, refusal))?;
         }
-        self.log_entries(call).await
+        self.append_to_log(call).await
     }
 
     /// Stops following a leader that sends entries which the voters do not confirm.
-    fn distrust(&self, leader: NodeId, refusal: Refusal) -> Refusal {
+    fn stop_following_if_faulty(&self, leader: NodeId, refusal: Refusal) -> Refusal {
         if matches!(refusal.code.as_str(), code::CONTRADICTION | code::NOT_APPROVED) {
             tracing::warn!(group = %self.group, "this node stops following its leader, node {leader}: {}", refusal.message);
             self.elections.stop_following(leader);
@@ -318,7 +319,7 @@ impl Endpoint {
         }
     }
 
-    async fn log_entries(&self, call: AppendCall) -> Result<AppendReply, Refusal> {
+    async fn append_to_log(&self, call: AppendCall) -> Result<AppendReply, Refusal> {
         let commit = self.committed(&call).await?;
         let entries: Result<_, Invalid> = call.entries.into_iter().map(EntryRecord::into_entry).collect();
         let request = AppendEntriesRequest::<Types> {

@@ -127,7 +127,7 @@ pub enum TransferError {
     InFlight,
     #[error("node {0} was elected instead")]
     Elsewhere(NodeId),
-    /// The target was told to take over and was not elected in time. Choose another target for a while.
+    /// The transfer was requested, but the target was not elected in time. Avoid this target for a while.
     #[error("node {0} was told to take over and was not elected in time")]
     TimedOut(NodeId),
     #[error("the group is stopped")]

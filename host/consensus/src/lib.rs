@@ -7,8 +7,8 @@
 //! - [`Group`]: one AVS's Raft group on this host: proposals, membership, leadership and its transfer.
 //! - [`StateMachine`]: applies the committed entries of a group, on its own thread.
 //! - [`Store`]: `raft.redb` and the snapshots of all groups of a host. One thread writes it.
-//! - [`Transport`]: HTTP/2 over mutual TLS 1.3 between hosts, for all groups. A host without a listener dials the voters, and they
-//!   call it over these connections.
+//! - [`Transport`]: HTTP/2 over mutual TLS 1.3 between hosts, for all groups. A host without a listener dials the voters, and the voters
+//!   send their requests back over these *reversed connections*.
 //! - [`PeerBook`]: the members that a group trusts, with their keys.
 //! - [`error`]: why a call failed.
 //!

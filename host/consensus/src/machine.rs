@@ -19,8 +19,8 @@ pub type MachineError = Box<dyn std::error::Error + Send + Sync>;
 /// Implementations must be deterministic: two machines that applied the same entries return the same replies and the same snapshot.
 /// If a method panics, the group stops on this node.
 pub trait StateMachine: Send + 'static {
-    /// Rejects a command that is invalid in every state, such as one that cannot be decoded. The leader does not log such a command. A
-    /// faulty leader still can, so `apply` must refuse it too.
+    /// Rejects a command that is invalid in every state, such as one that cannot be decoded. The leader does not append such a command to
+    /// the log. A faulty leader still can, so `apply` must refuse it too.
     fn check(command: &[u8]) -> Result<(), MachineError>
     where
         Self: Sized;
@@ -39,13 +39,14 @@ pub trait StateMachine: Send + 'static {
         None
     }
 
-    /// Returns who belongs to the group, as the members have approved it. With `None`, the leader decides.
+    /// Returns who belongs to the group, as the members have approved it. With `None`, the leader may change the membership without
+    /// approval.
     fn approved_members(&self) -> Option<Vec<Peer>>;
 
     /// Returns a digest of everything that requires the members' approval, and that a leader cannot change alone.
     fn approved_digest(&self) -> B256;
 
-    /// Returns that digest for the state in a snapshot. Fails if the snapshot is invalid.
+    /// Returns [`StateMachine::approved_digest`] of the state in a snapshot. Fails if the snapshot is invalid.
     fn approved_digest_in(snapshot: &[u8]) -> Result<B256, MachineError>
     where
         Self: Sized;
@@ -87,7 +88,7 @@ struct MissingEntries {
     first: u64,
 }
 
-fn ended<E>(_: E) -> io::Error {
+fn thread_ended<E>(_: E) -> io::Error {
     io::Error::other("the state machine's thread ended: it panicked, or the group is stopping")
 }
 
@@ -110,8 +111,8 @@ impl Machine {
         let (reply, result) = oneshot::channel();
         // The caller may have stopped waiting. That is not an error: the job has run.
         let job: Job = Box::new(move |machine| drop(reply.send(work(machine))));
-        self.0.send(job).await.map_err(ended)?;
-        result.await.map_err(ended)
+        self.0.send(job).await.map_err(thread_ended)?;
+        result.await.map_err(thread_ended)
     }
 
     pub(crate) async fn apply(&self, entries: Vec<CommittedEntry>) -> io::Result<Vec<Bytes>> {

@@ -1,4 +1,4 @@
-//! Carry openraft's messages over the [`Transport`].
+//! Carries openraft's messages over the [`Transport`].
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -46,8 +46,8 @@ const MAX_APPENDS_IN_FLIGHT: usize = 4;
 /// While a majority follows this node: how long a member must keep claiming a higher term before this node adopts it. Also the minimum time
 /// between two adoptions.
 const TERM_ADOPTION_INTERVAL: Duration = Duration::from_secs(60);
-/// While no majority follows this node: the minimum time between two adoptions of one member's higher term. Each disrupts one election
-/// round.
+/// While no majority follows this node: the minimum time between two adoptions of one member's higher term. Each adoption disrupts one
+/// election round.
 const ISOLATED_TERM_ADOPTION_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Calls other members on behalf of one group.
@@ -64,7 +64,7 @@ pub(crate) struct GroupClient {
     pub(crate) transfer_target: watch::Sender<Option<u64>>,
     /// Notified when this node's list of members may be out of date. The group then asks the other members.
     pub(crate) recheck_members: Arc<Notify>,
-    /// Notified when a member refuses this node's snapshot, because it predates a change that the members have approved.
+    /// Notified when a member refuses this node's snapshot, because the snapshot predates a change that the members have approved.
     pub(crate) old_snapshot: Notify,
     /// For each member: when it began to claim a higher term, or when this node last adopted its term (monotonic).
     pub(crate) claims: Mutex<BTreeMap<NodeId, Duration>>,
@@ -76,8 +76,8 @@ pub(crate) struct GroupClient {
 impl GroupClient {
     /// Adopts a higher term from a member's reply, subject to a rate limit. Returns a vote for no node in that term.
     ///
-    /// A member with a higher term refuses all messages from this node, so this node must adopt the term eventually. But that makes a
-    /// leader step down, so without a limit, a Byzantine member could depose every leader.
+    /// A member with a higher term refuses all messages from this node, so this node must adopt the term eventually. But adopting a term
+    /// makes a leader step down, so without a limit, a Byzantine member could depose every leader.
     ///
     /// The reply does not determine this node's next leader. That leader is verified when it first calls.
     fn higher_term(&self, from: NodeId, term: u64) -> Option<VoteRecord> {
@@ -88,18 +88,18 @@ impl GroupClient {
         });
         let mut claims = self.claims.lock();
         claims.retain(|_, since| now.saturating_sub(*since) < 2 * TERM_ADOPTION_INTERVAL);
-        let adopts = match claims.get(&from) {
+        let should_adopt = match claims.get(&from) {
             None => !is_followed,
             Some(since) => {
                 now.saturating_sub(*since)
                     >= if is_followed { TERM_ADOPTION_INTERVAL } else { ISOLATED_TERM_ADOPTION_INTERVAL }
             }
         };
-        if adopts || !claims.contains_key(&from) {
+        if should_adopt || !claims.contains_key(&from) {
             claims.insert(from, now);
         }
         // No node has the id 0.
-        adopts.then_some(VoteRecord { term, node: 0, committed: false })
+        should_adopt.then_some(VoteRecord { term, node: 0, committed: false })
     }
 
     pub(crate) async fn call(
@@ -183,7 +183,7 @@ fn last_entry(rpc: &AppendEntriesRequest<Types>) -> Option<LogId> {
     rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id)
 }
 
-fn overtaken() -> RPCError<Types> {
+fn reordered_error() -> RPCError<Types> {
     NetworkError::from_string("an earlier message has not arrived yet").into()
 }
 
@@ -204,14 +204,15 @@ impl MemberLink {
         if (reply.term, reply.node) <= (own.term, own.node) {
             return Ok(reply.into());
         }
-        // Within a term, votes are ordered by node id. Only the next term is above both.
+        // Within a term, votes are ordered by node id. A vote for no node (id 0) is therefore above `own` only in a later term.
         let term = reply.term.max(own.term.saturating_add(1));
         let adopted = if reply.is_plausible(own.term) { self.client.higher_term(self.target, term) } else { None };
         adopted.map(Vote::from).ok_or_else(wrong_reply)
     }
 
     /// Returns what this node learns from a reply to a [`Call::PreVote`] that carried the vote `own`. openraft adopts the result if it is
-    /// higher than this node's last vote. So it is a vote for no node: it elects nobody, and lets this node follow that term's leader.
+    /// higher than this node's last vote. The result is therefore a vote for no node, which elects nobody and lets this node follow that
+    /// term's leader.
     fn term_in_reply(&self, reply: VoteRecord, own: VoteRecord, granted: bool) -> RpcResult<Vote> {
         if granted || reply.term < own.term {
             return Ok(VoteRecord { term: 0, node: 0, committed: false }.into());
@@ -312,11 +313,11 @@ impl MemberLink {
         }
     }
 
-    fn votes(&self) -> bool {
-        let votes = |metrics: &MetricsWatch| {
+    fn is_voter(&self) -> bool {
+        let is_voter = |metrics: &MetricsWatch| {
             metrics.borrow_watched().membership_config.voter_ids().any(|voter| voter == self.target.0)
         };
-        self.client.metrics.get().is_none_or(votes)
+        self.client.metrics.get().is_none_or(is_voter)
     }
 
     /// Holds back new entries for a learner until they are committed, for at most one heartbeat interval. One message then carries both the
@@ -325,10 +326,10 @@ impl MemberLink {
         let Some(last) = rpc.entries.last().map(|entry| entry.log_id) else { return };
         // A membership change may make the learner a voter, whose acknowledgement the commit then needs.
         let changes_members = rpc.entries.iter().any(|entry| matches!(entry.payload, LogPayload::Membership(_)));
-        if rpc.leader_commit >= Some(last) || changes_members || self.votes() {
+        if rpc.leader_commit >= Some(last) || changes_members || self.is_voter() {
             return;
         }
-        // An entry of another leader says nothing about this one's entries.
+        // A committed entry from another leader does not prove that this leader's entries are committed.
         let leader = rpc.vote.leader_id;
         let is_committed = |newest: &Option<LogId>| {
             newest.is_some_and(|newest| newest.leader_id == leader && newest.index >= last.index)
@@ -350,8 +351,8 @@ impl MemberLink {
         let prev = rpc.prev_log_id;
         let last = last_entry(&rpc);
         let reply = if is_duplicate { Ok(AppendEntriesResponse::Success) } else { self.append(rpc, &option).await };
-        let is_whole = matches!(reply, Ok(AppendEntriesResponse::Success));
-        (reply.map(|reply| reply.into_stream_result(prev, last)), is_whole)
+        let is_fully_accepted = matches!(reply, Ok(AppendEntriesResponse::Success));
+        (reply.map(|reply| reply.into_stream_result(prev, last)), is_fully_accepted)
     }
 }
 
@@ -390,14 +391,14 @@ impl RaftNetworkV2<Types> for MemberLink {
         let first = Some((replies.boxed(), true));
         let replies = stream::unfold(first, |state| async {
             let (mut replies, is_first) = state?;
-            let (reply, is_whole) = replies.next().await?;
+            let (reply, is_fully_accepted) = replies.next().await?;
             let reply = match reply {
                 // The member has just acknowledged the preceding entries, so the conflict means that messages were reordered.
-                Ok(Err(StreamAppendError::Conflict(_))) if !is_first => Err(overtaken()),
+                Ok(Err(StreamAppendError::Conflict(_))) if !is_first => Err(reordered_error()),
                 reply => reply,
             };
             // Without these entries, the member cannot accept the later ones.
-            Some((reply, is_whole.then_some((replies, false))))
+            Some((reply, is_fully_accepted.then_some((replies, false))))
         });
         std::future::ready(Ok(replies.boxed())).boxed()
     }

@@ -1,4 +1,4 @@
-//! The members that a group trusts, with their keys.
+//! The peer book: the members that a group trusts, with their keys.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -75,13 +75,14 @@ impl PeerBook {
         true
     }
 
-    /// Overrides the logged URLs of these members. TLS still verifies each member's key, so a wrong URL can only cause a failed call.
+    /// Overrides the URLs that the Raft log has for these members. TLS still verifies each member's key, so a wrong URL can only cause a
+    /// failed call.
     pub fn redirect(&self, urls: &BTreeMap<NodeId, String>) {
         self.0.write().redirects = urls.iter().map(|(node, url)| (*node, url.as_str().into())).collect();
     }
 
-    /// Calls these members at their new URLs before the leader has changed the membership. A malicious leader may never do so, and
-    /// an election needs these members.
+    /// Calls these members at their new URLs before the leader has changed the membership. A malicious leader may never commit the new
+    /// URLs, and electing another leader requires reaching these members.
     pub fn anticipate(&self, moved: &[Peer]) {
         self.0.write().moves = moved.iter().map(|peer| (peer.node, peer.raft_url.as_str().into())).collect();
     }

@@ -1,4 +1,4 @@
-//! All commands, and the signed form in which they are logged.
+//! All commands, and the signed form in which they are stored in the Raft log.
 
 use std::fmt;
 
@@ -45,16 +45,17 @@ pub enum Command {
     },
     /// Adds an operator set: the AVS's operators with their keys and stakes at one block.
     OperatorSet(Box<OperatorSet>),
-    /// Records the intent to send a transaction that creates a task on chain. Logged before the transaction is sent.
+    /// Records the intent to send a transaction that creates a task on chain, which this crate calls a *plan*. Committed before the
+    /// transaction is sent.
     PlanTask(Box<PlanTask>),
     /// Removes a planned task, because its transaction was mined or the leader abandoned it.
     ClosePlan {
         trigger: TriggerId,
-        /// Voters with their signatures over [`Claim::Mined`]. If there are none, the trigger may make another plan.
+        /// Voters with their signatures over [`Claim::Mined`]. Without approvals, the trigger is not used up and may be planned again.
         approvals: Vec<(NodeId, NodeSignature)>,
     },
-    /// Releases all timer slots that begin after this Unix time, in milliseconds. Needed because a malicious leader can consume slots in
-    /// advance.
+    /// Releases all timer slots that begin after this Unix time, in milliseconds. This is needed because a malicious leader can use up
+    /// future slots.
     FreeTimers {
         after: u64,
     },
@@ -73,9 +74,9 @@ pub enum Command {
         assignment_epoch: u64,
         certificate: Box<Certificate>,
     },
-    /// Records the intent to send a transaction that submits a task's result. Logged before the transaction is sent.
+    /// Records the intent to send a transaction that submits a task's result. Committed before the transaction is sent.
     Intent(Intent),
-    /// Ends a task. From version 4, only with a result: see [`Command::EndTask`].
+    /// Ends a task. From version 4, this command can end a task only with a result; otherwise see [`Command::EndTask`].
     Close {
         task: TaskIndex,
         outcome: Outcome,
@@ -93,8 +94,8 @@ pub enum Command {
         digest: B256,
         why: String,
     },
-    /// Activates a bundle for all new tasks: either a proposed bundle that enough stake has ready, or a former bundle as a rollback if the
-    /// active one fails.
+    /// Activates a bundle for all new tasks: either a proposed bundle that operators with enough stake have reported ready, or a former
+    /// bundle as a rollback if the active one fails.
     Activate {
         digest: B256,
         /// Voters with their signatures over [`Claim::Activation`].
@@ -105,8 +106,8 @@ pub enum Command {
         task: TaskIndex,
         reason: String,
     },
-    /// Reports the author's response to an ended task of the active bundle. Logged if it differs from the certified result, or if nothing
-    /// was certified.
+    /// Reports the author's response to an ended task of the active bundle. Proposed only if the response differs from the certified
+    /// result, or if nothing was certified.
     Disagreement {
         task: TaskIndex,
         key: ResponseKey,
@@ -125,7 +126,7 @@ pub enum Command {
         node: NodeId,
         obstacle: Option<HealthIssue>,
     },
-    /// Logs the plugin's choice of the next leader.
+    /// Records the plugin's choice of the next leader.
     Turn {
         /// Seed of the choice, see [`Rotation::undecided`](crate::rotation::Rotation::undecided).
         seed: B256,
@@ -133,7 +134,7 @@ pub enum Command {
     },
     /// Ends the current operator's turn, because an administrator asked for it or the rotation interval has passed.
     Rotate,
-    /// Accuses the leader, or reports that a logged fact is wrong.
+    /// Accuses the leader, or reports that something recorded in the ledger is wrong.
     Complaint {
         /// Raft term in which the author saw the problem.
         term: u64,
@@ -142,18 +143,18 @@ pub enum Command {
         /// Human-readable text, at most 1,024 bytes.
         evidence: String,
     },
-    /// Logs the digest of the author's state. The leader does so at each checkpoint; the others only if a logged digest differs from their
-    /// own. A member halts if a majority of voters agrees on a different digest.
+    /// Records the digest of the author's state. The leader proposes this at each checkpoint; other members do so only if a recorded digest
+    /// differs from their own. A member halts if a majority of voters agrees on a different digest.
     StateDigest {
         /// Log index after which the author computed the digest.
         index: u64,
         /// keccak256 of the state's canonical encoding.
         digest: B256,
     },
-    /// Ends a task. Unlike [`Command::Close`], it cannot hit a later task with the same index, and it carries the approvals required to end
-    /// a task without a result.
+    /// Ends a task. Unlike [`Command::Close`], it cannot affect a later task with the same index, and it carries the approvals required to
+    /// end a task without a result.
     EndTask(Box<EndTask>),
-    /// Starts another attempt of the task of a waiting question.
+    /// Retries the task of a question on the waiting list; see [`crate::queue`].
     RetryTask {
         task: TaskIndex,
         /// Log index at which the last attempt began.
@@ -318,7 +319,8 @@ impl HealthIssue {
         matches!(self, Self::NoFunds | Self::SignerFails | Self::EndpointRefuses | Self::ConfigurationRefuses)
     }
 
-    /// Describes an issue that was logged on a ledger version. Where a variant has several meanings there, the text names them all.
+    /// Describes an issue that was reported on a ledger version. If the variant has several meanings on that version, the text lists them
+    /// all.
     #[must_use]
     pub const fn describe(self, version: u32) -> &'static str {
         match self {
@@ -387,7 +389,7 @@ pub struct Publication {
     /// If set, each member first compares the bundle's responses with those of the active bundle, and reports it ready only if the
     /// differences are within the limit.
     pub shadow: Option<Shadow>,
-    /// The publisher's ECDSA signature over [`activation_hash`] or, with a shadow, over [`shadow_hash`].
+    /// The publisher's ECDSA signature over [`activation_hash`] or, with a shadow test, over [`shadow_hash`].
     pub signature: Bytes,
 }
 
@@ -423,7 +425,8 @@ pub struct Bootstrap {
     pub bundle_digest: B256,
     /// Contract events before this block create no tasks.
     pub start_block: u64,
-    /// From version 4: the deadline, and the questions that a successor inherits from its predecessor.
+    /// From version 4: the deadline for questions, and the open questions that a successor cluster inherits from a predecessor that lost
+    /// its majority.
     #[serde(default, skip_serializing_if = "Queue::is_default")]
     pub queue: Queue,
     /// From version 4: the publication that activated the bundle in the predecessor.
@@ -480,30 +483,30 @@ pub struct EndTask {
     pub outcome: Outcome,
     /// As in [`Command::Close`].
     pub at: Option<BlockRef>,
-    /// Voters with their signatures over [`Claim::Unanswered`]. Needed if the task expires or fails.
+    /// Voters with their signatures over [`Claim::Unanswered`]. Required if the task expires or fails.
     pub approvals: Vec<(NodeId, NodeSignature)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ComplaintKind {
-    /// The leader does not log tasks or results that it should.
+    /// The leader does not propose tasks or results that it should.
     Withholding,
-    /// The author's chain endpoint returns an operator set that differs from the logged one.
+    /// The author's chain endpoint returns an operator set that differs from the one in the ledger.
     OperatorSet,
     /// A certificate's payload does not match its key and digest.
     Certificate,
-    /// The author's chain endpoint does not have a logged receipt.
+    /// The author's chain endpoint does not have a receipt that the ledger records.
     Receipt,
     /// The author's chain endpoint does not have the block at which a task expired.
     Expiry,
-    /// The author's plugin chooses a different next leader than the logged one.
+    /// The author's plugin chooses a different next leader than the one in the ledger.
     Rotation,
     /// The author's chain endpoint and plugin do not derive this task from its trigger.
     InvalidTask,
 }
 
-/// A command in the form in which it is logged.
+/// A command in the form in which it is stored in the Raft log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SignedCommand {
     pub author: NodeId,
@@ -582,7 +585,7 @@ pub enum Claim<'a> {
     Mined(&'a TriggerId),
     /// The task may end without a result from this cluster: it timed out, or no aggregator could finish it.
     Unanswered(TaskId),
-    /// The voter's own chain and plugin confirm each change.
+    /// The voter's own chain endpoint and plugin confirm each change.
     Queue(&'a QueueUpdate),
     SettingsWithDeadline {
         revision: u64,

@@ -5,22 +5,22 @@
 //!
 //! # Layout
 //! - [`settings`]: the cluster settings.
-//! - [`command`]: all commands, and the signed form in which they are logged.
+//! - [`command`]: all commands, and the signed form in which they are stored in the Raft log.
 //! - [`state`]: the state and its parts; [`rotation`]: which operator is next; [`window`]: deduplication of command ids.
-//! - [`queue`]: which contract events are open questions.
-//! - [`apply`]: the rules: who may log a command, and when it is accepted.
+//! - [`queue`]: which questions (contract events that become tasks) are still open.
+//! - [`apply`]: the rules: who may propose a command, and when it is accepted.
 //! - [`machine`]: applies batches of log entries, takes and restores snapshots, and halts.
 //! - [`reply`]: the reply to a command, and all reasons for refusing one.
 //!
 //! # Guarantees
 //! - `apply` is deterministic: it depends only on the state and the entry, never on a clock, IO or randomness. Equal logs yield
 //!   byte-identical states. A snapshot plus the rest of the log yields the same state as the whole log.
-//! - A task ends once, and each of its response keys gets at most one certificate, unless a majority of voters disputes the receipt or the
-//!   certificate.
+//! - A task ends once, and each of its response keys (the subjects that it has a result for) gets at most one certificate, unless a
+//!   majority of voters disputes the receipt or the certificate.
 //! - From version 4, no single member can end a task without a result, or close a question. A question's task may have several attempts;
 //!   each ends once.
 //! - Every command is checked: a member signed it, its id is new, and the author is authorized. A refused command changes only the author's
-//!   used ids, with one exception described in [`apply`].
+//!   used command ids, with one exception described in [`apply`].
 //! - The settings bound the size of the state.
 //!
 //! # Versions
@@ -30,7 +30,8 @@
 //!   certificates and signatures.
 //! - Give a new field of the state, a task or a member `#[serde(default, skip_serializing_if = "...")]`, and leave it at its default in
 //!   lower versions.
-//! - Add no fields to commands or replies. `Bootstrap` is the exception: it sets the version, so only nodes that know its fields apply it.
+//! - Add no fields to commands or replies. `Bootstrap` is the exception: it sets the version, so only nodes that know its new fields apply
+//!   the command.
 //! - Declare the version of a new command in [`Command::since`].
 //! - Do not reword text that `apply` produces. Refusal messages are part of the replies, and failure reasons are part of the state.
 //!

@@ -19,7 +19,7 @@ use crate::state::{CHECKPOINT_INTERVAL, State};
 pub struct LedgerEntry {
     pub index: u64,
     pub term: u64,
-    /// The leader that logged the entry.
+    /// The leader that appended the entry.
     pub leader: NodeId,
     pub payload: Payload,
 }
@@ -108,7 +108,7 @@ impl Cache {
 
     /// Validates a new operator set, whose keys must be on `curve`. The error text becomes part of the reply.
     pub(crate) fn check(&mut self, set: &OperatorSet, curve: Curve) -> Result<(), InvalidSet> {
-        // The cached set has the same content only if the new set's digest is correct.
+        // The cached set has the same content as the new set only if the new set's digest is correct.
         let known = self.operators.get(&set.digest).filter(|_| set.compute_digest() == set.digest);
         let decoded = match known {
             Some(known) => Arc::clone(known),

@@ -1,7 +1,8 @@
 //! Tracks open questions, from version 4. A question is a contract event that the plugin turns into a task.
 //!
-//! The chain is the queue. The ledger holds only a cursor, a mark for each handled event after it, and a waiting list of questions to
-//! retry.
+//! The chain itself serves as the queue. The ledger holds only a *cursor* (the position before which all events are handled), a *mark* (a
+//! short fingerprint) for each handled event after the cursor, and a *waiting list* of questions to retry. An *attempt* is one run of a
+//! question's task.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -100,7 +101,7 @@ pub type Mark = (u64, u32, u64);
 pub struct Waiting {
     /// Timestamp of the event's block, in seconds.
     pub time: u64,
-    /// `None` until a task has been created. The ledger then retains the task, and each later attempt reopens it.
+    /// `None` until a task has been created. Once there is a task, the ledger retains it, and each later attempt reopens it.
     pub task: Option<TaskIndex>,
     /// Number of failed attempts.
     pub attempts: u32,
@@ -114,9 +115,9 @@ pub struct Waiting {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Closing {
-    /// Someone else has answered it on chain.
+    /// Someone else has answered the question on chain.
     Answered,
-    /// Its event is not on chain.
+    /// The question's event is not on chain.
     Gone,
     Rejected,
     Deadline,
@@ -179,7 +180,7 @@ pub struct Queue {
     /// Events from the cursor on that have had a task, or are closed.
     pub marks: BTreeSet<Mark>,
     pub waiting: BTreeMap<QuestionId, Waiting>,
-    /// Counts how often an event was released. When it changes, event scanners must rewind.
+    /// Counts how often any event was released, that is, allowed to get a task again. When it changes, event scanners must rewind.
     pub releases: u64,
     /// The most recently closed questions. `closings` counts all of them.
     pub closed: VecDeque<Closed>,
@@ -231,11 +232,11 @@ pub struct QueueUpdate {
 /// How far the cluster has processed an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Intake {
-    /// The ledger knows nothing about it.
+    /// The ledger has no record of the event.
     New,
-    /// It waits for its first task.
+    /// The event is on the waiting list, and has no task yet.
     Deferred,
-    /// It gets no further task.
+    /// The event is already handled, and gets no further task.
     Taken,
 }
 
@@ -268,7 +269,7 @@ impl State {
         self.deadline_ms().is_some_and(|ms| now.saturating_sub(asked).saturating_mul(1000) >= ms)
     }
 
-    /// Before version 4, this knows only the events in the window of recent triggers.
+    /// Before version 4, the result is accurate only for events that are still among the recent triggers.
     #[must_use]
     pub fn intake(&self, id: &QuestionId) -> Intake {
         let Some(cluster) = &self.cluster else { return Intake::New };

@@ -23,7 +23,7 @@ pub enum Reply {
 /// What an accepted command created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Accepted {
-    /// Nothing that needs an id.
+    /// Neither a member nor a task.
     Plain,
     Member(NodeId),
     Task {
@@ -46,7 +46,7 @@ impl Reply {
 /// Why the ledger refused a command.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// A log entry could not be decoded, because the leader that logged it is faulty.
+    /// A log entry could not be decoded, because the leader that appended it is faulty.
     #[error("the log entry holds no readable command: the leader that logged it is faulty; restart that node")]
     Malformed,
     /// A member sent a command that the cluster's ledger version does not support. Its software is newer than the cluster's settings allow,
@@ -76,10 +76,10 @@ pub enum Refusal {
         "the command was refused when it was first logged, and that answer was lost; look at the state, and send it with a new id"
     )]
     RefusedBefore,
-    /// Only the leader may log this command. Leadership may have moved since the command was sent.
+    /// Only the leader may propose this command. Leadership may have moved since the command was sent.
     #[error("only the leader may log this command; send it to the current leader")]
     NotLeader,
-    /// Only the task's aggregator may log this command. The task may have been reassigned.
+    /// Only the task's aggregator may propose this command. The task may have been reassigned.
     #[error("only the task's aggregator may log this command; look up the current one")]
     NotAggregator,
     /// The command belongs to an earlier assignment: the task has since been reassigned.
@@ -111,7 +111,7 @@ pub enum Refusal {
     /// The command names an operator set that the ledger does not have.
     #[error("the ledger does not have the operator set; log the set first")]
     UnknownOperatorSet,
-    /// A timer slot, a contract event or an Idempotency-Key creates at most one task. This one has created its task.
+    /// A timer slot, a contract event or an Idempotency-Key creates at most one task. This trigger has already created its task.
     #[error("this trigger has created its task already; for another task use a new trigger or Idempotency-Key")]
     TriggerUsed,
     /// The ledger has a task with this index, or had one that it has since evicted.
@@ -142,11 +142,11 @@ pub enum Refusal {
     /// The leader tried to reassign a task whose aggregator is still working on it.
     #[error("the task's aggregator is alive; wait until it is down or idle")]
     AggregatorLives,
-    /// The certificate's signature is invalid, or too little stake signed.
+    /// The certificate's signature is invalid, or the signers have too little stake.
     #[error("the certificate is not valid: {why}")]
     InvalidCertificate { why: String },
-    /// Enough stake signed two different results for the same response key. The first one counts, and the second is recorded as a fault:
-    /// operators signed both, or the cluster allows thresholds of 50 percent or less.
+    /// Operators with enough stake signed two different results for the same response key. The first one counts, and the second is recorded
+    /// as a fault: operators signed both, or the cluster allows thresholds of 50 percent or less.
     #[error("another answer is certified for this response key; look for operators that signed both")]
     Conflict,
     /// The task is not in the phase that the command needs.
@@ -161,7 +161,7 @@ pub enum Refusal {
     /// A part of the command is larger than the ledger or the cluster settings allow.
     #[error("{what} is too large; use a smaller one, or raise the limit if it is in the cluster settings")]
     TooLarge { what: &'static str },
-    /// The leader logged a next leader that the plugin's order cannot have chosen.
+    /// The leader proposed a next leader that the plugin cannot have chosen.
     #[error("the choice of the next leader is not valid: {why}")]
     InvalidTurn { why: &'static str },
     /// A member complained about a term or a task that the ledger does not know.

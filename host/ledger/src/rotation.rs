@@ -9,17 +9,17 @@ use crate::state::State;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rotation {
-    /// The last operator that had a turn.
+    /// The last operator that had a turn as leader or aggregator.
     pub last: Option<OperatorId>,
     /// Number of tasks in the current turn.
     pub tasks: u32,
     /// With rotating leadership: the target of the pending leadership transfer. Several causes coalesce into one transfer.
     pub due: Option<NodeId>,
-    /// With rotating aggregators: whether the next task gets the next operator.
+    /// With rotating aggregators: whether the next task is assigned to the next operator.
     pub advance: bool,
-    /// If the plugin chooses the next leader: the seed of a choice that the leader must still make and log.
+    /// If the plugin chooses the next leader: the seed of a choice that the leader must still make and propose.
     pub undecided: Option<B256>,
-    /// The plugin's last choice. Members repeat it to check the leader.
+    /// The plugin's last choice. Members recompute it to verify the leader.
     pub choice: Option<Choice>,
 }
 
@@ -48,7 +48,7 @@ pub struct Choice {
     pub chosen: OperatorId,
 }
 
-/// A member that can have a turn.
+/// A member that is eligible for a turn in the rotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RingMember {
     pub operator: OperatorId,

@@ -36,9 +36,9 @@ pub enum Mode {
 pub enum Order {
     /// The one with the next higher operator id; after the highest, the one with the lowest.
     RoundRobin,
-    /// Drawn from the hash of the task's reference block.
+    /// Chosen pseudorandomly, seeded with the hash of the task's reference block.
     BlockHash,
-    /// Drawn from the hash of the task's reference block, weighted by stake.
+    /// Like `BlockHash`, but weighted by stake.
     Stake,
     /// The plugin chooses. Every member can repeat the choice and check it.
     Plugin,
@@ -66,7 +66,7 @@ pub enum Expiry {
 pub struct TrialSettings {
     /// Length of the trial, in tasks after the bundle's activation. With 0, differing responses never cause a rollback.
     pub tasks: u32,
-    /// Number of these tasks in which a member must dissent before its stake counts against the bundle.
+    /// Number of these tasks in which a member's response must differ before its stake counts against the bundle.
     pub disagreements: u32,
 }
 
@@ -80,11 +80,11 @@ pub struct Settings {
     pub curve: Curve,
     /// Quorums that must certify each task, and the lowest threshold that a task may set in each.
     pub quorums: Quorums,
-    /// Allows thresholds of 50 percent or less. Two different results can then both reach them; the first one logged counts.
+    /// Allows thresholds of 50 percent or less. Two different results can then both meet the thresholds; the first one committed counts.
     pub allow_minority_thresholds: bool,
-    /// How long the aggregator waits for more signatures once the quorums are met, in milliseconds.
+    /// How long the aggregator waits for more signatures once the thresholds are met, in milliseconds.
     pub window_ms: u64,
-    /// The aggregator stops waiting when at most this many operators have not signed. Each of them costs gas on chain.
+    /// The aggregator stops waiting when at most this many operators have not signed. Each non-signer costs gas on chain.
     pub window_non_signers: u32,
     pub expiry: Expiry,
     /// Number of blocks that must follow an event or a receipt before it is confirmed. With 0, inclusion in a block is enough. With `None`,
@@ -156,7 +156,7 @@ impl Settings {
         }
     }
 
-    /// Returns the version in the settings that this software does not support.
+    /// Describes the ledger version or fuel schedule in the settings that this software does not support, if any.
     #[must_use]
     pub fn unknown_rules(&self) -> Option<String> {
         if !LEDGER_VERSIONS.contains(&self.ledger_version) {
@@ -173,7 +173,8 @@ impl Settings {
     pub fn problem(&self) -> Option<&'static str> {
         let ascending = self.quorums.numbers.is_sorted_by(|a, b| a < b);
         let thresholds = &self.quorums.thresholds;
-        let minority = thresholds.iter().any(|threshold| *threshold <= 50) && !self.allow_minority_thresholds;
+        let has_forbidden_threshold =
+            thresholds.iter().any(|threshold| *threshold <= 50) && !self.allow_minority_thresholds;
         let plugin_order = self.rotation.order == Order::Plugin;
         let rules: [(bool, &'static str); 19] = [
             (self.unknown_rules().is_none(), "this software does not support this ledger-version or fuel-schedule"),
@@ -188,7 +189,7 @@ impl Settings {
             (thresholds.len() == self.quorums.numbers.len(), "each quorum needs one threshold"),
             (thresholds.iter().all(|threshold| (1..=100).contains(threshold)), "thresholds must be 1 to 100 percent"),
             (
-                !minority,
+                !has_forbidden_threshold,
                 "two answers can reach a threshold of 50 or less; set allow-minority-thresholds if you accept that",
             ),
             (self.window_ms <= 600_000, "window must be at most ten minutes"),

@@ -56,7 +56,7 @@ pub struct Member {
     /// The operator's signed join authorization.
     pub join: SignedJoin,
     /// The node signs only tasks created after this log index, because a previous node of its operator may have signed earlier ones. It is
-    /// the index of the join or, in a successor, the value of [`State::last_departure`] at that time.
+    /// the index of the join or, in a successor cluster, the value of [`State::last_departure`] at that time.
     pub joined_at: u64,
     /// Whether the leader marked the member as down, because it did not respond.
     pub down: bool,
@@ -115,7 +115,7 @@ pub struct Task {
     pub phase: Phase,
     /// The certificates so far. They are dropped only if a majority of voters finds one of them invalid.
     pub certificates: BTreeMap<ResponseKey, Certificate>,
-    /// Transaction intents for submitting the result, oldest first.
+    /// The transactions that were recorded, before being sent, to submit the result. Oldest first.
     pub intents: Vec<Intent>,
     /// Whether a majority reports that the task's receipt is not on chain. The aggregator must then resubmit the result.
     pub disputed: bool,
@@ -156,9 +156,9 @@ pub struct PlannedTask {
 /// Evidence that a member or an operator is faulty.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Fault {
-    /// Enough stake signed a second digest for a response key that was certified already.
+    /// Operators with enough stake signed a second digest for a response key that was certified already.
     ConflictingCertificate {
-        /// The member that logged the second certificate.
+        /// The member that proposed the second certificate.
         author: NodeId,
         task: TaskIndex,
         key: ResponseKey,
@@ -241,7 +241,7 @@ pub struct State {
     pub applied: u64,
     /// Raft term of the last applied entry.
     pub term: u64,
-    /// The leader that logged the last applied entry.
+    /// The leader that appended the last applied entry.
     pub leader: NodeId,
     /// None before the bootstrap.
     pub cluster: Option<Cluster>,
@@ -255,20 +255,20 @@ pub struct State {
     /// Hashes of used join challenges, oldest first, at most 4,096.
     pub challenges: VecDeque<B256>,
     pub sets: BTreeMap<B256, OperatorSet>,
-    /// Digest of the operator set that was logged or used last. The set is kept for the next task.
+    /// Digest of the operator set that was added or used last. The set is kept for the next task.
     pub latest_set: Option<B256>,
     /// All live tasks, and the retained ended ones.
     pub tasks: BTreeMap<TaskIndex, Task>,
     /// Ended tasks, in the order in which they ended. When a new receipt replaces a disputed one, the task moves to the back.
     pub ended: VecDeque<TaskIndex>,
-    /// Number of task ends so far.
+    /// How many times a task has ended so far.
     pub ends: u64,
-    /// Index of the tasks whose aggregator still has work to do, which saves readers a scan of all retained tasks. Not part of a snapshot:
+    /// The tasks whose aggregator still has work to do. This set saves readers a scan of all retained tasks. Not part of a snapshot:
     /// [`State::restore`] rebuilds it from `tasks`.
     #[serde(skip)]
     pub unsettled: BTreeSet<TaskIndex>,
-    /// Where the search for a free index starts when the cluster numbers a task itself. A task advances it by at most [`MAX_INDEX_STEP`],
-    /// so that a leader cannot exhaust the indices.
+    /// Where the search for a free index starts when the cluster, not a contract, assigns a task's index. A task advances it by at most
+    /// [`MAX_INDEX_STEP`], so that a leader cannot exhaust the indices.
     pub next_index: TaskIndex,
     /// The cluster assigns no index below this one, because it may belong to an evicted task.
     pub index_floor: TaskIndex,
@@ -300,20 +300,21 @@ pub struct State {
     pub faults: VecDeque<Fault>,
     /// The last checkpoint: its log index, a multiple of [`CHECKPOINT_INTERVAL`], and the digest of the state after that entry.
     pub checkpoint: (u64, B256),
-    /// The digests that members have logged for the last checkpoint.
+    /// The digests that members have reported for the last checkpoint.
     pub digests: BTreeMap<NodeId, B256>,
     /// Upper bound on the encoded size of this state, in bytes: the last measured size plus the size of all commands accepted since.
     pub size: u64,
     /// Empty before version 4.
     #[serde(default, skip_serializing_if = "Queue::is_default")]
     pub queue: Queue,
-    /// Only in a successor: the log index at which a member last left or was replaced, or 0. The successor's first tasks may need the stake
-    /// of operators that join later, because survivors that signed a question in the predecessor cannot sign it again.
+    /// Set only in a successor (a cluster that replaces one that lost its majority): the log index at which a member last left or was
+    /// replaced, or 0. The successor's first tasks may need the stake of operators that join later, because surviving operators that signed
+    /// a question in the predecessor cannot sign it again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_departure: Option<u64>,
 }
 
-/// How far an index may be above `next_index` if the cluster numbers the task.
+/// How far an index may be above `next_index` if the cluster assigns the index.
 pub const MAX_INDEX_STEP: TaskIndex = 1024;
 
 /// Maximum number of transaction intents per task or plan.
@@ -392,7 +393,7 @@ impl State {
         self.members.iter().find(|(_, member)| member.operator() == operator).map(|(id, member)| (*id, member))
     }
 
-    /// Whether a member has no listener. It signs, and never leads or aggregates. Always false before version 4.
+    /// Whether a member has no listener. Such a member signs responses, but never leads or aggregates. Always false before version 4.
     #[must_use]
     pub fn is_outbound_only(&self, node: NodeId) -> bool {
         self.version() >= 4 && self.members.get(&node).is_some_and(|member| member.join.join.is_outbound_only())
@@ -438,7 +439,8 @@ impl State {
         proposed.or_else(|| self.publications.get(&digest))
     }
 
-    /// Returns a free index for a new task that the cluster numbers. `wanted` is above the indices of tasks that are not logged yet.
+    /// Returns a free index for a new task whose index the cluster assigns. `wanted` is above the indices of tasks that are proposed but
+    /// not committed yet.
     #[must_use]
     pub fn free_index(&self, wanted: TaskIndex) -> TaskIndex {
         let near = self.next_index..self.next_index.saturating_add(MAX_INDEX_STEP / 2);
@@ -446,7 +448,7 @@ impl State {
         (from..TaskIndex::MAX).find(|index| !self.tasks.contains_key(index)).unwrap_or(TaskIndex::MAX)
     }
 
-    /// The size of the window of recent triggers.
+    /// How many recent triggers the ledger remembers.
     #[must_use]
     pub fn max_triggers(&self) -> usize {
         self.settings.as_ref().map_or(0, |settings| settings.retention as usize * 4).max(1024)

@@ -11,7 +11,7 @@ const WIDTH: u64 = WORDS as u64 * 64;
 pub enum Seen {
     New,
     Before,
-    /// The command was logged before and refused.
+    /// The command was applied before, and was refused.
     Refused,
     /// The id is 1,024 or more below the highest used one. The window does not know whether it was used.
     TooOld,

@@ -66,7 +66,7 @@ pub enum NodeError {
     #[cfg(feature = "wasm")]
     #[error("the plugin host failed to start: {0}")]
     PluginHost(#[from] eigenshift_plugin::HostError),
-    /// The configured plugin breaks a rule or exceeds a limit. The message begins with the reason.
+    /// The configured plugin fails validation or exceeds a limit. The message begins with the reason.
     #[cfg(feature = "wasm")]
     #[error("the plugin is refused: {0}")]
     Plugin(#[from] eigenshift_plugin::LoadError),
@@ -99,7 +99,7 @@ pub enum NodeError {
         /// The member's public URL.
         url: String,
     },
-    /// A member in `join`, the data directory or `--bootstrap` leads to a different cluster than the configured one.
+    /// A member in `join`, the data directory or `--bootstrap` refers to a different cluster than the configured one.
     #[error("cluster {0} is not the one in cluster-id; ask operators that you trust for the id and for their URLs")]
     OtherCluster(ClusterId),
     /// The operator's key is not on this machine, and the join authorization in `operator-join` is missing or invalid for this node.
@@ -165,7 +165,7 @@ pub enum NodeError {
         "this host was in a cluster of this AVS before: start without --bootstrap, and give join = [...] with its members; after a lost majority, use `eigenshift cluster recover`"
     )]
     FoundedBefore,
-    /// The first member of a cluster is its leader, so the others must be able to reach it.
+    /// The first member of a cluster is its leader, so other nodes must be able to reach that member.
     #[error(
         "an outbound-only node cannot bootstrap a cluster; do that on a node with open ports, raft-url and http-url, and let this one join"
     )]
@@ -175,7 +175,7 @@ pub enum NodeError {
         "outbound-only needs a cluster with ledger version 4; ask its operators to run `eigenshift cluster upgrade`, or open both ports and set raft-url and http-url instead"
     )]
     OutboundOnlyUnsupported,
-    /// A successor is only for a cluster that has permanently lost its majority. The node has changed nothing.
+    /// Recovery into a successor cluster is allowed only when the cluster has permanently lost its majority. The node has changed nothing.
     #[error("no recovery: {0}")]
     NoRecovery(String),
     /// A cluster is bootstrapped only once. A node that lost its disk must rejoin its cluster.

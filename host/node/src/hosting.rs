@@ -40,7 +40,7 @@ const MAX_RESTART_BACKOFF: Duration = Duration::from_secs(60);
 type Operation = OwnedMutexGuard<()>;
 
 /// The BLS key that an AVS uses.
-struct Claim {
+struct KeyClaim {
     key: OperatorId,
     /// Whether other AVSs of this node may use the same key.
     shared: bool,
@@ -54,7 +54,7 @@ pub(crate) struct Slot {
     cancel_start: Mutex<CancellationToken>,
     running: Mutex<Option<RunningAvs>>,
     /// Stays set while the AVS is paused, so that no other AVS takes the key.
-    claim: Mutex<Option<Claim>>,
+    claim: Mutex<Option<KeyClaim>>,
     last_retry: Mutex<Option<Retry>>,
 }
 
@@ -95,7 +95,7 @@ fn failed(error: &NodeError) -> AvsState {
 }
 
 /// Waits for an operation and returns its result.
-async fn result<T>(task: JoinHandle<Result<T, NodeError>>) -> Result<T, NodeError> {
+async fn join_operation<T>(task: JoinHandle<Result<T, NodeError>>) -> Result<T, NodeError> {
     // The task is never aborted, so an error means that the runtime is shutting down.
     task.await.unwrap_or(Err(NodeError::Stopping))
 }
@@ -126,7 +126,7 @@ impl Node {
         avs: &AvsId,
         options: impl Future<Output = Result<AvsSetup, NodeError>> + Send + 'static,
     ) -> Result<AvsHandle, NodeError> {
-        result(self.0.begin_add(avs, false, options)?).await
+        join_operation(self.0.begin_add(avs, false, options)?).await
     }
 
     /// Like [`Node::add`], but also starts an AVS that was removed from this node. The node then rejoins the cluster under a new node id.
@@ -134,7 +134,7 @@ impl Node {
     pub async fn rejoin(&self, options: impl Into<AvsSetup>) -> Result<AvsHandle, NodeError> {
         let setup = options.into();
         let avs = setup.options.service.avs.clone();
-        result(self.0.begin_add(&avs, true, async { Ok(setup) })?).await
+        join_operation(self.0.begin_add(&avs, true, async { Ok(setup) })?).await
     }
 
     /// Restarts a paused or failed AVS.
@@ -143,7 +143,7 @@ impl Node {
     pub async fn resume(&self, options: impl Into<AvsSetup>) -> Result<AvsHandle, NodeError> {
         let setup = options.into();
         let avs = setup.options.service.avs.clone();
-        result(self.0.begin_resume(&avs, async { Ok(setup) })?).await
+        join_operation(self.0.begin_resume(&avs, async { Ok(setup) })?).await
     }
 
     /// Stops an AVS on this node until it is resumed. The AVS stays paused when the process restarts.
@@ -155,7 +155,7 @@ impl Node {
     }
 
     /// Removes a paused or failed AVS. The cluster removes this node, and the node deletes the AVS's log, bundles and key-value store. It
-    /// keeps the signing guard, in case the operator rejoins.
+    /// keeps the signing guard (its record of signed responses, for slashing protection), in case the operator rejoins.
     ///
     /// With `force`, the node does not ask the cluster. The cluster then counts it as a member that is down.
     /// [`NodeError::LastMember`] and [`NodeError::NotLeft`] change nothing.
@@ -304,7 +304,7 @@ impl Inner {
         });
     }
 
-    /// Starts an AVS. After a failure, closes what it had opened.
+    /// Starts an AVS. After a failure, closes all resources opened so far.
     async fn launch(
         self: &Arc<Self>,
         slot: &Arc<Slot>,
@@ -346,7 +346,7 @@ impl Inner {
     async fn claim(&self, slot: &Slot, options: &AvsOptions<BlsKey>) -> Result<(), NodeError> {
         let bls = options.bls.clone();
         let key = self.bls_pool.run(move || bls.operator_id()).await.map_err(|_| NodeError::Stopping)?;
-        let claim = Claim { key, shared: options.share_bls_key };
+        let claim = KeyClaim { key, shared: options.share_bls_key };
         // Hold the lock throughout: of two AVSs that start concurrently, the second must see the first one's key.
         let slots = self.slots.lock();
         for other in slots.values().filter(|other| other.avs != slot.avs) {
@@ -369,7 +369,7 @@ impl Inner {
             slot.begin_operation()?
         };
         let node = Arc::clone(self);
-        result(self.run(avs, async move {
+        join_operation(self.run(avs, async move {
             let _operation = operation;
             // The AVS may have left the list while this call waited for the lock.
             if !node.slots.lock().contains_key(&slot.avs) {
@@ -402,7 +402,7 @@ impl Inner {
         let before = self.avss.state(avs).unwrap_or(AvsState::Paused);
         self.avss.set(avs, AvsState::Stopping(None));
         let node = Arc::clone(self);
-        result(self.run(avs, async move {
+        join_operation(self.run(avs, async move {
             let _operation = operation;
             if let Err(error) = node.leave(&slot.avs, force).await {
                 node.avss.set(&slot.avs, before);

@@ -18,7 +18,7 @@ const MAX_RECORD_BYTES: u64 = 1024 * 1024;
 /// A node's membership in the cluster of one AVS.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// The node refuses to start a different AVS under the same name.
+    /// Identifies the AVS. The node refuses to start a different AVS under the same name.
     pub service: Service,
     /// Random id of the cluster.
     pub cluster: ClusterId,

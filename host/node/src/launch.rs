@@ -32,16 +32,16 @@ use crate::setup::AvsSetup;
 use crate::used_ids::UsedIds;
 
 /// Files and folders in the directory of an AVS.
-const GUARD: &str = "guard.redb";
-const EVIDENCE: &str = "evidence.json";
-const SPENDING: &str = "spending.json";
-const PAUSED: &str = "paused";
-const FIRST_BLOCK: &str = "first-block";
+const GUARD_FILE: &str = "guard.redb";
+const EVIDENCE_FILE: &str = "evidence.json";
+const SPENDING_FILE: &str = "spending.json";
+const PAUSED_FILE: &str = "paused";
+const GENESIS_HASH_FILE: &str = "first-block";
 pub(crate) const KEYVALUE: &str = "keyvalue.redb";
 pub(crate) const BUNDLES: &str = "bundles";
 
 /// Timeout for reading the chain's genesis block.
-const FIRST_BLOCK_TIMEOUT: Duration = Duration::from_secs(5);
+const GENESIS_READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The resources that an AVS has open. Close them with [`Inner::close`]: after a mere drop, a file may still be open when the AVS restarts.
 #[derive(Default)]
@@ -111,7 +111,8 @@ pub(crate) struct Start {
 }
 
 impl Start {
-    /// Awaits unbounded work until the start is cancelled. Never use this for work that opens files: they would stay open.
+    /// Awaits `work`, which may take arbitrarily long, unless the start is cancelled first. Never use this for work that opens files: they
+    /// would stay open.
     pub async fn unless_cancelled<T>(&self, work: impl Future<Output = Result<T, NodeError>>) -> Result<T, NodeError> {
         tokio::select! {
             done = work => done,
@@ -127,7 +128,7 @@ impl Start {
         let folder = directory.clone();
         let plan = node.disk(move |env| RecoveryPlan::read(env, &folder)).await?;
         let known = self.earlier_record(&options, plan.as_ref()).await?;
-        // The configuration may still name the predecessor.
+        // After a recovery, the configured cluster id may still be that of the predecessor cluster.
         let pending =
             plan.as_ref().filter(|plan| known.as_ref().is_some_and(|known| known.cluster == plan.predecessor));
         let cluster_id = match pending.map(|plan| &plan.role) {
@@ -161,7 +162,8 @@ impl Start {
                 self.load_plugin(&options.service, Arc::clone(&options.chain), *plugin, opened).await?
             }
         };
-        // The new node inherits the previous node's guard: an AVS may return to its former contracts.
+        // The new node inherits the previous node's signing guard even if the contracts changed, because an AVS may return to its former
+        // contracts.
         let predecessor = known.as_ref().map(|former| Predecessor { node: former.node, guarded: former.guarded });
         let record = match (known, pending.map(|plan| &plan.role), &options.entrance) {
             (Some(record), ..) if !record.removed => record,
@@ -227,9 +229,9 @@ impl Start {
             urls: node.urls.clone(),
             group,
             replica,
-            guard: directory.join(GUARD),
-            evidence: directory.join(EVIDENCE),
-            spending: directory.join(SPENDING),
+            guard: directory.join(GUARD_FILE),
+            evidence: directory.join(EVIDENCE_FILE),
+            spending: directory.join(SPENDING_FILE),
             max_spending: options.transactions.max_per_day,
             directory,
             settings_pause,
@@ -277,13 +279,13 @@ impl Start {
     async fn check_chain(&self, options: &AvsOptions<BlsKey>, is_resuming: bool) -> Result<(), NodeError> {
         let first = options.chain.header_by_number(0);
         // Without a reply, assume that the chain is the same.
-        let Some(Ok(Some(first))) = self.node.env.timeout(FIRST_BLOCK_TIMEOUT, first).await else { return Ok(()) };
+        let Some(Ok(Some(first))) = self.node.env.timeout(GENESIS_READ_TIMEOUT, first).await else { return Ok(()) };
         let avs = &options.service.avs;
         let hash = format!("{}\n", first.block.hash);
         let directory = self.node.directory(avs);
         let written = hash.clone();
         let known = self.node.disk(move |env| {
-            let path = directory.join(FIRST_BLOCK);
+            let path = directory.join(GENESIS_HASH_FILE);
             let failed = |error: std::io::Error| directory_error(&path, &error);
             let known = env.disk.read(&path, 1024).map_err(failed)?;
             if known.is_none() || !is_resuming {
@@ -351,7 +353,7 @@ impl Inner {
 
     /// Whether the operator has paused the AVS. This survives restarts.
     pub async fn is_paused(&self, avs: &AvsId) -> Result<bool, NodeError> {
-        let path = self.directory(avs).join(PAUSED);
+        let path = self.directory(avs).join(PAUSED_FILE);
         self.disk(move |env| {
             let found = env.disk.read(&path, 1024).map_err(|error| directory_error(&path, &error))?;
             Ok(found.is_some())
@@ -363,7 +365,7 @@ impl Inner {
     pub async fn set_paused(&self, avs: &AvsId, paused: bool) -> Result<(), NodeError> {
         let directory = self.directory(avs);
         self.disk(move |env| {
-            let path = directory.join(PAUSED);
+            let path = directory.join(PAUSED_FILE);
             let failed = |error: std::io::Error| directory_error(&path, &error);
             if paused {
                 env.disk.create_dir_all(&directory).map_err(failed)?;
@@ -375,10 +377,10 @@ impl Inner {
         .await
     }
 
-    /// Transfers the signing guard of this operator's previous node on this host to the new node.
+    /// Passes the signing guard (slashing protection) from this operator's previous node on this host to the new node.
     async fn inherit_guard(&self, directory: &Path, record: &Record) -> Result<(), NodeError> {
         let Some(predecessor) = record.predecessor.filter(|_| !record.guarded) else { return Ok(()) };
-        let path = directory.join(GUARD);
+        let path = directory.join(GUARD_FILE);
         let key = self.key.public();
         let owner = move |node: NodeId| Owner { node, key };
         let from = owner(predecessor.node);
@@ -462,7 +464,7 @@ impl Inner {
         let stop = self.stop.clone();
         let node: Weak<Self> = Arc::downgrade(self);
         let slot = Arc::clone(slot);
-        let broken = opened.disk_failure();
+        let disk_failure = opened.disk_failure();
         let fatal = Arc::clone(&self.fatal);
         self.env.spawn(async move {
             let was_removed = tokio::select! {
@@ -471,7 +473,7 @@ impl Inner {
                 changed = removed.wait_for(|removed| *removed) => if changed.is_err() { return } else { true },
                 changed = halted.wait_for(Option::is_some) => if changed.is_err() { return } else { false },
                 changed = stopped.wait_for(Option::is_some) => if changed.is_err() { return } else { false },
-                why = broken => {
+                why = disk_failure => {
                     fatal.send_replace(Some(format!(
                         "the files of {} can no longer be used: {why}; repair the disk or free up space, then restart the node",
                         slot.avs
@@ -508,7 +510,7 @@ impl Inner {
         self.disk(move |env| {
             let failed = |error: std::io::Error| directory_error(&directory, &error);
             let mut files = env.disk.list(&directory.join(BUNDLES)).map_err(failed)?;
-            files.extend([KEYVALUE, PAUSED, recovery::FILE].map(|name| directory.join(name)));
+            files.extend([KEYVALUE, PAUSED_FILE, recovery::FILE].map(|name| directory.join(name)));
             files.iter().try_for_each(|file| env.disk.remove(file)).map_err(failed)?;
             match record {
                 Some(record) => identity::write(env, &directory, &Record { removed: true, erased: true, ..record }),

@@ -18,7 +18,7 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The reason for the removal that the ledger stores.
-const REASON: &str = "its operator removed the AVS from the host";
+const REMOVAL_REASON: &str = "its operator removed the AVS from the host";
 
 impl Inner {
     /// Asks the cluster to remove this node, unless `force` is set, then deletes what the node no longer needs. Safe to repeat after a
@@ -51,7 +51,7 @@ impl Inner {
         resigned.map_err(|error| error.unwrap_or(NodeError::NotLeft(blocker)))
     }
 
-    /// Waits until the cluster has removed this node. Keeps the reason why it is still a member in `blocker`.
+    /// Waits until the cluster has removed this node. Meanwhile, `blocker` holds the reason why this node is still a member.
     async fn until_removed(
         &self,
         record: &Record,
@@ -60,7 +60,7 @@ impl Inner {
         blocker: &mut String,
     ) -> Result<(), Option<NodeError>> {
         let mut removed = group.removed();
-        let mut asked = false;
+        let mut is_removal_requested = false;
         loop {
             let leadership = *group.leadership().borrow();
             match leadership.leader {
@@ -73,17 +73,19 @@ impl Inner {
                         *blocker = "this node is the leader, and no other voter takes over".to_owned();
                     }
                 }
-                Some(_) if !asked && !group.is_dispensable().await => {
+                Some(_) if !is_removal_requested && !group.is_dispensable().await => {
                     *blocker =
                         "without this node, too few voters would be reachable; bring the others back first".to_owned();
                 }
-                Some(_) if !asked => {
-                    let reason = REASON.to_owned();
+                Some(_) if !is_removal_requested => {
+                    let reason = REMOVAL_REASON.to_owned();
                     let approvals = Vec::new();
                     let command = Command::RemoveOperator { node: record.node, reason, approvals };
                     match ledger.propose(&command).await {
-                        Ok(_) => asked = true,
-                        Err(CommandError::Refused { code, .. }) if code == "unknown-member" => asked = true,
+                        Ok(_) => is_removal_requested = true,
+                        Err(CommandError::Refused { code, .. }) if code == "unknown-member" => {
+                            is_removal_requested = true;
+                        }
                         Err(error) => *blocker = error.to_string(),
                     }
                 }

@@ -89,8 +89,8 @@
 //!   belongs to a removed member.
 //! - A cluster is bootstrapped once. After a crash during bootstrap, the next start continues with the same cluster.
 //! - An operation on one AVS does not wait for operations on other AVSs. An operation that fails leaves no file open.
-//! - A node that leaves an AVS's cluster keeps its signing guard. If the operator rejoins on this host, the new node never signs a
-//!   conflicting response.
+//! - A node that leaves an AVS's cluster keeps its signing guard, the record of what it signed (slashing protection). If the operator
+//!   rejoins on this host, the new node never signs a conflicting response.
 //! - A joining node trusts a member's key only if a registered operator signed it. The node reads the operator registry
 //!   through its own chain endpoint.
 //!

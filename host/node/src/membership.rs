@@ -54,10 +54,11 @@ pub struct StartOfLedger {
 const REPLY_TIMEOUT: Duration = Duration::from_secs(40);
 const MIN_BACKOFF: Duration = Duration::from_millis(200);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
-/// Rounds in which members reject the join before the node gives up. A member may still resend a reply that was lost.
+/// The node gives up after this many rounds in which members reject the join. One rejection is not final, because a member may still resend
+/// a reply that was lost.
 const MAX_REJECTED_ROUNDS: u32 = 4;
 
-/// Asks a member for a challenge, which also names its cluster.
+/// Asks a member for a join challenge. The reply also contains the member's cluster id.
 pub(crate) async fn ask_for_challenge(http: &HttpClient, url: &str, service: &Service) -> Result<Challenge, NodeError> {
     let request = ChallengeRequest { ledger: *LEDGER_VERSIONS.end() };
     let asked = http.post(url, &format!("/v1/avs/{}/join/challenge", service.avs), &request, REPLY_TIMEOUT).await;
@@ -69,7 +70,7 @@ pub(crate) async fn ask_for_challenge(http: &HttpClient, url: &str, service: &Se
 fn refused(urls: &Urls, error: PostError) -> NodeError {
     let code = if let PostError::Refused { code, .. } = &error { code.as_str() } else { "" };
     match code {
-        // Members of earlier releases try to reach the reserved URL.
+        // Members of earlier releases try to reach the placeholder URL of an outbound-only node, and fail.
         "unreachable-url" | "outbound-only-too-early" if urls.is_outbound_only() => NodeError::OutboundOnlyUnsupported,
         "unreachable-url" => NodeError::Join(format!(
             "{error}. If you cannot open ports, set `outbound-only = true` in [node] instead of raft-url and http-url"
@@ -91,7 +92,7 @@ impl Applicant<'_> {
         }
         let missing = || NodeError::NoStatement("this node is not a member, and has no join authorization".to_owned());
         let statement @ SignedJoin { join, .. } = self.statement.ok_or_else(missing)?;
-        let needs = [
+        let requirements = [
             (join.service == *self.service, "is for another AVS, chain or service manager"),
             (join.operator == self.wallet.address() && statement.is_authentic(), "is not signed by this operator"),
             (
@@ -108,7 +109,7 @@ impl Applicant<'_> {
             ),
             (!bootstraps || join.issuer == NodeId(0), "was made without --bootstrap"),
         ];
-        let unmet = needs.into_iter().find(|(holds, _)| !holds);
+        let unmet = requirements.into_iter().find(|(holds, _)| !holds);
         unmet.map_or(Ok(Some(statement)), |(_, why)| {
             Err(NodeError::NoStatement(format!("the join authorization {why}")))
         })
@@ -270,8 +271,8 @@ impl Applicant<'_> {
 
     /// Returns the members whose keys a registered operator has signed. The member that replied may be Byzantine.
     ///
-    /// An operator that has left the registry may still have a node in the cluster. This node connects to it only once the committed log
-    /// confirms its membership.
+    /// An operator that has left the registry may still have a node in the cluster. This node connects to that node only once the committed
+    /// log confirms its membership.
     async fn trusted_peers(
         &self,
         url: &str,
@@ -311,7 +312,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_newcomer_with_closed_ports_learns_of_outbound_only_and_one_that_has_it_learns_of_the_upgrade() {
+    fn an_unreachable_url_error_suggests_outbound_only_or_a_cluster_upgrade() {
         let explain = |raft: &str, http: &str| {
             let error = PostError::Refused { status: 422, code: "unreachable-url".to_owned(), message: String::new() };
             refused(&Urls { raft: raft.to_owned(), http: http.to_owned() }, error).to_string()

@@ -352,7 +352,7 @@ impl Node {
         self.0.admin
     }
 
-    /// Receives the reason once the process must exit, because the node can no longer persist what it acknowledges.
+    /// Receives the reason for a fatal error: the node can no longer persist what it acknowledges, so the process must exit.
     #[must_use]
     pub fn fatal(&self) -> watch::Receiver<Option<String>> {
         self.0.fatal.subscribe()
@@ -387,8 +387,8 @@ impl Node {
     }
 }
 
-/// Removes partially written files that a crash left in the AVSs' directories. They may be what fills the disk, so this runs before any
-/// database is opened.
+/// Removes partially written files that a crash left in the AVSs' directories. These files may have filled the disk, so this runs before
+/// any database is opened.
 fn remove_unfinished(disk: &dyn Disk, directory: &Path) {
     for avs in disk.list(&directory.join("avs")).unwrap_or_default() {
         for directory in [avs.join(BUNDLES), avs] {

@@ -34,7 +34,7 @@ const BUNDLE_SUFFIX: &str = ".bundle";
 /// An empty file with this suffix marks a bundle as approved.
 const APPROVED_SUFFIX: &str = ".approved";
 /// An empty file with this name means that every approved bundle has a marker file. Older releases recorded only manual approvals. With
-/// [`Approval::Automatic`], all bundles that they left on disk count as approved, because they ran them.
+/// [`Approval::Automatic`], all bundles that an older release left on disk count as approved, because that release already ran them.
 const ALL_RECORDED: &str = "approvals-recorded";
 
 /// Cache size of one plugin's key-value store.
@@ -66,12 +66,13 @@ pub struct PluginOptions {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Approval {
-    /// Those that request more permissions than the last approved one. For the others, a trusted publisher's signature is enough.
+    /// Versions that request more permissions than the last approved version. For other versions, a trusted publisher's signature is
+    /// enough.
     #[default]
     Automatic,
-    /// All of them.
+    /// Every new version.
     Manual,
-    /// None. For operators inside a development tool; a configuration file cannot select this.
+    /// No version. This is for operators that a development tool runs; a configuration file cannot select this.
     #[serde(skip)]
     Unneeded,
 }
@@ -79,7 +80,7 @@ pub enum Approval {
 /// The plugin host of a node.
 #[derive(Clone, Debug)]
 pub enum PluginHost {
-    /// The node has its own host. In production, a child process compiles the plugins.
+    /// The node has its own plugin host. In production, a child process compiles the plugins.
     Own(Compiler),
     /// Several nodes in one process share a host, which compiles each component once.
     Shared(Host),
@@ -335,7 +336,7 @@ impl BundleStore for BundleFiles {
             let copy = store.copy(&self.env, &self.directory.join(format!("{digest:x}.trial"))).await;
             provided.keyvalue = Some(copy.map_err(disk_failed)?);
         }
-        // A previously active version has already sent its requests.
+        // Only a new version is limited to GET and HEAD: a previously active version has already sent its HTTP requests.
         let tenant = self.host.shadow_tenant(provided, is_new);
         Ok(self.callbacks_for(&tenant, self.read(digest).await?).await.map_err(load_failure)?)
     }

@@ -1,6 +1,6 @@
-//! Moves this node from a cluster that has lost its majority to a successor.
+//! Moves this node from a cluster that has lost its majority to a successor: a new cluster that replaces it.
 //!
-//! Storing the [`RecoveryPlan`] commits the move. The next start of the AVS carries it out, so a crash in between loses nothing.
+//! Storing the [`RecoveryPlan`] commits the move. The next start of the AVS carries out the plan, so a crash in between loses nothing.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::setup::AvsSetup;
 /// The plan's file in the directory of an AVS.
 pub(crate) const FILE: &str = "successor";
 const VERSION: u8 = 1;
-const MAX_BYTES: u64 = 2 << 20;
+const MAX_PLAN_BYTES: u64 = 2 << 20;
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct RecoveryPlan {
@@ -45,7 +45,7 @@ pub(crate) enum Role {
 impl RecoveryPlan {
     pub fn read(env: &Env, directory: &Path) -> Result<Option<Self>, NodeError> {
         let path = directory.join(FILE);
-        let bytes = env.disk.read(&path, MAX_BYTES).map_err(|error| directory_error(&path, &error))?;
+        let bytes = env.disk.read(&path, MAX_PLAN_BYTES).map_err(|error| directory_error(&path, &error))?;
         bytes
             .map(|bytes| frame::decode(VERSION, &bytes, usize::MAX).map_err(|error| damaged(&path, &error)))
             .transpose()

@@ -19,13 +19,16 @@ impl LoadedPlugins {
         loaded.push((avs.clone(), Arc::downgrade(logic)));
     }
 
-    /// Returns why the plugin cannot decode a request. The schema is only descriptive text, so the plugin must decide. This uses the
-    /// callback that validates responses: it is deterministic, and no response counts unless it passes.
+    /// Returns why the plugin cannot decode a request. The schema is only descriptive text, so the plugin must decide. The check calls the
+    /// plugin's response validation with an empty response. That callback is deterministic, and if it rejects the task, no response can
+    /// count.
     pub async fn refusal(&self, avs: &AvsHandle, request: &Bytes) -> Option<CallError> {
         let service = avs.service();
         let active = avs.read(|state| state.bundle);
-        let own = |(id, logic): &(AvsId, Weak<WasmCallbacks>)| logic.upgrade().filter(|_| *id == service.avs);
-        let logic = self.0.lock().iter().filter_map(own).find(|logic| logic.bundle_digest() == active)?;
+        let upgrade_if_same_avs =
+            |(id, logic): &(AvsId, Weak<WasmCallbacks>)| logic.upgrade().filter(|_| *id == service.avs);
+        let logic =
+            self.0.lock().iter().filter_map(upgrade_if_same_avs).find(|logic| logic.bundle_digest() == active)?;
         let schema = logic.schema().filter(|schema| schema.starts_with('(') && logic.source().is_none())?;
         let types = schema.split_once("->")?.0.trim();
         let task = avs.next_task(request.clone());

@@ -26,8 +26,8 @@ impl NodeOptions {
     }
 }
 
-/// [`AvsOptions`] plus advanced options. Callers build that type field by field, so new options are added here. Create this one with
-/// `from`, then set its fields.
+/// [`AvsOptions`] plus advanced options. Callers build [`AvsOptions`] with a struct literal, so a new field there would break them, and new
+/// options are added here instead. Create an `AvsSetup` with `from`, then set its fields.
 #[non_exhaustive]
 pub struct AvsSetup {
     /// The options that every AVS needs.
@@ -43,7 +43,7 @@ pub struct AvsSetup {
     /// The node signs only tasks that contract events created. As leader it rejects requests, and a timer may only send a transaction that
     /// creates a task on chain. All operators of the AVS should use the same value.
     pub events_only: bool,
-    /// The deadline of questions in a cluster that this node bootstraps.
+    /// The deadline of questions (contract events that become tasks) in a cluster that this node bootstraps.
     pub deadline: Deadline,
 }
 
@@ -51,7 +51,7 @@ pub struct AvsSetup {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Deadline {
-    /// One day if the settings have the default `expiry`, and otherwise as [`Deadline::Expiry`].
+    /// One day if the settings have the default `expiry`; otherwise the same as [`Deadline::Expiry`].
     #[default]
     Default,
     /// A question gets one attempt.
@@ -61,12 +61,13 @@ pub enum Deadline {
 }
 
 impl Deadline {
-    /// The value in the ledger of a new cluster with these settings.
+    /// Returns the deadline in milliseconds that the ledger of a new cluster with these settings stores. 0 means a single attempt.
     #[must_use]
     pub fn millis(self, settings: &Settings) -> u64 {
-        let is_usual = settings.ledger_version >= 4 && settings.expiry == Settings::new(settings.registry).expiry;
+        let uses_default_deadline =
+            settings.ledger_version >= 4 && settings.expiry == Settings::new(settings.registry).expiry;
         match self {
-            Self::Default if is_usual => DEFAULT_DEADLINE_MS,
+            Self::Default if uses_default_deadline => DEFAULT_DEADLINE_MS,
             Self::Default | Self::Expiry => 0,
             Self::After(time) => u64::try_from(time.as_millis()).unwrap_or(u64::MAX).max(1),
         }

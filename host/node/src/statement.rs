@@ -1,4 +1,4 @@
-//! Join authorizations: an operator signs one in a wallet, so that its key need not be on the node.
+//! Join authorizations: an operator signs one in a wallet, so that the operator's ECDSA key need not be on the node.
 
 use std::path::Path;
 
@@ -27,8 +27,8 @@ pub struct Draft<'a> {
 }
 
 impl Draft<'_> {
-    /// Returns the message to sign: it authorizes new URLs if the node is a member, and its join otherwise. Creates the node's key if there
-    /// is none. Blocks on disk I/O.
+    /// Returns the message to sign: it authorizes new URLs if the node is already a member, and otherwise the node's join. Creates the
+    /// node's key if there is none. Blocks on disk I/O.
     pub async fn message(self, env: &Env, chain: &dyn Chain) -> Result<Join, NodeError> {
         let Self { data_dir, service, operator, urls, members } = self;
         env.disk.create_dir_all(data_dir).map_err(|error| directory_error(data_dir, &error))?;

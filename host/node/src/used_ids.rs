@@ -1,7 +1,7 @@
 //! The node ids that this node's key has used. They are stored beside the key, and outlive the AVS's other files.
 //!
-//! A node that reused one would have forgotten its votes. Nobody can stop a bootstrap node from doing so, and a Byzantine member can offer
-//! a used id to a joining node.
+//! A node that reused an id would have forgotten the Raft votes that it cast under that id. The node must check this itself: no other
+//! member can stop a bootstrap node from reusing an id, and a Byzantine member can offer a used id to a joining node.
 
 use std::path::{Path, PathBuf};
 
@@ -10,7 +10,7 @@ use eigenshift_types::{AvsId, ClusterId, NodeId};
 
 use crate::error::{NodeError, directory_error};
 
-/// Only the newest ones are kept.
+/// Maximum number of stored ids. The oldest are dropped first.
 const MAX_IDS: usize = 256;
 const MAX_BYTES: u64 = 1024 * 1024;
 

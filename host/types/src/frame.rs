@@ -1,4 +1,4 @@
-//! Encode the values that a node writes to disk or sends to other nodes, with a version and a checksum.
+//! Encodes the values that a node writes to disk or sends to other nodes, with a version and a checksum.
 //!
 //! ```text
 //! byte 0      version of the content

@@ -51,7 +51,7 @@ impl fmt::Display for OperatorId {
     }
 }
 
-/// Identifies a cluster: 32 random bytes, drawn at bootstrap.
+/// Identifies a cluster: 32 random bytes, generated at bootstrap.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ClusterId(pub B256);
@@ -106,7 +106,7 @@ impl Stake {
         self.times(100) >= total.times(threshold_percent)
     }
 
-    /// Returns this part of `total` in whole percent, rounded down. 0 if `total` is zero.
+    /// Returns this stake as a percentage of `total`, rounded down. Returns 0 if `total` is zero.
     #[must_use]
     pub fn percent_of(self, total: Self) -> u8 {
         self.times(100).checked_div(total.times(1)).unwrap_or_default().saturating_to()
@@ -191,8 +191,8 @@ impl fmt::Display for AvsId {
     }
 }
 
-/// Names the subject of a response, for example a price source: 1 to 64 bytes. The plugin chooses the key, and it must
-/// choose the same one on every operator.
+/// Identifies one of a task's results, for example by its price source: 1 to 64 bytes. It is not a cryptographic key. The plugin chooses
+/// the response key, and it must choose the same one on every operator.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "Bytes", into = "Bytes")]
 pub struct ResponseKey(Bytes);

@@ -52,7 +52,7 @@ pub struct Join {
     pub block: BlockRef,
     /// The node that issued the challenge; 0 at bootstrap.
     pub issuer: NodeId,
-    /// 32 bytes that the issuer recognises, valid for one join. At bootstrap the node draws them.
+    /// A challenge from the issuer, valid for one join. At bootstrap, the node generates a random one.
     pub challenge: B256,
 }
 

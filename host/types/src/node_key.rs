@@ -1,4 +1,4 @@
-//! A node's Ed25519 key. It signs commands and response envelopes, and it is the node's TLS key.
+//! A node's Ed25519 key. It signs commands and the responses that the node sends to an aggregator, and it is the node's TLS key.
 
 use std::fmt;
 

@@ -83,7 +83,7 @@ pub struct QuorumRecord {
     pub number: u8,
     /// Sum of the operators' stakes in the quorum.
     pub total_stake: Stake,
-    /// Sum of the G1 keys of all operators that have stake in the quorum, encoded as [`OperatorRecord::g1`].
+    /// Aggregate public key (APK) in G1 of all operators that have stake in the quorum, encoded as [`OperatorRecord::g1`].
     pub aggregate_g1: Bytes,
 }
 
@@ -94,7 +94,7 @@ pub struct OperatorRecord {
     pub id: OperatorId,
     /// The account that registered the operator's keys and signs its joins.
     pub address: Address,
-    /// The key that contracts add up to an aggregate key: a point in G1, uncompressed, x and y big-endian. A coordinate
+    /// The public key that contracts aggregate into the APK: a point in G1, uncompressed, x and y big-endian. A coordinate
     /// has 32 bytes over BN254 and 48 over BLS12-381.
     pub g1: Bytes,
     /// The key that verifies signatures over BN254: a point in G2, uncompressed, imaginary parts first (the order of
@@ -115,8 +115,8 @@ pub struct OperatorRecord {
 /// The ledger accepts a set only if:
 /// - quorums ascend by number and operators by id;
 /// - each operator has one stake per quorum;
-/// - total stakes and aggregate keys are the sums over the operators;
-/// - no operator has a table index, or each number from 0 is the table index of one operator;
+/// - total stakes and aggregate keys match the operators' stakes and keys;
+/// - either no operator has a table index, or the table indices are distinct and consecutive from 0;
 /// - `digest` is [`OperatorSet::compute_digest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OperatorSet {
@@ -132,7 +132,7 @@ pub struct OperatorSet {
 
 impl OperatorSet {
     /// Returns keccak256 over the canonical encoding of quorums and operators. The digest does not cover the block. So
-    /// a set that does not change keeps its digest, and the leader logs it only once.
+    /// a set that does not change keeps its digest, and the leader proposes it only once.
     #[must_use]
     pub fn compute_digest(&self) -> B256 {
         keccak256(frame::canonical(&("eigenshift operator set v1", &self.quorums, &self.operators)))

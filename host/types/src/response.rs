@@ -8,8 +8,8 @@ use crate::{ClusterId, Epoch, NodeId, ResponseKey, TaskIndex, frame};
 
 /// An operator's signed response, in an envelope that identifies the sending node.
 ///
-/// The connection or the envelope's signature authenticates the sender, so that the aggregator can limit each one. The BLS signature inside
-/// authenticates the operator's response.
+/// The connection or the envelope's signature authenticates the sender, so that the aggregator can apply limits per sender. The BLS
+/// signature inside authenticates the operator's response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ResponseEnvelope {
@@ -19,7 +19,7 @@ pub struct ResponseEnvelope {
     pub epoch: Epoch,
     /// The node that sends the response.
     pub node: NodeId,
-    /// The task that the response answers.
+    /// The task that the response is for.
     pub task: TaskIndex,
     /// How often the task was reassigned, as far as the sender knows. The receiver compares it with its own count, because a response can
     /// arrive after a reassignment.

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{BlockRef, ResponseKey, TaskIndex};
 
-/// The quorums that must certify a task. In each of them, enough stake must sign.
+/// The quorums that must certify a task. In each quorum, the signers' stake must meet the threshold.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quorums {
     /// Quorum numbers, strictly ascending.
@@ -14,7 +14,7 @@ pub struct Quorums {
     pub thresholds: Vec<u8>,
 }
 
-/// What the leader logs when it creates a task. It never changes.
+/// What the leader proposes when it creates a task. It never changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskSpec {
     /// Number of the task within its AVS.
@@ -114,12 +114,12 @@ impl Bitmap {
     }
 }
 
-/// Proof that enough stake signed one digest for one response key of a task.
+/// Proof that operators with enough stake signed one digest for one response key of a task.
 ///
 /// It holds no public key: a verifier takes the keys from the task's operator set.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Certificate {
-    /// The task that the certificate answers.
+    /// The task that the certificate is for.
     pub task: TaskIndex,
     /// What the responses are about, for example one price source.
     pub key: ResponseKey,
@@ -129,15 +129,15 @@ pub struct Certificate {
     pub digest: B256,
     /// The operators that signed, as positions in the task's operator set.
     pub signers: Bitmap,
-    /// Sum of the signers' signatures, as an uncompressed point: in G1 over BN254, in G2 over BLS12-381. A signature is
-    /// added once for each quorum of the task in which its signer has stake; over an operator table, only once.
+    /// The signers' aggregate signature, as an uncompressed point: in G1 over BN254, in G2 over BLS12-381. A signature is
+    /// added once for each quorum of the task in which its signer has stake; with an operator table, each signature is added only once.
     pub signature: Bytes,
 }
 
 /// Returns the digest that operators sign for EigenLayer's `BN254CertificateVerifier`.
 ///
-/// `table_time` is the reference timestamp of the operator table. The digest names no chain, AVS or task: `message` must
-/// bind them.
+/// `table_time` is the reference timestamp of the operator table. The digest has no domain separation by chain, AVS or task, so `message`
+/// must include them.
 #[must_use]
 pub fn certificate_digest(table_time: u32, message: B256) -> B256 {
     let kind = keccak256("BN254Certificate(uint32 referenceTimestamp,bytes32 messageHash)");

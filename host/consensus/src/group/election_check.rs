@@ -1,8 +1,9 @@
-//! Verifies with the voters that a node claiming to lead was elected, and shuns a leader that misbehaves.
+//! Verifies with the voters that a node claiming to lead was elected, and shuns a leader that misbehaves: this node temporarily refuses to
+//! follow it or vote for it.
 //!
 //! A node follows the leader that it voted for. It follows another leader in two cases:
 //! - A majority of voters has voted for that leader.
-//! - Too few voters reply to form a majority, but more replies name that leader than another one.
+//! - Too few voters reply to form a majority, but more of the replies confirm that leader than contradict it.
 //!
 //! So a member that falsely claims to be elected cannot lead a node that can reach the other voters.
 
@@ -50,8 +51,8 @@ impl ElectionCheck {
         leads || self.heartbeater.has_heard_within(self.client.timing.election_max)
     }
 
-    /// The members that an outbound-only node must stay connected to: the voters and its leader. While it hears no leader, its list of
-    /// voters may be stale, so this returns all members with a listener.
+    /// The members that an outbound-only node (one without a listener) must stay connected to: the voters and its leader. While the node
+    /// has no contact with a leader, its list of voters may be stale, so this returns all members with a listener.
     pub(crate) fn callers(&self) -> Vec<Member> {
         let book = &self.client.book;
         let voters = self.voters.borrow().clone();
@@ -96,7 +97,7 @@ impl ElectionCheck {
         }
         let has_voted_for = |reply| match reply {
             CallReply::LastVote(vote) if (vote.term, vote.node) == leader => Some(true),
-            // Members that follow nobody yet may be as new as this node.
+            // Only a member that follows another leader contradicts the claim. One that follows nobody may have just joined.
             CallReply::LastVote(vote) if vote.committed => Some(false),
             _ => None,
         };
@@ -116,7 +117,7 @@ impl ElectionCheck {
         let voters = self.voters.borrow().clone();
         let members = self.client.book.members().into_iter();
         let others = members.filter(|peer| peer.node != own && voters.contains(&peer.node));
-        let mut asked: FuturesUnordered<_> = others
+        let mut requests: FuturesUnordered<_> = others
             .map(|peer| async move {
                 let timeout = self.client.timing.election_max;
                 self.client.call(peer.node, &peer.into(), Lane::Control, Call::LastVote, timeout).await.is_ok()
@@ -124,7 +125,7 @@ impl ElectionCheck {
             .collect();
         let mut reached = usize::from(voters.contains(&own));
         while reached * 2 <= voters.len() {
-            match asked.next().await {
+            match requests.next().await {
                 Some(has_replied) => reached += usize::from(has_replied),
                 None => return false,
             }
@@ -132,13 +133,13 @@ impl ElectionCheck {
         true
     }
 
-    /// Asks the voters to confirm a leader's claim. `judge` returns whether a reply confirms it, contradicts it, or neither. The leader
+    /// Asks the voters to confirm a leader's claim. `classify` returns whether a reply confirms it, contradicts it, or neither. The leader
     /// counts as one confirmation.
     pub(crate) async fn voters_confirm(
         &self,
         leader: NodeId,
         request: &Call,
-        judge: impl Fn(CallReply) -> Option<bool>,
+        classify: impl Fn(CallReply) -> Option<bool>,
     ) -> bool {
         let own = self.client.identity.node;
         let voters = self.voters.borrow().clone();
@@ -147,26 +148,27 @@ impl ElectionCheck {
         let knows_voters = members.iter().any(|peer| voters.contains(&peer.node));
         let may_vote = |peer: &Peer| if knows_voters { voters.contains(&peer.node) } else { !peer.is_outbound_only() };
         let electorate: Vec<Peer> = members.into_iter().filter(may_vote).collect();
-        let all = electorate.len();
+        let electorate_size = electorate.len();
         let lane = if knows_voters { Lane::Control } else { Lane::Census };
         let mut votes = usize::from(!knows_voters || voters.contains(&leader));
         let others = electorate.into_iter().filter(|peer| peer.node != leader && peer.node != own);
-        let mut asked: FuturesUnordered<_> =
+        let mut requests: FuturesUnordered<_> =
             others
                 .map(|peer| async move {
                     self.client.call(peer.node, &peer.into(), lane, request.clone(), REPLY_TIMEOUT).await
                 })
                 .collect();
         let mut against = 0;
-        while votes * 2 <= all {
-            match asked.next().await {
-                Some(Ok(reply)) => match judge(reply) {
+        while votes * 2 <= electorate_size {
+            match requests.next().await {
+                Some(Ok(reply)) => match classify(reply) {
                     Some(true) => votes += 1,
                     Some(false) => against += 1,
                     None => {}
                 },
                 Some(Err(_)) => {}
-                // Voters that do not reply may have left. If this node waited for them, it could never learn that.
+                // Voters that do not reply may have left the cluster. If this node required their replies, it could never follow the leader
+                // and learn of their removal.
                 None => return votes > against,
             }
         }

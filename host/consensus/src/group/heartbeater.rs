@@ -1,6 +1,6 @@
 //! Sends the leader's heartbeats, and suspends openraft's timer while no election is needed.
 //!
-//! That timer fires ten times a second in every group. A host with a hundred idle groups would do little else.
+//! That timer fires ten times a second in every group, which would dominate the CPU use of a host with a hundred idle groups.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,19 +38,19 @@ impl Heartbeater {
     pub(super) async fn run(self: Arc<Self>, mut stop: watch::Receiver<bool>) {
         tokio::select! {
             _ = stop.wait_for(|stop| *stop) => {}
-            () = self.beat() => {}
+            () = self.send_heartbeats() => {}
         }
     }
 
     /// Returns once openraft has stopped.
-    async fn beat(&self) {
+    async fn send_heartbeats(&self) {
         loop {
             self.env.clock.sleep(until_next(self.env.clock.monotonic(), self.interval)).await;
-            let leads = self.raft.metrics().borrow_watched().state.is_leader();
+            let is_leader = self.raft.metrics().borrow_watched().state.is_leader();
             // With the default timing, the timer resumes before an election can be due.
-            let follows = self.has_heard_within(self.interval * 2);
-            self.raft.runtime_config().tick(!leads && !follows);
-            if leads && self.raft.trigger().heartbeat().await.is_err() {
+            let is_following = self.has_heard_within(self.interval * 2);
+            self.raft.runtime_config().tick(!is_leader && !is_following);
+            if is_leader && self.raft.trigger().heartbeat().await.is_err() {
                 return;
             }
         }

@@ -23,8 +23,8 @@ pub struct Leadership {
     /// Whether this node leads, a quorum has confirmed it, and everything committed earlier is applied here. The leader starts its work
     /// only then, or it could act on stale state.
     ///
-    /// This can stay true for up to [`Timing::election_max`](crate::Timing) after the others have stopped following. So before an action
-    /// that must not happen twice, append a log entry or call [`crate::Group::confirm_leadership`].
+    /// This can stay true for up to [`Timing::election_max`](crate::Timing) after the other members have stopped following this node. So
+    /// before an action that must not happen twice, append a log entry or call [`crate::Group::confirm_leadership`].
     pub ready: bool,
 }
 
@@ -84,10 +84,10 @@ impl LeadershipWatcher {
             _ = stop.wait_for(|stop| *stop) => {}
             () = self.watch() => {}
         }
-        let was_told = *stop.borrow();
+        let is_stop_requested = *stop.borrow();
         let term = self.leadership.borrow().term;
         self.leadership.send_replace(Leadership { term, leader: None, ready: false });
-        if !was_told {
+        if !is_stop_requested {
             let error = self.raft.metrics().borrow_watched().running_state.as_ref().err().map(ToString::to_string);
             let why = error.unwrap_or_else(|| "its task ended".to_owned());
             tracing::error!(node = %self.node, %why, "the group stopped");
@@ -116,17 +116,17 @@ impl LeadershipWatcher {
                     None => std::future::pending().await,
                 }
             };
-            let alone = async {
+            let quorum_lost = async {
                 if current.leader != Some(self.node) {
                     std::future::pending::<()>().await;
                 }
-                // By then the others have elected another leader, if they can.
+                // After this time, the other voters have elected another leader if they have a majority.
                 let max_silence = if current.ready { self.lease } else { self.lease * 2 };
                 self.until_silent(since, max_silence).await;
             };
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() { return },
-                () = alone => {
+                () = quorum_lost => {
                     if current.ready {
                         tracing::warn!("this leader has lost contact with a majority of voters");
                         current.ready = false;
@@ -144,9 +144,9 @@ impl LeadershipWatcher {
                 confirmed = confirmed => {
                     // Another node may have taken over during the confirmation. The next iteration handles that.
                     let seen = self.observe();
-                    let same = (seen.term, seen.leader) == (current.term, current.leader);
-                    confirmation = (same && !confirmed).then(|| self.confirm());
-                    if same && confirmed {
+                    let is_unchanged = (seen.term, seen.leader) == (current.term, current.leader);
+                    confirmation = (is_unchanged && !confirmed).then(|| self.confirm());
+                    if is_unchanged && confirmed {
                         current.ready = true;
                         self.leadership.send_replace(current);
                     }

@@ -1,8 +1,8 @@
-//! Validates what a leader sends before this node logs it.
+//! Validates what a leader sends before this node appends it to its log.
 //!
 //! Raft trusts its leader. A Byzantine leader could contradict committed entries, make itself the only voter, or replace the whole state.
 //! So a node checks committed entries against its own log, membership changes against the approved members, and a snapshot's approved state
-//! against the other voters.
+//! against that of the other voters. The approved state is the part of the state that a leader cannot change alone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -55,14 +55,15 @@ enum UnapprovedChange {
 }
 
 /// Fails if the change from `before` to `next` contains something that the members have not approved. Otherwise returns the demoted voters
-/// that still belong to the group and have a listener: only dead ones may be demoted.
+/// that still belong to the group and have a listener. The caller must check that these are down, because a leader may not demote a live
+/// voter.
 fn demoted_voters(
     before: &MembershipRecord,
     next: &MembershipRecord,
     approved: &BTreeMap<u64, Member>,
 ) -> Result<BTreeSet<u64>, UnapprovedChange> {
     let (Some(voters), Some(later)) = (before.configs.last(), next.configs.last()) else { return Ok(BTreeSet::new()) };
-    // The first step of a change has the old and the new voters, the second one only the new ones.
+    // In joint consensus, the first entry lists both the old and the new voters, and the second entry only the new ones.
     if next.configs.first() != Some(voters) {
         return Err(UnapprovedChange::SkipsJointConsensus);
     }
@@ -141,7 +142,7 @@ impl LogCheck {
         if before.at.is_some_and(|at| at.index >= index) {
             return Ok(());
         }
-        // The leader changes members after it has applied their approval.
+        // The leader changes the membership only after it has applied the entry that approves the change, so wait for that entry.
         let approval = commit.map(|commit| commit.index).min(index.checked_sub(1));
         let mut applied = self.applied.clone();
         if !matches!(
@@ -153,13 +154,13 @@ impl LogCheck {
         let Some(approved) = self.machine.approved_members().await.map_err(stopped)? else { return Ok(()) };
         let approved = approved.into_iter().map(|peer| (peer.node.0, Member::from(peer))).collect();
         let problem = match demoted_voters(&before.membership, next, &approved) {
-            Ok(lost) => match self.find_alive(elections, &lost, next).await {
+            Ok(demoted) => match self.find_alive(elections, &demoted, next).await {
                 Some(node) => UnapprovedChange::DemotesLiveVoter(node),
                 None => return Ok(()),
             },
             Err(problem) => problem,
         };
-        // This node may be behind, and the change may have happened long ago.
+        // This node may be catching up on an old change. Accept the change if the voters have already applied it.
         let has_applied = |reply| match reply {
             CallReply::Probe { as_of, .. } => Some(as_of >= Some(index)),
             _ => None,
@@ -198,7 +199,7 @@ impl LogCheck {
                 let is_caught_up = last.is_none_or(|last| applied >= last.index);
                 Some(is_caught_up && digest == claimed && members == *claimed_members)
             }
-            // A member that has applied nothing yet is as new as this node.
+            // A member that has applied nothing yet can neither confirm nor contradict the snapshot.
             _ => None,
         };
         if elections.voters_confirm(leader, &Call::Approved, is_same).await {
@@ -222,7 +223,7 @@ impl LogCheck {
         let probes =
             nodes.iter().filter_map(|node| Some((*node, members.nodes.get(node)?))).map(|(node, member)| async move {
                 let reply = client.call(NodeId(node), member, Lane::Control, Call::Probe, PROBE_TIMEOUT).await;
-                // A node that refuses has stopped the group, or does not belong to it.
+                // A refusal counts as down: that node has stopped the group, or does not belong to it.
                 reply.is_ok().then_some(node)
             });
         join_all(probes).await.into_iter().flatten().next()
@@ -265,22 +266,22 @@ mod tests {
     fn only_approved_members_come_and_go() {
         let all = members(&[&[1, 2, 3]], &[1, 2, 3, 4]);
         let approved = |nodes: &[u64]| nodes.iter().map(|node| (*node, member(*node))).collect::<BTreeMap<_, _>>();
-        let lost =
+        let demoted =
             |next: MembershipRecord, nodes: &[u64]| demoted_voters(&all, &next, &approved(nodes)).map(Vec::from_iter);
         let everybody = [1, 2, 3, 4, 5];
-        assert_eq!(lost(members(&[&[1, 2, 3]], &everybody), &everybody), Ok(vec![]));
-        assert!(lost(members(&[&[1, 2, 3]], &everybody), &[1, 2, 3, 4]).is_err(), "an unapproved node joins");
-        assert_eq!(lost(members(&[&[1, 2, 3]], &[1, 2, 3]), &[1, 2, 3]), Ok(vec![]));
+        assert_eq!(demoted(members(&[&[1, 2, 3]], &everybody), &everybody), Ok(vec![]));
+        assert!(demoted(members(&[&[1, 2, 3]], &everybody), &[1, 2, 3, 4]).is_err(), "an unapproved node joins");
+        assert_eq!(demoted(members(&[&[1, 2, 3]], &[1, 2, 3]), &[1, 2, 3]), Ok(vec![]));
         assert!(
-            lost(members(&[&[1, 2, 3]], &[1, 2, 3]), &[1, 2, 3, 4]).is_err(),
+            demoted(members(&[&[1, 2, 3]], &[1, 2, 3]), &[1, 2, 3, 4]).is_err(),
             "a member is removed without approval"
         );
-        assert_eq!(lost(members(&[&[1, 2, 3], &[1, 2, 3, 4]], &[1, 2, 3, 4]), &[1, 2, 3, 4]), Ok(vec![]));
-        assert_eq!(lost(members(&[&[1, 2, 3], &[1]], &[1, 2, 3, 4]), &[1, 2, 3, 4]), Ok(vec![2, 3]));
-        assert_eq!(lost(members(&[&[1, 2, 3], &[1, 2]], &[1, 2, 3, 4]), &[1, 2, 4]), Ok(vec![]), "node 3 has left");
-        assert!(lost(members(&[&[1]], &[1, 2, 3, 4]), &[1, 2, 3, 4]).is_err(), "the old voters are not asked");
+        assert_eq!(demoted(members(&[&[1, 2, 3], &[1, 2, 3, 4]], &[1, 2, 3, 4]), &[1, 2, 3, 4]), Ok(vec![]));
+        assert_eq!(demoted(members(&[&[1, 2, 3], &[1]], &[1, 2, 3, 4]), &[1, 2, 3, 4]), Ok(vec![2, 3]));
+        assert_eq!(demoted(members(&[&[1, 2, 3], &[1, 2]], &[1, 2, 3, 4]), &[1, 2, 4]), Ok(vec![]), "node 3 has left");
+        assert!(demoted(members(&[&[1]], &[1, 2, 3, 4]), &[1, 2, 3, 4]).is_err(), "the old voters are not asked");
         let mut moved = all.clone();
         moved.nodes.insert(2, Member { url: "https://elsewhere".into(), ..member(2) });
-        assert!(lost(moved, &[1, 2, 3, 4]).is_err(), "a member gets another address");
+        assert!(demoted(moved, &[1, 2, 3, 4]).is_err(), "a member gets another address");
     }
 }

@@ -148,13 +148,13 @@ impl Group {
     }
 
     pub(super) async fn begin_change(&self) -> Result<(MutexGuard<'_, ()>, Metrics), MembershipError> {
-        let turn = self.0.changes.try_lock().map_err(|_| MembershipError::ChangeInFlight)?;
+        let change_guard = self.0.changes.try_lock().map_err(|_| MembershipError::ChangeInFlight)?;
         let mut metrics = self.settled_metrics().await;
         if !metrics.state.is_leader() {
             return Err(MembershipError::NotLeader { leader: metrics.current_leader.map(NodeId) });
         }
         if is_half_done(&metrics) {
-            // The second step has no changes of its own. Whoever left the voters stays a learner.
+            // An empty change completes the joint consensus. Nodes that are no longer voters stay learners.
             let second_step = ChangeMembers::AddVoterIds(BTreeSet::new());
             self.change(second_step, RemovedVoter::StaysLearner, &metrics).await?;
             metrics = self.settled_metrics().await;
@@ -163,7 +163,7 @@ impl Group {
         if !is_settled(&metrics) {
             return Err(MembershipError::ChangeInFlight);
         }
-        Ok((turn, metrics))
+        Ok((change_guard, metrics))
     }
 
     /// Proposes a change to the members in `metrics`.
@@ -177,7 +177,7 @@ impl Group {
         let unchanged =
             Precondition::LastMembershipLogId { last_membership_log_id: *metrics.membership_config.log_id() };
         let retain = matches!(removed, RemovedVoter::StaysLearner);
-        // Boxed, because each AVS has three tasks that can change the membership but rarely do.
+        // Boxed, because each AVS has three async tasks that can change the membership but rarely do.
         let change = Box::pin(self.0.raft.change_membership_if(changes, retain, [unchanged]));
         match self.0.env.timeout(self.0.timeout, change).await {
             Some(result) => change_result(result),

@@ -2,7 +2,7 @@
 //!
 //! Three things can go wrong. A removed node may never receive the log entry that removes it. A node that was offline during a membership
 //! change may not know the new leader's key, and then refuses its calls. And a new member does not know who was removed before it joined,
-//! so it cannot inform them.
+//! so it cannot tell those nodes about their removal.
 //!
 //! A majority of the other voters decides. No single member can make a node leave the cluster or trust an unknown peer. Voters that have
 //! themselves left the cluster do not count.
@@ -91,7 +91,7 @@ impl MembershipCheck {
                     *poll.members.entry((as_of, members)).or_default() += 1;
                     poll.former.extend(former);
                 }
-                // Its operator has joined again, under another node id.
+                // That member no longer exists: its operator has rejoined under another node id.
                 Err(CallError::Refused(refusal)) if refusal.code == code::WRONG_RECEIVER => poll.asked -= 1,
                 Err(CallError::Refused(refusal)) if refusal.code == code::REMOVED => poll.removed += 1,
                 _ => {}
@@ -108,7 +108,7 @@ impl MembershipCheck {
             self.removed.send_replace(true);
             return true;
         }
-        // One member's word is enough: it only lets a removed node connect, and that node asks the others too.
+        // Former members need no majority: listing one only allows it to connect, and it verifies its removal with the other members.
         self.book.remember_former(poll.former);
         let agreed = poll.members.iter().find(|(_, votes)| is_majority(**votes));
         if let Some(((as_of, members), _)) = agreed {

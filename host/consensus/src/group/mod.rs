@@ -123,8 +123,8 @@ struct GroupInner {
 }
 
 impl GroupInner {
-    /// Refuses the requests of other members from now on, and ends the group's tasks.
-    fn cut_off(&self) {
+    /// Refuses the requests of other members from now on, and stops the group's background tasks.
+    fn disconnect_and_stop(&self) {
         self.client.transport.deregister(&self.endpoint);
         self.stop.send_replace(true);
     }
@@ -132,7 +132,7 @@ impl GroupInner {
 
 impl Drop for GroupInner {
     fn drop(&mut self) {
-        self.cut_off();
+        self.disconnect_and_stop();
         // openraft's tasks keep each other alive: they end only on shutdown.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             let raft = self.raft.clone();
@@ -172,7 +172,8 @@ fn raft_config(options: &GroupOptions) -> Result<Config, Error> {
     config.validate().map_err(|error| setting("timing", &format!("{error}; heartbeat < election_min < election_max")))
 }
 
-/// Takes a new snapshot when a member refuses the last one. The new one includes everything that the members have approved since.
+/// Takes a new snapshot when a member refuses the last one. The new snapshot includes all changes that the members have approved in the
+/// meantime.
 async fn renew_snapshots(raft: Raft, client: Arc<GroupClient>, mut stop: watch::Receiver<bool>) {
     loop {
         tokio::select! {
@@ -239,7 +240,7 @@ impl Group {
         let raft = Raft::new(node.0, config, Network(Arc::clone(&client)), group_store, applier)
             .await
             .map_err(|fatal| Error::Stopped(fatal.to_string()))?;
-        // Nothing else sets it.
+        // This cannot fail, because nothing else sets the cell.
         let _ = client.metrics.set(raft.metrics());
 
         let timeout = (timing.election_max * 4).max(Duration::from_secs(2));
@@ -349,7 +350,7 @@ impl Group {
             other => return other,
         };
         match self.propose_at(leader, command.clone()).await {
-            // After a URL change no leader can reach this node, so it still remembers the leader from before its restart.
+            // After a URL change, no leader can reach this node, so the leader that it knows may be stale. Follow the redirect.
             Err(ProposeError::NotLeader { leader: Some(next) })
                 if next != leader && next != self.0.node && !self.hears_leader() =>
             {
@@ -359,8 +360,8 @@ impl Group {
         }
     }
 
-    /// Proposes a command through any member that replies. For a node that hears no leader, because the leader does not know its new
-    /// address yet.
+    /// Proposes a command through any member that replies. Use this when the leader cannot reach this node, because the leader does not
+    /// know this node's new address yet.
     pub async fn propose_anywhere(&self, command: Bytes) -> Result<Applied, ProposeError> {
         let mut last = ProposeError::NotLeader { leader: None };
         for peer in self.peers().members().into_iter().filter(|peer| peer.node != self.0.node) {
@@ -500,7 +501,7 @@ impl Group {
 
     /// Stops the group and waits until it has stopped. Call [`Group::transfer_to_successor`] first, to spare the others an election timeout.
     pub async fn shutdown(&self) {
-        self.0.cut_off();
+        self.0.disconnect_and_stop();
         if let Err(error) = self.0.raft.shutdown().await {
             tracing::warn!(%error, "the group did not stop cleanly");
         }
@@ -508,7 +509,7 @@ impl Group {
 
     /// Stops the group without waiting. To the other members this looks like a crash.
     pub fn kill(&self) {
-        self.0.cut_off();
+        self.0.disconnect_and_stop();
         let raft = self.0.raft.clone();
         self.0.env.spawn(async move { raft.shutdown().await });
     }

@@ -1,4 +1,4 @@
-//! Propose commands on the leader.
+//! Proposes commands on the leader.
 
 use std::time::Duration;
 

@@ -201,7 +201,7 @@ async fn a_member_that_was_not_elected_leads_nobody() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_member_takes_many_changes_of_members_in_one_message() {
+async fn a_new_member_accepts_many_membership_changes_in_one_append() {
     let world = World::steady(LATENCY);
     let [(leader, first), (second, _), _third] = three(&world, &Told::default()).await;
     let (newcomer, to) = start(4, &world, &Told::default()).await;
@@ -346,7 +346,7 @@ async fn a_member_with_a_pre_vote_majority_is_elected_even_if_the_leader_returns
     let ask = |call| third.0.client.call(to.node, &member, Lane::Control, call, TIMEOUT);
     let granted = |reply: Result<CallReply, CallError>| match reply {
         Ok(CallReply::Vote { granted, .. }) => granted,
-        other => panic!("no answer to a request for votes: {other:?}"),
+        other => panic!("no reply to a request for votes: {other:?}"),
     };
     // The second node does not hear its leader for a while.
     let elections = &second.0.endpoint.elections;
@@ -374,7 +374,7 @@ async fn voters_replace_a_leader_that_they_leave() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn all_follow_the_transfer_target_even_if_they_shunned_it_before() {
+async fn members_follow_a_transfer_target_that_they_had_shunned() {
     let world = World::steady(LATENCY);
     let [(first, _), (second, _), (third, _)] = three(&world, &Told::default()).await;
     for group in [&first, &third] {
@@ -394,7 +394,7 @@ async fn a_candidate_that_missed_an_election_can_follow_the_leader_of_that_term(
     let term = leader.leadership().borrow().term;
     let option = RPCOption::new(TIMEOUT);
     for own in [term, term + 1] {
-        // The answer names the leader, as the vote of a follower does.
+        // The reply names the leader, as the vote of a follower does.
         let vote = VoteRecord { term: own, node: 3, committed: false };
         let mut link = Network(Arc::clone(&third.0.client)).new_client(1, &first.clone().into()).await;
         let answer = link.pre_vote(VoteRequest::new(vote.into(), None), option.clone()).await.unwrap();
@@ -426,7 +426,7 @@ async fn forward(from: TcpStream, to: TcpStream, requests: Arc<AtomicUsize>) -> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_without_a_vote_gets_an_entry_and_its_commit_in_one_message() {
+async fn a_learner_gets_an_entry_and_its_commit_in_one_message() {
     const COMMANDS: usize = 50;
     let directory = TempDir::new().unwrap();
     // Heartbeats are requests too, and an entry waits for its commit only until the next one. So they must be rare.
@@ -471,7 +471,7 @@ async fn a_slow_group_does_not_delay_the_heartbeats_of_another() {
     };
     let [(slow, first), (quick, _)] = start_both(1).await;
     let [(second_slow, second), (second_quick, _)] = start_both(2).await;
-    // The second node asks this member who was elected, and gets no answer.
+    // The second node asks this member who was elected, and gets no reply.
     let silent = machine(&world, 3).net.listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
     let raft_url = format!("http://{}", silent.local_addr());
     let third = Peer { node: NodeId(3), raft_url, key: NodeKey::from_seed(&[3; 32]).public() };
@@ -489,7 +489,7 @@ async fn a_slow_group_does_not_delay_the_heartbeats_of_another() {
     };
     tokio::select! {
         biased;
-        answer = send(&slow) => panic!("the slow group answered first: {answer:?}"),
+        answer = send(&slow) => panic!("the slow group replied first: {answer:?}"),
         answer = send(&quick) => assert!(matches!(answer, Ok(CallReply::Append(_))), "{answer:?}"),
     }
 }

@@ -36,8 +36,8 @@ impl Group {
     /// After the error `Elsewhere`, another node leads. After `TimedOut`, this node has started an election, and may lead again. All other
     /// errors occur before the transfer is requested.
     pub async fn transfer_leadership(&self, to: NodeId) -> Result<(), TransferError> {
-        // This also completes a change of voters that an earlier leader began. Otherwise a node that only wants to leave would be stuck,
-        // because it makes no changes of its own.
+        // This also completes a change of voters that an earlier leader began. Otherwise a leader that only wants to step down would be
+        // stuck, because it starts no membership change that would complete the earlier one.
         let (_changing, metrics) = match self.begin_change().await {
             Ok(begun) => begun,
             Err(MembershipError::NotLeader { .. }) => return Err(TransferError::NotLeader),
@@ -52,20 +52,20 @@ impl Group {
         }
         self.0.paused.send_replace(true);
         let _resume = ResumeProposals(&self.0.paused);
-        self.wait_whole_log(to).await?;
+        self.wait_until_caught_up(to).await?;
         self.0.endpoint.elections.stop_shunning(to);
         self.0.raft.trigger().transfer_leader(to.0).await.map_err(|_| TransferError::Stopped)?;
         // Spawned, because the group would stall if the caller cancelled this part.
         let group = self.clone();
-        let ending = self.0.env.spawn(async move {
+        let election = self.0.env.spawn(async move {
             let elected = group.wait_elected(to).await;
             if matches!(elected, Err(TransferError::TimedOut(_))) {
-                // A stopped group reports its failure separately.
+                // Errors are ignored: they mean that the group has stopped, which is reported separately.
                 let _ = step_down(&group.0.raft).await && group.0.raft.trigger().elect(true).await.is_ok();
             }
             elected
         });
-        ending.await.unwrap_or(Err(TransferError::Stopped))
+        election.await.unwrap_or(Err(TransferError::Stopped))
     }
 
     /// Whether a voter reports that it reaches enough others to be elected. Defaults to true without a reply, because release 0.1 does not
@@ -118,10 +118,14 @@ impl Group {
     }
 
     /// Waits briefly until the target has every entry. Proposals are paused, so that the log does not grow.
-    async fn wait_whole_log(&self, to: NodeId) -> Result<(), TransferError> {
-        let whole = |metrics: &Metrics| progress(metrics, to).behind == 0 || !metrics.state.is_leader();
-        let waited =
-            self.0.raft.wait(Some(self.0.timing.election_min)).metrics(whole, "the target has the whole log").await;
+    async fn wait_until_caught_up(&self, to: NodeId) -> Result<(), TransferError> {
+        let is_caught_up = |metrics: &Metrics| progress(metrics, to).behind == 0 || !metrics.state.is_leader();
+        let waited = self
+            .0
+            .raft
+            .wait(Some(self.0.timing.election_min))
+            .metrics(is_caught_up, "the target has the whole log")
+            .await;
         match waited {
             Ok(metrics) if metrics.state.is_leader() => Ok(()),
             Ok(_) => Err(TransferError::NotLeader),

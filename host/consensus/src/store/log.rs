@@ -127,7 +127,7 @@ impl Store {
         let owner = group.clone();
         let loading = move || {
             let loaded = load::load(&db, &owner);
-            // openraft is about to reserve 1.5 MB of buffers.
+            // Release freed memory first: openraft is about to reserve 1.5 MB of buffers.
             eigenshift_env::memory::trim_heap();
             loaded
         };
@@ -321,10 +321,10 @@ impl RaftLogStorage<Types> for GroupStore {
         let clock = Arc::clone(&self.store.0.env.clock);
         let start = clock.monotonic();
         let on_written: OnWritten = Box::new(move |result| {
-            let took = u64::try_from(clock.monotonic().saturating_sub(start).as_millis()).unwrap_or(u64::MAX);
-            // Only the writer's thread changes it.
-            let known = write_ms.load(Ordering::Relaxed);
-            write_ms.store((known.saturating_mul(3).saturating_add(took)) / 4, Ordering::Relaxed);
+            let elapsed_ms = u64::try_from(clock.monotonic().saturating_sub(start).as_millis()).unwrap_or(u64::MAX);
+            // A separate load and store is safe, because only the writer thread updates the average.
+            let average_ms = write_ms.load(Ordering::Relaxed);
+            write_ms.store((average_ms.saturating_mul(3).saturating_add(elapsed_ms)) / 4, Ordering::Relaxed);
             if result.is_ok() {
                 view.lock().set_durable(append);
             }
@@ -339,7 +339,7 @@ impl RaftLogStorage<Types> for GroupStore {
             let mut view = self.view.lock();
             let removed = view.recent.split_off(&from);
             view.recent_bytes -= removed.values().map(|entry| entry.bytes).sum::<usize>();
-            // The end of the log never moves forward here, and never before the purged entries.
+            // Truncation never extends the log, and never moves its end below the last purged entry.
             view.last = view.last.min(last).max(view.purged);
         }
         // No need to wait: later appends are written after this change.

@@ -82,7 +82,7 @@ impl Store {
     pub fn open(env: &Env, directory: &Path) -> Result<Self, Error> {
         let snapshots = directory.join("snapshots");
         env.disk.create_dir_all(&snapshots)?;
-        // Leftover temporary files may be what fills the disk, and the database may need space to open.
+        // Remove leftover temporary files first: they may have filled the disk, and the database may need free space to open.
         [directory, &snapshots].into_iter().try_for_each(|directory| remove_temporary(env.disk.as_ref(), directory))?;
         let path = directory.join("raft.redb");
         let db = Journaled::open(env, &path, CACHE_BYTES, JOURNAL_BYTES, writer::replay)

@@ -358,7 +358,7 @@ fn faulty_env() -> (Env, Arc<Switch>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_snapshot_that_is_replaced_while_it_is_read_gives_the_newer_one() {
+async fn reading_a_snapshot_during_its_replacement_returns_the_new_snapshot() {
     let (env, switch) = faulty_env();
     let directory = TempDir::new().unwrap();
     let store = Store::open(&env, directory.path()).unwrap();
@@ -410,7 +410,7 @@ async fn a_group_continues_without_disk_space_for_a_snapshot_and_takes_one_later
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_disk_under_the_snapshot_of_a_leader_fails_only_its_group() {
+async fn a_full_disk_during_snapshot_installation_stops_only_that_group() {
     let machine = sim::Machine::new(&sim::World::default(), 1);
     let env = machine.env();
     let store = Store::open(&env, Path::new("/raft")).unwrap();
@@ -425,7 +425,7 @@ async fn a_full_disk_under_the_snapshot_of_a_leader_fails_only_its_group() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_failed_fsync_poisons_the_store_for_good() {
+async fn a_failed_fsync_poisons_the_store_permanently() {
     let (env, switch) = faulty_env();
     let directory = TempDir::new().unwrap();
     let store = Store::open(&env, directory.path()).unwrap();

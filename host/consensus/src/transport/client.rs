@@ -34,12 +34,12 @@ pub(super) const PING_INTERVAL: Duration = Duration::from_secs(2);
 pub(super) const PING_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a connection for [`Lane::Census`] stays open.
 const CENSUS_CONNECTION_TTL: Duration = Duration::from_secs(5);
-/// How long a heartbeat waits for those of other groups to the same host.
+/// How long a heartbeat is held back, so that it can be batched with other groups' heartbeats to the same host.
 const HEARTBEAT_BATCH_DELAY: Duration = Duration::from_millis(2);
 /// With this many connections, the client removes the closed ones before it opens another.
 const MAX_CONNECTIONS: usize = 256;
 
-/// Each lane has its own connection, so that a snapshot or a large append does not delay a heartbeat.
+/// A class of traffic. Each lane has its own connection, so that a snapshot or a large append does not delay a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Lane {
     /// Heartbeats, votes, leadership transfers and probes.
@@ -196,7 +196,8 @@ impl Client {
 
     /// Returns a connection that is ready for requests.
     async fn ready_connection(&self, to: &Member, lane: Lane) -> Result<Sender, CallError> {
-        // Regardless of the URL: a host that has just become outbound-only must be reachable to log that change.
+        // Prefer a reversed connection, whatever the URL: a host that has just become outbound-only must stay reachable until that change
+        // is committed.
         if let Some(sender) = self.reversed.sender(&to.key) {
             return Ok(sender);
         }
@@ -334,7 +335,7 @@ mod tests {
     use crate::record::VoteRecord;
     use crate::transport::rpc::{AppendCall, AppendReply, Call};
 
-    /// Listens like a host of an earlier version: it knows only [`PATH`]. Also returns what it was asked.
+    /// Listens like a host of an earlier version: it knows only [`PATH`]. Also returns the requests that it receives.
     async fn earlier_version() -> (Member, Arc<Mutex<Vec<(String, usize)>>>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap()).into();
@@ -371,13 +372,13 @@ mod tests {
             client.ready_connection(&to, Lane::Host).await.unwrap();
             let (mut stalled, _) = tokio::time::timeout(timeout, listener.accept()).await.unwrap().unwrap();
             let closed = tokio::time::timeout(timeout, stalled.read_to_end(&mut Vec::new())).await.is_ok();
-            assert!(closed, "a connection that answers no ping stays open");
+            assert!(closed, "a connection that replies to no ping stays open");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
 
     #[tokio::test]
-    async fn heartbeats_travel_together_and_alone_to_an_earlier_version() {
+    async fn heartbeats_are_batched_but_sent_individually_to_older_releases() {
         let (to, asked) = earlier_version().await;
         let client = Client::new(Env::real(), None);
         let vote = VoteRecord { term: 1, node: 1, committed: true };

@@ -56,7 +56,7 @@ struct TransportInner {
     client: Client,
     routes: Arc<Routes>,
     stop: watch::Sender<bool>,
-    /// The accept loop, or the loop that dials in its place. It ends when the transport has stopped.
+    /// The accept loop or, on a host without a listener, the loop that opens reversed connections. It ends when the transport has stopped.
     listening: Mutex<Option<JoinHandle<()>>>,
 }
 
@@ -78,7 +78,8 @@ impl Routes {
         let groups = self.groups.read();
         let is_known = groups.values().any(|endpoint| endpoint.book.may_connect(key));
         if !is_known {
-            // The peer may be a member that joined while this host was offline. The groups ask the members they know.
+            // The peer may be a member that joined while this host was offline. Each group asks its known members for the current
+            // membership.
             for endpoint in groups.values() {
                 endpoint.recheck_members.notify_one();
             }

@@ -1,7 +1,7 @@
 //! Reversed connections, over which members call a host that has no listener.
 //!
 //! That host dials, with the usual mutual TLS and the ALPN name [`tls::REVERSED`]. After the handshake the roles swap: the dialling
-//! side is the HTTP/2 server. One such connection carries all lanes of all groups.
+//! side is the HTTP/2 server. One reversed connection carries all traffic of all groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use super::tls::Credentials;
 use super::{Routes, tls};
 use crate::raft::Member;
 
-/// How often a host without a listener dials its missing connections.
+/// How often a host without a listener tries to reopen missing connections.
 const DIAL_INTERVAL: Duration = Duration::from_millis(500);
 
 struct Accepted {
@@ -140,13 +140,13 @@ mod tests {
         far
     }
 
-    /// The wait is shorter than that for a ping, which would close the connection too.
+    /// Waits less than the ping timeout, which would also close the connection.
     async fn is_closed(far: &mut DuplexStream) -> bool {
         tokio::time::timeout(Duration::from_millis(1), far.read_to_end(&mut Vec::new())).await.is_ok()
     }
 
     #[tokio::test(start_paused = true)]
-    async fn of_a_thousand_connections_with_one_key_only_the_newest_stays_open() {
+    async fn only_the_newest_connection_per_key_stays_open() {
         let reversed = Arc::new(Reversed::default());
         let [flooding, honest] = [1, 2].map(|seed| NodeKey::from_seed(&[seed; 32]).public());
         let mut of_honest = connect(&reversed, honest).await;
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_idle_connection_that_answers_no_ping_is_given_up() {
+    async fn an_idle_connection_is_closed_after_a_ping_timeout() {
         let reversed = Arc::new(Reversed::default());
         let key = NodeKey::from_seed(&[1; 32]).public();
         let mut far = connect(&reversed, key).await;

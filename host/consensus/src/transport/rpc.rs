@@ -10,7 +10,8 @@ use crate::record::{EntryRecord, LogIdRecord, StoredMembershipRecord, VoteRecord
 /// Version of the wire format. [`PATH`] contains it too.
 pub(crate) const WIRE_VERSION: u8 = 1;
 pub(crate) const PATH: &str = "/raft/1";
-/// Accepts a batch of [`Request`]s: heartbeats of several groups. The reply has the [`CallResult`]s of those that finished in time.
+/// Accepts a batch of [`Request`]s: heartbeats of several groups. The reply has a [`CallResult`] for each heartbeat that was handled in
+/// time.
 pub(crate) const HEARTBEATS_PATH: &str = "/raft/1/heartbeats";
 /// Maximum body size of a request or reply.
 pub(crate) const MAX_BODY_BYTES: usize = 8 << 20;
@@ -172,7 +173,7 @@ pub(crate) enum ProposeReply {
     Invalid { why: String },
 }
 
-/// Why a node refuses a request. The sender receives both texts.
+/// Why a node refuses a request. The sender receives both the code and the message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Refusal {
     /// Machine-readable.
@@ -201,8 +202,8 @@ mod tests {
 
     use super::*;
 
-    /// Reads a message and writes it again.
-    fn again<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Vec<u8> {
+    /// Decodes a message and re-encodes it.
+    fn round_trip<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Vec<u8> {
         frame::encode(WIRE_VERSION, &frame::decode::<T>(WIRE_VERSION, bytes, MAX_BODY_BYTES).unwrap())
     }
 
@@ -227,11 +228,11 @@ mod tests {
             let name = words.next().unwrap();
             let [request, reply] = [words.next().unwrap(), words.next().unwrap()].map(bytes);
             if name == "heartbeats" {
-                assert_eq!(again::<Vec<Request>>(&request), request);
-                assert_eq!(again::<BTreeMap<AvsId, CallResult>>(&reply), reply);
+                assert_eq!(round_trip::<Vec<Request>>(&request), request);
+                assert_eq!(round_trip::<BTreeMap<AvsId, CallResult>>(&reply), reply);
             } else {
-                assert_eq!(again::<Request>(&request), request, "{name}");
-                assert_eq!(again::<CallResult>(&reply), reply, "{name}");
+                assert_eq!(round_trip::<Request>(&request), request, "{name}");
+                assert_eq!(round_trip::<CallResult>(&reply), reply, "{name}");
             }
             *names.entry(name).or_default() += 1;
         }

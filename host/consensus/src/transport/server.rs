@@ -1,4 +1,4 @@
-//! Accept connections and requests from other hosts, within limits.
+//! Accepts connections and requests from other hosts, within limits.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -48,7 +48,8 @@ pub(super) struct Limits {
 
 const DIRECT: Limits =
     Limits { streams: 64, ping_interval: Duration::from_secs(5), ping_timeout: Duration::from_secs(5) };
-/// One connection carries all lanes. Only this side can replace it, so it must notice a stall as soon as a caller does.
+/// A reversed connection carries all lanes. Only the dialling side can reopen it, so that side must detect a stall as fast as the calling
+/// side does.
 pub(super) const REVERSED: Limits =
     Limits { streams: 256, ping_interval: client::PING_INTERVAL, ping_timeout: client::PING_TIMEOUT };
 

@@ -20,7 +20,7 @@ const SPKI_HEAD: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x7
 const NAME: &str = "eigenshift";
 /// The ALPN name of a connection on which the dialling side sends the requests.
 pub(super) const DIRECT: &[u8] = b"h2";
-/// The ALPN name of a connection on which the dialling side serves them.
+/// The ALPN name of a connection on which the dialling side serves the requests.
 pub(super) const REVERSED: &[u8] = b"eigenshift-reversed/1";
 
 /// Returns the Ed25519 key of a certificate, or `None` if the certificate has another kind of key.

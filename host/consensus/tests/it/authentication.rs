@@ -17,7 +17,7 @@ use crate::cluster::{Cluster, ClusterOptions, Node, key_of, loopback, soon};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Makes a node answer every request, and counts them.
+/// Makes a node reply to every request, and counts them.
 fn count_requests(node: &Node) -> Arc<AtomicUsize> {
     let asked = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&asked);

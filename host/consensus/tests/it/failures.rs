@@ -106,7 +106,7 @@ async fn a_killed_leader_is_replaced_loses_nothing_and_catches_up_from_its_disk(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_of_one_goes_on_after_a_crash_and_is_bootstrapped_once() {
+async fn a_single_node_cluster_survives_a_crash_and_is_bootstrapped_once() {
     let cluster = Cluster::new(ClusterOptions { snapshot_every: 8, keep_logs: 2, ..ClusterOptions::default() });
     let node = cluster.first().await;
     for number in 0..30 {

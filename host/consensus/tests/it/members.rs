@@ -126,7 +126,7 @@ async fn a_removed_node_is_told_and_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_was_removed_while_it_was_down_is_told_even_if_all_others_restarted_since() {
+async fn an_offline_node_learns_of_its_removal_after_all_members_restart() {
     let cluster = Cluster::new(ClusterOptions { snapshot_every: 5, keep_logs: 2, ..ClusterOptions::simulated() });
     let [first, second, third] = cluster.three().await;
     let third = third.crash().await;
@@ -157,7 +157,7 @@ async fn a_node_that_was_removed_while_it_was_down_is_told_even_if_all_others_re
 
 /// A member that joined after the removal does not know the removed node's key. It must ask the others.
 #[tokio::test(start_paused = true)]
-async fn a_removed_node_is_told_even_if_its_other_voters_have_joined_again_since() {
+async fn a_node_learns_of_its_removal_after_the_other_voters_rejoin() {
     let cluster = Cluster::new(ClusterOptions::simulated());
     let [first, second, third] = cluster.three().await;
     let third = third.crash().await;

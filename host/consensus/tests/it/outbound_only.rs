@@ -23,7 +23,7 @@ async fn an_outbound_only_member_follows_the_next_leader_and_gets_no_vote() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn voters_can_ask_an_outbound_only_member_and_learners_are_told_that_they_cannot() {
+async fn voters_can_call_an_outbound_only_member_but_learners_cannot() {
     let cluster = Cluster::new(ClusterOptions::simulated());
     let [first, second, _third] = cluster.three().await;
     let learner = cluster.learner(4, &first).await;
@@ -37,7 +37,7 @@ async fn voters_can_ask_an_outbound_only_member_and_learners_are_told_that_they_
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_outbound_only_member_that_was_away_finds_a_leader_that_has_joined_since_and_takes_its_snapshot() {
+async fn a_returning_outbound_only_member_catches_up_from_a_newly_joined_leader() {
     let cluster = Cluster::new(ClusterOptions { snapshot_every: 10, keep_logs: 2, ..ClusterOptions::simulated() });
     let [first, _second, _third] = cluster.three().await;
     let away = cluster.outbound_only(4, &first).await.crash().await;

@@ -1,4 +1,4 @@
-//! Rules for bundles: proposals, readiness reports, activation and rollback.
+//! Rules for bundles (plugin versions): proposals, readiness reports, activation and rollback.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,8 +22,8 @@ pub const MAX_COMPONENT_BYTES: u32 = 64 << 20;
 /// Largest manifest of a proposed bundle, in bytes.
 pub const MAX_MANIFEST_BYTES: u32 = 256 << 10;
 
-/// Percentage points added to each quorum's threshold, capped at 100, to get the stake that must be ready before a proposed bundle is
-/// activated.
+/// Percentage points added to each quorum's threshold, capped at 100, to get the share of stake whose operators must report a proposed
+/// bundle ready before it is activated.
 const READY_MARGIN_PERCENT: u8 = 10;
 
 fn invalid(why: &'static str) -> Refusal {
@@ -52,8 +52,12 @@ pub(super) fn propose(state: &mut State, context: Context, bundle: ProposeBundle
         return Err(invalid("no publisher in the cluster settings signed the proposal"));
     }
     if let Some(known) = state.proposals.get(&digest) {
-        let same = known.publication.shadow == shadow;
-        return if same { Ok(ACCEPTED) } else { Err(invalid("it is proposed already, with another shadow test")) };
+        let has_same_shadow = known.publication.shadow == shadow;
+        return if has_same_shadow {
+            Ok(ACCEPTED)
+        } else {
+            Err(invalid("it is proposed already, with another shadow test"))
+        };
     }
     if state.proposals.len() >= MAX_PROPOSALS {
         let oldest = state.proposals.iter().min_by_key(|(_, proposal)| proposal.proposed_at);
@@ -254,30 +258,32 @@ impl QuorumStakes {
     }
 }
 
-/// Returns whether enough stake has a proposed bundle ready: in every quorum the threshold plus ten percentage points.
+/// Returns whether operators with enough stake have reported a proposed bundle ready: in every quorum, the threshold plus ten percentage
+/// points.
 #[must_use]
 pub fn is_ready(state: &State, digest: B256, set: &OperatorSet) -> bool {
     let Some(settings) = &state.settings else { return false };
     let reports = state.bundle_reports.get(&digest);
-    let enough = |stakes: QuorumStakes| {
+    let has_enough_stake = |stakes: QuorumStakes| {
         let ready = stakes.sum(reports.iter().flat_map(|reports| &reports.ready));
         Stake::from(ready).reaches(stakes.total, stakes.threshold.saturating_add(READY_MARGIN_PERCENT).min(100))
     };
-    QuorumStakes::of(state, settings, set).is_some_and(|stakes| stakes.into_iter().all(enough))
+    QuorumStakes::of(state, settings, set).is_some_and(|stakes| stakes.into_iter().all(has_enough_stake))
 }
 
-/// Returns whether the active bundle fails for at least a third of the stake in some quorum. It fails for a member if it produces no
-/// response there, or if that member dissents in at least [`disagreements`](crate::settings::TrialSettings::disagreements) tasks.
+/// Returns whether the active bundle fails for members that hold at least a third of the stake in some quorum. The bundle fails for a
+/// member if it produces no response on that member's node, or if the member's response differs (see [`dissents`]) in at least
+/// [`disagreements`](crate::settings::TrialSettings::disagreements) tasks.
 #[must_use]
 pub fn active_fails(state: &State, set: &OperatorSet) -> bool {
     let Some(settings) = &state.settings else { return false };
     let needed = settings.trial.disagreements as usize;
-    let too_much = |stakes: QuorumStakes| {
+    let reaches_one_third = |stakes: QuorumStakes| {
         let dissents = dissents(state, |node| stakes.weigh(node));
         let differing = dissents.iter().filter(|(_, tasks)| tasks.len() >= needed).map(|(node, _)| node);
         let failed: BTreeSet<&NodeId> = differing.chain(state.no_answers.keys()).collect();
         let failed = stakes.sum(failed);
         failed > U256::ZERO && failed.saturating_mul(U256::from(3)) >= stakes.total.get()
     };
-    QuorumStakes::of(state, settings, set).is_some_and(|stakes| stakes.into_iter().any(too_much))
+    QuorumStakes::of(state, settings, set).is_some_and(|stakes| stakes.into_iter().any(reaches_one_third))
 }

@@ -51,7 +51,7 @@ pub(super) fn complain(
     match (kind, task) {
         (ComplaintKind::Receipt, Some(index)) if is_upheld(state, kind, index) => {
             // Without a certificate there is nothing to resubmit.
-            if has_quotas && state.tasks.get(&index).is_some_and(is_finalized_without_certificate) {
+            if has_quotas && state.tasks.get(&index).is_some_and(is_confirmed_without_certificate) {
                 state.complaints.retain(|known| known.task != task);
                 reopen(state, index);
             } else {
@@ -79,7 +79,8 @@ pub(super) fn complain(
     Ok(ACCEPTED)
 }
 
-/// Up to version 3, all members share one list. A single member cannot evict the others' complaints, but two colluding members can.
+/// Frees a slot for a new complaint. Up to version 3, all members share one list. A single member cannot evict the others' complaints, but
+/// two colluding members can.
 fn evict_for_new_entry(state: &mut State, author: NodeId) {
     let is_unsupported = |known: &Complaints| known.by.len() == 1 && known.by.contains_key(&author);
     if state.complaints.iter().filter(|known| is_unsupported(known)).count() >= MAX_UNSUPPORTED_COMPLAINTS {
@@ -91,11 +92,11 @@ fn evict_for_new_entry(state: &mut State, author: NodeId) {
     }
 }
 
-/// From version 4, a voter's complaint evicts only its own oldest complaint and those of former voters.
+/// From version 4, a new complaint evicts only its author's oldest complaint and the complaints of former voters.
 fn enforce_quota(state: &mut State, author: NodeId) {
     let State { complaints, voters, .. } = state;
-    let own = complaints.iter().filter(|known| known.by.contains_key(&author)).count();
-    if own > MAX_COMPLAINTS {
+    let author_count = complaints.iter().filter(|known| known.by.contains_key(&author)).count();
+    if author_count > MAX_COMPLAINTS {
         complaints.iter_mut().find_map(|known| known.by.remove(&author));
     }
     complaints.retain_mut(|known| {
@@ -114,13 +115,14 @@ fn is_upheld(state: &State, kind: ComplaintKind, index: TaskIndex) -> bool {
     by.into_iter().filter(|node| state.members.contains_key(node)).count() * 2 > state.members.len()
 }
 
-/// This is possible because a reopened or recreated task keeps its intents, and its aggregator may close it with one of them.
-fn is_finalized_without_certificate(task: &Task) -> bool {
+/// A task can be confirmed without a certificate, because a reopened or recreated task keeps its transaction intents, and its aggregator
+/// may close the task with one of those transactions.
+fn is_confirmed_without_certificate(task: &Task) -> bool {
     matches!(task.phase, Phase::Closed(Outcome::Finalized { .. })) && task.certificates.is_empty()
 }
 
-/// Marks a finalized task as disputed. The member whose complaint completes the majority becomes the aggregator and resubmits: it is known
-/// to be up, and it cannot see the receipt either.
+/// Marks a confirmed task as disputed. The member whose complaint completes the majority becomes the aggregator and resubmits: that member
+/// is known to be up, and cannot see the receipt either.
 fn dispute(state: &mut State, context: Context, index: TaskIndex) {
     let Some(task) = state.tasks.get_mut(&index) else { return };
     if matches!(task.phase, Phase::Closed(Outcome::Finalized { .. })) && !task.disputed {

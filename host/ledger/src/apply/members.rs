@@ -16,7 +16,7 @@ const MAX_CHALLENGES: usize = 4096;
 const MAX_URL_BYTES: usize = 512;
 const MAX_MEMBERS: usize = 1024;
 
-/// Id of the bootstrap node. Later members use their log index, which is always higher.
+/// Id of the bootstrap node. A later member's id is the log index of its join, which is always higher.
 const BOOTSTRAP_NODE: NodeId = NodeId(1);
 
 /// Whether a URL consists only of scheme, host and port. A path or query would let its author control other members' requests.
@@ -133,7 +133,8 @@ pub(super) fn add(
     }
     // An operator has one member. If it joins again, the new node replaces the old one.
     let replaced = state.member_of(message.operator).map(|(node, _)| node);
-    // Approvals do not expire. A leader could replay those of an abandoned join to evict the operator's current node.
+    // Approvals do not expire. Without this check, a leader could replay the approvals of an abandoned join to evict the operator's current
+    // node.
     if state.version() >= 4 && state.member_of(message.operator).is_some_and(|(_, present)| present.supersedes(message))
     {
         return Err(Refusal::InvalidJoin { why: "the operator's present node has joined at a later block" });
@@ -317,7 +318,7 @@ fn check_replacement(
 }
 
 /// Checks that a majority of voters signed a claim. Only the first signature per voter is verified, so that a command cannot force every
-/// node to verify thousands.
+/// node to verify thousands of signatures.
 pub(super) fn check_approvals(
     state: &State,
     claim: Claim,

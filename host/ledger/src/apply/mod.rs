@@ -1,9 +1,9 @@
-//! The rules of the ledger: who may log a command, and when it is accepted. `docs/protocol.md`, "Commands", lists them.
+//! The rules of the ledger: who may propose a command, and when it is accepted. `docs/protocol.md`, "Commands", lists them.
 //!
 //! Each entry first updates the index, term and leader in the state. A command must then pass these checks, in order: it decodes, its
 //! author is a member, its signature is valid, its id is new, the author is authorized, and the command's preconditions hold.
 //!
-//! A refused command changes only the author's used ids, with one exception: a certificate that contradicts an earlier one
+//! A refused command changes only the author's used command ids, with one exception: a certificate that contradicts an earlier one
 //! is recorded as a fault.
 
 pub mod bundles;
@@ -23,7 +23,7 @@ use crate::settings::{Mode, Order, Settings};
 use crate::state::{Cluster, State};
 use crate::window::Seen;
 
-/// The reply to a command that creates nothing with an id.
+/// The reply to an accepted command that creates neither a member nor a task.
 const ACCEPTED: Reply = Reply::Accepted(Accepted::Plain);
 
 /// Limit for human-readable text, such as a reason.
@@ -64,12 +64,12 @@ impl Context {
 
 /// Applies one entry. Fails if this node must halt the AVS.
 pub fn entry(state: &mut State, cache: &mut Cache, entry: &LedgerEntry) -> Result<Reply, Halt> {
-    let reply = payload(state, cache, entry)?;
+    let reply = apply_payload(state, cache, entry)?;
     avoid_unhealthy_leader(state);
     Ok(reply)
 }
 
-fn payload(state: &mut State, cache: &mut Cache, entry: &LedgerEntry) -> Result<Reply, Halt> {
+fn apply_payload(state: &mut State, cache: &mut Cache, entry: &LedgerEntry) -> Result<Reply, Halt> {
     state.applied = entry.index;
     state.term = entry.term;
     if state.leader != entry.leader {
@@ -217,7 +217,8 @@ fn agreed(state: &State) -> Result<(&Settings, &Cluster), Refusal> {
     state.settings.as_ref().zip(state.cluster.as_ref()).ok_or(Refusal::Bootstrapped)
 }
 
-/// Starts the new leader's turn. Any pending leadership transfer is cancelled, even if the election did not pick its target.
+/// Starts the new leader's turn in the rotation. Any pending leadership transfer is cancelled, even if the election did not pick its
+/// target.
 fn leader_changed(state: &mut State) {
     state.rotation.due = None;
     state.rotation.undecided = None;
@@ -268,7 +269,7 @@ fn operator_of(state: &State, node: NodeId) -> Option<OperatorId> {
 /// Ends the current turn. The next turn goes to the operator after the leader. `seed` feeds the random draw or the plugin's choice.
 ///
 /// When aggregators rotate, the operator is chosen when the next task is created. With `Order::Plugin`, the leader calls the plugin and
-/// logs its choice.
+/// proposes the plugin's choice.
 fn end_turn(state: &mut State, seed: B256) {
     let Some(settings) = &state.settings else { return };
     let policy = settings.rotation;

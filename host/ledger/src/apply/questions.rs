@@ -1,4 +1,5 @@
-//! Rules for the [queue](crate::queue) of questions. Before version 4, the queue stays empty.
+//! Rules for the [queue](crate::queue) of questions: contract events that the plugin turns into tasks. That module defines the cursor, the
+//! marks and the waiting list. Before version 4, the queue stays empty.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +15,8 @@ use crate::reply::{Refusal, Reply};
 use crate::settings::Settings;
 use crate::state::{Phase, State, Task, push_bounded};
 
-/// Limits on what the tasks of waiting questions may retain: half of the operator sets, and a quarter of a snapshot.
+/// Limits on what the tasks of waiting questions may retain: half of the maximum number of operator sets, and a quarter of the maximum
+/// snapshot size.
 const MAX_WAITING_SETS: usize = 32;
 const MAX_WAITING_BYTES: usize = 16 << 20;
 const MAX_CLOSED: usize = 256;
@@ -23,8 +25,8 @@ fn question_of(state: &State, index: TaskIndex) -> Option<QuestionId> {
     QuestionId::of_task(state.tasks.get(&index)?).filter(|_| state.version() >= 4)
 }
 
-/// Refuses a new task while the marks are at their limit, until the cursor catches up. An event before the last mark is never refused, or
-/// forged marks could stall the cursor.
+/// Refuses a new task while the number of marks is at its limit, until the cursor catches up. An event before the last mark is never
+/// refused, because a leader could otherwise stall the cursor with marks for forged events.
 pub(super) fn check_capacity(state: &State, settings: &Settings, id: &QuestionId) -> Result<(), Refusal> {
     let Queue { marks, waiting, .. } = &state.queue;
     if marks.len() >= settings.max_marks() && !waiting.contains_key(id) && marks.last() < Some(&id.mark()) {
@@ -41,7 +43,7 @@ fn mark(state: &mut State, id: &QuestionId) {
     }
 }
 
-/// Marks an event as handled. `task` is its task, if it got one rather than a transaction or a closing.
+/// Marks an event as handled. `task` is the event's task, or `None` if the event led to a transaction or was closed instead.
 pub(super) fn take(state: &mut State, id: &QuestionId, task: Option<TaskIndex>) {
     mark(state, id);
     match state.queue.waiting.get_mut(id) {
@@ -66,15 +68,15 @@ pub(super) fn rejected(state: &mut State, index: TaskIndex, reason: &str) {
     if !state.queue.has_passed(&id) {
         return;
     }
-    // The event may be forged, so it must not evict a real one.
+    // The event may be forged, so it must not evict a genuine question from the waiting list.
     if state.queue.waiting.len() < state.settings.as_ref().map_or(0, Settings::max_waiting) {
         add_waiting(state, id, time, None, reason);
     } else {
-        record(state, id, None, Closing::Overflow);
+        record_closing(state, id, None, Closing::Overflow);
     }
 }
 
-/// Updates the queue after an attempt has ended.
+/// Updates the queue after an attempt (one run of a question's task) has ended.
 pub(super) fn attempt_ended(state: &mut State, index: TaskIndex) {
     let (Some(id), Some(task)) = (question_of(state, index), state.tasks.get(&index)) else { return };
     let reason = match &task.phase {
@@ -120,18 +122,18 @@ fn close(state: &mut State, id: QuestionId, task: Option<TaskIndex>, why: Closin
     if why.gives_up() {
         take(state, &id, None);
     } else {
-        // A reorg can restore the event, or drop the answer.
+        // Release the event, because a reorg can restore a missing event, or drop the on-chain answer.
         release(state, &id);
     }
-    record(state, id, task, why);
+    record_closing(state, id, task, why);
 }
 
-fn record(state: &mut State, id: QuestionId, task: Option<TaskIndex>, why: Closing) {
+fn record_closing(state: &mut State, id: QuestionId, task: Option<TaskIndex>, why: Closing) {
     push_bounded(&mut state.queue.closed, Closed { id, task, why }, MAX_CLOSED);
     state.queue.closings = state.queue.closings.saturating_add(1);
 }
 
-/// Closes an open question and ends its attempt. Does nothing while a transaction with its result may still be mined.
+/// Closes an open question and ends its running task. Does nothing while a transaction with its result may still be mined.
 fn close_open(state: &mut State, id: QuestionId, why: Closing) {
     let task = state.task_of(&id);
     let index = task.map(|task| task.spec.index);

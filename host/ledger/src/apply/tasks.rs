@@ -102,7 +102,7 @@ pub(super) fn plan(state: &mut State, context: Context, plan: PlanTask) -> Resul
     if size > settings.max_request_bytes as usize {
         return Err(Refusal::TooLarge { what: "the trigger" });
     }
-    // An existing plan may get another transaction: a fee bump, or one from a new leader.
+    // An existing plan (a task that is being created on chain) may get another transaction: a fee bump, or a new leader's transaction.
     let known = state.plans.get(&plan.cause.id);
     if known.is_none() {
         check_trigger(state, &plan.cause.id, plan.cause.block.number)?;
@@ -185,7 +185,7 @@ pub(super) fn create(state: &mut State, context: Context, create: CreateTask) ->
         return Err(Refusal::InvalidTask { why: "its event is not in its reference block" });
     }
     let index = spec.index;
-    let moved = moved_task(state, index, &trigger);
+    let moved = replaceable_task(state, index, &trigger);
     let is_event = matches!(trigger, TriggerId::Event { .. });
     let is_forgotten = !is_event && index < state.index_floor;
     if is_forgotten || (moved.is_none() && state.tasks.contains_key(&index)) {
@@ -206,7 +206,7 @@ pub(super) fn create(state: &mut State, context: Context, create: CreateTask) ->
         return Err(Refusal::WrongBundle);
     }
     let first_created_at = moved.map_or(context.index, |moved| moved.first_created_at);
-    // Keep the intents: a transaction from a reorged block can be mined again.
+    // Keep the transaction intents: a transaction from a reorged block can be mined again.
     let intents = moved.map(|moved| moved.intents.clone()).unwrap_or_default();
     let assignment_epoch = moved.map_or(0, |moved| moved.assignment_epoch.saturating_add(1));
     let aggregator = begin_attempt(state, context, &spec)?;
@@ -264,8 +264,8 @@ pub(super) fn retry(state: &mut State, context: Context, id: TaskId) -> Result<R
     if state.rotation.is_moving() {
         return Err(Refusal::HandOverDue);
     }
-    let waits = |task: &&Task| task.id() == id && !task.is_unsettled() && state.queue.waiting_for(task).is_some();
-    let task = state.tasks.get(&index).filter(waits).filter(|_| state.deadline_ms().is_some());
+    let is_waiting = |task: &&Task| task.id() == id && !task.is_unsettled() && state.queue.waiting_for(task).is_some();
+    let task = state.tasks.get(&index).filter(is_waiting).filter(|_| state.deadline_ms().is_some());
     let spec = task.ok_or(Refusal::InvalidQuestion { why: "its task gets no attempt now" })?.spec.clone();
     let aggregator = begin_attempt(state, context, &spec)?;
     let task = state.tasks.get_mut(&index).ok_or(Refusal::UnknownTask { index })?;
@@ -285,7 +285,7 @@ pub(super) fn retry(state: &mut State, context: Context, id: TaskId) -> Result<R
 ///
 /// A reorg can move an event to another block, or replace it with another event for the same index. The ledger cannot see the chain, so it
 /// trusts the leader. Each operator verifies the event before signing.
-fn moved_task<'a>(state: &'a State, index: TaskIndex, trigger: &TriggerId) -> Option<&'a Task> {
+fn replaceable_task<'a>(state: &'a State, index: TaskIndex, trigger: &TriggerId) -> Option<&'a Task> {
     let known = state.tasks.get(&index)?;
     if let Some(id) = QuestionId::of_task(known).filter(|_| state.version() >= 4) {
         let TriggerId::Event { block_hash, .. } = trigger else { return None };
@@ -303,8 +303,8 @@ fn moved_task<'a>(state: &'a State, index: TaskIndex, trigger: &TriggerId) -> Op
         (before, now) if before == now => {
             Some(known).filter(|known| matches!(known.phase, Phase::Closed(Outcome::Failed { .. })))
         }
-        // The contract assigned its event an index that the cluster already gave to another task. From version 4, even a certificate does
-        // not protect that index, because a leader can copy one from any task.
+        // The contract assigned the new task an index that the cluster has already given to a timer or request task. From version 4, even a
+        // certified task loses the index, because a leader can copy a certificate from any task.
         (TriggerId::Timer { .. } | TriggerId::Request { .. }, TriggerId::Event { .. }) => {
             Some(known).filter(|known| !known.is_live() && (known.certificates.is_empty() || state.version() >= 4))
         }
@@ -334,14 +334,14 @@ fn forget_task(state: &mut State, index: TaskIndex) {
 fn next_aggregator(state: &State, settings: &Settings, set: &OperatorSet, seed: B256) -> Option<RingMember> {
     let ring = rotation::ring(state, set, Mode::Assignment);
     let last = state.rotation.last;
-    let turn_goes_on = match settings.rotation.policy {
+    let is_turn_continuing = match settings.rotation.policy {
         Policy::AfterTask => false,
         Policy::Every(tasks) => state.rotation.tasks < tasks && !state.rotation.advance,
         Policy::IntervalMs(_) | Policy::Sticky => !state.rotation.advance,
     };
     let current = ring.iter().find(|member| Some(member.operator) == last);
     match current {
-        Some(current) if turn_goes_on => Some(*current),
+        Some(current) if is_turn_continuing => Some(*current),
         _ => rotation::next(&ring, last, settings.rotation.order, seed),
     }
 }
@@ -372,7 +372,7 @@ pub(super) fn assign(
     Ok(ACCEPTED)
 }
 
-fn live(state: &State, index: TaskIndex) -> Result<&Task, Refusal> {
+fn require_live_task(state: &State, index: TaskIndex) -> Result<&Task, Refusal> {
     let task = state.tasks.get(&index).ok_or(Refusal::UnknownTask { index })?;
     if task.is_live() { Ok(task) } else { Err(Refusal::TaskEnded { index }) }
 }
@@ -403,7 +403,7 @@ pub(super) fn certify(
     certificate: Certificate,
 ) -> Result<Reply, Refusal> {
     let (settings, _) = agreed(state)?;
-    let task = live(state, certificate.task)?;
+    let task = require_live_task(state, certificate.task)?;
     check_assignment(task, context, assignment_epoch)?;
     let known = task.certificates.get(&certificate.key).map(|known| known.digest);
     if known == Some(certificate.digest) {
@@ -453,7 +453,8 @@ pub(super) fn intent(state: &mut State, context: Context, intent: Intent) -> Res
         });
     }
     if task.intents.len() >= MAX_INTENTS {
-        // From version 4, a previous aggregator cannot exhaust the limit for the next one.
+        // From version 4, a previous aggregator cannot use up the intent limit of the current aggregator: the oldest intent of an earlier
+        // assignment is evicted.
         let former = task.intents.iter().position(|known| known.assignment_epoch != intent.assignment_epoch);
         let why = "64 transactions were announced for this task, which is the limit";
         task.intents.remove(former.filter(|_| version >= 4).ok_or(Refusal::InvalidIntent { why })?);
@@ -507,9 +508,9 @@ pub(super) fn close(
     let expiry = agreed(state)?.0.expiry;
     if state.tasks.get(&index).is_some_and(|task| task.disputed) {
         check_end(state, index, &outcome, approvals)?;
-        return settle(state, context, index, outcome);
+        return resolve_dispute(state, context, index, outcome);
     }
-    let task = live(state, index)?;
+    let task = require_live_task(state, index)?;
     match &outcome {
         Outcome::Finalized { tx, .. } => {
             aggregator_only(task, context)?;
@@ -546,7 +547,7 @@ fn end(state: &mut State, index: TaskIndex, outcome: Outcome) {
     after_end(state, index);
 }
 
-/// Ends a task whose question is closed.
+/// Ends a task without scheduling a retry, because its question is closed.
 pub(super) fn end_without_retry(state: &mut State, index: TaskIndex, outcome: Outcome) {
     record_end(state, index, outcome);
     after_end(state, index);
@@ -559,7 +560,7 @@ fn after_end(state: &mut State, index: TaskIndex) {
 }
 
 /// Resolves a receipt dispute. If the aggregator reports the same receipt, the members check it again.
-fn settle(state: &mut State, context: Context, index: TaskIndex, outcome: Outcome) -> Result<Reply, Refusal> {
+fn resolve_dispute(state: &mut State, context: Context, index: TaskIndex, outcome: Outcome) -> Result<Reply, Refusal> {
     let task = unsettled_mut(state, index)?;
     aggregator_only(task, context)?;
     match &outcome {
@@ -577,10 +578,10 @@ fn settle(state: &mut State, context: Context, index: TaskIndex, outcome: Outcom
 }
 
 /// Fails a task that a majority of voters finds invalid, even if it has certificates. Its trigger is released, so that the next leader can
-/// create a valid task. Up to version 3, only a live task releases its trigger, and a finalized task is left unchanged.
+/// create a valid task. Up to version 3, only a live task releases its trigger, and a confirmed task is left unchanged.
 pub(super) fn reject(state: &mut State, index: TaskIndex, reason: &str) {
     let version = state.version();
-    let waits = state.tasks.get(&index).is_some_and(|task| state.queue.waiting_for(task).is_some());
+    let is_waiting = state.tasks.get(&index).is_some_and(|task| state.queue.waiting_for(task).is_some());
     let Some(task) = state.tasks.get_mut(&index) else { return };
     let outcome = Outcome::Failed { reason: reason.to_owned() };
     let trigger = task.trigger.clone();
@@ -592,24 +593,25 @@ pub(super) fn reject(state: &mut State, index: TaskIndex, reason: &str) {
                 return;
             }
         }
-        // A leader can finalize its task with any transaction before the complaints arrive.
+        // A malicious leader can close its task with an arbitrary transaction before the complaints arrive.
         Phase::Closed(Outcome::Finalized { .. }) if version >= 4 => {
             task.disputed = false;
             task.phase = Phase::Closed(outcome);
             state.unsettled.remove(&index);
         }
-        Phase::Closed(_) if waits => task.phase = Phase::Closed(outcome),
+        Phase::Closed(_) if is_waiting => task.phase = Phase::Closed(outcome),
         Phase::Closed(_) => return,
         Phase::Open | Phase::Submitting => record_end(state, index, outcome),
     }
     state.triggers.retain(|known| *known != trigger);
     questions::rejected(state, index, reason);
-    if was_live || waits {
+    if was_live || is_waiting {
         forget_old_tasks(state);
     }
 }
 
-/// Reopens a task and drops its certificates, because a majority of voters finds its result wrong. The next operator aggregates.
+/// Reopens a task and drops its certificates, because a majority of voters finds its result wrong. The task is assigned to the next
+/// aggregator.
 pub(super) fn reopen(state: &mut State, index: TaskIndex) {
     let Some(task) = state.tasks.get(&index) else { return };
     if matches!(task.phase, Phase::Closed(Outcome::Expired | Outcome::Failed { .. })) {
@@ -651,8 +653,8 @@ pub(crate) fn forget_quarter(state: &mut State) -> bool {
     (0..count).fold(false, |any, _| forget_oldest_task(state) || any)
 }
 
-/// Evicts the oldest ended task. Returns false if none can be evicted. Disputed tasks go last, because their aggregator must resubmit. The
-/// task of a waiting question is never evicted.
+/// Evicts the oldest ended task. Returns false if none can be evicted. Disputed tasks are evicted last, because their aggregator must
+/// resubmit. The task of a waiting question is never evicted.
 fn forget_oldest_task(state: &mut State) -> bool {
     let may_go = |index: &TaskIndex| state.tasks.get(index).is_none_or(|task| state.queue.waiting_for(task).is_none());
     let is_settled = |index: &TaskIndex| state.tasks.get(index).is_none_or(|task| !task.disputed);
@@ -667,7 +669,7 @@ fn forget_oldest_task(state: &mut State) -> bool {
     true
 }
 
-/// With rotating leadership, ends the leader's turn if it has had enough tasks.
+/// With rotating leadership, ends the leader's turn once the turn has reached the number of tasks that the rotation policy sets.
 fn rotate_after_task(state: &mut State, seed: B256) {
     let Some(rotation) = state.settings.as_ref().map(|settings| settings.rotation) else { return };
     if rotation.mode == Mode::Assignment {

@@ -138,7 +138,7 @@ fn a_proposal_keeps_its_shadow_test() {
 }
 
 #[test]
-fn a_proposed_bundle_becomes_active_when_enough_stake_has_it_ready_and_its_signature_is_valid_once() {
+fn activation_needs_enough_ready_stake_and_uses_up_the_publisher_signature() {
     // Number of operators that are ready, author of the activation, expected result.
     for (name, operators, author, expected) in [
         ("all ready", 4, 0, "accepted"),
@@ -167,7 +167,7 @@ fn a_proposed_bundle_becomes_active_when_enough_stake_has_it_ready_and_its_signa
 }
 
 #[test]
-fn a_former_bundle_comes_back_without_a_signature_when_a_third_of_the_stake_has_no_answer() {
+fn rollback_needs_no_signature_when_a_third_of_the_stake_cannot_respond() {
     let mut sim = with_publisher();
     let old = sim.state().bundle;
     let propose = proposal(&sim, NEW, 3, 0);
@@ -194,7 +194,7 @@ fn a_former_bundle_comes_back_without_a_signature_when_a_third_of_the_stake_has_
     assert_eq!(outcome(&sim.log_as(1, &complaint(0))), "invalid-bundle", "that task runs a bundle that is not active");
 }
 
-/// A cluster in which `NEW` is active, and a member counts against it when its answers to two tasks differ.
+/// A cluster in which `NEW` is active, and a member counts against it when its responses to two tasks differ.
 fn on_trial(tasks: u32) -> Sim {
     let publishers = vec![Sim::empty().operators[3].address()];
     let mut sim = Sim::with(|settings| {
@@ -219,7 +219,7 @@ fn expire(sim: &mut Sim, index: u32) {
     must(sim, 0, &Command::Close { task: index, outcome: Outcome::Expired, at: None });
 }
 
-/// Certifies an answer that operators 0, 1 and 2 signed. That ends the task.
+/// Certifies a result that operators 0, 1 and 2 signed. That ends the task.
 fn certify(sim: &mut Sim, index: u32) {
     let aggregator = sim.state().tasks[&index].aggregator;
     let aggregator = sim.operators.iter().position(|operator| operator.node == aggregator).unwrap();
@@ -249,7 +249,7 @@ fn a_disagreement_counts_only_for_an_ended_task_during_the_trial() {
 }
 
 #[test]
-fn a_former_bundle_comes_back_when_a_third_of_the_stake_disagrees_often_enough() {
+fn rollback_is_allowed_when_a_third_of_the_stake_disagrees_repeatedly() {
     let mut sim = on_trial(100);
     let old = sim.state().former_bundles[0];
     for index in 0..3 {
@@ -273,14 +273,14 @@ fn a_former_bundle_comes_back_when_a_third_of_the_stake_disagrees_often_enough()
 }
 
 #[test]
-fn a_minority_answer_to_an_uncertified_task_and_a_missing_answer_count_against_the_bundle() {
-    // Each operator's answer to two tasks that expired, and whether the former bundle may come back.
+fn minority_and_missing_responses_to_uncertified_tasks_count_against_the_bundle() {
+    // Each operator's response to two tasks that expired, and whether the former bundle may come back.
     for (name, answers, expected) in [
         ("all agree, and only the network was slow", [Some(1), Some(1), Some(1), Some(1)], "not-approved"),
         ("one of four", [Some(1), Some(1), Some(1), Some(2)], "not-approved"),
         ("half", [Some(1), Some(1), Some(2), Some(2)], "accepted"),
-        ("four different answers", [Some(1), Some(2), Some(3), Some(4)], "accepted"),
-        ("one has no answer, one another", [Some(1), Some(1), Some(2), None], "accepted"),
+        ("four different responses", [Some(1), Some(2), Some(3), Some(4)], "accepted"),
+        ("one has no response, one a different one", [Some(1), Some(1), Some(2), None], "accepted"),
     ] {
         let mut sim = on_trial(100);
         let old = sim.state().former_bundles[0];
@@ -333,8 +333,8 @@ fn report() -> impl Strategy<Value = Report> {
     (0..4_usize, 0..TASKS, 1..4_u8).prop_map(|(operator, task, answer)| Report { operator, task, answer })
 }
 
-/// Counts for each operator the tasks in which its answer counts against the bundle. The first `certified` tasks have
-/// the certified answer 1. In the other tasks, the most frequent answer takes its place.
+/// Counts for each operator the tasks in which its response counts against the bundle. The first `certified` tasks have
+/// the certified result 1. In the other tasks, the most frequent response takes its place.
 fn against(reports: &[Report], certified: u32) -> [usize; 4] {
     let first = |operator: usize, task: u32| {
         reports.iter().find(|report| (report.operator, report.task) == (operator, task)).map(|report| report.answer)
@@ -343,7 +343,7 @@ fn against(reports: &[Report], certified: u32) -> [usize; 4] {
     for task in 0..TASKS {
         let said: Vec<Option<u8>> = (0..4).map(|operator| first(operator, task)).collect();
         let votes = |answer: u8| said.iter().filter(|said| **said == Some(answer)).count();
-        // If several answers are equally frequent, the highest one counts.
+        // If several responses are equally frequent, the highest one counts.
         let most_frequent = (1..4).max_by_key(|answer| votes(*answer)).unwrap();
         for operator in 0..4 {
             let mine = |report: &&Report| (report.operator, report.task) == (operator, task);
@@ -362,7 +362,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 48, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     #[test]
-    fn a_former_bundle_comes_back_exactly_when_a_third_of_the_stake_disagrees(
+    fn rollback_is_allowed_exactly_when_a_third_of_the_stake_disagrees(
         reports in proptest::collection::vec(report(), 0..24),
         certified in 0..=TASKS,
     ) {

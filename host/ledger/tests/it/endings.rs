@@ -164,7 +164,7 @@ fn certificates_intents_and_ends() {
                 "invalid-intent",
             ),
             (
-                "finalized",
+                "confirmed",
                 |sim| {
                     submitting(sim);
                     (0, finalized(0xaa))
@@ -172,7 +172,7 @@ fn certificates_intents_and_ends() {
                 "accepted",
             ),
             (
-                "finalized by a transaction without an intent",
+                "confirmed by a transaction without an intent",
                 |sim| {
                     submitting(sim);
                     (0, finalized(0xcc))
@@ -180,7 +180,7 @@ fn certificates_intents_and_ends() {
                 "wrong-phase",
             ),
             (
-                "finalized without an intent",
+                "confirmed without an intent",
                 |sim| {
                     certified(sim, true);
                     (0, finalized(0xaa))
@@ -188,7 +188,7 @@ fn certificates_intents_and_ends() {
                 "wrong-phase",
             ),
             (
-                "finalized by somebody else",
+                "confirmed by somebody else",
                 |sim| {
                     submitting(sim);
                     (1, finalized(0xaa))
@@ -381,7 +381,7 @@ fn assign(sim: &Sim, operator: usize, assignment_epoch: u64, idle: bool) -> Comm
     Command::Assign { task: 0, aggregator: sim.operators[operator].node, assignment_epoch, idle }
 }
 
-/// Task 0 is finalized by transaction 0xaa; operators 1, 2 and 3 do not see its receipt.
+/// Task 0 is confirmed by transaction 0xaa; operators 1, 2 and 3 do not see its receipt.
 fn disputed(sim: &mut Sim) {
     submitting(sim);
     must(sim, 0, &finalized(0xaa));
@@ -456,7 +456,7 @@ fn disputed_receipts() {
                 "wrong-phase",
             ),
             (
-                "no answer can be given any more",
+                "no result can be submitted any more",
                 |sim| {
                     disputed(sim);
                     (3, failed())
@@ -464,7 +464,7 @@ fn disputed_receipts() {
                 "accepted",
             ),
             (
-                "an end without an answer on chain",
+                "an end without a result on chain",
                 |sim| {
                     disputed(sim);
                     (3, close(Outcome::Done))
@@ -547,5 +547,5 @@ fn a_disputed_task_outlives_tasks_that_ended_later() {
         must(&mut sim, 0, &certify);
     }
     assert_eq!(sim.state().ended, [0, 3]);
-    assert!(sim.state().tasks[&0].disputed, "its aggregator must answer it again");
+    assert!(sim.state().tasks[&0].disputed, "its aggregator must resubmit the result");
 }

@@ -1,4 +1,4 @@
-//! Golden encodings of everything that is logged, answered or kept: nodes of one cluster read each other's bytes.
+//! Golden encodings of everything in log entries, replies and snapshots: nodes of one cluster read each other's bytes.
 //!
 //! Each case has a name, a value and a hash of the value's canonical encoding. A hash that changes means that nodes of
 //! two versions no longer understand each other.
@@ -205,7 +205,7 @@ fn full_state() -> State {
     let old = sim.state().bundle;
     let new = B256::repeat_byte(0xb1);
     let log = |sim: &mut Sim, operator: usize, command: Command| must(sim, operator, &command);
-    // Task 0 is finalized, and its receipt is disputed. A second certificate for its key is a fault.
+    // Task 0 is confirmed, and its receipt is disputed. A second certificate for its key is a fault.
     let create = sim.create(0, true);
     log(&mut sim, 0, create);
     let certify = sim.certify(0, "k", &[0, 1, 2], 1);
@@ -224,7 +224,7 @@ fn full_state() -> State {
     let operator = sim.operators[1].bls.operator_id();
     log(&mut sim, 0, Command::Turn { seed, operator });
     sim.elect(1);
-    // Task 1 expired with an answer that was not certified, task 2 ended with another answer than the certified one.
+    // Task 1 expired with an uncertified response. In task 2, a response differs from the certified result.
     let create = sim.create(1, false);
     log(&mut sim, 1, create);
     log(&mut sim, 1, Command::Close { task: 1, outcome: Outcome::Expired, at: None });

@@ -131,7 +131,7 @@ fn aggregator_rotation_skips_unhealthy_members_unless_all_are_unhealthy() {
 }
 
 #[test]
-fn others_make_a_member_unhealthy_only_as_a_majority_of_the_voters() {
+fn marking_another_member_unhealthy_needs_a_majority_of_voters() {
     let mut sim = Sim::new(Mode::Leadership);
     let about = sim.operators[1].node;
     report(&mut sim, 2, 1, Some(HealthIssue::Unreachable));

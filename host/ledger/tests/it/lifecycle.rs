@@ -38,7 +38,7 @@ fn leadership_goes_round_after_each_task() {
 }
 
 #[test]
-fn a_refused_command_is_refused_again_when_its_answer_was_lost() {
+fn a_refused_command_is_refused_again_when_its_reply_was_lost() {
     let mut sim = Sim::new(Mode::Leadership);
     let refused = sim.signed(1, &Command::Rotate).encode();
     assert_eq!(outcome(&sim.append(Payload::Command(refused.clone().into()))), "not-leader");
@@ -110,7 +110,7 @@ fn members_that_are_down_or_gone_get_no_turn() {
 }
 
 #[test]
-fn the_leader_logs_the_plugins_choice_once_and_members_can_check_it() {
+fn the_plugins_leader_choice_is_recorded_once_and_verifiable() {
     let mut sim = Sim::with(|settings| settings.rotation.order = Order::Plugin);
     whole_task(&mut sim, 0);
     assert_eq!(sim.state().rotation.due, None);
@@ -204,7 +204,7 @@ fn drawn_orders_depend_only_on_the_block_hash() {
 }
 
 #[test]
-fn ended_tasks_beyond_the_retention_are_forgotten_for_good() {
+fn ended_tasks_beyond_the_retention_are_evicted_permanently() {
     let mut sim = Sim::with(|settings| {
         settings.rotation.policy = Policy::Sticky;
         settings.retention = 3;
@@ -414,7 +414,7 @@ fn approved_settings_of_an_unknown_version_halt_the_machine() {
 }
 
 #[test]
-fn the_registry_can_change_from_version_three_on_which_a_cluster_never_leaves() {
+fn version_3_allows_registry_changes_and_forbids_downgrades() {
     let mut sim = Sim::new(Mode::Leadership);
     let mut replace = |change: fn(&mut Settings)| {
         let mut settings = sim.state().settings.clone().unwrap();

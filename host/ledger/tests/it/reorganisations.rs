@@ -20,7 +20,7 @@ fn create(sim: &Sim, block_hash: B256) -> Command {
     Command::CreateTask(Box::new(CreateTask { trigger, spec, submits: true }))
 }
 
-/// A task of the first block that transaction `0xaa` has answered.
+/// A task of the first block whose result transaction `0xaa` has submitted.
 fn answered() -> Sim {
     let mut sim = Sim::with(|settings| settings.rotation.policy = eigenshift_ledger::settings::Policy::Sticky);
     let command = create(&sim, FIRST);
@@ -42,7 +42,7 @@ fn a_task_begins_again_when_its_event_moves_to_another_block() {
     assert_eq!((&task.phase, task.certificates.len()), (&Phase::Open, 0));
     assert_eq!(task.spec.reference_block.hash, SECOND);
     assert_eq!(task.assignment_epoch, 1, "responses to the former task do not count");
-    assert_eq!(task.intents.len(), 1, "the former answer may be mined again");
+    assert_eq!(task.intents.len(), 1, "the earlier transaction may be mined again");
     assert!(sim.state().ended.is_empty());
 
     must(&mut sim, 0, &finalized(0xaa));

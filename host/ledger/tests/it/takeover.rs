@@ -131,7 +131,7 @@ fn accept(sim: &mut Sim, author: usize, command: &Command) -> Result<(), TestCas
     Ok(())
 }
 
-/// Does what the engine of an honest leader does, until a task has its answer.
+/// Does what the engine of an honest leader does, until a task has its result.
 fn finish_a_task(sim: &mut Sim) -> Result<(), TestCaseError> {
     sim.elect(1);
     let down: Vec<_> = sim.state().members.iter().filter(|(_, member)| member.down).map(|(node, _)| *node).collect();
@@ -177,7 +177,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     #[test]
-    fn after_any_commands_of_one_leader_the_next_one_finishes_tasks(
+    fn the_next_leader_finishes_tasks_after_arbitrary_commands_by_its_predecessor(
         leadership in any::<bool>(),
         attacks in proptest::collection::vec(attack(), 1..200),
     ) {

@@ -39,7 +39,7 @@ fn complaint(kind: ComplaintKind, task: u32) -> Command {
     Command::Complaint { term: 1, kind, task: Some(task), evidence: String::new() }
 }
 
-fn most_complain(sim: &mut Sim, kind: ComplaintKind) {
+fn majority_complains(sim: &mut Sim, kind: ComplaintKind) {
     (1..4).for_each(|operator| must(sim, operator, &complaint(kind, 0)));
 }
 
@@ -70,14 +70,14 @@ fn a_disputed_task_fails_only_with_majority_approval() {
     let mut sim = on(4);
     submitting(&mut sim);
     must(&mut sim, 0, &finalized(0xaa));
-    most_complain(&mut sim, ComplaintKind::Receipt);
+    majority_complains(&mut sim, ComplaintKind::Receipt);
     assert_eq!(outcome(&sim.log_as(3, &failed())), "not-approved");
     let command = approved(&sim, Outcome::Failed { reason: "because".into() }, 3);
     must(&mut sim, 3, &command);
 }
 
 #[test]
-fn an_end_does_not_hit_the_task_that_a_reorganisation_has_created_again() {
+fn a_stale_end_command_does_not_affect_a_task_recreated_after_a_reorg() {
     let mut sim = on(4);
     let first = event(&sim, block(10).hash, 0);
     must(&mut sim, 0, &first);
@@ -90,7 +90,7 @@ fn an_end_does_not_hit_the_task_that_a_reorganisation_has_created_again() {
 }
 
 #[test]
-fn an_event_is_in_the_reference_block_and_the_thresholds_are_the_clusters() {
+fn a_task_must_use_its_event_block_and_the_cluster_thresholds() {
     assert_eq!(replies(|sim| event(sim, B256::repeat_byte(7), 0)), ["accepted", "invalid-task"]);
     let unanimous = |sim: &mut Sim| {
         let Command::CreateTask(mut create) = sim.create(0, true) else { unreachable!() };
@@ -117,13 +117,13 @@ fn a_rejected_task_frees_its_trigger_and_its_index_however_its_leader_has_ended_
         must(&mut sim, 0, &invalid);
         end(&mut sim);
         assert_ne!(outcome(&sim.log_as(0, &valid)), "accepted");
-        most_complain(&mut sim, ComplaintKind::InvalidTask);
+        majority_complains(&mut sim, ComplaintKind::InvalidTask);
         must(&mut sim, 0, &valid);
     }
 }
 
 #[test]
-fn a_certified_request_does_not_hold_the_number_of_a_contracts_task() {
+fn a_certified_request_does_not_block_a_contract_assigned_index() {
     let squatted = |sim: &mut Sim| {
         certified(sim, false);
         event(sim, block(10).hash, 0)
@@ -132,11 +132,11 @@ fn a_certified_request_does_not_hold_the_number_of_a_contracts_task() {
 }
 
 #[test]
-fn a_certificate_that_a_majority_finds_invalid_reopens_its_task_at_the_next_aggregator() {
+fn a_certificate_rejected_by_a_majority_reopens_and_reassigns_its_task() {
     for (version, submits) in [(3, true), (4, true), (4, false)] {
         let mut sim = on(version);
         certified(&mut sim, submits);
-        most_complain(&mut sim, ComplaintKind::Certificate);
+        majority_complains(&mut sim, ComplaintKind::Certificate);
         let task = &sim.state().tasks[&0];
         assert_eq!(task.certificates.is_empty(), version == 4);
         if version == 4 {
@@ -152,9 +152,9 @@ fn a_certificate_that_a_majority_finds_invalid_reopens_its_task_at_the_next_aggr
 fn a_disputed_task_without_a_certificate_collects_responses_again() {
     let mut sim = on(4);
     submitting(&mut sim);
-    most_complain(&mut sim, ComplaintKind::Certificate);
+    majority_complains(&mut sim, ComplaintKind::Certificate);
     must(&mut sim, 1, &finalized(0xaa));
-    most_complain(&mut sim, ComplaintKind::Receipt);
+    majority_complains(&mut sim, ComplaintKind::Receipt);
     let task = &sim.state().tasks[&0];
     assert_eq!((&task.phase, task.disputed, task.aggregator), (&Phase::Open, false, sim.operators[2].node));
 }

@@ -79,7 +79,7 @@ impl<K: Payload> SignedResponse for SignedTaskResponse<K> {
     }
 }
 
-/// Signs responses to one task. The signing guard refuses a second digest for the same response key.
+/// Signs responses to one task. The signing guard (the node's slashing protection) refuses a second digest for the same response key.
 pub struct GuardedSigner<'a> {
     signer: &'a dyn Signer,
     signed: parking_lot::Mutex<Vec<Signable>>,
@@ -247,12 +247,12 @@ impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> Callbacks for Brid
         response: &PeerResponse,
     ) -> Result<AggregateKey, ProcessError> {
         let info = info(task)?;
-        let answer: K = frame::from_canonical(&response.payload).map_err(PayloadError::Malformed)?;
-        if encode(&answer)? != response.payload {
+        let payload: K = frame::from_canonical(&response.payload).map_err(PayloadError::Malformed)?;
+        if encode(&payload)? != response.payload {
             return Err(PayloadError::NonCanonical.into());
         }
         let rejected = |Rejection { code, message }: Rejection| ProcessError::Rejected { code, message };
-        let signed = S::from_parts(answer, &response.extension).map_err(rejected)?;
+        let signed = S::from_parts(payload, &response.extension).map_err(rejected)?;
         let (task_index, key, digest) =
             (self.callbacks.on_leader_process_task_response)(&info, response.operator_id, &signed).map_err(rejected)?;
         Ok(AggregateKey { task_index, key, digest })

@@ -133,8 +133,9 @@ impl<T: Payload, K: Payload, S: SignedResponse<Response = K>> TaskConsensusManag
         self
     }
 
-    /// Starts the node. With `should_bootstrap_cluster`, it bootstraps the cluster; exactly one node may do that. Otherwise it resumes in
-    /// the cluster that its data directory belongs to. That fails for a new node: call [`Self::join_existing_operator_cluster`] instead.
+    /// Starts the node. With `should_bootstrap_cluster`, it bootstraps the cluster; exactly one node may do that. Without the flag, the
+    /// node resumes in the cluster that its data directory belongs to. A new node has no cluster, and must call
+    /// [`Self::join_existing_operator_cluster`] instead.
     pub async fn initialize_raft_rpc_server(
         &self,
         should_bootstrap_cluster: bool,

@@ -19,7 +19,7 @@ pub struct Observed<O> {
     pub value: O,
 }
 
-/// Returns what this operator observes for a request, at the task's reference block.
+/// Returns this operator's observation for a request, at the task's reference block.
 pub type Observe<T, O> = Box<dyn Fn(T, BlockRef) -> BoxFuture<'static, Result<O, CallError>> + Send + Sync>;
 
 /// Computes the responses from the observations that decode as `O`. Must be deterministic.

@@ -64,7 +64,7 @@ async fn unknown_paths_methods_and_names_are_refused_with_codes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_admin_listener_answers_only_to_its_token() {
+async fn the_admin_listener_requires_its_token() {
     let (cluster, admin, token) = alone().await;
     let path = cluster.path("tasks");
     let body = br#"{"payload":"0x01"}"#;
@@ -152,7 +152,7 @@ async fn a_request_that_the_plugin_cannot_read_becomes_no_task() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_of_the_right_length_becomes_no_task_if_its_number_is_too_large_for_its_type() {
+async fn a_request_with_an_out_of_range_number_creates_no_task() {
     let mut cluster = Cluster::prepare(&Plan { admin: true, ..Plan::of(1) }).await;
     cluster.plugins = shared_plugins(&cluster.env);
     cluster.run(0, Logic::plugin(shipped("median-weather"), Grants::all())).await;
@@ -167,7 +167,7 @@ async fn a_request_of_the_right_length_becomes_no_task_if_its_number_is_too_larg
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_body_or_query_that_cannot_be_read_is_refused_with_what_to_write() {
+async fn an_invalid_body_or_query_is_refused_with_the_expected_format() {
     let (cluster, admin, token) = with_admin(Cluster::start(Plan { admin: true, ..Plan::of(1) }).await);
     let authorized = format!("Bearer {token}");
     let headers = [("authorization", authorized.as_str()), ("idempotency-key", "key")];

@@ -41,7 +41,7 @@ async fn operators_that_differ_fail_or_are_gone_are_told_apart() {
     let counted = |number| cluster.handle(number).counters().get("response", "counted");
     until("all are counted", || cluster.live().map(counted).sum::<u64>() >= 3).await;
     cluster.blocks(3).await;
-    // Nobody can copy an answer while the task is open.
+    // Nobody can copy a response while the task is open.
     let has_signed = |answer: &Answer| matches!(answer, Answer::Signed { refused: None, .. });
     let open = cluster.answers_when("all have signed", index, |answers| answers.values().all(has_signed)).await;
     for answer in open.values() {
@@ -69,10 +69,10 @@ async fn operators_that_differ_fail_or_are_gone_are_told_apart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_aggregator_says_why_the_contract_refuses_an_answer() {
+async fn the_aggregator_reports_why_the_contract_refuses_a_result() {
     let mut cluster = Cluster::prepare(&Plan::of(1)).await;
     let clock = Skipping::of(&mut cluster, 0);
-    // The registry has no function for answers, so it reverts.
+    // The registry has no function that accepts results, so it reverts.
     cluster.operators[0].probe = Probe::new(false).submitting_to(cluster.registry.address());
     cluster.run(0, cluster.native(0)).await;
     let index = cluster.request("refused", *b"task").await;
@@ -93,7 +93,7 @@ async fn the_aggregator_says_why_the_contract_refuses_an_answer() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_successful_transaction_that_does_something_else_answers_no_task() {
+async fn an_unrelated_successful_transaction_confirms_no_task() {
     let mut cluster = Cluster::prepare(&Plan::of(1)).await;
     // The contract refuses the aggregator's own transaction.
     cluster.operators[0].probe = Probe::new(false).submitting_to(cluster.registry.address());

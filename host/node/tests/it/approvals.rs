@@ -27,7 +27,7 @@ fn is_loaded(cluster: &Cluster, number: usize, bundle: &Bundle) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_of_an_unapproved_bundle_runs_even_when_it_is_active_and_after_the_approval_the_node_answers_again() {
+async fn an_active_bundle_runs_only_after_the_operator_approves_it() {
     let first = numbered(0, 0);
     let second = numbered(1, 0);
     let mut cluster = Cluster::prepare(&Plan { failover: true, ..two_of_three() }).await;
@@ -74,7 +74,7 @@ async fn nothing_of_an_unapproved_bundle_runs_even_when_it_is_active_and_after_t
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bundle_that_asks_for_more_needs_the_operators_word_and_what_was_approved_stays_so() {
+async fn new_bundle_permissions_need_operator_approval_and_approvals_persist() {
     let first = numbered(0, 0);
     let greedy = keeper(0);
     let modest = keeper(1);
@@ -109,7 +109,7 @@ async fn a_bundle_that_asks_for_more_needs_the_operators_word_and_what_was_appro
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_waiting_bundle_runs_when_the_operator_approves_an_earlier_one_that_asks_for_as_much() {
+async fn approving_a_bundle_unblocks_later_bundles_with_the_same_permissions() {
     let greedy = keeper(0);
     let modest = keeper(1);
     let mut cluster = Cluster::prepare(&two_of_three()).await;

@@ -18,7 +18,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::eigenlayer;
 
-/// What a service answers to a question.
+/// A service's reply to a request.
 type Work = fn(&Value) -> Value;
 
 /// An operator's service.
@@ -55,7 +55,7 @@ async fn answer(mut stream: Box<dyn Stream>, work: Work) {
         }
     };
     let body = work(&question).to_string();
-    // Many frameworks answer a POST with 201.
+    // Many frameworks reply to a POST with 201.
     let status = if question["task"] == 0 { "201 Created" } else { "200 OK" };
     let response = format!("HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
     stream.write_all(response.as_bytes()).await.unwrap();
@@ -70,7 +70,7 @@ fn wrong_square(question: &Value) -> Value {
     json!({ "taskIndex": question["task"], "squared": "1" })
 }
 
-/// Answers a task of EigenLayer's squaring example. Its numbers are encoded as `bytes`.
+/// Computes the response to a task of EigenLayer's squaring example. Its numbers are encoded as `bytes`.
 fn square_message(question: &Value) -> Value {
     let message: Bytes = question["request"]["message"].as_str().unwrap().parse().unwrap();
     let number = U256::abi_decode(&message).unwrap();
@@ -97,7 +97,7 @@ async fn run(cluster: &mut Cluster, plugin: &str, services: &[Service]) {
     cluster.wait_voters(services.len()).await;
 }
 
-/// Waits until a task has the answer 49, and returns the operators that signed it.
+/// Waits until a task has the result 49, and returns the operators that signed it.
 async fn signers_of_49(cluster: &Cluster, index: u32) -> Vec<usize> {
     let (task, outcome) = cluster.ended(index).await;
     assert_eq!(outcome, Outcome::Done);
@@ -111,14 +111,14 @@ fn seven() -> [u8; 32] {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_operators_certify_what_their_services_answer_and_wait_for_one_that_is_down() {
+async fn operators_certify_service_replies_and_retry_an_unavailable_service() {
     let mut cluster = Cluster::prepare(&Plan::of(3)).await;
     let env = cluster.env.clone();
     let services =
         [Service::start(&env, square).await, Service::start(&env, square).await, Service::start(&env, square).await];
     run(&mut cluster, "http-bridge", &services).await;
     let index = cluster.request("all are up", seven()).await;
-    assert_eq!(index, 0, "the services answer this task with the status 201");
+    assert_eq!(index, 0, "the services reply to this task with the status 201");
     assert_eq!(signers_of_49(&cluster, index).await, [0, 1, 2], "two of three is below 67 percent");
 
     services[2].up.store(false, Ordering::SeqCst);
@@ -148,7 +148,7 @@ async fn a_malicious_service_does_not_change_the_result() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_task_manager_on_eigenlayer_gets_its_answers_from_services() {
+async fn a_task_manager_on_eigenlayer_gets_its_results_from_services() {
     let (mut cluster, avs) = eigenlayer::prepared().await;
     cluster.service.service_manager = avs.task_manager;
     let env = cluster.env.clone();

@@ -111,7 +111,7 @@ async fn a_task_at_a_block_that_the_chain_never_reaches_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nobody_answers_a_task_of_an_event_that_did_not_happen() {
+async fn no_operator_responds_to_a_task_with_a_forged_event() {
     let plan = Plan {
         settings: |settings| {
             keep_leader(settings);
@@ -134,7 +134,7 @@ async fn nobody_answers_a_task_of_an_event_that_did_not_happen() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nobody_answers_a_task_with_invented_stakes_and_the_leader_is_accused() {
+async fn a_task_with_forged_stakes_gets_no_response_and_the_leader_is_accused() {
     let cluster = Cluster::start(Plan { settings: keep_leader, ..Plan::of(3) }).await;
     let index = cluster.request("first", *b"x").await;
     let (first, _) = cluster.ended(index).await;
@@ -166,7 +166,7 @@ async fn nobody_answers_a_task_with_invented_stakes_and_the_leader_is_accused() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_next_leader_lets_a_timer_fire_although_a_byzantine_one_has_used_its_time() {
+async fn the_next_leader_frees_timer_slots_used_up_by_a_byzantine_leader() {
     // From ledger version 4 on, the voters reject the task, which frees the slot, too.
     let settings = |settings: &mut Settings| {
         keep_leader(settings);
@@ -225,7 +225,7 @@ async fn no_bundle_becomes_active_by_invented_stakes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_task_ends_when_none_of_64_transactions_is_mined() {
     let plan = Plan {
-        // On version 4, the voters would find that another aggregator can still answer it.
+        // On version 4, the voters would find that another aggregator can still finish the task.
         settings: |settings| {
             keep_leader(settings);
             settings.ledger_version = 3;
@@ -250,7 +250,7 @@ async fn a_task_ends_when_none_of_64_transactions_is_mined() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_is_accused_when_it_names_another_successor_than_the_logic_of_the_others() {
+async fn a_leader_is_accused_for_misreporting_the_plugins_leader_choice() {
     let plan = Plan { settings: |settings| settings.rotation.order = Order::Plugin, ..Plan::of(4) };
     let cluster = Cluster::start(plan).await;
     cluster.operators[cluster.leader().await].probe.cheat();
@@ -261,7 +261,7 @@ async fn a_leader_is_accused_when_it_names_another_successor_than_the_logic_of_t
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_log_their_digests_of_the_state_when_one_logs_a_false_one() {
+async fn members_report_their_state_digests_after_a_false_digest() {
     let cluster = Cluster::start(Plan { settings: keep_leader, ..Plan::of(3) }).await;
     let leader = cluster.leader().await;
     let byzantine = (leader + 1) % 3;
@@ -291,7 +291,7 @@ async fn the_leader_gives_another_operators_planned_transaction_time_to_be_mined
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_voter_that_replies_at_once_with_a_false_signature_stops_no_join() {
+async fn a_fast_invalid_voter_signature_does_not_block_a_join() {
     let mut cluster = Cluster::start(Plan { settings: keep_leader, running: 3, ..Plan::of(4) }).await;
     let malicious = cluster.handle((cluster.leader().await + 1) % 3);
     let signature = serde_json::to_vec(&NodeSignature::default()).unwrap();

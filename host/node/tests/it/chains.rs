@@ -22,7 +22,7 @@ async fn request(handle: &AvsHandle, key: &str) -> TaskIndex {
     }
 }
 
-/// Waits until a task is answered on chain.
+/// Waits until a task's result is on chain.
 async fn answered(handle: &AvsHandle, index: TaskIndex) {
     let outcome = |state: &State| match &state.tasks.get(&index)?.phase {
         Phase::Closed(outcome) => Some(outcome.clone()),
@@ -33,7 +33,7 @@ async fn answered(handle: &AvsHandle, index: TaskIndex) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn while_one_avss_chain_is_away_those_on_another_chain_answer_as_ever() {
+async fn a_chain_outage_does_not_affect_avss_on_another_chain() {
     let first = Cluster::start(Plan { submits: true, settings: keep_leader, ..Plan::of(3) }).await;
 
     let accounts = first.operators.iter().map(|operator| operator.keys.wallet.address());

@@ -65,16 +65,16 @@ async fn timers_follow_the_other_clocks(error: i64, words: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_clock_that_is_minutes_behind_moves_no_timer_and_its_node_says_so() {
+async fn a_clock_minutes_behind_is_reported_and_shifts_no_timer() {
     timers_follow_the_other_clocks(-300_000, "300 s behind").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_clock_that_is_50_seconds_behind_moves_no_timer_and_its_node_says_so() {
+async fn a_clock_50_seconds_behind_is_reported_and_shifts_no_timer() {
     timers_follow_the_other_clocks(-50_000, "50 s behind").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_clock_that_is_minutes_ahead_moves_no_timer_and_its_node_says_so() {
+async fn a_clock_minutes_ahead_is_reported_and_shifts_no_timer() {
     timers_follow_the_other_clocks(300_000, "300 s ahead of").await;
 }

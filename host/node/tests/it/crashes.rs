@@ -97,7 +97,7 @@ impl World {
         self.cluster.request(&format!("task-{}", self.asked), [7; 32]).await
     }
 
-    /// Waits until a task has ended. Returns the version that answered it.
+    /// Waits until a task has ended. Returns the plugin version that computed its result.
     async fn ended(&self, index: TaskIndex) -> u8 {
         let (task, outcome) = self.cluster.ended(index).await;
         assert_eq!(outcome, Outcome::Done, "task {index}");
@@ -107,7 +107,7 @@ impl World {
         number
     }
 
-    /// Requests a new task. Returns the version that answered it.
+    /// Requests a new task. Returns the plugin version that computed its result.
     async fn answering(&mut self) -> u8 {
         let index = self.ask().await;
         self.ended(index).await
@@ -123,7 +123,7 @@ impl World {
         (leader, (leader + 1) % OPERATORS, (leader + 2) % OPERATORS)
     }
 
-    /// Checks that nobody signed two answers, that no task was lost, and that all nodes run version `expected`.
+    /// Checks that nobody signed conflicting responses, that no task was lost, and that all nodes run version `expected`.
     async fn end(self, expected: u8) {
         for number in self.cluster.live() {
             assert_eq!(self.active_version(number), expected);
@@ -147,7 +147,7 @@ fn logic() -> Logic {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_killed_as_it_fetches_checks_or_compiles_a_bundle_goes_on_from_there() {
+async fn a_member_killed_while_loading_a_bundle_resumes_after_a_restart() {
     // A quorum needs all three operators, so no bundle becomes active while one of them is down.
     let mut world = World::start(settings).await;
     for (number, step) in [(1, Step::Fetched), (2, Step::Stored), (3, Step::Compiled)] {
@@ -167,7 +167,7 @@ async fn a_member_killed_as_it_fetches_checks_or_compiles_a_bundle_goes_on_from_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_proposer_killed_before_it_keeps_the_bytes_leaves_a_proposal_that_can_be_made_again() {
+async fn a_proposal_can_be_repeated_if_the_proposer_dies_before_storing_the_bundle() {
     let mut world = World::start(settings).await;
     let next = world.make_version(1);
     let (_, proposer, other) = world.leader_and_followers().await;
@@ -196,7 +196,7 @@ async fn a_proposer_killed_before_it_keeps_the_bytes_leaves_a_proposal_that_can_
     world.end(1).await;
 }
 
-/// Two of three operators are enough to certify an answer and to activate a bundle.
+/// Two of three operators are enough to certify a result and to activate a bundle.
 fn majority(all: &mut Settings) {
     settings(all);
     all.quorums.thresholds = vec![51];

@@ -14,7 +14,7 @@ fn receipt(state: &State, index: TaskIndex) -> Option<B256> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_receipt_that_most_members_do_not_see_is_disputed_and_the_answer_submitted_again() {
+async fn a_result_is_resubmitted_when_most_members_cannot_see_its_receipt() {
     let plan = Plan {
         settings: keep_leader,
         submits: true,
@@ -45,7 +45,7 @@ async fn a_receipt_that_most_members_do_not_see_is_disputed_and_the_answer_submi
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_receipt_that_shows_late_is_not_taken_for_somebody_elses_answer() {
+async fn a_late_receipt_is_not_mistaken_for_a_third_party_submission() {
     let plan = Plan {
         settings: |settings| {
             keep_leader(settings);

@@ -49,7 +49,7 @@ async fn deploy(cluster: &Cluster) -> Middleware {
     let quorum = Quorum { multiplier: 10_u128.pow(18), minimum_stake: 1 };
     let avs = Middleware::deploy(&deployer, &core, &[quorum, quorum]).await;
 
-    // The task manager takes answers from one account. The forwarder is that account, and lets every operator answer.
+    // The task manager accepts results from one account. The forwarder is that account, and lets every operator submit.
     let arguments = (avs.coordinator, avs.task_manager).abi_encode_params();
     let aggregator = owner.deploy(FORWARDER, &arguments).await.unwrap();
     owner.send(avs.task_manager, setAggregatorCall { aggregator }.abi_encode()).await.unwrap();
@@ -96,7 +96,7 @@ async fn run(cluster: &mut Cluster, plugin: &str) {
     cluster.wait_voters(4).await;
 }
 
-/// Deploys a price oracle whose certificates `checker` checks, and has a cluster answer some of its tasks. The operators
+/// Deploys a price oracle whose certificates `checker` checks, and has a cluster complete some of its tasks. The operators
 /// name their accounts for transactions, if they have any. Then their own accounts send nothing else.
 pub async fn answer_prices(mut cluster: Cluster, checker: Address, quorums: &'static [u8]) {
     let chain = std::sync::Arc::clone(&cluster.chain);
@@ -187,7 +187,7 @@ async fn long_the_price_oracle_has_its_prices_checked_with_eigenlayers_operator_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_task_manager_on_eigenlayer_gets_its_tasks_answered_without_its_aggregator() {
+async fn a_task_manager_on_eigenlayer_gets_results_without_its_central_aggregator() {
     let (mut cluster, avs) = prepared().await;
     cluster.service.service_manager = avs.task_manager;
     run(&mut cluster, "task-manager").await;
@@ -205,7 +205,7 @@ async fn a_task_manager_on_eigenlayer_gets_its_tasks_answered_without_its_aggreg
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long-running: `cargo xtask test long`"]
-async fn long_a_task_that_a_reorganisation_replaces_is_answered_again() {
+async fn long_a_task_replaced_by_a_reorg_gets_a_new_result() {
     let (_node, chain) = anvil(&Env::real()).await;
     let (mut cluster, avs) = prepared_on(Some(chain.clone())).await;
     cluster.service.service_manager = avs.task_manager;
@@ -226,7 +226,7 @@ async fn long_a_task_that_a_reorganisation_replaces_is_answered_again() {
             let answered = matches!(task.phase, Phase::Closed(Outcome::Finalized { .. }));
             (answered && !task.disputed && task.assignment_epoch > 0 && !task.certificates.is_empty()).then_some(())
         };
-        wait(cluster.handle(number), "the new task is answered", again).await;
+        wait(cluster.handle(number), "the new task has a result", again).await;
     }
     assert_eq!(squares(&chain, avs.task_manager).await, [(9, 81)]);
     cluster.end().await;

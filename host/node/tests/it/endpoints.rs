@@ -28,7 +28,7 @@ const LATER: Duration = Duration::from_secs(5);
 /// How long a task may take while the only endpoint is bad. Another operator must take over.
 const ALONE: Duration = Duration::from_secs(30);
 
-/// What an endpoint does with a request. None: it answers.
+/// What an endpoint does with a request. With `None`, it replies normally.
 type Fault = fn(method: &str, params: &Value) -> Option<Reply>;
 
 /// The fault that one endpoint has now. Unlike a [`Fault`], it can have state.
@@ -70,8 +70,8 @@ const FAULTS: [(&str, Fault, Option<&str>); 18] = [
     ("too many requests (Alchemy)", |_, _| Some(Reply::Status(429, String::new())), Some("429")),
     ("a gateway without a server", |_, _| Some(Reply::Status(502, "<html>".into())), Some("502")),
     ("a web page", |_, _| Some(Reply::Status(200, "<html>maintenance</html>".into())), Some("invalid reply")),
-    ("no answer", |_, _| Some(Reply::Silence), Some("took too long")),
-    ("an answer without an end", |_, _| Some(Reply::Endless), Some("more than")),
+    ("no reply", |_, _| Some(Reply::Silence), Some("took too long")),
+    ("an endless reply", |_, _| Some(Reply::Endless), Some("more than")),
     (
         "no pending block (rollups)",
         |_, params| if params.to_string().contains("pending") { refuse(-32602, "no pending block") } else { None },
@@ -222,7 +222,7 @@ impl Rig {
         by_owner.run(&TransactionRequest::call(self.emitter, Bytes::new())).await.unwrap().tx
     }
 
-    /// Emits an event, and waits until its task and that of a later slot are answered on chain. Returns how long that took.
+    /// Emits an event, and waits until the results of its task and of a later timer slot's task are on chain. Returns how long that took.
     async fn tasks(&self, limit: Duration) -> Result<Duration, String> {
         let start = Instant::now();
         let event = self.emit().await;
@@ -294,7 +294,7 @@ async fn each_fault_of_the_only_endpoint(limit: Duration) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tasks_of_timers_and_events_are_answered_while_one_of_two_endpoints_is_down() {
+async fn tasks_complete_while_one_of_two_endpoints_is_down() {
     let rig = Rig::start(true).await;
     rig.break_endpoint("down", |_, _| Some(Reply::Status(502, "<html>".into()))).await;
     rig.tasks(LONG_LIMIT).await.unwrap();
@@ -303,30 +303,30 @@ async fn tasks_of_timers_and_events_are_answered_while_one_of_two_endpoints_is_d
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long-running: `cargo xtask test long`"]
-async fn long_tasks_of_timers_and_events_are_answered_whatever_one_of_two_endpoints_does() {
+async fn long_tasks_complete_under_every_fault_of_one_of_two_endpoints() {
     each_fault_beside_a_good_endpoint(|_| LONG_LIMIT).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "compares times: `cargo xtask bench timing`"]
-async fn timing_tasks_are_answered_as_soon_whatever_one_of_two_endpoints_does() {
+async fn timing_one_faulty_endpoint_of_two_does_not_delay_tasks() {
     each_fault_beside_a_good_endpoint(|usual| usual + LATER).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long-running: `cargo xtask test long`"]
-async fn long_tasks_of_timers_and_events_are_answered_though_the_leader_has_only_a_bad_endpoint_and_it_says_why() {
+async fn long_tasks_complete_and_the_leader_reports_that_its_only_endpoint_is_faulty() {
     each_fault_of_the_only_endpoint(LONG_LIMIT).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "compares times: `cargo xtask bench timing`"]
-async fn timing_tasks_are_answered_within_30_seconds_though_the_leader_has_only_a_bad_endpoint() {
+async fn timing_tasks_complete_within_30_seconds_despite_a_faulty_leader_endpoint() {
     each_fault_of_the_only_endpoint(ALONE).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_idle_node_with_one_endpoint_asks_for_the_newest_block_and_at_most_once_for_the_one_before() {
+async fn an_idle_node_polls_the_head_and_fetches_its_parent_at_most_once() {
     let mut cluster = Cluster::prepare(&Plan { settings: keep_leader, ..Plan::of(3) }).await;
     let chain = cluster.embedded.clone().unwrap();
     let asked: Arc<Mutex<Vec<String>>> = Arc::default();

@@ -66,7 +66,7 @@ async fn tasks(cluster: &Cluster, count: usize) -> Vec<B256> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn events_beyond_capacity_are_read_once_a_block_and_get_their_tasks_in_the_order_of_the_chain() {
+async fn excess_events_are_read_once_per_block_and_handled_in_chain_order() {
     let plan = Plan { timeouts: |timeouts| timeouts.tick = Duration::from_millis(10), ..Plan::of(1) };
     let (Alone { cluster, .. }, [first, second]) = listening(plan).await;
     cluster.hold_answers();
@@ -132,7 +132,7 @@ async fn on_version_3_no_later_event_is_tried_while_64_wait() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn on_version_3_an_event_is_dropped_only_when_it_has_waited_30_minutes_and_the_next_leader_would_not_find_it() {
+async fn version_3_drops_an_event_only_after_30_minutes_and_outside_the_rescan_range() {
     let plan = Plan { block: Duration::from_secs(1), ..on_version_3() };
     let (Alone { cluster, probe, clock }, [contract, _]) = listening(plan).await;
     probe.on_triggers(|_| Some(Err(CallError::RetryAfter(Duration::ZERO))));

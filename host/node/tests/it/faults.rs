@@ -70,7 +70,7 @@ async fn signatures_over_different_digests_are_never_added_up() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_operator_signs_no_digest_that_its_own_logic_does_not_derive_from_the_answer() {
+async fn an_operator_signs_only_digests_that_its_logic_derives_from_the_response() {
     let cluster = Cluster::start(Plan { last_obeys: true, ..Plan::of(1) }).await;
     let handle = cluster.handle(0);
     let index = cluster.request("forge", order::FORGE.to_vec()).await;

@@ -13,12 +13,12 @@ use eigenshift_types::Outcome;
 /// Time between two tasks: 15 seconds on Ethereum.
 const SLOT: Duration = Duration::from_millis(1250);
 
-/// Tasks that must be answered in a row. `cargo xtask endurance` asks for 200.
+/// Tasks that must be confirmed in a row. `cargo xtask endurance` asks for 200.
 const TASKS: u32 = 16;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long-running: `cargo xtask test long`"]
-async fn long_each_slots_task_is_answered_on_chain_through_a_reorganisation() {
+async fn long_every_timer_task_is_confirmed_despite_a_reorg() {
     let tasks = std::env::var("EIGENSHIFT_TASKS").map_or(TASKS, |text| text.parse().unwrap());
     let env = Env::real();
     let (_node, chain) = anvil(&env).await;
@@ -51,7 +51,7 @@ async fn long_each_slots_task_is_answered_on_chain_through_a_reorganisation() {
         let task = observer.read(|state| state.tasks[&index].clone());
         let Phase::Closed(Outcome::Finalized { tx, .. }) = task.phase else { panic!("task {index}: {:?}", task.phase) };
         let receipt = chain.receipt(tx).await.unwrap();
-        assert!(receipt.is_some_and(|receipt| receipt.success), "the answer to task {index} is on the chain");
+        assert!(receipt.is_some_and(|receipt| receipt.success), "the result of task {index} is on the chain");
         let slot = u64::from_be_bytes(task.spec.request.as_ref().try_into().unwrap());
         // On a busy machine, a task can take so long that there is none for the next slot.
         assert!(last_slot.is_none_or(|last| last < slot), "slot {slot} has one task");

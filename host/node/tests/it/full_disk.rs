@@ -10,7 +10,7 @@ use crate::gated_disk::Gates;
 
 const OPERATORS: usize = 3;
 
-/// Requests a task, and waits until all nodes have its answer.
+/// Requests a task, and waits until all nodes have its result.
 async fn answer(cluster: &Cluster, key: &str) {
     let task = cluster.request(key, [7; 32]).await;
     assert_eq!(cluster.ended(task).await.1, Outcome::Done, "{key}");
@@ -23,7 +23,7 @@ async fn begin_snapshots(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tasks_are_answered_while_disks_are_full_and_snapshots_follow_when_space_is_freed() {
+async fn tasks_complete_on_full_disks_and_snapshots_resume_when_space_is_freed() {
     let mut cluster = Cluster::prepare(&Plan::of(OPERATORS)).await;
     let gates = Gates::new(Arc::clone(&cluster.env.disk), cluster.directory.path());
     cluster.env.disk = Arc::new(gates.clone());

@@ -63,7 +63,7 @@ async fn a_leader_whose_chain_endpoint_is_dead_or_behind_transfers_leadership_in
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_task_leaves_an_aggregator_that_cannot_pay_for_its_transaction() {
+async fn a_task_is_reassigned_when_its_aggregator_cannot_pay() {
     let cluster = Cluster::start(Plan { submits: true, settings: take_turns, ..Plan::of(3) }).await;
     cluster.operators[1].sight.impoverish(true);
     for number in 0..4 {
@@ -81,7 +81,7 @@ async fn a_task_leaves_an_aggregator_that_cannot_pay_for_its_transaction() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_whose_endpoint_refuses_transactions_leaves_them_to_the_others() {
+async fn other_members_send_when_the_leaders_endpoint_refuses_transactions() {
     for refuses in [Refuses::Estimates, Refuses::Transactions] {
         let cluster = Cluster::start(Plan { submits: true, settings: keep_leader, ..Plan::of(3) }).await;
         let leader = cluster.leader().await;

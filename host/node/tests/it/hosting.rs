@@ -222,7 +222,7 @@ async fn a_leader_that_is_paused_transfers_leadership_and_drains_its_task_first(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long-running: `cargo xtask test long`"]
-async fn long_one_that_does_not_start_says_why_leaves_nothing_open_and_starts_when_it_is_fixed() {
+async fn long_a_failed_avs_reports_why_leaks_nothing_and_starts_once_fixed() {
     let mut cluster = Cluster::prepare(&Plan::of(1)).await;
     cluster.plugins = shared_plugins(&cluster.env);
     cluster.run(0, cluster.native(0)).await;
@@ -303,7 +303,7 @@ async fn after_its_contracts_were_redeployed_an_avs_starts_afresh_beside_the_oth
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_avs_has_one_operation_at_a_time_and_a_pause_calls_its_start_off() {
+async fn avs_operations_are_exclusive_and_a_pause_cancels_a_start() {
     let cluster = Cluster::start(Plan::of(1)).await;
     let node = cluster.node(0).clone();
     // The AVS has no cluster to join, so the node tries until the pause ends the start.
@@ -355,13 +355,13 @@ async fn a_bls_key_serves_two_avss_only_when_both_say_so() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_signed_outlives_a_removal_and_binds_whoever_joins_in_its_place() {
+async fn the_signing_guard_survives_removal_and_binds_the_rejoined_node() {
     let mut cluster = Cluster::start(Plan { settings: keep_leader, ..Plan::of(4) }).await;
     // Take an operator that does not lead, so that the test does not depend on an election.
     let leader = cluster.leader().await;
     let away = (1..4).find(|number| *number != leader).unwrap();
     let through = (0..4).find(|number| *number != away).unwrap();
-    // Without another operator's answer, the quorum needs that of the one that will leave.
+    // While another operator does not respond, the threshold needs the response of the operator that will leave.
     cluster.operators[through].probe.hold_answers();
     let signed = cluster.request("signed before", *b"task").await;
     let (ended, outcome) = cluster.ended(signed).await;

@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// Status and body of an answer. The body is `Null` if it is not JSON.
+/// Status and body of a reply. The body is `Null` if it is not JSON.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Answer {
     pub status: u16,
@@ -55,15 +55,15 @@ async fn exchange(
     let exchange = async {
         let mut stream = env.net.connect(authority).await.unwrap();
         stream.write_all(head.as_bytes()).await.unwrap();
-        // A server that refuses a large body may have closed the connection already. Its answer can still be read.
+        // A server that refuses a large body may have closed the connection already. Its reply can still be read.
         let _ = stream.write_all(body).await;
         let mut answer = Vec::new();
         let _ = stream.read_to_end(&mut answer).await;
         answer
     };
-    let answer = within("an answer over HTTP", exchange).await;
+    let answer = within("an HTTP reply", exchange).await;
     let text = String::from_utf8_lossy(&answer);
-    let status = text.split(' ').nth(1).unwrap_or_else(|| panic!("no answer: {text:?}")).parse().unwrap();
+    let status = text.split(' ').nth(1).unwrap_or_else(|| panic!("no reply: {text:?}")).parse().unwrap();
     (status, text.split_once("\r\n\r\n").map_or("", |(_, body)| body).to_owned())
 }
 

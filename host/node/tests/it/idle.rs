@@ -9,7 +9,7 @@ use eigenshift_ledger::{Settings, State, TriggerId};
 use eigenshift_testing::cluster::{Cluster, Plan, keep_leader, wait};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_falls_silent_while_nothing_happens_is_marked_down_and_up_again_when_it_is_back() {
+async fn an_idle_cluster_marks_an_unresponsive_member_down_and_later_up() {
     let mut cluster = Cluster::start(Plan { settings: keep_leader, failover: true, ..Plan::of(3) }).await;
     let leader = cluster.leader().await;
     let away = (leader + 1) % 3;
@@ -26,11 +26,11 @@ async fn a_member_that_falls_silent_while_nothing_happens_is_marked_down_and_up_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_timer_makes_one_task_a_slot_at_whoever_leads() {
+async fn a_timer_creates_one_task_per_slot_under_any_leader() {
     let timers = vec![Timer { name: "often".to_owned(), every: Duration::from_millis(500) }];
     let settings = |settings: &mut Settings| {
         keep_leader(settings);
-        // The first task starts before other operators have joined to answer it. It expires soon.
+        // The first task starts before other operators have joined to respond to it. It expires soon.
         settings.expiry = Expiry::Ms(1_000);
     };
     let mut cluster = Cluster::start(Plan { settings, timers, failover: true, ..Plan::of(3) }).await;

@@ -19,8 +19,9 @@ use crate::http::post;
 
 type Change = fn(&mut Join);
 
-/// Has operator 1 sign a statement, after a change. It names the URLs of a node that runs, because members try them.
-async fn statement(cluster: &Cluster, urls_of: usize, change: Change) -> SignedJoin {
+/// Returns a join authorization that operator 1 signs after `change` is applied. It has the URLs of a running node, because members probe
+/// them.
+async fn authorization(cluster: &Cluster, urls_of: usize, change: Change) -> SignedJoin {
     let operator = &cluster.operators[1];
     let node = cluster.node(urls_of);
     let draft = Draft {
@@ -59,10 +60,10 @@ async fn members_accept_an_authorization_once_within_a_week_from_its_own_node_fo
         chain.raw_request("anvil_mine", json!(["0x14"])).await.unwrap();
         within("time passes", cluster.chain.heads().wait_for(|head| head.timestamp > later)).await.unwrap();
     };
-    let last_month = statement(&cluster, 0, |_| {}).await;
+    let last_month = authorization(&cluster, 0, |_| {}).await;
     pass(30).await;
-    let revoked = statement(&cluster, 0, |_| {}).await;
-    let valid = statement(&cluster, 0, |_| {}).await;
+    let revoked = authorization(&cluster, 0, |_| {}).await;
+    let valid = authorization(&cluster, 0, |_| {}).await;
     pass(6).await;
     let key = node_key(&env, &cluster.operators[1].directory).unwrap();
     let prove = async |statement: &SignedJoin, key: &NodeKey, attempt: u8| {
@@ -85,7 +86,7 @@ async fn members_accept_an_authorization_once_within_a_week_from_its_own_node_fo
         (|join| join.issuer = NodeId(0), "has left"),
     ];
     for (change, words) in changes {
-        refused(prove(&statement(&cluster, 0, change).await, &key, 1).await, words).await;
+        refused(prove(&authorization(&cluster, 0, change).await, &key, 1).await, words).await;
     }
     refused(prove(&last_month, &key, 1).await, "older than seven days").await;
     refused(prove(&valid, &NodeKey::from_seed(&[9; 32]), 1).await, "bad-proof").await;
@@ -102,7 +103,7 @@ async fn members_accept_an_authorization_once_within_a_week_from_its_own_node_fo
 
     let joined = send(fresh).await;
     assert!(joined["node"].is_u64(), "{joined}");
-    assert_eq!(send(prove(&valid, &key, 1).await).await, joined, "the same attempt gets its answer again");
+    assert_eq!(send(prove(&valid, &key, 1).await).await, joined, "the same attempt gets the same reply");
     refused(prove(&valid, &key, 2).await, "already joined with it").await;
     refused(prove(&revoked, &key, 2).await, "has a newer one").await;
     cluster.end().await;
@@ -113,9 +114,9 @@ async fn a_joining_node_says_why_its_authorization_is_invalid() {
     let mut cluster = Cluster::start(Plan { running: 1, ..Plan::of(2) }).await;
     for (signed, words) in [
         (None, "has no join authorization"),
-        (Some(statement(&cluster, 0, |join| join.service.chain_id = 1).await), "another AVS, chain"),
-        (Some(statement(&cluster, 0, |join| join.node_key = Default::default()).await), "another node"),
-        (Some(statement(&cluster, 0, |_| {}).await), "different URLs"),
+        (Some(authorization(&cluster, 0, |join| join.service.chain_id = 1).await), "another AVS, chain"),
+        (Some(authorization(&cluster, 0, |join| join.node_key = Default::default()).await), "another node"),
+        (Some(authorization(&cluster, 0, |_| {}).await), "different URLs"),
     ] {
         take_key_away(&mut cluster, 1, signed);
         let error = cluster.try_run(1, cluster.native(1)).await.err().unwrap();
@@ -125,7 +126,7 @@ async fn a_joining_node_says_why_its_authorization_is_invalid() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_with_new_urls_keeps_running_and_asks_for_an_authorization_with_which_the_cluster_learns_them() {
+async fn a_member_with_new_urls_keeps_running_and_requests_a_new_authorization() {
     let mut cluster = Cluster::start(Plan::of(3)).await;
     cluster.stop(1).await;
     take_key_away(&mut cluster, 1, None);
@@ -136,7 +137,7 @@ async fn a_member_with_new_urls_keeps_running_and_asks_for_an_authorization_with
     let (task, _) = cluster.ended(cluster.request("meanwhile", *b"text").await).await;
     assert_eq!(cluster.signers(&task).len(), 3);
 
-    let signed = statement(&cluster, 1, |_| {}).await;
+    let signed = authorization(&cluster, 1, |_| {}).await;
     cluster.stop(1).await;
     take_key_away(&mut cluster, 1, Some(signed.clone()));
     cluster.run(1, cluster.native(1)).await;

@@ -42,7 +42,7 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy, Debug)]
 enum Attack {
-    /// Requests that never end, and answers that are read a byte a second.
+    /// Requests that never end, and replies that are read at one byte per second.
     Trickle,
     /// Connections to the Raft listener that say nothing.
     Silence,
@@ -147,7 +147,7 @@ async fn begin(attack: Attack, load: Load, cluster: &Cluster, attackers: &mut Jo
     }
 }
 
-/// Returns the median time from a task's request until all nodes know its answer.
+/// Returns the median time from a task's request until all nodes know its result.
 async fn task_time(cluster: &Cluster, when: &str) -> Duration {
     let mut times = Vec::new();
     for task in 0..TASKS {
@@ -187,7 +187,7 @@ async fn join_under_all_attacks(cluster: &mut Cluster, load: Load) -> Duration {
 /// This opens thousands of connections, which would slow down the tests beside it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long-running: `cargo xtask test long`"]
-async fn long_tasks_are_answered_under_each_attack_and_an_operator_joins_under_all() {
+async fn long_tasks_and_joins_succeed_under_listener_attacks() {
     // A learner is promoted only if it replies to a heartbeat within one interval.
     let mut cluster = start(4).await;
     for attack in ATTACKS {

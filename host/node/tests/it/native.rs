@@ -106,6 +106,6 @@ async fn native_callbacks_certify_the_median_of_what_their_operators_observe() {
         managers[0].leader_send_task_request_to_followers("one", &500).await.unwrap();
         managers[2].certificates().await.unwrap().boxed().next().await.unwrap().response
     };
-    assert_eq!(within("the answer", answering).await, Some(530));
+    assert_eq!(within("the result", answering).await, Some(530));
     futures::future::join_all(managers.iter().map(TaskConsensusManager::shutdown)).await;
 }

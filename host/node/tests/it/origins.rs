@@ -30,7 +30,7 @@ fn command(trigger: &Trigger, otherwise: Result<TriggerPlan, CallError>) -> Resu
     if *trigger == Trigger::Request(Bytes::from_static(b"price")) { Ok(TriggerPlan::Create(task)) } else { otherwise }
 }
 
-/// Has an honest task answered. Then its leader logs another request at the same block. Returns how that ends.
+/// Completes an honest task. Then the leader proposes another request at the same block. Returns the outcome of that second task.
 async fn invented(cluster: &Cluster) -> Outcome {
     let index = cluster.request("honest", *b"price").await;
     let (honest, outcome) = cluster.ended(index).await;
@@ -43,14 +43,14 @@ async fn invented(cluster: &Cluster) -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_plugin_that_ignores_most_requests_gets_only_those_answered_that_the_leader_can_name() {
+async fn operators_respond_only_to_requests_that_the_plugin_accepts() {
     let cluster = start(|trigger| command(trigger, Ok(TriggerPlan::Ignore("unknown".to_owned()))), false).await;
     assert!(matches!(invented(&cluster).await, Outcome::Failed { .. }));
     cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_invented_request_takes_no_number_of_a_contract_that_creates_tasks() {
+async fn a_forged_request_cannot_take_a_contract_assigned_index() {
     let script = |trigger: &Trigger| match trigger {
         Trigger::Timer { .. } => {
             Ok(TriggerPlan::Transact(Transaction { to: Address::ZERO, data: Bytes::new(), value: U256::ZERO }))
@@ -63,7 +63,7 @@ async fn an_invented_request_takes_no_number_of_a_contract_that_creates_tasks() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_chooses_request_and_block_if_the_plugin_takes_requests_and_no_contract_numbers_tasks() {
+async fn a_leader_chooses_request_and_block_when_no_contract_assigns_indices() {
     let cluster = start(|trigger| command(trigger, Err(CallError::InvalidTrigger("unknown".to_owned()))), false).await;
     assert_eq!(invented(&cluster).await, Outcome::Done);
     cluster.end().await;

@@ -85,7 +85,7 @@ impl Net for Links {
     }
 }
 
-/// Three operators that must all sign, and a task that none of them has answered. Its aggregator does not lead.
+/// Three operators that must all sign, and a task that none of them has responded to. Its aggregator does not lead.
 struct Rig {
     cluster: Cluster,
     links: Vec<Arc<Links>>,
@@ -157,7 +157,7 @@ async fn the_backoff_of_a_response_resets_once_it_is_counted() {
     cluster.operators[third].probe.release_answers();
     let counted_then_cut = async {
         links[third].set(&[]);
-        // The second time shows that the node has got the first answer.
+        // The second time shows that the node has received the first reply.
         until("it is counted", || cluster.handle(aggregator).counters().get("response", "counted") > 1).await;
         cut();
     };
@@ -211,7 +211,7 @@ async fn long_an_aggregator_proposes_its_certificate_until_a_leader_takes_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_aggregator_gives_its_certificate_up_when_the_task_is_anothers() {
+async fn an_aggregator_drops_its_certificate_when_the_task_is_reassigned() {
     let Rig { cluster, links, task, leader, aggregator, third, .. } = Rig::start(false).await;
     links[aggregator].set(&[leader, third].map(|number| cluster.node(number).raft_url()));
     cluster.release_answers();

@@ -25,7 +25,7 @@ fn send_to(probe: &Probe, to: Address) {
     probe.on_triggers(move |_| Some(Ok(TriggerPlan::Transact(call.clone()))));
 }
 
-/// The logic answers each trigger with a transaction that succeeds.
+/// The logic returns a successful transaction for each trigger.
 async fn start(plan: Plan) -> Alone {
     let alone = Alone::prepare(plan).await.start().await;
     send_to(&alone.probe, Address::repeat_byte(9));
@@ -164,7 +164,7 @@ async fn a_plan_that_the_contract_refuses_for_some_blocks_ends_and_later_transac
     let nonce = mined(&cluster).await;
     let head = || cluster.chain.heads().borrow().block.number;
     let first = head();
-    // As after a crash between its announcement and its sending.
+    // As after a crash between recording the intent and sending the transaction.
     record_intent(&cluster, cluster.operators[0].keys.wallet.address(), nonce, 1).await;
     all_ended(&cluster).await;
     assert!(head() > first + 10);

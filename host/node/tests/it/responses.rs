@@ -118,7 +118,7 @@ async fn every_bad_response_has_its_code_and_is_counted_and_the_task_is_done() {
         ("wrong digest", bad.with(task, |e| e.digest = B256::repeat_byte(1)), 422, "wrong-digest"),
         ("other key", bad.with(task, |e| e.key = wrong_key), 422, "wrong-digest"),
         (
-            "another task's answer",
+            "another task's response",
             bad.plain(task, logic::payload(ended, 0, b"task")).signed(&bad.node_key),
             422,
             "wrong-digest",
@@ -146,7 +146,7 @@ async fn every_bad_response_has_its_code_and_is_counted_and_the_task_is_done() {
             "incorrect-signature",
         ),
         (
-            "a second answer",
+            "a second response",
             other.plain(task, logic::payload(task, 1, b"task")).signed(&other.node_key),
             422,
             "equivocation",
@@ -214,7 +214,7 @@ async fn evidence_is_written_once_the_disk_takes_it() {
     let first = byzantine.valid(task, b"task");
     let counts =
         async { while !matches!(receive(first.clone()).await, Ok(eigenshift_engine::Ack { counted: true, .. })) {} };
-    within("the first answer counts", counts).await;
+    within("the first response counts", counts).await;
     let second = receive(byzantine.plain(task, logic::payload(task, 1, b"task")).signed(&byzantine.node_key)).await;
     assert_eq!(second.unwrap_err().code(), "equivocation");
     let counters = cluster.handle(aggregator).counters();
@@ -242,7 +242,7 @@ async fn a_member_that_floods_is_cut_off_and_the_task_is_done() {
     let flood = async {
         let mut sent = 0_u32;
         loop {
-            // Send another payload each time, so that the aggregator cannot answer from a cache.
+            // Send another payload each time, so that the aggregator cannot reply from a cache.
             let envelope = sender.with(task, |e| e.payload = sent.to_be_bytes()[2..].to_vec().into());
             let result = receive(envelope).await;
             if early(&result) {

@@ -30,14 +30,14 @@ async fn deploy_shadowed(cluster: &Cluster, bundle: &Bundle, shadow: Shadow) {
     }
 }
 
-/// Returns how many tasks an operator compared, and in how many of them the answers differ.
+/// Returns how many tasks an operator compared, and in how many of them the responses differ.
 fn compared(cluster: &Cluster, number: usize, bundle: &Bundle) -> (u32, u32) {
     let shadows = cluster.handle(number).status().bundles.shadows;
     shadows.get(&bundle.digest()).map_or((0, 0), |shadow| (shadow.compared, shadow.different))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bundle_in_the_shadow_is_ready_after_its_tasks_or_refused_when_too_many_of_its_answers_differ() {
+async fn a_shadow_test_passes_unless_too_many_responses_differ() {
     let first = numbered(0, 0);
     let cluster = start(&first).await;
     let ask = async |request_key: String| {
@@ -83,7 +83,7 @@ async fn a_bundle_in_the_shadow_is_ready_after_its_tasks_or_refused_when_too_man
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bundle_in_the_shadow_reads_what_is_kept_and_writes_to_a_copy() {
-    // `keeper` stores only the first text and answers with it. `scribbler` stores every text and answers with the one
+    // `keeper` stores only the first text and responds with it. `scribbler` stores every text and responds with the one
     // before.
     let first = keeper(0);
     let cluster = start(&first).await;
@@ -101,7 +101,7 @@ async fn a_bundle_in_the_shadow_reads_what_is_kept_and_writes_to_a_copy() {
     }
     assert_eq!(ask("nor this").await, "first");
     wait_active(&cluster, second.digest()).await;
-    // In the shadow, it answered "not kept" to the second task. Now it is active, and finds only what the first bundle has kept.
+    // In the shadow test, it responded "not kept" to the second task. Now it is active, and finds only what the first bundle has kept.
     assert_eq!(ask("kept").await, "first");
     assert_eq!(ask("last").await, "kept");
     cluster.end().await;
@@ -153,7 +153,7 @@ async fn the_admin_listener_accepts_bundles_with_a_shadow_run_and_an_operators_a
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_shadow_combines_the_logged_observations_which_everybody_can_read() {
+async fn a_shadow_test_combines_the_public_observations_in_the_ledger() {
     let cluster = start(&observer(0, "", 3)).await;
     let blind = observer(1, "unreachable", 3);
     let good = observer(2, "", 3);

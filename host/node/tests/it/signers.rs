@@ -61,7 +61,7 @@ async fn a_bls_signer_is_asked_only_for_the_stored_digest_though_it_is_slow_dead
     cluster.stop(0).await;
     cluster.run(0, cluster.native(0)).await;
     let (task, outcome) = cluster.ended(index).await;
-    assert_eq!((outcome, cluster.operators[0].probe.calls()), (Outcome::Done, 1), "the guard had the answer");
+    assert_eq!((outcome, cluster.operators[0].probe.calls()), (Outcome::Done, 1), "the signing guard had the response");
     assert_eq!(*signer.asked.lock().unwrap(), [task.certificates.values().next().unwrap().digest; 5]);
     until_shown(&cluster, "/metrics", "signer_up{avs=\"echo\",signer=\"bls\"} 1").await;
     cluster.end().await;

@@ -40,7 +40,7 @@ impl Skipping {
         self.pauses.lock().clear();
     }
 
-    /// Waits until the node has begun a pause, or a time limit, of exactly this length.
+    /// Waits until the node has started a delay or a timeout of exactly this length.
     pub async fn pause_of(&self, length: Duration) {
         until(&format!("a pause of {length:?}"), || self.pauses.lock().contains(&length)).await;
     }

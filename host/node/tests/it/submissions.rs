@@ -1,4 +1,4 @@
-//! How an aggregator follows its transaction until the answer is confirmed on chain.
+//! How an aggregator follows its transaction until the result is confirmed on chain.
 
 use std::time::Duration;
 
@@ -56,7 +56,7 @@ async fn a_transaction_is_sent_again_at_each_head() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stuck_transaction_is_replaced_by_a_dearer_one_with_its_nonce() {
+async fn a_stuck_transaction_is_replaced_with_a_higher_fee_and_the_same_nonce() {
     let timeouts = |timeouts: &mut Timeouts| timeouts.stuck_after = LONG;
     let Alone { cluster, probe, clock } = Alone::prepare(Plan { timeouts, ..submitting() }).await.start().await;
     probe.on_triggers(|_| create());
@@ -76,16 +76,16 @@ async fn a_stuck_transaction_is_replaced_by_a_dearer_one_with_its_nonce() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_answer_counts_when_its_block_is_confirmed() {
+async fn a_result_counts_when_its_block_is_confirmed() {
     let cluster = Cluster::start(Plan { settings: |settings| settings.confirmations = Some(20), ..submitting() }).await;
     let index = cluster.request("task", []).await;
-    let (_, Outcome::Finalized { block, .. }) = cluster.ended(index).await else { panic!("the task has no answer") };
+    let (_, Outcome::Finalized { block, .. }) = cluster.ended(index).await else { panic!("the task is not confirmed") };
     assert!(cluster.chain.head().await.unwrap().block.number >= block.number + 20);
     cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_transaction_that_reverts_answers_no_task_though_the_contract_has_an_answer() {
+async fn a_reverted_transaction_confirms_no_task_even_if_the_contract_has_a_result() {
     let cluster = Cluster::start(submitting()).await;
     cluster.operators[0].sight.revert_all();
     cluster.operators[0].probe.set_answered(true);
@@ -179,7 +179,7 @@ async fn a_node_looks_for_receipts_again_after_a_reorganisation() {
     let (_node, chain) = fast_anvil(&Env::real()).await;
     let cluster = Cluster::start(Plan { anvil: Some(chain.clone()), ..submitting() }).await;
     let index = cluster.request("task", []).await;
-    let (_, Outcome::Finalized { tx, .. }) = cluster.ended(index).await else { panic!("the task has no answer") };
+    let (_, Outcome::Finalized { tx, .. }) = cluster.ended(index).await else { panic!("the task is not confirmed") };
     cluster.operators[0].sight.hide_only(tx);
     drop_from_chain(&chain, tx).await;
     until("a complaint", || cluster.handle(0).counters().get("complaint", "logged") > 0).await;

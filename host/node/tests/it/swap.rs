@@ -72,7 +72,7 @@ pub async fn deploy(cluster: &Cluster, at: usize, bundle: &Bundle) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_runs_no_bundle_of_a_publisher_that_its_own_operator_does_not_name() {
+async fn a_node_runs_no_bundle_from_a_publisher_that_its_operator_does_not_trust() {
     let plan = Plan { settings: |settings| settings.publishers = vec![publisher().address()], ..Plan::of(3) };
     let mut cluster = Cluster::prepare(&plan).await;
     cluster.plugins = shared_plugins(&cluster.env);
@@ -223,7 +223,7 @@ async fn fuel(bundle: &Bundle, cluster: &Cluster) -> (u64, u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bundle_that_gives_no_answers_is_rolled_back_by_those_who_get_none() {
+async fn a_bundle_that_produces_no_responses_is_rolled_back() {
     let first = squaring();
     let cluster = start_cached(&first).await;
     assert_eq!(square(&cluster, "before".to_owned(), 5).await, first.digest());
@@ -246,7 +246,7 @@ async fn a_bundle_that_gives_no_answers_is_rolled_back_by_those_who_get_none() {
 /// with a second between two swaps, and at the full rate.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long-running: `cargo xtask test long`"]
-async fn long_no_task_is_lost_failed_or_answered_by_another_version_in_many_swaps_and_roll_backs_under_load() {
+async fn long_tasks_complete_with_their_own_version_during_swaps_and_rollbacks_under_load() {
     let scale =
         Scale { operators: 3, tasks_per_second: 50, open: 8, swaps: 20, roll_backs: 5, functions: 0, between: 3 };
     let figures = rounds::run(&scale, Compiler::InThisProcess).await;
@@ -378,7 +378,7 @@ async fn long_a_bundle_is_kept_while_a_task_the_log_or_a_snapshot_refers_to_it_a
     cluster.end().await;
 }
 
-/// Three operators. Two of them are enough to activate a bundle and to certify an answer.
+/// Three operators. Two of them are enough to activate a bundle and to certify a result.
 pub fn two_of_three() -> Plan {
     Plan {
         settings: |settings| {
@@ -422,7 +422,7 @@ async fn a_leader_that_refuses_what_the_others_run_leads_no_more() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_comes_after_the_activation_says_that_it_has_the_bundle() {
+async fn a_member_that_joins_after_an_activation_reports_the_bundle_ready() {
     let first = numbered(0, 0);
     let second = numbered(1, 0);
     let mut cluster = Cluster::prepare(&Plan { failover: true, ..two_of_three() }).await;
@@ -443,7 +443,7 @@ async fn a_member_that_comes_after_the_activation_says_that_it_has_the_bundle() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bundle_on_whose_answers_operators_differ_is_rolled_back() {
+async fn a_bundle_with_diverging_responses_is_rolled_back() {
     let first = settable();
     let plan = Plan {
         settings: |settings| {

@@ -175,14 +175,14 @@ async fn a_restarted_node_catches_up() {
     // Otherwise the other three could end the task before this one is asked.
     cluster.hold_answers();
     let next = cluster.request("next", *b"next").await;
-    within("it answers again", cluster.operators[away].probe.wait_calls(1)).await;
+    within("it responds again", cluster.operators[away].probe.wait_calls(1)).await;
     cluster.release_answers();
     assert_eq!(cluster.ended(next).await.1, Outcome::Done);
     cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restarted_node_sends_what_its_guard_kept_without_asking_the_logic_again() {
+async fn a_restarted_node_resends_its_stored_response_without_recomputing_it() {
     let mut cluster = Cluster::start(Plan { settings: keep_leader, ..Plan::of(3) }).await;
     let leader = cluster.leader().await;
     let away = (leader + 1) % 3;
@@ -190,11 +190,11 @@ async fn a_restarted_node_sends_what_its_guard_kept_without_asking_the_logic_aga
     cluster.operators[away].probe.release_answers();
     let index = cluster.request("task", *b"kept").await;
     let counted = |cluster: &Cluster| cluster.handle(leader).counters().get("response", "counted");
-    until("the answer is counted", || counted(&cluster) > 0).await;
+    until("the response is counted", || counted(&cluster) > 0).await;
     cluster.stop(away).await;
     let before = counted(&cluster);
     cluster.run(away, cluster.native(away)).await;
-    until("the answer comes again", || counted(&cluster) > before).await;
+    until("the response is resent", || counted(&cluster) > before).await;
     assert_eq!(cluster.operators[away].probe.calls(), 1, "asked once, before the restart");
     cluster.release_answers();
     let (task, outcome) = cluster.ended(index).await;
@@ -213,7 +213,7 @@ async fn a_restarted_cluster_finishes_the_task_that_was_open() {
     cluster.operators[late].probe.hold_answers();
     let index = cluster.request("task", *b"kept").await;
     let counters = cluster.handle(leader).counters().clone();
-    until("two answers are counted", || counters.get("response", "counted") >= 2).await;
+    until("two responses are counted", || counters.get("response", "counted") >= 2).await;
     for number in 0..3 {
         cluster.stop(number).await;
     }

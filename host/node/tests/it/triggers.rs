@@ -46,7 +46,7 @@ async fn a_timer_of_the_manifest_makes_tasks_as_long_as_its_version_is_active() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn events_of_the_manifest_are_looked_for_beside_those_that_the_plugin_names() {
+async fn manifest_event_filters_apply_in_addition_to_the_plugins_filters() {
     let cluster = Cluster::prepare(&Plan::of(1)).await;
     let event = "[[trigger]]\ntype = \"event\"\naddress = \"0x2222222222222222222222222222222222222222\"\ntopics = [\"0x1111111111111111111111111111111111111111111111111111111111111111\"]";
     let host = Host::new(HostOptions::default(), &Env::real()).unwrap();

@@ -98,8 +98,8 @@ async fn a_timer_that_must_wait_is_tried_again_when_a_member_joins() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_looks_for_an_unknown_block_at_each_head_until_its_pause_is_the_longest() {
-    // Without new heads, the first two pauses are too long for this test.
+async fn an_unknown_block_is_retried_at_each_head_until_the_maximum_backoff() {
+    // Without new heads, the first two retry delays are too long for this test.
     let timeouts = |timeouts: &mut eigenshift_engine::Timeouts| {
         (timeouts.retry_first, timeouts.retry_most) = (MINUTE / 3, 4 * MINUTE / 3);
     };
@@ -107,15 +107,15 @@ async fn a_node_looks_for_an_unknown_block_at_each_head_until_its_pause_is_the_l
     let follower = 1 - cluster.leader().await;
     cluster.operators[follower].sight.hide_next_block();
     cluster.request("task", []).await;
-    let looks = || cluster.handle(follower).counters().get("no-answer", "will-retry");
-    until("three looks", || looks() >= 3).await;
+    let retries = || cluster.handle(follower).counters().get("no-answer", "will-retry");
+    until("three retries", || retries() >= 3).await;
     cluster.blocks(10).await;
-    assert_eq!(looks(), 3);
+    assert_eq!(retries(), 3);
     cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_leave_a_leader_that_does_not_transfer_leadership_when_it_is_due() {
+async fn members_stop_following_a_leader_that_withholds_a_due_transfer() {
     let plan = Plan {
         settings: |settings| settings.rotation.order = Order::Plugin,
         timeouts: |timeouts| timeouts.overdue = Duration::from_secs(2),

@@ -60,7 +60,7 @@ pub enum CallError {
 /// Who caused a [`CallError`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Blame {
-    /// The plugin: with this input it fails on every operator.
+    /// The plugin: with this input, it fails on every operator.
     Plugin,
     /// The input: the plugin refuses this task or trigger, on every operator.
     Input,
@@ -129,7 +129,7 @@ impl CallError {
 /// Why the logic did not accept a response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProcessError {
-    /// The logic refuses it. The aggregator sends this reply to the operator.
+    /// The logic refuses the response. The aggregator sends this reply to the operator.
     #[error("{code}: {message}")]
     Rejected {
         /// Kebab-case, 1 to 64 bytes. It is `rejected` if the plugin's own code has another form.
@@ -163,7 +163,7 @@ pub enum TransactionError {
         /// The contract and the function.
         call: String,
     },
-    /// The operator must allow every contract but the service manager.
+    /// A call to any contract other than the service manager needs the operator's permission.
     #[error(
         "the plugin returned a transaction to {call}; `[[avs.transactions]]` in the operator's configuration does not allow it"
     )]
@@ -172,7 +172,7 @@ pub enum TransactionError {
         call: String,
     },
     /// The function would let another account act for the operator, even after the plugin is removed. Both `avs.toml` and the operator's
-    /// configuration must name it.
+    /// configuration must list the function.
     #[error(
         "the plugin returned a transaction to {call}, which gives the operator's rights to another account; to allow it, name the function under `functions`, in `[[transactions]]` of avs.toml and in `[[avs.transactions]]` of the operator's configuration"
     )]
@@ -180,7 +180,7 @@ pub enum TransactionError {
         /// The contract and the function.
         call: String,
     },
-    /// A transaction carries no value, unless `avs.toml` and the operator allow it.
+    /// A transaction may transfer value only if both `avs.toml` and the operator allow it.
     #[error("the plugin returned a transaction of {value} to {call}; `max-value` in `[[{table}]]` allows {most}")]
     Value {
         /// The contract and the function.

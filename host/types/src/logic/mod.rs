@@ -31,7 +31,7 @@ pub struct Task {
     pub reference_time: u64,
 }
 
-/// A task that has no index yet. Operators observe it before the leader logs it.
+/// A task that has no index yet. Operators observe it before the leader proposes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Question {
     /// The request, in the AVS's own encoding.
@@ -60,7 +60,7 @@ pub struct Observation {
 pub struct ObserveSettings {
     /// Maximum size of one operator's value: 1 to 4,096 bytes. Default: 256.
     pub max_bytes: u32,
-    /// How long the leader waits for more observations once it has enough stake: 0 to 10 s. Default: 300 ms.
+    /// How long the leader waits for more observations once the observers have enough stake: 0 to 10 s. Default: 300 ms.
     pub wait: Duration,
 }
 
@@ -152,10 +152,10 @@ pub enum Trigger {
     Request(Bytes),
 }
 
-/// A task for the leader to log.
+/// A task for the leader to propose.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewTask {
-    /// The contract's number for the task. If there is none, the cluster chooses the next number.
+    /// The index that the contract assigned to the task. With `None`, the cluster assigns the next index.
     pub index: Option<TaskIndex>,
     /// The request, in the AVS's own encoding: at most 64 KiB.
     pub request: Bytes,
@@ -166,7 +166,7 @@ pub struct NewTask {
 /// What the leader does about a trigger.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TriggerPlan {
-    /// Log this task.
+    /// Propose this task.
     Create(NewTask),
     /// Send this transaction, which creates the task on chain. The contract's event then creates the task in the
     /// cluster.
@@ -178,7 +178,7 @@ pub enum TriggerPlan {
 /// A certificate in the form that a contract needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SubmissionCertificate {
-    /// What the response is about.
+    /// The response key: the subject of the result.
     pub key: ResponseKey,
     /// The result, in the AVS's own encoding.
     pub payload: Bytes,

@@ -34,7 +34,7 @@ pub struct UsageTotals {
     pub keyvalue_operations: u64,
     /// Secrets that were given to the plugin.
     pub secrets_revealed: u64,
-    /// HTTP requests to other hosts, refused ones included.
+    /// Outgoing HTTP requests, including refused ones.
     pub http_requests: u64,
     /// HTTP requests that the host refused to send.
     pub http_refused: u64,

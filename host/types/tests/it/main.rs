@@ -248,7 +248,7 @@ proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     #[test]
-    fn a_bitmap_holds_what_it_was_given(present in proptest::collection::vec(any::<bool>(), 0..80)) {
+    fn a_bitmap_contains_exactly_the_given_positions(present in proptest::collection::vec(any::<bool>(), 0..80)) {
         let bitmap = Bitmap::from_fn(present.len(), |position| present[position]);
         prop_assert!(bitmap.fits(present.len()));
         prop_assert_eq!(bitmap.count(), present.iter().filter(|bit| **bit).count());

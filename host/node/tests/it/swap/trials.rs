@@ -30,7 +30,7 @@ const VERSIONS: [(Work, Option<&str>); 8] = [
     (Work::Correct, None),
 ];
 
-/// Asks for a task, and waits for its answer. Returns the version that answered.
+/// Requests a task, and waits for its result. Returns the plugin version that computed it.
 async fn answered(cluster: &Cluster, key: String) -> B256 {
     let (task, outcome) = cluster.ended(cluster.request(&key, [7; 32]).await).await;
     assert_eq!(outcome, Outcome::Done, "{key}");
@@ -46,7 +46,7 @@ async fn rolled_back(cluster: &Cluster, to: B256, words: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long-running: `cargo xtask test long`"]
-async fn long_among_1000_tasks_of_plugins_that_differ_by_chance_good_versions_stay_and_bad_ones_go_with_their_reason() {
+async fn long_only_faulty_versions_are_rolled_back_despite_random_differences() {
     let plan = Plan {
         settings: |settings| {
             settings.publishers = vec![publisher().address()];
@@ -69,7 +69,7 @@ async fn long_among_1000_tasks_of_plugins_that_differ_by_chance_good_versions_st
         cluster.run(number, Logic::plugin(first.clone(), grants)).await;
     }
     cluster.wait_voters(3).await;
-    let mut good = first.digest();
+    let mut last_working = first.digest();
     for (number, (work, reason)) in (0_u64..).zip(VERSIONS) {
         // Each version has a lower limit than the one before, so no operator needs to approve it.
         let version = noisy(work, usual * 3 / 2 - number);
@@ -77,15 +77,15 @@ async fn long_among_1000_tasks_of_plugins_that_differ_by_chance_good_versions_st
         wait_active(&cluster, version.digest()).await;
         let mut versions = Vec::new();
         if let (Work::Traps | Work::Hungry, Some(words)) = (work, reason) {
-            // This task gets no answer, and stays open until it expires.
+            // This task gets no response, and stays open until it expires.
             cluster.request(&format!("{number}-unanswered"), [7; 32]).await;
             versions.push(version.digest());
-            rolled_back(&cluster, good, words).await;
+            rolled_back(&cluster, last_working, words).await;
         }
         while versions.len() < TASKS {
             // Tasks follow each other faster than the voters agree. So no further one may be needed for that.
             if let Some(words) = reason.filter(|_| versions.len() == MAX_TASKS) {
-                rolled_back(&cluster, good, words).await;
+                rolled_back(&cluster, last_working, words).await;
             }
             let tasks = versions.len()..TASKS.min(versions.len() + TOGETHER);
             versions.extend(join_all(tasks.map(|task| answered(&cluster, format!("{number}-{task}")))).await);
@@ -93,15 +93,15 @@ async fn long_among_1000_tasks_of_plugins_that_differ_by_chance_good_versions_st
         let own = versions.iter().filter(|digest| **digest == version.digest()).count();
         if let Some(words) = reason {
             assert!(own <= MAX_TASKS, "{work:?} had {own} tasks");
-            rolled_back(&cluster, good, words).await;
+            rolled_back(&cluster, last_working, words).await;
         } else {
-            good = version.digest();
-            assert_eq!((own, cluster.handle(0).read(|state| state.bundle)), (TASKS, good), "version {number}");
+            last_working = version.digest();
+            assert_eq!((own, cluster.handle(0).read(|state| state.bundle)), (TASKS, last_working), "version {number}");
         }
     }
     for number in cluster.live() {
         let by_chance = cluster.handle(number).counters().get("disagreement", "chance");
-        assert!(by_chance >= 5, "the answers of operator {number} differed only {by_chance} times");
+        assert!(by_chance >= 5, "the responses of operator {number} differed only {by_chance} times");
     }
     cluster.end().await;
 }
@@ -142,7 +142,7 @@ async fn a_version_that_its_publisher_rolled_back_does_not_return_when_the_one_b
         until("all versions are loaded", || cluster.handle(number).status().bundles.loaded.len() == 3).await;
     }
     transfer_leadership(&cluster, 0).await;
-    // Both other versions answer this request.
+    // Both other versions respond to this request.
     cluster.request("two bytes", [7; 2]).await;
     let refusals = || cluster.handle(0).counters().get("bundle-activation", "not-approved");
     until("the voters refuse again and again", || refusals() >= 6).await;
