@@ -177,7 +177,9 @@ fn run(workspace: &Workspace, command: Command) -> Result<()> {
         Command::Fuzz { arguments } => fuzz::command(workspace, &arguments),
         Command::Projects => walkthroughs::projects::of_releases(workspace),
         Command::Installed => installed::check(workspace),
-        Command::Package { arm64 } => package::write(workspace, if arm64 { Processor::Arm64 } else { Processor::NATIVE }),
+        Command::Package { arm64 } => {
+            package::write(workspace, if arm64 { Processor::Arm64 } else { Processor::NATIVE })
+        }
         Command::Packaged => packaged::check(workspace),
         Command::Page => page::command(workspace),
         Command::Scale => scale::command(workspace),

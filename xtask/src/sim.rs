@@ -124,7 +124,10 @@ impl RunResult {
 
 /// Runs the simulator for each item in parallel, one process per core. Calls `report` with each item and its result, and stops when
 /// `report` returns false.
-fn run_all<T: Send>(runs: impl Iterator<Item = (T, Command)>, mut report: impl FnMut(T, RunResult) -> bool) -> Result<()> {
+fn run_all<T: Send>(
+    runs: impl Iterator<Item = (T, Command)>,
+    mut report: impl FnMut(T, RunResult) -> bool,
+) -> Result<()> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     parallel::for_each(
         cores,

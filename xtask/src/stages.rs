@@ -243,7 +243,7 @@ fn nextest(workspace: &Workspace) -> Result<()> {
 /// For each endurance run: its name, its test, the environment variable that sets its length, and that variable's value.
 const ENDURANCE: [(&str, &str, &str, &str); 3] = [
     ("rhythm", "each_slots_task_is_answered_on_chain", "EIGENSHIFT_TASKS", "200"),
-    ("kills", "every_task_is_finalized_once", "EIGENSHIFT_KILLS", "50"),
+    ("kills", "every_task_is_confirmed_once", "EIGENSHIFT_KILLS", "50"),
     ("hand-overs", "soon_after_each_leadership_transfer", "EIGENSHIFT_HAND_OVERS", "100"),
 ];
 

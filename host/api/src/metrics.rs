@@ -200,7 +200,8 @@ impl Collector for NodeMetrics {
             counter(encoder, name, help, samples)?;
         }
         let events = counts.iter().flat_map(|(avs, counts)| {
-            let others = counts.iter().filter(|((event, _), _)| DEDICATED_EVENT_METRICS.iter().all(|(own, ..)| own != event));
+            let others =
+                counts.iter().filter(|((event, _), _)| DEDICATED_EVENT_METRICS.iter().all(|(own, ..)| own != event));
             others.map(|((event, code), count)| {
                 ([avs.clone(), ("event", String::from(*event)), ("code", code.clone())], *count)
             })

@@ -414,8 +414,7 @@ fn long_a_successor_answers_what_is_open_and_nothing_else() {
 
 #[test]
 #[ignore = "too long for CI: `cargo xtask test extra-long`"]
-fn extra_long_outbound_only_members_survive_failover_plugin_swap_and_restarts()
- {
+fn extra_long_outbound_only_members_survive_failover_plugin_swap_and_restarts() {
     for more in [&["--seed", "0", "--observe"][..], &["--seed", "1"]] {
         let (passed, last) = run(&[&["--scenario", "outbound-only"][..], more].concat());
         assert!(passed, "{more:?}: {last:?}");

@@ -163,7 +163,8 @@ pub fn find(workspace: &Workspace) -> Result<()> {
     for seed in 0..MAX_SEEDS {
         let mut found = Vec::new();
         let runs = missed.iter().map(|bug| {
-            let mut run = sim_command(&program, seed, &Options { scenario: bug.scenario.clone(), ..Options::default() });
+            let mut run =
+                sim_command(&program, seed, &Options { scenario: bug.scenario.clone(), ..Options::default() });
             run.env(BUG_ENV_VAR, &bug.name);
             (*bug, run)
         });

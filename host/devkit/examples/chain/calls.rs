@@ -11,7 +11,7 @@ use eigenshift_testing::cluster::{Cluster, Plan};
 use eigenshift_types::{Outcome, Stake};
 use serde_json::json;
 
-use crate::{LARGE_SET_SIZE, new_operators, print_snapshot, connect_with_fast_polling};
+use crate::{LARGE_SET_SIZE, connect_with_fast_polling, new_operators, print_snapshot};
 
 /// Number of operators that run a node.
 const NODES: usize = 4;

@@ -14,7 +14,7 @@ use futures::{StreamExt, stream};
 use serde_json::{Value, json};
 
 use crate::eigenlayer::{Avs, Kind};
-use crate::{LARGE_SET_SIZE, new_operators, print_snapshot, connect_with_fast_polling};
+use crate::{LARGE_SET_SIZE, connect_with_fast_polling, new_operators, print_snapshot};
 use eigenshift_devkit::demo::contracts::{self, Deployment};
 use eigenshift_devkit::demo::prices::Prices;
 

@@ -224,7 +224,9 @@ async fn run(env: &Env, plugin: &Plugin, data_sources: &DataSources, recorded: &
     let responses = runner.responses(Arc::clone(&chain) as Arc<dyn ChainReader>).await;
     let (result, why, crashed) = match responses {
         Ok(responses) => (TaskResult::Responses(responses), String::new(), false),
-        Err(ProcessError::Rejected { code, message }) if [NOT_COUNTED_CODE, STOPPED_BY_BYZANTINE_CODE, OBSERVATION_TOO_LONG_CODE].contains(&code.as_str()) => {
+        Err(ProcessError::Rejected { code, message })
+            if [NOT_COUNTED_CODE, STOPPED_BY_BYZANTINE_CODE, OBSERVATION_TOO_LONG_CODE].contains(&code.as_str()) =>
+        {
             (TaskResult::Refused(code), message, true)
         }
         // The plugin rejected its own response. Its error code is meant for other operators' responses, so it goes into the message

@@ -382,7 +382,11 @@ impl Joins {
         self.commit_member(signed, approvals).await
     }
 
-    pub(super) async fn commit_member(&self, signed: SignedJoin, approvals: approvals::Approvals) -> Result<Joined, JoinError> {
+    pub(super) async fn commit_member(
+        &self,
+        signed: SignedJoin,
+        approvals: approvals::Approvals,
+    ) -> Result<Joined, JoinError> {
         let command = Command::AddOperator { join: Box::new(signed), approvals };
         let node = match self.ctx.ledger.propose(&command).await {
             Ok(Some(Accepted::Member(node))) => node,

@@ -210,7 +210,9 @@ impl AvsHandle {
             self.ballot.survey().await;
             let voters = self.read(|state| state.voters.clone()).into_iter();
             let outdated_voters = voters.filter(|voter| self.ballot.release(*voter).as_deref() == Some(FIRST_RELEASE));
-            return Err(JoinError::OldMembers(outdated_voters.map(|voter| voter.to_string()).collect::<Vec<_>>().join(", ")));
+            return Err(JoinError::OldMembers(
+                outdated_voters.map(|voter| voter.to_string()).collect::<Vec<_>>().join(", "),
+            ));
         }
         admitted
     }

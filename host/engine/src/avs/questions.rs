@@ -97,8 +97,8 @@ impl AvsHandle {
         self.read(|state| {
             let mut oldest = open_questions(state, now);
             let (backlog, asked_at) = self.backlog.size(state);
-            let queued =
-                asked_at.map(|asked_at| (now.saturating_sub(asked_at), "it waits on chain for task capacity".to_owned()));
+            let queued = asked_at
+                .map(|asked_at| (now.saturating_sub(asked_at), "it waits on chain for task capacity".to_owned()));
             let first = oldest.first().map(|first| (first.age_seconds, first.reason.clone())).max(queued);
             let open = oldest.len() + backlog;
             let oldest_age_seconds = first.as_ref().map(|(age, _)| *age);
@@ -121,7 +121,10 @@ impl AvsHandle {
     pub fn questions(&self) -> Questions {
         let now = self.chain_time();
         let closed = |&Closed { id, task, why }: &Closed| ClosedQuestion { id: id.to_string(), tx: id.tx, task, why };
-        self.read(|state| Questions { open: open_questions(state, now), closed: state.queue.closed.iter().map(closed).collect() })
+        self.read(|state| Questions {
+            open: open_questions(state, now),
+            closed: state.queue.closed.iter().map(closed).collect(),
+        })
     }
 
     /// Makes the leader skip the backoff of one waiting question, or of all. Returns the number of affected questions.

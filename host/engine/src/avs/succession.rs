@@ -121,7 +121,9 @@ impl AvsHandle {
     pub async fn plan_successor(&self) -> Result<(Succession, OpenAtLoss), RequestError> {
         let ctx = &self.ctx;
         let applied = self.read(|state| state.applied);
-        if let Some((node, peer_applied)) = self.survivors().await?.into_iter().find(|(_, peer_applied)| *peer_applied > applied) {
+        if let Some((node, peer_applied)) =
+            self.survivors().await?.into_iter().find(|(_, peer_applied)| *peer_applied > applied)
+        {
             return Err(recovery_error(format_args!(
                 "node {node} has applied {peer_applied} log entries, and this one {applied}: run this command there, or stop that node"
             )));
@@ -131,7 +133,8 @@ impl AvsHandle {
         let from = first_open(ctx).await.map_err(RequestError::not_now)?;
         let head = ctx.chain.head().await.map_err(RequestError::not_now)?.block;
         let known = self.read(|state| {
-            let highest_used_epoch = u64::from(state.next_index.saturating_add(INDEX_MARGIN) >> 24).max(ctx.identity.epoch.0);
+            let highest_used_epoch =
+                u64::from(state.next_index.saturating_add(INDEX_MARGIN) >> 24).max(ctx.identity.epoch.0);
             let queue = inherited_queue(state, from);
             Some(Succession {
                 epoch: Epoch(highest_used_epoch.saturating_add(1)),
@@ -142,8 +145,9 @@ impl AvsHandle {
                 queue,
             })
         });
-        let mut plan = known
-            .ok_or_else(|| recovery_error("this node has never received the cluster's settings: recover from another one"))?;
+        let mut plan = known.ok_or_else(|| {
+            recovery_error("this node has never received the cluster's settings: recover from another one")
+        })?;
         if first_index(plan.epoch).is_none() {
             return Err(recovery_error(
                 "the task indices are used up: deploy a new service manager, and bootstrap a new cluster",

@@ -138,7 +138,8 @@ fn leaders_action(state: &State, local: &LocalState) -> Option<Action> {
     // Whether this node has reported the bundle as ready but is reloading it, for example after a restart. If so, it waits instead of
     // transferring leadership.
     let is_reloading = |digest: &B256| {
-        let has_reported_ready = state.bundle_reports.get(digest).is_some_and(|reports| reports.ready.contains(&local.node));
+        let has_reported_ready =
+            state.bundle_reports.get(digest).is_some_and(|reports| reports.ready.contains(&local.node));
         has_reported_ready && !local.loaded.contains(digest) && !local.will_not_load(digest)
     };
     if ready.as_ref().is_some_and(is_reloading) {
@@ -157,7 +158,13 @@ fn leaders_action(state: &State, local: &LocalState) -> Option<Action> {
 
 /// Returns the reason why a voter rejects a bundle that the ledger would accept. `has_passed`: whether the bundle passed its shadow run on
 /// this node. `was_rolled_back`: see [`History::rolled_back`].
-fn objection(state: &State, digest: B256, voter: NodeId, has_passed: bool, was_rolled_back: bool) -> Option<&'static str> {
+fn objection(
+    state: &State,
+    digest: B256,
+    voter: NodeId,
+    has_passed: bool,
+    was_rolled_back: bool,
+) -> Option<&'static str> {
     if is_revoked(state, digest) {
         return Some("its publisher is no longer in the cluster settings");
     }
@@ -312,7 +319,9 @@ impl Driver {
                     tracing::info!(bundle = %digest, "bundle dropped: no open task runs it");
                     true
                 }
-                Action::ReportReady(digest) => propose_and_count(ctx, Command::BundleReady { digest }, "bundle-ready").await,
+                Action::ReportReady(digest) => {
+                    propose_and_count(ctx, Command::BundleReady { digest }, "bundle-ready").await
+                }
                 Action::ReportRefused(digest, why) => {
                     propose_and_count(ctx, Command::BundleRefused { digest, why }, "bundle-refused").await
                 }

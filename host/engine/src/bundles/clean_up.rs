@@ -23,7 +23,8 @@ pub(super) struct References {
 impl References {
     pub fn of(state: &State) -> Self {
         let tasks = state.tasks.values().map(|task| task.spec.bundle_digest);
-        let used_by_tasks = std::iter::once(state.bundle).chain(state.former_bundles.iter().copied()).chain(tasks).collect();
+        let used_by_tasks =
+            std::iter::once(state.bundle).chain(state.former_bundles.iter().copied()).chain(tasks).collect();
         Self { applied: state.applied, used_by_tasks, proposed: state.proposals.keys().copied().collect() }
     }
 }
@@ -46,7 +47,8 @@ impl CleanUp {
         let used_by_tasks = self.used_by_tasks.get_or_insert_with(|| on_disk.iter().copied().collect());
         used_by_tasks.extend(&references.used_by_tasks);
         used_by_tasks.retain(|digest| on_disk.contains(digest) || references.used_by_tasks.contains(digest));
-        let is_referenced = |digest: &B256| references.used_by_tasks.contains(digest) || references.proposed.contains(digest);
+        let is_referenced =
+            |digest: &B256| references.used_by_tasks.contains(digest) || references.proposed.contains(digest);
         self.unreferenced.retain(|digest, _| on_disk.contains(digest) && !is_referenced(digest));
         let gone = |digest: &&B256| {
             if is_referenced(digest) {

@@ -46,7 +46,8 @@ pub(crate) fn report(bundles: &Arc<Bundles>, spec: &TaskSpec, error: &SignError)
 async fn previous_version_responds(bundles: &Bundles, spec: &TaskSpec) -> bool {
     let ctx = &bundles.ctx;
     let rolled_back = ctx.versions.rolled_back.lock().clone();
-    let (Some(store), Some(former)) = (&bundles.store, ctx.ledger.read(|state| rollback_target(state, &rolled_back))) else {
+    let (Some(store), Some(former)) = (&bundles.store, ctx.ledger.read(|state| rollback_target(state, &rolled_back)))
+    else {
         return true;
     };
     // Rate-limit comparisons: anyone can create tasks that make the plugin fail, and each comparison loads a plugin.

@@ -48,7 +48,8 @@ impl Loads {
         let store = Arc::clone(store);
         let one_at_a_time = Arc::clone(&self.one_at_a_time);
         self.digests.insert(digest);
-        let loading = bundles.ctx.spawn(async move { load(&task_bundles, store.as_ref(), &one_at_a_time, digest).await });
+        let loading =
+            bundles.ctx.spawn(async move { load(&task_bundles, store.as_ref(), &one_at_a_time, digest).await });
         self.running.push(Box::pin(async move { (digest, loading.await.ok().flatten().unwrap_or(Loaded::NotWanted)) }));
     }
 

@@ -79,7 +79,12 @@ pub(crate) fn rollback_target(state: &State, rolled_back: &BTreeSet<B256>) -> Op
     let was_rolled_back = |digest: &B256| {
         rolled_back.contains(digest) || number(digest) > number(&state.bundle) || span(digest).is_some_and(is_between)
     };
-    state.former_bundles.iter().rev().find(|digest| !was_rolled_back(digest) && !super::is_revoked(state, **digest)).copied()
+    state
+        .former_bundles
+        .iter()
+        .rev()
+        .find(|digest| !was_rolled_back(digest) && !super::is_revoked(state, **digest))
+        .copied()
 }
 
 /// Describes who or what activated the active version. `failure` is the previous version's failure, if this node saw it.

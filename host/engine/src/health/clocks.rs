@@ -62,7 +62,9 @@ impl Verdict {
     /// A node with no other clock to compare keeps the last agreed time for as long as block timestamps confirm it.
     fn after(self, before: Self, chain: Option<i64>) -> Self {
         match (self, before) {
-            (Self::NoPeerClocks, Self::Agreed(time)) if chain.is_some_and(|chain| chain.abs_diff(time) < TOLERANCE_MS) => {
+            (Self::NoPeerClocks, Self::Agreed(time))
+                if chain.is_some_and(|chain| chain.abs_diff(time) < TOLERANCE_MS) =>
+            {
                 before
             }
             _ => self,

@@ -21,7 +21,8 @@ struct Progress {
 
 impl Progress {
     fn of(state: &State) -> Self {
-        let rotates_leadership = state.settings.as_ref().is_none_or(|settings| settings.rotation.mode == Mode::Leadership);
+        let rotates_leadership =
+            state.settings.as_ref().is_none_or(|settings| settings.rotation.mode == Mode::Leadership);
         let (ends, unsettled) = if rotates_leadership { (state.ends, state.unsettled.len()) } else { (0, 0) };
         Self { term: state.term, is_transfer_due: state.rotation.is_moving(), ends, unsettled }
     }
@@ -41,7 +42,8 @@ impl Standstill {
         let (progress, leader) = ctx.ledger.read(|state| (Progress::of(state), state.leader));
         let policy = ctx.setting(|settings| Some(settings.rotation.policy));
         let stalled_for = self.stalled_for(progress, now);
-        if ctx.leads() || limit(progress.is_transfer_due, policy, &ctx.timeouts).is_none_or(|limit| stalled_for < limit) {
+        if ctx.leads() || limit(progress.is_transfer_due, policy, &ctx.timeouts).is_none_or(|limit| stalled_for < limit)
+        {
             return;
         }
         *self = Self::default();
@@ -52,7 +54,8 @@ impl Standstill {
             );
             health.accusations.lock().suspend(leader, now);
         } else {
-            let why = format!("it has led for {} s, or no task has started or ended for that long", stalled_for.as_secs());
+            let why =
+                format!("it has led for {} s, or no task has started or ended for that long", stalled_for.as_secs());
             health.accusations.lock().accuse(leader, &why, now);
         }
     }
@@ -80,7 +83,8 @@ mod tests {
 
     #[test]
     fn a_leader_has_a_minute_for_a_transfer_and_ten_minutes_or_two_intervals_for_a_task() {
-        let minutes = |is_transfer_due, policy| Some(limit(is_transfer_due, policy, &Timeouts::default())?.as_secs() / 60);
+        let minutes =
+            |is_transfer_due, policy| Some(limit(is_transfer_due, policy, &Timeouts::default())?.as_secs() / 60);
         assert_eq!(minutes(true, Some(Policy::Sticky)), Some(1));
         assert_eq!(minutes(false, Some(Policy::AfterTask)), Some(10));
         assert_eq!([60_000, 3_600_000].map(|ms| minutes(false, Some(Policy::IntervalMs(ms)))), [Some(10), Some(120)]);
@@ -103,8 +107,8 @@ mod tests {
         let mut standstill = Standstill::default();
         let at = Duration::from_secs;
         let progress = |ends| Progress { term: 1, is_transfer_due: false, ends, unsettled: 0 };
-        let stalled_for =
-            [(0, 10), (0, 70), (1, 80), (1, 90)].map(|(ends, now)| standstill.stalled_for(progress(ends), at(now)).as_secs());
+        let stalled_for = [(0, 10), (0, 70), (1, 80), (1, 90)]
+            .map(|(ends, now)| standstill.stalled_for(progress(ends), at(now)).as_secs());
         assert_eq!(stalled_for, [0, 60, 0, 10]);
     }
 }

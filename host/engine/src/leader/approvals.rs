@@ -70,7 +70,7 @@ pub(crate) async fn collect<E: From<AskError>>(
 }
 
 /// Proposes a command from [`Command::ending`]. If the task ends without a result, first collects the approvals that the ledger requires.
-pub(crate) async fn log_ending(ctx: &AvsContext, mut command: Command) -> Result<(), RequestError> {
+pub(crate) async fn propose_task_end(ctx: &AvsContext, mut command: Command) -> Result<(), RequestError> {
     if let Command::EndTask(end) = &mut command
         && matches!(end.outcome, Outcome::Expired | Outcome::Failed { .. })
     {

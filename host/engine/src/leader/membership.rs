@@ -59,7 +59,9 @@ pub(crate) async fn run(ctx: Arc<AvsContext>) {
         let now = ctx.now();
         ctx.ledger.read(|state| absences.update(state, now));
         let address_book = ctx.group.peers();
-        address_book.anticipate(&ctx.ledger.read(|state| members_with_new_urls(state, address_book.as_of(), &address_book.members())));
+        address_book.anticipate(
+            &ctx.ledger.read(|state| members_with_new_urls(state, address_book.as_of(), &address_book.members())),
+        );
         if !ctx.leads() {
             // Throttle to one check per tick: the ledger changes often, but the set of down members rarely does.
             let change = async {
@@ -161,10 +163,12 @@ pub(super) fn missing_changes(state: &State, group: &Group, absent: Option<NodeI
     let max_voters = state.settings.as_ref().map_or(1, |settings| settings.max_voters as usize);
     let is_up = |node: &NodeId| state.members.get(node).is_some_and(|member| !member.down);
     // Never promote a member without a listener, on any ledger version: followers refuse such a voter.
-    let has_listener = |node: &NodeId| state.members.get(node).is_some_and(|member| !member.join.join.is_outbound_only());
+    let has_listener =
+        |node: &NodeId| state.members.get(node).is_some_and(|member| !member.join.join.is_outbound_only());
     if let Some(voter) = outbound_only_voter(state, group) {
         changes.push(Change::Demote(voter));
-    } else if let Some((learner, _)) = raft.iter().find(|(node, peer)| !peer.voter && is_up(node) && has_listener(node)) {
+    } else if let Some((learner, _)) = raft.iter().find(|(node, peer)| !peer.voter && is_up(node) && has_listener(node))
+    {
         if raft.values().filter(|peer| peer.voter).count() < max_voters {
             changes.push(Change::Promote(*learner));
         } else {

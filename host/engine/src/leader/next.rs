@@ -167,8 +167,9 @@ fn expire(state: &State, view: &LeaderView, local: &mut LeaderState, timeouts: &
         let open_for = local.open.age(&task.id(), view.now);
         // Each leader restarts the expiry timer, because the cluster may have been leaderless. But leader changes must not keep a task open
         // forever.
-        let is_old =
-            |lifetime: Duration| view.first_seen.age(&task.id(), view.now) / 2 >= lifetime && open_for >= timeouts.idle_after;
+        let is_old = |lifetime: Duration| {
+            view.first_seen.age(&task.id(), view.now) / 2 >= lifetime && open_for >= timeouts.idle_after
+        };
         let (outcome, at) = match expiry {
             Expiry::Ms(ms) if open_for >= Duration::from_millis(ms) || is_old(Duration::from_millis(ms)) => {
                 (Outcome::Expired, None)

@@ -105,7 +105,7 @@ impl Endings {
         }
         let task_ctx = Arc::clone(ctx);
         let ending = ctx.spawn(async move {
-            if let Err(error) = approvals::log_ending(&task_ctx, command).await {
+            if let Err(error) = approvals::propose_task_end(&task_ctx, command).await {
                 task_ctx.counters.count("duty", "refused");
                 tracing::debug!(task = task.0, "task not ended yet: {error}");
                 task_ctx.env.clock.sleep(ENDING_RETRY_INTERVAL).await;

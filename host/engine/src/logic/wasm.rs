@@ -126,7 +126,11 @@ impl ShadowLogic for WasmCallbacks {
                     seen.iter().map(|seen| Observation { value: value.clone(), ..seen.clone() }).collect();
                 observer.combine(task, &same).await?;
             }
-            own_observations.push(Observation { operator_id: OperatorId::default(), stakes: vec![U256::from(1)], value });
+            own_observations.push(Observation {
+                operator_id: OperatorId::default(),
+                stakes: vec![U256::from(1)],
+                value,
+            });
         }
         answer(self, task, if seen.is_empty() { &own_observations } else { seen }, &DryRunSigner).await
     }

@@ -135,7 +135,8 @@ impl LedgerClient {
         let deadline = self.env.clock.monotonic() + PROPOSE_TIMEOUT;
         loop {
             let hears_no_leader = self.group.leadership().borrow().leader.is_none() || !self.group.hears_leader();
-            let should_try_all_members = hears_no_leader && self.env.clock.monotonic() + PROPOSE_TIMEOUT / 2 >= deadline;
+            let should_try_all_members =
+                hears_no_leader && self.env.clock.monotonic() + PROPOSE_TIMEOUT / 2 >= deadline;
             let proposed = if should_try_all_members {
                 self.group.propose_anywhere(bytes.clone()).await
             } else {

@@ -240,7 +240,11 @@ impl Ballot {
                 changes: differences(&with_deadline(state, now), proposal),
                 approved_by: Vec::new(),
                 voters_missing: state.voters.len() / 2 + 1,
-                waits: known.upgrade_blocker.clone().filter(|_| proposal.is_upgrade_of(now)).or_else(|| cooldown.clone()),
+                waits: known
+                    .upgrade_blocker
+                    .clone()
+                    .filter(|_| proposal.is_upgrade_of(now))
+                    .or_else(|| cooldown.clone()),
             });
             proposed.approved_by.push(*node);
             proposed.voters_missing = proposed.voters_missing.saturating_sub(usize::from(state.voters.contains(node)));
@@ -378,7 +382,8 @@ impl Ballot {
     async fn approve_upgrade(&self, upgrade: Proposal) -> Result<(), UpgradeBlocker> {
         let replied = self.survey().await.into_iter();
         let supports_version = |approval: &SettingsApproval| approval.ledger.contains(&upgrade.settings.ledger_version);
-        let support_by_member = replied.map(|node| (node, self.known.lock().by_member.get(&node).is_some_and(supports_version))).collect();
+        let support_by_member =
+            replied.map(|node| (node, self.known.lock().by_member.get(&node).is_some_and(supports_version))).collect();
         let set = self.ctx.operator_sets.newest(&upgrade.settings).await?;
         if let Some(why) = self.ctx.ledger.read(|state| rules::auto_upgrade_blocker(state, &set, &support_by_member)) {
             return Err(why);

@@ -209,7 +209,9 @@ pub(super) fn auto_upgrade_blocker(
     set: &OperatorSet,
     support_by_member: &BTreeMap<NodeId, bool>,
 ) -> Option<UpgradeBlocker> {
-    if let Some((node, _)) = state.members.iter().find(|(node, member)| !support_by_member.get(node).unwrap_or(&member.down)) {
+    if let Some((node, _)) =
+        state.members.iter().find(|(node, member)| !support_by_member.get(node).unwrap_or(&member.down))
+    {
         return Some(UpgradeBlocker::Unsupported(*node));
     }
     let mut quorums = state.settings.as_ref()?.quorums.clone();

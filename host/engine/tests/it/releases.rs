@@ -43,7 +43,9 @@ fn refuses_second_digests(release: Release, audited_signatures: usize) {
         let index = TaskIndex::try_from(line["task"].as_u64().unwrap()).unwrap();
         let [block] = guard.event_blocks(index).unwrap()[..] else { panic!("task {index} has another block") };
         let task = GuardedTask { index, event_block: Some(block), trigger: None };
-        let [signed] = &guard.signed(task).unwrap()[..] else { panic!("task {index} does not have exactly one response") };
+        let [signed] = &guard.signed(task).unwrap()[..] else {
+            panic!("task {index} does not have exactly one response")
+        };
         assert_eq!(line["digest"], signed.digest.to_string());
         guard.record(task, std::slice::from_ref(signed), &[]).unwrap();
         let other = SignedResponse { digest: B256::repeat_byte(1), ..signed.clone() };

@@ -147,7 +147,8 @@ fn the_leader_proposes_an_operator_set_if_none_covers_the_quorums() {
 #[test]
 fn a_voter_rejects_a_rolled_back_version_and_one_that_has_not_passed_its_new_shadow_run() {
     let mut state = State { bundle: OLD, ..State::default() };
-    let refuses = |state: &State, has_passed, was_rolled_back| objection(state, NEW, ME, has_passed, was_rolled_back).is_some();
+    let refuses =
+        |state: &State, has_passed, was_rolled_back| objection(state, NEW, ME, has_passed, was_rolled_back).is_some();
     assert!(refuses(&state, true, true) && !refuses(&state, false, false));
     state.proposals.insert(NEW, proposed(9));
     state.bundle_reports.entry(NEW).or_default().ready.insert(ME);

@@ -102,7 +102,8 @@ const fn table(by_block: bool) -> TableDefinition<'static, &'static [u8], &'stat
 
 /// Replays a journal record after a crash.
 fn replay(write: &WriteTransaction, record: &[u8]) -> Result<(), redb::Error> {
-    let added: Vec<AddedRecord> = frame::from_canonical(record).map_err(|error| redb::Error::Corrupted(error.to_string()))?;
+    let added: Vec<AddedRecord> =
+        frame::from_canonical(record).map_err(|error| redb::Error::Corrupted(error.to_string()))?;
     for (by_block, key, response) in added {
         write.open_table(table(by_block))?.insert(key.as_ref(), response.as_ref())?;
     }

@@ -138,7 +138,7 @@ impl Submission<'_> {
                 // For a disputed task, this replaces the outcome.
                 Step::Close(outcome) => {
                     let command = self.ctx.ledger.read(|state| Command::ending(state, task.id(), outcome, None));
-                    approvals::log_ending(self.ctx, command).await.map_err(StepError::Cluster)?;
+                    approvals::propose_task_end(self.ctx, command).await.map_err(StepError::Cluster)?;
                     Step::Wait(WakeUp::Retry)
                 }
                 Step::Wait(wake_up) => return Ok(wake_up),
