@@ -20,7 +20,7 @@ use super::join_limits::{Challenges, Lookups};
 use super::statement::Admitted;
 use crate::context::AvsContext;
 use crate::leader::approvals;
-use crate::logic::caught;
+use crate::logic::catch_panic;
 use crate::replication::ledger::CommandError;
 use crate::rpc::http::{HttpClient, PostError};
 use crate::rpc::requests::{self, RequestCode};
@@ -317,12 +317,12 @@ impl Joins {
         let logic = logic.ok_or_else(|| JoinError::not_now("the active bundle is not loaded here yet"))?;
         let is_registered = match logic.directory() {
             Some(directory) => {
-                let published = caught(directory.fetch_operator_url(head, join.operator)).await;
+                let published = catch_panic(directory.fetch_operator_url(head, join.operator)).await;
                 let published = published.map_err(JoinError::not_now)?;
                 if let Some(published) = published.filter(|published| *published != join.http_url) {
                     return Err(JoinError::OtherUrl(published));
                 }
-                caught(directory.is_registered_operator(head, join.operator)).await.map_err(JoinError::not_now)?
+                catch_panic(directory.is_registered_operator(head, join.operator)).await.map_err(JoinError::not_now)?
             }
             None => {
                 let registry = self.ctx.setting(|settings| Some(settings.registry));

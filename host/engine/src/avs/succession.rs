@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::AvsHandle;
 use crate::Publication;
 use crate::chain::event_log::Pager;
-use crate::logic::{Callbacks, caught};
+use crate::logic::{Callbacks, catch_panic};
 use crate::rpc::requests::{self, RequestCode, RequestError};
 use crate::tasks::common::assess::{Assessment, assess, filters, find_event, first_open, is_answered};
 
@@ -189,7 +189,7 @@ impl AvsHandle {
         for id in open.into_iter().chain(samples.first().map(|(id, _)| *id)) {
             let event = find_event(ctx, &id).await.map_err(RequestError::not_now)?;
             let Some((event, source)) = event.zip(logic.source()) else { continue };
-            match caught(source.on_trigger(id.block(), &Trigger::Event(event))).await {
+            match catch_panic(source.on_trigger(id.block(), &Trigger::Event(event))).await {
                 // The contract assigns the task indices.
                 Ok(TriggerPlan::Create(NewTask { index: Some(_), .. }) | TriggerPlan::Transact(_)) => return Ok(true),
                 Err(error) if error.is_transient() => unreadable_question = Some((id, error)),

@@ -7,7 +7,7 @@ use eigenshift_types::logic::{CallError, Candidate};
 use eigenshift_types::{OperatorId, OperatorSet};
 
 use crate::context::AvsContext;
-use crate::logic::{Rotation, caught};
+use crate::logic::{Rotation, catch_panic};
 
 /// The operators with their stakes, omitting those that are not in `set`.
 fn candidates(operators: &[OperatorId], set: &OperatorSet) -> Vec<Candidate> {
@@ -22,7 +22,7 @@ fn candidates(operators: &[OperatorId], set: &OperatorSet) -> Vec<Candidate> {
 /// Whether the AVS's rotation callback, run on this node, picks the same operator as `choice`.
 pub(crate) async fn agrees(rotation: &dyn Rotation, choice: &Choice, set: &OperatorSet) -> Result<bool, CallError> {
     let candidates = candidates(&choice.candidates, set);
-    let index = caught(rotation.next(&candidates, choice.last, choice.seed)).await?;
+    let index = catch_panic(rotation.next(&candidates, choice.last, choice.seed)).await?;
     Ok(candidates.get(index).is_some_and(|candidate| candidate.operator_id == choice.chosen))
 }
 
@@ -43,7 +43,7 @@ pub(super) async fn choose_next(ctx: &AvsContext) {
     let Some(logic) = ctx.active_logic() else { return };
     let operator = match logic.rotation() {
         None => next_in_turn,
-        Some(rotation) => match caught(rotation.next(&candidates, last, seed)).await {
+        Some(rotation) => match catch_panic(rotation.next(&candidates, last, seed)).await {
             Ok(index) => candidates.get(index).map_or(next_in_turn, |candidate| candidate.operator_id),
             Err(error) => {
                 ctx.counters.count("rotation", error.code());

@@ -202,10 +202,10 @@ pub(crate) async fn answer(
     signer: &dyn Signer,
 ) -> Result<Vec<Signable>, CallError> {
     let responses = match logic.observer() {
-        Some(observer) => caught(observer.combine(task, seen)).await?,
-        None => caught(logic.on_task_request(task)).await?,
+        Some(observer) => catch_panic(observer.combine(task, seen)).await?,
+        None => catch_panic(logic.on_task_request(task)).await?,
     };
-    caught(logic.on_submit_task_to_leader(task, &responses, signer)).await
+    catch_panic(logic.on_submit_task_to_leader(task, &responses, signer)).await
 }
 
 /// Asks the logic for the response key and the digest of a certified payload.
@@ -218,7 +218,7 @@ pub(crate) async fn of_certified(
     let operator_id = OperatorId::default();
     let payload = payload.clone();
     let response = PeerResponse { operator_id, payload, extension: Bytes::new() };
-    caught(logic.on_leader_process_task_response(task, &response)).await
+    catch_panic(logic.on_leader_process_task_response(task, &response)).await
 }
 
 /// Awaits a callback and turns a panic of native logic into [`CallError::Trap`].

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::context::AvsContext;
-use crate::logic::caught;
+use crate::logic::catch_panic;
 use crate::rpc::requests::RequestCode;
 
 /// An aggregator's reply to a response that it did not reject.
@@ -413,7 +413,7 @@ impl Collector {
                 payload: false,
             });
         };
-        let derived = match caught(logic.on_leader_process_task_response(&task, &response)).await {
+        let derived = match catch_panic(logic.on_leader_process_task_response(&task, &response)).await {
             Ok(derived) => Ok(AggregateKey { digest: signed_digest(spec.table_time, derived.digest), ..derived }),
             Err(ProcessError::Rejected { code, message }) => Err(Rejection::Plugin { code, message }),
             Err(ProcessError::Call(error)) => {

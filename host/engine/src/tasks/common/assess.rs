@@ -10,7 +10,7 @@ use eigenshift_types::{BlockRef, EventLog};
 use crate::chain::event_log::{OVERLAP, is_selected};
 use crate::context::AvsContext;
 use crate::context::blocks::final_number;
-use crate::logic::{Callbacks, caught};
+use crate::logic::{Callbacks, catch_panic};
 use crate::tasks::common::errors::StepError;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub(crate) enum Assessment {
 pub(crate) async fn filters(ctx: &AvsContext) -> Result<Vec<EventFilter>, StepError> {
     let logic = ctx.active_logic().ok_or(StepError::ActiveBundleNotLoaded)?;
     let Some(source) = logic.source() else { return Ok(Vec::new()) };
-    Ok(caught(source.event_filters()).await?)
+    Ok(catch_panic(source.event_filters()).await?)
 }
 
 /// Returns an event if this node's RPC endpoint has it and it matches the active plugin's filters.
@@ -43,7 +43,7 @@ pub(crate) async fn find_event(ctx: &AvsContext, id: &QuestionId) -> Result<Opti
 pub(crate) async fn assess(ctx: &AvsContext, event: &EventLog, at: BlockRef) -> Result<Assessment, CallError> {
     let logic = ctx.active_logic().ok_or(CallError::Busy)?;
     let Some(source) = logic.source() else { return Ok(Assessment::Unwanted) };
-    Ok(match caught(source.on_trigger(event.block, &Trigger::Event(event.clone()))).await {
+    Ok(match catch_panic(source.on_trigger(event.block, &Trigger::Event(event.clone()))).await {
         Ok(TriggerPlan::Create(new)) if is_answered_before(ctx, logic.as_ref(), &new, event.block, at).await? => {
             Assessment::Answered
         }
@@ -85,7 +85,7 @@ pub(crate) async fn is_answered(logic: &dyn Callbacks, task: &logic::Task, at: B
     let Some(submission) = logic.submission().filter(|_| at.number >= task.reference_block.number) else {
         return Ok(false);
     };
-    match caught(submission.is_answered(task, at)).await {
+    match catch_panic(submission.is_answered(task, at)).await {
         Err(error) if error.is_transient() => Err(error),
         answered => Ok(answered == Ok(true)),
     }

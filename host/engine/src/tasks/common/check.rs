@@ -13,7 +13,7 @@ use eigenshift_types::{Address, BlockRef, OperatorSet, TaskSpec};
 
 use crate::chain::event_log::is_selected;
 use crate::context::AvsContext;
-use crate::logic::{Callbacks, caught};
+use crate::logic::{Callbacks, catch_panic};
 use crate::tasks::common::complaints::complain;
 
 /// Why this node has no response to a task.
@@ -157,14 +157,14 @@ pub(crate) async fn task_of_event(
     }
     let source =
         logic.source().ok_or_else(|| NoResponse::invalid("the task's bundle does not create tasks from events"))?;
-    let filters = caught(source.event_filters()).await.map_err(call_failed)?;
+    let filters = catch_panic(source.event_filters()).await.map_err(call_failed)?;
     let event = ctx.events.find(&*ctx.chain, &filters, &id, ctx.now()).await.map_err(NoResponse::later)?;
     let event =
         event.ok_or_else(|| NoResponse::Unconfirmed("its chain endpoint does not have the task's event".to_owned()))?;
     if !is_selected(&filters, &event) {
         return Err(NoResponse::invalid(TASK_MISMATCH));
     }
-    match caught(source.on_trigger(block, &Trigger::Event(event))).await {
+    match catch_panic(source.on_trigger(block, &Trigger::Event(event))).await {
         Ok(TriggerPlan::Create(new)) => Ok(Some(new)),
         Ok(_) | Err(CallError::InvalidTrigger(_)) => Err(NoResponse::invalid(TASK_MISMATCH)),
         Err(error) => Err(call_failed(error)),

@@ -19,7 +19,7 @@ use crate::health::Health;
 use crate::logic::observed::{
     Author, MAX_LOGGED_AGE, ObservationRequest, Observed, Rules, SignedObservation, VALUE_LIFETIME, signed,
 };
-use crate::logic::{Observer, caught};
+use crate::logic::{Observer, catch_panic};
 use crate::rpc::requests::{RequestCode, RequestError};
 use crate::tasks::common::check::{NoResponse, check_block, task_of_event};
 use crate::tasks::common::complaints::complain;
@@ -202,7 +202,7 @@ impl ObservationService {
     async fn observe(&self, observer: &dyn Observer, asked: &ObservationRequest) -> Result<(u64, Bytes), RequestError> {
         let ObservationRequest { request, reference_block, reference_time, .. } = asked.clone();
         let question = Question { request, service: self.ctx.service.clone(), reference_block, reference_time };
-        let value = caught(observer.observe(&question)).await;
+        let value = catch_panic(observer.observe(&question)).await;
         self.ctx.counters.count("observation", if value.is_ok() { "given" } else { "failed" });
         self.ctx.refusals.note(&asked.trigger, value.as_ref().err(), self.ctx.now());
         let explain = |error| match error {

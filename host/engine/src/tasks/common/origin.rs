@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use crate::context::AvsContext;
 use crate::context::blocks::confirmed_number;
 use crate::health::Health;
-use crate::logic::{Callbacks, TaskSource, caught};
+use crate::logic::{Callbacks, TaskSource, catch_panic};
 use crate::rpc::requests;
 use crate::tasks::common::check::{NoResponse, TASK_MISMATCH, call_failed, task_of_event};
 use crate::telemetry::times::millis;
@@ -86,7 +86,7 @@ type Plan = Result<TriggerPlan, CallError>;
 
 /// Calls `on-trigger`. The outer error is for transient failures only.
 async fn plan(source: &dyn TaskSource, block: BlockRef, trigger: &Trigger) -> Result<Plan, NoResponse> {
-    match caught(source.on_trigger(block, trigger)).await {
+    match catch_panic(source.on_trigger(block, trigger)).await {
         Err(error) if error.is_transient() => Err(call_failed(error)),
         plan => Ok(plan),
     }
@@ -307,7 +307,7 @@ impl OriginChecker {
         block: BlockRef,
     ) -> Result<bool, NoResponse> {
         let ctx = &self.ctx;
-        let filters = caught(source.event_filters()).await.map_err(call_failed)?;
+        let filters = catch_panic(source.event_filters()).await.map_err(call_failed)?;
         if filters.is_empty() {
             return Ok(false);
         }
@@ -357,5 +357,5 @@ async fn ignores_kind(
     if !matches!(plan(source, block, &other).await?, Ok(TriggerPlan::Ignore(_))) {
         return Ok(false);
     }
-    Ok(!source.timers().is_empty() || !caught(source.event_filters()).await.map_err(call_failed)?.is_empty())
+    Ok(!source.timers().is_empty() || !catch_panic(source.event_filters()).await.map_err(call_failed)?.is_empty())
 }

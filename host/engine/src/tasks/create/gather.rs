@@ -13,7 +13,7 @@ use futures::stream::FuturesUnordered;
 use crate::chain::operator_sets::missing_stake;
 use crate::context::{AvsContext, Backoff};
 use crate::logic::observed::{Author, Entry, MAX_GATHERED_AGE, ObservationRequest, Observed, Rules, SignedObservation};
-use crate::logic::{Observer, caught};
+use crate::logic::{Observer, catch_panic};
 use crate::rpc::requests::{self, RequestCode, RequestError};
 use crate::tasks::common::observe::ObservationService;
 
@@ -72,7 +72,7 @@ pub(crate) async fn gather(
     }
     // A task that cannot produce a result would occupy capacity until it expires.
     let task = logic::Task { request: spec.request.clone(), ..ctx.task(spec) };
-    let combined = caught(observer.combine(&task, &observed.seen(set, &spec.quorums))).await;
+    let combined = catch_panic(observer.combine(&task, &observed.seen(set, &spec.quorums))).await;
     combined.map_err(GatherError::Combine)?;
     Ok(observed.encode())
 }

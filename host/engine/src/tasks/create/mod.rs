@@ -26,7 +26,7 @@ use tokio::sync::{Semaphore, watch};
 use crate::chain::operator_sets::{self, TaskOperators};
 use crate::context::AvsContext;
 use crate::health::{ChainRead, Health};
-use crate::logic::{Callbacks, caught};
+use crate::logic::{Callbacks, catch_panic};
 use crate::outbox::{IntentError, Outbox};
 use crate::replication::ledger::CommandError;
 use crate::tasks::common::assess::{block_time, is_answered_before};
@@ -378,7 +378,7 @@ impl TaskCreator {
         let logic = self.ctx.active_logic();
         let logic = logic.ok_or_else(|| TriggerError::not_now("the active bundle is not loaded here yet"))?;
         let plan = match (logic.source(), trigger) {
-            (Some(source), _) => caught(source.on_trigger(block, trigger)).await.map_err(TriggerError::Plugin)?,
+            (Some(source), _) => catch_panic(source.on_trigger(block, trigger)).await.map_err(TriggerError::Plugin)?,
             (None, Trigger::Request(payload)) => {
                 TriggerPlan::Create(NewTask { index: None, request: payload.clone(), keys_expected: 1 })
             }

@@ -15,7 +15,7 @@ use eigenshift_types::{B256, NodeSignature};
 use crate::context::AvsContext;
 use crate::context::blocks::is_confirmed;
 use crate::leader::approvals::{self, Approvals};
-use crate::logic::caught;
+use crate::logic::catch_panic;
 use crate::outbox::{AllowedCall, IntentError, Outbox, PendingTx, ReplacedTx, TxStatus};
 use crate::replication::ledger::LedgerClient;
 use crate::rpc::requests::{self, RequestError};
@@ -153,7 +153,7 @@ async fn ask_plugin(outbox: &Outbox, cause: &Cause) -> Result<Option<AllowedCall
     let is_refused = outbox.ctx.events_only && matches!(cause.trigger, Trigger::Request(_));
     let Some(source) = logic.source().filter(|_| !is_refused) else { return Ok(None) };
     let is_recent = outbox.ctx.chain.heads().borrow().block.number.abs_diff(cause.block.number) < PLAN_TIMEOUT_BLOCKS;
-    match caught(source.on_trigger(cause.block, &cause.trigger)).await {
+    match catch_panic(source.on_trigger(cause.block, &cause.trigger)).await {
         Ok(TriggerPlan::Transact(transaction)) if transaction.value.is_zero() => {
             match outbox.allow(logic.as_ref(), transaction) {
                 Err(error) if error.is_operator_policy() => Err(SubmitError::Policy(error)),

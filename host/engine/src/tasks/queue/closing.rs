@@ -14,7 +14,7 @@ use super::MIN_CREATION_TIMEOUT;
 use crate::chain::operator_sets::missing_stake;
 use crate::context::AvsContext;
 use crate::context::blocks::{MAX_ENDPOINT_LAG_BLOCKS, confirmed_number};
-use crate::logic::caught;
+use crate::logic::catch_panic;
 use crate::logic::refusals::Refusal;
 use crate::rpc::requests;
 use crate::tasks::common::assess::{Assessment, assess, block_time, filters, find_event, is_answered};
@@ -183,7 +183,7 @@ async fn is_result_refused(ctx: &Arc<AvsContext>, task: &Task) -> Result<bool, S
     }
     let certificates = certificates(ctx, task).await?;
     let head = ctx.chain.heads().borrow().block;
-    Ok(match caught(submission.submit(&ctx.task(&task.spec), &certificates, true, head)).await? {
+    Ok(match catch_panic(submission.submit(&ctx.task(&task.spec), &certificates, true, head)).await? {
         SubmissionDecision::Fail(_) => true,
         SubmissionDecision::NotYet => false,
         SubmissionDecision::Submit(call) => {

@@ -10,7 +10,7 @@ use eigenshift_types::{BlockRef, Bytes, signed_digest};
 
 use crate::context::AvsContext;
 use crate::logic::signer::{SignError, Signer};
-use crate::logic::{Callbacks, caught};
+use crate::logic::{Callbacks, catch_panic};
 use crate::signing::bls_key::BlsKey;
 use crate::signing::guard::{Guard, GuardError, GuardedTask, SignedResponse};
 
@@ -97,7 +97,7 @@ impl TaskSigner {
             payload: response.payload.clone(),
             extension: response.extension.clone(),
         };
-        let derived = caught(self.logic.on_leader_process_task_response(&self.task, &own)).await;
+        let derived = catch_panic(self.logic.on_leader_process_task_response(&self.task, &own)).await;
         let derived = derived.map_err(|error| match error {
             ProcessError::Call(error) => SignError::Call(error),
             ProcessError::Rejected { code, message } => SignError::Rejected { code, message },

@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use crate::context::blocks::is_confirmed;
 use crate::context::{AvsContext, Backoff};
 use crate::leader::approvals;
-use crate::logic::caught;
+use crate::logic::catch_panic;
 use crate::outbox::{AllowedCall, IntentError, Outbox, ReplacedTx};
 use crate::tasks::common::assess::is_past_deadline;
 use crate::tasks::common::duties::Progress;
@@ -184,7 +184,7 @@ impl Submission<'_> {
                 let submission = logic.submission().ok_or(SubmitError::SubmitsNothing)?;
                 let plugin_task = ctx.task(&task.spec);
                 let head = ctx.chain.head().await?.block;
-                results.is_answered = Some(caught(submission.is_answered(&plugin_task, head)).await?);
+                results.is_answered = Some(catch_panic(submission.is_answered(&plugin_task, head)).await?);
             }
             Query::BlockStatus(block) => {
                 results.block_status = Some(if is_confirmed(ctx, block).await? {
@@ -208,7 +208,7 @@ impl Submission<'_> {
         let head = self.ctx.chain.head().await?;
         let certificates = certificates(self.ctx, task).await?;
         let plugin_task = self.ctx.task(&task.spec);
-        let decided = caught(submission.submit(&plugin_task, &certificates, is_final, head.block)).await?;
+        let decided = catch_panic(submission.submit(&plugin_task, &certificates, is_final, head.block)).await?;
         Ok(match decided {
             SubmissionDecision::Submit(transaction) => match self.outbox.allow(logic.as_ref(), transaction) {
                 Ok(call) => {
@@ -296,5 +296,5 @@ pub(crate) async fn is_result_on_chain(ctx: &AvsContext, task: &Task, block: Blo
     if head.number < block.number {
         return Err(StepError::FutureBlock(block));
     }
-    Ok(caught(submission.is_answered(&ctx.task(&task.spec), head)).await?)
+    Ok(catch_panic(submission.is_answered(&ctx.task(&task.spec), head)).await?)
 }

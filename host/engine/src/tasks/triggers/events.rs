@@ -13,7 +13,7 @@ use crate::chain::event_log::{OVERLAP, PAGE_EVENTS, Pager};
 use crate::context::blocks::{confirmed_number, final_number};
 use crate::context::{AvsContext, Backoff};
 use crate::health::{ChainRead, Health};
-use crate::logic::caught;
+use crate::logic::catch_panic;
 use crate::tasks::common::assess::{first_open, window_floor};
 use crate::tasks::common::errors::StepError;
 use crate::tasks::create::{TriggerError, Triggered};
@@ -155,7 +155,7 @@ impl Events {
             known => {
                 // The rest of the page was read with other filters.
                 self.must_rewind |= known.is_some();
-                caught(source.event_filters()).await?
+                catch_panic(source.event_filters()).await?
             }
         };
         self.filters = Some((digest, filters.clone()));

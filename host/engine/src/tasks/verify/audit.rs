@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use crate::context::AvsContext;
 use crate::context::blocks::confirmed_number;
 use crate::health::Health;
-use crate::logic::{TaskSource, caught};
+use crate::logic::{TaskSource, catch_panic};
 use crate::tasks::common::slots::{newest_slot, slot_at};
 use crate::tasks::create::free_capacity;
 use crate::tasks::submit::submission::is_complete;
@@ -183,7 +183,9 @@ impl Audit {
         let Some(logic) = self.ctx.logic_of(&task.spec) else { return false };
         let head = self.ctx.chain.heads().borrow().block;
         match logic.submission() {
-            Some(submission) => caught(submission.is_answered(&self.ctx.task(&task.spec), head)).await == Ok(false),
+            Some(submission) => {
+                catch_panic(submission.is_answered(&self.ctx.task(&task.spec), head)).await == Ok(false)
+            }
             // If the AVS's developers send the transaction separately, the cluster's work ends with the certificates.
             None => !(task.submits && !task.certificates.is_empty() && is_complete(task)),
         }
@@ -230,7 +232,7 @@ impl Audit {
             } else if now >= deadline.at {
                 let head = ctx.chain.heads().borrow().block;
                 let trigger = Trigger::Timer { name: timer.name.clone(), slot };
-                deadline = match caught(source.on_trigger(head, &trigger)).await {
+                deadline = match catch_panic(source.on_trigger(head, &trigger)).await {
                     Ok(TriggerPlan::Create(_)) if ctx.events_only => deadline.next(now),
                     Ok(TriggerPlan::Create(_) | TriggerPlan::Transact(_)) => {
                         self.accuse(deadline, &format!("the timer {:?} has not fired", timer.name))

@@ -14,7 +14,7 @@ use tokio::sync::Semaphore;
 
 use crate::context::blocks::MAX_ENDPOINT_LAG_BLOCKS;
 use crate::leader::approvals;
-use crate::logic::caught;
+use crate::logic::catch_panic;
 use crate::outbox::Outbox;
 use crate::rpc::requests::RequestError;
 use crate::tasks::common::assess::is_past_deadline;
@@ -101,14 +101,14 @@ impl EndingApprover {
             }
         }
         let plugin_task = ctx.task(&task.spec);
-        if caught(submission.is_answered(&plugin_task, head)).await.map_err(RequestError::not_now)? {
+        if catch_panic(submission.is_answered(&plugin_task, head)).await.map_err(RequestError::not_now)? {
             return Ok(true);
         }
         let is_final = (task.phase != Phase::Open && is_complete(task))
             || expires_soon(task, settings.expiry, ctx.age(task.id()), head.number, ctx.timeouts.final_call);
         let certificates = certificates(ctx, task).await.map_err(RequestError::not_now)?;
         Ok(
-            match caught(submission.submit(&plugin_task, &certificates, is_final, head))
+            match catch_panic(submission.submit(&plugin_task, &certificates, is_final, head))
                 .await
                 .map_err(RequestError::not_now)?
             {
