@@ -12,9 +12,9 @@ use eigenshift_plugin::{Import, LoadError, Manifest, files};
 use eigenshift_types::{AvsId, OperatorId};
 
 use crate::client::NodeArgs;
-use crate::config::{AvsConfig, Config, NodeConfig};
+use crate::config::{AvsConfig, Config, NodeConfig, provided, validate};
 use crate::run::AvsFiles;
-use crate::{CliError, authorize, config, keys, provided, say, validate};
+use crate::{CliError, authorize, config, keys, say};
 
 #[derive(Subcommand, Debug)]
 pub enum ConfigCommand {

@@ -6,10 +6,14 @@
 //! - `cluster`: the keys under `[avs.cluster]`, and their conversion to settings.
 //! - `connections`: endpoints, their headers, and proxies.
 //! - `file`: locates, reads and validates the file.
+//! - `provided`: the values, secrets and permissions that a plugin receives.
+//! - `validate`: the rules for valid values.
 
 mod cluster;
 mod connections;
 mod file;
+pub(crate) mod provided;
+pub(crate) mod validate;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -28,12 +32,13 @@ use eigenshift_types::join::{OUTBOUND_HTTP_URL, OUTBOUND_RAFT_URL};
 use eigenshift_types::{Address, Amount, AvsId, ClusterId, NodeId, Registry, RegistryKind, Service, TableRegistry};
 use serde::{Deserialize, Deserializer, de};
 
-use crate::provided::AddressException;
+use crate::logs::LogFormat;
 pub use cluster::{ClusterConfig, ClusterError, contradiction};
 pub use connections::{Endpoints, ProxySetting};
 #[cfg(test)]
 pub(crate) use file::parse;
 pub use file::{FILE, has_run, read, read_unchecked, tolerated};
+use provided::AddressException;
 
 /// The default chain ids of anvil and Hardhat, and of `geth --dev`.
 const DEVELOPMENT_CHAINS: [u64; 2] = [31_337, 1337];
@@ -151,14 +156,6 @@ pub struct NodeConfig {
     /// Example: `log-format = "json"`
     #[serde(default)]
     pub log_format: LogFormat,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum LogFormat {
-    #[default]
-    Text,
-    Json,
 }
 
 /// `[[avs]]`: one AVS with its chain, plugin and keys. A node may have several.

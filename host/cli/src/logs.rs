@@ -4,6 +4,7 @@
 //! Once the log is installed, nothing may write to standard output or standard error directly: such a write blocks if the process that
 //! reads the stream stalls.
 
+pub(crate) mod audit;
 mod queue;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
@@ -13,6 +14,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use eigenshift_node::Logs;
+use serde::Deserialize;
 use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
 use tracing::span::{Attributes, Id};
@@ -25,9 +27,8 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, fmt};
 
+use self::audit::{Trail, is_audit};
 use self::queue::Queue;
-use crate::audit::{Trail, is_audit};
-use crate::config::LogFormat;
 
 /// The field of spans and log lines that names their AVS.
 const AVS: &str = "avs";
@@ -37,6 +38,14 @@ const MAX_QUEUED_BYTES: usize = 4 * 1024 * 1024;
 
 /// How long an exiting process waits for the queue to drain.
 pub(crate) const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum LogFormat {
+    #[default]
+    Text,
+    Json,
+}
 
 /// Set only in a node's process.
 static STDERR: OnceLock<Queue> = OnceLock::new();
@@ -156,7 +165,7 @@ pub(crate) fn install(text: &str, format: LogFormat, logs: Logs, trail: Option<T
 }
 
 /// Returns the AVS whose span an event is in.
-pub(crate) fn avs_of<S>(event: &Event<'_>, context: &Context<'_, S>) -> Option<String>
+fn avs_of<S>(event: &Event<'_>, context: &Context<'_, S>) -> Option<String>
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
 {

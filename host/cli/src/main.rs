@@ -5,7 +5,6 @@ macro_rules! println {
     ($($text:tt)*) => { crate::say(&format!($($text)*)) };
 }
 
-mod audit;
 mod authorize;
 mod avs;
 mod check;
@@ -22,7 +21,6 @@ mod lookalikes;
 mod members;
 mod operator;
 mod plugin;
-mod provided;
 mod questions;
 mod ready;
 mod recover;
@@ -32,7 +30,6 @@ mod shutdown;
 mod status;
 mod systemd;
 mod task;
-mod validate;
 
 use std::process::ExitCode;
 use std::time::Duration;

@@ -25,11 +25,11 @@ use eigenshift_types::{AvsId, Bundle, RegistryKind, SignedJoin, U256};
 use futures::future::join_all;
 use parking_lot::Mutex;
 
-use crate::audit::Trail;
-use crate::config::{self, AvsConfig, NodeConfig, has_run};
+use crate::config::{self, AvsConfig, NodeConfig, has_run, provided};
+use crate::logs::audit::Trail;
 use crate::operator::{Operator, sorted};
 use crate::shutdown::Shutdown;
-use crate::{CliError, keys, provided, systemd};
+use crate::{CliError, keys, systemd};
 
 #[derive(Args, Debug)]
 pub struct RunArgs {

@@ -28,6 +28,8 @@ const MAX_BATCH_BYTES: usize = 4 << 20;
 /// Tracing target that logs each applied entry. The simulator uses it to compare the logs of all members.
 const APPLIED_TARGET: &str = "eigenshift_consensus::applied";
 
+pub(crate) type Raft = openraft::Raft<Types, Applier>;
+
 pub(crate) struct Applier {
     pub(crate) machine: Machine,
     pub(crate) store: GroupStore,

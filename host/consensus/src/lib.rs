@@ -31,22 +31,19 @@
 //! two voters, each must trust the other.
 
 mod applier;
-mod endpoint;
 pub mod error;
 mod group;
 mod machine;
-mod network;
 mod peers;
 mod raft;
 mod record;
 mod store;
 mod transport;
 
-pub use endpoint::AskHandler;
 #[doc(hidden)]
 pub use error::HandOverError;
 pub use error::{AskError, Error, MembershipError, ProposeError, TransferError};
-pub use group::{Applied, Group, GroupOptions, Health, Leadership, PeerHealth, Role, Timing};
+pub use group::{Applied, AskHandler, Group, GroupOptions, Health, Leadership, PeerHealth, Role, Timing};
 pub use machine::{CommittedEntry, EntryPayload, MachineError, StateMachine};
 pub use peers::{Peer, PeerBook};
 pub use store::{MAX_SNAPSHOT_BYTES, Store};

@@ -69,6 +69,5 @@ pub(crate) type Membership = openraft::Membership<u64, Member>;
 pub(crate) type StoredMembership = alias::StoredMembershipOf<Types>;
 pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<Types>;
 pub(crate) type Snapshot = alias::SnapshotOf<Types, Bytes>;
-pub(crate) type Raft = openraft::Raft<Types, crate::applier::Applier>;
 pub(crate) type Metrics = openraft::RaftMetrics<Types>;
 pub(crate) type MetricsWatch = alias::WatchReceiverOf<Types, Metrics>;

@@ -6,7 +6,7 @@
 //! # Layout
 //! - [`Env`]: the handle that callers pass around. [`Env::real`] and [`Env::simulated`] create one.
 //! - [`clock`], [`random`], [`threads`], [`processes`], [`disk`], [`net`]: one trait each, with its guarantees.
-//! - [`dial`], [`proxy`], [`http`]: open connections, also through a proxy; the HTTP client.
+//! - [`dial`]: open connections. [`http`]: the HTTP client, and tunnels through a [`proxy`].
 //! - [`connections`]: accept connections, with limits that one host cannot use up.
 //! - [`confine`]: disable core dumps; sandbox a child process before it reads untrusted input.
 //! - [`memory`]: allocator tuning.
@@ -34,7 +34,6 @@ mod journal;
 pub mod memory;
 pub mod net;
 pub mod processes;
-pub mod proxy;
 pub mod random;
 pub mod real;
 pub mod sim;
@@ -44,6 +43,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use self::http::proxy;
 pub use clock::Clock;
 pub use disk::Disk;
 pub use net::{Listener, Net, Stream};

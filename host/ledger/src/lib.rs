@@ -10,6 +10,7 @@
 //! - [`queue`]: which questions (contract events that become tasks) are still open.
 //! - [`apply`]: the rules: who may propose a command, and when it is accepted.
 //! - [`machine`]: applies batches of log entries, takes and restores snapshots, and halts.
+//! - `entry`: log entries and the reasons to halt; `cache`: verified operator sets and certificates. [`machine`] exports both.
 //! - [`reply`]: the reply to a command, and all reasons for refusing one.
 //!
 //! # Guarantees
@@ -41,7 +42,9 @@
 //! Calls to plugins, chains and other nodes: `eigenshift-engine`.
 
 pub mod apply;
+mod cache;
 pub mod command;
+mod entry;
 pub mod machine;
 pub mod queue;
 pub mod reply;

@@ -1,59 +1,20 @@
 //! The state machine: applies batches of log entries, takes and restores snapshots, and halts when it cannot continue safely.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use alloy_primitives::{B256, Bytes, keccak256};
-use eigenshift_aggregation::{CertificateError, Operators, check_certificate};
-use eigenshift_bls::{Curve, any};
-use eigenshift_types::{Certificate, NodeId, OperatorSet, TaskSpec, frame};
+use alloy_primitives::keccak256;
+use eigenshift_aggregation::{Operators, check_certificate};
+use eigenshift_bls::any;
+use eigenshift_types::{Certificate, frame};
 
 use crate::apply;
+pub use crate::cache::Cache;
+use crate::cache::certificate_id;
 use crate::command::{Command, SignedCommand};
+pub use crate::entry::{Halt, LedgerEntry, Payload};
 use crate::reply::Reply;
 use crate::settings::Settings;
 use crate::state::{CHECKPOINT_INTERVAL, State};
-
-/// An entry of the Raft log.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LedgerEntry {
-    pub index: u64,
-    pub term: u64,
-    /// The leader that appended the entry.
-    pub leader: NodeId,
-    pub payload: Payload,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Payload {
-    /// The first entry of a new leader. It has no content.
-    Blank,
-    /// The encoding of a [`SignedCommand`].
-    Command(Bytes),
-    /// The members that vote in Raft from now on.
-    Voters(BTreeSet<NodeId>),
-}
-
-/// Why this node must halt the AVS: continuing would make its state diverge from that of the other nodes.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Halt {
-    /// The new cluster settings name a version that this software does not support.
-    #[error(
-        "log entry {index} sets {what}, which this version of EigenShift does not support; upgrade this node and start it again"
-    )]
-    UnknownRules { index: u64, what: String },
-    /// This node's state differs from that of a majority of voters.
-    #[error(
-        "after log entry {index} this node's state has digest {ours}, but that of most voters has {theirs}; keep this node's data directory for analysis, and join again with an empty one"
-    )]
-    Diverged { index: u64, ours: B256, theirs: B256 },
-}
-
-impl From<&Halt> for Reply {
-    fn from(halt: &Halt) -> Self {
-        Self::Refused { code: "halted".to_owned(), message: halt.to_string() }
-    }
-}
 
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
@@ -62,91 +23,6 @@ pub enum RestoreError {
     /// The cluster settings in the snapshot name a version that this software does not support.
     #[error("the snapshot has {0}, which this version of EigenShift does not support; upgrade this node")]
     UnknownRules(String),
-}
-
-/// Why an operator set is refused.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum InvalidSet {
-    #[error(transparent)]
-    Content(#[from] eigenshift_aggregation::Error),
-    #[error("its keys are over {found}, but the cluster's curve is {expected}")]
-    Curve { found: Curve, expected: Curve },
-}
-
-/// Why a certificate is refused.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum InvalidCertificate {
-    #[error("its operator set is not known")]
-    UnknownSet,
-    #[error(transparent)]
-    Content(#[from] CertificateError),
-    #[error("the aggregate signature is wrong")]
-    Signature,
-}
-
-/// Results of expensive curve arithmetic. They can be dropped at any time and recomputed from the state and the log entries.
-#[derive(Default)]
-pub struct Cache {
-    /// Decoded operator sets by digest.
-    operators: BTreeMap<B256, Arc<Operators>>,
-    /// Ids of valid certificates, see [`certificate_id`].
-    verified: BTreeSet<B256>,
-}
-
-const MAX_VERIFIED: usize = 8192;
-
-impl Cache {
-    /// Returns the decoded form of an operator set in the state.
-    fn operators(&mut self, state: &State, digest: B256) -> Option<Arc<Operators>> {
-        if let Some(known) = self.operators.get(&digest) {
-            return Some(Arc::clone(known));
-        }
-        let decoded = Arc::new(Operators::from_set(state.sets.get(&digest)?).ok()?);
-        self.operators.insert(digest, Arc::clone(&decoded));
-        Some(decoded)
-    }
-
-    /// Validates a new operator set, whose keys must be on `curve`. The error text becomes part of the reply.
-    pub(crate) fn check(&mut self, set: &OperatorSet, curve: Curve) -> Result<(), InvalidSet> {
-        // The cached set has the same content as the new set only if the new set's digest is correct.
-        let known = self.operators.get(&set.digest).filter(|_| set.compute_digest() == set.digest);
-        let decoded = match known {
-            Some(known) => Arc::clone(known),
-            None => Arc::new(Operators::from_set(set)?),
-        };
-        if decoded.curve() != curve {
-            return Err(InvalidSet::Curve { found: decoded.curve(), expected: curve });
-        }
-        self.operators.insert(set.digest, decoded);
-        Ok(())
-    }
-
-    /// Verifies a certificate for a task. The error text becomes part of the reply.
-    pub(crate) fn verify(
-        &mut self,
-        state: &State,
-        spec: &TaskSpec,
-        certificate: &Certificate,
-    ) -> Result<(), InvalidCertificate> {
-        let id = certificate_id(spec, certificate);
-        if self.verified.contains(&id) {
-            return Ok(());
-        }
-        let operators = self.operators(state, spec.set_digest).ok_or(InvalidCertificate::UnknownSet)?;
-        let check = check_certificate(&operators, &spec.quorums, certificate)?;
-        if !check.verifies() {
-            return Err(InvalidCertificate::Signature);
-        }
-        self.verified.insert(id);
-        Ok(())
-    }
-
-    fn prune(&mut self, state: &State) {
-        self.operators.retain(|digest, _| state.sets.contains_key(digest));
-        if self.verified.len() > MAX_VERIFIED {
-            self.verified.clear();
-        }
-    }
 }
 
 /// Above this size, ended tasks are evicted until the state fits in [`LOW_WATERMARK_BYTES`]. The snapshot limit is 64 MiB.
@@ -160,11 +36,6 @@ fn shrink_state(state: &mut State) {
             return;
         }
     }
-}
-
-/// Identifies a certificate together with everything that its validity depends on.
-fn certificate_id(spec: &TaskSpec, certificate: &Certificate) -> B256 {
-    keccak256(frame::canonical(&(spec.set_digest, &spec.quorums, certificate)))
 }
 
 /// Applies the log of one AVS.

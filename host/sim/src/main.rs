@@ -16,7 +16,7 @@
 //! - `versions`: whether correct versions of the logic stay, and faulty ones are rolled back.
 //! - `neighbour`: two AVSs with one account, cancelled workers, and deep reorgs.
 //! - `rounds`: counts the network round trips that a task takes. `rotations`: compares the rotation modes.
-//! - `truth`: the invariants that are checked continuously. `report`: what a run prints.
+//! - `truth`: the invariants that are checked continuously. `recorder`: reads the log lines. `report`: what a run prints.
 
 mod adversary;
 mod checker;
@@ -31,6 +31,7 @@ mod observer;
 mod outages;
 mod ports;
 mod questions;
+mod recorder;
 mod report;
 mod rotations;
 mod rounds;
@@ -143,7 +144,7 @@ async fn attack(options: &Options) -> String {
         |name| format!("--scenario {name}"),
     );
     let name = format!("cargo xtask sim --seed {seed} --nodes {nodes} --verbose {how}");
-    report::start(name, &world, &truth, false, options.verbose);
+    recorder::start(name, &world, &truth, false, options.verbose);
     let (attack, tactics) = options.script.and_then(scripts::find).unzip();
     let drawn = || options.outages.then(|| outages::draw(&dice));
     let (honest, outages) = options.script.and_then(outages::find).or_else(drawn).unzip();
@@ -171,7 +172,7 @@ async fn simulate(options: &Options) -> String {
     let name = format!("cargo xtask sim --seed {} --nodes {} --verbose", options.seed, options.nodes);
     let has_neighbour = options.scenario.is_some_and(|(name, _)| name == "shared-account");
     let name = options.scenario.map_or(name.clone(), |(scenario, _)| format!("{name} --scenario {scenario}"));
-    report::start(name, &world, &truth, has_neighbour, options.verbose);
+    recorder::start(name, &world, &truth, has_neighbour, options.verbose);
     let is_about_observations = options.scenario.is_some_and(|(name, _)| name.starts_with("observed-"));
     let nodes = if is_about_observations { observations::OPERATORS } else { options.nodes };
     let steady = options.rounds.or((options.versions.is_some() || is_about_observations).then_some(Mode::Assignment));

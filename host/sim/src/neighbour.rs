@@ -8,7 +8,7 @@ use eigenshift_chain::Chain;
 use eigenshift_engine::AvsHandle;
 use eigenshift_env::sim::Dice;
 use eigenshift_ledger::command::HealthIssue;
-use eigenshift_ledger::{Command, Phase, Settings};
+use eigenshift_ledger::{Command, Phase};
 use eigenshift_node::{AvsOptions, Logic};
 use eigenshift_types::{Address, Amount, Outcome, Service, U256};
 use futures::future::join_all;
@@ -16,7 +16,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::Instrument;
 
-use crate::cluster::{BLOCK_INTERVAL, Cluster, LATE_FINALITY_DEPTH, Operator, Order, missing_members, observe, until};
+use crate::cluster::{
+    BLOCK_INTERVAL, Cluster, LATE_FINALITY_DEPTH, Neighbour, Operator, Order, missing_members, observe, until,
+};
 use crate::endpoint::{Endpoint, Health};
 use crate::logic::Oracle;
 use crate::report::{fail, untested};
@@ -31,13 +33,6 @@ pub static TRUTH: LazyLock<Truth> = LazyLock::new(Truth::default);
 
 /// The operator whose spending limit is too low for any transaction of the second AVS.
 const LOW_LIMIT_OPERATOR: u64 = 2;
-
-/// The second AVS. Requests create its tasks, and its answers go to an account that accepts every transaction.
-pub struct Neighbour {
-    pub settings: Settings,
-    /// One for each operator.
-    pub endpoints: Vec<Endpoint>,
-}
 
 struct SecondAvs {
     cluster: Arc<Cluster>,

@@ -18,8 +18,6 @@ use crate::scenarios::{elected, wait_for};
 use crate::storm::{Acknowledged, check_end, isolate, publish, recover};
 
 pub const OPERATORS: u64 = 7;
-/// The number of operators with open ports, counted from the first.
-pub const REACHABLE: u64 = 3;
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// A node that the leader cannot reach must say so within this time.

@@ -233,7 +233,7 @@ mod tests {
         for (key, is_for_plugin) in [("", false), ("http-", true)] {
             let avs = avs(&format!("{RPC}\nno-proxy = [\"direct.example\"]\n{key}{line}")).unwrap();
             let of_chain = avs.connection(&avs.rpc, None).unwrap().1.proxies;
-            let of_plugin = crate::provided::options(&avs, Default::default()).unwrap().http.proxies;
+            let of_plugin = crate::config::provided::options(&avs, Default::default()).unwrap().http.proxies;
             let (used, unused) = if is_for_plugin { (of_plugin, of_chain) } else { (of_chain, of_plugin) };
             assert_eq!(unused, Proxies::default());
             assert_eq!(proxy_of(used.clone(), "https://a.example").as_deref(), Some("proxy.example:3128"));

@@ -7,9 +7,8 @@ use eigenshift_config::toml::{TomlError, TomlErrorKind, from_str};
 use eigenshift_env::files::{FileError, file, is_utf16, not_utf8, read_text};
 use eigenshift_types::AvsId;
 
-use super::Config;
+use super::{Config, validate};
 use crate::lookalikes::{self, Lookalike};
-use crate::validate;
 
 const MAX_CONFIG_BYTES: u64 = 1024 * 1024;
 

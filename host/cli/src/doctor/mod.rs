@@ -23,10 +23,10 @@ use eigenshift_types::Address;
 
 use self::Finding::{Failed, Passed};
 use crate::client::NodeArgs;
-use crate::config::{self, AvsConfig, Config, NodeConfig};
+use crate::config::{self, AvsConfig, Config, NodeConfig, provided};
 use crate::operator::{Operator, sorted};
 use crate::run::AvsFiles;
-use crate::{CliError, check, keys, provided, say, settings};
+use crate::{CliError, check, keys, say, settings};
 
 #[derive(Args, Debug)]
 pub struct DoctorArgs {

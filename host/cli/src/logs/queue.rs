@@ -10,7 +10,7 @@ use serde_json::json;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 
-use crate::config::LogFormat;
+use super::LogFormat;
 
 /// Accepts lines without blocking, and drops those that do not fit. In place of the dropped lines, it writes a warning with their count.
 pub(super) struct Queue(Arc<Shared>);

@@ -514,7 +514,7 @@ fn an_error_that_release_0_1_ran_with_is_named_and_does_not_stop_a_new_node() {
         ),
     ] {
         let text = EXAMPLE.replacen(from, to, 1);
-        let found = crate::validate::find_minor(&text, &parse(&text).unwrap());
+        let found = crate::config::validate::find_minor(&text, &parse(&text).unwrap());
         assert!(matches!(found.as_slice(), [why] if why.starts_with("line ") && why.contains(expected)), "{found:?}");
     }
 }
@@ -542,7 +542,7 @@ fn a_development_account_is_flagged_as_publisher_except_on_a_development_chain()
 #[test]
 fn the_reference_has_exactly_the_keys_that_a_configuration_may_have() {
     let page = include_str!("../../../../docs/reference/configuration.md");
-    for (section, keys) in crate::validate::sections() {
+    for (section, keys) in crate::config::validate::sections() {
         let (_, below) = page.split_once(&format!("\n## `{section}`\n")).unwrap();
         let rows = below.split("\n## ").next().unwrap().lines().filter_map(|line| line.strip_prefix("| `"));
         let mut documented: Vec<&str> = rows.filter_map(|row| Some(row.split_once('`')?.0)).collect();

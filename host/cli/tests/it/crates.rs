@@ -1,6 +1,6 @@
-//! The order of the host's crates, which keeps their dependencies free of cycles.
+//! The order of the host's crates and folders, which keeps their dependencies free of cycles.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -95,5 +95,55 @@ fn the_library_without_its_features_needs_neither_wasmtime_nor_revm() {
     for name in ["wasmtime v", "revm v"] {
         let has = |packages: &str| packages.lines().any(|line| line.starts_with(name));
         assert!(has(&all) && !has(&few), "{name}");
+    }
+}
+
+/// Returns the code in a file or folder, without comments and tests.
+fn code_of(path: &Path) -> String {
+    if path.file_stem().unwrap().to_str().unwrap().contains("tests") {
+        return String::new();
+    }
+    if path.is_dir() {
+        return path.read_dir().unwrap().map(|entry| code_of(&entry.unwrap().path())).collect();
+    }
+    let text = std::fs::read_to_string(path).unwrap_or_default();
+    let lines = text.lines().take_while(|line| !line.ends_with("mod tests {"));
+    lines.flat_map(|line| [line.split("//").next().unwrap(), "\n"]).collect()
+}
+
+/// Returns the names that follow `prefix` in `code`: `a` for `prefix::a::b`, and both names for `prefix::{a, b}`.
+fn imports<'a>(code: &'a str, prefix: &str) -> Vec<&'a str> {
+    let paths = code.split(prefix).skip(1).flat_map(|rest| match rest.strip_prefix('{') {
+        Some(list) => list.split(';').next().unwrap().split(',').collect(),
+        None => vec![rest],
+    });
+    paths.filter_map(|path| path.trim_start().split(|c: char| !c.is_alphanumeric() && c != '_').next()).collect()
+}
+
+#[test]
+fn no_two_folders_of_a_crate_import_each_other() {
+    let crates = ORDER.map(|name| (format!("host/{name}/src"), "crate::"));
+    for (parent, prefix) in crates.into_iter().chain([("host/engine/src/tasks".to_owned(), "crate::tasks::")]) {
+        let mut code = BTreeMap::<String, String>::new();
+        for entry in root().join(&parent).read_dir().unwrap() {
+            let path = entry.unwrap().path();
+            code.entry(path.file_stem().unwrap().to_str().unwrap().to_owned()).or_default().push_str(&code_of(&path));
+        }
+        let reaches = |from: &str, to: &str| {
+            let mut seen = BTreeSet::new();
+            let mut pending = imports(&code[from], prefix);
+            while let Some(module) = pending.pop() {
+                if seen.insert(module) && code.contains_key(module) {
+                    pending.extend(imports(&code[module], prefix));
+                }
+            }
+            seen.contains(to)
+        };
+        let folders: Vec<_> = code.keys().filter(|name| root().join(&parent).join(name).is_dir()).collect();
+        for (at, a) in folders.iter().enumerate() {
+            for b in &folders[..at] {
+                assert!(!(reaches(a, b) && reaches(b, a)), "in {parent}, {a} and {b} import each other");
+            }
+        }
     }
 }

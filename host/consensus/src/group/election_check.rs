@@ -19,9 +19,10 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::Heartbeater;
-use crate::network::GroupClient;
+use super::network::GroupClient;
+use crate::applier::Raft;
 use crate::peers::Peer;
-use crate::raft::{Member, Raft};
+use crate::raft::Member;
 use crate::record::VoteRecord;
 use crate::transport::Lane;
 use crate::transport::rpc::{Call, CallReply};

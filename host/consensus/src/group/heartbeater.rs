@@ -10,7 +10,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::raft::Raft;
+use crate::applier::Raft;
 
 pub(crate) struct Heartbeater {
     raft: Raft,

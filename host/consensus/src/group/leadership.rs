@@ -11,7 +11,8 @@ use openraft::raft::VoteRequest;
 use openraft::{Instant, ReadPolicy};
 use tokio::sync::watch;
 
-use crate::raft::{LeaderId, LogId, Metrics, Raft};
+use crate::applier::Raft;
+use crate::raft::{LeaderId, LogId, Metrics};
 use crate::record::VoteRecord;
 
 /// Who leads, as far as this node knows.

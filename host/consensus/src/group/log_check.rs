@@ -15,8 +15,9 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
 
 use super::ElectionCheck;
+use crate::applier::Raft;
 use crate::machine::{Machine, MachineError};
-use crate::raft::{LogId, Member, Raft, Types};
+use crate::raft::{LogId, Member, Types};
 use crate::record::{LogIdRecord, MembershipRecord, StoredMembershipRecord};
 use crate::transport::Lane;
 use crate::transport::rpc::{Call, CallReply, CallResult, Refusal, code};

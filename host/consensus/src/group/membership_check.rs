@@ -16,7 +16,7 @@ use eigenshift_types::NodeId;
 use futures::future::join_all;
 use tokio::sync::watch;
 
-use crate::network::GroupClient;
+use super::network::GroupClient;
 use crate::peers::{Peer, PeerBook};
 use crate::transport::rpc::{Call, CallReply, code};
 use crate::transport::{CallError, Lane};

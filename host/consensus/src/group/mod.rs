@@ -1,12 +1,14 @@
 //! One AVS's Raft group on this host.
 
 mod election_check;
+mod endpoint;
 mod health;
 mod heartbeater;
 mod leadership;
 mod log_check;
 mod membership;
 mod membership_check;
+mod network;
 mod propose;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -24,23 +26,24 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Config, SnapshotPolicy};
 use tokio::sync::{Notify, watch};
 
-use crate::applier::Applier;
-use crate::endpoint::{AskHandler, Endpoint};
+use crate::applier::{Applier, Raft};
 use crate::error::{AskError, Error, ProposeError};
 use crate::machine::{Machine, StateMachine};
-use crate::network::{GroupClient, INSTALL_TIMEOUT, Network};
 use crate::peers::{MAX_URL_BYTES, Peer, PeerBook};
-use crate::raft::{Member, Metrics, Raft, StoredMembership};
+use crate::raft::{Member, Metrics, StoredMembership};
 use crate::store::{Identity, Store};
 use crate::transport::rpc::{Call, CallReply, ProposeReply, Refusal, code};
 use crate::transport::{CallError, Lane, Transport};
 pub(crate) use election_check::ElectionCheck;
+pub use endpoint::AskHandler;
+use endpoint::Endpoint;
 pub use health::{Health, PeerHealth, Role};
 pub(crate) use heartbeater::Heartbeater;
 pub use leadership::Leadership;
 use leadership::LeadershipWatcher;
 pub(crate) use log_check::LogCheck;
 use membership_check::MembershipCheck;
+use network::{GroupClient, INSTALL_TIMEOUT, Network};
 pub(crate) use propose::Proposer;
 pub(crate) use transfer::{NO, REACHES_VOTERS, YES};
 
@@ -125,7 +128,7 @@ struct GroupInner {
 impl GroupInner {
     /// Refuses the requests of other members from now on, and stops the group's background tasks.
     fn disconnect_and_stop(&self) {
-        self.client.transport.deregister(&self.endpoint);
+        self.client.transport.deregister(&*self.endpoint);
         self.stop.send_replace(true);
     }
 }
@@ -265,7 +268,7 @@ impl Group {
         };
         let endpoint = Endpoint::new(avs, identity, book.clone(), recheck_members, proposer.clone(), elections, log);
         let endpoint = Arc::new(endpoint);
-        if let Err(error) = transport.register(&endpoint) {
+        if let Err(error) = transport.register(Arc::<Endpoint>::clone(&endpoint)) {
             // A failed shutdown adds nothing to this error.
             let _ = raft.shutdown().await;
             return Err(error);

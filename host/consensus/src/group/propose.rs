@@ -9,9 +9,10 @@ use openraft::errors::{ClientWriteError, RaftError};
 use tokio::sync::watch;
 
 use super::Applied;
+use crate::applier::Raft;
 use crate::error::ProposeError;
 use crate::machine::MachineError;
-use crate::raft::{Command, Raft};
+use crate::raft::Command;
 
 #[derive(Clone)]
 pub(crate) struct Proposer {

@@ -19,9 +19,9 @@ use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
+use super::network::Network;
 use super::{Group, GroupOptions, Leadership, Timing};
 use crate::machine::{CommittedEntry, MachineError, StateMachine};
-use crate::network::Network;
 use crate::peers::{Peer, PeerBook};
 use crate::raft::Member;
 use crate::record::{EntryRecord, LogIdRecord, MembershipRecord, PayloadRecord, StoredMembershipRecord, VoteRecord};

@@ -14,25 +14,27 @@ use std::time::Duration;
 
 use eigenshift_env::Env;
 use eigenshift_types::join::OUTBOUND_RAFT_URL;
-use eigenshift_types::{AvsId, NodeKey, NodePublicKey};
+use eigenshift_types::{AvsId, NodeId, NodeKey, NodePublicKey};
+use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_rustls::TlsAcceptor;
 
-use crate::endpoint::Endpoint;
 use crate::error::Error;
+use crate::peers::PeerBook;
 use crate::raft::Member;
+use crate::store::Identity;
 use client::Client;
 pub(crate) use client::{CallError, Lane};
 use reverse::Dialer;
-use rpc::{CallReply, Refusal, Request, code};
+use rpc::{Call, CallReply, CallResult, Refusal, Request, code};
 use server::Server;
 use tls::Credentials;
 
 /// How hosts authenticate each other.
 pub enum Security<'a> {
-    /// Mutual TLS 1.3 with this node key. Only keys in the groups' [`crate::PeerBook`]s are accepted.
+    /// Mutual TLS 1.3 with this node key. Only keys in the groups' [`PeerBook`]s are accepted.
     Tls(&'a NodeKey),
     /// Plain text on loopback, for development. Senders are not authenticated.
     InsecureLoopback,
@@ -66,22 +68,36 @@ impl Drop for TransportInner {
     }
 }
 
+/// The receiving side of a group: who may call it, and how it replies.
+pub(crate) trait Handler: Send + Sync {
+    fn group(&self) -> &AvsId;
+    fn identity(&self) -> &Identity;
+    fn book(&self) -> &PeerBook;
+    /// Reports that the group's list of members may be out of date.
+    fn recheck_members(&self);
+    fn hears_leader(&self) -> bool;
+    /// Returns the members that may have to call this node.
+    fn callers(&self) -> Vec<Member>;
+    /// Handles a call from an authenticated member.
+    fn handle(&self, from: NodeId, call: Call) -> BoxFuture<'_, CallResult>;
+}
+
 /// The groups of this host. They decide who may connect and send requests.
 #[derive(Default)]
 pub(super) struct Routes {
-    groups: RwLock<BTreeMap<AvsId, Arc<Endpoint>>>,
+    groups: RwLock<BTreeMap<AvsId, Arc<dyn Handler>>>,
 }
 
 impl Routes {
     /// Whether the owner of this key may connect.
     fn may_connect(&self, key: &NodePublicKey) -> bool {
         let groups = self.groups.read();
-        let is_known = groups.values().any(|endpoint| endpoint.book.may_connect(key));
+        let is_known = groups.values().any(|endpoint| endpoint.book().may_connect(key));
         if !is_known {
             // The peer may be a member that joined while this host was offline. Each group asks its known members for the current
             // membership.
             for endpoint in groups.values() {
-                endpoint.recheck_members.notify_one();
+                endpoint.recheck_members();
             }
         }
         is_known
@@ -91,12 +107,11 @@ impl Routes {
     fn callers(&self) -> BTreeMap<NodePublicKey, BTreeSet<Arc<str>>> {
         let mut hosts: BTreeMap<NodePublicKey, BTreeSet<Arc<str>>> = BTreeMap::new();
         for endpoint in self.groups.read().values() {
-            let elections = &endpoint.elections;
-            if !elections.hears_leader() {
+            if !endpoint.hears_leader() {
                 // The leader may have joined while this host was offline, and has no way to call it.
-                endpoint.recheck_members.notify_one();
+                endpoint.recheck_members();
             }
-            for member in elections.callers() {
+            for member in endpoint.callers() {
                 hosts.entry(member.key).or_default().insert(member.url);
             }
         }
@@ -104,10 +119,10 @@ impl Routes {
     }
 
     /// Returns the group that a request is for, if the sender may send it.
-    fn route(&self, key: Option<&NodePublicKey>, request: &Request) -> Result<Arc<Endpoint>, Refusal> {
+    fn route(&self, key: Option<&NodePublicKey>, request: &Request) -> Result<Arc<dyn Handler>, Refusal> {
         let endpoint = self.groups.read().get(&request.group).cloned();
         let endpoint = endpoint.ok_or_else(|| Refusal::new(code::UNKNOWN_GROUP, "this host does not run the group"))?;
-        let identity = &endpoint.identity;
+        let identity = endpoint.identity();
         if request.cluster != identity.cluster {
             return Err(Refusal::new(code::WRONG_CLUSTER, "this node belongs to another cluster"));
         }
@@ -117,14 +132,14 @@ impl Routes {
         if request.to != identity.node {
             return Err(Refusal::new(code::WRONG_RECEIVER, format!("this is node {}", identity.node)));
         }
-        match endpoint.book.get(request.from) {
+        match endpoint.book().get(request.from) {
             Some(peer) if request.from != identity.node && key.is_none_or(|key| *key == peer.key) => Ok(endpoint),
             Some(_) => Err(Refusal::new(code::WRONG_SENDER, format!("you are not node {}", request.from))),
-            None if endpoint.book.is_former(request.from) => {
+            None if endpoint.book().is_former(request.from) => {
                 Err(Refusal::new(code::REMOVED, "you were removed from the cluster"))
             }
             None => {
-                endpoint.recheck_members.notify_one();
+                endpoint.recheck_members();
                 Err(Refusal::new(code::STRANGER, format!("node {} is not a member", request.from)))
             }
         }
@@ -198,19 +213,19 @@ impl Transport {
         }
     }
 
-    pub(crate) fn register(&self, endpoint: &Arc<Endpoint>) -> Result<(), Error> {
+    pub(crate) fn register(&self, endpoint: Arc<dyn Handler>) -> Result<(), Error> {
         let mut groups = self.0.routes.groups.write();
-        if groups.contains_key(&endpoint.group) {
-            return Err(Error::AlreadyRunning(endpoint.group.clone()));
+        if groups.contains_key(endpoint.group()) {
+            return Err(Error::AlreadyRunning(endpoint.group().clone()));
         }
-        groups.insert(endpoint.group.clone(), Arc::clone(endpoint));
+        groups.insert(endpoint.group().clone(), endpoint);
         Ok(())
     }
 
-    pub(crate) fn deregister(&self, endpoint: &Arc<Endpoint>) {
+    pub(crate) fn deregister(&self, endpoint: &dyn Handler) {
         let mut groups = self.0.routes.groups.write();
-        if groups.get(&endpoint.group).is_some_and(|registered| Arc::ptr_eq(registered, endpoint)) {
-            groups.remove(&endpoint.group);
+        if groups.get(endpoint.group()).is_some_and(|registered| std::ptr::addr_eq(Arc::as_ptr(registered), endpoint)) {
+            groups.remove(endpoint.group());
         }
     }
 

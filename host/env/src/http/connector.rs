@@ -21,7 +21,7 @@ use tokio_rustls::client::TlsStream;
 use tower::Service;
 
 use super::HttpError;
-use crate::proxy::Proxies;
+use super::proxy::Proxies;
 use crate::{Env, Stream};
 
 /// If a request gets another connection first, hyper keeps connecting in the background. This timeout bounds that work.

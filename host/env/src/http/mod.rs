@@ -5,6 +5,7 @@
 //! without closing them.
 
 mod connector;
+pub mod proxy;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,9 +22,9 @@ use parking_lot::Mutex;
 
 use self::connector::Connector;
 pub use self::connector::Tls;
+use self::proxy::Proxies;
 use crate::Env;
 use crate::dial::KEEPALIVE_INTERVAL;
-use crate::proxy::Proxies;
 
 /// A request that is abandoned after this long counts as stalled. An earlier drop is an ordinary cancellation.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);

@@ -5,7 +5,7 @@ use eigenshift_types::{NodeId, NodeSignature, OperatorId, SignedJoin};
 
 use super::{ACCEPTED, Context, agreed, check_text, end_turn, operator_of};
 use crate::command::{Bootstrap, Claim, HealthIssue, SignedCommand};
-use crate::machine::Halt;
+use crate::entry::Halt;
 use crate::reply::{Accepted, Refusal, Reply};
 use crate::rotation::{self, Choice};
 use crate::settings::{Mode, Settings};

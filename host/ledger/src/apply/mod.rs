@@ -15,8 +15,9 @@ pub(crate) mod tasks;
 use alloy_primitives::B256;
 use eigenshift_types::{NodeId, OperatorId};
 
+use crate::cache::Cache;
 use crate::command::{Command, SignedCommand};
-use crate::machine::{Cache, Halt, LedgerEntry, Payload};
+use crate::entry::{Halt, LedgerEntry, Payload};
 use crate::reply::{Accepted, Refusal, Reply};
 use crate::rotation;
 use crate::settings::{Mode, Order, Settings};

@@ -8,8 +8,8 @@ use eigenshift_types::{
 
 use super::members::check_approvals;
 use super::{ACCEPTED, Context, agreed, check_text, end_turn, operator_of, questions};
+use crate::cache::Cache;
 use crate::command::{Claim, ComplaintKind, CreateTask, EndTask, Intent, PlanTask};
-use crate::machine::Cache;
 use crate::queue::QuestionId;
 use crate::reply::{Accepted, Refusal, Reply};
 use crate::rotation::{self, RingMember};

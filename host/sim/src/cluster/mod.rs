@@ -24,8 +24,6 @@ use tracing::Instrument;
 
 use crate::contract::{self, THRESHOLD};
 use crate::endpoint::Endpoint;
-use crate::neighbour::Neighbour;
-use crate::ports::REACHABLE;
 use crate::questions::{self, Digests, Style};
 use crate::report::{fail, untested};
 use crate::truth::Truth;
@@ -36,6 +34,8 @@ pub const BLOCK_INTERVAL: Duration = Duration::from_secs(1);
 const FINALITY_DEPTH: u64 = 4;
 /// Ethereum's finality depth, in blocks.
 pub const LATE_FINALITY_DEPTH: u64 = 64;
+/// The number of operators with open ports in a cluster with outbound-only members, counted from the first.
+const REACHABLE: u64 = 3;
 
 /// The data directory of every node.
 const DATA: &str = "/data";
@@ -127,6 +127,13 @@ impl Kind {
     const fn is_drawn(self) -> bool {
         matches!(self, Self::Drawn | Self::Shared | Self::OutboundOnly(_))
     }
+}
+
+/// The second AVS. Requests create its tasks, and its answers go to an account that accepts every transaction.
+pub struct Neighbour {
+    pub settings: Settings,
+    /// One for each operator.
+    pub endpoints: Vec<Endpoint>,
 }
 
 pub struct Cluster {

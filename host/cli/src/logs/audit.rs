@@ -20,7 +20,7 @@ use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::layer::Context;
 use tracing_subscriber::registry::LookupSpan;
 
-use crate::logs::avs_of;
+use super::avs_of;
 
 /// Size at which a file is rotated.
 const MAX_FILE_BYTES: u64 = 16 * 1024 * 1024;

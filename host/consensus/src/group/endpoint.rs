@@ -13,12 +13,14 @@ use openraft::raft::{
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 
+use super::{ElectionCheck, LogCheck, NO, Proposer, REACHES_VOTERS, YES};
+use crate::applier::Raft;
 use crate::error::ProposeError;
-use crate::group::{ElectionCheck, LogCheck, NO, Proposer, REACHES_VOTERS, YES};
 use crate::peers::PeerBook;
-use crate::raft::{Raft, Snapshot, SnapshotMeta, Types};
+use crate::raft::{Member, Snapshot, SnapshotMeta, Types};
 use crate::record::{EntryRecord, Invalid, LogIdRecord, PayloadRecord, VoteRecord};
 use crate::store::{Identity, MAX_SNAPSHOT_BYTES};
+use crate::transport::Handler;
 use crate::transport::rpc::{
     AppendCall, AppendReply, CHUNK_BYTES, Call, CallReply, CallResult, ProposeReply, Refusal, SnapshotChunk,
     TransferReply, VoteCall, code,
@@ -46,11 +48,11 @@ struct PartialSnapshot {
 }
 
 pub(crate) struct Endpoint {
-    pub(crate) group: AvsId,
-    pub(crate) identity: Identity,
+    group: AvsId,
+    identity: Identity,
     pub(crate) book: PeerBook,
     /// Notified when this node's list of members may be out of date. The group then asks the other members.
-    pub(crate) recheck_members: Arc<Notify>,
+    recheck_members: Arc<Notify>,
     raft: Raft,
     proposer: Proposer,
     pub(crate) elections: ElectionCheck,
@@ -104,6 +106,36 @@ fn check_entries(call: &AppendCall) -> Result<(), Refusal> {
     Ok(())
 }
 
+impl Handler for Endpoint {
+    fn group(&self) -> &AvsId {
+        &self.group
+    }
+
+    fn identity(&self) -> &Identity {
+        &self.identity
+    }
+
+    fn book(&self) -> &PeerBook {
+        &self.book
+    }
+
+    fn recheck_members(&self) {
+        self.recheck_members.notify_one();
+    }
+
+    fn hears_leader(&self) -> bool {
+        self.elections.hears_leader()
+    }
+
+    fn callers(&self) -> Vec<Member> {
+        self.elections.callers()
+    }
+
+    fn handle(&self, from: NodeId, call: Call) -> BoxFuture<'_, CallResult> {
+        Box::pin(self.serve(from, call))
+    }
+}
+
 impl Endpoint {
     pub(crate) fn new(
         group: AvsId,
@@ -131,7 +163,7 @@ impl Endpoint {
         }
     }
 
-    pub(crate) async fn handle(&self, from: NodeId, call: Call) -> CallResult {
+    async fn serve(&self, from: NodeId, call: Call) -> CallResult {
         match call {
             Call::Append(call) => self.append(from, call).await,
             Call::Vote(call) => {

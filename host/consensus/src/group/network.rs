@@ -25,7 +25,7 @@ use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
-use crate::group::Timing;
+use super::Timing;
 use crate::peers::PeerBook;
 use crate::raft::{LogId, LogPayload, Member, MetricsWatch, Snapshot, Types, Vote};
 use crate::record::{EntryRecord, StoredMembershipRecord, VoteRecord};

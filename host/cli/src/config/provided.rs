@@ -11,7 +11,7 @@ use eigenshift_plugin::egress::{Network, NetworkError, Pattern, Policy, Rule};
 use eigenshift_plugin::manifest::{Receiver, TransactionRule};
 use eigenshift_plugin::{Grants, HttpPolicy, Import, Roots, SecretValue, Secrets, TenantOptions};
 
-use crate::config::{AvsConfig, Span, TransactionConfig};
+use super::{AvsConfig, Span, TransactionConfig};
 
 /// Lowest value of `http-timeout`.
 const MIN_HTTP_TIMEOUT: Duration = Duration::from_millis(100);
@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     fn a_plugin_may_not_call_the_registry_unless_the_operator_allows_it() {
-        let text = include_str!("../../../examples/price-oracle/operator-1.toml");
+        let text = include_str!("../../../../examples/price-oracle/operator-1.toml");
         let mut config: crate::config::Config = eigenshift_config::toml::from_str(text).unwrap();
         let avs = config.avss.first_mut().unwrap();
         assert!(grants(avs).transactions.is_empty(), "the plugin host's default rule counts");
@@ -173,7 +173,7 @@ mod tests {
 
     #[test]
     fn http_limits_reach_the_plugin_host() {
-        let text = include_str!("../../../examples/price-oracle/operator-1.toml");
+        let text = include_str!("../../../../examples/price-oracle/operator-1.toml");
         let given =
             "http-concurrency = 2\nhttp-timeout = \"3s\"\nhttp-request-bytes = 4\nhttp-response-bytes = 5\ngrants = [";
         let http = |text: &str| {

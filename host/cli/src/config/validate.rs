@@ -16,8 +16,7 @@ use eigenshift_ledger::settings::Expiry;
 use eigenshift_types::{Address, RegistryKind};
 use tracing_subscriber::filter::EnvFilter;
 
-use crate::config::{AvsConfig, ClusterConfig, Config, NodeConfig, TimerConfig, TransactionConfig, contradiction};
-use crate::provided;
+use super::{AvsConfig, ClusterConfig, Config, NodeConfig, TimerConfig, TransactionConfig, contradiction, provided};
 
 /// Returns the keys of each section.
 pub fn sections() -> [(&'static str, &'static [&'static str]); 5] {

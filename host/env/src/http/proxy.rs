@@ -17,7 +17,7 @@ use hyper_util::rt::TokioIo;
 use percent_encoding::percent_decode_str;
 use zeroize::Zeroizing;
 
-use crate::http::HttpError;
+use super::HttpError;
 use crate::{Clock, Net, Stream};
 
 /// The environment variables that specify a proxy. Their lower-case forms are read too.
