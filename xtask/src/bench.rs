@@ -23,7 +23,7 @@ const BENCHES: [(&str, &str, &[&str]); 7] = [
 ];
 
 type Bench = fn(&Workspace) -> Result<()>;
-/// Groups of figures that need other programs.
+/// Benchmark groups that are not measured by an example, but by other programs.
 const OTHER_BENCHES: [(&str, Bench); 4] =
     [("node", node::bench), ("rounds", sim::rounds), ("mcl", mcl::bench), ("timing", timing)];
 

@@ -9,13 +9,13 @@ use eigenshift_testing::setup::workspace::{self, Workspace};
 
 use crate::{fuzz, mcl};
 
-/// Fails if a component of the toolchain is missing. `cargo` has the component's subcommand.
+/// Fails if a toolchain component is missing. `subcommand` is the cargo subcommand that the component provides.
 fn require(workspace: &Workspace, subcommand: &str, component: &str) -> Result<()> {
     let what = format!("`cargo {subcommand}` is needed (`rustup component add {component}` installs it), but it");
     workspace::run_quietly(workspace.cargo(&workspace.root).args([subcommand, "--version"]), &what).map(drop)
 }
 
-/// Fails at once if the lints could not run, instead of after the build.
+/// Fails if clippy is missing, so that this is reported before the build and not after it.
 pub fn require_clippy(workspace: &Workspace) -> Result<()> {
     require(workspace, "clippy", "clippy")
 }

@@ -23,7 +23,7 @@ const SOURCES: [&str; 11] = [
 ];
 const FILES: [&str; 4] =
     ["price-oracle.wasm", "price-oracle.avs.toml", "price-oracle-live.wasm", "price-oracle-live.avs.toml"];
-/// Holds the hash of the sources.
+/// The file that holds the hash of the plugin's sources.
 const HASH: &str = "made-from.sha256";
 
 fn folder(workspace: &Workspace) -> PathBuf {
@@ -34,7 +34,7 @@ fn hash(workspace: &Workspace) -> Result<String> {
     sources::hash(&workspace.root, &SOURCES)
 }
 
-/// Builds the plugin, and stores it with the sources.
+/// Builds the plugin, and stores it in the repository.
 pub fn store(workspace: &Workspace) -> Result<()> {
     guests::build(workspace)?;
     std::fs::create_dir_all(folder(workspace))?;

@@ -102,7 +102,7 @@ pub fn folder(workspace: &Workspace) -> PathBuf {
     workspace.root.join("host/bls/fuzz")
 }
 
-/// The programs of the targets, built with the address sanitizer.
+/// The fuzz target binaries, built with the address sanitizer.
 struct Targets {
     folder: PathBuf,
     /// The folder for all files that fuzzing creates.
@@ -184,7 +184,7 @@ fn what(name: &str) -> String {
     format!("fuzz target {name}")
 }
 
-/// Returns the names of the targets. Each one is a file.
+/// Returns the names of the fuzz targets. Each target is one source file.
 fn names(folder: &Path) -> Result<Vec<String>> {
     let folder = folder.join("fuzz_targets");
     let mut names = Vec::new();

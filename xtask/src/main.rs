@@ -175,7 +175,7 @@ fn run(workspace: &Workspace, command: Command) -> Result<()> {
         Command::Sim(options) => sim::command(workspace, &options),
         Command::Chaos(options) => chaos::command(workspace, &options),
         Command::Fuzz { arguments } => fuzz::command(workspace, &arguments),
-        Command::Projects => walkthroughs::projects::of_releases(workspace),
+        Command::Projects => walkthroughs::projects::test_release_projects(workspace),
         Command::Installed => installed::check(workspace),
         Command::Package { arm64 } => {
             package::write(workspace, if arm64 { Processor::Arm64 } else { Processor::NATIVE })

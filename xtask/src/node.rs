@@ -16,7 +16,7 @@ use eigenshift_testing::setup::workspace::{self, Workspace};
 
 /// The chain's port. The default one may be in use by another program.
 const CHAIN_PORT: &str = "18545";
-/// The node's public listener, as in its configuration.
+/// The address of the node's public API, as in its configuration.
 const NODE_ADDRESS: &str = "127.0.0.1:8101";
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -49,7 +49,7 @@ impl Running {
         Ok(())
     }
 
-    /// Field of `/proc/PID/NAME`, in which the program's name is in parentheses.
+    /// Returns field `at` of `/proc/PID/NAME`, a file that has the program's name in parentheses.
     fn field(&self, name: &str, at: usize) -> Result<f64> {
         let text = fs::read_to_string(format!("/proc/{}/{name}", self.0.id()))?;
         let fields = text.rsplit_once(')').map_or(text.as_str(), |(_, fields)| fields);

@@ -85,7 +85,7 @@ struct Parts<'a> {
     licences: PathBuf,
 }
 
-/// Fails if packages cannot be built here, and names the fix.
+/// Fails if packages cannot be built on this machine, and says what to do about it.
 pub fn require_tools(workspace: &Workspace, processor: Processor) -> Result<()> {
     ensure!(workspace.root.join(".git").exists(), "packages get the date of their commit: build them in a git clone");
     let linker = Some(ARM64_LINKER).filter(|_| processor != Processor::NATIVE);
@@ -129,7 +129,7 @@ fn sha256(bytes: &[u8]) -> String {
     Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Packs parts of a folder. All files get `date`, in seconds since 1970.
+/// Writes a tar file of `parts` of a folder. All files get the modification time `date`, in Unix seconds.
 fn dated_tar(path: &Path, folder: &Path, parts: &[&str], date: &str) -> Result<()> {
     let mut tar = Command::new("tar");
     tar.args(["--create", "--sort=name", "--owner=0", "--group=0", "--numeric-owner", "--mode=u+rw,go=rX"]);

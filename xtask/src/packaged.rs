@@ -46,13 +46,13 @@ fn require(programs: &[(&str, &str)]) -> Result<()> {
     Ok(())
 }
 
-/// Fails if [`stage`] cannot run here, and names the fix.
+/// Fails if [`stage`] cannot run on this machine, and says what to do about it.
 pub fn require_stage_tools(workspace: &Workspace) -> Result<()> {
     package::require_tools(workspace, Processor::NATIVE)?;
     require(&FOR_CONTAINER)
 }
 
-/// The stage `packages`: builds them, loads the image, and runs it by its name.
+/// The `packages` stage: builds the packages, loads the container image, and runs it by its name.
 pub fn stage(workspace: &Workspace) -> Result<()> {
     package::write(workspace, Processor::NATIVE)?;
     with_image(workspace, || demo(VOLUME, "2", "the demo in a container"))
@@ -121,7 +121,7 @@ fn podman() -> Command {
 /// Loads the image as the manual says, and removes it after `work`.
 fn with_image(workspace: &Workspace, work: impl FnOnce() -> Result<()>) -> Result<()> {
     let remove = || workspace::run_quietly(podman().args(["rmi", "--ignore", docker::QUALIFIED_NAME]), "podman rmi");
-    // An image from an earlier run would hide an archive with a wrong name.
+    // An image left by an earlier run would hide that the archive gives its image the wrong name.
     remove()?;
     workspace::run_quietly(podman().args(["load", "--input"]).arg(image(workspace, Processor::NATIVE)), "podman load")?;
     let worked = work();

@@ -8,14 +8,14 @@ step() { echo; echo "== $*"; }
 eventually() {
     local left=$1
     shift
-    until "$@" > /tmp/said 2>&1; do
-        if [ $((left--)) = 0 ]; then echo "still failing: $*"; cat /tmp/said; journalctl --no-pager | tail -50; exit 1; fi
+    until "$@" > /tmp/output.log 2>&1; do
+        if [ $((left--)) = 0 ]; then echo "still failing: $*"; cat /tmp/output.log; journalctl --no-pager | tail -50; exit 1; fi
         sleep 1
     done
 }
 status_says() { { systemctl status --no-pager --full "$1" || true; } | grep --fixed-strings -- "$2"; }
 # says SERVICE TEXT: waits until the status of the service has this text. The service restarts automatically.
-says() { eventually 15 status_says "$1" "$2"; cat /tmp/said; }
+says() { eventually 15 status_says "$1" "$2"; cat /tmp/output.log; }
 
 step "install it"
 dpkg --install eigenshift.deb

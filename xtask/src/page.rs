@@ -11,7 +11,7 @@ use eigenshift_testing::setup::workspace::{self, Workspace};
 
 use crate::suite::Suite;
 
-/// Files in `docs/monitoring` that name metrics.
+/// Files in `docs/monitoring` that refer to metrics.
 const MONITORING: [&str; 2] = ["alerts.yml", "dashboard.json"];
 
 /// The stage `page`.
@@ -89,7 +89,7 @@ fn exported(metrics: &str) -> BTreeSet<String> {
         .collect()
 }
 
-/// The names of metrics in a text.
+/// Returns the metric names that occur in `text`.
 fn names(text: &str) -> BTreeSet<&str> {
     let words = text.split(|letter: char| !(letter.is_ascii_alphanumeric() || letter == '_'));
     words.filter(|word| word.starts_with("eigenshift_")).collect()

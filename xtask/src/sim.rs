@@ -84,7 +84,7 @@ fn sim_command(program: &Path, seed: u64, options: &Options) -> Command {
     let is_default_mode = options.scenario.is_none() && !options.versions && !options.adversary && !options.outages;
     let has_adversary = options.adversary || (is_default_mode && seed % 4 == 1);
     let has_outages = options.outages || (is_default_mode && seed % 4 == 3);
-    // With an adversary, 1 of 4 operators is malicious. In every fifth seed, 2 of 7 are.
+    // If there is an adversary, 1 of 4 operators is malicious, or 2 of 7 in every fifth seed.
     let default_nodes = match (has_adversary, has_outages) {
         (true, _) => 4 + 3 * u64::from(seed % 5 == 4),
         (_, true) => 4,

@@ -77,7 +77,7 @@ const STAGES: &[Stage] = &[
     }),
     stage(Tier::Release, "found", sim::find_planted),
     stage(Tier::Release, "all-releases", releases::all),
-    stage(Tier::Release, "projects", walkthroughs::projects::of_releases),
+    stage(Tier::Release, "projects", walkthroughs::projects::test_release_projects),
     stage(Tier::Release, "nextest", nextest),
     stage(Tier::Release, "timing", crate::bench::timing),
     stage(Tier::Release, "fuzz", fuzz::stage),
@@ -111,7 +111,7 @@ impl TestArgs {
     }
 }
 
-/// Keeps other runs out of this clone's `target/xtask` until the result is dropped.
+/// Locks this clone's `target/xtask` against other runs, until the returned file is dropped.
 pub fn exclusive(workspace: &Workspace) -> Result<File> {
     workspace::lock(&workspace.root.join("target/xtask/lock"), "running `cargo xtask` in this clone")
 }
@@ -177,7 +177,7 @@ impl Drop for Background {
     }
 }
 
-/// The stages that have run, with their seconds.
+/// The stages that have run, each with its duration in seconds.
 #[derive(Default)]
 struct Times {
     done: Vec<(&'static str, u64)>,
@@ -254,7 +254,7 @@ pub struct EnduranceArgs {
     names: Vec<String>,
 }
 
-/// Runs the long forms of tests.
+/// Runs the long-running variants of tests.
 pub fn endurance(workspace: &Workspace, EnduranceArgs { names }: &EnduranceArgs) -> Result<()> {
     let suite = Suite::build(workspace)?;
     for (name, test, variable, value) in ENDURANCE {

@@ -13,7 +13,7 @@ use eigenshift_testing::setup::workspace::{self, Workspace};
 
 use crate::parallel;
 
-/// With more parallel test binaries, plugins starve on two busy cores, because their compilation and their long calls run at idle priority.
+/// If more test binaries run in parallel, plugins starve on two busy cores, because their compilation and long calls run at idle priority.
 const PROGRAMS_AT_ONCE: usize = 2;
 const THREADS_PER_PROGRAM: usize = 4;
 
@@ -21,7 +21,7 @@ const THREADS_PER_PROGRAM: usize = 4;
 const PROGRAM_TIMEOUT: &str = "40m";
 const TIMED_OUT: i32 = 124;
 
-/// The kinds of ignored tests. A stage or a command runs each.
+/// The kinds of ignored tests. Each kind is run by a stage or a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Group {
     Long,

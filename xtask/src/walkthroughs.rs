@@ -12,7 +12,7 @@ use eigenshift_testing::setup::workspace::{self, Workspace};
 
 use crate::suite::Suite;
 
-/// Every command on these pages runs.
+/// The pages whose commands are all run.
 const PAGES: [&str; 7] = [
     "examples/plugin-rust/README.md",
     "examples/plugin-rust-onchain/README.md",
@@ -75,7 +75,7 @@ export EIGENSHIFT_PASSWORD=secret
 /// Registers the operator again. It was registered before the guides began, and has left the AVS by their end.
 const REGISTER_AGAIN: &str = "eigenshift operator register | grep 'done in transaction'";
 
-/// What the page about contracts expects: two programs, and that the operator registers before it gets stake.
+/// Setup for the page about contracts: it needs two programs, and the operator must register before it gets stake.
 const JSON: &str = r#"
 jq() { python3 -c 'import json, sys; print(json.load(open(sys.argv[3]) if sys.argv[3:] else sys.stdin)[sys.argv[2][1:]])' "$@"; }
 "#;
@@ -116,9 +116,9 @@ fn deep(number: eigenshift_guest::U256) -> eigenshift_guest::U256 {
 }
 END_OF_FILE
 eigenshift plugin build
-if eigenshift plugin test > said; then exit 1; fi
-cat said
-grep -q "plugin-trap.*, at src/lib.rs:[0-9]" said
+if eigenshift plugin test > output.log; then exit 1; fi
+cat output.log
+grep -q "plugin-trap.*, at src/lib.rs:[0-9]" output.log
 "#;
 
 /// Puts the secret for the plugin of the secrets guide into a separate file.
@@ -134,19 +134,19 @@ grep -q 'is active: the cluster began with it' "$logs/eigenshift.toml.log"
 grep -rq '"why":"the cluster began with it"' data/audit
 "#;
 
-/// Follows the pages for plugin authors with the `eigenshift` that the tests built, and checks that a crash reports its source line.
+/// Runs the pages for plugin authors with the `eigenshift` that the tests built, and checks that a crash reports its source line.
 pub fn run(workspace: &Workspace) -> Result<()> {
     guests::build(workspace)?;
     Suite::build(workspace)?;
     // Most of their tools use one core.
     std::thread::scope(|scope| {
-        let libraries = scope.spawn(|| projects::with_libraries(workspace));
+        let libraries = scope.spawn(|| projects::test_with_libraries(workspace));
         let pages = write_plugins(workspace);
         libraries.join().map_err(|_| anyhow!("the thread for libraries panicked"))?.and(pages)
     })
 }
 
-/// Follows the pages that start a chain and nodes.
+/// Runs the pages that start a chain and nodes.
 pub fn operators(workspace: &Workspace) -> Result<()> {
     guests::build(workspace)?;
     Suite::build(workspace)?;
@@ -155,7 +155,7 @@ pub fn operators(workspace: &Workspace) -> Result<()> {
     deploy(workspace)
 }
 
-/// Follows the pages for authors of plugins.
+/// Runs the pages for plugin authors.
 fn write_plugins(workspace: &Workspace) -> Result<()> {
     for page in PAGES {
         let text = std::fs::read_to_string(workspace.root.join(page)).with_context(|| format!("cannot read {page}"))?;
@@ -163,12 +163,12 @@ fn write_plugins(workspace: &Workspace) -> Result<()> {
         ensure!(!script.is_empty(), "{page} has no commands");
         println!("following {page}");
         let more = if page == "docs/state-secrets-http.md" { SECRET } else { "" };
-        follow(workspace, &format!("the commands of {page}"), &format!("{script}{more}"))?;
+        run_script(workspace, &format!("the commands of {page}"), &format!("{script}{more}"))?;
     }
-    follow(workspace, "the line of a crash", CRASH)
+    run_script(workspace, "the line of a crash", CRASH)
 }
 
-/// Follows the page about contracts.
+/// Runs the page about contracts.
 fn deploy(workspace: &Workspace) -> Result<()> {
     const PAGE: &str = "docs/deploy-the-contracts.md";
     println!("following {PAGE}");
@@ -178,10 +178,10 @@ fn deploy(workspace: &Workspace) -> Result<()> {
     let cast = format!("cast() {{ '{}' \"$@\"; }}", chain_tools::install(workspace)?.cast.display());
     let check = r#"[ "$(cast call $registry "isRegistered(address)(bool)" $operator)" = true ]"#;
     let script = format!("{TERMINALS}\n{CHAIN}\n{cast}\n{JSON}\n{before}\n{REGISTER}\ncast send{stake}\n{check}");
-    follow(workspace, "the commands of that page", &script)
+    run_script(workspace, "the commands of that page", &script)
 }
 
-/// Follows the pages for operators: four nodes in a clone of the repository, then one in a folder of its own.
+/// Runs the pages for operators: first four nodes in a clone of the repository, then a single node in a separate folder.
 fn operate(workspace: &Workspace) -> Result<()> {
     let read = |page: &str| {
         let text = std::fs::read_to_string(workspace.root.join(page)).with_context(|| format!("cannot read {page}"))?;
@@ -193,13 +193,13 @@ fn operate(workspace: &Workspace) -> Result<()> {
         script(&example).replace("\"$(cargo xtask anvil)\"", "anvil").replace("target/debug/eigenshift", "eigenshift");
     let clean = "rm -rf examples/price-oracle/data/operator-*";
     let script_of_four = format!("{TERMINALS}\ncd eigenshift\n{clean}\n{commands}\n{clean}");
-    follow(workspace, "the commands of examples/price-oracle", &script_of_four)?;
+    run_script(workspace, "the commands of examples/price-oracle", &script_of_four)?;
 
     let run = read("docs/run-a-node.md")?;
     let register = read("docs/register-an-operator.md")?;
     let run = script(section(&run, "## Configure", "## Watch it")?);
     let register = script(section(&register, "## Keys", "## With EigenLayer's middleware")?);
-    follow(
+    run_script(
         workspace,
         "the commands of the operators' pages",
         &format!("{TERMINALS}\n{CHAIN}\n{READY}\n{run}\n{register}\n{REGISTER_AGAIN}\n{EXPLAINED}"),
@@ -213,18 +213,18 @@ fn section<'a>(text: &'a str, from: &str, to: &str) -> Result<&'a str> {
 }
 
 /// Runs a script in an empty folder.
-fn follow(workspace: &Workspace, what: &str, script: &str) -> Result<()> {
-    follow_in(workspace, "page", what, script)
+fn run_script(workspace: &Workspace, what: &str, script: &str) -> Result<()> {
+    run_script_in(workspace, "page", what, script)
 }
 
 /// Runs a script in the empty folder `name`. Scripts with different names can run at the same time.
-fn follow_in(workspace: &Workspace, name: &str, what: &str, script: &str) -> Result<()> {
+fn run_script_in(workspace: &Workspace, name: &str, what: &str, script: &str) -> Result<()> {
     let folder = workspace.root.join(format!("target/xtask/walkthrough-{name}"));
     if folder.exists() {
         std::fs::remove_dir_all(&folder)?;
     }
     std::fs::create_dir_all(&folder)?;
-    // Readers start beside their clone of the repository.
+    // Readers start in the folder that contains their clone of the repository.
     std::os::unix::fs::symlink(&workspace.root, folder.join("eigenshift"))?;
     let mut bash = workspace.child("bash", &folder);
     bash.args(["-euo", "pipefail", "-c", script]).env("PATH", path_with_binary(workspace)?);

@@ -277,7 +277,7 @@ async fn quorum_latencies(env: &Env, flooded: bool) -> Vec<Duration> {
         let signature = secret.sign(digest(1 << 40)).encode();
         Response { signature, ..cluster.responses(task).pop().unwrap() }
     };
-    // Each invalid response has a different key. With the same key, they would share one slot in the queue.
+    // Each invalid response has a different response key. Otherwise they would all share one slot in the queue.
     let with_new_key = |bad: &Response, number: u32| Response {
         key: ResponseKey::new(number.to_be_bytes().to_vec()).unwrap(),
         digest: digest(u64::from(number)),

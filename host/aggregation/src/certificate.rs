@@ -118,8 +118,8 @@ pub struct ContractParts {
     pub quorum_aggregate_keys: Vec<Bytes>,
     /// Numbers of the task's quorums, ascending.
     pub quorums: Vec<u8>,
-    /// Aggregate of the signers' verification keys, each weighted by its [`TaskQuorums::multiplicity`]. Over BN254 the imaginary parts come
-    /// first.
+    /// Aggregate of the signers' verification keys, each weighted by its [`TaskQuorums::multiplicity`]. In the BN254 encoding, the
+    /// imaginary part of each coordinate comes first.
     pub signers_aggregate_key: Bytes,
     /// The aggregate signature, with the same weights as the verification keys.
     pub signature: Bytes,

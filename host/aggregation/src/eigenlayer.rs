@@ -47,7 +47,7 @@ sol! {
     }
 }
 
-/// Why a certificate and indices do not give valid arguments.
+/// Why a certificate and its indices cannot be converted to arguments of `checkSignatures`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum EigenLayerError {
     #[error("the certificate is not over BN254, the only curve that EigenLayer's contract checks")]

@@ -29,7 +29,7 @@ pub enum Error {
     OperatorId { position: usize },
     #[error("the table indices are not the numbers from 0, one for each operator, with keys over BN254")]
     TableIndices,
-    /// An operator's G1 and G2 keys have different secrets. With such a set, certificates could be forged.
+    /// An operator's G1 and G2 keys derive from different secret keys. Such a set would allow forged certificates.
     #[error("an operator's G1 and G2 keys do not belong together: do not use this registry")]
     KeysDiffer,
     /// The total is not the sum of the stakes, or the sum overflows the stake type.

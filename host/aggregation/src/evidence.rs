@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 pub struct ConflictingResponse {
     pub digest: B256,
     pub signature: Bytes,
-    /// A payload (`K`) that produces this digest. It may come from another operator that signed the same digest.
+    /// The plugin's output (`K`) that produces this digest. It may come from another operator that signed the same digest.
     pub payload: Bytes,
     /// The extension that came with that payload.
     pub extension: Bytes,

@@ -1,6 +1,6 @@
 //! Collect operators' signed responses until enough stake has signed one digest, and make a certificate.
 //!
-//! The engine's aggregator uses the service. The ledger checks the certificates.
+//! The engine's aggregator uses the service. The ledger (the Raft state machine) checks the certificates.
 //!
 //! # Terms
 //! - A *response key* identifies one of a task's results. It is not a cryptographic key.

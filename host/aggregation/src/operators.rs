@@ -56,8 +56,8 @@ pub struct Operators {
 }
 
 impl Operators {
-    /// Decodes and checks a set: its size, its order, the number of stakes, the keys, the ids, the totals, the
-    /// aggregate keys and the digest. Each operator's G1 and G2 keys must have the same secret. The result is deterministic across nodes.
+    /// Decodes and checks a set: its size, its order, the number of stakes, the keys, the ids, the totals, the aggregate keys and the
+    /// digest. Each operator's G1 and G2 keys must derive from the same secret key. The result is deterministic across nodes.
     ///
     /// Takes about 0.3 ms per operator, most of it for the subgroup check of the G2 key.
     pub fn from_set(set: &OperatorSet) -> Result<Self, Error> {
@@ -130,8 +130,8 @@ impl Operators {
     }
 }
 
-/// Builds an operator set from the records of a block. Sorts the records, checks them, and computes totals, aggregate
-/// keys and the digest.
+/// Builds an operator set from the operator records that were read at `block`. Sorts the records, checks them, and computes totals,
+/// aggregate keys and the digest.
 ///
 /// `numbers` are the numbers of the quorums, ascending. Each record must have its stakes in that order.
 pub fn assemble(block: BlockRef, numbers: &[u8], mut records: Vec<OperatorRecord>) -> Result<OperatorSet, Error> {

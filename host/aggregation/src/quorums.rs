@@ -15,7 +15,7 @@ struct TaskQuorum {
     threshold: u8,
 }
 
-/// A task's quorums. All are in the operator set and have stake, and they ascend strictly.
+/// A task's quorums, in strictly ascending order. Each one exists in the operator set and has stake.
 #[derive(Clone, Debug)]
 pub struct TaskQuorums(Vec<TaskQuorum>);
 

@@ -26,7 +26,7 @@ pub enum Accepted {
     Counted,
     /// The same response was counted before.
     Duplicate,
-    /// The key has a certificate already, over this digest. The response was not counted.
+    /// The response key already has a certificate over this digest. The response was not counted.
     AlreadyCertified {
         digest: B256,
     },
@@ -59,23 +59,22 @@ pub enum ResponseError {
     /// BLS key that differs from the registered one.
     #[error("the signature does not belong to the operator's key and this digest: check the operator's BLS key")]
     Incorrect,
-    /// The operator signed two different digests for one key of a task. The first one counts. If both signatures are
-    /// valid, the aggregator keeps them as evidence against the operator.
+    /// The operator signed two different digests for one response key of a task. The first one counts. If both signatures are valid, the
+    /// aggregator keeps them as evidence against the operator.
     #[error("the operator signed digest {first} for this key before: check that no other node uses its BLS key")]
     Equivocation {
         /// The digest that counts.
         first: B256,
     },
-    /// The operator sent responses for more keys than this task allows per operator. The limit stops an operator
-    /// from filling the aggregator's memory with invented keys.
+    /// The operator sent responses for more response keys than this task allows per operator. The limit stops an operator from filling the
+    /// aggregator's memory with invented response keys.
     #[error("the operator has answered {max} keys of this task, which is the limit: answer fewer keys")]
     TooManyKeys { max: usize },
     /// The operator sent so many invalid signatures for this task that the aggregator ignores its further responses. Each
     /// invalid signature costs expensive checks.
     #[error("the operator sent {limit} invalid signatures for this task: check its BLS key; it can sign the next task")]
     TooManyIncorrect { limit: u32 },
-    /// The aggregator has too many responses to verify, or is still verifying another response of this operator for the
-    /// same key.
+    /// The aggregator has too many responses to verify, or is still verifying another response of this operator for the same response key.
     #[error("the aggregator is busy: send the response again later")]
     Busy,
     /// The aggregator is shutting down, or lost the response before it was verified.

@@ -1,7 +1,7 @@
 //! Convert certificates to the argument of EigenLayer's `BN254CertificateVerifier`.
 //!
-//! That contract does not store the operators. It has the root of a Merkle tree over them, the operator table. So a certificate includes a
-//! Merkle proof that each non-signer is in the table.
+//! That contract does not store the operators. It stores only the root of the operator table, which is a Merkle tree over them. So a
+//! certificate includes a Merkle proof that each non-signer is in the table.
 
 use alloy_sol_types::{SolValue, sol};
 use eigenshift_bls::ContractKey;
@@ -71,7 +71,7 @@ impl Tree {
     }
 }
 
-/// Returns the contract's record of an operator: a leaf of the operator table.
+/// Returns the hash of an operator's record, which is its leaf in the operator table.
 #[must_use]
 pub fn leaf(operator: &BN254OperatorInfo) -> B256 {
     const SALT: u8 = 0x75;

@@ -13,8 +13,8 @@ pub struct TaskAggregation {
     pub operators: Arc<Operators>,
     pub quorums: Quorums,
     pub policy: Policy,
-    /// Maximum number of response keys per operator. The limit is not shared, so a malicious operator that invents keys
-    /// takes no capacity from others.
+    /// Maximum number of response keys per operator. The limit is not shared, so a malicious operator that invents response keys takes no
+    /// capacity from others.
     pub max_keys: usize,
     /// Response keys that an earlier aggregator certified, with their digests.
     pub certified: Vec<(ResponseKey, B256)>,
@@ -47,12 +47,12 @@ impl Policy {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     Certified(Certificate),
-    /// The task was closed before any digest for this response key met the thresholds. Keys without a valid response get no event.
+    /// The task was closed before any digest for this response key met the thresholds. Response keys without a valid response get no event.
     Expired {
         task: TaskIndex,
         key: ResponseKey,
     },
-    /// An operator signed two digests for one response key. Reported once per operator and key.
+    /// An operator signed two digests for one response key. Reported once per operator and response key.
     Equivocation(Evidence),
 }
 

@@ -206,7 +206,7 @@ impl ContractKey {
     }
 }
 
-/// Returns whether the two keys of every pair share a secret. False if a pair mixes curves or has an identity.
+/// Returns whether the two keys of every pair derive from the same secret key. False if a pair mixes curves or contains the identity.
 #[must_use]
 pub fn all_match(keys: &[(ContractKey, PublicKey)]) -> bool {
     let mut pairs = Vec::new();

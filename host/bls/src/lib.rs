@@ -11,7 +11,7 @@
 //! # Guarantees
 //! - Bytes decode to a point only if they are the canonical encoding of a point of the right group. Decoders of one
 //!   operator's key or signature also refuse the identity.
-//! - All functions, including batch verification, are deterministic across nodes. The ledger relies on this.
+//! - All functions, including batch verification, are deterministic across nodes. The ledger (the Raft state machine) relies on this.
 //! - A secret key is zeroised on drop. `Debug` does not print it; only `to_bytes` returns it.
 //! - No input causes a panic.
 //!

@@ -34,7 +34,7 @@ pub struct SignedTransaction {
     pub calldata_hash: B256,
     /// Wei that the transaction transfers.
     pub value: U256,
-    /// The maximum gas cost, in wei.
+    /// The maximum total gas cost of the transaction, in wei.
     pub max_fee: U256,
 }
 
@@ -56,7 +56,7 @@ pub(crate) const READER: Address = address!("0x656967656e73686966742072656164657
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RequestTotals {
     pub requests: u64,
-    /// Requests without a reply. A JSON-RPC error counts as a reply.
+    /// Number of requests that got no reply. A JSON-RPC error counts as a reply.
     pub failures: u64,
     /// Total latency of all requests.
     pub time: Duration,
@@ -152,8 +152,8 @@ pub trait Chain: Send + Sync + 'static {
         None
     }
 
-    /// Returns a handle for one AVS's plugin, whose reads delay neither the host's requests nor other plugins. `None` if this chain replies
-    /// immediately, in which case plugins use it directly.
+    /// Returns a handle for one AVS's plugin. Reads through it delay neither the node's own requests nor other plugins. `None` if this
+    /// chain replies immediately, in which case plugins use it directly.
     fn for_plugin(&self) -> Option<Arc<dyn Chain>> {
         None
     }

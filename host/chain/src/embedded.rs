@@ -29,13 +29,14 @@ impl EmbeddedChain {
         self.run(Blockchain::mine).await
     }
 
-    /// With `true`, the chain also mines each transaction immediately, which speeds up deployments.
+    /// If `automine` is true, the chain also mines each transaction immediately, which speeds up deployments.
     pub async fn set_automine(&self, automine: bool) -> Result<(), Error> {
         self.run(move |blockchain| blockchain.automine = automine).await
     }
 
-    /// Replaces the newest `depth` blocks, and adds one. The first new block has none of the replaced transactions; they are mined again in
-    /// the following blocks. Finalized blocks cannot be replaced: `depth` is at most [`EmbeddedOptions::finality_depth`].
+    /// Forces a reorg: replaces the newest `depth` blocks with `depth + 1` new ones. The first new block has none of the replaced
+    /// transactions; they are mined again in the following blocks. Finalized blocks cannot be replaced: `depth` is at most
+    /// [`EmbeddedOptions::finality_depth`].
     pub async fn reorganise(&self, depth: u64) -> Result<Header, Error> {
         Ok(self.run(move |blockchain| blockchain.reorganise(depth)).await??)
     }
@@ -68,7 +69,7 @@ impl From<DevChainError> for Error {
     }
 }
 
-/// Gives JSON-RPC clients this crate's messages, which explain revert data.
+/// Formats an error for JSON-RPC clients with this crate's messages, which decode revert data.
 fn rpc_message(error: DevChainError) -> String {
     match Error::from(error) {
         Error::Refused { message, .. } => message,

@@ -14,10 +14,11 @@ pub enum Error {
     /// callers retry until the task expires.
     #[error("the endpoint does not know block {0}: it has not arrived yet, is orphaned, or is too old")]
     UnknownBlock(B256),
-    /// The operators have changed since the operator table was computed, so the latest state cannot reproduce it.
+    /// The source chain's endpoint has pruned the state from which the operator table was computed. The operators have changed since then,
+    /// so the latest state cannot reproduce the table.
     #[error("the endpoint of the source chain no longer has the state of block {block}; use an archive endpoint")]
     ForgottenState { block: u64 },
-    /// The operators hash to a different root than the verifier's.
+    /// The Merkle root of the operators on the source chain differs from the root in the certificate verifier contract.
     #[error(
         "the operators of source block {block} do not match the operator table on the AVS's chain; check the endpoint of \
          the source chain and the contracts' addresses"
@@ -43,7 +44,7 @@ pub enum Error {
     /// The endpoint did not reply, or is overloaded.
     #[error("the chain cannot be reached: {0}; try again later, or use another endpoint")]
     Unavailable(String),
-    /// The connection keeps failing until the configuration is changed. The message gives the fix.
+    /// The connection will keep failing until the configuration is changed. The message says what to change.
     #[error("the endpoint cannot be used: {0}")]
     Unusable(String),
     #[error("{what} took too long; try again")]
@@ -80,11 +81,11 @@ impl Error {
     }
 
     pub(crate) fn refused(code: i64, message: &str) -> Self {
-        Self::Refused { code, message: shortened(message) }
+        Self::Refused { code, message: sanitize_message(message) }
     }
 
     pub(crate) fn malformed(what: impl std::fmt::Display) -> Self {
-        Self::Malformed(shortened(&what.to_string()))
+        Self::Malformed(sanitize_message(&what.to_string()))
     }
 }
 
@@ -92,13 +93,13 @@ impl From<HttpError> for Error {
     fn from(error: HttpError) -> Self {
         match error {
             HttpError::TooLarge(max) => Self::TooLarge { max, unit: "bytes" },
-            error if error.is_transient() => Self::Unavailable(shortened(&error.to_string())),
-            error => Self::Unusable(shortened(&error.to_string())),
+            error if error.is_transient() => Self::Unavailable(sanitize_message(&error.to_string())),
+            error => Self::Unusable(sanitize_message(&error.to_string())),
         }
     }
 }
 
 /// Truncates untrusted text to 256 characters and replaces control characters, so that it is safe to log.
-pub(crate) fn shortened(text: &str) -> String {
+pub(crate) fn sanitize_message(text: &str) -> String {
     text.chars().take(256).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }

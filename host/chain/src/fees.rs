@@ -4,8 +4,9 @@ use alloy_primitives::{Address, U256};
 
 use crate::Error;
 
-/// Gas that [`gas_limit`] adds to 1.5 times the estimate. The estimate is only what the simulation used. A contract can forward more gas to
-/// an inner call, such as a signature check, than the call uses. That gas must be available at the time, or the call can fail.
+/// Gas that [`gas_limit`] adds to 1.5 times the estimate. The estimate covers only the gas that the simulation used. A contract may forward
+/// more gas to an inner call, such as a signature check, than that call uses. The full forwarded amount must be available, or the call can
+/// fail.
 const GAS_MARGIN: u64 = 100_000;
 
 /// Since the Osaka fork, chains refuse transactions with a higher gas limit (EIP-7825).

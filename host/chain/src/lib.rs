@@ -4,9 +4,8 @@
 //! the trait works with both.
 //!
 //! # Layout
-//! - [`chain`]: the [`Chain`] trait and its records.
-//! - [`signer`]: the [`Signer`] trait, with which an account signs transactions, and the message with which its operator
-//!   joins a cluster.
+//! - [`chain`]: the [`Chain`] trait and its data types.
+//! - [`signer`]: the [`Signer`] trait, with which an account signs transactions and its operator's join authorization.
 //! - [`wallet`]: an account whose key is in this process, and its key file.
 //! - [`web3signer`]: an account whose key is in a web3signer.
 //! - [`registry`]: operator sets from the AVS's registry contract, for both curves.

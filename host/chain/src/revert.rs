@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 use alloy_primitives::{Bytes, keccak256};
 use alloy_sol_types::{GenericContractError, SolInterface};
 
-use crate::error::shortened;
+use crate::error::sanitize_message;
 
 /// Errors of EigenLayer's contracts and of this project's registries, each with its cause or fix.
 const KNOWN_ERRORS: &[(&str, &str)] = &[
@@ -28,7 +28,7 @@ const KNOWN_ERRORS: &[(&str, &str)] = &[
     ("CurrentlyPaused()", "EigenLayer or the AVS has paused this function"),
     ("OperatorAlreadyRegistered()", "the operator has already registered a key for this operator set"),
     ("OperatorSetNotConfigured()", "the AVS has not set the curve of the operator set's keys"),
-    ("InvalidCurveType()", "the operator set has keys over another curve"),
+    ("InvalidCurveType()", "the operator set uses keys of a different curve"),
     ("InvalidSignature()", "the proof does not match the key"),
     ("KeyNotRegistered()", "the operator must first register a key for the operator set"),
     ("UninitializedAllocationDelay()", "the operator's allocation delay has not taken effect yet; wait a few days"),
@@ -49,7 +49,7 @@ const KNOWN_ERRORS: &[(&str, &str)] = &[
     ("InvalidQuorumApkHash()", "the keys of a quorum are not those of the reference block"),
     // Certificates that EigenLayer's verifier for operator sets refuses.
     ("CertificateStale()", "the operator table is too old; transport a new one"),
-    ("ReferenceTimestampDoesNotExist()", "the contract has no operator table of this time"),
+    ("ReferenceTimestampDoesNotExist()", "the contract has no operator table for this reference timestamp"),
     ("RootDisabled()", "EigenLayer has disabled the operator table"),
     ("VerificationFailed()", "the aggregated signature or a proof is wrong, or the proof of a non-signer is missing"),
     ("NonSignerIndicesNotSorted()", "the non-signers are not sorted by their index in the operator table"),
@@ -57,7 +57,7 @@ const KNOWN_ERRORS: &[(&str, &str)] = &[
     ("ArrayLengthMismatch()", "there must be one threshold for each type of weight in the operator table"),
     ("ThresholdNotMet()", "too little stake has signed"),
     // Operator tables.
-    ("InvalidGlobalTableRoot()", "the global root is not the confirmed one of this time"),
+    ("InvalidGlobalTableRoot()", "the global root differs from the one confirmed for this reference timestamp"),
     ("InvalidOperatorSetProof()", "the operator table is not under the global root"),
     ("InvalidRoot()", "EigenLayer has disabled this global root"),
     ("TableUpdateForPastTimestamp()", "the contract has a newer operator table"),
@@ -98,7 +98,7 @@ pub fn explain(data: &Bytes) -> String {
     }
     if let Ok(error) = GenericContractError::abi_decode(data) {
         return match error {
-            GenericContractError::Revert(revert) => shortened(&revert.reason),
+            GenericContractError::Revert(revert) => sanitize_message(&revert.reason),
             GenericContractError::Panic(panic) => format!("panic {}", panic.code),
             GenericContractError::CustomError(never) => match never {},
         };
@@ -113,7 +113,7 @@ pub fn explain(data: &Bytes) -> String {
         Some(signature.split('(').next()?.to_owned())
     };
     let explained = EXTRA_EXPLAINER.get().and_then(|explainer| explainer(data)).or_else(own);
-    shortened(&explained.unwrap_or_else(|| data.to_string()))
+    sanitize_message(&explained.unwrap_or_else(|| data.to_string()))
 }
 
 #[cfg(test)]

@@ -13,14 +13,13 @@ use crate::{Error, SignedTransaction, TransactionRequest};
 
 /// An Ethereum account that signs. [`Wallet`](crate::Wallet) has the key in this process.
 ///
-/// The signer gets whole messages instead of hashes, because a signer on another machine may hash them itself, or refuse
-/// some of them. The first bytes tell them apart: a transaction begins with its type (EIP-2718), typed data with 0x1901
-/// (EIP-712).
+/// The signer gets whole messages instead of hashes, because a remote signer may hash them itself, or refuse some kinds. The first bytes
+/// identify the kind of message: a transaction begins with its type (EIP-2718), typed data with 0x1901 (EIP-712).
 #[async_trait]
 pub trait Signer: fmt::Debug + Send + Sync + 'static {
     fn address(&self) -> Address;
 
-    /// Signs the Keccak-256 hash of `message`. Of the two valid values of s, the signature has the lower one.
+    /// Signs the Keccak-256 hash of `message`. The signature has a low s (EIP-2).
     async fn sign(&self, message: &[u8]) -> Result<Signature, Error>;
 
     /// Returns whether the key is offline, in its owner's wallet. [`Signer::sign`] then always fails.
@@ -34,7 +33,7 @@ pub trait Signer: fmt::Debug + Send + Sync + 'static {
     }
 }
 
-/// An account whose key is offline: this machine knows only its address. The owner signs with an external wallet.
+/// A watch-only account: its key is offline, and this machine knows only its address. The owner signs with an external wallet.
 #[derive(Clone, Copy, Debug)]
 pub struct Elsewhere(pub Address);
 
@@ -56,7 +55,7 @@ impl Signer for Elsewhere {
     }
 }
 
-/// Signs the message with which the account's operator joins a cluster.
+/// Signs the join authorization with which the account's operator joins a cluster.
 pub async fn sign_join(signer: &dyn Signer, join: Join) -> Result<SignedJoin, Error> {
     if join.operator != signer.address() {
         let message = format!("the join is for operator {}, this account is {}", join.operator, signer.address());

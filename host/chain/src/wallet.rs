@@ -70,7 +70,7 @@ impl Wallet {
         self.0.address()
     }
 
-    /// Signs a hash. Returns 65 bytes: r, s (the lower of the two valid values), v (27 or 28).
+    /// Signs a hash. Returns 65 bytes: r, low s (EIP-2), v (27 or 28).
     pub fn sign_hash(&self, hash: B256) -> Result<Bytes, Error> {
         Ok(Bytes::copy_from_slice(&self.signature(hash)?.as_bytes()))
     }

@@ -15,7 +15,7 @@ use eigenshift_env::{Clock, Env};
 use futures::future::{Either, select};
 use serde_json::{Value, json};
 
-use crate::error::shortened;
+use crate::error::sanitize_message;
 use crate::{Error, RpcUrl, Signer};
 
 /// Timeout for one signature, including the key lookup.
@@ -68,8 +68,8 @@ enum Web3SignerError {
 
 fn describe(error: &HttpError) -> String {
     match error {
-        HttpError::Connection(cause) => format!("it cannot be reached: {}", shortened(cause)),
-        error => shortened(&error.to_string()),
+        HttpError::Connection(cause) => format!("it cannot be reached: {}", sanitize_message(cause)),
+        error => sanitize_message(&error.to_string()),
     }
 }
 
@@ -78,7 +78,7 @@ fn failure(url: &RpcUrl, why: impl fmt::Display) -> Error {
 }
 
 impl Web3Signer {
-    /// Sends no request, so that a node starts while its signer is down. Fails only if TLS cannot be set up.
+    /// Creates the signer without contacting it, so that a node can start while its signer is down. Fails only if TLS cannot be set up.
     pub fn new(url: RpcUrl, address: Address, env: &Env) -> Result<Self, Error> {
         Self::with_proxies(url, address, &Proxies::default(), env)
     }

@@ -22,7 +22,7 @@ impl<V> Default for Versions<V> {
 }
 
 impl<V> Versions<V> {
-    /// Returns the value after a block.
+    /// Returns the value as of the end of a block.
     fn at(&self, block: u64) -> Option<&V> {
         let first_newer = self.0.partition_point(|(written, _)| *written <= block);
         first_newer.checked_sub(1).and_then(|position| self.0.get(position)).map(|(_, value)| value)
@@ -38,7 +38,7 @@ impl<V> Versions<V> {
         self.0.drain(..unreachable);
     }
 
-    /// Forgets what the blocks after `block` wrote.
+    /// Discards the versions that were written after `block`.
     fn truncate(&mut self, block: u64) {
         self.0.truncate(self.0.partition_point(|(written, _)| *written <= block));
     }

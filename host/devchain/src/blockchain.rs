@@ -305,7 +305,8 @@ impl Blockchain {
         header
     }
 
-    /// Replaces the newest `depth` blocks, and adds one. The replaced transactions return to the pool after the first new block.
+    /// Forces a reorg: replaces the newest `depth` blocks with `depth + 1` new ones. The replaced transactions return to the pool after the
+    /// first new block.
     pub fn reorganise(&mut self, depth: u64) -> Result<Header, Error> {
         let head = self.blocks.head.block.number;
         let max = self.finality_depth.min(head);

@@ -19,7 +19,7 @@ pub(crate) struct Block {
 
 /// The newest blocks.
 ///
-/// Invariant: there is at least one; numbers are consecutive; `by_hash` holds exactly the kept blocks.
+/// Invariant: there is at least one block, block numbers are consecutive, and `by_hash` holds exactly the retained blocks.
 pub(crate) struct Blocks {
     pub(crate) head: Header,
     kept: VecDeque<Block>,

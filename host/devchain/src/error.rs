@@ -17,9 +17,9 @@ pub const SERVER_ERROR: i64 = -32000;
 pub enum Error {
     #[error("block_interval must be at least a millisecond")]
     BlockInterval,
-    #[error("1 to {max} blocks can be replaced, not {depth}")]
+    #[error("the reorg depth must be 1 to {max} blocks, not {depth}")]
     ReorgDepth { depth: u64, max: u64 },
-    #[error("no thread for the embedded chain: {0}")]
+    #[error("cannot start the embedded chain's thread: {0}")]
     NoThread(io::Error),
     #[error("the pool is full: {max} transactions are pending", max = MAX_PENDING)]
     PoolFull,
@@ -51,7 +51,7 @@ pub enum RefusalReason {
     TransactionType,
     #[error("signed for chain {found}, this is chain {expected}")]
     WrongChain { expected: u64, found: u64 },
-    #[error("the signature's s is in the upper half")]
+    #[error("the signature has a high s value (EIP-2)")]
     HighS,
     #[error("cannot recover the sender from the signature")]
     Signature,

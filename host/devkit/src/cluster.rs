@@ -159,7 +159,7 @@ impl LocalCluster {
         observer.map(|(_, handle)| handle).ok_or(Error::NoOperator)
     }
 
-    /// Waits until `check` returns a value for the ledger's state.
+    /// Waits until `check` returns a value for the state of the ledger (the Raft state machine).
     pub async fn wait<T>(&self, what: &str, check: impl Fn(&State) -> Option<T>) -> Result<T, Error> {
         self.wait_at(self.observer()?, what, check).await
     }
@@ -217,7 +217,7 @@ impl LocalCluster {
         }
     }
 
-    /// Stops all nodes, and deletes their data. With `keep`, it returns the folder of the data instead.
+    /// Stops all nodes, and deletes their data. If `keep` is true, keeps the data and returns its folder.
     pub async fn stop(mut self, keep: bool) -> Option<PathBuf> {
         for operator in &mut self.operators {
             if let Some((node, handle)) = operator.running.take() {

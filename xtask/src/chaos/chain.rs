@@ -63,7 +63,7 @@ impl Chain {
     }
 
     pub fn history(&self) -> Result<History> {
-        // Read the answers first, so that the history contains the question of each answer.
+        // Read the answers before the questions, so that the history contains the question of every answer.
         let answers = self.events(ANSWERED)?;
         Ok(History { questions: self.events(ASKED)?, answers })
     }

@@ -34,7 +34,8 @@ impl History {
         Ok(())
     }
 
-    /// Seconds from `time` to the first answer to a later question. Answers that were already in flight would hide an outage.
+    /// Returns the seconds from `time` until the first answer to a question asked after `time`. Earlier questions are ignored, because
+    /// answers that were already in flight would hide an outage.
     pub fn next_answer(&self, time: u64) -> Option<u64> {
         let later = self.questions.iter().filter(|question| question.time > time);
         later.flat_map(|question| self.answers_to(question)).map(|answer| answer.time.saturating_sub(time)).min()

@@ -1,7 +1,7 @@
 //! Runs four node processes in network namespaces, injects faults from a seed, and checks the result at the contract.
 //!
 //! # Layout
-//! - `plan` draws the faults. `run` injects them while questions are asked. `checker` checks the contract's events.
+//! - `plan` generates the faults. `run` injects them while it asks the contract questions. `checker` checks the contract's events.
 //! - `network`, `endpoint`, `chain` and `nodes` are the parts that a run consists of.
 //!
 //! # Isolation

@@ -63,7 +63,7 @@ impl Network {
         shell(&format!("{ip} route replace default via 10.0.{node}.1"))?;
         let mut text = format!("127.0.0.1 localhost\n{RPC_ADDRESS} {RPC_NAME}\n");
         text.extend(self.hosts.iter().map(|(node, host)| format!("10.0.{node}.{host} {}\n", name(*node))));
-        // Without truncation: a concurrent lookup must not see an empty file.
+        // Overwrite the file without truncating it: a concurrent lookup must not see an empty file.
         Ok(File::options().write(true).open("/run/hosts")?.write_all(text.as_bytes())?)
     }
 

@@ -34,7 +34,8 @@ struct Cluster {
 struct Record {
     kind: Kind,
     label: String,
-    /// In Unix seconds. It excludes the gap, whose last questions are delayed by the next fault.
+    /// When the fault was active, in Unix seconds. This excludes the gap that follows, because the next fault delays the gap's last
+    /// questions.
     period: Range<u64>,
 }
 

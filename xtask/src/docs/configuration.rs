@@ -12,7 +12,7 @@ use syn::{Attribute, Field, Fields, GenericArgument, Item, ItemStruct, PathArgum
 use super::rust::{Source, cell, doc, kebab};
 
 pub const SOURCE: &str = "host/cli/src/config.rs";
-/// Has the section `[avs.cluster]`.
+/// The source file that defines the section `[avs.cluster]`.
 const CLUSTER: &str = "host/cli/src/config/cluster.rs";
 
 const HEAD: &str = "\
@@ -124,7 +124,7 @@ fn row(of: &str, key: &str, lines: &[String]) -> Result<String> {
     Ok(format!("| `{key}` | {meaning}. | {default} | {example} |\n"))
 }
 
-/// The key as the TOML file has it.
+/// Returns the field's key, as it is spelled in the TOML file.
 fn name(field: &Field) -> String {
     let renamed = field.attrs.iter().find_map(renamed);
     renamed.unwrap_or_else(|| field.ident.as_ref().map(|ident| kebab(&ident.to_string())).unwrap_or_default())

@@ -31,7 +31,7 @@ struct Meaning {
     subject: String,
     status: Option<u16>,
     cause: String,
-    /// Several when the code stands for all errors of an inner enum.
+    /// There are several messages if the code covers all errors of an inner enum.
     messages: Vec<String>,
 }
 
@@ -210,7 +210,7 @@ fn number(value: &Expr) -> Option<u16> {
     }
 }
 
-/// The texts of a variant: that of its `#[error("...")]` or, when it is transparent, those of the error inside.
+/// Returns a variant's messages: that of its `#[error("...")]` or, if it is transparent, those of the inner error.
 fn messages(variant: &Variant, declared: &Declarations<'_>) -> Vec<String> {
     let arguments = |attribute: &Attribute| match &attribute.meta {
         Meta::List(list) if list.path.is_ident("error") => Some(list.tokens.clone()),

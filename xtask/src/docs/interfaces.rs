@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 
-/// The files in the order of the page, each with the file that names its package.
+/// The WIT files in page order, each with the file that declares its package.
 const FILES: [(&str, &str); 9] = [
     ("wit/v0.1/lifecycle.wit", "wit/v0.1/lifecycle.wit"),
     ("wit/v0.1/optional.wit", "wit/v0.1/optional.wit"),
@@ -17,7 +17,7 @@ const FILES: [(&str, &str); 9] = [
     ("wit/deps/secrets/secrets.wit", "wit/deps/secrets/secrets.wit"),
 ];
 
-/// Titles of this package's interfaces do not have the package name.
+/// The titles of this package's interfaces omit the package name.
 const OWN_PACKAGE_PREFIX: &str = "eigenshift:avs@";
 
 const HEAD: &str = "\

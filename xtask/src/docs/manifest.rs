@@ -55,7 +55,7 @@ fn section(schema: &Value, path: &str, page: &mut String) {
         } else if key["items"].get("properties").is_some() {
             below.push((format!("[[{path}]]"), path, key, &key["items"]));
         } else {
-            let default = needs(name).unwrap_or_else(|| shown(key.get("default")));
+            let default = needs(name).unwrap_or_else(|| format_default(key.get("default")));
             rows.push_str(&format!("| `{name}` | {} | {} | {default} |\n", cell(text(key, "description")), value(key)));
         }
     }
@@ -72,7 +72,7 @@ fn text<'a>(of: &'a Value, name: &str) -> &'a str {
     of[name].as_str().unwrap_or_default()
 }
 
-/// Says when a key is required. Returns none if it never is.
+/// Describes when a key is required. `None` if it never is.
 fn need(schema: &Value, name: &str) -> Option<String> {
     let lists = |of: &Value| of["required"].as_array().is_some_and(|names| names.iter().any(|known| known == name));
     if lists(schema) {
@@ -82,7 +82,7 @@ fn need(schema: &Value, name: &str) -> Option<String> {
     Some(format!("required with `type = {}`", case.pointer("/if/properties/type/const")?))
 }
 
-fn shown(default: Option<&Value>) -> String {
+fn format_default(default: Option<&Value>) -> String {
     match default {
         None => "none".to_owned(),
         Some(Value::Number(number)) => grouped(number.as_u64().unwrap_or_default()),
@@ -90,7 +90,7 @@ fn shown(default: Option<&Value>) -> String {
     }
 }
 
-/// Says what a key's value may be.
+/// Describes the values that a key accepts.
 fn value(key: &Value) -> String {
     let range = |least: &str, most: &str| {
         let number = |name: &str| key[name].as_u64().unwrap_or_default();

@@ -15,12 +15,12 @@ const ELLIPSIS: &str = "…";
 pub struct Field {
     /// None for a tuple's field.
     pub name: Option<String>,
-    /// Last part of its type: `NodeId`.
+    /// The last path segment of the field's type, for example `NodeId`.
     pub of: String,
 }
 
 impl Field {
-    /// Returns the word that stands for the field's value in a text.
+    /// Returns the word that stands for the field's value in a message.
     fn label(&self) -> String {
         match (&self.name, self.of.as_str()) {
             (Some(name), _) => name.replace('_', " "),
@@ -38,7 +38,7 @@ impl Field {
 /// The constants that error texts use: values by name.
 pub type Constants = BTreeMap<String, String>;
 
-/// Collects the constants of a file whose value is a text, a number or a duration.
+/// Collects the constants of a file whose value is a string, a number or a duration.
 pub fn constants(source: &Source, known: &mut Constants) {
     for item in &source.items {
         if let Item::Const(item) = item
@@ -108,7 +108,7 @@ pub fn readable(arguments: TokenStream, fields: &[Field], constants: &Constants)
     let mut text = String::new();
     let mut rest = format.as_str();
     while let Some((before, after)) = rest.split_once('{') {
-        text.push_str(&escaped(before));
+        text.push_str(&escape_markdown(before));
         if let Some(after) = after.strip_prefix('{') {
             text.push('{');
             rest = after;
@@ -122,7 +122,7 @@ pub fn readable(arguments: TokenStream, fields: &[Field], constants: &Constants)
         text.push_str(&if is_code { label.replace('*', "") } else { label });
         rest = after;
     }
-    text.push_str(&escaped(rest));
+    text.push_str(&escape_markdown(rest));
     Some(text.replace("}}", "}").split_whitespace().collect::<Vec<_>>().join(" "))
 }
 
@@ -137,7 +137,7 @@ fn label(name: &str, fields: &[Field], constants: &Constants) -> String {
 }
 
 /// Escapes the characters that Markdown would read as markup outside of code spans.
-fn escaped(text: &str) -> String {
+fn escape_markdown(text: &str) -> String {
     text.replace('<', "\\<").replace('*', "\\*")
 }
 

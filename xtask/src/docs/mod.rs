@@ -41,7 +41,7 @@ const PAGES: [(&str, Page); 4] = [
     ("docs/reference/configuration.md", configuration::page),
 ];
 
-/// Writes all pages of `docs/reference` again.
+/// Regenerates all pages of `docs/reference`.
 pub fn write(workspace: &Workspace) -> Result<()> {
     for (path, page) in PAGES {
         put(workspace, path, &page(&workspace.root)?)?;
@@ -95,9 +95,9 @@ pub fn stage(workspace: &Workspace) -> Result<()> {
 /// Builds the book into `target/book`. Any warning fails the build.
 pub fn book(workspace: &Workspace) -> Result<()> {
     let mdbook = packages::cargo_tool(workspace, &MDBOOK)?;
-    let said =
+    let mdbook_log =
         workspace::run_quietly(workspace.child(mdbook, &workspace.root).args(["build", "docs"]), "mdbook build docs")?;
-    ensure!(!said.contains("WARN") && !said.contains("ERROR"), "mdbook warns:\n{said}");
+    ensure!(!mdbook_log.contains("WARN") && !mdbook_log.contains("ERROR"), "mdbook warns:\n{mdbook_log}");
     println!("docs: the book is in target/book");
     Ok(())
 }

@@ -67,7 +67,7 @@ pub fn string(expression: &Expr) -> Option<String> {
     }
 }
 
-/// Takes rustdoc's links out of a text: ``[`X`](path)`` and ``[`X`]`` become `` `X` ``.
+/// Strips rustdoc links from `text`: ``[`X`](path)`` and ``[`X`]`` become `` `X` ``.
 pub fn plain(text: &str) -> String {
     let mut plain = String::new();
     let mut rest = text;

@@ -54,7 +54,7 @@ fn mixed(workspace: &Workspace, release: Release, libraries: Libraries) -> Resul
         println!("skipped: the comparison with release {}, because {NO_HISTORY}", release.version);
         return Ok(());
     };
-    // A test with `_0_1` in its name is about release 0.1 alone.
+    // A test with `_0_1` in its name applies only to release 0.1.
     let is_about = |test: &str, release: &Release| test.contains(&format!("_{}", release.version.replace('.', "_")));
     let applies = |test: &str| RELEASES.iter().all(|other| *other == release || !is_about(test, other));
     let options = Options { variables: variables(release, programs), ..Options::default() };
@@ -74,7 +74,7 @@ pub fn freeze(workspace: &Workspace, release: Release) -> Result<()> {
     let programs = programs::find(workspace, release, Libraries::Locked)?;
     let programs = programs.with_context(|| format!("cannot build release {}: {NO_HISTORY}", release.version))?;
     let sources = programs::unpack(workspace, release)?;
-    // The plugins of the release, which its own tool builds.
+    // Build the release's plugins with the release's own tool.
     workspace::run(workspace.cargo_in_copy(&sources).args(["xtask", "guests"]), "building the release's plugins")?;
     let components = sources.join("plugins/target/components");
     for name in PLUGINS {

@@ -8,7 +8,7 @@ use eigenshift_testing::releases::Release;
 use eigenshift_testing::setup::workspace::{self, Workspace};
 use eigenshift_testing::setup::{packages, sources};
 
-/// Programs of this checkout that are built with the crates of a release, with their test targets.
+/// Helper programs from this checkout that are built against a release's crates, each with its test target.
 const HELPERS: [(&str, &str); 2] = [("replay", "replays"), ("member", "members")];
 
 /// The libraries that define formats on disk or between nodes. A release always gets its own versions of these.
@@ -33,7 +33,7 @@ fn is_in_history(workspace: &Workspace, release: Release) -> bool {
 pub fn unpack(workspace: &Workspace, release: Release) -> Result<PathBuf> {
     let folder = workspace.root.join("target/releases").join(release.version);
     std::fs::create_dir_all(&folder)?;
-    // The files get the commit's date, so cargo does not build them again.
+    // The files get the commit's timestamp, so that cargo does not rebuild them.
     let mut unpack = workspace.child("bash", &workspace.root);
     unpack.args(["-o", "pipefail", "-c", "git archive \"$0\" | tar -x -C \"$1\"", release.commit]).arg(&folder);
     workspace::run(&mut unpack, &format!("unpacking the sources of {}", release.version))?;
@@ -54,7 +54,7 @@ pub fn find(workspace: &Workspace, release: Release, libraries: Libraries) -> Re
 }
 
 fn build(workspace: &Workspace, release: Release, libraries: Libraries, into: &Path) -> Result<()> {
-    // Cargo tells the crates of two folders apart by their versions only.
+    // Cargo distinguishes the crates of the two checkouts only by their versions.
     let is_current = env!("CARGO_PKG_VERSION").starts_with(&format!("{}.", release.version));
     ensure!(!is_current, "raise the version of this checkout first");
     let folder = unpack(workspace, release)?;
@@ -66,7 +66,7 @@ fn build(workspace: &Workspace, release: Release, libraries: Libraries, into: &P
     let programs = ["eigenshift", "member", "replay"];
     let mut cargo = workspace.cargo_in_copy(&folder);
     cargo.args(["build", "--workspace", "--quiet"]).args(programs.iter().flat_map(|program| ["--bin", program]));
-    // With a test target, libraries get the features that they have in this checkout's tests.
+    // Selecting a test target gives the libraries the same features as in this checkout's tests.
     cargo.args(HELPERS.iter().flat_map(|(_, test)| ["--test", test]));
     workspace::run_quietly(&mut cargo, &format!("building release {}", release.version))?;
     for program in programs {

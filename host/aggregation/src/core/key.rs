@@ -70,7 +70,7 @@ impl KeyState {
         self.responses.get(&position).copied()
     }
 
-    /// Returns the digest that won, if the key is certified.
+    /// Returns the digest that won, if the response key is certified.
     pub(super) fn certified_digest(&self) -> Option<B256> {
         match self.stage {
             Stage::Certified { digest } => Some(digest),
@@ -160,7 +160,8 @@ impl KeyState {
         self.stage = Stage::Certified { digest };
     }
 
-    /// Marks the key as certified. Returns the payload of the winning digest, and the signatures over that digest, keyed by signer index.
+    /// Marks the response key as certified. Returns the payload of the winning digest, and the signatures over that digest, keyed by signer
+    /// index.
     pub(super) fn take_winner(&mut self, winner: B256) -> (Bytes, BTreeMap<usize, Signature>) {
         let payload = self.groups.get(&winner).map(|group| group.payload.clone()).unwrap_or_default();
         self.mark_certified(winner);

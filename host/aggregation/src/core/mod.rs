@@ -7,8 +7,7 @@
 //! The *window* of a response key begins when a digest has met the thresholds. During the window, the aggregator waits for more signers of
 //! this digest. Then it builds the certificate.
 //!
-//! `now` is the time of any monotonic clock. The caller must call [`Core::tick`] at the time of
-//! [`Core::next_deadline`].
+//! `now` is a reading of any monotonic clock. The caller must call [`Core::tick`] at the time that [`Core::next_deadline`] returns.
 
 mod key;
 mod task;
@@ -80,7 +79,7 @@ impl AdmittedResponse {
         (self.public_key, self.digest, self.signature)
     }
 
-    /// Returns the same argument for the operator's first response, if that must be verified too.
+    /// Like [`Self::item`], but for the operator's first response, if that must be verified too.
     #[must_use]
     pub fn first_item(&self) -> Option<(PublicKey, B256, Signature)> {
         self.first.map(|(digest, signature)| (self.public_key, digest, signature))
@@ -184,8 +183,8 @@ impl Core {
         self.tasks.get(&response.task).ok_or(ResponseError::NotOpen(response.task))?.admit(response, signature)
     }
 
-    /// Returns whether verifying this response now could have an effect: it meets the thresholds together with the pending `others`, its
-    /// response key has met them already, or it may be evidence of equivocation.
+    /// Returns whether verifying this response now could have an effect. It could if the response meets the thresholds together with the
+    /// pending `others`, if its response key has already met them, or if it may be evidence of equivocation.
     pub fn could_reach_threshold<'a>(
         &self,
         response: &'a AdmittedResponse,

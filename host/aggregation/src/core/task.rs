@@ -128,12 +128,12 @@ impl Task {
     fn known_outcome(&self, position: usize, key: &ResponseKey, digest: B256, signature: Signature) -> Option<Outcome> {
         match self.counted(position, key) {
             Some(first) if first.digest == digest => {
-                // An operator has one signature per digest, so any other point is invalid.
+                // An operator has exactly one valid signature per digest, so a signature that differs from the counted one is invalid.
                 let same = first.signature == signature;
                 Some(if same { Ok(Accepted::Duplicate) } else { Err(ResponseError::Incorrect) })
             }
             Some(first) if first.equivocated => Some(Err(ResponseError::Equivocation { first: first.digest })),
-            // A second digest is verified even if the key is certified, because it is evidence of equivocation.
+            // A second digest is verified even if the response key is certified, because it is evidence of equivocation.
             Some(_) => None,
             None => {
                 if let Some(digest) = self.keys.get(key).and_then(KeyState::certified_digest) {
@@ -195,7 +195,7 @@ impl Task {
         events: &mut Vec<Event>,
     ) -> Option<Vec<Outcome>> {
         let first = responses.first()?;
-        // During the verification, the key may have been certified, or the same responses may have been counted.
+        // During the verification, the response key may have been certified, or the same responses may have been counted.
         if let Some(outcomes) = responses.iter().map(|response| self.known_outcome_of(response)).collect() {
             return Some(outcomes);
         }
@@ -214,7 +214,7 @@ impl Task {
         Some(outcomes)
     }
 
-    /// Handles an operator's second digest for a key. Reports evidence if the first response is individually valid.
+    /// Handles an operator's second digest for a response key. Reports evidence if the first response is individually valid.
     fn handle_equivocation(
         &mut self,
         response: &AdmittedResponse,
@@ -260,7 +260,7 @@ impl Task {
         Ok(())
     }
 
-    /// Starts the key's window if the digest has just met the thresholds. Certifies the key if waiting longer is useless.
+    /// Starts the response key's window if the digest has just met the thresholds. Certifies the response key if waiting longer is useless.
     fn advance_stage(&mut self, response_key: &ResponseKey, digest: B256, now: Duration, events: &mut Vec<Event>) {
         let Some(key) = self.keys.get_mut(response_key) else { return };
         if key.is_first_to_meet_thresholds(digest, &self.quorums) {

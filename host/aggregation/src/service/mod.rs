@@ -41,7 +41,8 @@ pub struct Options {
     pub max_waiting_bytes: usize,
     /// Number of batches that are verified concurrently. Use the pool's thread count.
     pub concurrency: usize,
-    /// How long verification may be deferred while the pending responses cannot meet the thresholds yet, so that one check covers them all.
+    /// How long verification may be deferred while the pending responses cannot meet the thresholds yet. Deferring lets one check cover
+    /// more of them.
     pub batch_delay: Duration,
 }
 
@@ -239,7 +240,7 @@ impl Handle {
     }
 }
 
-/// Maximum number of signatures of one operator that the pool decodes concurrently, so that one operator cannot monopolise the pool.
+/// Maximum number of one operator's signatures that the pool decodes concurrently, so that no operator can monopolise the pool.
 const MAX_DECODING: usize = 4;
 
 /// Permission to decode one signature of an operator.
@@ -392,7 +393,7 @@ impl Schedule {
     }
 }
 
-/// Verifies the waiting responses and ends windows on time.
+/// The background task that verifies the pending responses, and ends each window at its deadline.
 struct Driver {
     aggregator: Arc<Aggregator>,
     options: Options,

@@ -62,7 +62,7 @@ pub(super) enum Lane {
 #[derive(Default)]
 struct FairQueue {
     turns: VecDeque<TaskIndex>,
-    /// Tasks whose turn is deferred, with the time at which it is due.
+    /// Deferred tasks, each with the time at which its deferral ends.
     deferred: BTreeMap<TaskIndex, Duration>,
     slots: BTreeMap<TaskIndex, VecDeque<Slot>>,
 }

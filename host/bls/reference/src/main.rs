@@ -14,7 +14,7 @@ const G2_GENERATOR: &str = "1 \
     8495653923123431417604973247489272438418190587263600148770280649306958101930 \
     4082367875863433681332203403145435568316851327593401208105741076214120093531";
 
-// The crate has no functions for prepared points, but the library in it does.
+// The Rust crate does not expose functions for prepared points, but the C++ library that it bundles does.
 unsafe extern "C" {
     fn mclBn_getUint64NumToPrecompute() -> i32;
     fn mclBn_precomputeG2(lines: *mut u64, point: *const G2);
@@ -28,7 +28,7 @@ unsafe extern "C" {
 }
 
 fn prepared(point: &G2) -> Vec<u64> {
-    // SAFETY: the library says how much it writes.
+    // SAFETY: the buffer has the size that the library reports.
     unsafe {
         let mut lines = vec![0; usize::try_from(mclBn_getUint64NumToPrecompute()).expect("a length")];
         mclBn_precomputeG2(lines.as_mut_ptr(), point);

@@ -46,7 +46,7 @@ fn from_zcash<const ELEMENTS: usize, const LEN: usize>(elements: &[u8], order: [
 }
 
 /// Implements the encoding. For each field element of one encoding, `$order` gives that element's index in the other encoding. The same
-/// `$order` works in both directions, because it at most swaps neighbours.
+/// `$order` works in both directions, because it only ever swaps adjacent elements.
 macro_rules! eip2537 {
     ($name:ident, $len:literal, $order:expr) => {
         impl $name {

@@ -42,7 +42,7 @@ impl Endomorphism for g2::Config {
 /// Number of terms summed at a time, which bounds memory use.
 const CHUNK_TERMS: usize = 1 << 12;
 
-/// With fewer pairs of points, sharing an inversion saves nothing.
+/// Below this number of point pairs, sharing an inversion saves nothing.
 const MIN_PAIRS: usize = 24;
 
 /// Multiplies each point by its coefficient and returns the sum. Ignores the excess of the longer slice.

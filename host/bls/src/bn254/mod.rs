@@ -4,10 +4,9 @@
 //! coordinates of 32 bytes, big-endian, the imaginary part of a G2 coordinate first, the identity all zeros.
 //!
 //! # Libraries
-//! Pairings take most of the time of a task, so on x86-64 this crate computes them itself (`pairing`, `field`).
-//! `cargo xtask bench bls mcl` compares it with arkworks, in Rust, and with mcl, in C++. Everything else uses arkworks:
-//! its code is generic over both groups and runs on every processor. Both keep field elements in the same form, so
-//! nothing is converted.
+//! Pairings take most of the time of a task, so on x86-64 this crate computes them itself (`pairing`, `field`). `cargo xtask bench bls mcl`
+//! compares that code with arkworks (Rust) and mcl (C++). Everything else uses arkworks, whose code is generic over both groups and runs on
+//! every processor. This crate and arkworks represent field elements in the same form, so nothing is converted.
 
 mod combine;
 mod encoding;

@@ -9,10 +9,10 @@
 use ark_bn254::{G1Affine, G2Affine};
 use ark_ec::AffineRepr;
 
-/// A point of G2 with the lines of its pairings, about 12 KiB.
+/// A point of G2 with its precomputed Miller loop lines, about 12 KiB.
 #[derive(Clone)]
 pub(super) struct Prepared {
-    /// For arkworks, which prepares the point again for each pairing.
+    /// The point itself, for the arkworks fallback, which prepares it again for each pairing.
     point: G2Affine,
     /// `None` if the processor lacks BMI2 or ADX.
     #[cfg(target_arch = "x86_64")]

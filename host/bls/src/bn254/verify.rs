@@ -4,11 +4,10 @@
 //! `e(sum r*sig, -g2) * product over digests e(H(digest), sum r*key) = 1`. Without coefficients, two invalid signatures
 //! could cancel out.
 //!
-//! The coefficients have 128 bits and come from a hash of the whole batch (Fiat-Shamir). So every node reaches the same
-//! verdict, which the ledger's `apply` requires. It is also secure. Keys and signatures are points of groups of prime
-//! order, so a batch with an invalid signature passes for at most a fraction of 2^-128 of all coefficients. An attacker
-//! learns the coefficients only after fixing every byte of the batch. Each attempt costs a hash of the batch, and 2^k attempts
-//! succeed with probability 2^(k-128).
+//! The coefficients have 128 bits and come from a hash of the whole batch (Fiat-Shamir). So every node reaches the same verdict, which the
+//! ledger (the Raft state machine) requires. The check is also secure. Keys and signatures are points of groups of prime order, so a batch
+//! with an invalid signature passes with probability at most 2^-128 over the choice of coefficients. An attacker learns the coefficients
+//! only after fixing every byte of the batch. Each attempt costs a hash of the batch, and 2^k attempts succeed with probability 2^(k-128).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -68,13 +67,13 @@ pub fn verify(key: &G2, digest: B256, signature: &G1) -> bool {
     PreparedKey::new(*key).verify(digest, signature)
 }
 
-/// Returns whether both keys belong to the same secret. Always false for the identity.
+/// Returns whether both keys derive from the same secret key. Always false for the identity.
 #[must_use]
 pub fn matches(g1: &G1, g2: &G2) -> bool {
     all_match(&[(*g1, *g2)])
 }
 
-/// Returns whether the two keys of every pair share a secret. False if a pair has an identity; true if there are no
+/// Returns whether the two keys of every pair derive from the same secret key. False if a pair contains the identity; true if there are no
 /// pairs. This takes two pairings for any number of pairs.
 #[must_use]
 pub fn all_match(keys: &[(G1, G2)]) -> bool {

@@ -22,7 +22,7 @@ pub fn bn254_keystore(
     file.encrypt(&secret.to_bytes(), password, fill)
 }
 
-/// Returns whether the secret belongs to the public key, which may have any form that a tool writes.
+/// Returns whether the secret key matches the public key in `text`, which may be in the format of any supported tool.
 pub(super) fn matches_public_key(secret: &SecretKey, text: &str) -> bool {
     if text.starts_with("E(") {
         return text == gnark_text(&secret.g1());

@@ -29,7 +29,7 @@ pub enum KeystoreError {
     Unsupported {
         /// Which part of the file is unknown.
         part: &'static str,
-        /// What the file says there, at most 40 characters.
+        /// The value that the file has for this part, truncated to 40 characters.
         found: String,
     },
     /// The key file holds the key of an Ethereum account. Such a file has the same layout as a BLS key file, but no BLS

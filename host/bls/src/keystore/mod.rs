@@ -33,7 +33,7 @@
 //!
 //! # Not here
 //! - Mnemonics and key paths (EIP-2333, EIP-2334). A path is copied as text.
-//! - hourglass' first files, which encrypt the number as decimal digits. They are refused because of their length.
+//! - The earliest key files of hourglass, which encrypt the secret as decimal digits. They are refused because of their length.
 
 mod account;
 mod bn254;
@@ -68,7 +68,7 @@ pub enum Format {
     Eip2335,
     /// EIP-2335 plus a JSON field with the curve's name, which crypto-libs and hourglass read.
     Eip2335WithCurve,
-    /// Version 3 of go-ethereum's format around a BLS key, which eigensdk-go and eigenlayer-cli read.
+    /// Version 3 of go-ethereum's format, holding a BLS key. eigensdk-go and eigenlayer-cli read it.
     Web3,
 }
 
@@ -265,7 +265,7 @@ pub fn secret_from_text(text: &str) -> Result<Zeroizing<[u8; 32]>, KeystoreError
     let text = text.trim();
     let digits = text.strip_prefix("0x").unwrap_or(text);
     match digits.len() {
-        // A shorter string is assumed to have been cut off, and not just stripped of leading zeros.
+        // A shorter string is assumed to be truncated, rather than stripped of leading zeros.
         60..=64 => secret_from_hex(&Zeroizing::new(format!("{digits:0>64}"))),
         65..=78 if text.bytes().all(|digit| digit.is_ascii_digit()) => {
             let mut secret = Zeroizing::new([0; 32]);

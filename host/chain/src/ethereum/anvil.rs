@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use super::{EthereumChain, EthereumOptions};
 use crate::{Error, Wallet};
 
-/// Anvil needs a tenth of a second to start on an idle machine.
+/// Generous: anvil starts in a tenth of a second on an idle machine.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The default accounts of anvil, Hardhat and similar tools. Their keys are public.
@@ -112,7 +112,7 @@ impl AnvilNode {
             Either::Left((Err(_), _)) => {
                 return Err(failed("it exited before listening; run it by hand to see why".to_owned()));
             }
-            Either::Right(_) => return Err(Error::Timeout { what: "the start of anvil" }),
+            Either::Right(_) => return Err(Error::Timeout { what: "starting anvil" }),
         }
         Ok(node)
     }
@@ -163,7 +163,7 @@ fn read_output(output: Option<impl Read>, found: oneshot::Sender<String>) {
         if let Some(address) = line.strip_prefix("Listening on ")
             && let Some(found) = found.take()
         {
-            // This fails if `start` no longer waits.
+            // Sending fails if `start` has stopped waiting.
             let _ = found.send(address.trim().to_owned());
         }
     }

@@ -1,7 +1,7 @@
 //! Send JSON-RPC over HTTP to the best of several endpoints.
 //!
-//! A fallback endpoint never makes things worse: the first one keeps its full timeout, and once any endpoint has replied, no request waits
-//! for one that is known to be unresponsive. Failed endpoints are probed in the background.
+//! A fallback endpoint never makes things worse. The first endpoint keeps its full timeout. Once any endpoint has replied, no request waits
+//! for an endpoint that is known to be unresponsive. Failed endpoints are probed in the background.
 //!
 //! Errors never contain the URL's path, because the path may hold an access key: see [`RpcUrl`].
 
@@ -25,7 +25,7 @@ use super::replies::{
 };
 use super::target::Target;
 use super::{EthereumOptions, RpcUrl};
-use crate::error::shortened;
+use crate::error::sanitize_message;
 use crate::{EndpointStatus, Error};
 
 /// How far an endpoint's head may lag behind another's.
@@ -68,7 +68,7 @@ impl Failover {
         })
     }
 
-    /// Sets the chain that the current target serves. From now on, a target of another chain is not used.
+    /// Records the chain id of the current endpoint. From now on, endpoints that serve a different chain are not used.
     pub fn expect_chain(&self, chain_id: u64) {
         let _ = self.chain_id.set(chain_id);
         if let Some(target) = self.targets.get(self.current.load(Ordering::Relaxed)) {
@@ -92,7 +92,7 @@ impl Failover {
 
     /// How long to wait for one endpoint before sending the request to the next one too (hedging).
     fn hedge_delay(&self, method: &str) -> Duration {
-        // Hedge header requests sooner: they are cheap, and a node that gets no header for two seconds gives up its duties.
+        // Hedge header requests sooner: they are cheap, and a node that gets no header for two seconds abandons its duties.
         if method == "eth_getBlockByNumber" { self.timeout_share() / 4 } else { self.timeout_share() }
     }
 
@@ -199,7 +199,7 @@ impl Failover {
                 best = ((quality, Reverse(index)), reply);
             }
         }
-        // If no endpoint did better, the request itself may exceed a limit.
+        // If no endpoint gave a better reply, the request itself may exceed a limit. So record an overload only as a rejection.
         overloaded.iter().for_each(|(target, why)| target.record_rejection(method, self.now(), why));
         best.1
     }
@@ -214,12 +214,12 @@ impl Failover {
         };
         head().ok_or_else(|| {
             let why = refusal(&reply).unwrap_or_else(|| "it has no newest block".to_owned());
-            custom(Error::Unavailable(shortened(&why)))
+            custom(Error::Unavailable(sanitize_message(&why)))
         })
     }
 
-    /// Sends a request. If the reply has an ambiguous error code, sends a control request too. If that succeeds, the original request is at
-    /// fault and not the endpoint, so the code is replaced with [`INVALID_INPUT`].
+    /// Sends a request. If the reply has an ambiguous error code, also sends a probe (see [`control_request`]). If the probe succeeds, the
+    /// original request is at fault and not the endpoint, so the code is replaced with [`INVALID_INPUT`].
     async fn send_and_disambiguate(&self, target: &Target, packet: &RequestPacket) -> Reply {
         let mut reply = self.send_with_chain_check(target, packet).await;
         if error_of(&reply).is_some_and(|error| AMBIGUOUS.contains(&error.code))
@@ -239,7 +239,7 @@ impl Failover {
             let Some(found) = result_of(&reply) else {
                 // The endpoint has not seen the request, so its error must not be reported as a rejection of the transaction.
                 let is_send = packet.method_names().any(|method| method == SEND);
-                let why = shortened(&refusal(&reply).unwrap_or_default());
+                let why = sanitize_message(&refusal(&reply).unwrap_or_default());
                 return if is_send { Err(custom(Error::Unavailable(why))) } else { reply };
             };
             let found = serde_json::from_str::<U64>(found).unwrap_or_default();

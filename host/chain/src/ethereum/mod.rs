@@ -66,8 +66,8 @@ pub struct EthereumOptions {
     pub fallbacks: Vec<RpcUrl>,
     /// How often the latest block is polled.
     pub poll_interval: Duration,
-    /// Timeout of one request. With n endpoints, the request is hedged to the next one after 1/n of it. Before that, a request may wait up
-    /// to the same timeout for a permit, see `max_in_flight`.
+    /// Timeout of one request. If there are n endpoints, the request is also sent to the next one after 1/n of the timeout (hedging).
+    /// Before it is sent, a request may wait up to the same timeout for a permit, see `max_in_flight`.
     pub request_timeout: Duration,
     /// Maximum number of concurrent requests, plus one for each AVS's plugin. Further requests wait. Each plugin gets a fair share, see
     /// [`Chain::for_plugin`].
@@ -111,7 +111,7 @@ pub struct EthereumChain {
 }
 
 struct Connection {
-    /// For the host's own requests.
+    /// The transport for the node's own requests, as opposed to those of plugins.
     transport: BoundedHttp,
     chain_id: u64,
     options: EthereumOptions,
@@ -122,7 +122,7 @@ struct Connection {
     clock: Arc<dyn Clock>,
     /// Monotonic time of the last successful poll, in milliseconds.
     replied_at: AtomicU64,
-    /// Whether an endpoint has ever returned the block `finalized`.
+    /// Whether an endpoint has ever returned a block for the tag `finalized`.
     has_finality: AtomicBool,
 }
 
@@ -161,7 +161,7 @@ impl EthereumChain {
     }
 
     /// Returns a handle that uses a connection through the given transport.
-    fn through(transport: BoundedHttp, connection: &Arc<Connection>) -> Self {
+    fn with_transport(transport: BoundedHttp, connection: &Arc<Connection>) -> Self {
         let provider = RootProvider::new(RpcClient::new(transport, false));
         Self { connection: Arc::clone(connection), provider }
     }
@@ -182,7 +182,7 @@ impl EthereumChain {
         self.connection.transport.failover().compare_heads(false).await;
     }
 
-    /// Returns the newest block's number, and the number that contracts see in that block. On Arbitrum, the two differ.
+    /// Returns the newest block's number, and the `block.number` that contracts see in that block. On Arbitrum, the two differ.
     pub async fn number_in_contracts(&self) -> Result<(u64, U256), Error> {
         let block = self.head().await?.block;
         let seen = self.run_code(BLOCK_NUMBER.to_vec().into(), Bytes::new(), block.hash).await?;
@@ -413,7 +413,8 @@ impl Chain for EthereumChain {
                 // Some rollups and providers have no pending state.
                 Err(error) if bump == 0 && !matches!(error, Error::Reverted(_)) => {
                     match estimate_at(BlockId::latest()).await {
-                        // If the endpoint was only busy, a pending transaction may still prevent this revert.
+                        // Report the revert only if the endpoint refused the pending state. If the endpoint was merely busy, a pending
+                        // transaction may still prevent the revert.
                         Err(revert @ Error::Reverted(_)) if matches!(error, Error::Refused { .. }) => Err(revert),
                         estimate => estimate.map_err(|_| error),
                     }
@@ -465,7 +466,7 @@ impl Chain for EthereumChain {
     }
 
     fn for_plugin(&self) -> Option<Arc<dyn Chain>> {
-        Some(Arc::new(Self::through(self.connection.transport.for_plugin(), &self.connection)))
+        Some(Arc::new(Self::with_transport(self.connection.transport.for_plugin(), &self.connection)))
     }
 
     fn max_fee_per_gas(&self) -> Option<u128> {

@@ -9,7 +9,7 @@ use crate::fees::Fees;
 /// Maximum number of entries in [`Offers`].
 const MAX_OFFERS: usize = 1024;
 
-/// The last fees for each account and nonce. A replacement must offer more, even if the base fee has fallen since.
+/// The fees last offered for each account and nonce. A replacement must offer more, even if the base fee has fallen since.
 ///
 /// These fees are lost on restart. The n-th replacement then offers the current fees, bumped n times.
 #[derive(Default)]
@@ -23,7 +23,7 @@ pub(super) struct Offers {
 struct Offer {
     bump: u32,
     fees: Fees,
-    /// Value of [`Offers::added`] for this offer. The oldest offer has the lowest.
+    /// Sequence number of this offer, taken from [`Offers::added`]. The oldest offer has the lowest.
     number: u64,
 }
 

@@ -1,8 +1,9 @@
 //! Fair sharing of the concurrent request limit, so that no plugin starves the host or another AVS's plugin.
 //!
-//! Each AVS's plugin has one dedicated permit, so it can always make progress. All other permits are shared. The host's requests have
-//! priority, and a quarter of the shared permits is reserved for them. A plugin gets a shared permit only while it holds fewer than remain
-//! free for plugins, so some are always left for the next AVS. Among waiting AVSs, the one that holds the fewest permits goes next.
+//! Each AVS's plugin has one dedicated permit, so it can always make progress. All other permits are shared. The host's own requests have
+//! priority, and a quarter of the shared permits is reserved for them. A plugin gets a shared permit only if it holds fewer permits than
+//! are still available to plugins, so some are always left for the next AVS. Among waiting AVSs, the one that holds the fewest permits goes
+//! next.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -37,7 +38,7 @@ impl Waiting {
     }
 }
 
-/// Allows one request. Dropping it admits the next.
+/// Allows one request. Dropping the permit passes it to the next waiting request.
 pub(super) struct Permit {
     permits: Arc<Permits>,
     share: Option<Share>,
@@ -54,11 +55,11 @@ impl Permits {
     pub(super) async fn take(self: &Arc<Self>, share: Option<Share>) -> Option<Permit> {
         let (turn, permit) = oneshot::channel();
         self.0.lock().waiting.push(Waiting { share, turn });
-        self.hand_out();
+        self.grant_permits();
         permit.await.ok()
     }
 
-    fn hand_out(self: &Arc<Self>) {
+    fn grant_permits(self: &Arc<Self>) {
         loop {
             let next = self.0.lock().next();
             let Some(Waiting { share, turn }) = next else { return };
@@ -100,7 +101,7 @@ impl Drop for Permit {
                 state.free += 1;
             }
         }
-        self.permits.hand_out();
+        self.permits.grant_permits();
     }
 }
 

@@ -19,7 +19,7 @@ const COMPARE_INTERVAL: Duration = Duration::from_secs(60);
 /// Grace period before a block counts as late, on top of 1.5 times the average block time.
 const LATE_BLOCK_GRACE: Duration = Duration::from_secs(2);
 
-/// No reorg is this deep. An endpoint whose head falls back this far may now serve a different chain.
+/// No reorg is this deep. If an endpoint's head moves back by this many blocks, the endpoint may now serve a different chain.
 const MAX_REORG_DEPTH: u64 = 64;
 
 /// Tracks the time between blocks.

@@ -5,7 +5,7 @@ use alloy::transports::{TransportError, TransportErrorKind};
 
 use super::convert::is_revert;
 use crate::Error;
-use crate::error::shortened;
+use crate::error::sanitize_message;
 
 pub(super) type Reply = Result<ResponsePacket, TransportError>;
 
@@ -31,7 +31,7 @@ pub(super) fn custom(error: Error) -> TransportError {
     TransportErrorKind::custom(error)
 }
 
-/// The quality of a reply, from worst to best. Unless it is final, other endpoints are tried.
+/// The quality of a reply, from worst to best. Other endpoints are tried unless the reply is `Final`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ReplyQuality {
     /// There was no reply, or it was not JSON-RPC.
@@ -69,7 +69,8 @@ pub(super) fn quality(method: &str, reply: &Reply) -> ReplyQuality {
     };
     match payload {
         Some(ResponsePayload::Success(result)) => {
-            // A transaction may be unknown to all endpoints. Everything else that the node asks for exists.
+            // A transaction may be unknown to all endpoints, so a null result for it is normal. Everything else that the node asks for
+            // exists.
             let may_be_unknown = method.starts_with("eth_getTransaction");
             if result.get() == "null" && !may_be_unknown { ReplyQuality::Unavailable } else { ReplyQuality::Final }
         }
@@ -101,8 +102,8 @@ pub(super) fn exchange_error(kind: TransportErrorKind) -> Error {
     match kind {
         TransportErrorKind::Custom(source) => match source.downcast::<Error>() {
             Ok(error) => *error,
-            Err(other) => Error::Unavailable(shortened(&other.to_string())),
+            Err(other) => Error::Unavailable(sanitize_message(&other.to_string())),
         },
-        other => Error::Unavailable(shortened(&other.to_string())),
+        other => Error::Unavailable(sanitize_message(&other.to_string())),
     }
 }

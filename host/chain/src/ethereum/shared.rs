@@ -26,7 +26,7 @@ impl Endpoints {
         let endpoint = self.endpoint(url, options);
         let mut connection = endpoint.connection.lock().await;
         if let Some(known) = connection.upgrade() {
-            return Ok(EthereumChain::through(known.transport.clone(), &known));
+            return Ok(EthereumChain::with_transport(known.transport.clone(), &known));
         }
         let connected = EthereumChain::connect(url, endpoint.options.clone(), env).await?;
         *connection = Arc::downgrade(&connected.connection);
@@ -35,7 +35,7 @@ impl Endpoints {
 
     fn endpoint(&self, url: &RpcUrl, options: EthereumOptions) -> Arc<Endpoint> {
         let mut known = self.0.lock();
-        // Keep an endpoint while somebody connects to it or uses its connection.
+        // Keep an endpoint while a caller is connecting to it or still uses its connection.
         known.retain(|endpoint| {
             let is_used = endpoint.connection.try_lock().is_ok_and(|connection| connection.strong_count() > 0);
             is_used || Arc::strong_count(endpoint) > 1

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use super::RpcUrl;
 use super::replies::SEND;
 use crate::EndpointStatus;
-use crate::error::shortened;
+use crate::error::sanitize_message;
 
 /// Time from a failure to the next probe. It doubles with each further failure.
 const MIN_BACKOFF: Duration = Duration::from_secs(5);
@@ -32,7 +32,7 @@ pub(super) struct Target {
 /// Times are monotonic.
 #[derive(Default)]
 struct Record {
-    /// Consecutive failures, and the reason for the first.
+    /// Number of consecutive failures. `why` is the reason for the first one.
     failures: u32,
     why: String,
     /// Whether the last failure took at least [`SLOW_FAILURE_THRESHOLD`].
@@ -53,7 +53,7 @@ impl Target {
     pub fn priority(&self, method: &str, now: Duration) -> impl Ord + use<> {
         let record = self.record.lock();
         let refuses = record.refused.get(method).is_some_and(|(_, at)| now.saturating_sub(*at) < REJECTION_TTL);
-        // Lag and failed reads do not demote an endpoint for transactions: it may be a private endpoint, and the next one public.
+        // Lag and failed reads do not demote an endpoint for sending transactions: this endpoint may be private, and the next one public.
         let is_read = method != SEND;
         (is_read && record.behind.is_some(), record.is_unresponsive, is_read && record.failures > 0, refuses)
     }
@@ -77,7 +77,7 @@ impl Target {
             return;
         }
         if record.failures == 0 {
-            record.why = shortened(&why.to_string());
+            record.why = sanitize_message(&why.to_string());
             tracing::warn!("the endpoint at {} is unavailable: {}", self.url, record.why);
         }
         record.failures = record.failures.saturating_add(1);
@@ -88,7 +88,7 @@ impl Target {
     /// Records that the endpoint rejected a request for this method.
     pub fn record_rejection(&self, method: &str, now: Duration, why: &dyn Display) {
         let mut record = self.record.lock();
-        let why = shortened(&why.to_string());
+        let why = sanitize_message(&why.to_string());
         if record.refused.insert(method.to_owned(), (why.clone(), now)).is_none() {
             tracing::info!("the endpoint at {} refuses {method}: {why}", self.url);
         }

@@ -1,4 +1,4 @@
-//! alloy's transport: limits and counts the requests to a chain's endpoints.
+//! An alloy transport that limits and counts the requests to a chain's endpoints.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,7 +20,7 @@ use crate::{Error, RequestTotals};
 #[derive(Clone)]
 pub(super) struct BoundedHttp {
     inner: Arc<Inner>,
-    /// The AVS whose plugin sends the requests. `None` for the host.
+    /// The plugin's share of the request permits. `None` for the node's own requests.
     share: Option<Share>,
     meter: Arc<Meter>,
 }
@@ -80,7 +80,7 @@ impl Inner {
     async fn request(&self, packet: &RequestPacket, share: Option<Share>) -> Reply {
         let is_plugin = share.is_some();
         let permit = self.env.timeout(self.timeout, self.permits.take(share)).await;
-        let _permit = permit.ok_or_else(|| custom(Error::Timeout { what: "the requests before this one" }))?;
+        let _permit = permit.ok_or_else(|| custom(Error::Timeout { what: "waiting for a request permit" }))?;
         self.failover.request(packet, is_plugin).await
     }
 }

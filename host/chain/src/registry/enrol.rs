@@ -49,7 +49,7 @@ pub(super) mod abi {
     }
 }
 
-/// The middleware's registration type `NORMAL`. The other type, with churn, replaces an operator of a full quorum.
+/// The middleware's registration type `NORMAL`. The other type, churn, replaces an existing operator in a full quorum.
 const NORMAL: U256 = U256::ZERO;
 
 /// An account's registration status with EigenLayer and with an AVS.
@@ -61,7 +61,7 @@ pub struct Enrolment {
     pub is_registered: bool,
     /// The id (hash) of the operator's BLS public key in the registry.
     pub key: Option<OperatorId>,
-    /// URL or other text that the operator has published.
+    /// The operator's socket: a URL or other text that it has published in the registry.
     pub socket: String,
     pub quorums: Vec<QuorumEnrolment>,
 }
@@ -153,7 +153,7 @@ impl<'a> Coordinator<'a> {
         let digest = self.query(self.address, abi::calculatePubkeyRegistrationMessageHashCall { operator }).await?;
         let points = (key.sign(digest), key.contract_key(), key.public_key());
         let (Signature::Bn254(proof), ContractKey::Bn254(g1), PublicKey::Bn254(g2)) = points else {
-            return Err(Error::InvalidInput("EigenLayer's middleware takes keys over bn254 only".to_owned()));
+            return Err(Error::InvalidInput("EigenLayer's middleware supports only BN254 keys".to_owned()));
         };
         let decoded = |error| Error::InvalidInput(format!("a BLS key: {error}"));
         let key = abi::KeyParams {

@@ -26,7 +26,7 @@ pub struct Enrolment {
     pub is_member: bool,
     /// The operator's weights in a table computed now. Empty if it has no stake in the set.
     pub weights: Vec<Stake>,
-    /// The newest table that the verifier has.
+    /// The latest operator table in the certificate verifier contract.
     pub table: Option<Table>,
     /// Whether the operator is in that table. `None` if the source chain's endpoint has pruned the necessary state.
     pub is_in_table: Option<bool>,
@@ -42,12 +42,12 @@ pub struct Allocation {
     pub effect_block: u32,
 }
 
-/// EigenLayer's contracts behind an operator set, on the source chain.
+/// The EigenLayer contracts on the source chain that manage an operator set.
 pub struct SetContracts<'a> {
     source: &'a dyn Chain,
-    set: TableRegistry,
-    keys: Address,
-    allocations: Address,
+    operator_set: TableRegistry,
+    key_registrar: Address,
+    allocation_manager: Address,
     delegation: Address,
     at: B256,
 }
@@ -55,44 +55,44 @@ pub struct SetContracts<'a> {
 impl<'a> SetContracts<'a> {
     /// Finds the contracts. All reads of the source chain see the state after its block `at`.
     pub async fn find(source: &'a dyn Chain, set: TableRegistry, at: B256) -> Result<Self, Error> {
-        let keys = read(source, set.registry, &abi::keyRegistrarCall {}, at).await?;
-        let allocations = read(source, set.registry, &abi::allocationManagerCall {}, at).await?;
-        let delegation = read(source, allocations, &abi::delegationCall {}, at).await?;
-        Ok(Self { source, set, keys, allocations, delegation, at })
+        let key_registrar = read(source, set.registry, &abi::keyRegistrarCall {}, at).await?;
+        let allocation_manager = read(source, set.registry, &abi::allocationManagerCall {}, at).await?;
+        let delegation = read(source, allocation_manager, &abi::delegationCall {}, at).await?;
+        Ok(Self { source, operator_set: set, key_registrar, allocation_manager, delegation, at })
     }
 
-    /// The contract with the operators' allocations.
+    /// Returns the address of the allocation manager, which stores the operators' allocations.
     #[must_use]
     pub const fn allocation_manager(&self) -> Address {
-        self.allocations
+        self.allocation_manager
     }
 
-    fn set(&self) -> abi::OperatorSet {
-        (&self.set).into()
+    fn abi_set(&self) -> abi::OperatorSet {
+        (&self.operator_set).into()
     }
 
     async fn query<C: SolCall>(&self, contract: Address, call: C) -> Result<C::Return, Error> {
         read(self.source, contract, &call, self.at).await
     }
 
-    /// Reads an operator's registration status. `chain` is the AVS's chain, which has the verifier.
+    /// Reads an operator's registration status. `chain` is the AVS's chain, where the certificate verifier contract is deployed.
     pub async fn enrolment(&self, chain: &dyn Chain, operator: Address) -> Result<Enrolment, Error> {
-        let table = table::newest(chain, &self.set, chain.head().await?.block.hash).await?;
+        let table = table::newest(chain, &self.operator_set, chain.head().await?.block.hash).await?;
         let is_in_table = match &table {
             None => Some(false),
-            Some(table) => match table::operators(self.source, &self.set, table).await {
+            Some(table) => match table::operators(self.source, &self.operator_set, table).await {
                 Ok(set) => Some(set.by_address(operator).is_some()),
                 Err(Error::ForgottenState { .. }) => None,
                 Err(error) => return Err(error),
             },
         };
-        let calculator = self.query(self.set.registry, abi::getOperatorTableCalculatorCall { set: self.set() }).await?;
-        let weights = self.query(calculator, abi::getOperatorWeightsCall { set: self.set(), operator }).await?;
+        let calculator = self.query(self.operator_set.registry, abi::getOperatorTableCalculatorCall { set: self.abi_set() }).await?;
+        let weights = self.query(calculator, abi::getOperatorWeightsCall { set: self.abi_set(), operator }).await?;
         Ok(Enrolment {
             is_operator: self.query(self.delegation, core::isOperatorCall { operator }).await?,
             key: self.registered_key(operator).await?,
             allocations: self.allocations(operator).await?,
-            is_member: table::is_member(self.source, &self.set, operator, self.at).await?,
+            is_member: table::is_member(self.source, &self.operator_set, operator, self.at).await?,
             weights: weights.into_iter().map(Stake::from).collect(),
             table,
             is_in_table,
@@ -100,22 +100,22 @@ impl<'a> SetContracts<'a> {
     }
 
     async fn registered_key(&self, operator: Address) -> Result<Option<OperatorId>, Error> {
-        if !self.query(self.keys, abi::isRegisteredCall { set: self.set(), operator }).await? {
+        if !self.query(self.key_registrar, abi::isRegisteredCall { set: self.abi_set(), operator }).await? {
             return Ok(None);
         }
-        let key = self.query(self.keys, abi::getBN254KeyCall { set: self.set(), operator }).await?;
+        let key = self.query(self.key_registrar, abi::getBN254KeyCall { set: self.abi_set(), operator }).await?;
         Ok(Some(OperatorId(keccak256(key.g1.abi_encode()))))
     }
 
     async fn strategies(&self) -> Result<Vec<Address>, Error> {
-        self.query(self.allocations, abi::getStrategiesInOperatorSetCall { set: self.set() }).await
+        self.query(self.allocation_manager, abi::getStrategiesInOperatorSetCall { set: self.abi_set() }).await
     }
 
     async fn allocations(&self, operator: Address) -> Result<Vec<Allocation>, Error> {
         let mut allocations = Vec::new();
         for strategy in self.strategies().await? {
-            let call = abi::getAllocationCall { operator, set: self.set(), strategy };
-            let found = self.query(self.allocations, call).await?;
+            let call = abi::getAllocationCall { operator, set: self.abi_set(), strategy };
+            let found = self.query(self.allocation_manager, call).await?;
             let magnitude = found.currentMagnitude;
             let pending = found.pendingDiff;
             let effect_block = found.effectBlock;
@@ -134,40 +134,40 @@ impl<'a> SetContracts<'a> {
     /// set.
     pub async fn register_key(&self, operator: Address, key: &SecretKey) -> Result<TransactionRequest, Error> {
         let SecretKey::Bn254(key) = key else {
-            return Err(Error::InvalidInput("operator tables have keys over bn254 only".to_owned()));
+            return Err(Error::InvalidInput("operator tables support only BN254 keys".to_owned()));
         };
         let key_data = Bytes::from([&key.g1().encode()[..], &key.g2().encode()].concat());
-        let set = self.set();
+        let set = self.abi_set();
         let data = key_data.clone();
         let digest = abi::getBN254KeyRegistrationMessageHashCall { operator, set, keyData: data };
-        let signature = Bytes::copy_from_slice(&key.sign(self.query(self.keys, digest).await?).encode());
-        let call = abi::registerKeyCall { operator, set: self.set(), keyData: key_data, signature };
-        Ok(TransactionRequest::call(self.keys, call.abi_encode()))
+        let signature = Bytes::copy_from_slice(&key.sign(self.query(self.key_registrar, digest).await?).encode());
+        let call = abi::registerKeyCall { operator, set: self.abi_set(), keyData: key_data, signature };
+        Ok(TransactionRequest::call(self.key_registrar, call.abi_encode()))
     }
 
     /// The transaction that allocates `percent` of the operator's stake in each of the set's strategies to the set. The AVS
     /// can slash this part.
     pub async fn allocate(&self, operator: Address, percent: u8) -> Result<TransactionRequest, Error> {
         let strategies = self.strategies().await?;
-        let whole = abi::getMaxMagnitudesCall { operator, strategies: strategies.clone() };
+        let max_magnitudes_call = abi::getMaxMagnitudesCall { operator, strategies: strategies.clone() };
         let part = |whole: u64| whole / 100 * u64::from(percent.min(100));
-        let magnitudes = self.query(self.allocations, whole).await?.into_iter().map(part).collect();
-        let params = abi::AllocateParams { set: self.set(), strategies, newMagnitudes: magnitudes };
+        let magnitudes = self.query(self.allocation_manager, max_magnitudes_call).await?.into_iter().map(part).collect();
+        let params = abi::AllocateParams { set: self.abi_set(), strategies, newMagnitudes: magnitudes };
         let call = abi::modifyAllocationsCall { operator, params: vec![params] };
-        Ok(TransactionRequest::call(self.allocations, call.abi_encode()))
+        Ok(TransactionRequest::call(self.allocation_manager, call.abi_encode()))
     }
 
     /// The transaction with which an operator joins the set. `data` is for the AVS's own registrar, and usually empty.
     #[must_use]
     pub fn join(&self, operator: Address, data: Bytes) -> TransactionRequest {
-        let params = core::RegisterParams { avs: self.set.avs, operatorSetIds: vec![self.set.id], data };
-        TransactionRequest::call(self.allocations, core::registerForOperatorSetsCall { operator, params }.abi_encode())
+        let params = core::RegisterParams { avs: self.operator_set.avs, operatorSetIds: vec![self.operator_set.id], data };
+        TransactionRequest::call(self.allocation_manager, core::registerForOperatorSetsCall { operator, params }.abi_encode())
     }
 
     /// The transaction with which an operator leaves the set.
     #[must_use]
     pub fn leave(&self, operator: Address) -> TransactionRequest {
-        let params = core::DeregisterParams { operator, avs: self.set.avs, operatorSetIds: vec![self.set.id] };
-        TransactionRequest::call(self.allocations, core::deregisterFromOperatorSetsCall { params }.abi_encode())
+        let params = core::DeregisterParams { operator, avs: self.operator_set.avs, operatorSetIds: vec![self.operator_set.id] };
+        TransactionRequest::call(self.allocation_manager, core::deregisterFromOperatorSetsCall { params }.abi_encode())
     }
 }

@@ -28,7 +28,7 @@ mod abi {
     }
 }
 
-fn undecodable(_: alloy_sol_types::Error) -> Error {
+fn decode_error(_: alloy_sol_types::Error) -> Error {
     Error::malformed("the registry does not respond like EigenLayer's middleware")
 }
 
@@ -42,7 +42,7 @@ pub(super) async fn read_state(
 }
 
 pub(super) fn operators(output: &Bytes, quorums: &[u8], at: BlockRef) -> Result<OperatorSet, Error> {
-    let output = abi::operatorsCall::abi_decode_returns_validate(output).map_err(undecodable)?;
+    let output = abi::operatorsCall::abi_decode_returns_validate(output).map_err(decode_error)?;
     RegistryState::check_size(output.found.len())?;
     if output.quorums.len() != quorums.len() {
         return Err(invalid_state("expected one entry per quorum"));
@@ -61,9 +61,9 @@ fn record(operator: abi::Operator, total_stakes: &mut [Stake]) -> OperatorRecord
         if !share.registered || stake != Stake::default() {
             return stake;
         }
-        // The middleware's aggregate key includes the keys of all registered operators, even of those without stake.
-        // The aggregate key of an `OperatorSet` includes only the keys of operators with stake. So give this operator
-        // the smallest stake.
+        // The middleware's aggregate key includes the keys of all registered operators, even of those without stake. The aggregate key of
+        // an `OperatorSet` includes only the keys of operators with stake. To make the two agree, a registered operator without stake gets
+        // the smallest nonzero stake.
         let smallest = Stake::from(1);
         *total = total.checked_add(smallest).unwrap_or(Stake::MAX);
         smallest
@@ -92,16 +92,16 @@ pub(super) async fn indices(
         coordinator,
         quorums: parts.quorums.clone().into(),
         blockNumber: block
-            .map_err(|_| Error::InvalidInput("the middleware has 32 bits for block numbers".to_owned()))?,
+            .map_err(|_| Error::InvalidInput("the block number exceeds the middleware's 32-bit limit".to_owned()))?,
         nonSigners: parts.non_signers.iter().map(keccak256).collect(),
     };
     let output = run_reader(chain, READER, &call, chain.head().await?.block.hash).await?;
-    CheckSignaturesIndices::abi_decode_validate(&output).map_err(undecodable)
+    CheckSignaturesIndices::abi_decode_validate(&output).map_err(decode_error)
 }
 
 /// Encodes the struct `NonSignerStakesAndSignature`, the last argument of `checkSignatures`.
 pub(super) fn proof(parts: &ContractParts, indices: CheckSignaturesIndices) -> Result<Bytes, Error> {
     let arguments = non_signer_stakes_and_signature(parts, indices)
-        .map_err(|error| Error::InvalidInput(format!("a certificate for the middleware: {error}")))?;
+        .map_err(|error| Error::InvalidInput(format!("cannot encode a certificate for the middleware: {error}")))?;
     Ok(arguments.abi_encode().into())
 }

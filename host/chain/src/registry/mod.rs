@@ -25,7 +25,7 @@ use serde::Deserialize;
 
 use crate::{Chain, Error};
 
-/// Maximum number of operators in one set. The ledger holds each set that a task uses.
+/// Maximum number of operators in one set. The ledger (the Raft state machine) stores each set that a task uses.
 pub const MAX_OPERATORS: usize = 1024;
 
 /// `OperatorStatus.REGISTERED` of the middleware. The other values are 0 (never registered) and 2 (deregistered).
@@ -53,7 +53,7 @@ pub enum ProofForm {
     /// `NonSignerStakesAndSignature` of EigenLayer's middleware. It includes the indices into the middleware's stake and key histories for
     /// the task's block.
     Middleware(CheckSignaturesIndices),
-    /// `BN254Certificate` of EigenLayer's verifier of operator tables.
+    /// `BN254Certificate` of EigenLayer's certificate verifier contract, for operator tables.
     Table {
         /// Reference timestamp of the task's operator table.
         time: u32,
@@ -94,7 +94,7 @@ impl ProofForm {
 }
 
 fn needs_table() -> Error {
-    Error::InvalidInput("the operators are in an operator table: this function does not know which one".to_owned())
+    Error::InvalidInput("this function does not support operator sets, which need a specific operator table".to_owned())
 }
 
 /// A registry's undecoded operator state. Two reads compare equal as long as the operators have not changed.
@@ -106,8 +106,8 @@ pub struct Answer {
     bytes: Bytes,
 }
 
-/// Reads the operators of some quorums at a block. `curve` is the curve of their keys. For an operator set use
-/// [`table::operators`].
+/// Reads the undecoded operator state of the given quorums at a block. `curve` is the curve of the operators' keys. For an EigenLayer
+/// operator set, use [`table::operators`].
 pub async fn answer(
     chain: &dyn Chain,
     registry: Registry,
@@ -118,8 +118,7 @@ pub async fn answer(
     if quorums.is_empty() || !quorums.is_sorted_by(|a, b| a < b) {
         return Err(Error::InvalidInput("quorum numbers must be non-empty and strictly ascending".to_owned()));
     }
-    // Another node may have sent `at`. The set will contain its block number, so check that number and hash belong
-    // together.
+    // `at` may come from another node. Its block number becomes part of the set, so check that the number matches the hash.
     if chain.header_by_hash(at.hash).await?.is_none_or(|header| header.block != at) {
         return Err(Error::UnknownBlock(at.hash));
     }
@@ -159,7 +158,7 @@ impl Answer {
     }
 }
 
-/// Reads and decodes the operators of some quorums at a block, see [`answer`].
+/// Reads and decodes the operators of the given quorums at a block, see [`answer`].
 pub async fn operators(
     chain: &dyn Chain,
     registry: Registry,

@@ -24,7 +24,7 @@ const MAX_WEIGHTS: usize = 16;
 /// Maximum number of EigenLayer operator sets whose tables this module computes.
 const MAX_SETS: usize = 4096;
 
-/// An operator table that a verifier has.
+/// An operator table, as the certificate verifier contract stores it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Table {
     /// Reference timestamp, in Unix seconds. It identifies the table, and operators sign it.
@@ -47,7 +47,7 @@ impl Table {
     }
 }
 
-/// Returns the verifier's latest table after the block `at` of its chain. `None` if there is no table, or it is empty.
+/// Returns the verifier's latest table, as of the block `at` of the verifier's chain. `None` if there is no table, or it is empty.
 pub async fn newest(chain: &dyn Chain, set: &TableRegistry, at: B256) -> Result<Option<Table>, Error> {
     of_time(chain, set, 0, at).await
 }
@@ -56,7 +56,7 @@ pub async fn newest(chain: &dyn Chain, set: &TableRegistry, at: B256) -> Result<
 pub async fn of_time(chain: &dyn Chain, set: &TableRegistry, time: u32, at: B256) -> Result<Option<Table>, Error> {
     let call = abi::tableCall { verifier: set.verifier, set: set.into(), time };
     let output = run_reader(chain, READER, &call, at).await?;
-    let found = abi::tableCall::abi_decode_returns_validate(&output).map_err(undecodable)?;
+    let found = abi::tableCall::abi_decode_returns_validate(&output).map_err(decode_error)?;
     let table = Table {
         time: found.time,
         source_block: found.sourceBlock.into(),
@@ -67,7 +67,7 @@ pub async fn of_time(chain: &dyn Chain, set: &TableRegistry, time: u32, at: B256
     Ok(Some(table).filter(|table| !table.root.is_zero()))
 }
 
-fn undecodable(_: alloy_sol_types::Error) -> Error {
+fn decode_error(_: alloy_sol_types::Error) -> Error {
     Error::malformed("the contracts do not respond like EigenLayer's operator table contracts")
 }
 
@@ -81,7 +81,7 @@ pub async fn operators(source: &dyn Chain, set: &TableRegistry, table: &Table) -
     as_of(source, table.source_block, read).await
 }
 
-/// Reads a value as of the block `old` of the source chain. `read` returns `None` if what it finds does not match.
+/// Reads a value as of the block `old` of the source chain. `read` returns `None` if the state that it reads is not the expected one.
 ///
 /// Tries the latest block first: often nothing has changed, and non-archive endpoints prune old state.
 async fn as_of<T, F: Future<Output = Result<Option<T>, Error>>>(
@@ -96,11 +96,11 @@ async fn as_of<T, F: Future<Output = Result<Option<T>, Error>>>(
     if let Some(found) = read(newest).await? {
         return Ok(found);
     }
-    let forgotten = Error::ForgottenState { block: old };
-    let Some(header) = source.header_by_number(old).await? else { return Err(forgotten) };
+    let pruned = Error::ForgottenState { block: old };
+    let Some(header) = source.header_by_number(old).await? else { return Err(pruned) };
     match read(header.block).await {
         Ok(found) => found.ok_or(Error::OtherTable { block: old }),
-        Err(Error::Refused { .. } | Error::UnknownBlock(_)) => Err(forgotten),
+        Err(Error::Refused { .. } | Error::UnknownBlock(_)) => Err(pruned),
         Err(error) => Err(error),
     }
 }
@@ -109,7 +109,7 @@ async fn as_of<T, F: Future<Output = Result<Option<T>, Error>>>(
 async fn state(source: &dyn Chain, set: &TableRegistry, at: B256) -> Result<RegistryState, Error> {
     let call = abi::operatorsCall { registry: set.registry, set: set.into() };
     let output = run_reader(source, READER, &call, at).await?;
-    let output = abi::operatorsCall::abi_decode_returns_validate(&output).map_err(undecodable)?;
+    let output = abi::operatorsCall::abi_decode_returns_validate(&output).map_err(decode_error)?;
     RegistryState::check_size(output.found.len())?;
     if output.sums.len() > MAX_WEIGHTS {
         return Err(Error::TooLarge { max: MAX_WEIGHTS, unit: "types of weight" });
@@ -156,12 +156,12 @@ pub async fn is_member(source: &dyn Chain, set: &TableRegistry, operator: Addres
 /// Encodes the contract's struct `BN254Certificate`.
 pub(super) fn proof(parts: &ContractParts, table_time: u32, message: B256) -> Result<Bytes, Error> {
     let certificate = certificate(parts, table_time, message)
-        .map_err(|error| Error::InvalidInput(format!("a certificate for an operator table: {error}")))?;
+        .map_err(|error| Error::InvalidInput(format!("cannot encode a certificate for an operator table: {error}")))?;
     Ok(certificate.abi_encode().into())
 }
 
-/// Returns the transaction that submits the set's table under the latest global root to the verifier. `None` if the verifier already has
-/// it. Any account may send it.
+/// Returns the transaction that submits the set's table, as committed to by the latest global root, to the verifier. Any account may send
+/// it. `None` if the verifier already has that table.
 pub async fn update(
     source: &dyn Chain,
     chain: &dyn Chain,
@@ -182,7 +182,7 @@ pub async fn update(
     };
     let (mut tables, tree) = as_of(source, block.into(), read).await?;
     let position = tables.iter().position(|table| (table.avs, table.id) == (set.avs, set.id));
-    let missing = || Error::InvalidInput(format!("EigenLayer made no table of operator set {} of {}", set.id, set.avs));
+    let missing = || Error::InvalidInput(format!("EigenLayer has computed no table for operator set {} of {}", set.id, set.avs));
     let position = position.ok_or_else(missing)?;
     let index = u32::try_from(position).unwrap_or(u32::MAX);
     let proof = tree.proof(position);

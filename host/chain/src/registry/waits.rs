@@ -18,7 +18,7 @@ use crate::{Chain, Error, EthereumChain, TransactionRequest};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wait {
     No,
-    /// Until this block.
+    /// The operator must wait until this block.
     Until(u64),
     /// Waiting does not help: the operator must act first.
     Forever,

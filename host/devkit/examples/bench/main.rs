@@ -33,7 +33,7 @@ fn millis(duration: Duration) -> f64 {
 
 const OPERATORS: usize = 4;
 
-/// Restores the production timers, because loopback nodes default to shorter ones.
+/// Restores the production timers, because loopback nodes default to shorter timeouts.
 fn default_timers(options: &mut NodeOptions) {
     (options.timing, options.timeouts) = (Timing::default(), Timeouts::default());
 }

@@ -44,7 +44,7 @@ pub async fn bench(env: &Env) -> Outcome<()> {
     Ok(())
 }
 
-/// Measures tasks, one at a time. The first has the index `from`. Returns the next free index.
+/// Measures tasks, one at a time, starting at the task index `from`. Returns the next free index.
 async fn tasks(cluster: &Cluster, size: usize, from: u32) -> Outcome<u32> {
     let leader = cluster.first()?;
     let has_ended = |number: u32| {

@@ -26,7 +26,7 @@ const TASKS: u32 = 8;
 const STAKE: u128 = 100_000;
 
 pub async fn run(env: &Env) {
-    // Only the nodes use the first connection, once they run.
+    // Once the nodes run, nothing else uses the first connection.
     let (node, nodes_chain) = anvil(env).await;
     let chain = connect_with_fast_polling(&node, env).await;
     let plan = Plan {

@@ -39,7 +39,7 @@ impl Avs {
             Kind::Table => {
                 let source = Source::deploy(&deployer).await;
                 let verifier = Verifier::deploy(&deployer).await;
-                // With 0, the table never gets stale.
+                // A maximum staleness of 0 means that the table never gets stale.
                 let set = source.create_set(&deployer, verifier, 0, vec![source.core.strategy], 0).await;
                 Self::Table { source, verifier, set }
             }

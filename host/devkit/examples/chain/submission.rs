@@ -24,7 +24,7 @@ const OPERATORS: usize = 6;
 /// Number of operators that do not sign the first answers. Their nodes start later.
 const LATE_OPERATORS: usize = 2;
 
-/// Tokens of an operator. A late one has a tenth, so that the others have enough stake without it.
+/// Tokens that an operator stakes. A late operator stakes a tenth of this, so that the others reach the stake threshold without it.
 const TOKENS: u128 = 1_000_000;
 
 const MAX_CONCURRENT_REGISTRATIONS: usize = 8;
@@ -81,7 +81,7 @@ async fn deploy_oracle(owner: &Setup<'_>, avs: &Avs) -> Address {
     oracle
 }
 
-/// Starts the nodes, the late ones last, and prints the gas of answers without and with the late ones.
+/// Starts the nodes, and prints the gas of an answer before and after the late operators have started.
 async fn measure_gas(cluster: &mut Cluster, chain: &EthereumChain, avs: &Avs, checker: &str) {
     for absent in [LATE_OPERATORS, 0] {
         let nodes = OPERATORS - absent;
@@ -92,7 +92,7 @@ async fn measure_gas(cluster: &mut Cluster, chain: &EthereumChain, avs: &Avs, ch
         let first = answer(cluster, absent).await;
         let second = answer(cluster, absent).await;
         if matches!(avs, Avs::Table { .. }) && absent > 0 {
-            // EigenLayer's verifier stores an operator of a table the first time that the operator does not sign.
+            // EigenLayer's certificate verifier caches an operator's table entry the first time that the operator is a non-signer.
             print_gas(chain, first, avs.verifier(), &format!("{checker}_{absent}_first")).await;
         }
         print_gas(chain, second, avs.verifier(), &format!("{checker}_{absent}")).await;

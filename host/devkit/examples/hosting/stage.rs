@@ -141,7 +141,7 @@ pub struct Hosted {
 }
 
 impl Hosted {
-    /// Returns the handle at the node that leads AVS `number`. The nodes take turns, so each leads a third of the AVSs.
+    /// Returns the handle on the node that leads AVS `number`. Leaders are assigned round-robin, so each node leads a third of the AVSs.
     pub fn leader(&self, number: usize) -> &AvsHandle {
         &self.handles[number % NODES]
     }

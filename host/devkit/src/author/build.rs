@@ -67,13 +67,13 @@ pub(super) fn run(command: &mut Command, what: &'static str, advice: &'static st
 
 /// The path to which a build writes the component first. `finish` then renames the file, so that `plugin.wasm` is
 /// always complete.
-pub(super) fn unfinished(folder: &Path) -> PathBuf {
+pub(super) fn temp_component_path(folder: &Path) -> PathBuf {
     folder.join(format!(".{COMPONENT}"))
 }
 
 pub(super) fn finish(folder: &Path) -> Result<(), AuthorError> {
     let path = folder.join(COMPONENT);
-    Ok(std::fs::rename(unfinished(folder), &path).map_err(|error| file(&path, error))?)
+    Ok(std::fs::rename(temp_component_path(folder), &path).map_err(|error| file(&path, error))?)
 }
 
 /// The folder in which cargo builds a project.
@@ -108,7 +108,7 @@ fn rust(folder: &Path) -> Result<(), AuthorError> {
     let bytes = std::fs::read(&module).map_err(|error| {
         file(&module, format!("{error}; does Cargo.toml have crate-type = [\"cdylib\", \"rlib\"] in its [lib]?"))
     })?;
-    let unfinished = unfinished(folder);
+    let unfinished = temp_component_path(folder);
     std::fs::write(&unfinished, encode(&bytes)?).map_err(|error| file(&unfinished, error))?;
     finish(folder)
 }
@@ -182,8 +182,8 @@ fn check(report: &Report, manifest: &Manifest) -> Result<(), LoadError> {
     Ok(())
 }
 
-/// The interfaces that the component uses and the manifest does not list.
-fn unlisted(report: &Report, manifest: &Manifest) -> BTreeSet<Import> {
+/// Returns the imports that the component uses but the manifest does not list.
+fn unlisted_imports(report: &Report, manifest: &Manifest) -> BTreeSet<Import> {
     let verdicts = report.verdicts(manifest, &Grants::all()).into_iter();
     let import = |verdict| match verdict {
         Verdict::NotListed(import) => Some(import),
@@ -203,7 +203,7 @@ fn show(folder: &Path, language: Language) -> Result<(), AuthorError> {
     print_permissions(&report, &manifest, &Grants::all());
     check(&report, &manifest).map_err(refused)?;
     // Warn only for Rust: the tools of the other languages also import interfaces that the code does not use.
-    for import in unlisted(&report, &manifest).into_iter().filter(|_| language == Language::Rust) {
+    for import in unlisted_imports(&report, &manifest).into_iter().filter(|_| language == Language::Rust) {
         eprintln!("warning: the plugin uses `{import}`, and will get access-denied: add it to `imports` in avs.toml");
     }
     Ok(())
@@ -228,8 +228,8 @@ mod tests {
         let source = report(r#"(export "eigenshift:avs/task-source@0.1.0" (instance $chain))"#);
         assert_eq!(check(&source, &timer), Ok(()));
         assert_eq!(check(&report(""), &manifest("", "")), Ok(()));
-        assert_eq!(unlisted(&source, &timer), BTreeSet::new());
-        assert_eq!(unlisted(&source, &manifest("\"log\"", "")), BTreeSet::from([Import::Chain]));
+        assert_eq!(unlisted_imports(&source, &timer), BTreeSet::new());
+        assert_eq!(unlisted_imports(&source, &manifest("\"log\"", "")), BTreeSet::from([Import::Chain]));
     }
 
     #[test]

@@ -25,7 +25,7 @@ pub struct RecordedChain {
     reads: Arc<RecordedReads>,
     /// Fallback for reads that are not recorded.
     real: Option<Arc<dyn Chain>>,
-    /// Reads that have no record. Each note is the entry that `tasks.toml` lacks.
+    /// Reads that were not recorded. Each note is the entry that `tasks.toml` lacks.
     pub(super) missed: Notes,
 }
 
@@ -49,22 +49,22 @@ impl RecordedChain {
             Err(error) => return Err(unavailable(error)),
         }
         let answer = answer(&call);
-        self.reads.learned.add(CapturedRead::Call(call));
+        self.reads.captured.add(CapturedRead::Call(call));
         answer
     }
 
     /// Returns a contract's events on the real chain, and records them.
     async fn real_logs(&self, chain: &dyn Chain, query: LogQuery) -> Result<Vec<EventLog>, ChainReadError> {
-        let learned = |learned: &CapturedRead| match learned {
+        let search = |read: &CapturedRead| match read {
             CapturedRead::Logs(asked, logs) if *asked == query => Some(logs.clone()),
             _ => None,
         };
-        if let Some(logs) = self.reads.learned.find(learned) {
+        if let Some(logs) = self.reads.captured.find(search) {
             return Ok(logs);
         }
         let LogQuery { address, topics0, from, to } = query.clone();
         let logs = chain.logs(&LogFilter { address, topics0, from, to }).await.map_err(unavailable)?;
-        self.reads.learned.add(CapturedRead::Logs(query, logs.clone()));
+        self.reads.captured.add(CapturedRead::Logs(query, logs.clone()));
         Ok(logs)
     }
 
@@ -100,11 +100,11 @@ impl ChainReader for RecordedChain {
         if let Some(call) = self.reads.calls.iter().find(|call| same(call)) {
             return answer(call);
         }
-        let learned = |learned: &CapturedRead| match learned {
+        let search = |read: &CapturedRead| match read {
             CapturedRead::Call(call) if same(call) => Some(answer(call)),
             _ => None,
         };
-        if let Some(answer) = self.reads.learned.find(learned) {
+        if let Some(answer) = self.reads.captured.find(search) {
             return answer;
         }
         let block = (at.number != self.bound.number).then_some(at.number);
@@ -159,15 +159,15 @@ impl ChainReader for RecordedChain {
         match self.reads.headers.iter().find(|header| header.block == number) {
             Some(header) => Ok(BlockHeader { block: self.block(number), timestamp: header.time }),
             None => {
-                let learned = |learned: &CapturedRead| match learned {
+                let search = |read: &CapturedRead| match read {
                     CapturedRead::Header(header) if header.block == number => Some(header.time),
                     _ => None,
                 };
-                let timestamp = match (self.reads.learned.find(learned), &self.real) {
+                let timestamp = match (self.reads.captured.find(search), &self.real) {
                     (Some(time), _) => time,
                     (None, Some(chain)) => {
                         let time = self.real_header(chain.as_ref(), number).await?.timestamp;
-                        self.reads.learned.add(CapturedRead::Header(Block { block: number, time }));
+                        self.reads.captured.add(CapturedRead::Header(Block { block: number, time }));
                         time
                     }
                     (None, None) => {

@@ -19,7 +19,7 @@ use super::tasks::TextOrHex;
 pub(super) struct ExchangeTable {
     method: Option<String>,
     url: String,
-    /// Body of the request. Without it, the entry matches any body.
+    /// Body of the request. If it is omitted, the entry matches any body.
     body: Option<TextOrHex>,
     status: Option<u16>,
     #[serde(default)]
@@ -36,7 +36,7 @@ pub(super) struct ExchangeTable {
 #[serde(try_from = "ExchangeTable")]
 pub(super) struct Exchange {
     method: Method,
-    /// In the form in which the plugin host reports a request's URL.
+    /// The URL, in the form in which the plugin host reports it.
     url: String,
     body: Option<Bytes>,
     /// `None` if the server was unreachable.
@@ -106,7 +106,7 @@ impl Exchange {
         Self { method: request.method().clone(), url: request.uri().to_string(), body, answer: Some(answer) }
     }
 
-    /// The entry of `tasks.toml`.
+    /// Converts the exchange to its entry in `tasks.toml`.
     pub fn table(&self) -> Table {
         let mut table = Table::new();
         if self.method != Method::GET {
@@ -114,7 +114,7 @@ impl Exchange {
         }
         table.insert("url", value(&self.url));
         if let Some(body) = &self.body {
-            table.insert("body", value(TextOrHex(body.clone()).written()));
+            table.insert("body", value(TextOrHex(body.clone()).to_text()));
         }
         let Some(RecordedResponse { status, headers, body }) = &self.answer else {
             table.insert("fails", value(true));
@@ -128,7 +128,7 @@ impl Exchange {
         if !headers.is_empty() {
             table.insert("headers", value(headers));
         }
-        table.insert("returns", value(TextOrHex(body.clone()).written()));
+        table.insert("returns", value(TextOrHex(body.clone()).to_text()));
         table
     }
 

@@ -12,7 +12,7 @@ use super::learned::CapturedRead;
 use super::notes::Notes;
 use super::tasks::{RecordedReads, Tasks, TextOrHex};
 
-/// Longest request body that a note about a missing exchange includes.
+/// A note about an unrecorded request includes the request body only up to this size.
 const MAX_SHOWN_BODY_BYTES: usize = 1024;
 
 /// Replays the HTTP responses that were recorded with the tasks.
@@ -20,9 +20,9 @@ const MAX_SHOWN_BODY_BYTES: usize = 1024;
 pub struct RecordedHosts {
     /// The recordings currently in use.
     reads: Mutex<Vec<Arc<RecordedReads>>>,
-    /// Whether requests without a record go to the network.
+    /// Whether unrecorded requests go to the network.
     pub is_online: bool,
-    /// Requests that have no record. Each note is the entry that `tasks.toml` lacks.
+    /// Requests that were not recorded. Each note is the entry that `tasks.toml` lacks.
     pub(super) missed: Notes,
     /// Why requests were refused, for example because `avs.toml` does not list the host.
     pub(super) denied: Notes,
@@ -54,7 +54,7 @@ fn missing_entry(request: &Request<Bytes>) -> String {
     }
     entry.insert("url", value(request.uri().to_string()));
     if (1..=MAX_SHOWN_BODY_BYTES).contains(&request.body().len()) {
-        entry.insert("body", value(TextOrHex(request.body().clone()).written()));
+        entry.insert("body", value(TextOrHex(request.body().clone()).to_text()));
     }
     entry.insert("returns", value(""));
     format!("[[task.http]]\n{entry}")
@@ -67,11 +67,11 @@ impl Answers for RecordedHosts {
         if let Some(exchange) = recorded {
             return exchange.response();
         }
-        let learned = |learned: &CapturedRead| match learned {
+        let search = |read: &CapturedRead| match read {
             CapturedRead::Http(exchange) if exchange.is_for(request) => Some(exchange.response()),
             _ => None,
         };
-        if let Some(response) = reads.iter().find_map(|reads| reads.learned.find(learned)) {
+        if let Some(response) = reads.iter().find_map(|reads| reads.captured.find(search)) {
             return response;
         }
         if !self.is_online {
@@ -89,7 +89,7 @@ impl Answers for RecordedHosts {
 
     fn learn(&self, request: &Request<Bytes>, response: &Response<Bytes>) {
         if let Some(reads) = self.reads().first() {
-            reads.learned.add(CapturedRead::Http(Exchange::of(request, response)));
+            reads.captured.add(CapturedRead::Http(Exchange::of(request, response)));
         }
     }
 

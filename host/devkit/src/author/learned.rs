@@ -58,11 +58,11 @@ pub fn number(number: u64) -> toml_edit::Item {
 pub struct CapturedReads(Mutex<Vec<CapturedRead>>);
 
 impl CapturedReads {
-    pub fn add(&self, learned: CapturedRead) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(learned);
+    pub fn add(&self, captured: CapturedRead) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(captured);
     }
 
-    /// Returns the first result of `search`.
+    /// Returns the first value that `search` finds among the captured reads.
     pub fn find<T>(&self, search: impl Fn(&CapturedRead) -> Option<T>) -> Option<T> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().find_map(search)
     }

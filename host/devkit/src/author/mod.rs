@@ -5,7 +5,7 @@
 //! - `test` compares the results of recorded tasks; `runner` runs the tasks. `tasks` and `exchange` read `tasks.toml`, and `record`
 //!   writes results to it. `chain` and `hosts` replay the recorded data; `notes` collects missing entries, and `learned` the
 //!   replies of a real chain and real hosts. `schema` formats payloads for display, and `sources` maps a crash to a source line.
-//!   `observers` simulates the operators for a plugin that observes.
+//!   `observers` simulates the operators for a plugin that exports `observe`.
 //! - `inspect` shows what a component may do. `lines` sets up the log. `error` has the errors with their codes.
 
 mod build;
@@ -36,8 +36,8 @@ pub use error::AuthorError;
 pub use hosts::RecordedHosts;
 pub use lines::log;
 pub use runner::{host, store};
-pub use schema::{InputError, Schema, named};
-pub use sources::Built;
+pub use schema::{InputError, Schema, format_fields};
+pub use sources::SourceLocator;
 
 #[derive(Subcommand, Debug)]
 pub enum AuthorCommand {

@@ -2,7 +2,7 @@
 
 use std::sync::{Mutex, PoisonError};
 
-/// Further notes are dropped: a plugin can repeat an error a million times.
+/// Notes beyond this number are dropped, because a plugin can repeat an error a million times.
 const MAX_NOTES: usize = 8;
 
 #[derive(Debug, Default)]

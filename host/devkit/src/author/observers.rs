@@ -14,7 +14,7 @@ fn operator(number: usize, stake: usize, value: Bytes) -> Observation {
     Observation { operator_id: OperatorId(id), stakes: vec![U256::from(stake)], value }
 }
 
-/// Returns one operator for each value, sorted by id.
+/// Returns the observations of honest operators, one for each value, sorted by operator id.
 pub fn honest(values: Vec<Bytes>) -> Vec<Observation> {
     values.into_iter().zip(1..).map(|(value, number)| operator(number, STAKE, value)).collect()
 }

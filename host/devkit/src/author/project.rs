@@ -25,7 +25,7 @@ pub struct Project {
     pub contract: PathBuf,
 }
 
-/// A project's bundle, with the manifest parsed.
+/// A project's plugin bundle (manifest and component), together with the parsed manifest.
 pub struct ProjectBundle {
     pub bundle: Bundle,
     pub manifest: Manifest,

@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 use eigenshift_env::files::{file, read_text};
 use tempfile::TempDir;
 
-use super::build::{MAX_LOCK_BYTES, finish, install_once, run, unfinished};
+use super::build::{MAX_LOCK_BYTES, finish, install_once, run, temp_component_path};
 use super::error::AuthorError;
 
 const ADVICE: &str = "install Python 3.10 or later with venv (Debian: `apt-get install python3-venv`)";
@@ -136,7 +136,7 @@ pub fn build(folder: &Path, world: &str) -> Result<(), AuthorError> {
     if let Some(packages) = &packages {
         componentize.arg("-p").arg(packages);
     }
-    componentize.arg("--stub-wasi").arg("-o").arg(unfinished(folder));
+    componentize.arg("--stub-wasi").arg("-o").arg(temp_component_path(folder));
     run(&mut componentize, "componentize-py", ADVICE).inspect_err(|_| {
         let native = packages.as_deref().map(native).unwrap_or_default();
         if !native.is_empty() {
@@ -144,7 +144,7 @@ pub fn build(folder: &Path, world: &str) -> Result<(), AuthorError> {
             eprintln!("look for these packages in the error above. They have native code, which cannot be part of a component: {names}");
         }
     })?;
-    restore_wasi_names(&unfinished(folder))?;
+    restore_wasi_names(&temp_component_path(folder))?;
     finish(folder)
 }
 
@@ -155,7 +155,7 @@ fn packages(folder: &Path) -> Option<PathBuf> {
 }
 
 /// Returns the packages that contain native libraries.
-fn native(packages: &Path) -> BTreeSet<String> {
+fn native_packages(packages: &Path) -> BTreeSet<String> {
     let all = std::fs::read_dir(packages).into_iter().flatten().flatten().map(|package| package.path());
     let name = |package: PathBuf| Some(package.file_name()?.to_str()?.split('.').next()?.to_owned());
     // The build tool is not part of the component.
@@ -184,6 +184,6 @@ mod tests {
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, "").unwrap();
         }
-        assert_eq!(Vec::from_iter(native(packages.path())), ["_cffi", "numpy"]);
+        assert_eq!(Vec::from_iter(native_packages(packages.path())), ["_cffi", "numpy"]);
     }
 }

@@ -14,13 +14,13 @@ pub struct TaskUpdate {
     /// The chain's newest block, if the file does not specify a block for the task.
     block: Option<Header>,
     /// Replies from a real chain and real HTTP servers, each with the name of its TOML table.
-    learned: Vec<(&'static str, Table)>,
+    captured: Vec<(&'static str, Table)>,
 }
 
 impl TaskUpdate {
     pub fn of(task: &RecordedTask, result: TaskResult) -> Self {
-        let request = TextOrHex(task.task.request.clone()).written();
-        Self { request, result, block: task.newest, learned: task.reads.learned.entries() }
+        let request = TextOrHex(task.task.request.clone()).to_text();
+        Self { request, result, block: task.newest, captured: task.reads.captured.entries() }
     }
 }
 
@@ -40,7 +40,7 @@ pub fn record(text: &str, updates: &[TaskUpdate]) -> Result<String, RecordingErr
     let mut file: DocumentMut = text.parse()?;
     let tasks = file.get_mut("task").and_then(Item::as_array_of_tables_mut);
     let tasks = tasks.ok_or(RecordingError::InlineTasks)?;
-    for (task, TaskUpdate { request, result, block, learned }) in tasks.iter_mut().zip(updates) {
+    for (task, TaskUpdate { request, result, block, captured }) in tasks.iter_mut().zip(updates) {
         let known = task.get("request").and_then(Item::as_str).and_then(|text| text.parse().ok());
         if known != request.parse::<TextOrHex>().ok() {
             task.insert("request", value(request));
@@ -50,7 +50,7 @@ pub fn record(text: &str, updates: &[TaskUpdate]) -> Result<String, RecordingErr
             task.insert("block-hash", value(block.hash.to_string()));
             task.insert("time", number(*timestamp));
         }
-        for (name, entry) in learned {
+        for (name, entry) in captured {
             let entries = task.entry(name).or_insert_with(|| Item::ArrayOfTables(ArrayOfTables::new()));
             let entries = entries.as_array_of_tables_mut();
             entries.ok_or(RecordingError::InlineEntries { name })?.push(entry.clone());
@@ -71,8 +71,8 @@ pub fn record(text: &str, updates: &[TaskUpdate]) -> Result<String, RecordingErr
 
 fn table(response: &Response) -> Table {
     Table::from_iter([
-        ("key", value(response.key.written())),
-        ("payload", value(response.payload.written())),
+        ("key", value(response.key.to_text())),
+        ("payload", value(response.payload.to_text())),
         ("digest", value(response.digest.to_string())),
     ])
 }
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     fn update(request: &str, result: TaskResult) -> TaskUpdate {
-        TaskUpdate { request: request.to_owned(), result, block: None, learned: Vec::new() }
+        TaskUpdate { request: request.to_owned(), result, block: None, captured: Vec::new() }
     }
 
     fn responses(request: &str, payload: &'static [u8]) -> TaskUpdate {

@@ -1,7 +1,7 @@
 //! The version of `ruint`, the crate behind `U256`, in a new Rust project.
 //!
 //! Before 1.20, its checked and saturating shifts miss overflows (RUSTSEC-2026-0220). Every fixed version needs Rust
-//! 1.90, while the SDK and `plugins/Cargo.lock` must build with Rust 1.85. So the choice follows the compiler.
+//! 1.90, while the SDK and `plugins/Cargo.lock` must build with Rust 1.85. So the version depends on the installed compiler.
 
 use std::path::Path;
 

@@ -1,8 +1,7 @@
 //! Run recorded tasks and measure them.
 //!
-//! All tasks run once, and then a second time in the opposite order. Both times the plugin has the same key-value
-//! store, and the same instances if it keeps them. So a response that depends on other tasks, time or randomness
-//! usually differs between the two runs.
+//! All tasks run once, and then a second time in reverse order. Both runs use the same key-value store, and the same plugin instances if
+//! the plugin reuses them. So a response that depends on other tasks, time or randomness usually differs between the two runs.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -25,7 +24,7 @@ use super::hosts::RecordedHosts;
 use super::observers;
 use super::project::{Project, ProjectBundle};
 use super::schema::Schema;
-use super::sources::Built;
+use super::sources::SourceLocator;
 use super::tasks::{RECORDED, RecordedTask, Response, TaskResult, Tasks};
 
 const STORE_CACHE_BYTES: usize = 1024 * 1024;
@@ -77,8 +76,8 @@ pub struct RunPair {
     pub name: String,
     pub first: Run,
     pub second: Run,
-    /// Whether both runs must use the same fuel. False if the plugin has a key-value store or keeps instances: then the
-    /// second run may find data that the first one left.
+    /// Whether both runs must use the same fuel. False if the plugin has a key-value store or reuses instances, because the second run may
+    /// then find data that the first one left.
     pub same_fuel: bool,
 }
 
@@ -130,19 +129,19 @@ impl Runner<'_> {
         let task = &self.recorded.task;
         let Some(settings) = plugin.observe_settings() else {
             let answers = self.call(plugin.on_task_request(task, chain)).await?;
-            return self.signed(&answers).await;
+            return self.signable_responses(&answers).await;
         };
         let max_bytes = settings.max_bytes as usize;
         let honest = observers::honest(self.values(chain, max_bytes).await?);
-        let responses = self.combined(&honest).await?;
+        let responses = self.combine_responses(&honest).await?;
         for value in observers::garbage(&honest, max_bytes) {
             for seen in observers::with_byzantine(&honest, &value) {
-                let why = match self.combined(&seen).await {
+                let why = match self.combine_responses(&seen).await {
                     Ok(left) if left.len() >= responses.len() => continue,
                     Ok(left) => format!("only {} of {} responses are left", left.len(), responses.len()),
                     Err(error) => error.to_string(),
                 };
-                let value = Schema::observation(&value);
+                let value = Schema::format_observation(&value);
                 let message = format!("one more operator sends {value}: {why}; let `combine` skip or outvote it");
                 return Err(ProcessError::Rejected { code: STOPPED_BY_BYZANTINE_CODE.to_owned(), message });
             }
@@ -150,7 +149,7 @@ impl Runner<'_> {
         Ok(responses)
     }
 
-    /// Returns the values of the honest operators.
+    /// Returns the observations of the honest operators.
     async fn values(&mut self, chain: Arc<dyn ChainReader>, max_bytes: usize) -> Result<Vec<Bytes>, ProcessError> {
         let plugin = self.plugin;
         let recorded = self.recorded;
@@ -168,14 +167,14 @@ impl Runner<'_> {
         Ok(vec![value; observers::DEFAULT_OBSERVERS])
     }
 
-    async fn combined(&mut self, seen: &[Observation]) -> Result<Vec<Response>, ProcessError> {
+    async fn combine_responses(&mut self, seen: &[Observation]) -> Result<Vec<Response>, ProcessError> {
         let plugin = self.plugin;
         let task = &self.recorded.task;
         let answers = self.call(plugin.combine(task, seen)).await?;
-        self.signed(&answers).await
+        self.signable_responses(&answers).await
     }
 
-    async fn signed(&mut self, answers: &[Bytes]) -> Result<Vec<Response>, ProcessError> {
+    async fn signable_responses(&mut self, answers: &[Bytes]) -> Result<Vec<Response>, ProcessError> {
         let plugin = self.plugin;
         let task = &self.recorded.task;
         let items = self.call(plugin.on_submit_task_to_leader(task, answers)).await?;
@@ -286,7 +285,7 @@ pub async fn test_version(
         keyvalue: store(env, &manifest, folder.path()).await?,
         secrets: tasks.secrets.clone(),
         http: HttpPolicy { answers: Some(answers), addresses: Policy::this_machine(), roots, ..HttpPolicy::default() },
-        sources: Built::of(project),
+        sources: SourceLocator::of(project),
     });
     let grants = Grants { config: tasks.config.clone(), ..Grants::for_author(&manifest) };
     let plugin = host.load_for(&tenant, bundle, &grants).await;
@@ -298,7 +297,7 @@ pub async fn test_version(
             eprintln!("warning: task {:?}: `observations` have no effect: avs.toml has no [observe]", task.name);
         }
         task.encode(&schema);
-        if let Some(request) = task.retyped(&schema)
+        if let Some(request) = task.reencode_request(&schema)
             && run(env, &plugin, data_sources, task).await.result == unreadable
         {
             task.task.request = request;

@@ -1,5 +1,5 @@
-//! Formats requests and responses for display. The plugin's own description names their types, as in
-//! `(uint32 station) -> (uint32 taskIndex, int64 celsius)`.
+//! Formats requests and responses for display. The plugin's own schema declares their types, as in `(uint32 station) -> (uint32 taskIndex,
+//! int64 celsius)`.
 
 use alloy_dyn_abi::{DynSolType, DynSolValue};
 use alloy_json_abi::Function;
@@ -8,7 +8,7 @@ use eigenshift_types::Bytes;
 
 use super::tasks::{InvalidHex, TextOrHex};
 
-/// Longest part of a value that is shown, in bytes.
+/// Values are truncated to this length for display: in characters for text, in bytes otherwise.
 const MAX_SHOWN_LENGTH: usize = 64;
 
 /// The names and types of a payload's fields.
@@ -24,19 +24,19 @@ pub enum InputError {
     #[error(transparent)]
     Checksum(#[from] ValueError),
     /// The input does not match the request's fields, which `expected` lists with their types.
-    #[error("{text:?} is not a valid request for this plugin: write ({expected}), or its encoding after 0x")]
+    #[error("{text:?} is not a valid request for this plugin: write ({expected}), or 0x-prefixed ABI-encoded hex")]
     Mismatch { text: String, expected: String },
 }
 
 /// How a plugin encodes requests and responses.
 #[derive(Clone, Debug, Default)]
 pub struct Schema {
-    /// `None` if the description names no types.
+    /// `None` if the schema declares no types.
     request: Option<Fields>,
     response: Option<Fields>,
 }
 
-fn fields(text: &str) -> Option<Fields> {
+fn parse_fields(text: &str) -> Option<Fields> {
     let function = Function::parse(&format!("fields{}", text.trim())).ok()?;
     let field =
         |input: &alloy_json_abi::Param| Some((input.name.clone(), DynSolType::parse(&input.selector_type()).ok()?));
@@ -44,13 +44,13 @@ fn fields(text: &str) -> Option<Fields> {
 }
 
 impl Schema {
-    /// Parses a plugin's description. It is untrusted input, and need not name any types.
+    /// Parses a plugin's schema string. It is untrusted input, and need not declare any types.
     pub fn of(description: &str) -> Self {
         let (request, response) = description.split_once("->").unwrap_or_default();
-        Self { request: fields(request), response: fields(response) }
+        Self { request: parse_fields(request), response: parse_fields(response) }
     }
 
-    /// Encodes a request entered by the user: its values, the raw encoding after `0x`, or any text if the plugin names no types.
+    /// Encodes a request entered by the user: its field values, 0x-prefixed ABI-encoded hex, or any text if the plugin declares no types.
     pub fn encode(&self, text: &str) -> Result<Bytes, InputError> {
         let raw = text.parse::<TextOrHex>().map(|TextOrHex(bytes)| bytes).map_err(InputError::from);
         let Some(fields) = self.request.as_ref().filter(|fields| !fields.is_empty()) else { return raw };
@@ -65,80 +65,80 @@ impl Schema {
             _ => tuple.coerce_str(&format!("({})", text.trim_start_matches('(').trim_end_matches(')'))),
         };
         value.map(|value| value.abi_encode().into()).map_err(|_| {
-            let named: Vec<String> =
+            let declarations: Vec<String> =
                 fields.iter().map(|(name, kind)| format!("{kind} {name}").trim_end().to_owned()).collect();
-            InputError::Mismatch { text: text.to_owned(), expected: named.join(", ") }
+            InputError::Mismatch { text: text.to_owned(), expected: declarations.join(", ") }
         })
     }
 
     /// Encodes user input for creating a task. A plugin that exports `task-source` accepts any bytes; for other plugins, the input must be
     /// a valid request.
-    pub fn input(&self, text: &str, has_source: bool) -> Result<Bytes, InputError> {
+    pub fn encode_input(&self, text: &str, has_source: bool) -> Result<Bytes, InputError> {
         if has_source { Ok(text.parse::<TextOrHex>()?.0) } else { self.encode(text) }
     }
 
-    pub fn request(&self, bytes: &Bytes) -> String {
-        shown(self.request.as_ref(), bytes)
+    pub fn format_request(&self, bytes: &Bytes) -> String {
+        format_payload(self.request.as_ref(), bytes)
     }
 
-    /// Shows an observation. The description has no type for it, so one ABI word is shown as a signed number.
-    pub fn observation(bytes: &Bytes) -> String {
+    /// Formats an observation. The schema has no type for it, so a single ABI word is shown as a signed number.
+    pub fn format_observation(bytes: &Bytes) -> String {
         let number = vec![(String::new(), DynSolType::Int(256))];
         let is_number = bytes.len() == 32 && matches!(bytes.first().copied(), Some(0 | 0xff));
-        shown(is_number.then_some(&number), bytes)
+        format_payload(is_number.then_some(&number), bytes)
     }
 
-    pub fn response(&self, bytes: &Bytes) -> String {
-        shown(self.response.as_ref(), bytes)
+    pub fn format_response(&self, bytes: &Bytes) -> String {
+        format_payload(self.response.as_ref(), bytes)
     }
 }
 
 /// Formats a payload as named fields if possible, otherwise as text or hexadecimal.
-fn shown(fields: Option<&Fields>, bytes: &Bytes) -> String {
-    fields.and_then(|fields| decoded(fields, bytes)).unwrap_or_else(|| match std::str::from_utf8(bytes) {
-        Ok(text) if !text.is_empty() && text.chars().all(|character| !character.is_control()) => cut(text),
-        _ => hexadecimal(bytes),
+fn format_payload(fields: Option<&Fields>, bytes: &Bytes) -> String {
+    fields.and_then(|fields| format_decoded(fields, bytes)).unwrap_or_else(|| match std::str::from_utf8(bytes) {
+        Ok(text) if !text.is_empty() && text.chars().all(|character| !character.is_control()) => truncate(text),
+        _ => format_hex(bytes),
     })
 }
 
-fn decoded(fields: &Fields, bytes: &Bytes) -> Option<String> {
+fn format_decoded(fields: &Fields, bytes: &Bytes) -> Option<String> {
     let tuple = DynSolType::Tuple(fields.iter().map(|(_, kind)| kind.clone()).collect());
     let DynSolValue::Tuple(values) = tuple.abi_decode(bytes).ok()? else { return None };
-    Some(named(fields.iter().map(|(name, _)| name.as_str()), &values))
+    Some(format_fields(fields.iter().map(|(name, _)| name.as_str()), &values))
 }
 
 /// Formats values, each prefixed with its name if it has one.
-pub fn named<'a>(names: impl Iterator<Item = &'a str>, values: &[DynSolValue]) -> String {
+pub fn format_fields<'a>(names: impl Iterator<Item = &'a str>, values: &[DynSolValue]) -> String {
     let field = |(name, value): (&str, &DynSolValue)| {
-        if name.is_empty() { plain(value) } else { format!("{name} {}", plain(value)) }
+        if name.is_empty() { format_value(value) } else { format!("{name} {}", format_value(value)) }
     };
     names.zip(values).map(field).collect::<Vec<_>>().join(", ")
 }
 
-fn cut(text: &str) -> String {
+fn truncate(text: &str) -> String {
     let mut start = text.chars();
     let shown: String = start.by_ref().take(MAX_SHOWN_LENGTH).collect();
     if start.next().is_some() { format!("{shown}..") } else { shown }
 }
 
 /// Formats bytes in hexadecimal, truncating long ones.
-fn hexadecimal(bytes: &[u8]) -> String {
+fn format_hex(bytes: &[u8]) -> String {
     match bytes.get(..MAX_SHOWN_LENGTH) {
         Some(start) if bytes.len() > MAX_SHOWN_LENGTH => format!("0x{}.. ({} bytes)", hex::encode(start), bytes.len()),
         _ => format!("0x{}", hex::encode(bytes)),
     }
 }
 
-fn plain(value: &DynSolValue) -> String {
-    let list = |values: &[DynSolValue]| values.iter().map(plain).collect::<Vec<_>>().join(", ");
+fn format_value(value: &DynSolValue) -> String {
+    let list = |values: &[DynSolValue]| values.iter().map(format_value).collect::<Vec<_>>().join(", ");
     match value {
         DynSolValue::Bool(value) => value.to_string(),
         DynSolValue::Int(value, _) => value.to_string(),
         DynSolValue::Uint(value, _) => value.to_string(),
         DynSolValue::Address(value) => value.to_string(),
-        DynSolValue::FixedBytes(word, size) => hexadecimal(word.get(..*size).unwrap_or_default()),
-        DynSolValue::Bytes(bytes) => hexadecimal(bytes),
-        DynSolValue::String(text) => format!("{:?}", cut(text)),
+        DynSolValue::FixedBytes(word, size) => format_hex(word.get(..*size).unwrap_or_default()),
+        DynSolValue::Bytes(bytes) => format_hex(bytes),
+        DynSolValue::String(text) => format!("{:?}", truncate(text)),
         DynSolValue::Array(values) | DynSolValue::FixedArray(values) => format!("[{}]", list(values)),
         DynSolValue::Tuple(values) => format!("({})", list(values)),
         other => format!("{other:?}"),
@@ -162,7 +162,7 @@ mod tests {
         let why = square.encode("EUR").unwrap_err().to_string();
         assert_eq!(
             why,
-            "\"EUR\" is not a valid request for this plugin: write (uint256 number), or its encoding after 0x"
+            "\"EUR\" is not a valid request for this plugin: write (uint256 number), or 0x-prefixed ABI-encoded hex"
         );
         let pair = Schema::of("(string name, address who) -> ()");
         let whole = ("EUR".to_owned(), Address::repeat_byte(7)).abi_encode();
@@ -181,15 +181,15 @@ mod tests {
         let schema =
             Schema::of("(uint32 station) -> (uint32 taskIndex, int64 celsius, string note, (bytes2,bool)[] more)");
         let request: Bytes = U256::from(42).abi_encode().into();
-        assert_eq!(schema.request(&request), "station 42");
+        assert_eq!(schema.format_request(&request), "station 42");
         let more = vec![(alloy_primitives::FixedBytes([1, 2]), true)];
         let response = (U256::from(7), I256::unchecked_from(-3), "cold".to_owned(), more).abi_encode();
-        assert_eq!(schema.response(&response.into()), "taskIndex 7, celsius -3, note \"cold\", more [(0x0102, true)]");
+        assert_eq!(schema.format_response(&response.into()), "taskIndex 7, celsius -3, note \"cold\", more [(0x0102, true)]");
         for unknown in [Schema::of("JSON"), Schema::of("-> (no type)"), Schema::default()] {
-            assert_eq!(unknown.response(&Bytes::from_static(b"{\"rate\": 1}")), "{\"rate\": 1}");
-            assert_eq!(unknown.response(&Bytes::from_static(&[0xff])), "0xff");
-            assert!(unknown.request(&B256::repeat_byte(255).to_vec().repeat(3).into()).ends_with(".. (96 bytes)"));
+            assert_eq!(unknown.format_response(&Bytes::from_static(b"{\"rate\": 1}")), "{\"rate\": 1}");
+            assert_eq!(unknown.format_response(&Bytes::from_static(&[0xff])), "0xff");
+            assert!(unknown.format_request(&B256::repeat_byte(255).to_vec().repeat(3).into()).ends_with(".. (96 bytes)"));
         }
-        assert_eq!(schema.request(&Bytes::new()), "0x");
+        assert_eq!(schema.format_request(&Bytes::new()), "0x");
     }
 }

@@ -12,19 +12,19 @@ use wasmparser::{Parser, Payload};
 
 use super::project::Project;
 
-/// The path that a build writes in place of the project's folder.
+/// The path that a build substitutes for the project's folder in debug information.
 pub const ROOT: &str = "/plugin";
 
 const MAX_MODULE_BYTES: u64 = 512 * 1024 * 1024;
 
-/// The last build of a project.
+/// Finds source lines in the last build of a project.
 #[derive(Debug)]
-pub struct Built {
+pub struct SourceLocator {
     component: PathBuf,
     module: PathBuf,
 }
 
-impl Built {
+impl SourceLocator {
     /// Returns the project's source locator, or `None` unless it is a Rust project.
     pub fn of(project: &Project) -> Option<Arc<dyn Sources>> {
         let folder =
@@ -65,7 +65,7 @@ fn lines(component: &[u8], module: &[u8], offsets: &[usize]) -> Option<Vec<Strin
     Some(offsets.iter().filter(|offset| own.contains(offset)).filter_map(line).collect())
 }
 
-impl Sources for Built {
+impl Sources for SourceLocator {
     fn place(&self, offsets: &[usize]) -> Option<String> {
         let component = files::component(&self.component).ok()?;
         let module = read_bounded(&self.module, MAX_MODULE_BYTES).ok()?;

@@ -60,13 +60,13 @@ pub enum TaskTableError {
     AvsId(#[from] InvalidId),
 }
 
-/// Bytes written as text, or in hexadecimal after `0x`.
+/// Bytes written as text, or as 0x-prefixed hex.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TextOrHex(pub Bytes);
 
 impl TextOrHex {
     /// Returns text if the bytes are readable text, otherwise hexadecimal.
-    pub fn written(&self) -> String {
+    pub fn to_text(&self) -> String {
         match std::str::from_utf8(&self.0) {
             Ok(text) if !text.is_empty() && !text.starts_with("0x") && text.bytes().all(readable) => text.to_owned(),
             _ => self.0.to_string(),
@@ -122,7 +122,7 @@ pub(super) struct Block {
 }
 
 impl Call {
-    /// The entry of `tasks.toml`.
+    /// Converts the call to its entry in `tasks.toml`.
     pub fn table(&self) -> Table {
         let mut table = Table::new();
         table.insert("to", value(self.to.to_string()));
@@ -140,7 +140,7 @@ impl Call {
 }
 
 impl Block {
-    /// The entry of `tasks.toml`.
+    /// Converts the block to its entry in `tasks.toml`.
     pub fn table(self) -> Table {
         Table::from_iter([("block", number(self.block)), ("time", number(self.time))])
     }
@@ -251,7 +251,7 @@ pub enum TaskResult {
 pub struct RecordedTask {
     pub name: String,
     /// The request as human-readable values, until it is encoded with the plugin's schema.
-    typed: Option<String>,
+    request_text: Option<String>,
     /// The plugin's input.
     pub task: Task,
     /// The values for `combine`, one for each operator. If there are none, `observe` runs.
@@ -277,7 +277,7 @@ impl RecordedTask {
         let name = format!("golden {number}");
         Some(Self {
             name,
-            typed: None,
+            request_text: None,
             task,
             observations: Vec::new(),
             expected: None,
@@ -288,7 +288,7 @@ impl RecordedTask {
 
     /// Encodes a request that the file has as text. A task with a recorded result keeps its bytes.
     pub fn encode(&mut self, schema: &Schema) {
-        let Some(text) = self.typed.as_ref().filter(|_| self.expected.is_none()) else { return };
+        let Some(text) = self.request_text.as_ref().filter(|_| self.expected.is_none()) else { return };
         match schema.encode(text) {
             Ok(request) => self.task.request = request,
             // Not an error: authors record how the plugin refuses an invalid request.
@@ -298,8 +298,8 @@ impl RecordedTask {
 
     /// Encodes the text request of a task that already has recorded responses. Such a task exists if the user edited the request after
     /// recording, or if the plugin reads plain text.
-    pub fn retyped(&self, schema: &Schema) -> Option<Bytes> {
-        let text = self.typed.as_ref().filter(|_| matches!(self.expected, Some(TaskResult::Responses(_))))?;
+    pub fn reencode_request(&self, schema: &Schema) -> Option<Bytes> {
+        let text = self.request_text.as_ref().filter(|_| matches!(self.expected, Some(TaskResult::Responses(_))))?;
         schema.encode(text).ok().filter(|request| *request != self.task.request)
     }
 
@@ -342,7 +342,7 @@ pub(super) struct RecordedReads {
     pub logs: Vec<Log>,
     pub exchanges: Vec<Exchange>,
     /// Replies captured from a real chain and real HTTP servers.
-    pub learned: CapturedReads,
+    pub captured: CapturedReads,
 }
 
 impl TaskTable {
@@ -388,11 +388,11 @@ impl TryFrom<TaskTable> for RecordedTask {
             headers: table.headers,
             logs: table.logs,
             exchanges: table.exchanges,
-            learned: CapturedReads::default(),
+            captured: CapturedReads::default(),
         };
-        let typed = Some(table.request.text).filter(|text| !text.starts_with("0x"));
+        let request_text = Some(table.request.text).filter(|text| !text.starts_with("0x"));
         let observations = table.observations.into_iter().map(|TextOrHex(value)| value).collect();
-        Ok(Self { name: table.name, typed, task, observations, expected, newest: None, reads: reads.into() })
+        Ok(Self { name: table.name, request_text, task, observations, expected, newest: None, reads: reads.into() })
     }
 }
 
@@ -579,7 +579,7 @@ refused = "plugin-invalid-task"
     fn written_bytes_are_read_back_unchanged() {
         for bytes in [&b""[..], b"0", b"EUR/USD", b"0x12", b"\"", b"a\\n", b"\n", &[0xff; 3]] {
             let data = TextOrHex(Bytes::copy_from_slice(bytes));
-            let text: toml::Table = format!("x = \"{}\"", data.written()).parse().unwrap();
+            let text: toml::Table = format!("x = \"{}\"", data.to_text()).parse().unwrap();
             assert_eq!(text["x"].as_str().unwrap().parse(), Ok(data), "{bytes:?}");
         }
     }

@@ -167,10 +167,10 @@ pub fn project(language: Language, template: Template, name: &str, ruint: Ruint)
     }
     for (path, text) in &mut files {
         if !path.starts_with(SDK_FOLDER) {
-            *text = renamed(text, name);
+            *text = rename_plugin(text, name);
         }
         if template == Template::Observe && path.as_str() == "package.json" {
-            // Without `-d http`, `fetch` works.
+            // The build option `-d http` disables `fetch`, so remove it.
             *text = text.replace(" -d http", "").replace("Square a number", "Agree on a temperature");
         }
     }
@@ -197,8 +197,8 @@ pub fn project(language: Language, template: Template, name: &str, ruint: Ruint)
     files
 }
 
-/// Replaces the plugin's name in a text by the project's name.
-fn renamed(text: &str, name: &str) -> String {
+/// Replaces the template plugin's name in `text` with the project's name.
+fn rename_plugin(text: &str, name: &str) -> String {
     // The Rust type is always called `Plugin`, so that every project name works.
     text.replace("IncredibleSquaring", "Plugin")
         .replace("OnchainSquares", "Plugin")

@@ -45,23 +45,23 @@ const LOG: &str = "error,eigenshift_plugin::guest=info";
 /// Maximum number of versions in one command.
 const MAX_VERSIONS: usize = 16;
 
-fn shown(schema: &Schema, result: &TaskResult) -> String {
+fn format_result(schema: &Schema, result: &TaskResult) -> String {
     match result {
         TaskResult::Refused(code) => format!("refused, {code}"),
         TaskResult::Responses(responses) if responses.is_empty() => "no responses".to_owned(),
         TaskResult::Responses(responses) => {
             let one = |response: &tasks::Response| {
-                let answer = schema.response(&response.payload.0);
+                let answer = schema.format_response(&response.payload.0);
                 let digest = response.digest.to_string();
-                format!("key {}: {answer}; digest {digest:.18}", response.key.written())
+                format!("key {}: {answer}; digest {digest:.18}", response.key.to_text())
             };
             responses.iter().map(one).collect::<Vec<_>>().join("; ")
         }
     }
 }
 
-fn shown_run(schema: &Schema, run: &Run) -> String {
-    let result = shown(schema, &run.result);
+fn format_run(schema: &Schema, run: &Run) -> String {
+    let result = format_result(schema, &run.result);
     if run.why.is_empty() { result } else { format!("{result}: {}", run.why) }
 }
 
@@ -69,7 +69,7 @@ fn shown_run(schema: &Schema, run: &Run) -> String {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
     AsRecorded,
-    /// The plugin host has checked the task's digest.
+    /// A golden task of `avs.toml`. The plugin host has already checked its digest.
     Golden,
     NotRecorded,
     /// The plugin crashed, or asked for data that the file does not have.
@@ -128,15 +128,15 @@ fn print_details(schema: &Schema, runs: &RunPair, verdict: Verdict, expected: Op
             println!("      fuel {} in the first run, {} in the second", first.fuel, second.fuel);
         }
         Verdict::Nondeterministic => {
-            println!("      first run   {}", shown_run(schema, first));
-            println!("      second run  {}", shown_run(schema, second));
+            println!("      first run   {}", format_run(schema, first));
+            println!("      second run  {}", format_run(schema, second));
         }
         Verdict::Unexpected => {
-            println!("      recorded    {}", expected.map(|result| shown(schema, result)).unwrap_or_default());
-            println!("      answered    {}", shown_run(schema, first));
+            println!("      recorded    {}", expected.map(|result| format_result(schema, result)).unwrap_or_default());
+            println!("      answered    {}", format_run(schema, first));
         }
-        Verdict::NotRecorded | Verdict::Golden => println!("      answered    {}", shown_run(schema, first)),
-        Verdict::Failed => println!("      {}", shown_run(schema, first)),
+        Verdict::NotRecorded | Verdict::Golden => println!("      answered    {}", format_run(schema, first)),
+        Verdict::Failed => println!("      {}", format_run(schema, first)),
         Verdict::AsRecorded => {}
     }
     for why in &first.denied {
@@ -196,7 +196,7 @@ fn compare(versions: &[TestedVersion]) -> usize {
         println!("  {}", runs.name);
         for version in versions {
             if let Some(runs) = version.runs.get(number) {
-                let shown = shown_run(&version.schema, &runs.first);
+                let shown = format_run(&version.schema, &runs.first);
                 println!("    {:<20} {:.18}  {shown}", version.label, version.digest.to_string());
             }
         }
@@ -249,7 +249,7 @@ pub async fn test(args: TestArgs) -> Result<(), AuthorError> {
     }
 }
 
-/// Connects to the chain and enables HTTP, as far as `--rpc` and `--online` allow.
+/// Connects to the chain if `--rpc` is given, and enables HTTP if `--online` is given.
 async fn connect_data_sources(args: &TestArgs, tasks: &mut Tasks, env: &Env) -> Result<DataSources, AuthorError> {
     let mut hosts = RecordedHosts::default();
     hosts.is_online = args.online;

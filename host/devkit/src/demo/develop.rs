@@ -1,7 +1,7 @@
 //! `eigenshift devnet`: deploy the price oracle on a local development chain, for the example configurations.
 //!
-//! The first development account of anvil deploys the contracts. So on a fresh chain they always get the addresses that
-//! the example configurations name.
+//! The first development account of anvil deploys the contracts. So on a fresh chain they always get the addresses that the example
+//! configurations use.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -40,7 +40,7 @@ const OPERATORS: usize = 4;
 const FIRST_FEED_NONCE: u64 = 3 + OPERATORS as u64;
 
 /// Computes the contracts' addresses on a fresh chain.
-fn expected(owner: Address, feeds: usize) -> Deployment {
+fn expected_deployment(owner: Address, feeds: usize) -> Deployment {
     let feeds = (0..feeds as u64).map(|feed| owner.create(FIRST_FEED_NONCE + feed)).collect();
     Deployment { registry: owner.create(0).into(), oracle: owner.create(1), feeds }
 }
@@ -59,7 +59,7 @@ pub async fn develop<E: Into<Box<dyn std::error::Error + Send + Sync>>>(
     let prices = Prices::read(None)?;
     let row =
         prices.rows.get(args.row as usize - 1).ok_or(Error::NoSuchRow { row: args.row, rows: prices.rows.len() })?;
-    let expected = expected(owner.address(), prices.columns.len());
+    let expected = expected_deployment(owner.address(), prices.columns.len());
     if chain.transaction_count(owner.address()).await? == 0 {
         let file = |number, kind| args.keys.join(format!("operator-{number}.{kind}"));
         let keys = (1..=OPERATORS).map(|number| open(&file(number, "key"), &file(number, "bls")));

@@ -3,7 +3,7 @@
 //!
 //! - `prices` reads recorded prices; `contracts` deploys the price oracle and reads its answers.
 //! - `stage` has the chain and the operators. `view` prints the run, and `picture` draws it.
-//! - `differing` gives each operator other prices.
+//! - `differing` gives each operator slightly different prices.
 //! - `develop` is the command `eigenshift devnet`, which deploys the same contracts for real nodes.
 
 pub mod contracts;
@@ -131,7 +131,7 @@ pub struct Crash {
 #[derive(Clone, Debug, Default)]
 pub struct DemoRun {
     pub operators: usize,
-    /// Number of tasks in `--tasks`.
+    /// Number of tasks that `--tasks` requested.
     pub wanted: usize,
     pub tasks: Vec<FinishedTask>,
     pub problems: Vec<String>,

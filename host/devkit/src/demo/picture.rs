@@ -76,7 +76,7 @@ pub fn draw(run: &DemoRun) -> String {
     operators(&mut picture, run);
     tasks(&mut picture, run);
     if let Some(crash) = run.crash {
-        stopped(&mut picture, run, crash);
+        draw_crash(&mut picture, run, crash);
     }
     prices(&mut picture, run, bottom + 24);
     legend(&mut picture, run, bottom + 82);
@@ -133,7 +133,7 @@ fn tasks(picture: &mut Picture, run: &DemoRun) {
     }
 }
 
-fn stopped(picture: &mut Picture, run: &DemoRun, crash: Crash) {
+fn draw_crash(picture: &mut Picture, run: &DemoRun, crash: Crash) {
     let x = LEFT + COLUMN * crash.tasks_before;
     let y = y(crash.operator);
     picture.add(&format!("<path d='M{} {}l16 16m0 -16l-16 16' class='cross'/>", x - 8, y - 8));

@@ -80,7 +80,7 @@ pub struct Feed {
     pub columns: Vec<usize>,
 }
 
-const fn bad(line: usize, why: PriceLineError) -> PricesError {
+const fn line_error(line: usize, why: PriceLineError) -> PricesError {
     PricesError::Line { line, why }
 }
 
@@ -88,7 +88,7 @@ fn column(text: &str) -> Result<Column, PricesError> {
     let fits = |part: &str| (1..=32).contains(&part.len()) && part.bytes().all(|byte| byte.is_ascii_graphic());
     match text.split_once('@') {
         Some((feed, source)) if fits(feed) && fits(source) => Ok(Column { feed: feed.into(), source: source.into() }),
-        _ => Err(bad(1, PriceLineError::ColumnName(text.to_owned()))),
+        _ => Err(line_error(1, PriceLineError::ColumnName(text.to_owned()))),
     }
 }
 
@@ -125,15 +125,15 @@ impl Prices {
         let (_, header) = records.next().ok_or(PricesError::Empty)??;
         let mut names = header.iter();
         if names.next() != Some("unix_seconds") {
-            return Err(bad(1, PriceLineError::Header));
+            return Err(line_error(1, PriceLineError::Header));
         }
         let columns = names.map(column).collect::<Result<Vec<_>, _>>()?;
         if columns.is_empty() || columns.len() > MAX_COLUMNS {
-            return Err(bad(1, PriceLineError::ColumnCount(columns.len())));
+            return Err(line_error(1, PriceLineError::ColumnCount(columns.len())));
         }
         for (index, column) in columns.iter().enumerate() {
             if columns.iter().take(index).any(|other| other == column) {
-                return Err(bad(1, PriceLineError::DuplicateColumn { column: column.clone() }));
+                return Err(line_error(1, PriceLineError::DuplicateColumn { column: column.clone() }));
             }
         }
         let mut rows: Vec<Row> = Vec::new();
@@ -143,7 +143,7 @@ impl Prices {
             let point = if separator == b';' { "." } else { "," };
             let row = row(line, fields.iter().map(ToString::to_string), point, columns.len())?;
             if rows.last().is_some_and(|last| last.time >= row.time) {
-                return Err(bad(line, PriceLineError::TimeOrder));
+                return Err(line_error(line, PriceLineError::TimeOrder));
             }
             rows.push(row);
         }
@@ -168,13 +168,13 @@ impl Prices {
 
 fn row(line: usize, mut fields: impl Iterator<Item = String>, point: &str, columns: usize) -> Result<Row, PricesError> {
     let time = fields.next().and_then(|field| field.parse().ok());
-    let time = time.ok_or(bad(line, PriceLineError::Time))?;
+    let time = time.ok_or(line_error(line, PriceLineError::Time))?;
     let fields: Vec<String> = fields.collect();
     if fields.len() != columns {
-        return Err(bad(line, PriceLineError::PriceCount { prices: fields.len(), columns }));
+        return Err(line_error(line, PriceLineError::PriceCount { prices: fields.len(), columns }));
     }
     let parse = |field: &String| {
-        price(&field.replace(',', point)).ok_or_else(|| bad(line, PriceLineError::Price(field.clone())))
+        price(&field.replace(',', point)).ok_or_else(|| line_error(line, PriceLineError::Price(field.clone())))
     };
     Ok(Row { time, prices: fields.iter().map(parse).collect::<Result<_, _>>()? })
 }

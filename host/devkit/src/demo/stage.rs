@@ -264,7 +264,7 @@ impl Stage {
         Ok(counts.into_iter().filter(|(_, times)| *times > 1).map(|(index, _)| index).collect())
     }
 
-    /// Stops everything. With `keep`, returns the folder of the operators' data.
+    /// Stops everything. If `keep` is true, keeps the operators' data and returns its folder.
     pub async fn stop(self, keep: bool) -> Option<PathBuf> {
         self.cluster.stop(keep).await
     }

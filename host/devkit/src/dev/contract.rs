@@ -10,7 +10,7 @@ use eigenshift_config::{ValueError, verify_checksums};
 use eigenshift_env::files::{file, read_text};
 use serde_json::Value;
 
-use crate::author::{AuthorError, named};
+use crate::author::{AuthorError, format_fields};
 
 const MAX_ARTIFACT_BYTES: u64 = 8 * 1024 * 1024;
 
@@ -76,7 +76,7 @@ impl Errors {
         self.0.iter().find_map(|error| {
             let arguments = error.decode_error(data).ok()?.body;
             let names = error.inputs.iter().map(|input| input.name.as_str());
-            Some(format!("{}({})", error.name, named(names, &arguments)))
+            Some(format!("{}({})", error.name, format_fields(names, &arguments)))
         })
     }
 }
@@ -249,8 +249,8 @@ mod tests {
             (&["address[]"], &["[0x5FbDB2315678afecb367f032d93F642f64180aa4]"], "copy it again"),
             (&["address"], &["0x01"], "argument 1, \"0x01\", is not of type address"),
         ] {
-            let said = parse(&constructor(types), given).unwrap_err().to_string();
-            assert!(said.contains(why), "{said}");
+            let message = parse(&constructor(types), given).unwrap_err().to_string();
+            assert!(message.contains(why), "{message}");
         }
     }
 

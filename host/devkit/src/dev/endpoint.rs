@@ -19,7 +19,7 @@ use crate::{Error, note};
 /// The port of other development chains, which tools use by default.
 const PORT: u16 = 8545;
 
-/// A transaction has up to 128 KiB, and twice as many hexadecimal digits.
+/// A transaction has up to 128 KiB, which is twice that size in hexadecimal.
 const MAX_REQUEST_BYTES: usize = 1024 * 1024;
 
 /// Any origin is allowed: this chain holds only test funds.

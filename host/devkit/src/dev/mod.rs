@@ -25,7 +25,7 @@ use eigenshift_types::Bytes;
 
 use crate::author::project::{Project, ProjectBundle};
 use crate::author::tasks::{self, RecordedTask, TaskResult, Tasks};
-use crate::author::{AuthorError, Built, log};
+use crate::author::{AuthorError, SourceLocator, log};
 use crate::demo::{self, prices::Prices};
 use crate::{Error, note, say};
 use contract::Contract;
@@ -39,7 +39,7 @@ pub struct DevArgs {
     /// The project's folder, or a component. [default: the current folder; without a project there, the demo's price oracle]
     #[arg(hide_default_value = true, default_value = ".")]
     plugin: PathBuf,
-    /// Request for a task, as the plugin describes it: 12 for a number, for example; or its encoding in hexadecimal after 0x. Repeat
+    /// Request for a task, as the plugin describes it: 12 for a number, for example; or 0x-prefixed ABI-encoded hex. Repeat
     /// the option for several requests, which are used in turn. [default: the requests in tasks.toml that the plugin does not refuse]
     #[arg(long = "payload", value_name = "PAYLOAD")]
     payloads: Vec<String>,
@@ -102,7 +102,7 @@ fn example() -> Result<ProjectBundle, AuthorError> {
 }
 
 /// Returns the tasks in `tasks.toml` that are not recorded as refused.
-fn answered(tasks: &mut Tasks) -> impl Iterator<Item = &mut RecordedTask> {
+fn unrefused_tasks(tasks: &mut Tasks) -> impl Iterator<Item = &mut RecordedTask> {
     tasks.tasks.iter_mut().filter(|task| !matches!(task.expected, Some(TaskResult::Refused(_))))
 }
 
@@ -111,13 +111,13 @@ fn requests(args: &DevArgs, tasks: &mut Tasks, plugin: &LoadedPlugin, target: Ta
     let schema = plugin.schema.clone();
     let has_source = plugin.has_source;
     if args.stdin {
-        let requests = Requests::stdin(move |line| schema.input(line, has_source));
+        let requests = Requests::stdin(move |line| schema.encode_input(line, has_source));
         return requests.map_err(Error::Stdin);
     }
-    let given = args.payloads.iter().map(|text| schema.input(text, has_source));
+    let given = args.payloads.iter().map(|text| schema.encode_input(text, has_source));
     let mut requests = given.collect::<Result<Vec<Bytes>, _>>()?;
     if requests.is_empty() && plugin.manifest.triggers.is_empty() {
-        requests.extend(answered(tasks).map(|task| {
+        requests.extend(unrefused_tasks(tasks).map(|task| {
             task.encode(&schema);
             task.task.request.clone()
         }));
@@ -157,7 +157,7 @@ pub async fn dev(args: DevArgs) -> Result<(), Error> {
         None if is_example => Target::Example(&prices),
         None => Target::Cluster,
     };
-    let has_requests = args.stdin || !args.payloads.is_empty() || answered(&mut tasks).next().is_some();
+    let has_requests = args.stdin || !args.payloads.is_empty() || unrefused_tasks(&mut tasks).next().is_some();
     if !has_requests && plugin.manifest.triggers.is_empty() && matches!(target, Target::Cluster) {
         return Err(AuthorError::NoRequests.into());
     }
@@ -171,7 +171,7 @@ pub async fn dev(args: DevArgs) -> Result<(), Error> {
     let operators = args.operators;
     say(&format!("{name} {version} with {operators} operators; Ctrl-C stops"));
     let (stage, plugin) = tokio::select! {
-        started = Stage::start(plugin, &tasks, target, &args, Built::of(&project)) => started?,
+        started = Stage::start(plugin, &tasks, target, &args, SourceLocator::of(&project)) => started?,
         () = &mut stop => return Ok(()),
     };
     let requests = match requests(&args, &mut tasks, &plugin, target) {
@@ -201,7 +201,7 @@ pub async fn dev(args: DevArgs) -> Result<(), Error> {
     ended
 }
 
-/// Creates a task for each request, sequentially. With `must_create`, a failed request is a fatal error.
+/// Creates a task for each request, sequentially. If `must_create` is true, a failed request is a fatal error.
 async fn create_tasks(stage: &Stage, mut requests: Requests, must_create: bool) -> Result<(), Error> {
     let mut number = 0;
     while let Some(request) = requests.next(&stage.cluster.env).await {

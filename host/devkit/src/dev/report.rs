@@ -21,7 +21,7 @@ const SLOW_TASK_THRESHOLD: Duration = Duration::from_secs(2);
 const MAX_NAMES: usize = 64;
 
 pub struct Report {
-    /// Name and version of each build, and how it encodes requests and responses, by its digest.
+    /// The name, version and schema of each build, keyed by its bundle digest.
     builds: Mutex<BTreeMap<B256, (String, Schema)>>,
     printed: tokio::sync::Mutex<Printed>,
 }
@@ -69,8 +69,8 @@ impl Printed {
     }
 }
 
-/// Says what the operators did with a task.
-async fn why(stage: &Stage, node: &AvsHandle, task: TaskIndex) -> Vec<String> {
+/// Describes what the operators did with a task, to explain why it has no result.
+async fn missing_result_reasons(stage: &Stage, node: &AvsHandle, task: TaskIndex) -> Vec<String> {
     reasons(&node.answers(task).await, |node| operator(stage, node))
 }
 
@@ -85,7 +85,7 @@ fn print_observations(stage: &Stage, node: &AvsHandle, task: TaskIndex) {
     let mut all = node.observations(task);
     all.sort_by_key(|seen| seen.node);
     for seen in all {
-        say(&format!("task {task:>4}  {} saw {}", operator(stage, seen.node), Schema::observation(&seen.value)));
+        say(&format!("task {task:>4}  {} saw {}", operator(stage, seen.node), Schema::format_observation(&seen.value)));
     }
 }
 
@@ -145,7 +145,7 @@ impl Report {
         node.read(|state| self.queue_lines(stage, state, &mut printed, now));
         while let Some(Line { text, task, unanswered }) = printed.lines.front().cloned() {
             let reasons = match unanswered {
-                Some(task) => why(stage, node, task).await,
+                Some(task) => missing_result_reasons(stage, node, task).await,
                 None => Vec::new(),
             };
             if let Some(task) = task {
@@ -160,7 +160,7 @@ impl Report {
         }
         let slow = printed.open.iter().filter(|(_, since)| now.saturating_sub(**since) >= SLOW_TASK_THRESHOLD);
         for task in slow.map(|(task, _)| *task).collect::<Vec<_>>() {
-            let reasons = why(stage, node, task).await;
+            let reasons = missing_result_reasons(stage, node, task).await;
             printed.explain(task, reasons);
         }
         Ok(printed.tasks)
@@ -199,7 +199,7 @@ impl Report {
                 let (_, schema) = self.build(task.spec.bundle_digest);
                 let text = format!(
                     "task {index:>4}  asked {}  {}, {}",
-                    schema.request(&observed::request(&task.spec)),
+                    schema.format_request(&observed::request(&task.spec)),
                     outcome_text(&schema, task, outcome, &signers, operators, now.saturating_sub(since)),
                     self.name(task.spec.bundle_digest)
                 );
@@ -232,7 +232,7 @@ fn outcome_text(
     };
     let answers = task.certificates.iter();
     let answers: Vec<String> =
-        answers.map(|(key, certificate)| format!("{key} = {}", schema.response(&certificate.payload))).collect();
+        answers.map(|(key, certificate)| format!("{key} = {}", schema.format_response(&certificate.payload))).collect();
     format!(
         "answered {}  by {}/{operators} ({} % of stake{on_chain}) in {} ms",
         answers.join(", "),

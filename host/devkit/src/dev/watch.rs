@@ -50,8 +50,8 @@ impl Watch {
         is_stable
     }
 
-    /// Call this with the current stamp after reading the new build. Returns false if the files changed during the
-    /// reading: then read the build again.
+    /// Call this with the current stamp after reading the new build. Returns false if the files changed while they were being read, in
+    /// which case the caller must read the build again.
     pub fn settle(&mut self, after: Option<Stamp>) -> bool {
         let same = after.is_some() && after == self.candidate;
         if same {

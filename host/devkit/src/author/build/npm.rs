@@ -38,14 +38,14 @@ pub(super) fn build(npm: &mut Command) -> Result<(), AuthorError> {
     if status.success() {
         return Ok(());
     }
-    for (package, why) in unusable(&errors) {
+    for (package, why) in unsupported_packages(&errors) {
         eprintln!("the package {package} cannot be part of a component: it {why}");
     }
     Err(AuthorError::Failed { what: WHAT, status: status.to_string() })
 }
 
-/// Returns the packages that the bundler's errors name, each with the reason.
-fn unusable(errors: &str) -> BTreeSet<(&str, &'static str)> {
+/// Returns the unsupported packages that the bundler's errors report, each with the reason.
+fn unsupported_packages(errors: &str) -> BTreeSet<(&str, &'static str)> {
     let found = errors.split("[ERROR]").filter_map(|error| {
         let (_, why) = UNSUPPORTED.into_iter().find(|(words, _)| error.contains(words))?;
         Some((error.split_whitespace().find_map(package)?, why))
@@ -76,6 +76,6 @@ mod tests {
             of_node("build/plugin.js"),
         ];
         let errors = errors.concat();
-        assert_eq!(Vec::from_iter(unusable(&errors)), [("@web/socket", UNSUPPORTED[1].1), ("fast", UNSUPPORTED[0].1)]);
+        assert_eq!(Vec::from_iter(unsupported_packages(&errors)), [("@web/socket", UNSUPPORTED[1].1), ("fast", UNSUPPORTED[0].1)]);
     }
 }
