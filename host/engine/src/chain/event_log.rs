@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 /// Maximum number of blocks in one query.
 const MAX_SPAN_BLOCKS: u64 = 500;
-/// Target number of events per page. Keeps memory use independent of the backlog.
+/// Target number of events per page. Paging keeps memory use independent of the backlog.
 pub(crate) const PAGE_EVENTS: usize = 1000;
 /// Number of already scanned blocks that each scan reads again. A load-balanced endpoint may omit events, because one of its servers lacks
 /// a block that another already has. 64 blocks are 13 minutes on Ethereum.
@@ -23,7 +23,7 @@ const MIN_EVENTS_TO_CACHE: usize = 8;
 const MAX_RECEIPTS: usize = 4;
 const RECEIPT_LIFETIME: Duration = Duration::from_secs(2);
 
-/// All events from a position to the end of `last_block`, in chain order.
+/// All matching events from the query's start position to the end of `last_block`, in chain order.
 pub(crate) struct Page {
     pub events: Vec<EventLog>,
     pub last_block: u64,
@@ -99,7 +99,7 @@ pub(crate) fn is_selected(filters: &[EventFilter], event: &EventLog) -> bool {
 pub(crate) struct EventFinder {
     /// The most recent large receipts, each with the monotonic time at which it was fetched.
     receipts: Mutex<VecDeque<(Duration, Arc<Receipt>)>>,
-    /// Held while fetching a receipt from a block of which a receipt is already cached, so that a burst of tasks shares one RPC request.
+    /// Serializes receipt fetches for a block that already has a cached receipt, so that a burst of tasks shares one RPC request.
     fetching: tokio::sync::Mutex<()>,
 }
 

@@ -28,7 +28,8 @@ fn insert<K, V>(cache: &Cache<K, V>, key: K, value: &Arc<V>) {
     entries.push((key, Arc::clone(value)));
 }
 
-/// Describes the first quorum in which the combined stake of `operators` is below the threshold. None if they meet all thresholds.
+/// Returns a message about the first quorum in which the combined stake of `operators` is below the threshold. None if they reach the
+/// threshold in every quorum.
 pub(crate) fn missing_stake(
     set: &OperatorSet,
     quorums: &Quorums,
@@ -52,7 +53,7 @@ pub(crate) fn missing_stake(
 /// The operators that may respond to a task.
 pub(crate) struct TaskOperators {
     pub set: Arc<OperatorSet>,
-    /// Reference timestamp of the operator table that lists them. None if the registry has no tables.
+    /// Reference timestamp of the operator table that lists these operators. None if the registry has no tables.
     pub table_time: Option<u32>,
 }
 
@@ -61,17 +62,17 @@ pub(crate) struct OperatorSets {
     chain: Arc<dyn Chain>,
     /// The chain on which operators register. Usually the same as `chain`.
     source: Arc<dyn Chain>,
-    /// Keyed by registry contract and block hash or, for operator tables, by verifier contract and root.
+    /// Keyed by registry contract and block hash. Sets from operator tables are keyed by certificate verifier contract and Merkle root.
     by_location: Cache<(Address, B256), OperatorSet>,
     /// The registry's latest raw reply and the set decoded from it, so that an identical reply is not decoded again.
-    newest: Mutex<Option<(registry::Answer, Arc<OperatorSet>)>>,
+    latest_reply: Mutex<Option<(registry::Answer, Arc<OperatorSet>)>>,
     /// Keyed by the digest of the operator set.
     decoded: Cache<B256, Operators>,
 }
 
 impl OperatorSets {
     pub fn new(chain: Arc<dyn Chain>, source: Arc<dyn Chain>) -> Self {
-        Self { chain, source, by_location: Mutex::default(), newest: Mutex::default(), decoded: Mutex::default() }
+        Self { chain, source, by_location: Mutex::default(), latest_reply: Mutex::default(), decoded: Mutex::default() }
     }
 
     /// Whether an account is currently registered as an operator.
@@ -110,12 +111,12 @@ impl OperatorSets {
         let reply =
             registry::answer(self.chain.as_ref(), settings.registry, settings.curve, quorums, block.block).await?;
         let unchanged_set =
-            self.newest.lock().as_ref().filter(|(known, _)| *known == reply).map(|(_, set)| Arc::clone(set));
+            self.latest_reply.lock().as_ref().filter(|(known, _)| *known == reply).map(|(_, set)| Arc::clone(set));
         let set = match unchanged_set {
             Some(set) => set,
             None => {
                 let set = Arc::new(reply.operators(block.block)?);
-                *self.newest.lock() = Some((reply, Arc::clone(&set)));
+                *self.latest_reply.lock() = Some((reply, Arc::clone(&set)));
                 set
             }
         };
@@ -123,8 +124,8 @@ impl OperatorSets {
         Ok(TaskOperators { set, table_time: None })
     }
 
-    /// Reads the operators of an operator table, and caches them. The operator set in the ledger cannot be used instead: the table's root
-    /// proves keys and weights, but not which operators they belong to.
+    /// Reads the operators of an operator table, and caches them. The operator set in the ledger cannot be used instead: the table's Merkle
+    /// root commits to keys and weights, but not which operators they belong to.
     async fn read_table(&self, registry: &TableRegistry, table: &Table) -> Result<Arc<OperatorSet>, Error> {
         let key = (registry.verifier, table.root);
         if let Some(set) = find(&self.by_location, &key) {

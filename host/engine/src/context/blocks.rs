@@ -36,8 +36,8 @@ pub(crate) async fn is_confirmed(ctx: &AvsContext, block: BlockRef) -> Result<bo
     Ok(newest.is_some_and(|newest| newest >= block.number) && ctx.chain.is_canonical(block).await?)
 }
 
-/// Number of the latest block with enough confirmations. If `confirmations` is not set, this is the latest finalized block, or the block at
-/// depth [`ASSUMED_FINAL_DEPTH`] if the endpoint reports no finalized block. None if no block has enough confirmations yet.
+/// Number of the latest block with enough confirmations. If `confirmations` is not set, this is the latest finalized block. If the endpoint
+/// reports no finalized block either, it is the block at depth [`ASSUMED_FINAL_DEPTH`]. None if no block has enough confirmations yet.
 pub(crate) async fn confirmed_number(ctx: &AvsContext) -> Result<Option<u64>, Error> {
     let confirmations = ctx.setting(|settings| settings.confirmations);
     let finalized = async { ctx.chain.finalized().await.map(|header| header.block.number) };
@@ -45,7 +45,7 @@ pub(crate) async fn confirmed_number(ctx: &AvsContext) -> Result<Option<u64>, Er
     newest_confirmed(confirmations, finalized, head).await
 }
 
-/// Awaits `finalized` and `head` only when needed, to save requests.
+/// The rule behind [`confirmed_number`]. Awaits `finalized` and `head` only when needed, to save RPC requests.
 async fn newest_confirmed(
     confirmations: Option<u64>,
     finalized: impl Future<Output = Result<u64, Error>>,

@@ -1,4 +1,5 @@
-//! The context that all components of one AVS share: ledger, chain, logic and timeouts.
+//! The context that all components of one AVS share: the ledger (the Raft state machine), the chain client, the AVS's logic (a plugin or
+//! native callbacks), and the timeouts.
 
 pub(crate) mod blocks;
 
@@ -35,11 +36,11 @@ use crate::util::since::Since;
 /// Timeouts and intervals of this node. They may differ between nodes, because they do not affect results that nodes must agree on.
 #[derive(Clone, Copy, Debug)]
 pub struct Timeouts {
-    /// The leader marks a member as down when it has not heard from the member for this long.
+    /// The leader marks a member as down when it has not heard from that member for this long.
     pub down_after: Duration,
-    /// The leader reassigns an open task to another aggregator when it has made no progress for this long.
+    /// The leader reassigns an open task to another aggregator when the task has made no progress for this long.
     pub idle_after: Duration,
-    /// Interval at which an operator resends its response until it is certified.
+    /// Interval at which an operator resends its response until the response key is certified.
     pub resend: Duration,
     /// Initial backoff after a failure. It doubles with each further failure, up to `retry_most`.
     pub retry_first: Duration,
@@ -58,8 +59,8 @@ pub struct Timeouts {
     pub replace_after: Duration,
     /// When no task has started or ended for this long, members request a leadership transfer.
     pub idle_turn: Duration,
-    /// Members stop following a leader whose leadership transfer is overdue by this long. The delays for accusing and suspending a leader
-    /// that stalls tasks are multiples of this value.
+    /// Members stop following a leader whose leadership transfer is overdue by this long. The delays before members accuse (request a
+    /// replacement for) or suspend a leader that stalls tasks are multiples of this value.
     pub overdue: Duration,
 }
 
@@ -82,7 +83,8 @@ impl Default for Timeouts {
     }
 }
 
-/// State shared by all components of one AVS. The operator's keys and funds are left out: they go only to the components that need them.
+/// State shared by all components of one AVS. The operator's keys and funds are not included: they are passed only to the components that
+/// need them.
 pub(crate) struct AvsContext {
     pub env: Env,
     pub service: Service,
@@ -102,8 +104,8 @@ pub(crate) struct AvsContext {
     pub timeouts: Timeouts,
     /// Whether only contract events create tasks.
     pub events_only: bool,
-    /// When this node first saw each unsettled task (one that has not ended, or whose receipt is disputed). Lock order: take it inside a
-    /// ledger read, or with no other lock.
+    /// When this node first saw each unsettled task (one that has not ended, or whose receipt is disputed). Lock order: take this lock
+    /// inside a ledger read, or while holding no other lock.
     pub first_seen: Mutex<Since<TaskId>>,
     pub events: EventFinder,
     pub refusals: Refusals,
@@ -113,7 +115,7 @@ pub(crate) struct AvsContext {
 
 impl AvsContext {
     /// Spawns a background job. When the AVS stops, the job is cancelled at its next `await`, as in a crash. All durable state is in the
-    /// ledger or the signing guard.
+    /// ledger or the signing guard (the slashing protection database).
     pub fn spawn<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> JoinHandle<Option<T>> {
         self.env.spawn(self.stop.clone().run_until_cancelled_owned(work))
     }
@@ -131,8 +133,8 @@ impl AvsContext {
     pub async fn restart_on_panic<W: Future<Output = ()>>(self: Arc<Self>, work: impl Fn() -> W) {
         let mut backoff = Backoff::new(&self.timeouts);
         loop {
-            let working = work();
-            if AssertUnwindSafe(working).catch_unwind().await.is_ok() {
+            let attempt = work();
+            if AssertUnwindSafe(attempt).catch_unwind().await.is_ok() {
                 return;
             }
             self.counters.count("panic", "began-again");
@@ -170,18 +172,18 @@ impl AvsContext {
         }
     }
 
-    /// Decodes a task's request if it carries observations. Returns none if the task's logic uses no observations, because a user's request
-    /// may merely happen to have the same encoding.
+    /// Decodes a task's request if it carries observations (values that operators fetched and signed before the task was created). Returns
+    /// none if the task's logic uses no observations, because a user's request may merely happen to have the same encoding.
     pub fn observed(&self, spec: &TaskSpec) -> Option<Observed> {
         Observed::decode(&spec.request).filter(|_| self.logic_of(spec).is_none_or(|logic| logic.observer().is_some()))
     }
 
     /// A task's observations in the form that callbacks receive.
-    pub fn seen(&self, spec: &TaskSpec) -> Vec<logic::Observation> {
-        let seen = |observed: Observed| {
+    pub fn observations(&self, spec: &TaskSpec) -> Vec<logic::Observation> {
+        let convert = |observed: Observed| {
             self.ledger.read(|state| Some(observed.seen(state.sets.get(&spec.set_digest)?, &spec.quorums)))
         };
-        self.observed(spec).and_then(seen).unwrap_or_default()
+        self.observed(spec).and_then(convert).unwrap_or_default()
     }
 
     /// The version of the logic that must run a task, if it is loaded.
@@ -194,21 +196,21 @@ impl AvsContext {
         self.versions.get(self.ledger.read(|state| state.bundle))
     }
 
-    /// Reads a value of the cluster's settings. Returns the type's default while this node has no settings yet.
+    /// Reads one of the cluster's settings. Returns the type's default while this node has no settings yet.
     pub fn setting<T: Default>(&self, value: impl FnOnce(&Settings) -> T) -> T {
         self.ledger.read(|state| state.settings.as_ref().map(value).unwrap_or_default())
     }
 
     /// The operators whose nodes receive the Raft log from this leader. Includes members that are marked down only because they cannot be
-    /// elected: they still sign.
+    /// elected leader, since those members still sign responses.
     pub fn reachable_operators(&self) -> BTreeSet<Address> {
         let peers = self.group.health().members;
-        let is_heard = |node: NodeId| {
+        let is_responsive = |node: NodeId| {
             peers.get(&node).and_then(|peer| peer.silent_for).is_some_and(|silence| silence < self.timeouts.down_after)
         };
         self.ledger.read(|state| {
-            let reached = state.members.iter().filter(|(node, member)| !member.down || is_heard(**node));
-            reached.map(|(_, member)| member.operator()).collect()
+            let reachable = state.members.iter().filter(|(node, member)| !member.down || is_responsive(**node));
+            reachable.map(|(_, member)| member.operator()).collect()
         })
     }
 
@@ -242,8 +244,8 @@ impl AvsContext {
         let mut backoff = Backoff::new(&self.timeouts);
         let mut leadership = self.group.leadership();
         loop {
-            let known = leadership.borrow_and_update().leader;
-            let Some(leader) = known else {
+            let current_leader = leadership.borrow_and_update().leader;
+            let Some(leader) = current_leader else {
                 leadership.changed().await.ok()?;
                 continue;
             };
@@ -292,8 +294,9 @@ mod tests {
 
     #[test]
     fn an_elected_node_leads_only_once_it_is_ready() {
-        let works = |(leader, ready)| leads(NodeId(1), &Leadership { term: 2, leader: Some(NodeId(leader)), ready });
-        assert_eq!([(1, true), (1, false), (2, true)].map(works), [true, false, false]);
+        let is_leading =
+            |(leader, ready)| leads(NodeId(1), &Leadership { term: 2, leader: Some(NodeId(leader)), ready });
+        assert_eq!([(1, true), (1, false), (2, true)].map(is_leading), [true, false, false]);
     }
 
     #[test]

@@ -10,8 +10,8 @@ use tokio::sync::Notify;
 use crate::context::AvsContext;
 use crate::outbox::spending::{PaymentError, Spending, SpendingStatus};
 
-/// How long a node leaves transactions to other members after one of its own transactions exceeded the operator's fee limit, was not
-/// allowed by the operator, or was rejected by the endpoint or the signer.
+/// How long this node lets other members send transactions after one of its own failed for one of these reasons: it exceeded the operator's
+/// fee limit, the operator's policy forbade it, or the endpoint or the signer rejected it.
 const PAYMENT_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// Maximum age of the cached balance.
 const BALANCE_REFRESH_INTERVAL: Duration = Duration::from_secs(30);

@@ -1,9 +1,10 @@
 //! Sends all transactions of one AVS. For each transaction, the outbox allocates a nonce, signs, counts the cost against the daily limit,
-//! records an intent, and broadcasts, in that order. An *intent* is the ledger's record of a signed transaction.
+//! records an intent, and broadcasts, in that order. An *intent* is a record of a signed transaction that is written to the ledger (the
+//! Raft state machine) before the transaction is broadcast.
 //!
-//! The leader sends the transactions that create tasks on chain, and the aggregator those that submit results. The recorded intent tells a
-//! later leader or aggregator what may still be mined. The outbox keeps transactions in memory only: after a restart, it replaces those
-//! that the ledger lists.
+//! The leader sends the transactions that create tasks on chain, and the aggregator sends those that submit results. The recorded intent
+//! tells a later leader or aggregator which transactions may still be mined. The outbox keeps transactions in memory only: after a restart,
+//! it sends replacements for the transactions that have an intent.
 //!
 //! # Layout
 //! - this file: the steps above.
@@ -40,10 +41,11 @@ use nonces::Sent;
 pub(crate) use records::{PendingTx, ReplacedTx};
 use records::{Records, TxRecord, intent_nonces};
 
-/// A transaction counts as abandoned when no worker has checked on it for this many times the maximum backoff.
+/// A transaction counts as abandoned when no worker has checked it for this many maximum backoff intervals.
 const ABANDON_AFTER_BACKOFFS: u32 = 3;
 
-/// A call from the AVS's logic that this node may sign. Only [`Outbox::allow`] constructs one, so an unchecked plugin call is never signed.
+/// A contract call from the AVS's logic that this node may sign. Only [`Outbox::allow`] constructs this type, so an unchecked plugin call
+/// is never signed.
 #[derive(Clone)]
 pub(crate) struct AllowedCall(TransactionRequest);
 
@@ -76,18 +78,18 @@ pub(crate) struct Outbox {
     nonces: Arc<Nonces>,
     records: Mutex<Records>,
     /// Held while filling a nonce gap, because all workers detect the gap at the same block.
-    filling: tokio::sync::Mutex<()>,
+    gap_fill_lock: tokio::sync::Mutex<()>,
     pub funds: Arc<Funds>,
 }
 
 impl Outbox {
     pub fn new(ctx: Arc<AvsContext>, sender: Arc<dyn Signer>, nonces: Arc<Nonces>, spending: Spending) -> Self {
         let funds = Arc::new(Funds::new(Arc::clone(&ctx), sender.address(), spending));
-        Self { ctx, sender, nonces, records: Mutex::default(), filling: tokio::sync::Mutex::default(), funds }
+        Self { ctx, sender, nonces, records: Mutex::default(), gap_fill_lock: tokio::sync::Mutex::default(), funds }
     }
 
-    /// Checks that `logic`, which produced `transaction`, is allowed to send it. If only the policy of this node's operator forbids it,
-    /// this node leaves the transaction to other members.
+    /// Checks that `logic`, which produced `transaction`, is allowed to send it. If the transaction is forbidden only by the policy of this
+    /// node's operator, this node lets another member send it.
     pub fn allow(&self, logic: &dyn Callbacks, transaction: Transaction) -> Result<AllowedCall, TransactionError> {
         logic.check_transaction(&transaction).inspect_err(|error| {
             self.ctx.counters.count("transaction", error.code());
@@ -100,8 +102,8 @@ impl Outbox {
         Ok(AllowedCall(TransactionRequest { to: Some(to), data, value, gas: None }))
     }
 
-    /// Signs a transaction, records its intent in the ledger, broadcasts it, and returns its hash. It takes a fresh nonce, or the nonce of
-    /// `replaced`. A failed broadcast is not an error: the worker that tracks the transaction rebroadcasts it.
+    /// Signs a transaction, records its intent in the ledger, broadcasts it, and returns its hash. The transaction gets a fresh nonce, or
+    /// the nonce of `replaced`. A failed broadcast is not an error: the worker that tracks the transaction rebroadcasts it.
     ///
     /// Runs to completion even if the caller is cancelled because its task was reassigned or a client disconnected. Otherwise a recorded
     /// transaction might never be sent, and would block all later nonces.
@@ -112,9 +114,9 @@ impl Outbox {
         intent: impl FnOnce(&SignedTransaction) -> Command + Send + 'static,
     ) -> Result<B256, IntentError> {
         let outbox = Arc::clone(self);
-        let sending = async move { outbox.record_and_send_inner(call, replaced, intent).await };
+        let send_job = async move { outbox.record_and_send_inner(call, replaced, intent).await };
         let span = tracing::error_span!("transaction", avs = %self.ctx.service.avs, nonce = Empty, tx = Empty);
-        self.ctx.env.spawn(sending.instrument(span)).await.unwrap_or(Err(CommandError::Stopped.into()))
+        self.ctx.env.spawn(send_job.instrument(span)).await.unwrap_or(Err(CommandError::Stopped.into()))
     }
 
     async fn record_and_send_inner(
@@ -124,14 +126,14 @@ impl Outbox {
         intent: impl FnOnce(&SignedTransaction) -> Command,
     ) -> Result<B256, IntentError> {
         let AvsContext { chain, ledger, .. } = &*self.ctx;
-        let own = self.funds.account;
+        let account = self.funds.account;
         let (nonce, replacements, lease) = match replaced {
             Some(replaced) => (replaced.nonce, replaced.bump(), None),
             None => {
                 // Another program may share the account. Starting at the pending transaction count skips that program's nonces, so its
                 // transactions are not replaced.
-                let first = chain.pending_count(own).await?;
-                let recorded = ledger.read(|state| intent_nonces(state, self.ctx.identity.node, own));
+                let first = chain.pending_count(account).await?;
+                let recorded = ledger.read(|state| intent_nonces(state, self.ctx.identity.node, account));
                 let lease = self.nonces.take(first, recorded, self.ctx.now());
                 (lease.nonce, 0, Some(lease))
             }
@@ -150,7 +152,7 @@ impl Outbox {
             // A replacement may be rejected because the original is pending. Some accounts may have only one pending transaction
             // (EIP-7702).
             let is_refused = replaced.is_none() && matches!(error, Error::Refused { .. });
-            if is_refused && chain.transaction_count(own).await.is_ok_and(|mined| mined == nonce) {
+            if is_refused && chain.transaction_count(account).await.is_ok_and(|mined| mined == nonce) {
                 self.decline_payment(PaymentError::Endpoint(error));
             }
         }
@@ -190,8 +192,8 @@ impl Outbox {
         TransactionRequest::call(self.funds.account, Bytes::new())
     }
 
-    /// Whether the endpoint also rejects an empty transaction. If it does not, the rejected transaction itself is at fault, and every
-    /// member's endpoint would reject it.
+    /// Whether the endpoint also rejects an empty transaction. If the endpoint accepts the empty transaction, the rejected transaction
+    /// itself is at fault, and every member's endpoint would reject it.
     async fn endpoint_rejects_all(&self) -> bool {
         matches!(self.dry_run(&self.empty_transaction()).await, Err(Error::Refused { .. }))
     }
@@ -224,7 +226,7 @@ impl Outbox {
         Some(record.pending_tx(&self.nonces, self.ctx.now(), self.ctx.timeouts.stuck_after))
     }
 
-    /// The call of a transaction that this process has signed.
+    /// The contract call in a transaction that this process has signed.
     pub fn call_of(&self, tx: B256) -> Option<AllowedCall> {
         Some(self.records.lock().get(tx)?.call.clone())
     }
@@ -235,8 +237,9 @@ impl Outbox {
         matches!(self.dry_run(&request).await, Err(Error::Reverted(_)))
     }
 
-    /// Whether this node may have signed a task-creating transaction before a restart. Any leader can record this node's account as the
-    /// sender, so this is true only if no nonce gap precedes `nonce`.
+    /// Whether this node may have signed, before a restart, the task-creating transaction with this sender and nonce. A malicious leader
+    /// can record this node's account as the sender of any transaction, so a matching address is not enough: there must also be no nonce
+    /// gap before `nonce`.
     pub async fn may_have_planned(&self, sender: Address, nonce: u64) -> Result<bool, Error> {
         Ok(sender == self.funds.account && nonce <= self.ctx.chain.pending_count(sender).await?)
     }
@@ -260,7 +263,7 @@ impl Outbox {
         // Workers that track a transaction call this at every block.
         self.nonces.track(nonce, self.tracking_deadline());
         if let Some(bump) = self.nonces.gap_before(nonce, head, ctx.setting(|settings| settings.reassign_grace)) {
-            let _filling = self.filling.lock().await;
+            let _guard = self.gap_fill_lock.lock().await;
             self.fill_gap(mined, nonce, bump).await?;
         }
         Ok(TxStatus::Own)

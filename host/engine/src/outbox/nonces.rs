@@ -12,7 +12,7 @@ const MAX_GAP: u64 = 64;
 /// never be signed.
 const MAX_GAP_BUMP: u32 = 8;
 
-/// Number of used nonces that a host remembers. Far more than can be pending at once.
+/// Number of used nonces that this host (the process that runs the AVSs) remembers. This is far more than can be pending at once.
 const MAX_SENT: usize = 1024;
 
 /// The nonces of one account's unmined transactions. Every transaction that this host sends from the account gets its nonce here.
@@ -42,8 +42,8 @@ struct MinedCount {
     count: u64,
     /// Monotonic time.
     at: Duration,
-    /// Set once a transaction waits behind a gap at this count: the block number at which the current grace period began, and the number of
-    /// elapsed periods.
+    /// None until a transaction is blocked by a nonce gap while the count has this value. Then holds the block number at which the current
+    /// grace period began, and the number of grace periods that have elapsed.
     gap: Option<(u64, u32)>,
 }
 
@@ -69,13 +69,14 @@ impl Drop for Lease<'_> {
 
 impl Nonces {
     /// Leases the lowest free nonce, so that a failed attempt leaves no gap. `first` is the lowest nonce that no known transaction of the
-    /// account uses, and `recorded` lists the nonces in the ledger.
+    /// account uses, and `recorded` lists the nonces of the transaction intents in the ledger.
     pub fn take(&self, first: u64, recorded: impl IntoIterator<Item = u64>, now: Duration) -> Lease<'_> {
         let mut reserved = self.reserved.lock();
         for nonce in recorded {
             reserved.entry(nonce).or_default();
         }
-        // Another AVS may have read an older `first`, or have an endpoint that lags.
+        // Keep tracked nonces below `first` reserved: another AVS may pass a lower `first`, because it read the value earlier or its
+        // endpoint lags.
         reserved.retain(|nonce, until| *nonce >= first || now < *until);
         let free = (first..).find(|nonce| !reserved.contains_key(nonce)).unwrap_or(first);
         reserved.insert(free, Duration::MAX);
@@ -91,7 +92,7 @@ impl Nonces {
         self.reserved.lock().get(&nonce).is_some_and(|until| now < *until)
     }
 
-    /// Call this before sending: the endpoint may accept a transaction even if its reply is lost.
+    /// Records that a nonce is used. Call this before sending, because the endpoint may accept a transaction even if its reply is lost.
     pub(super) fn note_sent(&self, nonce: u64, transaction: Sent) {
         let mut sent = self.sent.lock();
         sent.insert(nonce, transaction);
@@ -122,8 +123,9 @@ impl Nonces {
         self.mined.lock().filter(|mined| mined.count >= nonce).map(|mined| mined.at)
     }
 
-    /// If `nonce` has waited behind a gap for `grace` blocks with nothing mined, returns the number of fee bumps for filling the gap. An
-    /// earlier transaction with one of the missing nonces may still be in some mempool, so each attempt to fill the gap pays a higher fee.
+    /// If a gap has blocked `nonce` for `grace` blocks, during which none of the account's transactions was mined, returns the number of
+    /// fee bumps for filling the gap. An earlier transaction with one of the missing nonces may still be in some mempool, so each attempt
+    /// to fill the gap pays a higher fee.
     pub fn gap_before(&self, nonce: u64, head: u64, grace: u64) -> Option<u32> {
         let mut mined = self.mined.lock();
         let mined = mined.as_mut().filter(|mined| (1..=MAX_GAP).contains(&nonce.saturating_sub(mined.count)))?;

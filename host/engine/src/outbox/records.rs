@@ -13,8 +13,8 @@ use super::{AllowedCall, Nonces};
 /// Number of sent transactions kept for rebroadcasting. A reorg rarely drops more than a few blocks.
 const MAX_SENT: usize = 256;
 
-/// Maximum number of replacements assumed for an unknown transaction. The limit bounds the fee, because other members can record dozens of
-/// intents.
+/// Maximum number of earlier replacements that this node assumes for a transaction whose fee it does not know. The limit bounds the fee,
+/// because other members can record dozens of intents.
 const MAX_ASSUMED_REPLACEMENTS: u32 = 8;
 
 pub(super) struct TxRecord {
@@ -29,7 +29,7 @@ pub(super) struct TxRecord {
 /// An unmined transaction that this process signed.
 #[derive(Clone, Copy)]
 pub(crate) struct PendingTx {
-    /// The nonce and replacement count that a replacement would build on.
+    /// This transaction's nonce and replacement count, from which the fee of a replacement is derived.
     pub replaced: ReplacedTx,
     /// Whether it has been pending for so long that it should be replaced with a higher fee.
     pub is_stuck: bool,
@@ -39,12 +39,13 @@ pub(crate) struct PendingTx {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ReplacedTx {
     pub nonce: u64,
-    /// Number of transactions with this nonce before the replaced one.
+    /// Number of transactions with this nonce that preceded the one being replaced.
     pub replacements: u32,
 }
 
 impl ReplacedTx {
-    /// A transaction from before a restart, whose fee is unknown. All `recorded` intents of its task may have used this nonce.
+    /// A transaction from before a restart, whose fee is unknown. `recorded` is the number of its task's intents, each of which may have
+    /// used this nonce.
     pub fn unknown(nonce: u64, recorded: usize) -> Self {
         Self { nonce, replacements: u32::try_from(recorded).unwrap_or(u32::MAX).min(MAX_ASSUMED_REPLACEMENTS) }
     }
@@ -69,7 +70,7 @@ impl TxRecord {
 #[derive(Default)]
 pub(super) struct Records {
     /// Keyed by transaction hash. Holds the transactions whose intent is being recorded, the transactions of unsettled tasks, and the
-    /// latest transaction of each plan (see [`planned`](crate::tasks::create::planned)).
+    /// latest task-creating transaction for each trigger (see [`planned`](crate::tasks::create::planned)).
     tracked: BTreeMap<B256, Arc<TxRecord>>,
     /// The last [`MAX_SENT`] sent transactions, including those of ended tasks.
     sent: VecDeque<SignedTransaction>,
@@ -78,8 +79,8 @@ pub(super) struct Records {
 impl Records {
     /// Adds a transaction, and evicts every record that no caller holds and that the ledger does not reference.
     ///
-    /// The intent is built from the returned record. So a worker never finds a transaction in the ledger that is still missing here, which
-    /// would make the worker send a replacement.
+    /// The caller builds the intent from the returned record, so the record always exists before the intent reaches the ledger. Otherwise a
+    /// worker could find an intent without a record, and would send a needless replacement.
     pub fn add(&mut self, state: &State, record: TxRecord) -> Arc<TxRecord> {
         let record = Arc::new(record);
         let intent_txs = state.unsettled_tasks().flat_map(|task| &task.intents).map(|intent| intent.tx);
@@ -108,7 +109,7 @@ impl Records {
     }
 }
 
-/// The nonces in the intents that a node recorded for its account, for the tasks that it aggregates. The node may have sent these
+/// The nonces in the intents that a node recorded for its account, for the tasks that it aggregates. That node may have sent these
 /// transactions before a restart. Other intents are ignored, because any aggregator or leader can record this account as the sender.
 pub(super) fn intent_nonces(state: &State, node: NodeId, account: Address) -> Vec<u64> {
     let tasks = state.live_tasks().filter(|task| task.aggregator == node);
@@ -147,7 +148,7 @@ mod tests {
             (new, records.tracked.keys().map(|tx| tx[0]).collect::<Vec<_>>())
         };
         let (first, _) = add(&sim, 1);
-        assert_eq!(add(&sim, 2).1, [1, 2], "the first one is not logged yet");
+        assert_eq!(add(&sim, 2).1, [1, 2], "the first one has no committed intent yet");
         sim.log_as(0, &sim.intent(0, 3, 1));
         drop(first);
         assert_eq!(add(&sim, 3).1, [1, 3], "the second one was refused");
@@ -160,7 +161,10 @@ mod tests {
             0,
             &eigenshift_ledger::Command::Assign { task: 0, aggregator: second, assignment_epoch: 1, idle: true },
         );
-        assert!(intent_nonces(sim.state(), second, sender).is_empty(), "another member has named its account");
+        assert!(
+            intent_nonces(sim.state(), second, sender).is_empty(),
+            "another member recorded this account as the sender"
+        );
     }
 
     #[test]

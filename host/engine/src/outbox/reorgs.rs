@@ -1,7 +1,8 @@
 //! Detects reorgs, and rebroadcasts this node's dropped transactions.
 //!
 //! A cluster can be configured to act on events and receipts as soon as they are in a block, long before the block is finalized, so a reorg
-//! can roll them back. Components that depend on them are notified through a channel, and then check them again.
+//! can roll them back. After a reorg, a channel notifies the components that depend on those events and receipts, so that they check them
+//! again.
 
 use std::sync::Arc;
 
@@ -10,12 +11,12 @@ use tokio::sync::watch;
 
 use super::Outbox;
 
-/// After a reorg, a node rebroadcasts at each of this many new blocks. A single attempt can fail, and the missing transaction would block
-/// all later nonces.
+/// After a reorg, a node rebroadcasts its unmined transactions at every new block, for this many blocks. A single attempt can fail, and the
+/// missing transaction would block all later nonces.
 const REBROADCAST_HEADS: u32 = 8;
 
 struct ReorgState {
-    /// The last head that was compared.
+    /// The head with which the next head is compared.
     last: BlockRef,
     /// Number of further heads at which to rebroadcast.
     heads_left: u32,
@@ -37,8 +38,8 @@ fn next(state: &mut ReorgState, head: BlockRef, canonical: Option<BlockRef>) -> 
     Actions { notify: is_replaced, rebroadcast: heads_left > 0 }
 }
 
-/// Compares each new head with the previous one, and signals `replaced` on every reorg.
-pub(crate) async fn run(outbox: Arc<Outbox>, replaced: watch::Sender<()>) {
+/// Compares each new head with the previous one, and signals `reorgs` on every reorg.
+pub(crate) async fn run(outbox: Arc<Outbox>, reorgs: watch::Sender<()>) {
     let chain = &outbox.ctx.chain;
     let mut heads = chain.heads();
     let mut state = ReorgState { last: heads.borrow_and_update().block, heads_left: 0 };
@@ -54,7 +55,7 @@ pub(crate) async fn run(outbox: Arc<Outbox>, replaced: watch::Sender<()>) {
         let actions = next(&mut state, head.block, canonical);
         if actions.notify {
             tracing::info!(former = %last, new = %head.block, "chain reorg detected");
-            replaced.send_replace(());
+            reorgs.send_replace(());
         }
         // The endpoint may have discarded the transactions of the replaced blocks.
         if actions.rebroadcast

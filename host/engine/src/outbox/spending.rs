@@ -29,7 +29,7 @@ pub fn default_limit() -> Amount {
     Amount(U256::from(10).pow(U256::from(18)))
 }
 
-/// Why this node cannot pay for a transaction now. Other members take over its duties until it can.
+/// Why this node cannot pay for a transaction now. Other members take over its duties until it can pay again.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PaymentError {
     /// The account that sends the AVS's transactions has insufficient funds.
@@ -69,7 +69,7 @@ impl PaymentError {
         }
     }
 
-    /// Converts a chain error. Returns none if the error is unrelated to the sender account.
+    /// Converts a chain error to a payment error. Returns none if the error is unrelated to the sender account.
     pub(crate) fn of(error: &Error) -> Option<Self> {
         match error {
             Error::NoFunds { account, have, need } => {
@@ -98,14 +98,14 @@ pub struct SpendingStatus {
     /// The account's balance. None until the node has read it, or if the AVS submits no results on chain.
     #[serde(default)]
     pub balance: Option<Amount>,
-    /// Why the node currently does not pay for transactions: an error code and the fix.
+    /// Why the node currently does not pay for transactions: an error code, and a message with a suggested remedy.
     pub unpaid: Option<String>,
 }
 
 /// A nonce whose transaction has no known receipt yet.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct PendingCost {
-    /// The highest possible cost of any of its transactions.
+    /// The highest possible cost of any transaction with this nonce.
     cost: Amount,
     value: Amount,
     /// The original transaction and its replacements.
@@ -177,13 +177,13 @@ pub(crate) struct Spending {
     pub limit: Amount,
     day: Mutex<DailySpending>,
     /// Held while a transaction is checked and counted.
-    counting: tokio::sync::Mutex<()>,
+    lock: tokio::sync::Mutex<()>,
 }
 
 impl Spending {
     pub async fn open(file: JsonFile, limit: Amount) -> Self {
         let day = Mutex::new(file.read().await.unwrap_or_default());
-        Self { file, limit, day, counting: tokio::sync::Mutex::default() }
+        Self { file, limit, day, lock: tokio::sync::Mutex::default() }
     }
 
     fn today(&self) -> DailySpending {
@@ -199,18 +199,18 @@ impl Spending {
 
     /// Counts a transaction before its intent is recorded. Rejects it if it could exceed the daily limit.
     pub async fn count(&self, chain: &dyn Chain, transaction: &SignedTransaction) -> Result<(), PaymentError> {
-        let _counting = self.counting.lock().await;
+        let _guard = self.lock.lock().await;
         let mut day = self.today();
-        let with_transaction = |day: &DailySpending| {
+        let plus_transaction = |day: &DailySpending| {
             let mut day = day.clone();
             day.add(transaction);
             day
         };
         let is_due = !day.open.is_empty() && day.open.len().is_multiple_of(SETTLE_BATCH);
-        if is_due || with_transaction(&day).spent() > self.limit {
+        if is_due || plus_transaction(&day).spent() > self.limit {
             day.settle(chain).await;
         }
-        let counted = with_transaction(&day);
+        let counted = plus_transaction(&day);
         let is_allowed = counted.spent() <= self.limit;
         let refusal = PaymentError::DayLimit { spent: day.spent(), next: cost(transaction), limit: self.limit };
         self.persist(if is_allowed { counted } else { day }).await;
@@ -219,7 +219,7 @@ impl Spending {
 
     /// Whether a transaction with the maximum cost `next` currently fits within the daily limit.
     pub async fn can_afford(&self, chain: &dyn Chain, next: Amount) -> bool {
-        let _counting = self.counting.lock().await;
+        let _guard = self.lock.lock().await;
         let mut day = self.today();
         let fits = |day: &DailySpending| day.spent().0.saturating_add(next.0) <= self.limit.0;
         if !fits(&day) && !day.open.is_empty() {

@@ -1,13 +1,13 @@
 //! The lifecycle of a task, with one module per role.
 //!
-//! [`common::duties`] derives from the ledger what this node must do for each task, and [`runner`] keeps one worker per duty. Work
-//! therefore resumes after a restart and under a new leader. A ledger change only wakes the runner: the ledger's state, not the change,
-//! determines what the runner does.
+//! [`common::duties`] derives this node's duties for each task from the ledger (the Raft state machine), and [`runner`] keeps one worker
+//! per duty. Work therefore resumes after a restart and under a new leader. A ledger change only wakes the runner: the ledger's state, not
+//! the change, determines what the runner does.
 //!
 //! # Layout
 //! The roles, in the order in which a task passes through them:
 //! - [`triggers`] (leader): watches timers and contract events.
-//! - [`create`] (leader): turns those triggers, and requests, into tasks.
+//! - [`create`] (leader): turns those triggers, and manual requests, into tasks.
 //! - [`respond`] (every operator): validates a task, signs a response, and delivers it.
 //! - [`aggregate`] (aggregator): collects responses, and proposes certificates.
 //! - [`submit`] (aggregator): submits the result on chain, and closes the task.

@@ -22,7 +22,8 @@ struct EndedTask {
     signed: Option<bool>,
     /// Whether enough operators signed the same result.
     is_certified: bool,
-    /// Whether the task belongs to a question that gets no retry, because this ledger version has no queue.
+    /// Whether the task belongs to a question (a contract event) that will not be retried, because ledger versions before 4 have no retry
+    /// queue.
     is_last_attempt: bool,
 }
 
@@ -48,7 +49,7 @@ impl EndedTask {
         if *is_last_attempt && *outcome == Outcome::Expired {
             counters.count("question", Closing::Deadline.name());
         }
-        let own = match signed {
+        let own_note = match signed {
             Some(true) => "",
             Some(false) => ", but not this operator",
             None => ", this operator has no stake",
@@ -59,13 +60,15 @@ impl EndedTask {
                 answers.submitted(task, None);
                 tracing::info!(
                     task,
-                    "answered on chain by transaction {tx}: {signers} of {operators} operators signed{own}"
+                    "result confirmed on chain in transaction {tx}: {signers} of {operators} operators signed{own_note}"
                 );
             }
-            Outcome::Done => tracing::info!(task, "answered: {signers} of {operators} operators signed{own}"),
+            Outcome::Done => {
+                tracing::info!(task, "result certified: {signers} of {operators} operators signed{own_note}")
+            }
             Outcome::Expired => {
-                let what = if *is_certified { "before its answer was on chain" } else { "without an answer" };
-                tracing::warn!(task, "expired {what}; this operator {}", answers.get(task));
+                let stage = if *is_certified { "before its result was on chain" } else { "without a result" };
+                tracing::warn!(task, "expired {stage}; this operator {}", answers.get(task));
             }
             Outcome::Failed { reason } => tracing::warn!(task, "failed: {reason}"),
         }
@@ -84,7 +87,7 @@ pub(crate) struct Outcomes {
 }
 
 impl Outcomes {
-    /// Reports only tasks that end after this state.
+    /// Starts from `state`: only tasks that end later are reported.
     pub const fn after(state: &State) -> Self {
         Self { ends: state.ends, closings: state.queue.closings }
     }

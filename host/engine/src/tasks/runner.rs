@@ -39,17 +39,17 @@ impl Runner {
         let mut leadership = ctx.group.leadership();
         let mut reorgs = self.reorgs.subscribe();
         let mut catching_up = ctx.catch_up().boxed();
-        let mut responding = Workers::default();
-        let mut aggregating = Workers::default();
-        let mut submitting = Workers::default();
-        let mut following = Workers::default();
+        let mut respond_workers = Workers::default();
+        let mut aggregate_workers = Workers::default();
+        let mut submit_workers = Workers::default();
+        let mut plan_workers = Workers::default();
         let mut verifier = Verifier::new(&responder.audit, &responder.origins);
         // None until this node has caught up, so that it does not report tasks that ended while it was offline.
         let mut outcomes: Option<Outcomes> = None;
         let aggregate_span = |index: &TaskIndex| ctx.task_span(*index, "aggregate");
         let respond_span = |id: &TaskId| ctx.task_span(id.0, "respond");
         let submit_span = |id: &TaskId| ctx.task_span(id.0, "submit");
-        // A planned task has no index yet.
+        // A task has no index until the transaction that creates it is confirmed, so this span names the trigger.
         let plan_span = |trigger: &TriggerId| tracing::error_span!("plan", avs = %ctx.service.avs, ?trigger);
         loop {
             let local = LocalState {
@@ -61,11 +61,15 @@ impl Runner {
             };
             let Duties { respond, aggregate, submit, follow } =
                 ctx.ledger.read(|state| duties::next(state, &local, &mut ctx.first_seen.lock()));
-            aggregating.reconcile(&ctx.env, aggregate, worker(ctx, certifier, aggregate_span, Certifier::aggregate));
-            responding.reconcile(&ctx.env, respond, worker(ctx, responder, respond_span, Responder::respond));
-            submitting.reconcile(&ctx.env, submit, worker(ctx, submitter, submit_span, Submitter::submit));
+            aggregate_workers.reconcile(
+                &ctx.env,
+                aggregate,
+                worker(ctx, certifier, aggregate_span, Certifier::aggregate),
+            );
+            respond_workers.reconcile(&ctx.env, respond, worker(ctx, responder, respond_span, Responder::respond));
+            submit_workers.reconcile(&ctx.env, submit, worker(ctx, submitter, submit_span, Submitter::submit));
             let plan = |outbox, trigger, _| planned::follow(outbox, trigger);
-            following.reconcile(&ctx.env, follow, worker(ctx, &submitter.outbox, plan_span, plan));
+            plan_workers.reconcile(&ctx.env, follow, worker(ctx, &submitter.outbox, plan_span, plan));
             verifier.check_new_entries();
             if let Some(outcomes) = &mut outcomes {
                 outcomes.report_new(ctx, &submitter.answers, &self.times);
@@ -94,8 +98,8 @@ where
     move |key, value| {
         let component = Arc::clone(component);
         let span = span(&key);
-        let working =
+        let supervised =
             Arc::clone(ctx).restart_on_panic(move || work(Arc::clone(&component), key.clone(), value.clone()));
-        ctx.stop.clone().run_until_cancelled_owned(working).map(drop).instrument(span).boxed()
+        ctx.stop.clone().run_until_cancelled_owned(supervised).map(drop).instrument(span).boxed()
     }
 }

@@ -50,11 +50,11 @@ impl<Key: Ord + Clone, Value: PartialEq> Workers<Key, Value> {
             }
             let (value, receiver) = watch::channel(value);
             let lock = self.ending.remove(&key).unwrap_or_default();
-            let waiting = Arc::clone(&lock).lock_owned();
-            let working = work(key.clone(), receiver);
+            let acquire_lock = Arc::clone(&lock).lock_owned();
+            let job = work(key.clone(), receiver);
             let task = env.spawn(async move {
-                let _working = waiting.await;
-                working.await;
+                let _guard = acquire_lock.await;
+                job.await;
             });
             self.wanted.insert(key, Worker { value, lock, _task: AbortOnDropHandle::new(task) });
         }

@@ -15,7 +15,7 @@ use crate::signing::guard::SignedResponse;
 pub enum Answer {
     Signed {
         responses: Vec<SignedAnswer>,
-        /// Who rejects the last of the responses, and why.
+        /// Why the aggregator rejects the latest response, or why the contract rejects the certified result.
         refused: Option<String>,
     },
     /// The operator has no response, or none yet.
@@ -59,17 +59,17 @@ impl fmt::Display for SignedAnswer {
 }
 
 impl fmt::Display for Answer {
-    /// Continues a sentence that begins with the operator's name.
+    /// Formats the report as a predicate, to follow the operator's name: "signed ...", "has no response: ...".
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Signed { responses, refused } => {
-                f.write_str("answered")?;
+                f.write_str("signed")?;
                 for (number, response) in responses.iter().enumerate() {
                     write!(f, "{} {response}", if number == 0 { "" } else { "," })?;
                 }
                 refused.as_ref().map_or(Ok(()), |refused| write!(f, "; {refused}"))
             }
-            Self::Missing { why } => write!(f, "has no answer: {why}"),
+            Self::Missing { why } => write!(f, "has no response: {why}"),
             Self::Unknown { why } => write!(f, "gave no report: {why}"),
         }
     }
@@ -165,7 +165,7 @@ impl Answers {
     /// Records why the contract rejected the certified result, or clears that reason if `revert` is none.
     pub fn submitted(&self, task: TaskIndex, revert: Option<&str>) {
         if let Some(record) = self.0.lock().get_mut(&task) {
-            record.revert = revert.map(|why| sanitize(&format!("the contract refuses the answer: {why}")));
+            record.revert = revert.map(|why| sanitize(&format!("the contract refuses the result: {why}")));
         }
     }
 
@@ -202,28 +202,31 @@ mod tests {
     #[test]
     fn payloads_that_differ_in_their_last_byte_never_look_the_same() {
         for size in [65, MAX_PAYLOAD_BYTES, MAX_PAYLOAD_BYTES + 1] {
-            let shown = |last: u8| {
+            let render = |last: u8| {
                 let mut payload = vec![0; size - 1];
                 payload.push(last);
                 Answer::signed(&[response(payload)]).bounded().to_string()
             };
-            assert_ne!(shown(1), shown(2), "{size} bytes");
-            assert_eq!(shown(1).contains("... (257 bytes, digest 0x0101"), size > MAX_PAYLOAD_BYTES, "{}", shown(1));
+            assert_ne!(render(1), render(2), "{size} bytes");
+            assert_eq!(render(1).contains("... (257 bytes, digest 0x0101"), size > MAX_PAYLOAD_BYTES, "{}", render(1));
         }
     }
 
     #[test]
     fn the_report_shows_the_revert_reason_until_submission_succeeds() {
         let answers = Answers::default();
-        answers.missing(1, "its plugin has not answered yet");
+        answers.missing(1, "its plugin has not returned a response yet");
         answers.submitted(1, Some("TooEarly"));
-        let refused = "; the contract refuses the answer: TooEarly";
-        assert_eq!(answers.get(1).to_string(), format!("has no answer: its plugin has not answered yet{refused}"));
+        let refused = "; the contract refuses the result: TooEarly";
+        assert_eq!(
+            answers.get(1).to_string(),
+            format!("has no response: its plugin has not returned a response yet{refused}")
+        );
         answers.signed(1, &[response(vec![7])]);
         answers.delivered(1, None);
-        assert_eq!(answers.get(1).to_string(), format!("answered price = 0x07{refused}"));
+        assert_eq!(answers.get(1).to_string(), format!("signed price = 0x07{refused}"));
         answers.submitted(1, None);
-        assert_eq!(answers.get(1).to_string(), "answered price = 0x07");
+        assert_eq!(answers.get(1).to_string(), "signed price = 0x07");
     }
 
     #[test]
@@ -241,9 +244,9 @@ mod tests {
         assert_eq!(
             reasons(&answers, |node| format!("operator {node}")),
             [
-                "operator 3, operator 4: answered price = 0x02",
-                "operator 1: answered price = 0x01",
-                "operator 2: has no answer: the plugin failed: no price",
+                "operator 3, operator 4: signed price = 0x02",
+                "operator 1: signed price = 0x01",
+                "operator 2: has no response: the plugin failed: no price",
             ]
         );
     }

@@ -1,4 +1,4 @@
-//! Counts events on this node, with a code for each outcome.
+//! Counters for things that happen on this node (not contract events). Each counter has an event name and an outcome code.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ const MAX_OWN: usize = 1024;
 /// Maximum number of counters for foreign codes, excluding those for [`OTHER`].
 pub const MAX_FOREIGN: usize = 64;
 
-/// The code that replaces a foreign code without its own counter.
+/// The code under which foreign codes are counted if they have no counter of their own.
 pub const OTHER: &str = "other";
 
 impl Counters {

@@ -24,7 +24,7 @@ pub(crate) trait Failure: Display {
 
 /// The failures of one retry loop.
 pub(crate) struct Failures {
-    /// The counter's event. Its code is the failure's [label](Failure::label).
+    /// The event name under which failures are counted. The counter's code is the failure's [label](Failure::label).
     event: &'static str,
     /// The prefix of each log line.
     message: &'static str,

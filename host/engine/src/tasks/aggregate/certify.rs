@@ -1,4 +1,4 @@
-//! Aggregates signatures and proposes the resulting certificates to the ledger. Runs on a task's aggregator.
+//! Aggregates signatures and proposes the resulting certificates to the ledger (the Raft state machine). Runs on a task's aggregator.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -33,13 +33,13 @@ impl Certifier {
         loop {
             let current = *epoch.borrow_and_update();
             let mut changes = self.ctx.ledger.changes();
-            if let Some(_counting) = self.open(index, current).await {
+            if let Some(_guard) = self.open(index, current).await {
                 if epoch.changed().await.is_err() {
                     return;
                 }
                 continue;
             }
-            // `changes` also reports when this node has loaded a bundle.
+            // `changes` also reports when this node has loaded a plugin bundle.
             tokio::select! {
                 Ok(()) = changes.changed() => {}
                 () = self.ctx.env.clock.sleep(backoff.next()) => {}
@@ -49,7 +49,7 @@ impl Certifier {
 
     async fn open(&self, index: TaskIndex, epoch: u64) -> Option<OpenTaskGuard<'_>> {
         let (code, why) = match aggregation_of(&self.ctx, index).await.map(|task| self.collector.open(task, epoch)) {
-            Some(Ok(counting)) => return Some(counting),
+            Some(Ok(guard)) => return Some(guard),
             Some(Err(error)) => ("error", error.to_string()),
             // The task has ended, so this worker is about to be cancelled.
             None if self.ctx.ledger.read(|state| state.live_task(index).is_none()) => return None,
@@ -95,22 +95,22 @@ fn policy_of(settings: &Settings) -> Policy {
 }
 
 async fn aggregation_of(ctx: &Arc<AvsContext>, index: TaskIndex) -> Option<TaskAggregation> {
-    let (task, set, keys, policy) = ctx.ledger.read(|state| {
+    let (task, set, cluster_max_response_keys, policy) = ctx.ledger.read(|state| {
         let task = state.live_task(index)?.clone();
         let set = state.sets.get(&task.spec.set_digest)?.clone();
         let settings = state.settings.as_ref()?;
         Some((task, set, settings.keys_per_task as usize, policy_of(settings)))
     })?;
-    let max_keys = ctx.logic_of(&task.spec)?.max_keys();
+    let logic_max_response_keys = ctx.logic_of(&task.spec)?.max_keys();
     // Decoding a new set's points takes milliseconds per operator.
-    let decoding = Arc::clone(ctx);
-    let operators = ctx.bls_pool.run(move || decoding.operator_sets.decoded(&set)).await.ok()??;
+    let pool_ctx = Arc::clone(ctx);
+    let operators = ctx.bls_pool.run(move || pool_ctx.operator_sets.decoded(&set)).await.ok()??;
     Some(TaskAggregation {
         task: index,
         operators,
         quorums: task.spec.quorums.clone(),
         policy,
-        max_keys: keys.min(max_keys),
+        max_keys: cluster_max_response_keys.min(logic_max_response_keys),
         certified: task
             .certificates
             .values()
@@ -121,7 +121,7 @@ async fn aggregation_of(ctx: &Arc<AvsContext>, index: TaskIndex) -> Option<TaskA
 
 /// Proposes a certificate to the ledger. Retries for as long as this node aggregates the task.
 async fn propose_certificate(certifier: &Certifier, certificate: &Certificate) {
-    let Certifier { ctx, collector, new_certificates: new, .. } = certifier;
+    let Certifier { ctx, collector, new_certificates, .. } = certifier;
     let mut backoff = Backoff::new(&ctx.timeouts);
     loop {
         let assignment = ctx.ledger.read(|state| {
@@ -129,39 +129,41 @@ async fn propose_certificate(certifier: &Certifier, certificate: &Certificate) {
             let is_needed = task.aggregator == ctx.identity.node && !task.certificates.contains_key(&certificate.key);
             is_needed.then_some((task.assignment_epoch, task.submits, task.created_at != task.first_created_at))
         });
-        let Some((assignment_epoch, submits, has_restarted)) = assignment else { return };
+        let Some((assignment_epoch, needs_submission, has_restarted)) = assignment else { return };
         // The certificate may predate a restart of the task with a different request. The ledger would not detect that.
         if has_restarted && !collector.has_certified(certificate, assignment_epoch) {
             return;
         }
         let command = Command::Certificate { assignment_epoch, certificate: Box::new(certificate.clone()) };
-        let vouching = Arc::clone(ctx);
+        // This node built the certificate. Cache that its signature is valid, so that the ledger does not verify it again on apply.
+        let pool_ctx = Arc::clone(ctx);
         let own_certificate = certificate.clone();
-        let vouch = ctx.bls_pool.run(move || vouching.ledger.vouch(&own_certificate));
-        // The ledger refuses a transaction intent that precedes its certificate, which costs the submitter a retry. So poll the proposal
-        // once before waking the submitter. Waiting for the commit instead would add a round trip to every task.
+        let cache_validity = ctx.bls_pool.run(move || pool_ctx.ledger.vouch(&own_certificate));
+        // The submitter's next step is to propose a transaction intent (the record of a signed transaction that is not sent yet). If the
+        // intent reaches the ledger before the certificate, the ledger refuses it and the submitter must retry. So poll the certificate's
+        // proposal once before waking the submitter. Waiting for the commit instead would add a round trip to every task.
         let mut proposal = pin!(ctx.ledger.propose(&command));
-        let finished = proposal.as_mut().now_or_never();
-        if submits {
-            new.add(assignment_epoch, certificate);
+        let early_result = proposal.as_mut().now_or_never();
+        if needs_submission {
+            new_certificates.add(assignment_epoch, certificate);
             ctx.ledger.nudge();
         }
-        let result = match finished {
+        let result = match early_result {
             Some(result) => result,
-            None => join(proposal, vouch).await.0,
+            None => join(proposal, cache_validity).await.0,
         };
         match result {
             Ok(_) => return,
             Err(error) => {
                 ctx.counters.count("certificate-not-logged", "will-retry");
-                tracing::warn!(task = certificate.task, "certificate not logged yet: {error}");
+                tracing::warn!(task = certificate.task, "certificate not committed yet: {error}");
             }
         }
         ctx.env.clock.sleep(backoff.next()).await;
     }
 }
 
-/// Stores the proof that an operator equivocated. Retries until it is on disk, because a restart would lose it.
+/// Stores the proof that an operator equivocated. Retries until the proof is on disk, because a restart would otherwise lose it.
 async fn store_evidence(ctx: Arc<AvsContext>, store: Arc<EvidenceStore>, evidence: Evidence) {
     let task = evidence.task;
     let operator = evidence.operator;

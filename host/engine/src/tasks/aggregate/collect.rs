@@ -1,8 +1,8 @@
 //! Validates and counts the operators' responses. Runs on a task's aggregator.
 //!
 //! [`Collector::receive`] runs the cheap checks first: envelope, duplicate, open task, operator set, the digest that the plugin derives
-//! from the payload, and finally the BLS signature. The listener has already checked the size. The *envelope* wraps a response with the ids
-//! of its cluster, task and sending node.
+//! from the payload, and finally the BLS signature. The HTTP server has already checked the response's size. The *envelope* wraps a
+//! response with the ids of its cluster, task and sending node.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -29,14 +29,14 @@ pub struct Ack {
     /// Random for each start of the aggregator. A changed value means that the aggregator has lost earlier responses. Senders may ignore
     /// it, because they resend a response until its response key is certified.
     pub boot_id: B256,
-    /// False if the aggregator has not opened the task yet. It then keeps the response for a minute.
+    /// False if the aggregator has not opened the task yet. The aggregator then buffers the response for a minute.
     pub counted: bool,
 }
 
 /// Why an aggregator rejected a response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Rejection {
-    /// The sender belongs to another cluster, or to this one before it was recovered.
+    /// The sender belongs to another cluster, or to an epoch of this cluster from before a recovery.
     #[error("the response is for another cluster or epoch")]
     WrongCluster,
     /// The aggregator has no member with this node id. The member may have been removed.
@@ -48,7 +48,7 @@ pub enum Rejection {
     /// The operator sent too many invalid responses to this task, or too many for tasks that the aggregator does not know yet.
     #[error("node {0} exceeded the per-operator response limit; retry later")]
     TooMany(NodeId),
-    /// The task is confirmed on chain, done, expired or failed.
+    /// The task has ended: its result is confirmed on chain, its off-chain result is certified, or it has expired or failed.
     #[error("task {0} has ended")]
     TaskEnded(TaskIndex),
     /// The task was reassigned to another aggregator. The operator resends its response there.
@@ -139,7 +139,7 @@ struct OperatorUsage {
     refused: u32,
     /// Responses being checked. They count towards [`MAX_REFUSED_PER_OPERATOR`], so that concurrent requests cannot bypass that limit.
     in_flight: u32,
-    /// Plugin results in [`OpenTask::derived`] that this operator caused.
+    /// Number of entries in [`OpenTask::derived`] that were added for this operator's responses.
     cached_results: usize,
 }
 
@@ -181,7 +181,7 @@ struct Tasks {
 
 impl Tasks {
     /// The open task that would count a response.
-    fn of(&self, envelope: &ResponseEnvelope) -> Option<&OpenTask> {
+    fn task_for(&self, envelope: &ResponseEnvelope) -> Option<&OpenTask> {
         self.in_epoch(envelope.task, envelope.assignment_epoch)
     }
 
@@ -273,7 +273,7 @@ impl Collector {
         }
         let ack = |counted| Ack { boot_id: self.boot_id, counted };
         let counted = (sender, envelope.key.clone(), envelope.digest);
-        if let Some(open) = self.tasks.lock().of(&envelope) {
+        if let Some(open) = self.tasks.lock().task_for(&envelope) {
             if open.counted.contains(&counted) {
                 return Ok(ack(true));
             }
@@ -292,7 +292,7 @@ impl Collector {
             return Err(Rejection::WrongDigest { key: derived.key, digest: derived.digest });
         }
         // The task may have restarted with a different request during the plugin call.
-        if self.tasks.lock().of(&envelope).is_none() {
+        if self.tasks.lock().task_for(&envelope).is_none() {
             return Err(Rejection::Unprocessed {
                 code: ResponseError::NotOpen(spec.index).code().to_owned(),
                 payload: false,
@@ -333,10 +333,11 @@ impl Collector {
     /// A response's task and operator. None if this node does not know the task or its new assignment yet, or has not opened the task.
     fn look_up(&self, envelope: &ResponseEnvelope) -> Result<Option<(TaskSpec, OperatorId)>, Rejection> {
         let node = self.ctx.identity.node;
-        let is_open = self.tasks.lock().of(envelope).is_some();
+        let is_open = self.tasks.lock().task_for(envelope).is_some();
         self.ctx.ledger.read(|state| {
             let Some(task) = state.tasks.get(&envelope.task) else {
-                // In a successor cluster, the task indexes that a contract assigns are lower than those that the cluster assigns.
+                // In a successor cluster (one created by a recovery), the task indexes that a contract assigns are lower than those that
+                // the cluster assigns.
                 let is_contract_index = first_index(self.ctx.identity.epoch).is_some_and(|first| envelope.task < first);
                 return if envelope.task >= state.index_floor || is_contract_index {
                     Ok(None)
@@ -392,14 +393,14 @@ impl Collector {
         // that operator only.
         let payload_hash = keccak256(frame::canonical(&(&envelope.payload, &envelope.extension)));
         let sender_hash = keccak256(frame::canonical(&(payload_hash, operator)));
-        let known = self
+        let cached = self
             .tasks
             .lock()
             .open
             .get(&spec.index)
             .and_then(|open| open.derived.get(&payload_hash).or_else(|| open.derived.get(&sender_hash)).cloned());
-        if let Some(known) = known {
-            return known;
+        if let Some(cached) = cached {
+            return cached;
         }
         let response = PeerResponse {
             operator_id: operator,
@@ -427,7 +428,7 @@ impl Collector {
         derived
     }
 
-    /// Whether the aggregation in this assignment epoch has certified the same digest.
+    /// Whether the aggregation in this assignment epoch has certified the response key and digest of `certificate`.
     pub fn has_certified(&self, certificate: &Certificate, assignment_epoch: u64) -> bool {
         let is_same = |progress: &KeyProgress| {
             (&progress.key, progress.digest, progress.stage)
@@ -445,16 +446,16 @@ impl Collector {
     ) -> Result<OpenTaskGuard<'_>, eigenshift_aggregation::Error> {
         let task = aggregation.task;
         self.aggregation.open(aggregation)?;
-        let counting = OpenTaskGuard { collector: self, task };
+        let guard = OpenTaskGuard { collector: self, task };
         let early: Vec<ResponseEnvelope> = {
             let mut tasks = self.tasks.lock();
             tasks.open.insert(task, OpenTask { assignment_epoch, ..OpenTask::default() });
             let mut early = Vec::new();
             for parked in tasks.parked.values_mut() {
-                let (now, later): (VecDeque<_>, VecDeque<_>) =
+                let (matching, others): (VecDeque<_>, VecDeque<_>) =
                     parked.drain(..).partition(|parked| parked.envelope.task == task);
-                *parked = later;
-                early.extend(now.into_iter().map(|parked| parked.envelope));
+                *parked = others;
+                early.extend(matching.into_iter().map(|parked| parked.envelope));
             }
             tasks.parked.retain(|_, parked| !parked.is_empty());
             early
@@ -463,11 +464,11 @@ impl Collector {
             let collector = self.clone();
             let sender = envelope.node;
             self.ctx.env.spawn(async move {
-                // `receive` counts a rejection, and the operator resends its response.
+                // A rejection can be ignored here: `receive` records it in the counters, and the operator resends its response.
                 let _ = collector.receive(envelope, Some(sender)).await;
             });
         }
-        Ok(counting)
+        Ok(guard)
     }
 }
 

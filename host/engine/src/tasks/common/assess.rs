@@ -21,7 +21,7 @@ pub(crate) enum Assessment {
     Answered,
     /// The plugin wants a task for the event.
     Open,
-    /// The plugin wants to send a transaction.
+    /// The plugin wants to send a transaction that creates the task on chain.
     Transacts,
 }
 
@@ -76,7 +76,8 @@ pub(crate) async fn is_answered_before(
     if !is_answered(logic, &task, at).await? {
         return Ok(false);
     }
-    // If the cluster assigns task indexes, the answer stored under the next index may belong to another question.
+    // If the cluster assigns task indexes, the answer stored under the next free index may belong to another question. So ask again with
+    // the index `u32::MAX`, and count the event as answered only if the plugin still reports an answer.
     Ok(new.index.is_some() || is_answered(logic, &logic::Task { index: u32::MAX, ..task }, at).await?)
 }
 
@@ -104,12 +105,12 @@ pub(crate) async fn block_time(ctx: &AvsContext, block: BlockRef) -> Result<u64,
     header.map(|header| header.timestamp).ok_or(StepError::UnknownBlock(block))
 }
 
-/// The earliest chain position that may hold a question which the ledger does not know.
+/// The earliest chain position that may hold a question that is not recorded in the ledger.
 pub(crate) async fn first_open(ctx: &AvsContext) -> Result<Position, Error> {
-    let known = |state: &State| {
+    let read_positions = |state: &State| {
         (state.queue.cursor, state.event_block, state.cluster.as_ref().map_or(0, |cluster| cluster.start_block))
     };
-    let (cursor, event_block, start_block) = ctx.ledger.read(known);
+    let (cursor, event_block, start_block) = ctx.ledger.read(read_positions);
     let from = match cursor {
         Some(cursor) => cursor,
         None if event_block <= start_block => Position::default(),
@@ -119,8 +120,9 @@ pub(crate) async fn first_open(ctx: &AvsContext) -> Result<Position, Error> {
     Ok(from.max(Position::start_of(start_block)).max(window_floor(ctx).await?))
 }
 
-/// Until the ledger has a [cursor](crate::tasks::queue::cursor), it remembers only a fixed number of recent triggers: the *window*. Once
-/// the window is full, every event before the returned position has had its task, even if that event is no longer in the window.
+/// Returns a position before which every event has already had a task, even if the ledger no longer remembers that event. Until the ledger
+/// has a [cursor](crate::tasks::queue::cursor), it remembers only a fixed number of recent triggers: the *window*. If there is a cursor, or
+/// the window is not full, this returns the start of the chain.
 pub(crate) async fn window_floor(ctx: &AvsContext) -> Result<Position, Error> {
     let samples = |state: &State| {
         let is_full = state.queue.cursor.is_none() && state.triggers.len() >= state.max_triggers();

@@ -22,10 +22,10 @@ pub(crate) async fn certificate_fault(
     {
         return Err(error.clone());
     }
-    // A certificate has no individual operator id and no response extension. A plugin that requires them also rejects honest payloads, so
-    // check whether it accepts this node's own payload.
+    // A certificate has no individual operator id and no response extension. A plugin that requires those fields would therefore reject
+    // even a valid certificate's payload. So if the plugin rejects this node's own payload too, the rejection is not evidence of a fault.
     if derived.is_err()
-        && let Ok(own) = answer(logic, &task, &ctx.seen(spec), &DryRunSigner).await
+        && let Ok(own) = answer(logic, &task, &ctx.observations(spec), &DryRunSigner).await
         && let Some(own) = own.first()
         && of_certified(logic, &task, &own.payload).await.is_err()
     {
@@ -65,7 +65,7 @@ mod tests {
         let certificate = sim.certificate(0, "k", &[0, 1, 2], 1);
         let is_wrong = |derived| fault(&spec, &certificate, &derived).is_some();
         let derived =
-            |task_index, name, answer| Ok(AggregateKey { task_index, key: key(name), digest: digest(answer) });
+            |task_index, name, number| Ok(AggregateKey { task_index, key: key(name), digest: digest(number) });
         assert_eq!(
             [derived(0, "k", 1), derived(1, "k", 1), derived(0, "j", 1), derived(0, "k", 2)].map(is_wrong),
             [false, true, true, true]

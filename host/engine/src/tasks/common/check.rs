@@ -18,19 +18,19 @@ use crate::tasks::common::complaints::complain;
 
 /// Why this node has no response to a task.
 pub(crate) enum NoResponse {
-    /// The task's bundle is not loaded yet.
+    /// The task's plugin bundle is not loaded yet.
     NotLoaded,
     /// This node's chain endpoint does not know the reference block yet.
     UnknownBlock(BlockRef),
     /// A transient failure, with the retry delay that the plugin asked for, if any.
     Later(String, Option<Duration>),
-    /// The task cannot be verified yet with this node's RPC endpoint or with the leader. If this persists, the leader fabricated the task.
+    /// Neither this node's RPC endpoint nor the leader has confirmed the task's data yet. If this persists, the leader fabricated the task.
     Unconfirmed(String),
     /// The contract has an answer, though a reorg may still drop it.
     Answered,
     /// No honest leader would propose this task.
     Invalid(String),
-    /// This node will never respond to the task.
+    /// A permanent failure: this node will never respond to the task.
     Final(String),
 }
 
@@ -59,14 +59,14 @@ pub(crate) fn call_failed(error: CallError) -> NoResponse {
     }
 }
 
-/// Checks that a reorg has dropped `block`. An event in `block` created an earlier task with the same index, and this node signed a
-/// response to that task. While the block is canonical, a second response would conflict with the first.
+/// Checks that a reorg has dropped `block`. Call this if an event in `block` created an earlier task with the same index, and this node
+/// signed a response to that task. While the block is canonical, a second response would conflict with the first.
 pub(crate) async fn check_reorged_out(chain: &dyn Chain, block: BlockRef) -> Result<(), NoResponse> {
     match chain.header_by_number(block.number).await.map_err(NoResponse::later)? {
         Some(header) if header.block != block => Ok(()),
         // This node's endpoint may be behind.
         _ => Err(NoResponse::Unconfirmed(format!(
-            "block {block}, in which the task was answered, is still on the chain"
+            "block {block}, for which this operator has already signed a response under the task's index, is still on the chain"
         ))),
     }
 }

@@ -22,7 +22,7 @@ pub(crate) async fn complain(ctx: &AvsContext, kind: ComplaintKind, task: Option
         let complaint =
             Command::Complaint { term: ledger.read(|state| state.term), kind, task, evidence: evidence.clone() };
         if let Err(error) = ledger.propose(&complaint).await {
-            tracing::warn!(?task, "complaint not logged: {error}");
+            tracing::warn!(?task, "complaint not committed: {error}");
         }
     };
     propose_complaint().await;
@@ -43,8 +43,8 @@ pub(crate) async fn complain(ctx: &AvsContext, kind: ComplaintKind, task: Option
     });
 }
 
-/// The task attempt and assignment epoch that a voter's complaint would affect. None if the complaint would have no effect, or is already
-/// in the ledger.
+/// The task's current attempt (its `created_at`) and the assignment epoch that a voter's complaint would affect. None if the complaint
+/// would have no effect, or is already in the ledger.
 fn pending_complaint_target(state: &State, voter: NodeId, kind: ComplaintKind, index: TaskIndex) -> Option<(u64, u64)> {
     let task = state.tasks.get(&index).filter(|_| state.version() >= 4 && state.voters.contains(&voter))?;
     let is_own = |known: &Complaints| (known.kind, known.task) == (kind, Some(index)) && known.by.contains_key(&voter);

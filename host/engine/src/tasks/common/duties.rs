@@ -1,4 +1,4 @@
-//! Derives this node's current duties for each task from the ledger. These rules are pure.
+//! Derives this node's current duties for each task from the ledger (the Raft state machine). The functions here do no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::util::since::Since;
 pub(crate) struct LocalState<'a> {
     pub node: NodeId,
     pub leads: bool,
-    /// Whether this node has waited at startup to catch up with its leader.
+    /// Whether this node has finished its startup wait for catching up with the leader. The wait may also have timed out.
     pub caught_up: bool,
     pub new_certificates: &'a NewCertificates,
     /// Monotonic time.
@@ -26,7 +26,8 @@ pub(crate) struct LocalState<'a> {
 pub(crate) struct Duties {
     /// Sign this operator's response and deliver it to the aggregator. See `respond`.
     pub respond: BTreeMap<TaskId, Destination>,
-    /// Aggregate the operators' responses in this assignment epoch. See `aggregate::certify`.
+    /// Aggregate the operators' responses. The value is the assignment epoch, which changes whenever the task is reassigned. See
+    /// `aggregate::certify`.
     pub aggregate: BTreeMap<TaskIndex, u64>,
     /// Submit the result on chain and close the task. See `submit`.
     pub submit: BTreeMap<TaskId, Progress>,
@@ -47,7 +48,7 @@ pub(crate) struct Destination {
 /// The parts of a task that its submission depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Progress {
-    /// When this node first saw the task (monotonic). A task expires at the same time under every aggregator.
+    /// When this node first saw the task (monotonic). Expiry is measured from this time, so a reassignment does not extend it.
     pub since: Duration,
     assignment_epoch: u64,
     certificates: usize,
@@ -56,7 +57,7 @@ pub(crate) struct Progress {
     disputed: bool,
 }
 
-/// Lists this node's duties. `first_seen` carries state between calls.
+/// Lists this node's duties. Also updates `first_seen`, which records when this node first saw each unsettled task.
 pub(crate) fn next(state: &State, local: &LocalState<'_>, first_seen: &mut Since<TaskId>) -> Duties {
     first_seen.see(state.unsettled_tasks().map(Task::id), local.now);
     let joined = state.members.get(&local.node).map(|member| member.joined_at);
@@ -84,7 +85,7 @@ pub(crate) fn next(state: &State, local: &LocalState<'_>, first_seen: &mut Since
             duties.submit.insert(task.id(), progress);
         }
     }
-    // A planned task has no aggregator yet, so the leader tracks the transaction that creates it.
+    // A planned task (one whose creating transaction is not confirmed yet) has no aggregator, so the leader tracks that transaction.
     if local.leads {
         duties.follow.extend(state.plans.keys().map(|trigger| (trigger.clone(), ())));
     }

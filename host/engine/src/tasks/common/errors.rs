@@ -1,4 +1,4 @@
-//! Why a step in the work on a task failed.
+//! Errors from the individual steps of processing a task.
 //!
 //! Workers retry each of these errors for as long as the ledger assigns them the duty. A failure that ends a task is not an error of this
 //! kind: it is recorded in the ledger as the task's outcome.

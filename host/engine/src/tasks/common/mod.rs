@@ -10,7 +10,7 @@
 //! - [`new_certificates`]: certificates that are not in the ledger yet.
 //! - [`proofs`]: encodes certificates for the contract.
 //! - [`certificate`]: checks a certificate against this node's own plugin.
-//! - [`slots`]: computes a timer's slots (its periods).
+//! - [`slots`]: computes a timer's slots (the consecutive periods, each of which gets one task).
 //! - [`errors`]: why a step failed.
 
 pub(crate) mod assess;

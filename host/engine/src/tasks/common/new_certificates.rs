@@ -6,7 +6,8 @@ use parking_lot::Mutex;
 
 /// Uncommitted certificates, each with its task's assignment epoch.
 ///
-/// The node starts submitting with them immediately, so the certificate and the transaction intent are committed in one round trip.
+/// The node starts submitting the result without waiting for the commit. The certificate and the transaction intent (the ledger's record of
+/// the signed transaction) are therefore committed in one Raft round trip.
 #[derive(Default)]
 pub(crate) struct NewCertificates(Mutex<Vec<(u64, Certificate)>>);
 

@@ -1,6 +1,7 @@
 //! Provides this operator's observations to the leader, and validates the observations in a task. Runs on every member.
 //!
-//! An *observation* is one operator's signed value, for plugins whose operators may each see a different value.
+//! An *observation* is a value that one operator's plugin fetched in `observe`, signed with the node key. Plugins use observations for data
+//! that may differ between operators.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ use crate::tasks::common::complaints::complain;
 
 /// Maximum number of concurrent `observe` calls.
 const MAX_CONCURRENT_CALLS: usize = 64;
-/// Maximum number of observed values awaiting their tasks.
+/// Maximum number of cached observations whose tasks have not been created yet.
 const MAX_KEPT: usize = 4096;
 /// Maximum number of cached node keys of observers. Enough for all members and as many former members.
 const MAX_AUTHORS: usize = 2048;
@@ -35,7 +36,7 @@ const MAX_NAME_BYTES: usize = 128;
 
 /// This operator's value for one trigger.
 struct CachedObservation {
-    /// When the node was first asked (monotonic), and in which term.
+    /// When a leader first requested this observation (monotonic), and the Raft term at that time.
     since: Duration,
     term: u64,
     /// From the leader's first query: the hash of the request, and the number and timestamp of the reference block.
@@ -89,55 +90,56 @@ impl ObservationService {
         }
     }
 
-    /// The time that most members' clocks agree on, or else this node's own, in Unix milliseconds.
+    /// The time on which most members' clocks agree, in Unix milliseconds. Falls back to this node's clock.
     pub fn time(&self) -> u64 {
         self.health.agreed_time().unwrap_or_else(|| self.ctx.env.clock.unix_ms())
     }
 
     /// Returns this operator's signed observation. The code `not-now` means that the leader may retry immediately.
-    pub async fn give(&self, from: NodeId, asked: &ObservationRequest) -> Result<SignedObservation, RequestError> {
+    pub async fn give(&self, from: NodeId, query: &ObservationRequest) -> Result<SignedObservation, RequestError> {
         let ctx = &self.ctx;
         let leadership = *ctx.group.leadership().borrow();
         if leadership.leader != Some(from) {
             return Err(RequestError::not_now("it follows another leader"));
         }
-        let is_name_too_long = matches!(&asked.trigger, TriggerId::Timer { name: key, .. } | TriggerId::Request { key } if key.len() > MAX_NAME_BYTES);
+        let is_name_too_long = matches!(&query.trigger, TriggerId::Timer { name: key, .. } | TriggerId::Request { key } if key.len() > MAX_NAME_BYTES);
         let limit = ctx.setting(|settings| Some(settings.max_request_bytes as usize));
         let limit = limit.ok_or_else(|| RequestError::not_now("it has not received the cluster's settings yet"))?;
-        if is_name_too_long || asked.request.len() > limit {
+        if is_name_too_long || query.request.len() > limit {
             return Err(not_observed_error("the request or the trigger's name is too long"));
         }
-        if ctx.ledger.read(|state| state.is_used_at(&asked.trigger, asked.reference_block.number)) {
+        if ctx.ledger.read(|state| state.is_used_at(&query.trigger, query.reference_block.number)) {
             return Err(not_observed_error("the trigger already has a task"));
         }
-        let logic = ctx.active_logic().filter(|logic| logic.bundle_digest() == asked.bundle);
+        let logic = ctx.active_logic().filter(|logic| logic.bundle_digest() == query.bundle);
         let logic = logic.ok_or(NoResponse::NotLoaded)?;
-        let observer = logic.observer().ok_or_else(|| not_observed_error("the active bundle does not observe"))?;
+        let observer =
+            logic.observer().ok_or_else(|| not_observed_error("the active bundle does not export `observe`"))?;
         let _call = self
             .calls
             .try_acquire()
-            .map_err(|_| RequestError::not_now("it is already observing for 64 other tasks"))?;
-        check_block(&*ctx.chain, asked.reference_block, asked.reference_time).await?;
-        if !matches!(asked.trigger, TriggerId::Event { .. }) {
-            self.check_age(asked.reference_block.number).await?;
+            .map_err(|_| RequestError::not_now("it is already running `observe` for 64 other tasks"))?;
+        check_block(&*ctx.chain, query.reference_block, query.reference_time).await?;
+        if !matches!(query.trigger, TriggerId::Event { .. }) {
+            self.check_age(query.reference_block.number).await?;
         }
-        let event_task = task_of_event(ctx, &asked.trigger, asked.reference_block, logic.as_ref()).await?;
-        if event_task.is_some_and(|task| task.request != asked.request) {
+        let event_task = task_of_event(ctx, &query.trigger, query.reference_block, logic.as_ref()).await?;
+        if event_task.is_some_and(|task| task.request != query.request) {
             return Err(not_observed_error("its plugin derives a different task from the event"));
         }
         // A request may be resent with a different payload.
-        if !matches!(asked.trigger, TriggerId::Request { .. }) {
-            self.check_refusals(&asked.trigger)?;
+        if !matches!(query.trigger, TriggerId::Request { .. }) {
+            self.check_refusals(&query.trigger)?;
         }
         self.cache_member_keys();
-        let kept = self.keep(asked, leadership.term)?;
-        let (at, value) = kept.value.get_or_try_init(|| self.observe(observer, asked)).await?.clone();
-        let signature = ctx.ledger.key().sign(&signed(asked.digest(ctx.identity), ctx.identity.node, at, &value));
+        let kept = self.cache_entry(query, leadership.term)?;
+        let (at, value) = kept.value.get_or_try_init(|| self.observe(observer, query)).await?.clone();
+        let signature = ctx.ledger.key().sign(&signed(query.digest(ctx.identity), ctx.identity.node, at, &value));
         Ok(SignedObservation { at, value, signature })
     }
 
-    /// Prevents a leader from making this node call its plugin again too soon after the plugin declined a trigger. Each call may cost a
-    /// request with the operator's API key.
+    /// Fails if the plugin recently declined this trigger, so that a leader cannot force repeated plugin calls. Each call may use up quota
+    /// of the operator's API key.
     fn check_refusals(&self, trigger: &TriggerId) -> Result<(), RequestError> {
         let refusals = &self.ctx.refusals;
         let now = self.ctx.now();
@@ -169,10 +171,10 @@ impl ObservationService {
 
     /// Returns the cache entry for the trigger's value. The next leader gets the same value even if its reference block is newer, but no
     /// leader can reuse a value that was observed at an old block.
-    fn keep(&self, asked: &ObservationRequest, term: u64) -> Result<Arc<CachedObservation>, RequestError> {
+    fn cache_entry(&self, query: &ObservationRequest, term: u64) -> Result<Arc<CachedObservation>, RequestError> {
         let since = self.ctx.now();
-        let request = keccak256(&asked.request);
-        let reference_time = asked.reference_time;
+        let request = keccak256(&query.request);
+        let reference_time = query.reference_time;
         let mut all = self.kept.lock();
         if all.len() >= MAX_KEPT {
             return Err(RequestError::not_now("too many of its observations are waiting for their tasks"));
@@ -182,12 +184,12 @@ impl ObservationService {
                 since,
                 term,
                 request,
-                block: asked.reference_block.number,
+                block: query.reference_block.number,
                 reference_time,
                 value: OnceCell::new(),
             })
         };
-        let kept = all.entry((asked.trigger.clone(), asked.bundle)).or_insert_with(new);
+        let kept = all.entry((query.trigger.clone(), query.bundle)).or_insert_with(new);
         // If an earlier attempt ended without a value, replace its entry, so that the new request may differ.
         if Arc::strong_count(kept) == 1 && !kept.value.initialized() {
             *kept = new();
@@ -199,18 +201,18 @@ impl ObservationService {
         Ok(Arc::clone(kept))
     }
 
-    async fn observe(&self, observer: &dyn Observer, asked: &ObservationRequest) -> Result<(u64, Bytes), RequestError> {
-        let ObservationRequest { request, reference_block, reference_time, .. } = asked.clone();
+    async fn observe(&self, observer: &dyn Observer, query: &ObservationRequest) -> Result<(u64, Bytes), RequestError> {
+        let ObservationRequest { request, reference_block, reference_time, .. } = query.clone();
         let question = Question { request, service: self.ctx.service.clone(), reference_block, reference_time };
         let value = catch_panic(observer.observe(&question)).await;
         self.ctx.counters.count("observation", if value.is_ok() { "given" } else { "failed" });
-        self.ctx.refusals.note(&asked.trigger, value.as_ref().err(), self.ctx.now());
-        let explain = |error| match error {
+        self.ctx.refusals.note(&query.trigger, value.as_ref().err(), self.ctx.now());
+        let to_request_error = |error| match error {
             CallError::Busy => RequestError::not_now(error),
             CallError::InvalidTask(_) => RequestCode::InvalidTask.error(error),
             error => not_observed_error(error),
         };
-        Ok((self.time(), value.map_err(explain)?))
+        Ok((self.time(), value.map_err(to_request_error)?))
     }
 
     fn cache_member_keys(&self) {
@@ -247,8 +249,8 @@ impl ObservationService {
         let times = || observed.iter().flat_map(|observed| &observed.entries).map(|entry| entry.given.at);
         let first = times().min().unwrap_or_default();
         let last = times().max().unwrap_or_default();
-        // The age of the observations is checked only for a task's first attempt. The voters that saw that attempt would have rejected
-        // stale observations.
+        // The age of the observations is checked only for a task's first attempt. Had they been stale then, the voters would have rejected
+        // that attempt.
         let (is_question, is_retry) = ctx.ledger.read(|state| {
             (
                 state.version() >= 4 && QuestionId::of_task(task).is_some(),
@@ -261,13 +263,13 @@ impl ObservationService {
         let authors = self.authors.lock().clone();
         let trigger = task.trigger.clone();
         let identity = ctx.identity;
-        let checking = move || {
+        let validate = move || {
             let Some(Observed { request, entries }) = observed else { return Some("there are none".to_owned()) };
             let question = ObservationRequest::of(&trigger, &spec, request).digest(identity);
             let rules = Rules { question, set: &set, quorums: &spec.quorums, max_bytes, now, oldest: MAX_LOGGED_AGE };
             rules.check(&entries, |node| authors.get(&node).copied()).err().map(|fault| fault.to_string())
         };
-        let Some(why) = ctx.bls_pool.run(checking).await.map_err(NoResponse::never)? else { return Ok(()) };
+        let Some(why) = ctx.bls_pool.run(validate).await.map_err(NoResponse::never)? else { return Ok(()) };
         let why = format!("the task's observations are invalid: {why}");
         if is_question && !ran_at_observation_time {
             return Err(NoResponse::Final(why));
@@ -292,12 +294,12 @@ impl ObservationService {
             let now = ctx.now();
             let expired: Vec<_> =
                 self.kept.lock().extract_if(.., |_, kept| kept.since + VALUE_LIFETIME <= now).collect();
-            let dropped = expired.iter().find(|((trigger, _), kept)| {
+            let withheld = expired.iter().find(|((trigger, _), kept)| {
                 let is_unreported = kept.term > last_complaint_term && kept.value.initialized();
                 is_unreported
                     && ctx.ledger.read(|state| state.term == kept.term && !state.is_used_at(trigger, kept.block))
             });
-            if let Some((_, kept)) = dropped.filter(|_| !ctx.leads()) {
+            if let Some((_, kept)) = withheld.filter(|_| !ctx.leads()) {
                 last_complaint_term = kept.term;
                 let evidence = "the leader has held this node's observation for a minute without creating a task";
                 complain(ctx, ComplaintKind::Withholding, None, evidence.to_owned()).await;

@@ -1,9 +1,9 @@
-//! Checks that a task follows from its trigger before this operator signs. Otherwise a leader could get any request signed, and a contract
-//! whose digest covers only the response would not notice.
+//! Before this operator signs, checks that the plugin really derives the task from its trigger (a contract event, a timer or a manual
+//! request). Otherwise a leader could get any request signed, and a contract whose digest covers only the response would not notice.
 //!
-//! Events are on chain, so every node can reproduce their tasks. But the Raft log contains neither a request's payload nor the period of a
-//! timer that only the leader has configured. If this node cannot reproduce a request or timer task, it rejects the task only if no honest
-//! leader could have created it.
+//! Events are on chain, so every node can reproduce their tasks. Other triggers cannot always be reproduced: the Raft log contains neither
+//! the original payload of a manual request, nor the period of a timer that only the leader has configured. If this node cannot reproduce a
+//! request or timer task, it rejects the task only if no honest leader could have created it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -30,11 +30,12 @@ const PREDECESSORS_INDEX: &str = "the task's index belongs to a predecessor of t
 /// How long before the start of a timer's slot a leader may create the slot's task, in milliseconds. A node that runs release 0.1 may have
 /// a wrong clock.
 pub(crate) const MAX_EARLY_MS: u64 = 60_000;
-/// Number of recent tasks for which the node that created them remembers the trigger.
+/// A node remembers the triggers of this many of the latest tasks that it created.
 const MAX_RECENT_TRIGGERS: usize = 256;
 /// Number of tasks that a node remembers having verified against their events.
 const MAX_VERIFIED_TASKS: usize = 1024;
-/// How far back a node searches for one of the plugin's events: in blocks on chain, and in tasks in the ledger.
+/// To find out who assigns task indexes, a node looks for a sample of the plugin's events. It searches the last `EVENT_BLOCKS` blocks, and
+/// tries up to `EVENT_SAMPLES` events from the ledger and from each event filter.
 const EVENT_BLOCKS: u64 = 500;
 const EVENT_SAMPLES: usize = 4;
 /// How long a node caches the finding that no contract assigns the task indexes.
@@ -50,9 +51,9 @@ fn hash(spec: &TaskSpec) -> B256 {
 
 impl RecentTriggers {
     pub(crate) fn note(&self, id: &TriggerId, trigger: &Trigger, spec: &TaskSpec) {
-        let mut causes = self.0.lock();
-        causes.truncate(MAX_RECENT_TRIGGERS - 1);
-        causes.push_front((id.clone(), hash(spec), trigger.clone()));
+        let mut recent_triggers = self.0.lock();
+        recent_triggers.truncate(MAX_RECENT_TRIGGERS - 1);
+        recent_triggers.push_front((id.clone(), hash(spec), trigger.clone()));
     }
 
     pub fn trigger(&self, id: &TriggerId) -> Option<Trigger> {
@@ -75,7 +76,7 @@ struct IndexSource {
 pub(crate) struct OriginChecker {
     ctx: Arc<AvsContext>,
     health: Arc<Health>,
-    causes: Arc<RecentTriggers>,
+    recent_triggers: Arc<RecentTriggers>,
     /// Number of a block that this node has seen finalized.
     finalized: AtomicU64,
     index_source: Mutex<Option<IndexSource>>,
@@ -103,18 +104,18 @@ fn check_submits_flag(task: &Task, logic: &dyn Callbacks) -> Result<(), NoRespon
 }
 
 impl OriginChecker {
-    pub fn new(ctx: Arc<AvsContext>, health: Arc<Health>, causes: Arc<RecentTriggers>) -> Self {
+    pub fn new(ctx: Arc<AvsContext>, health: Arc<Health>, recent_triggers: Arc<RecentTriggers>) -> Self {
         Self {
             ctx,
             health,
-            causes,
+            recent_triggers,
             finalized: AtomicU64::new(0),
             index_source: Mutex::default(),
             verified_tasks: Mutex::default(),
         }
     }
 
-    /// `creator` is the member that was the leader when the task reached this node.
+    /// Checks that `task` follows from its trigger. `creator` is the member that was the leader when the task reached this node.
     pub(crate) async fn check(&self, task: &Task, logic: &dyn Callbacks, creator: NodeId) -> Result<(), NoResponse> {
         check_submits_flag(task, logic)?;
         if self.ctx.identity.epoch.0 > 0 && self.ctx.ledger.read(State::version) < 4 {
@@ -128,13 +129,13 @@ impl OriginChecker {
             }
             (TriggerId::Request { .. }, None) if task.spec.keys_expected == 1 => Ok(()),
             (_, None) => Err(NoResponse::invalid(TASK_MISMATCH)),
-            _ if self.causes.has_created(task) => Ok(()),
+            _ if self.recent_triggers.has_created(task) => Ok(()),
             (_, Some(source)) => self.check_timer_or_request(task, logic, source, creator).await,
         }
     }
 
-    /// Rechecks a task that this operator has already signed. A leader could recreate it with different fields, and the signatures would
-    /// still be valid. Inconclusive checks pass, because the endpoint may have pruned the state of the task's block.
+    /// Rechecks a task that this operator has already signed. A leader could recreate the task with different fields, and the signatures
+    /// would still be valid. Inconclusive checks pass, because the endpoint may have pruned the state of the task's block.
     pub(crate) async fn recheck_signed(&self, task: &Task, logic: &dyn Callbacks) -> Result<(), NoResponse> {
         check_submits_flag(task, logic)?;
         if !matches!(task.trigger, TriggerId::Event { .. }) {
@@ -146,13 +147,13 @@ impl OriginChecker {
         }
     }
 
-    /// Whether the cluster may assign this index. Lower indexes belong to the clusters that this one succeeded. An operator may have signed
-    /// responses under them, and then lost its signing guard.
+    /// Whether the cluster may assign this index. Lower indexes belong to this cluster's predecessors (the clusters from which it was
+    /// recovered). An operator may have signed responses under those indexes, and then lost its signing guard.
     fn is_own_index(&self, task: &Task) -> bool {
         first_index(self.ctx.identity.epoch).is_some_and(|first| task.spec.index >= first)
     }
 
-    fn is_same(&self, new: &NewTask, spec: &TaskSpec) -> bool {
+    fn matches_spec(&self, new: &NewTask, spec: &TaskSpec) -> bool {
         new.request == self.ctx.task(spec).request
             && new.keys_expected == spec.keys_expected
             && new.index.is_none_or(|index| index == spec.index)
@@ -179,7 +180,8 @@ impl OriginChecker {
     /// Checks that the plugin derives this task from the task's event.
     pub(crate) async fn check_request(&self, task: &Task, logic: &dyn Callbacks) -> Result<(), NoResponse> {
         let own = task_of_event(&self.ctx, &task.trigger, task.spec.reference_block, logic).await?;
-        let new = own.filter(|new| self.is_same(new, &task.spec)).ok_or_else(|| NoResponse::invalid(TASK_MISMATCH))?;
+        let new =
+            own.filter(|new| self.matches_spec(new, &task.spec)).ok_or_else(|| NoResponse::invalid(TASK_MISMATCH))?;
         if new.index.is_none() && !self.is_own_index(task) {
             return Err(NoResponse::invalid(PREDECESSORS_INDEX));
         }
@@ -218,13 +220,13 @@ impl OriginChecker {
         let block = task.spec.reference_block;
         let (trigger, is_exact) = self.likely_trigger(task, source)?;
         let own = plan(source, block, &trigger).await?;
-        if matches!(&own, Ok(TriggerPlan::Create(new)) if self.is_same(new, spec)) {
+        if matches!(&own, Ok(TriggerPlan::Create(new)) if self.matches_spec(new, spec)) {
             return Ok(());
         }
         if is_exact && source.is_reproducible() {
             return Err(NoResponse::invalid(TASK_MISMATCH));
         }
-        let why = if ignores_kind(source, block, &trigger, &own).await? {
+        let why = if ignores_trigger_kind(source, block, &trigger, &own).await? {
             "its plugin ignores this kind of trigger"
         } else if matches!(own, Ok(TriggerPlan::Transact(_)))
             || self.is_numbered_by_contract(logic, source, block).await?
@@ -238,13 +240,14 @@ impl OriginChecker {
         let supplied = if is_exact { Some(trigger) } else { self.ask_creator(creator, &task.trigger).await? };
         let Some(supplied) = supplied else { return Err(NoResponse::invalid(why)) };
         match plan(source, block, &supplied).await? {
-            Ok(TriggerPlan::Create(new)) if self.is_same(&new, spec) => Ok(()),
+            Ok(TriggerPlan::Create(new)) if self.matches_spec(&new, spec) => Ok(()),
             Ok(TriggerPlan::Create(new)) if !source.is_reproducible() && new.index.is_none() => Ok(()),
             _ => Err(NoResponse::invalid(why)),
         }
     }
 
-    /// The trigger that the leader's plugin probably received, and whether that is certain.
+    /// Reconstructs the trigger that the leader passed to its plugin. The flag is true if the reconstruction is exact, and false if it is a
+    /// guess.
     fn likely_trigger(&self, task: &Task, source: &dyn TaskSource) -> Result<(Trigger, bool), NoResponse> {
         let TriggerId::Timer { name, start } = &task.trigger else {
             return Ok((Trigger::Request(self.ctx.task(&task.spec).request), false));
@@ -260,11 +263,11 @@ impl OriginChecker {
         Ok((Trigger::Timer { name: name.clone(), slot: start / every }, timer.is_some()))
     }
 
-    /// Returns the trigger that the creator passed to its plugin. None if the creator supplies none of the right kind.
+    /// Returns the trigger that the creator passed to its plugin. None if the creator supplies no trigger, or one that does not match `id`.
     async fn ask_creator(&self, creator: NodeId, id: &TriggerId) -> Result<Option<Trigger>, NoResponse> {
         let ctx = &self.ctx;
         let supplied = if creator == ctx.identity.node {
-            self.causes.trigger(id)
+            self.recent_triggers.trigger(id)
         } else {
             let body = requests::json(id).unwrap_or_default();
             match ctx.group.ask(creator, requests::CAUSE, body, ctx.timeouts.request).await {
@@ -340,8 +343,9 @@ fn newest_events(state: &State) -> Vec<(TriggerId, BlockRef)> {
     events.take(EVENT_SAMPLES).map(|task| (task.trigger.clone(), task.spec.reference_block)).collect()
 }
 
-/// Whether the plugin ignores this kind of trigger regardless of content, and has another source of tasks. `own` is its plan for `trigger`.
-async fn ignores_kind(
+/// Whether the plugin ignores this kind of trigger regardless of content, and gets its tasks from timers or events instead. `own` is what
+/// this node's plugin returned for `trigger`.
+async fn ignores_trigger_kind(
     source: &dyn TaskSource,
     block: BlockRef,
     trigger: &Trigger,

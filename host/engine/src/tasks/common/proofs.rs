@@ -12,7 +12,7 @@ use crate::context::AvsContext;
 use crate::logic::of_certified;
 use crate::tasks::common::errors::StepError;
 
-/// The task's certificates in the form that contracts need.
+/// The task's certificates in the form that the plugin's `submit` receives, each with its encoded proof.
 pub(crate) async fn certificates(ctx: &Arc<AvsContext>, task: &Task) -> Result<Vec<SubmissionCertificate>, StepError> {
     let settings = ctx.ledger.read(|state| state.settings.clone()).ok_or(StepError::NoSettings)?;
     let pool_ctx = Arc::clone(ctx);

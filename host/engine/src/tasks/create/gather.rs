@@ -17,7 +17,7 @@ use crate::logic::{Observer, catch_panic};
 use crate::rpc::requests::{self, RequestCode, RequestError};
 use crate::tasks::common::observe::ObservationService;
 
-/// How long the leader waits for observers with enough stake.
+/// How long the leader waits for observations from enough operators to reach the stake threshold.
 const GATHER_TIMEOUT: Duration = Duration::from_secs(12);
 /// An error quotes the reasons of at most this many members, each truncated to this many characters.
 const MAX_REASONS: usize = 4;
@@ -28,7 +28,7 @@ const MAX_REASON_CHARS: usize = 200;
 pub(crate) enum GatherError {
     #[error("too few operators provided an observation: {missing}{reasons}")]
     TooFewObservers {
-        /// The stake that is missing, and what the members replied.
+        /// Describes the missing stake. `reasons` lists why members provided no observation.
         missing: String,
         reasons: String,
         /// Whether operators whose stake meets the thresholds reject the question as invalid.
@@ -52,20 +52,20 @@ impl GatherError {
 /// Returns the task's request with the observations attached. `spec` holds the plugin's original request.
 pub(crate) async fn gather(
     ctx: &AvsContext,
-    observing: &ObservationService,
+    observation_service: &ObservationService,
     observer: &dyn Observer,
     trigger: &TriggerId,
     spec: &TaskSpec,
     set: &OperatorSet,
 ) -> Result<Bytes, GatherError> {
     let ObserveSettings { max_bytes, wait } = observer.settings();
-    let asked = ObservationRequest::of(trigger, spec, spec.request.clone());
-    let question = asked.digest(ctx.identity);
-    let now = observing.time();
+    let query = ObservationRequest::of(trigger, spec, spec.request.clone());
+    let question = query.digest(ctx.identity);
+    let now = observation_service.time();
     let rules = Rules { question, set, quorums: &spec.quorums, max_bytes, now, oldest: MAX_GATHERED_AGE };
-    let entries = collect(ctx, observing, &asked, &rules, wait).await?;
+    let entries = collect(ctx, observation_service, &query, &rules, wait).await?;
     let max_request_bytes = ctx.setting(|settings| settings.max_request_bytes as usize);
-    let observed = Observed::fitting(asked.request, entries, set, max_request_bytes);
+    let observed = Observed::fitting(query.request, entries, set, max_request_bytes);
     if let Some(missing) = rules.missing(&observed.entries) {
         let count = observed.entries.len();
         return Err(GatherError::TooLarge { count, max_request_bytes, missing });
@@ -77,11 +77,11 @@ pub(crate) async fn gather(
     Ok(observed.encode())
 }
 
-/// Queries all members that are up. Once the observers have enough stake, waits up to `wait` for the rest.
+/// Queries all members that are up. Once the operators that replied reach the stake threshold, waits up to `wait` for the others.
 async fn collect(
     ctx: &AvsContext,
-    observing: &ObservationService,
-    asked: &ObservationRequest,
+    observation_service: &ObservationService,
+    query: &ObservationRequest,
     rules: &Rules<'_>,
     wait: Duration,
 ) -> Result<Vec<Entry>, GatherError> {
@@ -94,7 +94,7 @@ async fn collect(
         .collect()
     });
     let clock = &ctx.env.clock;
-    let body = bytes::Bytes::from(frame::canonical(asked));
+    let body = bytes::Bytes::from(frame::canonical(query));
     let mut deadline = clock.monotonic() + GATHER_TIMEOUT;
     let mut reasons: BTreeMap<NodeId, String> =
         members.iter().map(|(node, ..)| (*node, "it is too slow".to_owned())).collect();
@@ -104,7 +104,7 @@ async fn collect(
         }
         let is_own = member.0 == ctx.identity.node;
         let given = if is_own {
-            observing.give(member.0, asked).await
+            observation_service.give(member.0, query).await
         } else {
             request_observation(&ctx.group, member.0, body.clone()).await
         };
@@ -153,7 +153,7 @@ async fn request_observation(
     node: NodeId,
     body: bytes::Bytes,
 ) -> Result<SignedObservation, RequestError> {
-    // The caller's timeout expires first.
+    // This timeout is only a backstop: the caller's `GATHER_TIMEOUT` expires first.
     let reply = group.ask(node, requests::OBSERVE, body, GATHER_TIMEOUT * 2).await?;
     frame::from_canonical(&reply).map_err(|_| RequestCode::Malformed.error("its reply is not a valid observation"))
 }

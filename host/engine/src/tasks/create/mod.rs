@@ -1,4 +1,4 @@
-//! The leader's role: create tasks from triggers.
+//! The leader's role: create tasks from triggers (contract events, timers and manual requests).
 //!
 //! # Layout
 //! - this file: [`TaskCreator`] asks the plugin about a trigger, waits for capacity, and proposes the task to the ledger.
@@ -40,7 +40,7 @@ use crate::tasks::create::gather::{GatherError, gather};
 pub enum Triggered {
     /// The leader created this task.
     Task { index: TaskIndex },
-    /// The leader sent this transaction, which creates the task on chain. The task follows when the transaction is confirmed.
+    /// The leader sent this transaction, which creates the task on chain. The cluster starts the task once the transaction is confirmed.
     Planned { tx: B256 },
     /// The plugin wants no task, for this reason.
     Ignored { reason: String },
@@ -66,11 +66,11 @@ pub enum TriggerError {
     /// This node cannot read the chain data that a task needs.
     #[error("the leader cannot read the chain: {0}")]
     Chain(String),
-    /// The members have too little stake to certify a task, or the AVS's chain has no valid operator table.
+    /// The members cannot reach the stake threshold, or the AVS's chain has no valid operator table.
     #[error("no task can be certified now: {0}; try again")]
     NoOperators(String),
-    /// The operators that provided an observation in time hold too little stake, or the plugin's `combine` produced no result from the
-    /// observations.
+    /// The operators that provided an observation in time do not reach the stake threshold, or the plugin's `combine` produced no result
+    /// from the observations.
     #[error("no task was created: {0}")]
     NotObserved(String),
     /// The plugin cannot create tasks from this kind of trigger, or what it returned is not allowed.
@@ -172,7 +172,7 @@ pub(crate) struct TaskCreator {
     health: Arc<Health>,
     observing: Arc<ObservationService>,
     request_permits: Arc<Semaphore>,
-    /// One above the highest index that this process proposed, so that concurrent requests take different ones.
+    /// One more than the highest task index that this process has proposed, so that concurrent requests get different indexes.
     next_index: Arc<Mutex<TaskIndex>>,
     /// Held while proposing an operator set.
     set_proposal_lock: Arc<tokio::sync::Mutex<()>>,
@@ -185,7 +185,7 @@ pub(crate) struct TaskCreator {
     reserved: Arc<AtomicBool>,
 }
 
-/// Number of recent blocks whose state every endpoint must have.
+/// Number of recent blocks for which every endpoint, even a non-archive one, must serve state.
 pub(crate) const RECENT_STATE_BLOCKS: u64 = 100;
 
 /// Whether the ledger would accept another task now.
@@ -199,9 +199,9 @@ pub(crate) fn free_capacity(state: &State) -> usize {
     max.saturating_sub(state.live_tasks().count())
 }
 
-/// The earlier tasks for an event's transaction. They exist if a reorg moved that transaction to another block, or dropped the answer to
-/// the event.
-fn former_tasks<'a>(state: &'a State, id: &'a TriggerId) -> impl Iterator<Item = &'a Task> {
+/// The earlier tasks that were created for events of the same transaction as `id`. They exist if a reorg moved that transaction to another
+/// block, or dropped the answer to the event.
+fn previous_tasks<'a>(state: &'a State, id: &'a TriggerId) -> impl Iterator<Item = &'a Task> {
     state.tasks.values().filter(move |task| match (&task.trigger, id) {
         (
             TriggerId::Event { tx: former, block_hash: before, .. },
@@ -211,18 +211,18 @@ fn former_tasks<'a>(state: &'a State, id: &'a TriggerId) -> impl Iterator<Item =
     })
 }
 
-/// Describes the quorum in which the members have too little stake to certify a task. Operators that join later do not respond to earlier
-/// tasks.
+/// Returns a message if the current members cannot reach the stake threshold in some quorum. Only current members count, because an
+/// operator that joins later does not respond to earlier tasks.
 fn missing_stake(state: &State, set: &OperatorSet, quorums: &Quorums) -> Option<String> {
     let missing = operator_sets::missing_stake(set, quorums, state.members.values().map(Member::operator))?;
     Some(format!("too few operators have joined: {missing}"))
 }
 
-/// Describes the quorum in which the operators that are `up` have too little stake to certify a task.
+/// Returns a message if the members, or the operators among them that are `up`, cannot reach the stake threshold in some quorum.
 pub(crate) fn lacks_stake(state: &State, set: &OperatorSet, up: &BTreeSet<Address>) -> Option<String> {
     let quorums = &state.settings.as_ref()?.quorums;
-    let down = || operator_sets::missing_stake(set, quorums, up.iter().copied());
-    missing_stake(state, set, quorums).or_else(|| Some(format!("too few operators are up: {}", down()?)))
+    let missing_while_up = || operator_sets::missing_stake(set, quorums, up.iter().copied());
+    missing_stake(state, set, quorums).or_else(|| Some(format!("too few operators are up: {}", missing_while_up()?)))
 }
 
 /// Returns a reason if no member can pay for a transaction. New tasks would then only fail, and fill the queue of waiting questions.
@@ -259,8 +259,8 @@ impl TaskCreator {
         self.idle_term.send_if_modified(|idle_term| std::mem::replace(idle_term, term) != term);
     }
 
-    /// Whether a request must yield to an event or timer. Any member may send requests, so requests get at most every other task while
-    /// events or timers wait.
+    /// Whether a manual request must let an event or timer go first. Any member may send requests, so while events or timers are waiting,
+    /// at most every second task comes from a request.
     fn must_yield(&self, id: &TriggerId) -> bool {
         let is_request = |id: &TriggerId| matches!(id, TriggerId::Request { .. });
         let ctx = &self.ctx;
@@ -283,7 +283,7 @@ impl TaskCreator {
         self.reserved.store(is_reserved, Ordering::Relaxed);
     }
 
-    /// Returns the reason if the cluster currently cannot answer any question.
+    /// If the cluster currently cannot answer any question at all, returns the reason.
     pub(crate) async fn blocker(&self) -> Option<String> {
         let ctx = &self.ctx;
         let up = self.ctx.reachable_operators();
@@ -318,7 +318,7 @@ impl TaskCreator {
         Ok(())
     }
 
-    /// Creates a task for an administrator. A second request with the same `key` creates none.
+    /// Creates a task for an administrator. `key` is an idempotency key: a second request with the same key creates no task.
     pub async fn request(&self, key: String, payload: Bytes) -> Result<Triggered, TriggerError> {
         if self.ctx.events_only {
             return Err(TriggerError::Invalid(EVENTS_ONLY));
@@ -337,7 +337,7 @@ impl TaskCreator {
         }
     }
 
-    /// Creates the task of a trigger, waiting up to `timeout` for capacity. The task's chain reads see the state after `block`. If `block`
+    /// Creates a task for a trigger, waiting up to `timeout` for capacity. The task's chain reads see the state after `block`. If `block`
     /// is none, [`TaskCreator::reference_block`] chooses it.
     pub async fn create(
         &self,
@@ -437,7 +437,7 @@ impl TaskCreator {
                     QuestionId::of_trigger(id, block).is_some_and(|id| state.queue.waiting.contains_key(&id));
                 let reserved_capacity = usize::from(self.reserved.load(Ordering::Relaxed) && !is_queued);
                 (has_capacity(state) && free_capacity(state) > reserved_capacity)
-                    || former_tasks(state, id).any(Task::is_live)
+                    || previous_tasks(state, id).any(Task::is_live)
             };
             if ctx.ledger.read(can_create) && !self.must_yield(id) {
                 return Ok(());
@@ -469,15 +469,15 @@ impl TaskCreator {
         header.map(|header| header.block).ok_or_else(|| TriggerError::NotNow(format!("block {number} is not known")))
     }
 
-    /// Proposes an operator set if the ledger does not have it yet. If stakes change while many tasks are being created, only one task
-    /// creation proposes the new set.
+    /// Proposes an operator set if the ledger does not have it yet. If stakes change while many tasks are being created, only one of the
+    /// concurrent calls proposes the new set.
     async fn propose_set(&self, set: &OperatorSet, block: BlockRef) -> Result<(), TriggerError> {
         let ledger = &self.ctx.ledger;
         let is_known = || ledger.read(|state| state.sets.contains_key(&set.digest));
         if is_known() {
             return Ok(());
         }
-        let _proposing = self.set_proposal_lock.lock().await;
+        let _guard = self.set_proposal_lock.lock().await;
         if is_known() {
             return Ok(());
         }
@@ -526,7 +526,7 @@ impl TaskCreator {
         }
         self.propose_set(&set, block).await?;
         let former = ctx.ledger.read(|state| {
-            let former = former_tasks(state, id).find(|former| ctx.task(&former.spec).request == task.request);
+            let former = previous_tasks(state, id).find(|former| ctx.task(&former.spec).request == task.request);
             former.map(|former| former.spec.index)
         });
         let task = NewTask { index: task.index.or(former), ..task };
@@ -542,19 +542,19 @@ impl TaskCreator {
             bundle_digest: logic.bundle_digest(),
         };
         if let Some(observer) = logic.observer() {
-            let gathering = Box::pin(gather(ctx, &self.observing, observer, id, &spec, &set));
-            let failed = |error: GatherError| match trigger {
+            let gather_job = Box::pin(gather(ctx, &self.observing, observer, id, &spec, &set));
+            let to_trigger_error = |error: GatherError| match trigger {
                 _ if !ctx.leads() => TriggerError::NotLeader,
                 Trigger::Event(_) if error.is_invalid() => {
                     TriggerError::Plugin(CallError::InvalidTask(error.to_string()))
                 }
                 _ => TriggerError::NotObserved(error.to_string()),
             };
-            spec.request = gathering.await.map_err(failed)?;
-            // Other tasks may have replaced the set meanwhile.
+            spec.request = gather_job.await.map_err(to_trigger_error)?;
+            // While the observations were gathered, the operator sets of other tasks may have replaced this one in the ledger.
             self.propose_set(&set, block).await?;
         }
-        // Take the index last, so that a failure leaves no gap.
+        // Take the index last, so that a failure leaves no gap in the task indexes.
         let index = task.index.unwrap_or_else(|| {
             let mut next = self.next_index.lock();
             let index = ctx.ledger.read(|state| state.free_index(*next));

@@ -1,7 +1,7 @@
 //! Transactions that create tasks on chain.
 //!
-//! The ledger's record of these transactions for one trigger is a *plan*. The leader records each transaction before sending it, tracks it,
-//! and replaces it when needed.
+//! For each trigger, the ledger (the Raft state machine) keeps a record of these transactions, called a *plan*. The leader records each
+//! transaction before sending it, tracks it, and replaces it when needed.
 
 use std::sync::Arc;
 
@@ -40,7 +40,7 @@ pub(crate) async fn record_and_send(
     outbox.record_and_send(call, replaced, plan).await
 }
 
-/// Checks a trigger's plan after each block.
+/// Advances a trigger's plan after each block, until the worker is cancelled.
 pub(crate) async fn follow(outbox: Arc<Outbox>, trigger: TriggerId) {
     let ctx = &outbox.ctx;
     let mut heads = ctx.chain.heads();
@@ -81,10 +81,10 @@ async fn advance_plan(outbox: &Arc<Outbox>, plan: &PlannedTask, plan_state: &mut
         let approvals =
             approvals::collect(ctx, Claim::Mined(trigger), requests::APPROVE_MINED, trigger, own_approval).await;
         let job_ctx = Arc::clone(ctx);
-        let closing = close(ctx.ledger.clone(), trigger.clone(), approvals.map_err(StepError::Cluster)?);
+        let close_job = close(ctx.ledger.clone(), trigger.clone(), approvals.map_err(StepError::Cluster)?);
         // Closing the plan cancels this worker, so update the counter in a separate job.
         let closed = ctx.spawn(async move {
-            closing.await?;
+            close_job.await?;
             if !receipt.success {
                 job_ctx.counters.count("plan", "reverted");
                 tracing::warn!(tx = %receipt.tx, "the transaction that creates a task reverted");
@@ -140,14 +140,16 @@ async fn is_misplanned(ctx: &AvsContext, cause: &Cause) -> Result<bool, StepErro
     Ok(!matches!(assess(ctx, &event, event.block).await?, Assessment::Transacts))
 }
 
-/// Closes a plan. Empty approvals mean that none of its transactions was mined, so the trigger may be planned again.
+/// Closes a plan. `approvals` holds the voters' signatures that one of its transactions is mined. If it is empty, none was mined, so the
+/// trigger may be planned again.
 async fn close(ledger: LedgerClient, trigger: TriggerId, approvals: Approvals) -> Result<(), SubmitError> {
     ledger.propose(&Command::ClosePlan { trigger, approvals }).await.map_err(StepError::Ledger)?;
     Ok(())
 }
 
-/// Gets the call from this node's own plugin, because a former leader may have recorded any transaction, and this node's account pays.
-/// Returns none if the plugin does not want the transaction, or the plugin's manifest does not allow it.
+/// Asks this node's own plugin for the contract call. The recorded transaction cannot be trusted: a former leader could have recorded any
+/// transaction, and this node's account would pay for it. Returns none if the plugin does not want the transaction, or the plugin's
+/// manifest does not allow it.
 async fn ask_plugin(outbox: &Outbox, cause: &Cause) -> Result<Option<AllowedCall>, SubmitError> {
     let logic = outbox.ctx.active_logic().ok_or(StepError::ActiveBundleNotLoaded)?;
     let is_refused = outbox.ctx.events_only && matches!(cause.trigger, Trigger::Request(_));
@@ -174,11 +176,11 @@ enum Step {
     Close,
 }
 
-/// The leader's in-memory state for a plan. Points in time are block numbers of the chain head.
+/// The leader's in-memory state for a plan.
 #[derive(Default)]
 struct PlanState {
     waiting: StatusSince,
-    /// When a new transaction first reverted in simulation.
+    /// The block number at which a new transaction first reverted in simulation.
     reverted_since: Option<u64>,
 }
 
@@ -210,7 +212,7 @@ fn next(
     if plan.txs.len() >= MAX_INTENTS { Step::Close } else { Step::RecordIntent(replaced) }
 }
 
-/// Looks for a mined transaction of a plan. An older transaction may have been mined instead of its replacement.
+/// Returns the receipt of any of a plan's transactions. An older transaction may have been mined instead of its replacement.
 async fn receipt(chain: &dyn Chain, plan: &PlannedTask) -> Result<Option<Receipt>, Error> {
     for tx in plan.txs.iter().rev() {
         if let Some(receipt) = chain.receipt(*tx).await? {
@@ -220,7 +222,7 @@ async fn receipt(chain: &dyn Chain, plan: &PlannedTask) -> Result<Option<Receipt
     Ok(None)
 }
 
-/// As a voter, confirms that one of a plan's transactions is mined.
+/// Signs this voter's approval if one of a plan's transactions is mined.
 pub(crate) async fn approve_mined(ctx: &AvsContext, trigger: &TriggerId) -> Result<NodeSignature, RequestError> {
     let plan = ctx.ledger.read(|state| state.plans.get(trigger).cloned());
     let plan = plan.ok_or_else(|| RequestError::not_now("no transaction is planned for this trigger"))?;

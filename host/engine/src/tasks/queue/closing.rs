@@ -1,4 +1,5 @@
-//! Decides whether a question is closed without a result from this cluster. The leader and the voters run the same checks.
+//! Decides whether a question (a contract event that needs a task) should be closed without a result from this cluster. The leader and the
+//! voters run the same checks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,17 +58,18 @@ pub(super) async fn holds(ctx: &Arc<AvsContext>, id: &QuestionId, why: Closing) 
             let now = ctx.chain.heads().borrow().timestamp;
             Ok(ctx.ledger.read(|state| is_over(state, id, asked_at, now)))
         }
-        // The ledger decides these.
+        // The ledger applies these reasons itself, so voters never approve them.
         Closing::Abandoned | Closing::Overflow => Ok(false),
     }
 }
 
-/// Whether a question gets no further attempt. `asked_at` and `now` are block timestamps.
+/// Whether a question has run out of time, and gets no further attempt. `asked_at` is the timestamp of its event's block, and `now` is the
+/// timestamp of the chain head.
 pub(super) fn is_over(state: &State, id: &QuestionId, asked_at: u64, now: u64) -> bool {
     if state.deadline_ms().is_some() {
         return state.is_past_deadline(asked_at, now);
     }
-    // Without a deadline, a question gets one attempt, and some time for its task to be created.
+    // If no deadline is configured, a question gets a single attempt. If it has no task yet, it waits a limited time for one.
     let expiry = match state.settings.as_ref().map(|settings| settings.expiry) {
         Some(Expiry::Ms(ms)) => Duration::from_millis(ms),
         _ => Duration::ZERO,
@@ -127,7 +129,7 @@ async fn is_rejected(ctx: &Arc<AvsContext>, id: &QuestionId, task: Option<&Task>
     }
     match task {
         Some(task) => Ok(is_result_refused(ctx, task).await? && has_own_index(ctx, task).await?),
-        // The ledger also holds events that only an earlier bundle subscribed to.
+        // The queue may also hold events that only an earlier plugin bundle subscribed to. Those count as rejected.
         None => match find_event(ctx, id).await? {
             Some(event) => {
                 let head = ctx.chain.heads().borrow().block;

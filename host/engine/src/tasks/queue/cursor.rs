@@ -1,4 +1,5 @@
-//! Advances the ledger's *cursor*: the chain position before which every question is closed, has a task, or waits for a retry.
+//! Advances the ledger's *cursor*: the chain position before which every question (a contract event that needs a task) is closed, has a
+//! task, or waits for a retry.
 //!
 //! The cursor moves only over final blocks. Each voter reads those blocks itself, so neither a leader nor one faulty endpoint can skip a
 //! question.
@@ -17,8 +18,8 @@ use crate::tasks::common::assess::{Assessment, assess, block_time, filters, firs
 use crate::tasks::common::errors::StepError;
 use crate::telemetry::failures::Failures;
 
-/// Minimum step of the cursor in blocks, unless the step lets the ledger drop marks (its records of handled events after the cursor). Keeps
-/// an idle cluster's Raft log small.
+/// Minimum number of blocks by which the cursor advances. The minimum keeps an idle cluster's Raft log small. A smaller step is allowed if
+/// it lets the ledger drop *marks*, which are its records of handled events after the cursor.
 const MIN_STEP_BLOCKS: u64 = 256;
 
 /// The position up to which this node has verified that all questions are handled.
@@ -38,7 +39,7 @@ enum StopReason {
     Page,
     /// An event's transaction or answer is not final yet.
     Pending,
-    /// The ledger does not know this question.
+    /// The ledger has no record of this question. The string says why it has no task.
     Missed(QuestionId, String),
 }
 
@@ -77,7 +78,7 @@ impl CursorProgress {
     }
 }
 
-/// Checks an event that the ledger does not know. None if it needs no task.
+/// Checks an event of which the ledger has no record. Returns none if the cursor may move past the event.
 async fn check_unknown(ctx: &AvsContext, event: &EventLog, last_final: BlockRef) -> Option<StopReason> {
     let id = QuestionId::of_event(event);
     let head = *ctx.chain.heads().borrow();
@@ -102,7 +103,8 @@ async fn check_unknown(ctx: &AvsContext, event: &EventLog, last_final: BlockRef)
     None
 }
 
-/// As a voter, checks that all questions before `target` are handled. A check that times out resumes at the next request.
+/// Runs on a voter: checks that all questions before `target` are handled. If the leader's request times out, its next request resumes the
+/// check where it stopped.
 pub(super) async fn confirms(queue: &Queue, target: Position, releases: u64) -> Result<bool, StepError> {
     let ctx = &queue.ctx;
     let last_final = final_number(&*ctx.chain).await?;

@@ -5,7 +5,7 @@
 //! against their own RPC endpoints.
 //!
 //! # Layout
-//! - this file: reports from the other roles, and the voters' approvals.
+//! - this file: receives reports about questions from the other roles, and handles the voters' approvals.
 //! - [`retry`]: defers failed questions, retries them, and closes them.
 //! - `schedule`: when each retry is due.
 //! - `closing`: whether a question is closed without a result.
@@ -39,7 +39,7 @@ use crate::tasks::common::errors::StepError;
 use cursor::CursorProgress;
 use schedule::Schedule;
 
-/// Without a deadline, an event waits at least this long for its task to be created.
+/// If no deadline is configured, an event waits at least this long for its task to be created.
 pub(crate) const MIN_CREATION_TIMEOUT: Duration = Duration::from_secs(1800);
 /// Maximum number of questions checked against chain and plugin concurrently.
 const MAX_CONCURRENT_CHECKS: usize = 8;
@@ -51,12 +51,12 @@ pub(crate) struct Queue {
     health: Arc<Health>,
     /// Questions for which this node could not create a task, with the reasons.
     failed: Mutex<BTreeMap<QuestionId, String>>,
-    /// Questions with a running task that this node's plugin considers invalid or already answered.
+    /// Questions that have a running task, but that this node's plugin considers invalid or already answered.
     closing_hints: Mutex<BTreeSet<QuestionId>>,
     /// This node has tried to create the tasks of all events before this position.
     read_to: Mutex<Position>,
     schedule: Mutex<Schedule>,
-    /// The oldest block of a waiting question, if this node's endpoints lack its state.
+    /// The block number of the oldest waiting question, if this node's endpoints do not have the state at that block.
     unreadable: Mutex<Option<u64>>,
     progress: tokio::sync::Mutex<CursorProgress>,
     /// Limits the number of updates checked concurrently.
@@ -106,12 +106,13 @@ impl Queue {
         }
     }
 
-    /// Makes the next attempt of one waiting question, or of all, due now. Returns the number of questions affected.
+    /// Skips the backoff of the waiting question `id`, or of all waiting questions if `id` is none. Returns the number of questions
+    /// affected.
     pub fn retry_now(&self, id: Option<QuestionId>) -> usize {
         let count = self.ctx.ledger.read(|state| {
             let mut schedule = self.schedule.lock();
             schedule.see(state, self.ctx.now());
-            // Without a deadline, a task gets no second attempt.
+            // If no deadline is configured, a task gets no second attempt.
             let gets_attempt = |waiting: &Waiting| waiting.task.is_none() || state.deadline_ms().is_some();
             let wanted = state.queue.waiting.iter().filter(|(known, _)| id.is_none_or(|id| id == **known));
             wanted.filter(|(_, waiting)| gets_attempt(waiting)).map(|(id, _)| schedule.retry_now(id)).count()
@@ -120,7 +121,7 @@ impl Queue {
         count
     }
 
-    /// The block of a waiting question whose state this node's endpoints do not have.
+    /// The block number of a waiting question, if this node's endpoints do not have the state at that block.
     pub fn unreadable_block(&self) -> Option<u64> {
         *self.unreadable.lock()
     }
@@ -148,7 +149,7 @@ impl Queue {
         let ctx = &self.ctx;
         match change {
             QueueChange::Defer { id, .. } if ctx.ledger.read(|state| state.intake(id)) == Intake::Deferred => Ok(true),
-            // Fabricated questions would evict real ones.
+            // Check that the event exists: fabricated questions would evict real ones from the bounded queue.
             QueueChange::Defer { id, time, .. } => {
                 Ok(find_event(ctx, id).await?.is_some() && block_time(ctx, id.block()).await? == *time)
             }

@@ -31,9 +31,9 @@ struct Retries {
     creator: TaskCreator,
     creations: BTreeMap<QuestionId, JoinHandle<Option<()>>>,
     refusals: BTreeMap<QuestionId, u32>,
-    /// Questions that were checked against their deadline and stayed open.
+    /// When each overdue question was last examined for closing.
     examined: Since<QuestionId>,
-    /// Monotonic times of the leader's next pass, and of each member's next check of its endpoint and its leader.
+    /// Earliest monotonic times for the next leader pass, the next endpoint probe, and the next accusation of the leader.
     next_pass: Duration,
     next_probe: Duration,
     next_accusation: Duration,
@@ -81,8 +81,8 @@ pub(crate) async fn run(queue: Arc<Queue>, creator: TaskCreator) {
 }
 
 impl Retries {
-    /// Accuses a leader that neglects a question, and probes whether this node's endpoints have the chain state for the oldest waiting
-    /// question.
+    /// Accuses the leader (requests a new leader) if it has not retried a question for too long. Also probes whether this node's endpoints
+    /// have the chain state for the oldest waiting question.
     async fn check_leader_and_endpoint(&mut self) {
         let Queue { ctx, health, .. } = &*self.queue;
         let now = ctx.now();
@@ -126,8 +126,8 @@ impl Retries {
         examined.extend(&due);
 
         let ctx = &queue.ctx;
-        let examining = stream::iter(examined).map(async |id| (id, closing::reason(ctx, &id).await));
-        let reasons: Vec<_> = examining.buffered(MAX_CONCURRENT_CHECKS).collect().await;
+        let checks = stream::iter(examined).map(async |id| (id, closing::reason(ctx, &id).await));
+        let reasons: Vec<_> = checks.buffered(MAX_CONCURRENT_CHECKS).collect().await;
         let mut closings: BTreeMap<QuestionId, Closing> = BTreeMap::new();
         for (id, reason) in reasons {
             self.closing_failures.record(&ctx.counters, ctx.now(), &reason);
@@ -137,7 +137,7 @@ impl Retries {
         }
         let mut changes: BTreeMap<QuestionId, QueueChange> = BTreeMap::new();
         for (&id, &why) in &closings {
-            // No ledger entry is needed for an event that the ledger does not know and that needs no task.
+            // No ledger entry is needed for an event that needs no task and has no record in the ledger.
             if why.gives_up() || ctx.ledger.read(|state| state.intake(&id)) != Intake::New {
                 changes.insert(id, QueueChange::Close { id, why });
             }
@@ -166,7 +166,8 @@ impl Retries {
         wants_capacity || !self.creations.is_empty()
     }
 
-    /// Questions that may have to be closed now, whether or not an attempt is due. Each is returned only periodically.
+    /// Questions that may have to be closed now, whether or not an attempt is due. An overdue question is returned at most once per
+    /// interval, not on every pass.
     fn closing_candidates(&mut self, now: Duration) -> Vec<QuestionId> {
         let ctx = &self.queue.ctx;
         let time = ctx.chain.heads().borrow().timestamp;
@@ -174,16 +175,17 @@ impl Retries {
         ctx.ledger.read(|state| {
             let open = state.live_tasks().filter(|task| state.version() >= 4 && task.phase == Phase::Open);
             let open: BTreeMap<_, _> = open.filter_map(|task| Some((QuestionId::of_task(task)?, task))).collect();
-            // If the task has a transaction intent, its aggregator will find the answer.
+            // Skip tasks that have a recorded transaction: their aggregator checks the contract for an answer itself.
             found.retain(|id| open.get(id).is_some_and(|task| task.intents.is_empty()));
             let waiting = state
                 .queue
                 .waiting
                 .iter()
                 .filter(|(_, waiting)| waiting.task.is_none_or(|task| !state.unsettled.contains(&task)));
-            let asked = open.iter().map(|(id, task)| (*id, task.spec.reference_time));
-            let asked = asked.chain(waiting.map(|(id, waiting)| (*id, waiting.time)));
-            let overdue_ids = asked.filter(|(id, asked)| closing::is_over(state, id, *asked, time)).map(|(id, _)| id);
+            let asked_times = open.iter().map(|(id, task)| (*id, task.spec.reference_time));
+            let asked_times = asked_times.chain(waiting.map(|(id, waiting)| (*id, waiting.time)));
+            let overdue_ids =
+                asked_times.filter(|(id, asked_at)| closing::is_over(state, id, *asked_at, time)).map(|(id, _)| id);
             let is_recent = |id: &QuestionId| {
                 self.examined.get(id).is_some_and(|at| now.saturating_sub(at) < ctx.timeouts.overdue / 12)
             };

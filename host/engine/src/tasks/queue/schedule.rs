@@ -1,6 +1,6 @@
-//! When each waiting question gets its next attempt. These rules are pure. Times are monotonic.
+//! When each waiting question gets its next attempt. The functions here do no I/O. Times are monotonic.
 //!
-//! Every member keeps a schedule, because leadership may move more often than attempts are due.
+//! Every member keeps a schedule, because the leader may change several times between two attempts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -53,8 +53,8 @@ impl Schedule {
             entry.is_running = waiting.task.is_some_and(|task| state.unsettled.contains(&task));
             self.entries.insert(*id, entry);
         }
-        // A question that left the queue during an attempt has its result. Whatever blocked it may have blocked the others, so retry them
-        // soon.
+        // If a question left the queue during an attempt without being closed, the attempt succeeded. The other questions may have failed
+        // for the same reason, which is now gone, so retry them soon.
         let is_closed = |id: &QuestionId| state.queue.closed.iter().any(|closed| closed.id == *id);
         if before.iter().any(|(id, entry)| entry.is_running && !is_closed(id)) {
             let shortest = self.backoff(Duration::ZERO);
@@ -98,7 +98,7 @@ impl Schedule {
         }
     }
 
-    /// A question that has had no attempt for twice the longest backoff.
+    /// Returns a question that has had no attempt for twice the longest backoff.
     pub fn neglected(&self, now: Duration) -> Option<QuestionId> {
         let is_neglected = |entry: &Entry| !entry.is_running && now.saturating_sub(entry.last) >= self.unit * 10;
         self.entries.iter().find(|(_, entry)| is_neglected(entry)).map(|(id, _)| *id)

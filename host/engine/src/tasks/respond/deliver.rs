@@ -16,7 +16,7 @@ use crate::tasks::aggregate::collect::{Ack, Collector, Rejection};
 use crate::tasks::common::duties::Destination;
 use crate::telemetry::answers::Answers;
 
-/// Timeout for delivery over the peer connection. After it, the response goes to the aggregator's public listener.
+/// Timeout for delivery over the peer connection. If it expires, the response is sent to the aggregator's public HTTP API instead.
 const DIRECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Why a response was not delivered.
@@ -47,8 +47,8 @@ pub(crate) struct ResponseSender {
 }
 
 impl ResponseSender {
-    /// Delivers a response, and resends it until its response key is certified. It then keeps waiting instead of returning, because the
-    /// voters may drop that certificate. The calling worker is cancelled when the task ends.
+    /// Delivers a response, and resends it until its response key is certified. After certification, this function keeps waiting instead of
+    /// returning, because the voters may drop that certificate. The calling worker is cancelled when the task ends.
     pub(crate) async fn deliver(
         &self,
         task: TaskIndex,
@@ -119,9 +119,10 @@ impl ResponseSender {
             }
             Err(error) => error,
         };
-        // The fallback is slower, so a member that stays unreachable must not aggregate.
+        // Record the failure even if the fallback below succeeds. The fallback is slower, so a member that stays unreachable over its peer
+        // connection must not remain an aggregator.
         self.health.own.lock().record_delivery(target.aggregator, false, ctx.now());
-        // A peer connection authenticates the sender. On the public listener, the envelope's signature does.
+        // A peer connection authenticates the sender. The public HTTP API does not, so the envelope must be signed.
         let envelope = envelope.signed(ctx.ledger.key());
         let path = format!("/v1/avs/{}/responses", ctx.service.avs);
         match self.http.post(url, &path, &envelope, ctx.timeouts.request).await {

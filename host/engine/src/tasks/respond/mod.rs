@@ -2,7 +2,7 @@
 //!
 //! # Layout
 //! - this file: validates the task, calls the plugin, and retries transient failures.
-//! - [`sign`]: signs responses, and persists them in the signing guard.
+//! - [`sign`]: signs responses, and persists them in the signing guard (the slashing protection database).
 //! - [`deliver`]: sends them to the aggregator until they are certified.
 //! - [`prune`]: prunes the signing guard.
 
@@ -66,7 +66,7 @@ impl Responder {
         let arrived = ctx.now();
         let creator = ctx.ledger.read(|state| state.leader);
         let mut has_accused = false;
-        self.answers.missing(index, "its plugin has not answered yet");
+        self.answers.missing(index, "its plugin has not returned a response yet");
         let signed = loop {
             match self.prepare(&task, creator, arrived).await {
                 Ok(signed) => break signed,
@@ -86,12 +86,12 @@ impl Responder {
         self.bundles.shadows.offer(ctx, &task.spec, &signed);
         self.answers.signed(index, &signed);
         self.audit.signed(&task);
-        let delivering = signed.into_iter().map(|signed| self.courier.deliver(index, signed, destination.clone()));
-        futures::future::join_all(delivering).await;
+        let deliveries = signed.into_iter().map(|signed| self.courier.deliver(index, signed, destination.clone()));
+        futures::future::join_all(deliveries).await;
     }
 
-    /// Accuses the creator of a task that is invalid, or that stays unconfirmed although this node's endpoint is up to date. Returns
-    /// whether the creator was accused.
+    /// Accuses the leader that created a task (requests a new leader) if the task is invalid, or if it still cannot be verified although
+    /// this node's endpoint is up to date. Returns whether this node made an accusation.
     async fn accuse_if_invalid(&self, task: &Task, creator: NodeId, arrived: Duration, why: &NoResponse) -> bool {
         let ctx = &self.ctx;
         let health = &self.audit.health;
@@ -122,13 +122,14 @@ impl Responder {
         let ctx = &self.ctx;
         let guard = self.keys.guard.clone();
         let guarded = GuardedTask::of(task);
-        let reading =
+        let read_guard =
             move || Ok((guard.signed(guarded)?, guard.event_blocks(guarded.index)?, guard.other_task(guarded)?));
-        let stored = ctx.io_pool.run(reading).await.unwrap_or(Err(GuardError::Closed));
+        let stored = ctx.io_pool.run(read_guard).await.unwrap_or(Err(GuardError::Closed));
         let (stored, event_blocks, other_task) = stored.map_err(NoResponse::never)?;
         if let Some(other) = other_task {
             let why = format!("this operator has already responded to the same trigger as task {other}");
-            // The leader of a successor cluster cannot know what was signed in the previous cluster, so it is not at fault.
+            // After a recovery, the leader of the successor cluster cannot know what operators signed in the previous cluster, so it is not
+            // at fault.
             let is_inherited = first_index(ctx.identity.epoch).is_some_and(|first| other < first);
             return Err(if is_inherited { NoResponse::Final(why) } else { NoResponse::Invalid(why) });
         }
@@ -153,7 +154,7 @@ impl Responder {
             self.check_question(id, task, logic.as_ref()).await?;
         }
         let signer = TaskSigner::new(Arc::clone(ctx), self.keys.clone(), task, Arc::clone(&logic), event_blocks);
-        let plugin_output = answer(logic.as_ref(), &ctx.task(&task.spec), &ctx.seen(&task.spec), &signer).await;
+        let plugin_output = answer(logic.as_ref(), &ctx.task(&task.spec), &ctx.observations(&task.spec), &signer).await;
         if let Some(id) = question {
             ctx.refusals.note(&task.trigger, plugin_output.as_ref().err(), ctx.now());
             if let Err(CallError::InvalidTask(_)) = plugin_output {
@@ -188,7 +189,7 @@ impl Responder {
         Ok(())
     }
 
-    /// Records and logs why there is no response. Warns if this node gives up, or if its operator has to act.
+    /// Records and logs why there is no response. Logs a warning if this node will not retry, or if its operator has to act.
     fn report_no_response(&self, task: &Task, why: &NoResponse) {
         let ctx = &self.ctx;
         let index = task.spec.index;
@@ -222,7 +223,7 @@ impl Responder {
 async fn wait(ctx: &AvsContext, task: &Task, why: NoResponse, backoff: &mut Backoff) -> bool {
     match why {
         NoResponse::NotLoaded => {
-            // `changes` also reports when this node has loaded a bundle.
+            // `changes` also reports when this node has loaded a plugin bundle.
             let mut changes = ctx.ledger.changes();
             while ctx.logic_of(&task.spec).is_none() {
                 if changes.changed().await.is_err() {

@@ -26,8 +26,8 @@ pub(crate) struct SigningKeys {
 
 /// Signs responses to one task.
 ///
-/// It first runs the aggregator's validation callback, and signs only if that yields the same task, response key and digest. So it never
-/// signs what the aggregator would reject. It returns a signature only after the signing guard has persisted the response.
+/// The signer first runs the aggregator's validation callback, and signs only if that yields the same task, response key and digest. So it
+/// never signs what the aggregator would reject. It returns a signature only after the signing guard has persisted the response.
 pub(crate) struct TaskSigner {
     ctx: Arc<AvsContext>,
     keys: SigningKeys,
@@ -72,7 +72,7 @@ impl TaskSigner {
         }
         let bls = self.keys.bls.clone();
         let table_time = self.table_time;
-        let signing = move || -> Vec<SignedResponse> {
+        let sign_responses = move || -> Vec<SignedResponse> {
             let sign = |response: Signable| {
                 let digest = signed_digest(table_time, response.digest);
                 let Signable { key, payload, extension, .. } = response;
@@ -82,7 +82,7 @@ impl TaskSigner {
             };
             responses.into_iter().map(sign).collect()
         };
-        let signed = ctx.bls_pool.run(signing).await.map_err(|_| GuardError::Closed)?;
+        let signed = ctx.bls_pool.run(sign_responses).await.map_err(|_| GuardError::Closed)?;
         let guard = self.keys.guard.clone();
         let task = self.guarded;
         let dropped = self.dropped.clone();
@@ -117,23 +117,24 @@ impl SigningKeys {
         ctx: &AvsContext,
         mut stored: Vec<SignedResponse>,
     ) -> Result<Vec<SignedResponse>, CallError> {
-        let failed = |why: &str| CallError::Unavailable(format!("the BLS signer failed: {why}"));
+        let signer_error = |why: &str| CallError::Unavailable(format!("the BLS signer failed: {why}"));
         for response in stored.iter_mut().filter(|response| response.signature.is_empty()) {
             let digest = response.digest;
             let signature = match self.bls.clone() {
                 BlsKey::Here(key) => ctx.bls_pool.run(move || Some(key.sign(digest))).await,
                 BlsKey::Elsewhere(signer) => {
                     let reply = ctx.env.timeout(SIGNER_TIMEOUT, signer.sign(digest)).await;
-                    let signature = reply.ok_or_else(|| failed("no reply within 3 s"))?.map_err(|why| failed(&why))?;
-                    let checked = move || {
+                    let signature =
+                        reply.ok_or_else(|| signer_error("no reply within 3 s"))?.map_err(|why| signer_error(&why))?;
+                    let verify_signature = move || {
                         eigenshift_bls::any::verify(&signer.public_key(), digest, &signature).then_some(signature)
                     };
-                    ctx.bls_pool.run(checked).await
+                    ctx.bls_pool.run(verify_signature).await
                 }
             };
             let signature = signature.map_err(|_| CallError::Busy)?;
             response.signature =
-                signature.ok_or_else(|| failed("its signature does not match the key or digest"))?.encode();
+                signature.ok_or_else(|| signer_error("its signature does not match the key or digest"))?.encode();
         }
         Ok(stored)
     }

@@ -84,9 +84,9 @@ impl Submission<'_> {
             };
             let new = self.new_certificates.of(&task).into_iter();
             task.certificates.extend(new.map(|certificate| (certificate.key.clone(), certificate)));
-            // `next` tracks only the last intent (the ledger's record of a signed transaction, written before it is sent). If the task was
-            // reassigned back to this node, move this node's intent to the end, even if other aggregators have recorded intents since.
-            // Otherwise this node would pay for a second transaction.
+            // `next` tracks only the last intent (the ledger's record of a signed transaction, written before the transaction is sent). If
+            // the task was reassigned back to this node, move this node's intent to the end, even if other aggregators have recorded
+            // intents since. Otherwise this node would pay for a second transaction.
             if let Some(own) = task.intents.iter().rposition(|intent| self.outbox.pending_tx(intent.tx).is_some()) {
                 let own = task.intents.remove(own);
                 task.intents.push(own);
@@ -135,7 +135,7 @@ impl Submission<'_> {
                     }
                     Step::Wait(WakeUp::Block)
                 }
-                // For a disputed task, this replaces the outcome.
+                // If the task was already closed but its receipt is disputed, this replaces the earlier outcome.
                 Step::Close(outcome) => {
                     let command = self.ctx.ledger.read(|state| Command::ending(state, task.id(), outcome, None));
                     approvals::propose_task_end(self.ctx, command).await.map_err(StepError::Cluster)?;
@@ -208,8 +208,8 @@ impl Submission<'_> {
         let head = self.ctx.chain.head().await?;
         let certificates = certificates(self.ctx, task).await?;
         let plugin_task = self.ctx.task(&task.spec);
-        let decided = catch_panic(submission.submit(&plugin_task, &certificates, is_final, head.block)).await?;
-        Ok(match decided {
+        let decision = catch_panic(submission.submit(&plugin_task, &certificates, is_final, head.block)).await?;
+        Ok(match decision {
             SubmissionDecision::Submit(transaction) => match self.outbox.allow(logic.as_ref(), transaction) {
                 Ok(call) => {
                     self.call = Some(call);
@@ -230,8 +230,8 @@ impl Submission<'_> {
         replaced: Option<ReplacedTx>,
         same_call: bool,
     ) -> Result<Step, SubmitError> {
-        let former = task.intents.last().filter(|_| same_call).and_then(|latest| self.outbox.call_of(latest.tx));
-        let call = former.or(self.call.take()).ok_or(SubmitError::NoCall)?;
+        let previous_call = task.intents.last().filter(|_| same_call).and_then(|latest| self.outbox.call_of(latest.tx));
+        let call = previous_call.or(self.call.take()).ok_or(SubmitError::NoCall)?;
         let index = self.index;
         let assignment_epoch = task.assignment_epoch;
         let intent = move |signed: &SignedTransaction| {
@@ -252,8 +252,9 @@ impl Submission<'_> {
             }
             Err(IntentError::Chain(Error::Reverted(data))) => {
                 let why = revert::explain(&data);
-                tracing::debug!(task = index, "the contract refuses the answer: {why}");
-                // In later phases, a revert can also mean that the recorded transaction has already submitted the result.
+                tracing::debug!(task = index, "the contract refuses the result: {why}");
+                // Report the revert only while the task is open. After that, a revert can also mean that the recorded transaction has
+                // already submitted the result.
                 if task.phase == Phase::Open {
                     self.answers.submitted(index, Some(&why));
                 }

@@ -1,5 +1,5 @@
-//! Decides an aggregator's next step in submitting a task's result. These rules are pure: [`next`] returns a query for the data that it
-//! needs, and receives the query's result when it is called again.
+//! Decides an aggregator's next step in submitting a task's result. The functions here do no I/O. If [`next`] needs data, it returns a
+//! query. The caller runs the query, and calls [`next`] again with the result.
 
 use std::time::Duration;
 
@@ -85,7 +85,8 @@ pub(crate) enum Query {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     Read(Query),
-    /// Sign, record and send the call that the plugin just returned or, with `same_call`, the call of the pending transaction.
+    /// Sign a transaction, record its intent in the ledger, and send it. If `same_call` is true, it repeats the contract call of the
+    /// pending transaction. Otherwise it uses the call that the plugin just returned.
     RecordIntent {
         replaced: Option<ReplacedTx>,
         same_call: bool,
@@ -139,7 +140,8 @@ fn fail_task(reason: impl Into<String>) -> Step {
 pub(crate) fn next(task: &Task, local: &LocalView, results: &QueryResults, state: &mut SubmissionState) -> Step {
     let is_open = task.phase == Phase::Open;
     let mut reverted = 0;
-    // A task restarts when its event moves to another block. Its former transaction may have been mined again.
+    // A task restarts when its event moves to another block. The transaction from before the restart may have been mined again, so check
+    // the receipts even if the task is open.
     if !is_open || (!task.intents.is_empty() && state.checked_at != Some(local.head)) {
         match results.receipts {
             None => return Step::Read(Query::Receipts),
@@ -187,8 +189,8 @@ fn is_final(task: &Task, local: &LocalView) -> bool {
         .is_some_and(|expiry| expires_soon(task, expiry, local.age, local.head.number, local.final_attempt_lead_time))
 }
 
-/// Whether a task of this age expires within `final_attempt_lead_time`. For expiry by block count, whether the task is in the last quarter
-/// of its blocks.
+/// Whether a task of this age expires within `final_attempt_lead_time`. If tasks expire by block count, returns whether the task is in the
+/// last quarter of its lifetime.
 pub(crate) fn expires_soon(
     task: &Task,
     expiry: Expiry,
@@ -216,8 +218,8 @@ fn record_intent(task: &Task, local: &LocalView, replaced: Option<ReplacedTx>, s
     Step::RecordIntent { replaced, same_call }
 }
 
-/// Rebroadcasts or replaces the latest recorded transaction. Asks the plugin for a new transaction if the nonce was used otherwise, or if
-/// another operator's transaction is still unmined after the grace period.
+/// Rebroadcasts or replaces the latest recorded transaction. Asks the plugin for a new transaction if a different transaction has used the
+/// nonce, or if another operator's transaction is still unmined after the grace period.
 fn track_transactions(
     task: &Task,
     local: &LocalView,
@@ -276,7 +278,8 @@ fn track_transactions(
         None => Step::Read(Query::Plugin { is_final: true }),
         Some(Decision::Submit) => record_intent(task, local, None, false),
         Some(Decision::NotYet) => Step::Wait(WakeUp::Retry),
-        // A former aggregator may have recorded an intent only to cut short the wait for further certificates.
+        // Do not fail the task while more certificates may arrive: a malicious former aggregator may have recorded an intent only to end
+        // that wait early.
         Some(Decision::Fail(_)) if !is_complete(task) && !is_final(task, local) => Step::Wait(WakeUp::Block),
         Some(Decision::Fail(reason)) => fail_task(reason),
     }
@@ -297,14 +300,14 @@ fn rebroadcast_or_replace(task: &Task, nonce: u64, local: &LocalView, results: &
     }
 }
 
-/// Handles a submission that reverts in simulation. A task that can no longer expire fails after the grace period, because nothing else
-/// would end it.
+/// Handles a submission that reverts in simulation. Only open tasks expire. So a task that is no longer open fails after the grace period,
+/// because nothing else would end it.
 pub(crate) fn step_after_revert(task: &Task, local: &LocalView, state: &mut SubmissionState, why: &str) -> Step {
     let since = *state.reverted_since.get_or_insert(local.head.number);
     if task.phase != Phase::Open && local.head.number > since.saturating_add(local.grace) {
-        return fail_task(format!("the contract refuses the answer: {why}"));
+        return fail_task(format!("the contract refuses the result: {why}"));
     }
-    // The former transaction may still be mined, and its nonce must not become a gap.
+    // The previous transaction may still be mined, and its nonce must not become a gap.
     if task.phase != Phase::Open && local.pending.is_some() { Step::Rebroadcast } else { Step::Wait(WakeUp::Block) }
 }
 

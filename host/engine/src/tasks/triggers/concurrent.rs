@@ -1,4 +1,5 @@
-//! Gathers the observations for several new tasks concurrently, so that a slow data source delays only the tasks that use it.
+//! Gathers the observations (the operators' signed values) for several new tasks concurrently, so that a slow data source delays only the
+//! tasks that use it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,11 +19,11 @@ use crate::tasks::create::{TaskCreator, TriggerError, Triggered, free_capacity, 
 pub(crate) const RESULT_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of triggers for which the leader gathers observations concurrently.
 const MAX_CONCURRENT: usize = 64;
-/// Number of triggers beyond the free task capacity for which observations may be gathered. These permits keep a slow data source from
-/// blocking a cluster that allows only one open task.
+/// The leader may gather observations for this many more triggers than there is free task capacity. These spare permits keep a slow data
+/// source from blocking a cluster that allows only one open task.
 const SPARE_PERMITS: usize = 4;
-/// When this many creations are stored, the finished ones are discarded. They accumulate because no caller polls a trigger that already has
-/// its task, or a timer slot that has passed.
+/// Once this many task creations are tracked, the finished ones are discarded. Finished creations accumulate because no caller polls a
+/// trigger that already has its task, or a timer slot that has passed.
 const MAX_RESULTS: usize = 2048;
 
 type CreationResult = Result<Triggered, TriggerError>;

@@ -24,15 +24,15 @@ use crate::tasks::verify::backlog::Backlog;
 use crate::telemetry::counters::Counters;
 use crate::telemetry::failures::Failures;
 
-/// Maximum number of events handled before timers get a turn.
+/// Maximum number of events handled before the loop checks the timers again.
 const MAX_BATCH: usize = 256;
 
 /// Maximum number of events that may wait for their tasks while later events overtake them.
 const MAX_WAITING: usize = 64;
 
-/// Before ledger version 4: maximum number of additional events that wait because the operators could not provide observations for them.
-/// Any user of the contract can ask for something that does not exist, so these events must not block others. Beyond this limit, the oldest
-/// is dropped.
+/// Maximum number of *unobserved* events: those that wait because the operators could not provide observations for them. Applies only
+/// before ledger version 4, and in addition to [`MAX_WAITING`]. Any user of the contract can ask for something that does not exist, so
+/// these events must not block others. Beyond this limit, the oldest is dropped.
 const MAX_UNOBSERVED: usize = 1024;
 
 /// Maximum number of unobserved events that the leader retries concurrently. The other permits of [`ConcurrentCreator`] stay free for new
@@ -78,11 +78,11 @@ pub(crate) struct Events {
     must_rewind: bool,
     /// The ledger's count of released events (events allowed to get a new task) at the last rewind.
     releases: u64,
-    /// The block of an event that a former leader has withheld.
+    /// The block number of an event for which a former leader did not create a task.
     withheld: Option<u64>,
     /// Whether the last scan stopped at an event for lack of task capacity.
     pub is_waiting_for_capacity: bool,
-    /// The filters of the bundle with this digest.
+    /// The digest of a plugin bundle, and its cached event filters.
     filters: Option<(B256, Vec<EventFilter>)>,
     pager: Pager,
     /// The first block that this node has not read yet.
@@ -127,8 +127,8 @@ impl Events {
         }
         let first_unread = self.unread.front().map_or(self.cursor, |event| event.block.number);
         self.withheld = backlog.oldest_withheld().filter(|block| *block < first_unread);
-        // From version 4 on, the ledger shows when other leaders have released an event, so a new term needs no rewind. Under load,
-        // leadership may move with every task.
+        // From version 4 on, the ledger shows when other leaders have released an event, so a new term needs no rewind. This matters under
+        // load, when the leader may change after every task.
         self.must_rewind |= self.withheld.is_some() || ctx.ledger.read(State::version) < 4;
         health.record_read(ChainRead::Events, None);
     }
@@ -320,8 +320,8 @@ impl Events {
         self.ignored.insert(id);
     }
 
-    /// Reports a scan's outcome to `health`, and returns the delay until the next scan. A node whose scans fail for several seconds gives
-    /// up leadership.
+    /// Reports a scan's outcome to `health`, and returns the delay until the next scan. A node whose scans fail for several seconds steps
+    /// down as leader.
     pub fn record_scan_result(
         &mut self,
         ctx: &AvsContext,
@@ -387,8 +387,8 @@ impl Events {
             Some(Err(error)) => error,
         };
         let delay = retry_delay(&error, ctx.timeouts.tick, &mut waiting.backoff);
-        // At this point, `InvalidTask` comes only from the operators that were asked for observations. The voters must confirm the
-        // rejection with those operators, so the event is not dropped here.
+        // Here, `InvalidTask` can only come from the operators that were asked for observations. The voters must confirm the rejection with
+        // those operators, so the event is not dropped here.
         let is_dropped = matches!(&error, TriggerError::Plugin(error) if error.blame() == Blame::Input && !matches!(error, CallError::InvalidTask(_)));
         if ctx.ledger.read(State::version) < 4 || is_dropped {
             let Some(delay) = delay else {
@@ -397,7 +397,7 @@ impl Events {
             };
             return NextStep::Later(delay, error);
         }
-        // A brief failure is not worth a ledger entry.
+        // Retry a brief failure locally, instead of deferring the question with a ledger entry.
         let waited = ctx.now().saturating_sub(waiting.since);
         let is_short = |delay: &Duration| {
             waited + *delay < ctx.timeouts.overdue / 12 && !matches!(error, TriggerError::NotObserved(_))

@@ -50,7 +50,7 @@ pub(crate) async fn run(sources: TriggerSources) {
     let TriggerSources { ctx, health, backlog, queue, creator, timers, reorgs } = sources;
     let ctx = &ctx;
     let health = &health;
-    let requests = creator.clone();
+    let request_creator = creator.clone();
     let creator = ConcurrentCreator::new(creator);
     let mut heads = ctx.chain.heads();
     let mut changes = ctx.ledger.changes();
@@ -82,7 +82,7 @@ pub(crate) async fn run(sources: TriggerSources) {
             let next = slots.fire(ctx, &creator, timer, health.agreed_time()).await;
             delay = Some(delay.map_or(next, |delay| delay.min(next)));
         }
-        requests
+        request_creator
             .set_idle_term(Some(term).filter(|_| !events.is_waiting_for_capacity && !slots.is_waiting_for_capacity));
         tokio::select! {
             changed = heads.changed(), if events.wants_blocks() => if changed.is_err() { return },
@@ -98,7 +98,8 @@ pub(crate) async fn run(sources: TriggerSources) {
     }
 }
 
-/// Frees timer slots (periods) that got a task long before their start time. Only a Byzantine leader uses a slot that early.
+/// Frees the timer slots (periods) that were given a task long before their start time, so that they can get a task when they are due. Only
+/// a Byzantine leader uses a slot that early.
 async fn free_timers(ctx: &AvsContext, unix_ms: Option<u64>) {
     let Some(now) = unix_ms else { return };
     let after = now.saturating_add(MAX_EARLY_MS);
@@ -120,7 +121,8 @@ fn all_timers(mut timers: Vec<Timer>, own: &[Timer]) -> Vec<Timer> {
     timers
 }
 
-/// The ledger state that triggers depend on. After a change of bundle or members, a trigger that created no task may succeed.
+/// The ledger state that triggers depend on. After the active plugin bundle or the membership changes, a trigger that created no task may
+/// succeed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct TriggerInputs {
     bundle: B256,
@@ -160,13 +162,13 @@ struct TimerSlots {
     last_handled: BTreeMap<String, u64>,
     /// Monotonic time of the next attempt, for timers that failed.
     retry_at: BTreeMap<String, Duration>,
-    /// Whether a slot lacked task capacity at the last check.
+    /// Whether, at the last check, a slot's task could not be created for lack of task capacity.
     is_waiting_for_capacity: bool,
     backoff: Backoff,
 }
 
 impl TimerSlots {
-    /// Creates the task of the timer's current slot, unless it already has one. Returns the delay until the next check.
+    /// Creates a task for the timer's current slot, unless it already has one. Returns the delay until the next check.
     async fn fire(
         &mut self,
         ctx: &AvsContext,

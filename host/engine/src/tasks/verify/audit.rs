@@ -2,7 +2,8 @@
 //! task that this operator signed gets no result, or if an expired task stays open. [`backlog`](crate::tasks::verify::backlog) does the
 //! same for events.
 //!
-//! The leader may not be at fault. An honest leader then transfers leadership, which is harmless, and further accusations back off.
+//! An accusation can be wrong. That is harmless: an honest leader just transfers leadership, and further accusations about the same work
+//! are delayed by an exponential backoff.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,7 +30,8 @@ pub(crate) const CHECKS_PER_PERIOD: u32 = 12;
 const MAX_WATCHED: usize = 32;
 const MAX_ACCUSATION_DELAY: Duration = Duration::from_secs(600);
 
-/// When outstanding work leads to an accusation. The wait doubles after each accusation. Times are monotonic.
+/// The time at which this node accuses the leader if some work is still outstanding. The wait doubles after each accusation. Times are
+/// monotonic.
 #[derive(Clone, Copy)]
 pub(crate) struct Deadline {
     pub at: Duration,
@@ -99,7 +101,8 @@ impl Audit {
         Self { ctx, health, tasks: Mutex::default(), next_sample: Mutex::default() }
     }
 
-    /// Notes that this operator has signed a task, and watches it if a sample is due.
+    /// Notes that this operator has signed a task, and starts watching the task if the sampling interval has passed. Only a sample of the
+    /// signed tasks is watched.
     pub(crate) fn signed(&self, task: &Task) {
         let now = self.ctx.now();
         let mut next_sample = self.next_sample.lock();
@@ -244,9 +247,9 @@ impl Audit {
         }
     }
 
-    /// Whether a trigger is legitimately queued: at least half of the capacity is in use, and a task that `goes_first` is in progress. A
-    /// task does not count if it has run for longer than it takes to produce and confirm a result, because the leader may keep it open on
-    /// purpose.
+    /// Whether a trigger has a legitimate reason to wait: at least half of the task capacity is in use, and a task for which `goes_first`
+    /// returns true is in progress. A task does not count if it has run for longer than it takes to produce and confirm a result, because
+    /// the leader may keep it open on purpose.
     pub(crate) async fn is_queued(&self, goes_first: impl Fn(&Task) -> bool) -> bool {
         let ctx = &self.ctx;
         let youngest = ctx.ledger.read(|state| {

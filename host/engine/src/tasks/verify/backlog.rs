@@ -1,5 +1,5 @@
-//! Finds questions (contract events that need a task) that have no task yet, counts them, and accuses a leader that withholds one. Runs on
-//! every member.
+//! Finds questions (contract events that need a task) that have no task yet, counts them, and accuses the leader (requests a new leader) if
+//! it withholds the task for one of them. Runs on every member.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,12 +51,13 @@ pub(crate) struct Backlog {
 /// State that the scan loop keeps between checks.
 #[derive(Default)]
 struct ScanState {
-    /// The first event that the plugin has not assessed, and the first block that has not been counted.
+    /// Position of the first event that the plugin has not assessed. `uncounted` is the first block whose events have not been counted.
     position: Option<Position>,
     uncounted: u64,
     pager: Pager,
     next_scan: Duration,
-    /// The last block before the ledger's cursor, as this node has seen it.
+    /// The last block before the ledger's [cursor](crate::tasks::queue::cursor), as this node first saw it. A different hash at that height
+    /// later reveals a reorg.
     anchor: Option<BlockRef>,
 }
 
@@ -110,12 +111,13 @@ impl Backlog {
         }
     }
 
-    /// Reports a reorg across the cursor. The cursor cannot move back: the signing guard has pruned its records of earlier events.
+    /// Warns about a reorg that replaced blocks before the cursor. The cursor cannot move back: the signing guard has pruned its records of
+    /// earlier events.
     async fn check_anchor(&self, anchor: &mut Option<BlockRef>) -> Result<(), Error> {
         let ctx = &self.audit.ctx;
         let block = async |number| Ok::<_, Error>(ctx.chain.header_by_number(number).await?.map(|header| header.block));
         if let Some(known) = *anchor {
-            // A shorter chain has no such block yet.
+            // If the reorg shortened the chain, there is no block at this height yet.
             let Some(current) = block(known.number).await? else { return Ok(()) };
             if current != known {
                 *anchor = Some(current);
@@ -199,7 +201,7 @@ impl Backlog {
         let from = match scan_state.position {
             Some(position) => position.max(cursor.unwrap_or_default()).max(window_floor(ctx).await?),
             None if version >= 4 => first_open(ctx).await?,
-            // The ledger does not say which of the older events a leader has dropped.
+            // Before version 4, the ledger does not record which events a leader has dropped, so scan only recent blocks.
             None => first_open(ctx).await?.max(Position::start_of(to.saturating_sub(OVERLAP))),
         };
         scan_state.position = Some(from);

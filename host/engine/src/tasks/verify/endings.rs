@@ -23,9 +23,10 @@ use crate::tasks::common::errors::StepError;
 use crate::tasks::common::proofs::certificates;
 use crate::tasks::submit::submission::{expires_soon, is_complete};
 
-/// How much later than the leader a voter may have seen a task.
+/// A voter may have first seen a task up to this much later than the leader did.
 const MAX_LAG: Duration = Duration::from_secs(1);
-/// This long after its expiry, a task may fail for any reason. This ends tasks whose transactions succeed only in simulation.
+/// Once a task is this far past its expiry, voters approve failing it for any reason. This ends tasks whose transactions succeed only in
+/// simulation.
 const GIVE_UP_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Maximum number of proposed task failures that are checked concurrently. Each check calls the plugin and the endpoint.
 const MAX_CHECKS: usize = 4;
@@ -35,7 +36,7 @@ pub(crate) struct EndingApprover {
     checks: Semaphore,
 }
 
-/// Whether a task has timed out, for a node that has known it for `age` and whose latest block is `head`.
+/// Whether a task has timed out. `age` is the time since this node first saw the task, and `head` is this node's latest block number.
 fn has_timed_out(task: &Task, expiry: Expiry, age: Duration, head: u64) -> bool {
     let has_expired = match expiry {
         Expiry::Ms(ms) => {
@@ -69,7 +70,7 @@ impl EndingApprover {
         if !has_timed_out(&task, settings.expiry, ctx.age(id), head) && !is_past_deadline(ctx, &task) {
             let _check = self.checks.acquire().await;
             if !self.cannot_finish(&task, &settings).await? {
-                return Err(RequestError::not_now("the task can still be answered"));
+                return Err(RequestError::not_now("the task can still get a result"));
             }
         }
         Ok(approvals::sign(ctx, Claim::Unanswered(id)))
@@ -116,7 +117,8 @@ impl EndingApprover {
                 SubmissionDecision::NotYet => false,
                 SubmissionDecision::Submit(transaction) => match logic.check_transaction(&transaction) {
                     Err(error) => !error.is_operator_policy(),
-                    // An open task expires instead. A contract may reject an answer in the first blocks after the question.
+                    // A revert justifies failure only if the task is no longer open, because an open task will expire anyway. The grace
+                    // period must also have passed, because a contract may reject an answer in the first blocks after the question.
                     Ok(()) => {
                         task.phase != Phase::Open
                             && head.number > reference.number.saturating_add(settings.reassign_grace)

@@ -1,13 +1,13 @@
 //! Every member's role: verify what the leader and the aggregators wrote to the ledger.
 //!
-//! The ledger verifies signatures, but neither calls the plugin nor reads the chain. So each member asks its own plugin whether a
-//! certificate's payload yields the recorded response key and digest, and whether the rotation chooses the recorded operator. The member
-//! checks receipts and operator sets through its own RPC endpoint, and proposes a complaint on any mismatch. If members disagree about the
-//! ledger's state, each proposes its own state digest.
+//! The ledger (the Raft state machine) verifies signatures, but neither calls the plugin nor reads the chain. So each member asks its own
+//! plugin whether a certificate's payload yields the recorded response key and digest, and whether the plugin's rotation of leaders and
+//! aggregators chooses the recorded operator. The member checks receipts and operator sets through its own RPC endpoint, and proposes a
+//! complaint on any mismatch. If members disagree about the ledger's state, each proposes its own state digest.
 //!
 //! # Layout
 //! - this file: the checks above.
-//! - [`audit`]: accuses a leader that stalls tasks or withholds timers.
+//! - [`audit`]: accuses a leader that stalls tasks or does not fire timers.
 //! - [`backlog`]: counts questions without a task, and accuses a leader that withholds one.
 //! - [`endings`]: a voter's approval for ending a task without a result.
 
@@ -81,8 +81,8 @@ impl CheckedEntries {
     /// Returns the tasks that have something new to check.
     fn new_tasks(&mut self, state: &State) -> Vec<Task> {
         let ended = state.ended_since(std::mem::replace(&mut self.ends, state.ends));
-        // A voter that was restarting may be needed for a majority of complaints, so it also checks tasks from before its start once a
-        // member complains about them.
+        // A complaint takes effect only with a majority of the voters, which may need a voter that has just restarted. So this node also
+        // checks a task from before its start once a member complains about that task.
         let accused = state.complaints.iter().filter_map(|complaints| state.tasks.get(&complaints.task?));
         let accused: Vec<&Task> = accused.filter(|task| self.from_before_start.remove(&task.id())).collect();
         for subject in accused.iter().copied().flat_map(subjects) {
@@ -114,8 +114,8 @@ impl CheckedEntries {
         Some((choice, set))
     }
 
-    /// Returns this node's digest of the last checkpoint, once, if a member has proposed a different digest. A majority of voters decides
-    /// who is wrong.
+    /// Returns this node's state digest at the last checkpoint if another member has proposed a different digest. Returns it only once per
+    /// checkpoint. The majority of the voters then determines whose state is wrong.
     fn new_digest(&mut self, state: &State) -> Option<(u64, B256)> {
         let (index, digest) = state.checkpoint;
         let is_new = index > self.digest_index && state.digests.values().any(|other| *other != digest);
@@ -249,7 +249,7 @@ async fn check_question(ctx: Arc<AvsContext>, origins: Arc<OriginChecker>, task:
     let Some(logic) = ctx.logic_of(&task.spec).filter(|_| ctx.ledger.read(State::version) >= 4) else { return };
     let mut backoff = Backoff::new(&ctx.timeouts);
     let deadline = ctx.now() + ctx.timeouts.overdue;
-    // Until then, this node's endpoint may simply have missed a reorg.
+    // Before this time, a conflicting block is not evidence against the leader: this node's endpoint may simply not have seen a reorg yet.
     let suspect_at = ctx.now() + ctx.timeouts.overdue / 2;
     let why = loop {
         let checked = match origins.check_request(&task, logic.as_ref()).await {
@@ -280,7 +280,7 @@ async fn check_certificate(audit: Arc<Audit>, task: Task, key: ResponseKey) {
     let Some((logic, certificate)) = ctx.logic_of(spec).zip(task.certificates.get(&key)) else { return };
     let problem = match certificate_fault(ctx, logic.as_ref(), spec, certificate).await {
         Ok(Some(problem)) => problem,
-        // Another aggregator would collect the same result again, so one complaint is enough.
+        // Check this only for the first aggregator. Another aggregator would certify the same result again, so one complaint is enough.
         Ok(None)
             if task.assignment_epoch == 0 && contradicts_observations(ctx, logic.as_ref(), spec, certificate).await =>
         {
@@ -303,16 +303,16 @@ async fn contradicts_observations(
     if logic.observer().is_none() || ctx.ledger.read(position).is_some_and(|own| certificate.signers.contains(own)) {
         return false;
     }
-    let own_responses = answer(logic, &ctx.task(spec), &ctx.seen(spec), &DryRunSigner).await;
+    let own_responses = answer(logic, &ctx.task(spec), &ctx.observations(spec), &DryRunSigner).await;
     own_responses.is_ok_and(|responses| {
         responses.iter().all(|own| signed_digest(spec.table_time, own.digest) != certificate.digest)
     })
 }
 
 async fn propose_digest(ledger: LedgerClient, index: u64, digest: B256) {
-    tracing::warn!(index, %digest, "members disagree about the state; this node logs its digest");
+    tracing::warn!(index, %digest, "members disagree about the state; this node proposes its own digest");
     if let Err(error) = ledger.propose(&Command::StateDigest { index, digest }).await {
-        tracing::warn!(index, "digest not logged: {error}");
+        tracing::warn!(index, "state digest not committed: {error}");
     }
 }
 

@@ -111,7 +111,11 @@ fn the_plugin_is_asked_after_each_certificate_and_before_expiry() {
         open.next() == Step::Read(Query::Plugin { is_final: true })
     };
     let short = Some(Expiry::Ms(4_000));
-    assert_eq!([is_last(short, 1), is_last(short, 2)], [false, true], "a short task has half of its time before that");
+    assert_eq!(
+        [is_last(short, 1), is_last(short, 2)],
+        [false, true],
+        "the final attempt must not start before half of a short task's lifetime"
+    );
     assert!(!is_last(None, 600));
 
     // The reference block is 10. So the last quarter of 16 blocks begins with 22.
@@ -248,7 +252,7 @@ fn failed_and_unmined_transactions_are_limited() {
 
 #[test]
 fn a_reverting_submission_fails_only_tasks_that_cannot_expire() {
-    let refusing = |mut aggregator: Aggregator| {
+    let steps_after_revert = |mut aggregator: Aggregator| {
         let mut after = |blocks| {
             aggregator.local.head = block(aggregator.local.head.number + blocks);
             step_after_revert(&aggregator.task, &aggregator.local, &mut aggregator.state, "too late")
@@ -260,9 +264,9 @@ fn a_reverting_submission_fails_only_tasks_that_cannot_expire() {
     let mut submitting = Aggregator::submitting();
     submitting.local.pending = Some(PendingTx { replaced: ReplacedTx { nonce: 3, replacements: 0 }, is_stuck: false });
     open.local.pending = submitting.local.pending;
-    assert_eq!(refusing(open), [wait(), wait(), wait()]);
-    assert_eq!(refusing(Aggregator::submitting()).first(), Some(&wait()), "it has no transaction to send");
-    let [first, second, third] = refusing(submitting);
-    assert_eq!((first, second), (Step::Rebroadcast, Step::Rebroadcast), "its nonce must not stay open");
-    fails_with(third, "the contract refuses the answer: too late");
+    assert_eq!(steps_after_revert(open), [wait(), wait(), wait()]);
+    assert_eq!(steps_after_revert(Aggregator::submitting()).first(), Some(&wait()), "it has no transaction to send");
+    let [first, second, third] = steps_after_revert(submitting);
+    assert_eq!((first, second), (Step::Rebroadcast, Step::Rebroadcast), "its nonce must not become a gap");
+    fails_with(third, "the contract refuses the result: too late");
 }
