@@ -1,4 +1,5 @@
-//! `eigenshift operator authorize`: the join authorization, a file that an operator signs in a wallet so that its node can join.
+//! `eigenshift operator authorize`: the join authorization, a file that an operator signs in a wallet so that its node can join the
+//! cluster.
 
 use std::path::{Path, PathBuf};
 
@@ -43,13 +44,13 @@ pub(crate) enum AuthorizeError {
 }
 
 /// Name and type of each field that a wallet signs, and its JSON pointer in a [`Join`].
-const DOMAIN: [(&str, &str, &str); 4] = [
+const DOMAIN_FIELDS: [(&str, &str, &str); 4] = [
     ("name", "string", "/name"),
     ("version", "string", "/version"),
     ("chainId", "uint256", "/service/chain_id"),
     ("verifyingContract", "address", "/service/service_manager"),
 ];
-const MESSAGE: [(&str, &str, &str); 10] = [
+const MESSAGE_FIELDS: [(&str, &str, &str); 10] = [
     ("avs", "string", "/service/avs"),
     ("clusterId", "bytes32", "/cluster_id"),
     ("operator", "address", "/operator"),
@@ -62,31 +63,31 @@ const MESSAGE: [(&str, &str, &str); 10] = [
     ("challenge", "bytes32", "/challenge"),
 ];
 
-/// Returns the argument of `eth_signTypedData_v4`, with an additional `signature` field if it is signed.
+/// Returns the argument of `eth_signTypedData_v4`, with an additional `signature` field if a signature is given.
 fn typed_data(join: &Join, signature: Option<&Bytes>) -> Value {
-    let known = [json!(join), json!({ "name": "EigenShift", "version": "1" })];
+    let sources = [json!(join), json!({ "name": "EigenShift", "version": "1" })];
     let types = |fields: &[(&str, &str, &str)]| {
         fields.iter().map(|(name, kind, _)| json!({ "name": name, "type": kind })).collect::<Value>()
     };
     let values = |fields: &[(&str, &str, &str)]| {
         fields
             .iter()
-            .map(|(name, _, pointer)| (*name, known.iter().find_map(|known| known.pointer(pointer)).cloned()))
+            .map(|(name, _, pointer)| (*name, sources.iter().find_map(|source| source.pointer(pointer)).cloned()))
             .collect::<Value>()
     };
     let parts = [
-        ("types", json!({ "EIP712Domain": types(&DOMAIN), "Join": types(&MESSAGE) })),
+        ("types", json!({ "EIP712Domain": types(&DOMAIN_FIELDS), "Join": types(&MESSAGE_FIELDS) })),
         ("primaryType", json!("Join")),
-        ("domain", values(&DOMAIN)),
-        ("message", values(&MESSAGE)),
+        ("domain", values(&DOMAIN_FIELDS)),
+        ("message", values(&MESSAGE_FIELDS)),
     ];
     parts.into_iter().chain(signature.map(|signature| ("signature", json!(signature)))).collect()
 }
 
 fn read(path: &Path) -> Result<(Join, Option<Bytes>), CliError> {
-    let typed: Value = serde_json::from_str(&read_text(path, MAX_FILE_BYTES)?).unwrap_or_default();
-    let domain = |name: &str| typed.get("domain")?.get(name);
-    let message = |name: &str| typed.get("message")?.get(name);
+    let document: Value = serde_json::from_str(&read_text(path, MAX_FILE_BYTES)?).unwrap_or_default();
+    let domain = |name: &str| document.get("domain")?.get(name);
+    let message = |name: &str| document.get("message")?.get(name);
     let join = json!({
         "service": { "avs": message("avs"), "chain_id": domain("chainId"), "service_manager": domain("verifyingContract") },
         "cluster_id": message("clusterId"),
@@ -98,7 +99,7 @@ fn read(path: &Path) -> Result<(Join, Option<Bytes>), CliError> {
         "issuer": message("issuer"),
         "challenge": message("challenge"),
     });
-    let read = serde_json::from_value(json!([join, typed.get("signature")]));
+    let read = serde_json::from_value(json!([join, document.get("signature")]));
     Ok(read.map_err(|_| file(path, "`eigenshift operator authorize` did not write this file: name another one"))?)
 }
 
@@ -123,7 +124,7 @@ fn verify_authorization(avs: &AvsConfig, path: &Path, authorization: SignedJoin)
 }
 
 /// Reads the join authorization in `operator-join`. `None` if the file is missing or not yet signed.
-pub fn configured(avs: &AvsConfig) -> Result<Option<SignedJoin>, CliError> {
+pub fn read_configured(avs: &AvsConfig) -> Result<Option<SignedJoin>, CliError> {
     let Some(path) = avs.operator_join.as_deref().filter(|path| path.exists()) else { return Ok(None) };
     let (join, signature) = read(path)?;
     signature.map(|signature| verify_authorization(avs, path, SignedJoin { join, signature })).transpose()
@@ -139,7 +140,7 @@ pub async fn run(args: AuthorizeArgs) -> Result<(), CliError> {
             // A mistyped path must not overwrite a key file.
             read(path)?;
         }
-        let join = draft(&node.config.node, avs, args.bootstrap).await?;
+        let join = draft_join(&node.config.node, avs, args.bootstrap).await?;
         write(path, &join, None)?;
         let bytes = join.signing_bytes();
         println!("cluster       {}\nnode          {} and {}", join.cluster_id, join.raft_url, join.http_url);
@@ -159,12 +160,12 @@ pub async fn run(args: AuthorizeArgs) -> Result<(), CliError> {
     let signature = signature.normalized_s().as_bytes().into();
     let authorization = verify_authorization(avs, path, SignedJoin { join: read(path)?.0, signature })?;
     write(path, &authorization.join, Some(&authorization.signature))?;
-    let is_configured = configured(avs).is_ok_and(|configured| configured == Some(authorization));
+    let is_configured = read_configured(avs).is_ok_and(|configured| configured == Some(authorization));
     println!("{name} is signed: {}start the node", if is_configured { "" } else { "name it in `operator-join`, and " });
     Ok(())
 }
 
-async fn draft(node: &NodeConfig, avs: &AvsConfig, is_bootstrap: bool) -> Result<Join, CliError> {
+async fn draft_join(node: &NodeConfig, avs: &AvsConfig, is_bootstrap: bool) -> Result<Join, CliError> {
     let operator = avs.operator.ok_or(AuthorizeError::HasOperatorKey)?;
     let scheme = if node.insecure_dev { "http" } else { "https" };
     let urls = Urls {

@@ -15,7 +15,7 @@ use crate::client::{AdminClient, NodeArgs};
 pub enum AvsCommand {
     /// List the node's AVSs and their phases: starting, running, stopping, paused, or failed (with the reason).
     List(ListArgs),
-    /// Start an AVS that you added to the configuration while the node runs, or that you removed before.
+    /// Start an AVS that you added to the configuration after the node started, or one that you removed earlier.
     Add(AddArgs),
     /// Stop an AVS on this node. It stays stopped after a restart, until you resume it.
     Pause(NameArgs),
@@ -86,7 +86,7 @@ pub(crate) enum StartError {
 /// Interval between requests for an AVS's phase or for new log lines.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// How long `add` and `resume` wait for the AVS to run. An AVS that waits for its cluster may need longer.
+/// How long `add` and `resume` wait for the AVS to start running. An AVS that waits for its cluster may need longer.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub async fn run(command: AvsCommand) -> Result<(), CliError> {
@@ -130,11 +130,11 @@ async fn start(args: &NameArgs, operation: &str) -> Result<(), CliError> {
     let admin = AdminClient::new(&args.node.config)?;
     let avs = &args.name;
     let () = admin.post(&format!("/v1/avs/{avs}/{operation}"), &()).await?;
-    until_started(&admin, avs).await.map(drop)
+    wait_until_started(&admin, avs).await.map(drop)
 }
 
 /// Waits until a starting AVS runs or fails, and prints the outcome. Returns whether it is running.
-pub async fn until_started(admin: &AdminClient, avs: &AvsId) -> Result<bool, CliError> {
+pub async fn wait_until_started(admin: &AdminClient, avs: &AvsId) -> Result<bool, CliError> {
     let clock = Env::real().clock;
     let deadline = clock.monotonic() + START_TIMEOUT;
     loop {

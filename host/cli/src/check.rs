@@ -24,14 +24,14 @@ pub enum ConfigCommand {
 
 /// Returns the errors in `[node]` that would prevent startup or make the node unreachable. `eigenshift run` skips this check,
 /// because a single-node cluster may still work.
-pub(crate) fn node(text: &str, node: &NodeConfig) -> Vec<String> {
+pub(crate) fn node_section_errors(text: &str, node: &NodeConfig) -> Vec<String> {
     const WILDCARD_ERROR: &str = "other members cannot reach this address: write this machine's name or address";
     let is_wildcard =
         |url: &Option<String>| url.iter().any(|url| url.contains("//0.0.0.0:") || url.contains("//[::]:"));
-    let is_plain = node.raft_url.as_ref().map_or(node.insecure_dev, |url| url.starts_with("http://"));
+    let is_plaintext = node.raft_url.as_ref().map_or(node.insecure_dev, |url| url.starts_with("http://"));
     let errors = [
-        (is_plain && !node.insecure_dev, "raft-url", "members use TLS: begin with https://"),
-        (!is_plain && node.insecure_dev, "raft-url", "insecure-dev turns TLS off: begin with http://"),
+        (is_plaintext && !node.insecure_dev, "raft-url", "members use TLS: begin with https://"),
+        (!is_plaintext && node.insecure_dev, "raft-url", "insecure-dev turns TLS off: begin with http://"),
         (
             node.insecure_dev && !node.raft.ip().is_loopback(),
             "insecure-dev",
@@ -77,13 +77,14 @@ fn unusable(key: &'static str, error: impl Into<CliError>) -> FilesError {
 }
 
 /// Reads the files of all AVSs, as `eigenshift run` does. Blocks: decrypting the keys takes seconds.
-pub(crate) fn files(config: &Config) -> Vec<Result<AvsFiles, Vec<FilesError>>> {
+pub(crate) fn read_all_avs_files(config: &Config) -> Vec<Result<AvsFiles, Vec<FilesError>>> {
     let mut keys: Vec<(&AvsConfig, OperatorId)> = Vec::new();
     let read = |avs| {
         let files = read_avs_files(avs)?;
         let key = files.keys().1.operator_id();
-        let sharing = keys.iter().find(|(other, known)| *known == key && !(other.share_bls_key && avs.share_bls_key));
-        if let Some((other, _)) = sharing {
+        let conflict =
+            keys.iter().find(|(other, other_key)| *other_key == key && !(other.share_bls_key && avs.share_bls_key));
+        if let Some((other, _)) = conflict {
             return Err(vec![FilesError::SharedBlsKey(other.id.clone())]);
         }
         keys.push((avs, key));
@@ -95,12 +96,12 @@ pub(crate) fn files(config: &Config) -> Vec<Result<AvsFiles, Vec<FilesError>>> {
 /// Returns an error message if the AVS needs a signed join authorization and has none.
 pub(crate) fn missing_join_authorization(avs: &AvsConfig, node: &NodeConfig) -> Option<String> {
     let is_needed = avs.operator.is_some() && !config::has_run(&node.data_dir, &avs.id);
-    (is_needed && matches!(authorize::configured(avs), Ok(None))).then(|| {
+    (is_needed && matches!(authorize::read_configured(avs), Ok(None))).then(|| {
         "the node needs a signed join authorization in `operator-join`: run `eigenshift operator authorize`".to_owned()
     })
 }
 
-/// Returns a warning if an AVS has timers that its plugin cannot use. This is not an error: a later version may use them.
+/// Returns a warning if an AVS has timers that its plugin cannot use. This is not an error: a later version of the plugin may use them.
 pub(crate) fn idle_timers_warning(avs: &AvsConfig, files: &AvsFiles) -> Option<&'static str> {
     let is_idle = !avs.timers.is_empty() && lacks_task_source(files);
     is_idle.then_some("this plugin has no task-source, so timers create no tasks")
@@ -118,7 +119,8 @@ fn lacks_task_source(files: &AvsFiles) -> bool {
     inspect(files.bundle.component()).is_ok_and(|component| !component.exports.iter().any(is_source))
 }
 
-/// Returns a warning if anybody can sign a new plugin version. This is not an error, because earlier releases accepted it.
+/// Returns a warning if anybody can sign a new plugin version. This is not an error, because earlier releases accepted such a
+/// configuration.
 pub(crate) fn public_publisher_warning(avs: &AvsConfig) -> Option<String> {
     let account = avs.development_publisher()?;
     Some(format!(
@@ -129,14 +131,14 @@ pub(crate) fn public_publisher_warning(avs: &AvsConfig) -> Option<String> {
 
 fn read_avs_files(avs: &AvsConfig) -> Result<AvsFiles, Vec<FilesError>> {
     let mut errors = Vec::new();
-    match manifest(&avs.manifest) {
+    match read_manifest(&avs.manifest) {
         Ok(manifest) => {
             let missing = manifest.imports.iter().filter(|import| !avs.grants.contains(import));
             errors.extend(missing.map(|import| FilesError::MissingGrant(*import)));
         }
         Err(why) => errors.push(unusable("manifest", why)),
     }
-    errors.extend(authorize::configured(avs).err().map(|why| unusable("operator-join", why)));
+    errors.extend(authorize::read_configured(avs).err().map(|why| unusable("operator-join", why)));
     let files = match AvsFiles::read(avs) {
         Ok(files) => files,
         Err(_) => {
@@ -163,7 +165,7 @@ fn load_error(avs: &AvsConfig, files: &AvsFiles) -> Option<FilesError> {
         .map(|error| FilesError::Refused(Box::new(error)))
 }
 
-fn manifest(path: &Path) -> Result<Manifest, FileError> {
+fn read_manifest(path: &Path) -> Result<Manifest, FileError> {
     Manifest::parse_new(&files::manifest(path)?).map_err(|error| file(path, error.without_file()))
 }
 
@@ -179,38 +181,38 @@ fn read_errors(avs: &AvsConfig) -> Vec<FilesError> {
         ("bls-key", keys::open_operator_bls_key(avs).err().map(Into::into)),
         ("secrets", provided::secrets(&avs.secrets).err().map(Into::into)),
     ];
-    let of_endpoints = avs.endpoints().map(|(key, list)| (key, avs.connection(list, None).err().map(Into::into)));
-    read.into_iter().chain(of_endpoints).filter_map(|(key, why)| Some(unusable(key, why?))).collect()
+    let endpoint_errors = avs.endpoints().map(|(key, list)| (key, avs.connection(list, None).err().map(Into::into)));
+    read.into_iter().chain(endpoint_errors).filter_map(|(key, why)| Some(unusable(key, why?))).collect()
 }
 
 /// Validates the configuration without starting the node. Blocks.
 pub fn run(command: &ConfigCommand) -> Result<(), CliError> {
     let ConfigCommand::Check(NodeArgs { config: path }) = command;
     let (text, config) = config::read_unchecked(path)?;
-    let mut found = validate::find(&text, &config);
-    found.extend(validate::find_legacy(&text, &config, |_| false));
-    found.extend(validate::find_minor(&text, &config));
-    found.extend(node(&text, &config.node));
+    let mut errors = validate::find(&text, &config);
+    errors.extend(validate::find_legacy(&text, &config, |_| false));
+    errors.extend(validate::find_minor(&text, &config));
+    errors.extend(node_section_errors(&text, &config.node));
     // Warnings do not prevent a node from starting.
     let mut warnings = BTreeSet::new();
-    for (index, (avs, files)) in config.avss.iter().zip(files(&config)).enumerate() {
+    for (index, (avs, files)) in config.avss.iter().zip(read_all_avs_files(&config)).enumerate() {
         warnings.extend(avs.secret_files().into_iter().filter_map(exposed));
         warnings.extend(public_publisher_warning(avs).map(|why| format!("{}: {why}", avs.id)));
-        let of_plugin =
+        let plugin_warnings =
             files.iter().flat_map(|files| [idle_timers_warning(avs, files), events_only_warning(avs, files)]).flatten();
-        warnings.extend(of_plugin.map(|why| format!("{}: {why}", avs.id)));
-        let wrong = files
+        warnings.extend(plugin_warnings.map(|why| format!("{}: {why}", avs.id)));
+        let file_errors = files
             .err()
             .into_iter()
             .flatten()
             .map(|error| error.to_string())
             .chain(missing_join_authorization(avs, &config.node));
-        found.extend(wrong.map(|why| validate::with_avs_line(&text, index, avs, &why)));
+        errors.extend(file_errors.map(|why| validate::prefix_with_avs_line(&text, index, avs, &why)));
     }
     warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
-    if found.is_empty() {
+    if errors.is_empty() {
         say("The configuration is valid.");
         return Ok(());
     }
-    Err(CliError::InvalidConfig(found))
+    Err(CliError::InvalidConfig(errors))
 }

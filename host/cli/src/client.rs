@@ -36,7 +36,7 @@ pub(crate) enum ClientError {
         "{error}; is the node running (`eigenshift run`), and does it use the same `{listener}` address in [node]?"
     )]
     NoReply { error: PostError, listener: &'static str },
-    /// The node may still execute the request.
+    /// The request timed out or got status 503, but the node may still execute it.
     #[error("{error}; retry with `--key {key}` to avoid a duplicate task")]
     OutcomeUnknown { error: PostError, key: String },
 }
@@ -62,12 +62,12 @@ impl AvsArgs {
     pub fn connect(&self) -> Result<(NodeClient, AvsId), CliError> {
         let node = NodeClient::new(&self.node.config)?;
         let avss = &node.config.avss;
-        let chosen = match &self.avs {
+        let selected_avs = match &self.avs {
             Some(id) => avss.iter().find(|avs| avs.id.as_str() == id),
             None if avss.len() == 1 => avss.first(),
             None => None,
         };
-        if let Some(avs) = chosen {
+        if let Some(avs) = selected_avs {
             let id = avs.id.clone();
             return Ok((node, id));
         }
@@ -79,7 +79,7 @@ impl AvsArgs {
     }
 }
 
-/// Sends requests to the public listener of a running node.
+/// Sends requests to the public HTTP API of a running node.
 pub(crate) struct NodeClient {
     pub config: Config,
     http: HttpClient,
@@ -138,7 +138,7 @@ impl AdminClient {
     }
 
     /// Posts an idempotent request: the node acts only once for each idempotency key.
-    pub async fn post_once<T: DeserializeOwned>(
+    pub async fn post_idempotent<T: DeserializeOwned>(
         &self,
         path: &str,
         key: &str,

@@ -2,7 +2,7 @@
 //!
 //! The configuration reference is generated from the doc comments of these fields. Unknown keys are rejected.
 //!
-//! - here: the keys of the node and of its AVSs.
+//! - this module: the keys of the node and of its AVSs.
 //! - `cluster`: the keys under `[avs.cluster]`, and their conversion to settings.
 //! - `connections`: endpoints, their headers, and proxies.
 //! - `file`: locates, reads and validates the file.
@@ -37,7 +37,7 @@ pub use cluster::{ClusterConfig, ClusterError, contradiction};
 pub use connections::{Endpoints, ProxySetting};
 #[cfg(test)]
 pub(crate) use file::parse;
-pub use file::{FILE, has_run, read, read_unchecked, tolerated};
+pub use file::{FILE, has_run, read, read_unchecked, tolerated_errors};
 use provided::AddressException;
 
 /// The default chain ids of anvil and Hardhat, and of `geth --dev`.
@@ -82,12 +82,12 @@ fn node_section<'de, D: Deserializer<'de>>(deserializer: D) -> Result<NodeConfig
     })
 }
 
-/// `[node]`: data directory, listeners, timing and log of the node.
+/// `[node]`: the node's data directory, listen addresses, timing and logging.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct NodeConfig {
-    /// Folder for the node's keys, log and state. A relative path is resolved against the folder of this file. Only one process may
-    /// use it at a time, and it must never be copied or restored from a backup.
+    /// Folder for the node's keys, Raft log and state. A relative path is resolved against the folder of this file. Only one process may
+    /// use the data directory at a time, and it must never be copied or restored from a backup.
     /// Required.
     /// Example: `data-dir = "data"`
     pub data_dir: PathBuf,
@@ -97,7 +97,8 @@ pub struct NodeConfig {
     /// Example: `raft = "0.0.0.0:7101"`
     #[serde(default = "no_listener", with = "text")]
     pub raft: SocketAddr,
-    /// Address and port of the public HTTP listener: status, tasks, joining and the operators' responses.
+    /// Address and port of the public HTTP listener, which serves status and task queries, and receives join requests and the operators'
+    /// responses.
     /// Required.
     /// Example: `http = "0.0.0.0:8101"`
     #[serde(with = "text")]
@@ -116,9 +117,9 @@ pub struct NodeConfig {
     /// Default: `http://` and the address in `http`.
     /// Example: `http-url = "http://node.example.org:8100"`
     pub http_url: Option<String>,
-    /// Runs the node without an open inbound port, and replaces `raft-url` and `http-url`. The node signs and observes, but never
-    /// votes, leads or aggregates. No other member uses `http` then, so bind it to loopback. Each of its clusters must have ledger
-    /// version 4 (see `ledger-version`).
+    /// Runs the node without an open inbound port; `raft-url` and `http-url` must then be unset. The node signs responses and reports
+    /// observations, but never votes, leads or aggregates. No other member connects to `http`, so bind it to loopback. Each of its clusters
+    /// must have ledger version 4 (see `ledger-version`).
     /// Default: `false`.
     /// Example: `outbound-only = true`
     #[serde(default)]
@@ -142,7 +143,7 @@ pub struct NodeConfig {
     /// Default: `3s`.
     /// Example: `down-after = "10s"`
     pub down_after: Option<Span>,
-    /// How long a voter may be down before a learner replaces it.
+    /// How long a voter may be down before a learner is promoted to replace it.
     /// Default: `10m`.
     /// Example: `replace-after = "1h"`
     pub replace_after: Option<Span>,
@@ -202,7 +203,7 @@ pub struct AvsConfig {
     #[serde(with = "text")]
     pub registry: Address,
     /// The kind of contract at `registry`: `operator-registry` (this project's), `middleware` (EigenLayer's), or `operator-set` (an
-    /// operator set of EigenLayer, with the four keys below).
+    /// operator set of EigenLayer, configured by the four keys below).
     /// Default: `operator-registry`
     /// Example: `registry-kind = "middleware"`
     #[serde(default)]
@@ -223,8 +224,8 @@ pub struct AvsConfig {
     /// Example: `eigenlayer-avs = "0xe7f1725E7734CE288F8367e1Bb143E90bb3F0512"`
     #[serde(default, with = "text")]
     pub eigenlayer_avs: Option<Address>,
-    /// JSON-RPC endpoint, or list of endpoints, of the chain where operators register with EigenLayer, if that is not the AVS's
-    /// chain. It must be an archive node, because EigenLayer transports operator tables to other chains only once a week.
+    /// JSON-RPC endpoint, or list of endpoints, of the chain where operators register with EigenLayer, if that is not the AVS's chain. The
+    /// endpoint must be an archive node, because EigenLayer transports operator tables to other chains only once a week.
     /// Default: the value of `rpc`.
     /// Example: `source-rpc = "https://rpc.example.org"`
     pub source_rpc: Option<Endpoints>,
@@ -247,19 +248,19 @@ pub struct AvsConfig {
     /// Example: `manifest = "price-oracle.avs.toml"`
     pub manifest: PathBuf,
     /// Host interfaces that the plugin may use: `chain`, `log`, `config`, `keyvalue`, `http`, `secrets`. The node
-    /// refuses a plugin whose manifest asks for more.
+    /// refuses a plugin whose manifest requests any other interface.
     /// Required.
     /// Example: `grants = ["chain", "log"]`
     pub grants: Vec<Import>,
-    /// Which new plugin versions need your approval (`eigenshift plugin approve`) before this node runs them. With `automatic`, a
-    /// version needs it only if it requests more than the last approved one, such as another server, another secret or more memory.
-    /// With `manual`, every version needs it.
+    /// Which new plugin versions need your approval (`eigenshift plugin approve`) before this node runs them. If set to `automatic`, a
+    /// version needs approval only if it requests more than the last approved version, such as another server, another secret or more
+    /// memory. If set to `manual`, every version needs approval.
     /// Default: `automatic`.
     /// Example: `bundle-approval = "manual"`
     #[serde(default)]
     pub bundle_approval: Approval,
-    /// The node signs only tasks that contract events created. As leader it refuses requests (`eigenshift task send`), and
-    /// a timer may only send a transaction that creates a task on chain. All operators of the AVS should use the same value.
+    /// If `true`, the node signs only tasks triggered by contract events. As leader it refuses manual triggers (`eigenshift task send`),
+    /// and a timer may only send a transaction that creates a task on chain. All operators of the AVS should use the same value.
     /// Default: `false`.
     /// Example: `events-only = true`
     #[serde(default)]
@@ -313,8 +314,8 @@ pub struct AvsConfig {
     /// Example: `operator = "0x70997970C51812dc3A010C7d01b50e0d17dc79C8"`
     #[serde(default, with = "text")]
     pub operator: Option<Address>,
-    /// File with the signed join authorization from `eigenshift operator authorize`. The node needs it to join, and to change its
-    /// URLs.
+    /// File with the signed join authorization from `eigenshift operator authorize`. The node needs it to join the cluster, and to change
+    /// its URLs.
     /// Default: none.
     /// Example: `operator-join = "join.json"`
     pub operator_join: Option<PathBuf>,
@@ -347,7 +348,7 @@ pub struct AvsConfig {
     /// Example: `sender = "0x90F79bf6EB2c4f870365E785982E1f101E93b906"`
     #[serde(default, with = "text")]
     pub sender: Option<Address>,
-    /// The highest fee that this node pays for gas. While gas costs more, other members send the transactions.
+    /// The highest fee that this node pays for gas. While the gas price is higher, other members send the transactions.
     /// Default: `1000 gwei`.
     /// Example: `max-fee-per-gas = "100 gwei"`
     #[serde(default, with = "text")]
@@ -380,7 +381,7 @@ pub struct AvsConfig {
     /// Example: `curve = "bls12-381"`
     #[serde(default)]
     pub curve: Curve,
-    /// Accounts whose plugin versions this node runs, at most 64. It never runs a version signed by another account, even if the
+    /// Accounts whose plugin versions this node runs, at most 64. The node never runs a version signed by another account, even if the
     /// cluster's settings allow it.
     /// Default: `publishers` in `[avs.cluster]`; if that is not set either, the node runs only the plugin in `component`.
     /// Example: `publishers = ["0x1111111111111111111111111111111111111111"]`
@@ -415,8 +416,8 @@ pub struct AvsConfig {
     pub cluster: Option<ClusterConfig>,
 }
 
-/// `[[avs.timer]]`: a timer that asks the plugin for a task. It runs only while this node is the leader. A timer in the
-/// plugin's `avs.toml` runs on every node that becomes leader.
+/// `[[avs.timer]]`: a timer that asks the plugin to create a task. It runs only while this node is the leader. In contrast, a timer in the
+/// plugin's `avs.toml` runs on whichever node is the leader.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct TimerConfig {
@@ -430,9 +431,9 @@ pub struct TimerConfig {
     pub every: Span,
 }
 
-/// `[[avs.transactions]]`: transactions that the plugin may send from the operator's account. Without this section, it may
-/// call the functions of the service manager that its `avs.toml` lists, but cannot send ether. The plugin's `avs.toml` must list
-/// everything that is allowed here, too.
+/// `[[avs.transactions]]`: transactions that the plugin may send from the operator's account. Without this section, the plugin may call the
+/// functions of the service manager that its `avs.toml` lists, but cannot send ether. The plugin's `avs.toml` must list everything that is
+/// allowed here, too.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct TransactionConfig {
@@ -446,7 +447,7 @@ pub struct TransactionConfig {
     /// Example: `functions = ["respond(uint32,bytes)"]`
     #[serde(default, with = "text")]
     pub functions: Option<Vec<Function>>,
-    /// Maximum value of one transaction.
+    /// Maximum amount of ether that one transaction may send.
     /// Default: `0 ether`.
     /// Example: `max-value = "0.1 ether"`
     #[serde(default, with = "text")]
@@ -454,8 +455,8 @@ pub struct TransactionConfig {
 }
 
 fn signer_url<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<RpcUrl>, D::Error> {
-    let wrong = |_| de::Error::custom("write the URL of a web3signer, like http://127.0.0.1:9000");
-    String::deserialize(deserializer)?.parse().map(Some).map_err(wrong)
+    let to_error = |_| de::Error::custom("write the URL of a web3signer, like http://127.0.0.1:9000");
+    String::deserialize(deserializer)?.parse().map(Some).map_err(to_error)
 }
 
 /// An invalid entry of `raft-urls`.
@@ -474,8 +475,8 @@ impl AvsConfig {
 
     /// Returns the accounts whose new versions of the plugin this node runs.
     pub fn publishers(&self) -> Vec<Address> {
-        let of_cluster = || self.cluster.as_ref()?.publishers.clone();
-        self.publishers.clone().or_else(of_cluster).unwrap_or_default()
+        let cluster_publishers = || self.cluster.as_ref()?.publishers.clone();
+        self.publishers.clone().or_else(cluster_publishers).unwrap_or_default()
     }
 
     /// Returns a publisher whose secret key is publicly known, from `publishers` in `[[avs]]` or in `[avs.cluster]`. Always `None` on a
@@ -484,21 +485,21 @@ impl AvsConfig {
         if DEVELOPMENT_CHAINS.contains(&self.chain_id) {
             return None;
         }
-        let of_cluster = self.cluster.as_ref().and_then(|cluster| cluster.publishers.as_ref());
-        let mut publishers = self.publishers.iter().chain(of_cluster).flatten().copied();
+        let cluster_publishers = self.cluster.as_ref().and_then(|cluster| cluster.publishers.as_ref());
+        let mut publishers = self.publishers.iter().chain(cluster_publishers).flatten().copied();
         publishers.find(|publisher| DEVELOPMENT_ACCOUNTS.contains(publisher))
     }
 
     /// Parses `raft-urls`.
     pub fn raft_urls(&self) -> Result<BTreeMap<NodeId, String>, RaftUrlError> {
         let read = |(node, url): (&String, &String)| {
-            let wrong = |_| RaftUrlError::NodeId(node.clone());
-            Ok((NodeId(node.parse().map_err(wrong)?), listener_url(url, &["https", "http"])?))
+            let to_error = |_| RaftUrlError::NodeId(node.clone());
+            Ok((NodeId(node.parse().map_err(to_error)?), listener_url(url, &["https", "http"])?))
         };
         self.raft_urls.iter().map(read).collect()
     }
 
-    /// Returns the files that hold secrets. For an encrypted key, this is its password file.
+    /// Returns the files that hold secrets. For an encrypted key, the password file is returned instead of the key file.
     pub fn secret_files(&self) -> Vec<&Path> {
         let keys = [
             (self.operator_key.as_ref(), &self.operator_password),
@@ -513,8 +514,8 @@ impl AvsConfig {
 
     /// Returns the highest fee that the node pays for gas, in wei.
     pub fn max_fee_per_gas(&self) -> u128 {
-        let given = self.max_fee_per_gas.map(|Amount(wei)| wei.try_into().unwrap_or(u128::MAX));
-        given.unwrap_or_else(|| EthereumOptions::default().max_fee_per_gas)
+        let configured_fee = self.max_fee_per_gas.map(|Amount(wei)| wei.try_into().unwrap_or(u128::MAX));
+        configured_fee.unwrap_or_else(|| EthereumOptions::default().max_fee_per_gas)
     }
 
     /// Returns the operator registry.

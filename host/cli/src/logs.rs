@@ -1,4 +1,4 @@
-//! The log of `eigenshift run`: all lines go to standard error, and each AVS's lines also to memory for `eigenshift avs
+//! The log of `eigenshift run`: all lines go to standard error, and each AVS's lines are also kept in memory for `eigenshift avs
 //! logs`.
 //!
 //! Once the log is installed, nothing may write to standard output or standard error directly: such a write blocks if the process that
@@ -47,7 +47,7 @@ pub enum LogFormat {
     Json,
 }
 
-/// Set only in a node's process.
+/// The queue for standard error. It is set only in the process of a running node.
 static STDERR: OnceLock<Queue> = OnceLock::new();
 
 /// Returns the queue for standard error. The first call starts it, and decides its format.
@@ -78,7 +78,7 @@ pub(crate) fn flush(timeout: Duration) {
     }
 }
 
-/// Writes a warning to the log of a node, or to standard error of another command.
+/// Logs a warning if this process runs a node. Other commands print it to standard error.
 pub(crate) fn warn(text: &str) {
     if is_installed() || tracing::enabled!(tracing::Level::ERROR) {
         tracing::warn!("{text}");
@@ -88,7 +88,7 @@ pub(crate) fn warn(text: &str) {
 }
 
 /// Replaces the default panic hook, which writes to standard error directly.
-fn queue_panics() {
+fn install_panic_hook() {
     std::panic::set_hook(Box::new(|panic| {
         let thread = std::thread::current();
         let backtrace = Backtrace::capture();
@@ -149,7 +149,7 @@ fn filter<S: Subscriber + for<'a> LookupSpan<'a>>(text: &str) -> impl Filter<S> 
 pub(crate) fn install(text: &str, format: LogFormat, logs: Logs, trail: Option<Trail>) -> io::Result<()> {
     let text = std::env::var("RUST_LOG").unwrap_or_else(|_| text.to_owned());
     let queue = stderr(format)?;
-    queue_panics();
+    install_panic_hook();
     let lines = fmt::layer().with_writer(move || queue);
     let lines = match format {
         LogFormat::Text => lines.with_ansi(io::stderr().is_terminal()).boxed(),
@@ -158,14 +158,14 @@ pub(crate) fn install(text: &str, format: LogFormat, logs: Logs, trail: Option<T
     let registry = tracing_subscriber::registry();
     let audit =
         filter_fn(|metadata| is_audit(metadata) || is_avs_span(metadata)).with_max_level_hint(LevelFilter::INFO);
-    let layers = registry.with(lines.with_filter(filter(&text))).with(PerAvs(logs).with_filter(filter(&text)));
+    let layers = registry.with(lines.with_filter(filter(&text))).with(PerAvsLayer(logs).with_filter(filter(&text)));
     // Fails only if a subscriber is already installed. That subscriber stays in place.
     let _ = layers.with(trail.map(|trail| trail.with_filter(audit))).try_init();
     Ok(())
 }
 
-/// Returns the AVS whose span an event is in.
-fn avs_of<S>(event: &Event<'_>, context: &Context<'_, S>) -> Option<String>
+/// Returns the AVS named by the innermost enclosing span that has an `avs` field.
+fn enclosing_avs<S>(event: &Event<'_>, context: &Context<'_, S>) -> Option<String>
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
 {
@@ -174,7 +174,7 @@ where
 }
 
 /// Writes each line to the log of its AVS.
-struct PerAvs(Logs);
+struct PerAvsLayer(Logs);
 
 /// The value of a span's `avs` field, stored in the span's extensions.
 struct SpanAvs(String);
@@ -203,7 +203,7 @@ impl Visit for Fields {
     }
 }
 
-impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for PerAvs {
+impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for PerAvsLayer {
     fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, context: Context<'_, S>) {
         let mut fields = Fields::default();
         attributes.record(&mut fields);
@@ -215,11 +215,11 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for PerAvs {
     fn on_event(&self, event: &Event<'_>, context: Context<'_, S>) {
         let mut fields = Fields::default();
         event.record(&mut fields);
-        // A line inside an AVS's span belongs to that AVS. The line's own field `avs` counts only outside of such
+        // A line inside an AVS's span belongs to that AVS. The line's own `avs` field is used only outside such
         // spans.
-        let Some(avs) = avs_of(event, &context).or(fields.avs).filter(|avs| self.0.keeps(avs)) else { return };
+        let Some(avs) = enclosing_avs(event, &context).or(fields.avs).filter(|avs| self.0.keeps(avs)) else { return };
         let mut line = String::new();
-        // A line without a time is better than no line.
+        // If formatting the timestamp fails, write the line without it.
         let _ = SystemTime.format_time(&mut Writer::new(&mut line));
         let metadata = event.metadata();
         let _ = write!(line, " {:>5} {}: {}{}", metadata.level(), metadata.target(), fields.message, fields.others);
@@ -245,7 +245,7 @@ mod tests {
         let logs = Logs::default();
         logs.open(&"a".parse().unwrap());
         for text in ["info", "info,eigenshift_engine=debug", "", "info,openraft=error"] {
-            let registry = tracing_subscriber::registry().with(PerAvs(logs.clone()).with_filter(filter(text)));
+            let registry = tracing_subscriber::registry().with(PerAvsLayer(logs.clone()).with_filter(filter(text)));
             tracing::subscriber::with_default(registry, || {
                 tracing::error!(target: "openraft::engine", avs = "a", "with {text:?}");
                 tracing::error!(target: "eigenshift_engine", avs = "a", "with {text:?}");
@@ -263,7 +263,7 @@ mod tests {
             logs.open(&avs.parse().unwrap());
         }
         let text = "eigenshift::logs=info";
-        let registry = tracing_subscriber::registry().with(PerAvs(logs.clone()).with_filter(filter(text)));
+        let registry = tracing_subscriber::registry().with(PerAvsLayer(logs.clone()).with_filter(filter(text)));
         let _installed = tracing::subscriber::set_default(registry);
         let env = Env::real();
         let pool = env.threads.pool("test", 1, 1).unwrap();

@@ -32,7 +32,7 @@ impl Lookalike {
     }
 }
 
-/// Names the character and the fix.
+/// Describes the character, and says what to replace it with.
 impl fmt::Display for Lookalike {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} (U+{:04X}): ", self.name, u32::from(self.character))?;
@@ -45,7 +45,7 @@ impl fmt::Display for Lookalike {
 }
 
 /// Replaces each lookalike with its ASCII equivalent.
-pub(crate) fn replaced(text: &str) -> String {
+pub(crate) fn replace_with_ascii(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
     for character in text.chars() {
         match Lookalike::of(character) {

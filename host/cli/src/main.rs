@@ -1,6 +1,6 @@
 //! The `eigenshift` command: run a node, send requests to it, develop plugins, and show a demo.
 
-/// Prints a line. The standard macro panics when the reader of the output has closed it, as `head` does.
+/// Prints a line. The standard macro panics on a broken pipe, for example when the output is piped to `head`.
 macro_rules! println {
     ($($text:tt)*) => { crate::say(&format!($($text)*)) };
 }
@@ -70,7 +70,7 @@ enum Command {
     /// Check everything that a node needs, and suggest fixes: disk, ports, keys, plugin, chain, clock, registration, and
     /// reachability from other members.
     Doctor(doctor::DoctorArgs),
-    /// Check that the running node is ready to serve each of its AVSs. Fails with the reasons if not. Use it for health checks.
+    /// Check that the running node is ready to serve each of its AVSs. Otherwise, print the reasons and fail. Use it for health checks.
     Ready(client::NodeArgs),
     /// Write completions for bash, zsh and fish, and manual pages.
     #[command(hide = true)]
@@ -97,7 +97,7 @@ enum Command {
         #[command(subcommand)]
         command: operator::OperatorCommand,
     },
-    /// Generate and inspect key files, and encrypt plain keys.
+    /// Generate and inspect key files, and encrypt unencrypted keys.
     Keys {
         #[command(subcommand)]
         command: keys::KeysCommand,
@@ -159,7 +159,7 @@ fn main() -> ExitCode {
     let mut args = std::env::args_os().skip(1);
     // A node re-executes this program to compile a plugin.
     if args.next().is_some_and(|first| first == compile::CHILD) {
-        // The compiler's limits must be set before there are other threads.
+        // The compiler's limits must be set before any other thread starts.
         return compile::child(args);
     }
     pin_mmap_threshold();
@@ -185,7 +185,7 @@ fn main() -> ExitCode {
 async fn command() -> ExitCode {
     let cli = Cli::parse();
     let is_node = matches!(cli.command, Command::Run(_));
-    let done = match cli.command {
+    let result = match cli.command {
         Command::Demo(args) => match demo::run(args).await {
             Ok(summary) if summary.passed() => Ok(()),
             Ok(_) => return ExitCode::FAILURE,
@@ -206,7 +206,7 @@ async fn command() -> ExitCode {
         Command::Status(args) => status::status(args).await,
         Command::Task { command } => task::run(command).await,
     };
-    match done {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             if is_node {

@@ -17,8 +17,8 @@ use crate::{CliError, say};
 pub enum ClusterCommand {
     /// Show the leader, the members and their health issues. The same as `eigenshift status`.
     Status(StatusArgs),
-    /// Transfer leadership to the next operator. If the operators take turns as aggregators, assign the next task to the next
-    /// aggregator instead.
+    /// Transfer leadership to the next operator. If the aggregator role rotates (`rotation-mode = "assignment"`), assign the next task to
+    /// the next aggregator instead.
     Rotate(AvsArgs),
     /// Remove a member whose operator has left the AVS. A majority of the voters must confirm that it is no longer registered.
     Remove(RemoveArgs),

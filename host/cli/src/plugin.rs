@@ -31,7 +31,7 @@ pub enum PluginCommand {
     Rollback(RollbackArgs),
     /// Stop the AVS on this node. The same as `eigenshift avs pause`.
     Pause(AvsArgs),
-    /// Let this node run a plugin version that waits for your approval.
+    /// Approve a plugin version, so that this node may run it.
     Approve(ApproveArgs),
 }
 
@@ -46,11 +46,11 @@ pub struct DeployArgs {
     manifest: Option<PathBuf>,
     #[command(flatten)]
     publisher: Publisher,
-    /// First run the new version alongside the active one for this many tasks, and compare the responses. The new version's
-    /// responses do not count.
+    /// First run the new version alongside the active one for this many tasks, and compare the responses. The new version's responses are
+    /// used only for this comparison.
     #[arg(long, value_name = "TASKS", value_parser = number_parser::<u32>(0, None))]
     shadow: Option<u32>,
-    /// Number of --shadow tasks in which the responses may differ. An operator that sees more differences rejects the new version.
+    /// Number of --shadow tasks in which the responses may differ. An operator that sees differences in more tasks rejects the new version.
     #[arg(long, value_name = "TASKS", requires = "shadow", default_value_t = 0, value_parser = number_parser::<u32>(0, None))]
     differences: u32,
 }
@@ -116,12 +116,12 @@ async fn list(args: &AvsArgs) -> Result<(), CliError> {
         active_tasks,
         ..
     } = bundles;
-    let here = |digest: &B256| match names.get(digest) {
+    let load_status = |digest: &B256| match names.get(digest) {
         Some(name) => format!("{name}, loaded here"),
         None if loaded.contains(digest) => "loaded here".to_owned(),
         None => "not loaded here".to_owned(),
     };
-    println!("active    {active}  {}, {activations} activations so far", here(&active));
+    println!("active    {active}  {}, {activations} activations so far", load_status(&active));
     if let Some(why) = active_why {
         println!("          active because {why}");
     }
@@ -131,7 +131,7 @@ async fn list(args: &AvsArgs) -> Result<(), CliError> {
             "          on trial: {active_tasks} of {trial} tasks; it is rolled back if it does worse than the version before it"
         );
     }
-    print_asks(&active, &asks);
+    print_requested_permissions(&active, &asks);
     for (node, why) in no_answers {
         println!("          gives no response on node {node}: {why}");
     }
@@ -139,13 +139,13 @@ async fn list(args: &AvsArgs) -> Result<(), CliError> {
         println!("          responded differently on node {node} than on the others in {tasks} tasks");
     }
     for bundle in proposed {
-        println!("proposed  {}  {}, by node {}", bundle.digest, here(&bundle.digest), bundle.by);
+        println!("proposed  {}  {}, by node {}", bundle.digest, load_status(&bundle.digest), bundle.by);
         print_progress(&bundle, shadows.get(&bundle.digest));
-        print_asks(&bundle.digest, &asks);
+        print_requested_permissions(&bundle.digest, &asks);
     }
     for digest in former.iter().rev() {
-        println!("former    {digest}  {}", here(digest));
-        print_asks(digest, &asks);
+        println!("former    {digest}  {}", load_status(digest));
+        print_requested_permissions(digest, &asks);
     }
     Ok(())
 }
@@ -169,11 +169,11 @@ fn print_progress(bundle: &ProposedStatus, shadow: Option<&ShadowStatus>) {
 }
 
 /// Prints the permissions that a version requests, if it is waiting for this operator's approval.
-fn print_asks(digest: &B256, asks: &BTreeMap<B256, Asks>) {
-    let Some(waiting) = asks.get(digest) else { return };
+fn print_requested_permissions(digest: &B256, asks: &BTreeMap<B256, Asks>) {
+    let Some(pending_approval) = asks.get(digest) else { return };
     println!("          does not run here until you approve it: `eigenshift plugin approve {digest}`");
-    println!("          {waiting}");
-    println!("          in all, it asks for {}", waiting.all.join(", "));
+    println!("          {pending_approval}");
+    println!("          in all, it asks for {}", pending_approval.all.join(", "));
 }
 
 async fn avs_status(node: &NodeClient, avs: &AvsId) -> Result<AvsStatus, CliError> {

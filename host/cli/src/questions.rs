@@ -1,5 +1,5 @@
 //! `eigenshift task questions`, `retry` and `abandon`: manage open questions. A *question* is a contract event that the plugin turns
-//! into a task. The cluster retries it until it is closed.
+//! into a task. The cluster retries a question until the question is closed.
 
 use clap::{Args, Subcommand};
 use eigenshift_api::admin::{Abandoned, Retried};
@@ -14,9 +14,9 @@ pub enum QuestionCommand {
     /// List the open questions (contract events that need an answer) that have a task or are waiting for one. Also list the most recent
     /// questions that were closed without a result.
     Questions(AvsArgs),
-    /// Immediately retry a question that waits for its next attempt. The deadline and any delay that the plugin requested still apply.
+    /// Immediately retry a question that is waiting for its next attempt. The deadline and any delay that the plugin requested still apply.
     Retry(RetryArgs),
-    /// Abandon a waiting question. This takes effect once a majority of the voters have run this command.
+    /// Abandon a question that is waiting for its next attempt. This takes effect once a majority of the voters have run this command.
     Abandon(AbandonArgs),
 }
 

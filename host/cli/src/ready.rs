@@ -8,8 +8,9 @@ use crate::{CliError, say};
 /// Fails with the reasons if the node is not ready.
 pub async fn run(args: &NodeArgs) -> Result<(), CliError> {
     let Ready { node, problems, .. } = NodeClient::new(&args.config)?.get("/readyz").await?;
-    let of_avss = problems.iter().flat_map(|(avs, problems)| problems.iter().map(move |why| format!("{avs}: {why}")));
-    let problems: Vec<String> = node.into_iter().chain(of_avss).collect();
+    let avs_problems =
+        problems.iter().flat_map(|(avs, problems)| problems.iter().map(move |why| format!("{avs}: {why}")));
+    let problems: Vec<String> = node.into_iter().chain(avs_problems).collect();
     if problems.is_empty() {
         say("The node is ready.");
         return Ok(());

@@ -8,7 +8,7 @@ use eigenshift_engine::status::AvsStatus;
 use eigenshift_types::{B256, ClusterId};
 
 use crate::CliError;
-use crate::avs::until_started;
+use crate::avs::wait_until_started;
 use crate::client::AvsArgs;
 
 #[derive(Args, Debug)]
@@ -17,10 +17,10 @@ pub struct RecoverArgs {
     /// Bootstrap the successor cluster. Do this on one surviving member: the one with the highest applied log index.
     #[arg(long, alias = "found", group = "role")]
     bootstrap: bool,
-    /// Join the successor through this URL of a member's public listener.
+    /// Join the successor cluster through the member whose public HTTP API is at this URL.
     #[arg(long, value_name = "URL", group = "role")]
     join: Option<String>,
-    /// Join only a successor with this id.
+    /// Join the successor cluster only if it has this id.
     #[arg(long, value_name = "ID", conflicts_with = "bootstrap", value_parser = B256::from_text)]
     cluster_id: Option<B256>,
     /// Run the checks and list the open questions (unanswered contract events), but change nothing.
@@ -35,12 +35,12 @@ pub async fn run(args: RecoverArgs) -> Result<(), CliError> {
     let admin = args.avs.connect()?.0.admin()?;
     let request = RecoverRequest { join: args.join, cluster_id: args.cluster_id.map(ClusterId), dry_run: args.dry_run };
     let Recovering { epoch, open } = admin.post(&format!("/v1/avs/{avs}/recover"), &request).await?;
-    open.iter().for_each(print_open);
+    open.iter().for_each(print_open_questions);
     if args.dry_run {
         println!("nothing was changed; the successor would have epoch {epoch}");
         return Ok(());
     }
-    if !until_started(&admin, &avs).await? {
+    if !wait_until_started(&admin, &avs).await? {
         return Ok(());
     }
     let status: AvsStatus = node.get(&format!("/v1/avs/{avs}/status")).await?;
@@ -53,8 +53,8 @@ pub async fn run(args: RecoverArgs) -> Result<(), CliError> {
     if section.raft_urls().is_ok_and(|urls| !urls.is_empty()) {
         println!("delete raft-urls from your configuration, and restart the node: the members have new node ids");
     }
-    if let Some(own) = status.members.iter().find(|member| args.bootstrap && member.node == status.node) {
-        let url = &own.http_url;
+    if let Some(this_member) = status.members.iter().find(|member| args.bootstrap && member.node == status.node) {
+        let url = &this_member.http_url;
         println!(
             "\neach other survivor runs:\n  eigenshift cluster recover --avs {avs} --join {url} --cluster-id {cluster}"
         );
@@ -65,13 +65,13 @@ pub async fn run(args: RecoverArgs) -> Result<(), CliError> {
     Ok(())
 }
 
-fn print_open(OpenAtLoss { are_answered, count, oldest }: &OpenAtLoss) {
-    let fate = if *are_answered {
+fn print_open_questions(OpenAtLoss { are_answered, count, oldest }: &OpenAtLoss) {
+    let consequence = if *are_answered {
         "The successor answers them, unless the contract has an answer or their deadline has passed. An operator that has lost its signing guard may sign one again"
     } else {
         "The plugin cannot say which are answered, so the successor skips them"
     };
-    println!("open questions: {count}. {fate}.");
+    println!("open questions: {count}. {consequence}.");
     oldest.iter().for_each(|(question, tx)| println!("  question {question:<14} transaction {tx}"));
     if *count > oldest.len() {
         println!("  and {} later ones", count - oldest.len());

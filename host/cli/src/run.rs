@@ -110,8 +110,8 @@ impl AvsFiles {
     pub fn read(avs: &AvsConfig) -> Result<Self, CliError> {
         let (wallet, bls) = keys::open_operator_keys(avs)?;
         let sender = keys::open_sender(avs)?;
-        // An existing member needs no join authorization, so an invalid one must not stop it.
-        let authorization = crate::authorize::configured(avs)
+        // An existing member needs no join authorization, so an invalid authorization must not prevent it from starting.
+        let authorization = crate::authorize::read_configured(avs)
             .inspect_err(|why| tracing::warn!(avs = %avs.id, "{why}"))
             .unwrap_or_default();
         let bundle = files::bundle(&avs.component, &avs.manifest)?;
@@ -123,21 +123,21 @@ impl AvsFiles {
 
 /// What all AVSs of the node share.
 #[derive(Clone)]
-struct Shared {
+struct SharedContext {
     endpoints: Endpoints,
     env: Env,
-    /// URL of the public listener.
+    /// URL of the node's public HTTP API.
     http_url: String,
     /// Hosts of the node's URLs. Plugins must not reach them.
     own_hosts: Vec<Host>,
     data_dir: PathBuf,
     /// The AVSs whose clusters this process bootstraps.
     bootstrap: Arc<Mutex<BTreeSet<AvsId>>>,
-    /// Held while an operator registers.
+    /// Held while an operator registers, so that registrations run sequentially.
     registering: Arc<tokio::sync::Mutex<()>>,
 }
 
-/// Returns the hosts of the node's URLs. They are deduplicated, because every HTTP request of a plugin resolves them.
+/// Returns the hosts of the node's URLs. They are deduplicated, because they are resolved for every HTTP request that a plugin sends.
 fn own_hosts(raft_url: &str, http_url: &str) -> Vec<Host> {
     if raft_url == eigenshift_types::join::OUTBOUND_RAFT_URL {
         return Vec::new();
@@ -148,7 +148,7 @@ fn own_hosts(raft_url: &str, http_url: &str) -> Vec<Host> {
     hosts
 }
 
-impl Shared {
+impl SharedContext {
     /// Connects to `rpc`, which is configured under `key`. Retries transient errors indefinitely.
     async fn connect(
         &self,
@@ -174,13 +174,13 @@ impl Shared {
 
 /// Returns the options with which the node starts the AVS. Waits until the chain is reachable, and registers the operator if the
 /// configuration says so.
-async fn avs_options(avs: &AvsConfig, files: AvsFiles, shared: &Shared) -> Result<AvsOptions, NodeError> {
-    let Shared { env, http_url, own_hosts, data_dir, registering, .. } = shared;
+async fn avs_options(avs: &AvsConfig, files: AvsFiles, shared: &SharedContext) -> Result<AvsOptions, NodeError> {
+    let SharedContext { env, http_url, own_hosts, data_dir, registering, .. } = shared;
     if let (Ok(_), Err(why)) = (Manifest::parse(files.bundle.manifest()), Manifest::parse_new(files.bundle.manifest()))
     {
         let why = format!("{}: {}", avs.manifest.display(), why.without_file());
-        // An existing cluster may have activated this bundle. Its members, including new ones, cannot change the manifest, so only a
-        // new cluster is refused.
+        // An existing cluster may already have activated this plugin bundle, and its members, including new ones, cannot change the
+        // manifest. So the error is fatal only when bootstrapping a new cluster.
         if shared.bootstrap.lock().contains(&avs.id) && !has_run(data_dir, &avs.id) {
             return Err(invalid(why));
         }
@@ -194,7 +194,7 @@ async fn avs_options(avs: &AvsConfig, files: AvsFiles, shared: &Shared) -> Resul
     // Register only before the AVS runs here for the first time. Later, the operator may have left the AVS on purpose.
     let has_run = has_run(data_dir, &avs.id);
     if !avs.register.is_empty() && !has_run {
-        // Two AVSs may have the same account. Their transactions must not take the same nonce.
+        // Two AVSs may have the same account. Their transactions must not use the same nonce.
         let _registering = registering.lock().await;
         let operator = Operator {
             env: env.clone(),
@@ -257,7 +257,7 @@ async fn avs_options(avs: &AvsConfig, files: AvsFiles, shared: &Shared) -> Resul
 }
 
 /// Extends [`avs_options`] with the less common options.
-async fn avs_setup(avs: &AvsConfig, files: AvsFiles, shared: &Shared) -> Result<AvsSetup, NodeError> {
+async fn avs_setup(avs: &AvsConfig, files: AvsFiles, shared: &SharedContext) -> Result<AvsSetup, NodeError> {
     let authorization = files.authorization.clone();
     let mut setup = AvsSetup::from(avs_options(avs, files, shared).await?);
     setup.statement = authorization;
@@ -281,8 +281,8 @@ async fn check_no_cluster(avs: &AvsConfig, env: &Env) -> Result<(), NodeError> {
     Ok(())
 }
 
-/// Fails if there is no contract at the registry's address, or if the contract could not check certificates on this chain. The cluster
-/// would create tasks that nobody can certify.
+/// Fails if there is no contract at the registry's address, or if the contract could not check certificates on this chain. Otherwise the
+/// cluster would create tasks that nobody can certify.
 async fn check_registry(chain: &EthereumChain, avs: &AvsConfig) -> Result<(), NodeError> {
     match chain.has_code(avs.registry).await {
         Ok(true) => check_block_numbers(chain, avs).await,
@@ -302,7 +302,7 @@ async fn check_block_numbers(chain: &EthereumChain, avs: &AvsConfig) -> Result<(
     if avs.registry_kind == RegistryKind::OperatorSet {
         return Ok(());
     }
-    // Some endpoints execute only deployed code. The check is then impossible.
+    // Some endpoints execute only deployed code in `eth_call`. Skip the check for those.
     let Ok((block, seen)) = chain.number_in_contracts().await else { return Ok(()) };
     if seen == U256::from(block) {
         return Ok(());
@@ -323,7 +323,7 @@ const CLUSTER_PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 struct ConfigSource {
     path: PathBuf,
     files: Pool,
-    shared: Shared,
+    shared: SharedContext,
 }
 
 fn invalid(error: impl std::fmt::Display) -> NodeError {
@@ -331,23 +331,23 @@ fn invalid(error: impl std::fmt::Display) -> NodeError {
 }
 
 impl ConfigSource {
-    /// Reads an AVS's section of the configuration, and calls `more` with it, for example to read the files that it references. Runs on
+    /// Reads an AVS's section of the configuration, and calls `read_extra` on it, for example to read the files that it references. Runs on
     /// a thread of the pool, because reading files and deriving keys block.
     async fn section<T: Send + 'static>(
         &self,
         avs: &AvsId,
-        more: impl FnOnce(&AvsConfig) -> Result<T, CliError> + Send + 'static,
+        read_extra: impl FnOnce(&AvsConfig) -> Result<T, CliError> + Send + 'static,
     ) -> Result<(AvsConfig, T), NodeError> {
         let path = self.path.clone();
         let avs = avs.clone();
-        let reading = self.files.run(move || {
+        let read_future = self.files.run(move || {
             let config = config::read(&path).map_err(invalid)?;
             let section = config.avss.into_iter().find(|section| section.id == avs);
             let section = section.ok_or(NodeError::NotConfigured(avs))?;
-            let made = more(&section).map_err(invalid)?;
-            Ok((section, made))
+            let extra = read_extra(&section).map_err(invalid)?;
+            Ok((section, extra))
         });
-        reading.await.unwrap_or(Err(NodeError::Stopping))
+        read_future.await.unwrap_or(Err(NodeError::Stopping))
     }
 }
 
@@ -378,9 +378,9 @@ const READER_QUEUE_CAPACITY: usize = 16;
 
 /// Whether an AVS failed to start. Paused and removed AVSs do not count. Nor does one that lost its membership: the node must keep
 /// running so that the operator can remove it and add it again.
-fn has_failed(started: &Result<AvsHandle, NodeError>) -> bool {
+fn has_failed(start_results: &Result<AvsHandle, NodeError>) -> bool {
     !matches!(
-        started,
+        start_results,
         Ok(_)
             | Err(NodeError::Paused
                 | NodeError::Left
@@ -391,8 +391,12 @@ fn has_failed(started: &Result<AvsHandle, NodeError>) -> bool {
 }
 
 /// Starts all AVSs at the same time. Returns the first AVS's error if all of them failed. Otherwise never returns.
-async fn start_all(node: &Node, avss: Vec<(AvsConfig, Result<AvsFiles, CliError>)>, shared: &Shared) -> NodeError {
-    let starting = avss.into_iter().map(|(avs, files)| {
+async fn start_all(
+    node: &Node,
+    avss: Vec<(AvsConfig, Result<AvsFiles, CliError>)>,
+    shared: &SharedContext,
+) -> NodeError {
+    let start_futures = avss.into_iter().map(|(avs, files)| {
         let id = avs.id.clone();
         let shared = shared.clone();
         async move {
@@ -400,9 +404,9 @@ async fn start_all(node: &Node, avss: Vec<(AvsConfig, Result<AvsFiles, CliError>
             node.add_setup_with(&id, setup).await
         }
     });
-    let started = join_all(starting).await;
-    if started.iter().all(has_failed)
-        && let Some(Err(why)) = started.into_iter().next()
+    let start_results = join_all(start_futures).await;
+    if start_results.iter().all(has_failed)
+        && let Some(Err(why)) = start_results.into_iter().next()
     {
         return why;
     }
@@ -425,7 +429,7 @@ pub async fn run(args: RunArgs) -> Result<(), CliError> {
     let trail = Trail::new(config.node.data_dir.join("audit"));
     let filter = config.node.log.as_deref().unwrap_or("info");
     crate::logs::install(filter, config.node.log_format, logs.clone(), Some(trail)).map_err(NodeError::Threads)?;
-    for why in config::tolerated(&args.config) {
+    for why in config::tolerated_errors(&args.config) {
         tracing::warn!("continuing despite a configuration error: {why}");
     }
     for avs in &config.avss {
@@ -446,7 +450,7 @@ pub async fn run(args: RunArgs) -> Result<(), CliError> {
     let compiler = Compiler::this_executable([compile::CHILD.into()]).map_err(RunError::OwnPath)?;
     let node = Node::start(env.clone(), node_options(&config.node, compiler, logs)).await?;
     let files = env.threads.pool("files", READER_THREADS, READER_QUEUE_CAPACITY).map_err(NodeError::Threads)?;
-    let shared = Shared {
+    let shared = SharedContext {
         endpoints: Endpoints::default(),
         env,
         http_url: node.http_url().to_owned(),
@@ -460,7 +464,7 @@ pub async fn run(args: RunArgs) -> Result<(), CliError> {
     let admin = node.admin_addr().map_or("none".to_owned(), |address| address.to_string());
     tracing::info!(raft = node.raft_url(), http = node.http_url(), admin, "listening");
     let mut fatal = node.fatal();
-    let ended = tokio::select! {
+    let exit_error = tokio::select! {
         why = start_all(&node, avss, &shared) => Some(CliError::Node(why)),
         () = shutdown.begun() => None,
         why = fatal.wait_for(Option::is_some) => {
@@ -470,8 +474,8 @@ pub async fn run(args: RunArgs) -> Result<(), CliError> {
             return Err(RunError::Fatal(why).into());
         }
     };
-    shutdown.stop(&shared.env, node, ended.is_none(), termination()).await;
-    ended.map_or(Ok(()), Err)
+    shutdown.stop(&shared.env, node, exit_error.is_none(), termination()).await;
+    exit_error.map_or(Ok(()), Err)
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ const EARLIER_RELEASES: [(&str, u32); 2] = [("0.1.", 2), ("0.2.", 3)];
 
 #[derive(Subcommand, Debug)]
 pub enum SettingsCommand {
-    /// Show the cluster's settings, which changes members propose, and who has approved them.
+    /// Show the cluster's settings, the changes that members have proposed, and who has approved each change.
     Settings {
         /// Print only the settings, as an [avs.cluster] section.
         #[arg(long)]
@@ -78,20 +78,22 @@ pub(crate) enum ChangeError {
 pub async fn run(command: SettingsCommand) -> Result<(), CliError> {
     match command {
         SettingsCommand::Settings { toml, avs } => {
-            let (status, now) = current(&avs).await?;
+            let (status, current) = fetch_current(&avs).await?;
             if toml {
-                println!("{}", section(&now));
+                println!("{}", format_section(&current));
             } else {
-                println!("revision {}, ledger version {}\n", now.revision, now.settings.ledger_version);
-                all_keys(&now).iter().for_each(|(key, value)| println!("{key} = {value}"));
+                println!("revision {}, ledger version {}\n", current.revision, current.settings.ledger_version);
+                all_keys(&current).iter().for_each(|(key, value)| println!("{key} = {value}"));
                 print_proposals(&status);
             }
             Ok(())
         }
-        SettingsCommand::Set { changes, avs } => propose(&avs, |now| apply_changes(now, &changes)).await.map(drop),
+        SettingsCommand::Set { changes, avs } => {
+            propose(&avs, |current| apply_changes(current, &changes)).await.map(drop)
+        }
         SettingsCommand::Upgrade(avs) => {
-            let proposed = propose(&avs, |now| {
-                with_next_ledger_version(&now.settings).map(|next| Proposal::new(now.revision + 1, next))
+            let proposed = propose(&avs, |current| {
+                with_next_ledger_version(&current.settings).map(|next| Proposal::new(current.revision + 1, next))
             })
             .await?
             .ledger_version;
@@ -107,7 +109,7 @@ pub async fn run(command: SettingsCommand) -> Result<(), CliError> {
         SettingsCommand::Approve { digest, avs } => {
             let (node, id) = avs.connect()?;
             let () = node.admin()?.post(&format!("/v1/avs/{id}/settings/approve"), &ApproveRequest { digest }).await?;
-            report(&avs, digest).await
+            print_progress(&avs, digest).await
         }
         SettingsCommand::Withdraw(avs) => {
             let (node, id) = avs.connect()?;
@@ -118,19 +120,19 @@ pub async fn run(command: SettingsCommand) -> Result<(), CliError> {
     }
 }
 
-/// Returns the keys of `[avs.cluster]` with their values. Omits `deadline` below ledger version 4: those versions have no deadline, and
-/// earlier releases do not know the key.
-fn all_keys(now: &Proposal) -> Vec<(&'static str, serde_json::Value)> {
-    let deadline = now.deadline_ms.filter(|_| now.settings.ledger_version >= 4).map(deadline_key);
-    keys(&now.settings).into_iter().chain(deadline).collect()
+/// Returns the keys of `[avs.cluster]` with their values. Omits `deadline` if the ledger version is below 4: those versions have no
+/// deadline, and earlier releases do not know the key.
+fn all_keys(current: &Proposal) -> Vec<(&'static str, serde_json::Value)> {
+    let deadline = current.deadline_ms.filter(|_| current.settings.ledger_version >= 4).map(deadline_key);
+    keys(&current.settings).into_iter().chain(deadline).collect()
 }
 
 /// Returns the `[avs.cluster]` section that bootstraps a cluster with these settings. If the cluster has an older ledger version, the
 /// section pins it, so that the same members can join.
-fn section(now: &Proposal) -> String {
+fn format_section(current: &Proposal) -> String {
     let mut lines = vec!["[avs.cluster]".to_owned()];
-    lines.extend(all_keys(now).iter().map(|(key, value)| format!("{key} = {value}")));
-    let version = now.settings.ledger_version;
+    lines.extend(all_keys(current).iter().map(|(key, value)| format!("{key} = {value}")));
+    let version = current.settings.ledger_version;
     if version < *LEDGER_VERSIONS.end() {
         lines.push(format!("ledger-version = {version}    # delete this line unless nodes of an earlier release join"));
     }
@@ -138,13 +140,13 @@ fn section(now: &Proposal) -> String {
 }
 
 /// Returns the status, and the current settings with their revision and deadline.
-async fn current(args: &AvsArgs) -> Result<(AvsStatus, Proposal), CliError> {
+async fn fetch_current(args: &AvsArgs) -> Result<(AvsStatus, Proposal), CliError> {
     let (node, avs) = args.connect()?;
     let status: AvsStatus = node.get(&format!("/v1/avs/{avs}/status")).await?;
     let settings = status.settings.clone().ok_or(ChangeError::NoSettings)?;
     let deadline_ms = Some(status.questions.deadline_ms.unwrap_or_default());
-    let now = Proposal { revision: status.settings_revision, settings, deadline_ms };
-    Ok((status, now))
+    let current = Proposal { revision: status.settings_revision, settings, deadline_ms };
+    Ok((status, current))
 }
 
 /// Proposes the result of applying `change` to the current settings, and returns the proposed settings.
@@ -152,17 +154,17 @@ async fn propose(
     args: &AvsArgs,
     change: impl FnOnce(&Proposal) -> Result<Proposal, ChangeError>,
 ) -> Result<Settings, CliError> {
-    let proposal = change(&current(args).await?.1)?;
+    let proposal = change(&fetch_current(args).await?.1)?;
     let (node, avs) = args.connect()?;
     let ApproveRequest { digest } = node.admin()?.post(&format!("/v1/avs/{avs}/settings"), &proposal).await?;
-    report(args, digest).await?;
+    print_progress(args, digest).await?;
     Ok(proposal.settings)
 }
 
 /// Prints the progress of a proposal.
-async fn report(args: &AvsArgs, digest: B256) -> Result<(), CliError> {
-    let (status, now) = current(args).await?;
-    let is_active = now.was(digest);
+async fn print_progress(args: &AvsArgs, digest: B256) -> Result<(), CliError> {
+    let (status, current) = fetch_current(args).await?;
+    let is_active = current.was(digest);
     println!("{} {digest}", if is_active { "the cluster has adopted" } else { "this node approves" });
     print_proposals(&status);
     Ok(())
@@ -204,28 +206,28 @@ pub fn members_without_ledger_version(members: &[MemberStatus], version: u32) ->
     let is_too_old = |release: &str| {
         EARLIER_RELEASES.iter().any(|&(prefix, newest)| release.starts_with(prefix) && newest < version)
     };
-    list(members.iter().filter(|member| member.release.as_deref().is_some_and(is_too_old)))
+    join_node_ids(members.iter().filter(|member| member.release.as_deref().is_some_and(is_too_old)))
 }
 
 /// Lists the members that run release 0.1, if there are any.
 pub fn members_on_release_0_1(status: &AvsStatus) -> Option<String> {
-    list(status.members.iter().filter(|member| member.release.as_deref() == Some(FIRST_RELEASE)))
+    join_node_ids(status.members.iter().filter(|member| member.release.as_deref() == Some(FIRST_RELEASE)))
 }
 
-fn list<'a>(members: impl Iterator<Item = &'a MemberStatus>) -> Option<String> {
+fn join_node_ids<'a>(members: impl Iterator<Item = &'a MemberStatus>) -> Option<String> {
     members.map(|member| member.node.to_string()).reduce(|list, node| format!("{list}, {node}"))
 }
 
-fn with_next_ledger_version(now: &Settings) -> Result<Settings, ChangeError> {
-    let version = now.ledger_version;
+fn with_next_ledger_version(current: &Settings) -> Result<Settings, ChangeError> {
+    let version = current.ledger_version;
     if version >= *LEDGER_VERSIONS.end() {
         return Err(ChangeError::NewestVersion(version));
     }
-    Ok(Settings { ledger_version: version + 1, ..now.clone() })
+    Ok(Settings { ledger_version: version + 1, ..current.clone() })
 }
 
 /// Pairs of keys: setting the first one removes the second.
-const REPLACES: [(&str, &str); 5] = [
+const OVERRIDDEN_KEYS: [(&str, &str); 5] = [
     ("expiry-blocks", "deadline"),
     ("expiry", "expiry-blocks"),
     ("expiry-blocks", "expiry"),
@@ -234,8 +236,8 @@ const REPLACES: [(&str, &str); 5] = [
 ];
 
 /// Applies arguments like `expiry=5m`. The parser for `[avs.cluster]` reads them, so they mean the same as in the configuration file.
-fn apply_changes(now: &Proposal, changes: &[String]) -> Result<Proposal, ChangeError> {
-    let mut given: Vec<(&str, String)> = Vec::new();
+fn apply_changes(current: &Proposal, changes: &[String]) -> Result<Proposal, ChangeError> {
+    let mut new_values: Vec<(&str, String)> = Vec::new();
     for change in changes {
         let parts = change.split_once('=').filter(|_| !change.contains('\n'));
         let (key, value) = parts.ok_or_else(|| ChangeError::Syntax(change.clone()))?;
@@ -249,32 +251,35 @@ fn apply_changes(now: &Proposal, changes: &[String]) -> Result<Proposal, ChangeE
         if key == "ledger-version" {
             return Err(ChangeError::LedgerVersion);
         }
-        if given.iter().any(|(earlier, _)| *earlier == key) {
+        if new_values.iter().any(|(earlier, _)| *earlier == key) {
             return Err(ChangeError::DuplicateKey(key.to_owned()));
         }
-        given.push((key, quoted(value)));
+        new_values.push((key, restore_quotes(value)));
     }
-    let stays = |old: &str| given.iter().all(|(key, _)| *key != old && !REPLACES.contains(&(key, old)));
-    let kept = all_keys(now).into_iter().filter(|(key, _)| stays(key)).map(|(key, value)| (key, value.to_string()));
-    let text: String = given.iter().cloned().chain(kept).map(|(key, value)| format!("{key} = {value}\n")).collect();
+    let is_retained =
+        |old: &str| new_values.iter().all(|(key, _)| *key != old && !OVERRIDDEN_KEYS.contains(&(key, old)));
+    let retained_keys =
+        all_keys(current).into_iter().filter(|(key, _)| is_retained(key)).map(|(key, value)| (key, value.to_string()));
+    let text: String =
+        new_values.iter().cloned().chain(retained_keys).map(|(key, value)| format!("{key} = {value}\n")).collect();
     let config: ClusterConfig = from_str(&text)?;
     if let Some(error) = mistyped_addresses(&text).into_iter().next() {
         return Err(error.into());
     }
     let Settings { ledger_version, max_request_bytes, max_response_bytes, fuel_schedule, registry, curve, .. } =
-        now.settings.clone();
+        current.settings.clone();
     let deadline = config.deadline();
     let new = config.settings(registry, curve)?;
-    if let Some(why) = contradiction(&new).filter(|_| contradiction(&now.settings).is_none()) {
+    if let Some(why) = contradiction(&new).filter(|_| contradiction(&current.settings).is_none()) {
         return Err(ChangeError::Contradiction(why));
     }
     let deadline_ms = Some(deadline.millis(&new));
     let settings = Settings { ledger_version, max_request_bytes, max_response_bytes, fuel_schedule, ..new };
-    Ok(Proposal { revision: now.revision + 1, settings, deadline_ms }.as_change_of(now))
+    Ok(Proposal { revision: current.revision + 1, settings, deadline_ms }.as_change_of(current))
 }
 
 /// Restores the quotes that the shell stripped from a value.
-fn quoted(value: &str) -> String {
+fn restore_quotes(value: &str) -> String {
     if value.parse::<toml::Value>().is_ok() {
         return value.to_owned();
     }
@@ -293,19 +298,19 @@ mod tests {
 
     const ACCOUNT: &str = "0xf39Fd6e51aad88F6F4ce6aB8827279cffFb92266";
 
-    fn set(now: &Settings, changes: &str) -> Result<Settings, String> {
-        propose(now, 0, changes).map(|proposal| proposal.settings)
+    fn set(current: &Settings, changes: &str) -> Result<Settings, String> {
+        propose(current, 0, changes).map(|proposal| proposal.settings)
     }
 
-    fn propose(now: &Settings, deadline_ms: u64, changes: &str) -> Result<Proposal, String> {
-        let now = Proposal { revision: 0, settings: now.clone(), deadline_ms: Some(deadline_ms) };
-        apply_changes(&now, &changes.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
+    fn propose(current: &Settings, deadline_ms: u64, changes: &str) -> Result<Proposal, String> {
+        let current = Proposal { revision: 0, settings: current.clone(), deadline_ms: Some(deadline_ms) };
+        apply_changes(&current, &changes.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
             .map_err(|error| error.to_string())
     }
 
     #[test]
     fn a_proposal_names_the_deadline_only_if_it_changes() {
-        let now = Settings::new(Address::repeat_byte(1));
+        let current = Settings::new(Address::repeat_byte(1));
         for (before, changes, after) in [
             (0, "expiry=5m", None),
             (7_000, "expiry=5m", None),
@@ -313,9 +318,9 @@ mod tests {
             (7_000, "deadline=expiry", Some(0)),
             (7_000, "expiry-blocks=50", Some(0)),
         ] {
-            assert_eq!(propose(&now, before, changes).map(|proposal| proposal.deadline_ms), Ok(after), "{changes}");
+            assert_eq!(propose(&current, before, changes).map(|proposal| proposal.deadline_ms), Ok(after), "{changes}");
         }
-        assert!(propose(&now, 0, "deadline=1h expiry-blocks=50").unwrap_err().contains("set expiry too"));
+        assert!(propose(&current, 0, "deadline=1h expiry-blocks=50").unwrap_err().contains("set expiry too"));
     }
 
     #[test]
@@ -338,7 +343,7 @@ mod tests {
     fn the_printed_section_bootstraps_the_same_settings_and_names_only_an_older_ledger_version() {
         for ledger_version in LEDGER_VERSIONS {
             let settings = Settings { ledger_version, ..Settings::new(Address::repeat_byte(1)) };
-            let text = section(&Proposal { revision: 0, settings: settings.clone(), deadline_ms: Some(0) });
+            let text = format_section(&Proposal { revision: 0, settings: settings.clone(), deadline_ms: Some(0) });
             assert_eq!(text.contains("ledger-version"), ledger_version < *LEDGER_VERSIONS.end(), "{text}");
             let config: ClusterConfig = from_str(text.strip_prefix("[avs.cluster]\n").unwrap()).unwrap();
             assert_eq!(config.settings(settings.registry, settings.curve), Ok(settings));
@@ -358,8 +363,8 @@ mod tests {
             ("ledger-version=4", "run `eigenshift cluster upgrade`"),
             (&mistyped, "copy it again"),
         ] {
-            let said = set(&Settings::new(Address::repeat_byte(1)), changes).unwrap_err();
-            assert!(said.contains(fix), "{changes}: {said}");
+            let message = set(&Settings::new(Address::repeat_byte(1)), changes).unwrap_err();
+            assert!(message.contains(fix), "{changes}: {message}");
         }
     }
 }

@@ -10,11 +10,11 @@ use eigenshift_env::real::termination;
 use eigenshift_node::Node;
 use tokio::sync::{oneshot, watch};
 
-/// The time for leadership transfers and open tasks. The rest of `SHUTDOWN_TIMEOUT` is for closing the databases.
+/// The time allowed for transferring leadership and draining open tasks. The rest of `SHUTDOWN_TIMEOUT` is for closing the databases.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(7);
-/// The time after which the process exits, whatever it is doing. Like a crash, this loses nothing that was acknowledged.
+/// The time after which the process exits, whatever it is doing. As with a crash, no acknowledged write is lost.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(9_500);
-/// The time for flushing the log line about a missed deadline.
+/// The time allowed for flushing the log line about a missed deadline.
 const LAST_LINE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The two phases of a graceful shutdown. Either may hang: the first on peers, the second on the disk.
@@ -51,22 +51,22 @@ impl Shutdown {
     ) -> io::Result<Self> {
         let has_begun = watch::Sender::new(false);
         let shutdown = Self { has_begun: has_begun.clone() };
-        let (report, started) = oneshot::channel::<io::Result<()>>();
+        let (ready_sender, ready_receiver) = oneshot::channel::<io::Result<()>>();
         std::thread::Builder::new().name("shutdown".to_owned()).spawn(move || {
             let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
                 Ok(runtime) => runtime,
                 Err(error) => {
-                    let _ = report.send(Err(error));
+                    let _ = ready_sender.send(Err(error));
                     return;
                 }
             };
             let requested = async {
-                let _ = report.send(Ok(()));
+                let _ = ready_sender.send(Ok(()));
                 shutdown.begun().await;
             };
             runtime.block_on(async {
                 tokio::select! {
-                    // The first poll installs the signal handlers, so it must happen before `report` signals that the thread is ready.
+                    // The first poll installs the signal handlers, so it must happen before `ready_sender` reports readiness.
                     biased;
                     () = signal => {}
                     () = requested => {}
@@ -76,8 +76,8 @@ impl Shutdown {
             std::thread::sleep(timeout);
             expire();
         })?;
-        // If `report` was dropped without a message, the signal had already arrived.
-        started.await.unwrap_or(Ok(()))?;
+        // If `ready_sender` was dropped without a message, the signal had already arrived.
+        ready_receiver.await.unwrap_or(Ok(()))?;
         Ok(Self { has_begun })
     }
 
@@ -99,7 +99,7 @@ impl Shutdown {
         if is_graceful {
             tracing::info!("transferring leadership and draining tasks; a second signal stops the node immediately");
             tokio::select! {
-                retired = env.timeout(DRAIN_TIMEOUT, node.drain()) => if retired.is_none() {
+                drain_result = env.timeout(DRAIN_TIMEOUT, node.drain()) => if drain_result.is_none() {
                     tracing::info!("draining timed out: the other members will take over once they detect that this node is down");
                 },
                 () = second_signal => {}

@@ -25,19 +25,19 @@ pub async fn status(args: StatusArgs) -> Result<(), CliError> {
     let (node, avs) = args.avs.connect()?;
     let status: AvsStatus = node.get(&format!("/v1/avs/{avs}/status")).await?;
     let tasks: Vec<TaskStatus> = node.get(&format!("/v1/avs/{avs}/tasks?limit=10")).await?;
-    let mut answers = BTreeMap::new();
+    let mut responses = BTreeMap::new();
     for task in tasks.iter().filter(|task| !has_result(task)) {
         let path = format!("/v1/avs/{avs}/tasks/{}/answers", task.index);
         // Nodes of earlier releases lack this route.
-        if let Ok(given) = node.get::<BTreeMap<NodeId, Answer>>(&path).await {
-            answers.insert(task.index, given);
+        if let Ok(task_responses) = node.get::<BTreeMap<NodeId, Answer>>(&path).await {
+            responses.insert(task.index, task_responses);
         }
     }
     if args.json {
-        let all = serde_json::json!({ "status": status, "tasks": tasks, "answers": answers });
+        let all = serde_json::json!({ "status": status, "tasks": tasks, "answers": responses });
         println!("{}", serde_json::to_string_pretty(&all).unwrap_or_default());
     } else {
-        print(&status, &tasks, &answers);
+        print(&status, &tasks, &responses);
     }
     Ok(())
 }
@@ -47,7 +47,7 @@ fn has_result(task: &TaskStatus) -> bool {
     matches!(task.phase.as_str(), "submitting" | "finalized" | "done")
 }
 
-fn print(status: &AvsStatus, tasks: &[TaskStatus], answers: &BTreeMap<TaskIndex, BTreeMap<NodeId, Answer>>) {
+fn print(status: &AvsStatus, tasks: &[TaskStatus], responses: &BTreeMap<TaskIndex, BTreeMap<NodeId, Answer>>) {
     println!(
         "{} on chain {}, service manager {}",
         status.service.avs, status.service.chain_id, status.service.service_manager
@@ -85,14 +85,14 @@ fn print(status: &AvsStatus, tasks: &[TaskStatus], answers: &BTreeMap<TaskIndex,
     }
     println!("\nmembers");
     // The replicated state contains no stakes before the first task.
-    let unknown = if status.members.iter().any(|member| member.stake_percent.is_some()) {
+    let no_stake_label = if status.members.iter().any(|member| member.stake_percent.is_some()) {
         "no stake"
     } else {
         "stake not known yet"
     };
     for member in &status.members {
         let role = if member.voter { "voter" } else { "learner" };
-        let stake = member.stake_percent.map_or(unknown.to_owned(), |percent| format!("{percent} % of stake"));
+        let stake = member.stake_percent.map_or(no_stake_label.to_owned(), |percent| format!("{percent} % of stake"));
         let silence = match member.silent_ms {
             _ if member.node == status.node => "this node".to_owned(),
             Some(ms) => format!("silent for {} s", ms / 1000),
@@ -128,7 +128,11 @@ fn print(status: &AvsStatus, tasks: &[TaskStatus], answers: &BTreeMap<TaskIndex,
         if let Some(Outcome::Failed { reason }) = &task.outcome {
             println!("              {reason}");
         }
-        for reason in answers.get(&task.index).iter().flat_map(|given| reasons(given, |node| format!("node {node}"))) {
+        for reason in responses
+            .get(&task.index)
+            .iter()
+            .flat_map(|task_responses| reasons(task_responses, |node| format!("node {node}")))
+        {
             println!("              {reason}");
         }
     }

@@ -6,7 +6,7 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
-/// Several keep-alive messages in a row may be lost or late before systemd ends the node.
+/// Keep-alive messages per watchdog timeout. Several in a row can thus be lost or late before systemd kills the node.
 const PINGS_PER_TIMEOUT: u32 = 4;
 
 /// Shows a status text in `systemctl status`, which omits the log of a service that is waiting to restart.
@@ -32,7 +32,7 @@ pub(crate) fn start_watchdog() {
 
 fn notify(message: &str) {
     if let Some(socket) = std::env::var_os("NOTIFY_SOCKET") {
-        // The node cannot do anything about a service manager that does not listen.
+        // Ignore errors: the node cannot do anything if systemd is not listening.
         let _ = send(&socket, message);
     }
 }

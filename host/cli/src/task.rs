@@ -38,10 +38,11 @@ pub enum TaskCommand {
 pub struct SendArgs {
     #[command(flatten)]
     avs: AvsArgs,
-    /// The request, as a value of the plugin's request type (such as 12 for a number) or already encoded as 0x-prefixed hexadecimal. If
-    /// the plugin has a `task-source`, give its input instead, as text or 0x-prefixed hexadecimal.
+    /// The request, as a value of the plugin's request type (such as 12 for a number) or already encoded as 0x-prefixed hexadecimal. If the
+    /// plugin exports `task-source`, give the input that this interface expects instead, as text or 0x-prefixed hexadecimal.
     payload: String,
-    /// Send the payload as it is, without encoding it for the plugin: the bytes after 0x, or else the text.
+    /// Send the payload as it is, without encoding it for the plugin: 0x-prefixed hexadecimal is sent as the bytes it encodes, anything
+    /// else as text.
     #[arg(long)]
     raw: bool,
     /// Idempotency key: repeating the command with the same key creates no second task [default: random]
@@ -90,7 +91,7 @@ pub(crate) enum TaskError {
     Reverted { tx: B256, avs: AvsId },
     #[error("the task expired without a result: `eigenshift status` says why, and whether it will be retried")]
     Expired,
-    /// Holds the reason that the ledger recorded.
+    /// Holds the reason recorded in the cluster's ledger (its replicated state machine).
     #[error("the task failed: {0}")]
     Failed(String),
     #[error("the cluster is not initialized yet")]
@@ -118,9 +119,9 @@ struct InvalidKey;
 
 /// Parses an idempotency key, which must be a valid HTTP header value.
 fn key(text: &str) -> Result<String, InvalidKey> {
-    let fits =
+    let is_valid =
         (1..=128).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic() || b" \t".contains(&byte));
-    fits.then(|| text.to_owned()).ok_or(InvalidKey)
+    is_valid.then(|| text.to_owned()).ok_or(InvalidKey)
 }
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -177,8 +178,8 @@ async fn send(args: SendArgs) -> Result<(), CliError> {
     }
 }
 
-/// Returns the interpretations of the user's input: its encoding by the schema, then the raw bytes after `0x`. A plugin may expect
-/// different bytes than its schema declares.
+/// Returns up to two payloads for the user's input: the input encoded according to the schema, then its raw bytes if it is 0x-prefixed hex.
+/// A plugin may expect different bytes than its schema declares.
 pub(crate) fn payloads(schema: &Schema, text: &str, has_source: bool) -> Result<(Bytes, Option<Bytes>), InputError> {
     let raw = text.parse().ok().filter(|_| text.starts_with("0x") && verify_checksums("address", text).is_ok());
     let encoded = schema.input(text, has_source).or_else(|why| raw.clone().ok_or(why))?;
@@ -192,10 +193,13 @@ pub(crate) async fn request(
     key: &str,
     (first, second): (Bytes, Option<Bytes>),
 ) -> Result<Triggered, CliError> {
-    let post = async |payload| admin.post_once(&format!("/v1/avs/{avs}/tasks"), key, &TaskRequest { payload }).await;
-    let unreadable = CallError::InvalidTask(String::new()).code();
+    let post =
+        async |payload| admin.post_idempotent(&format!("/v1/avs/{avs}/tasks"), key, &TaskRequest { payload }).await;
+    let invalid_task_code = CallError::InvalidTask(String::new()).code();
     match (post(first).await, second) {
-        (Err(CliError::Refused(PostError::Refused { code, .. })), Some(raw)) if code == unreadable => post(raw).await,
+        (Err(CliError::Refused(PostError::Refused { code, .. })), Some(raw)) if code == invalid_task_code => {
+            post(raw).await
+        }
         (result, _) => result,
     }
 }
@@ -214,7 +218,7 @@ pub(crate) async fn within<T>(
 
 /// Adds the transactions that replace `last` to `txs`. The chain may mine any one of them.
 async fn track_replacements(admin: &AdminClient, avs: &AvsId, mut last: B256, txs: &RefCell<Vec<B256>>) -> Infallible {
-    // A node of release 0.1 has no such route. Then the command waits for the first transaction.
+    // A node of release 0.1 has no such route. In that case the command waits for the original transaction only.
     while let Ok(newer) = admin.get::<Vec<B256>>(&format!("/v1/avs/{avs}/replacements/{last}")).await {
         for tx in newer {
             say(&format!("transaction {tx} replaces it"));

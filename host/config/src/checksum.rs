@@ -21,7 +21,7 @@ pub fn parse_address(text: &str) -> Result<Address, ValueError> {
     if is_mistyped(text) { Err(ValueError::Checksum) } else { Address::from_text(text) }
 }
 
-/// Verifies the checksums of the addresses in the text of a value of an ABI type, such as `(uint8,address[])`.
+/// Verifies the checksum of every address in `text`, which is a value of the ABI type `abi_type`, such as `(uint8,address[])`.
 pub fn verify_checksums(abi_type: &str, text: &str) -> Result<(), ValueError> {
     let mistyped = text.split(|c: char| !c.is_ascii_alphanumeric()).find(|word| is_mistyped(word));
     match mistyped {
@@ -30,7 +30,7 @@ pub fn verify_checksums(abi_type: &str, text: &str) -> Result<(), ValueError> {
     }
 }
 
-/// Finds the addresses in a TOML file that fail their EIP-55 checksum. Release 0.1 accepted them.
+/// Finds the addresses in a TOML file that fail their EIP-55 checksum. Release 0.1 accepted such addresses.
 #[must_use]
 pub fn mistyped_addresses(text: &str) -> Vec<TomlError> {
     fn find(text: &str, value: &DeValue<'_>, at: usize, key: &str, found: &mut Vec<TomlError>) {
@@ -46,8 +46,14 @@ pub fn mistyped_addresses(text: &str) -> Vec<TomlError> {
             }
             DeValue::Table(table) => {
                 for (name, value) in table {
-                    let gap = if key.is_empty() { "" } else { "." };
-                    find(text, value.get_ref(), value.span().start, &format!("{key}{gap}{}", name.get_ref()), found);
+                    let separator = if key.is_empty() { "" } else { "." };
+                    find(
+                        text,
+                        value.get_ref(),
+                        value.span().start,
+                        &format!("{key}{separator}{}", name.get_ref()),
+                        found,
+                    );
                 }
             }
             _ => {}

@@ -7,18 +7,18 @@
 //!
 //! - [`text`]: deserializes fields whose type implements [`FromText`].
 //! - `checksum`: finds addresses that fail their EIP-55 checksum.
-//! - `values`: [`FromText`], and the parsers for durations, numbers, addresses, digests and listeners.
+//! - `values`: [`FromText`], and the parsers for durations, numbers, Ethereum addresses, digests, and listen addresses and URLs.
 //! - [`url`]: a strict parser for HTTP URLs.
 //! - [`toml`]: deserializes a TOML file.
 //!
 //! # Guarantees
-//! - An error about a value states the expected format. An error in a TOML file also names the line and the key.
+//! - An error about a value states the expected format. An error in a TOML file also reports the line and the key.
 //! - [`toml::from_str_strict`] accepts the same text in every release, because all nodes must agree on what an
 //!   `avs.toml` means.
 //!
 //! # Not here
-//! The keys of the node's configuration (the `eigenshift` program), and the keys and value syntax of `avs.toml`
-//! (`eigenshift-plugin`).
+//! The `eigenshift` program defines the keys of the node's configuration. `eigenshift-plugin` defines the keys and the value syntax of
+//! `avs.toml`.
 
 mod checksum;
 pub mod text;

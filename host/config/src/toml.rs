@@ -1,4 +1,4 @@
-//! Read a TOML file into a type. An error names the key and its line, and states the expected format.
+//! Read a TOML file into a type. An error reports the key and its line, and states the expected format.
 
 use std::fmt;
 use std::ops::Range;
@@ -13,7 +13,7 @@ use toml::de::{DeTable, DeValue, Error};
 /// An error in a TOML file, with its location.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TomlError {
-    /// Counted from 1. 0 while the location is not known yet.
+    /// The 1-based line number, or 0 if the location is not known yet.
     pub line: usize,
     /// The path of the key, as in `avs[0].rpc`.
     pub key: String,
@@ -37,9 +37,9 @@ impl TomlError {
     }
 
     /// Prepends the enclosing key or array index to the error's path.
-    fn below(mut self, text: &str, span: &Range<usize>, name: &str) -> Self {
-        let gap = if self.key.is_empty() || self.key.starts_with('[') { "" } else { "." };
-        self.key = format!("{name}{gap}{}", self.key);
+    fn prepend_key(mut self, text: &str, span: &Range<usize>, name: &str) -> Self {
+        let separator = if self.key.is_empty() || self.key.starts_with('[') { "" } else { "." };
+        self.key = format!("{name}{separator}{}", self.key);
         self.at(text, span)
     }
 
@@ -120,8 +120,8 @@ pub fn from_str_strict<T: DeserializeOwned>(text: &str) -> Result<T, TomlError> 
 
 fn parse<T: DeserializeOwned>(text: &str, is_lenient: bool) -> Result<T, TomlError> {
     let document = DeTable::parse(text).map_err(|error| syntax(text, &error))?;
-    let whole = Spanned::new(0..0, DeValue::Table(document.into_inner()));
-    T::deserialize(Node { file: File { text, is_lenient }, value: &whole })
+    let root = Spanned::new(0..0, DeValue::Table(document.into_inner()));
+    T::deserialize(Node { file: File { text, is_lenient }, value: &root })
 }
 
 /// Returns the line of a key, if the file has it.
@@ -326,7 +326,7 @@ impl<'de> Deserializer<'de> for Node<'_> {
                 _ => "write a section with keys of its own",
             }));
         };
-        // A missing key has no span, so report that of its section.
+        // A missing key has no span, so report the span of its section.
         let read = visitor.visit_map(Entries { file, entries: table.iter(), next: None });
         read.map_err(|why| why.at(file.text, &value.span()))
     }
@@ -351,7 +351,7 @@ impl<'de, 'a, I: Iterator<Item = (usize, &'a Spanned<DeValue<'a>>)>> SeqAccess<'
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, TomlError> {
         let Some((number, value)) = self.items.next() else { return Ok(None) };
         let read = seed.deserialize(Node { file: self.file, value });
-        read.map(Some).map_err(|why| why.below(self.file.text, &value.span(), &format!("[{number}]")))
+        read.map(Some).map_err(|why| why.prepend_key(self.file.text, &value.span(), &format!("[{number}]")))
     }
 }
 
@@ -371,12 +371,12 @@ impl<'de, 'a, I: Iterator<Item = Entry<'a>>> MapAccess<'de> for Entries<'a, I> {
         self.next = self.entries.next();
         let Some((key, _)) = self.next else { return Ok(None) };
         let name: StrDeserializer<'_, TomlError> = key.get_ref().as_ref().into_deserializer();
-        seed.deserialize(name).map(Some).map_err(|why| why.below(self.file.text, &key.span(), key.get_ref()))
+        seed.deserialize(name).map(Some).map_err(|why| why.prepend_key(self.file.text, &key.span(), key.get_ref()))
     }
 
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, TomlError> {
         let (key, value) = self.next.ok_or_else(|| TomlError::new(TomlErrorKind::Missing))?;
         let read = seed.deserialize(Node { file: self.file, value });
-        read.map_err(|why| why.below(self.file.text, &value.span(), key.get_ref()))
+        read.map_err(|why| why.prepend_key(self.file.text, &value.span(), key.get_ref()))
     }
 }

@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 pub const MAX_URL_BYTES: usize = 8 * 1024;
 /// RFC 1035.
 const MAX_NAME_BYTES: usize = 253;
-/// RFC 1035: the part of a name between two dots.
+/// Maximum length of a label, the part of a DNS name between two dots (RFC 1035).
 const MAX_LABEL_BYTES: usize = 63;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -38,7 +38,7 @@ impl Scheme {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Host {
-    /// Lower-case ASCII without a dot at the end. Never a number: some resolvers read `127.1` as an address.
+    /// A DNS name in lower-case ASCII, without a trailing dot. It is never numeric, because some resolvers read `127.1` as an address.
     Name(String),
     /// Canonical: an IPv4-mapped IPv6 address is stored as the IPv4 address.
     Address(IpAddr),
@@ -183,7 +183,7 @@ pub fn split_authority(authority: &str) -> Result<(Host, Option<u16>), UrlError>
     let refuse = |why| UrlError::Host { host: authority.to_owned(), why };
     let (host, port) = if let Some(rest) = authority.strip_prefix('[') {
         let (inside, after) = rest.split_once(']').ok_or_else(|| refuse(InvalidHost::UnclosedBracket))?;
-        let host = v6(inside).map_err(refuse)?;
+        let host = parse_ipv6(inside).map_err(refuse)?;
         match after.strip_prefix(':') {
             Some(port) => (host, Some(port)),
             None if after.is_empty() => (host, None),
@@ -192,8 +192,8 @@ pub fn split_authority(authority: &str) -> Result<(Host, Option<u16>), UrlError>
     } else {
         match authority.split_once(':') {
             Some((_, port)) if port.contains(':') => return Err(refuse(InvalidHost::BareIpv6)),
-            Some((host, port)) => (name_or_v4(host).map_err(refuse)?, Some(port)),
-            None => (name_or_v4(authority).map_err(refuse)?, None),
+            Some((host, port)) => (parse_name_or_ipv4(host).map_err(refuse)?, Some(port)),
+            None => (parse_name_or_ipv4(authority).map_err(refuse)?, None),
         }
     };
     Ok((host, port.map(parse_port).transpose()?))
@@ -208,7 +208,7 @@ fn parse_port(text: &str) -> Result<u16, UrlError> {
     text.parse().map_err(|_| refuse())
 }
 
-fn v6(text: &str) -> Result<Host, InvalidHost> {
+fn parse_ipv6(text: &str) -> Result<Host, InvalidHost> {
     if text.contains('%') {
         return Err(InvalidHost::Zone);
     }
@@ -224,8 +224,8 @@ fn is_number(label: &str) -> bool {
     }
 }
 
-fn name_or_v4(text: &str) -> Result<Host, InvalidHost> {
-    // A dot at the end makes a name absolute. It still names the same host.
+fn parse_name_or_ipv4(text: &str) -> Result<Host, InvalidHost> {
+    // A trailing dot makes a name absolute. It still names the same host.
     let text = text.strip_suffix('.').unwrap_or(text);
     if text.is_empty() {
         return Err(InvalidHost::Empty);

@@ -1,4 +1,4 @@
-//! Parse single values: durations, numbers, addresses, digests and listeners.
+//! Parse single values: durations, numbers, Ethereum addresses, digests, and listen addresses and URLs.
 
 use std::fmt::Display;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -31,7 +31,7 @@ impl<E> InvalidText<E> {
     }
 }
 
-const MISTYPED: &str = "this address fails its EIP-55 checksum, so it probably has a typo; copy it again";
+const CHECKSUM_MESSAGE: &str = "this address fails its EIP-55 checksum, so it probably has a typo; copy it again";
 
 /// Why a parser of this crate rejected a value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -47,10 +47,10 @@ pub enum ValueError {
     AddressDigits(String),
     #[error("{text:?} is not an address: write 0x and 40 hexadecimal digits, not {digits}")]
     AddressLength { text: String, digits: usize },
-    #[error("{MISTYPED}")]
+    #[error("{CHECKSUM_MESSAGE}")]
     Checksum,
     /// Holds the mistyped address, which is one part of a tuple or an array.
-    #[error("{0}: {MISTYPED}")]
+    #[error("{0}: {CHECKSUM_MESSAGE}")]
     NestedChecksum(String),
     #[error("copy the whole digest: 0x and 64 hexadecimal digits")]
     Digest,
@@ -147,7 +147,7 @@ impl FromText for SocketAddr {
     }
 }
 
-/// Parses the URL of a listener, and adds its scheme's default port. Errors suggest the first of `schemes`.
+/// Parses the URL of a listener, and adds its scheme's default port. Error messages suggest the first entry of `schemes`.
 pub fn listener_url(text: &str, schemes: &[&str]) -> Result<String, ValueError> {
     let target = Target::of(text).ok().filter(|(target, _)| schemes.contains(&target.scheme.as_str()));
     let scheme = schemes.first().copied().unwrap_or("http");

@@ -1,4 +1,4 @@
-//! Errors from starting a host and from loading a bundle.
+//! Errors from starting a plugin host and from loading a bundle (a plugin's component and its manifest).
 
 use std::io;
 use std::path::PathBuf;
@@ -73,7 +73,7 @@ pub enum LoadError {
     #[error("the component is too complex: {limit} is {found}, but at most {max} is allowed; simplify the component")]
     TooComplex {
         limit: Limit,
-        /// The count when the limit was exceeded. The whole component may have more.
+        /// The count at the moment the limit was exceeded. Counting stops there, so the total may be higher.
         found: u64,
         max: u64,
     },
@@ -169,7 +169,7 @@ pub enum LoadError {
 pub enum GoldenError {
     #[error(transparent)]
     Call(#[from] CallError),
-    /// The plugin returned `found` digests to sign, and none is the one in the manifest.
+    /// The plugin returned `found` digests to sign, and none of them matches the digest in the manifest.
     #[error("the plugin returned {found} digests, and {expected} is not among them")]
     Digest { expected: B256, found: usize },
 }

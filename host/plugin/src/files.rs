@@ -1,4 +1,4 @@
-//! Read the files of a bundle. Blocks the thread.
+//! Read the files of a plugin bundle: the component and its manifest. These functions block the calling thread.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ use eigenshift_types::Bundle;
 
 use crate::manifest::MAX_MANIFEST_BYTES;
 
-/// Longest component, in bytes.
+/// Maximum size of a component, in bytes.
 const MAX_COMPONENT_BYTES: u64 = 32 * 1024 * 1024;
 
 pub fn component(path: &Path) -> Result<Vec<u8>, FileError> {

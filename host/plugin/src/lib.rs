@@ -1,8 +1,8 @@
 //! Run an AVS's WebAssembly component in a sandbox, with enforced resource limits.
 //!
 //! A *plugin* is the AVS's own logic. A *bundle* is a plugin's component together with its manifest, `avs.toml`. A
-//! *guest* is a running plugin. A *tenant* is one AVS on a host. The engine calls plugins through this crate. A team
-//! that embeds EigenShift with native callbacks does not need it.
+//! *guest* is a running plugin. A *tenant* is one AVS on a host. The engine calls plugins through this crate. An application that embeds
+//! EigenShift with native callbacks does not need this crate.
 //!
 //! # Layout
 //! From the top down: each module uses only modules below it.
@@ -15,7 +15,7 @@
 //! - [`compile`]: compiles components in a child process, and caches the machine code.
 //! - `sandbox`: the engine's settings, the memory limit, call slots, and the threads that run guests.
 //! - [`inspect`]: counts what a component consists of, before it is compiled.
-//! - `usage`: counts what plugins use.
+//! - `usage`: counts the resources that plugins use.
 //! - `locations`: maps a trap to a line in the plugin's sources.
 //! - `error`: why a host does not start and why a bundle is refused.
 //! - [`manifest`]: reads and checks `avs.toml`.
@@ -26,7 +26,7 @@
 //!
 //! # Guarantees
 //! - Every call gets a fresh instance, unless the manifest asks for reuse. No guest sees the memory of another plugin.
-//! - Every call has limits on fuel, memory, host calls and time. The error names the limit that ended a call. The
+//! - Every call has limits on fuel, memory, host calls and time. The error reports the limit that ended a call. The
 //!   limits on fuel, memory and host calls are equal on every operator. A call that runs out of time, or finds no free
 //!   memory on this machine, may succeed on another operator.
 //! - Compiling a component stays within the operator's limits. With [`Compiler::Child`], a component that crashes the
@@ -42,7 +42,7 @@
 //! - The host executes only machine code that it compiled itself.
 //!
 //! # Not here
-//! Which bundle a task needs and when it changes (`eigenshift-ledger`), retries and signing (`eigenshift-engine`),
+//! Deciding which bundle a task needs and when the active bundle changes (`eigenshift-ledger`), retries and signing (`eigenshift-engine`),
 //! reading a real chain (`eigenshift-chain`), parsing TOML and URLs (`eigenshift-config`).
 
 mod call;

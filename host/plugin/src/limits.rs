@@ -1,29 +1,29 @@
 //! The host's fixed limits. They are the same on every operator, so that all operators load the same components and abort the same calls.
 //!
-//! - [`MAX_HOST_CALLS`]: how often one plugin call may call the host. A limit on a single import, such as chain reads or log lines, is a
-//!   constant in that import's module in `capability`.
+//! - [`MAX_HOST_CALLS`]: how many times one plugin call may call the host. A limit on a single import, such as chain reads or log lines, is
+//!   a constant in that import's module in `capability`.
 //! - [`Limit`]: how complex a component may be.
 //!
 //! A bundle's own limits, fuel and memory, are in its manifest ([`Limits`](crate::Limits)).
 
 use std::fmt;
 
-/// Maximum number of host calls per call, across all imports. A guest that only calls the host uses little fuel but
-/// much host time, so fuel would not stop it.
+/// Maximum number of host calls per call, across all imports. A guest that only calls the host uses little fuel but a lot of host time, so
+/// fuel would not stop it.
 ///
 /// The cluster setting `fuel-schedule` also covers this limit. If the limit changes, the schedule needs a new name
 /// (`FUEL_SCHEDULE` in the ledger), so that operators with different limits do not run together.
 pub(crate) const MAX_HOST_CALLS: u32 = 65_536;
 /// Maximum memory that the host allocates for the arguments and results of one host call. A guest can reference the
-/// same bytes many times, which would amplify a little guest memory into much host memory.
+/// same bytes many times, so a small amount of guest memory could otherwise cause a large allocation in the host.
 pub(crate) const MAX_HOST_CALL_BYTES: usize = 8 * 1024 * 1024;
 
-/// Core instances of a component: the guest itself and what `wit-component` adds around it (shim, fixups, adapter). A
+/// Maximum number of core instances in a component: the guest itself and what `wit-component` adds around it (shim, fixups, adapter). A
 /// Python component has 38, because its native modules stay separate.
 pub(crate) const MAX_CORE_INSTANCES: u32 = 64;
-/// Memories of a component, over all its core instances.
+/// Maximum number of memories in a component, summed over its core instances.
 pub(crate) const MAX_MEMORIES: u32 = 2;
-/// Tables of a component, over all its core instances.
+/// Maximum number of tables in a component, summed over its core instances.
 pub(crate) const MAX_TABLES: u32 = 4;
 
 /// Declares [`Limit`] from one table: documentation, name in Rust, name in errors and reports, and maximum.
@@ -32,9 +32,9 @@ macro_rules! limits {
         /// Something that is counted in a component before it is compiled.
         ///
         /// The maxima are not configurable, so that all operators accept the same components. The largest measured
-        /// components stay far below them. StarlingMonkey for JavaScript (12 MB) has 12,681 functions, the largest of 172 KB, weight 9
-        /// million, and 10,000 data segments. `CPython` (18 MB) has 38 modules and 13,492 functions, the largest of 427 KB, weight 3.5
-        /// million, and 1,464 aliases.
+        /// components stay far below them. StarlingMonkey for JavaScript (12 MB) has 12,681 functions of up to 172 KB, a function weight of
+        /// 9 million, and 10,000 data segments. `CPython` (18 MB) has 38 modules and 13,492 functions of up to 427 KB, a function weight of
+        /// 3.5 million, and 1,464 aliases.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Limit {
             $($(#[$doc])* $limit,)+
@@ -66,8 +66,7 @@ limits! {
     /// Component instances on all levels. A few components that each instantiate the previous one twice would need more
     /// memory than any compiler has.
     ComponentInstances = ("component-instances", 256);
-    /// Components that are imported, or exported by an instance. The host cannot tell how many instances they would
-    /// make.
+    /// Components that are imported, or exported by an instance. The host cannot tell how many instances they would create.
     ForeignComponents = ("foreign-components", 0);
     CoreModules = ("core-modules", 64);
     /// Instances of core modules on all levels. A call slot in the pool holds this many.
@@ -87,7 +86,7 @@ limits! {
     ElementSegments = ("element-segments", 10_000);
     Imports = ("imports", 10_000);
     Exports = ("exports", 100_000);
-    /// Component types, also those that are declared within others.
+    /// Component types, including those declared within other types.
     Types = ("types", 10_000);
     /// Levels of declarations within one component type.
     TypeNesting = ("type-nesting", 8);

@@ -6,8 +6,8 @@ use wasmtime::WasmBacktrace;
 
 /// Source information for a component. The tools for plugin authors have it; nodes do not.
 pub trait Sources: fmt::Debug + Send + Sync {
-    /// Returns the file and the line of the code at one of these offsets in the component's file. The innermost function
-    /// comes first.
+    /// Returns the file and the line of the code at one of these offsets in the component's file. `offsets` lists the innermost function
+    /// first.
     fn place(&self, offsets: &[usize]) -> Option<String>;
 }
 

@@ -9,7 +9,7 @@ const fn can_forge_log_lines(c: char) -> bool {
     matches!(c, '\u{200e}' | '\u{200f}' | '\u{2028}' | '\u{2029}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// Escapes control characters and cuts the text to `max` bytes.
+/// Escapes control characters and truncates the text to `max` bytes.
 pub(crate) fn clean(text: &str, max: usize) -> String {
     let mut clean = String::with_capacity(text.len().min(max));
     for c in text.chars() {
@@ -35,7 +35,7 @@ pub(crate) fn push(clean: &mut String, c: char, max: usize) -> bool {
     false
 }
 
-/// Returns the text of a wasmtime error. It is cleaned, because a backtrace contains function names from the guest.
+/// Returns the text of a wasmtime error. It is escaped and truncated, because a backtrace contains function names from the guest.
 pub(crate) fn engine_error(error: &wasmtime::Error) -> String {
     clean(&format!("{error:#}"), MAX_TEXT_BYTES)
 }

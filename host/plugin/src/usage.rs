@@ -25,7 +25,7 @@ pub(crate) struct Totals {
     pub http_refused: AtomicU64,
     pub log_lines: AtomicU64,
     pub log_lines_dropped: AtomicU64,
-    /// Nanoseconds of CPU time in calls. They include creating and dropping instances.
+    /// Nanoseconds of CPU time spent in calls, including creating and dropping instances.
     pub cpu_calls: AtomicU64,
     /// Nanoseconds of scheduling overhead: a thread wakes up, dequeues a call and delivers its result.
     pub cpu_around: AtomicU64,
@@ -85,7 +85,7 @@ impl PluginUsage {
     }
 
     /// Returns the totals of all plugins of the tenant, and their failed calls by error code.
-    pub(crate) fn of_tenant(&self) -> (UsageTotals, BTreeMap<&'static str, u64>) {
+    pub(crate) fn tenant_totals(&self) -> (UsageTotals, BTreeMap<&'static str, u64>) {
         let sums = self.tenant.0.lock();
         let mut totals = sums.unloaded;
         sums.loaded.iter().for_each(|plugin| totals += plugin.read());

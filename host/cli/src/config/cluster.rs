@@ -36,11 +36,11 @@ pub struct ClusterConfig {
     /// Default: `0ms`.
     /// Example: `window = "500ms"`
     window: Option<Span>,
-    /// The aggregator stops waiting before the end of `window` once at most this many operators have not signed.
+    /// The aggregator stops waiting before the end of `window` once the number of missing signers drops to this value.
     /// Default: `0`.
     /// Example: `window-non-signers = 1`
     window_non_signers: Option<u32>,
-    /// Timeout for one attempt of a task. A task created by a contract event is then retried until its `deadline`.
+    /// Timeout for one attempt at a task. A task triggered by a contract event is then retried until its `deadline`.
     /// Default: `60s`.
     /// Example: `expiry = "5m"`
     expiry: Option<Span>,
@@ -54,7 +54,7 @@ pub struct ClusterConfig {
     /// Default: `1d`; `"expiry"` if `expiry` or `expiry-blocks` is set.
     /// Example: `deadline = "10m"`
     deadline: Option<DeadlineKey>,
-    /// How many blocks must follow the block of an event or a transaction before it counts as confirmed, at most 10000. With
+    /// How many blocks must follow the block of an event or a transaction before it counts as confirmed, at most 10000. If set to
     /// `"finalized"`, the node waits for the chain's finality, about 13 minutes on Ethereum. If a later reorg drops an event or the
     /// transaction that answered it, the event is processed again.
     /// Default: `0`.
@@ -69,30 +69,30 @@ pub struct ClusterConfig {
     /// Default: `5`.
     /// Example: `reassign-grace = 10`
     reassign_grace: Option<u64>,
-    /// When the next operator takes over: `after-task`, `every` (after `rotation-every` tasks), `interval` (after
-    /// `rotation-interval`), or `sticky` (only when the current operator fails).
+    /// When the rotating role (see `rotation-mode`) passes to the next operator: `after-task`, `every` (after `rotation-every` tasks),
+    /// `interval` (after `rotation-interval`), or `sticky` (only when the current operator fails).
     /// Default: `after-task`.
     /// Example: `rotation = "sticky"`
     rotation: Option<PolicyName>,
-    /// Number of tasks until the next operator takes over. Required with `rotation = "every"`, and not allowed otherwise.
+    /// Number of tasks between two rotations. Required with `rotation = "every"`, and not allowed otherwise.
     /// Default: none.
     /// Example: `rotation-every = 10`
     rotation_every: Option<u32>,
-    /// Time until the next operator takes over. Required with `rotation = "interval"`, and not allowed otherwise.
+    /// Time between two rotations. Required with `rotation = "interval"`, and not allowed otherwise.
     /// Default: none.
     /// Example: `rotation-interval = "1h"`
     rotation_interval: Option<Span>,
-    /// Which role rotates. With `assignment`, the next operator aggregates the next task, and many tasks may be open. With
+    /// Which role rotates. If set to `assignment`, the next operator aggregates the next task, and many tasks may be open. If set to
     /// `leadership`, the next operator becomes the Raft leader, and only one task is open at a time.
     /// Default: `assignment`, or `leadership` with `rotation-order = "plugin"`.
     /// Example: `rotation-mode = "leadership"`
     rotation_mode: Option<Mode>,
-    /// Which operator is next: `round-robin`, `block-hash` (at random), `stake` (at random, weighted by stake), or `plugin` (the
-    /// plugin decides; only with `rotation-mode = "leadership"`).
+    /// How the next operator in the rotation is chosen: `round-robin`, `block-hash` (at random), `stake` (at random, weighted by stake), or
+    /// `plugin` (the plugin decides; only with `rotation-mode = "leadership"`).
     /// Default: `round-robin`.
     /// Example: `rotation-order = "stake"`
     rotation_order: Option<Order>,
-    /// How many ended tasks the members keep, 1 to 65536.
+    /// How many ended tasks the members keep in their state, 1 to 65536.
     /// Default: `1024`.
     /// Example: `retention = 10000`
     retention: Option<u32>,
@@ -127,7 +127,7 @@ pub struct ClusterConfig {
     /// Default: the newest block when the cluster is bootstrapped.
     /// Example: `start-block = 21000000`
     pub start_block: Option<u64>,
-    /// Version of the replicated state machine's rules, 2 to 4. Choose an older one only if nodes of an earlier release must join:
+    /// Version of the replicated state machine's rules, 2 to 4. Choose an older version only if nodes of an earlier release must join:
     /// release 0.2 supports 2 and 3, and release 0.1 only 2. `eigenshift cluster upgrade` raises it later.
     /// Default: `4`, the newest.
     /// Example: `ledger-version = 3`
@@ -206,7 +206,7 @@ impl TryFrom<String> for DeadlineKey {
     }
 }
 
-fn ms(span: Span) -> u64 {
+fn to_millis(span: Span) -> u64 {
     u64::try_from(span.0.as_millis()).unwrap_or(u64::MAX)
 }
 
@@ -259,12 +259,12 @@ impl ClusterConfig {
         set(&mut settings.quorums.numbers, self.quorums);
         set(&mut settings.quorums.thresholds, self.thresholds);
         set(&mut settings.allow_minority_thresholds, self.allow_minority_thresholds);
-        set(&mut settings.window_ms, self.window.map(ms));
+        set(&mut settings.window_ms, self.window.map(to_millis));
         set(&mut settings.window_non_signers, self.window_non_signers);
         if self.expiry.is_some() && self.expiry_blocks.is_some() {
             return Err(ClusterError::TwoExpiries);
         }
-        set(&mut settings.expiry, self.expiry.map(|span| Expiry::Ms(ms(span))));
+        set(&mut settings.expiry, self.expiry.map(|span| Expiry::Ms(to_millis(span))));
         set(&mut settings.expiry, self.expiry_blocks.map(Expiry::Blocks));
         set(&mut settings.confirmations, self.confirmations.map(|Confirmations(blocks)| blocks));
         set(&mut settings.reference_lag, self.reference_lag);
@@ -273,7 +273,7 @@ impl ClusterConfig {
             (None | Some(PolicyName::AfterTask), None, None) => Policy::AfterTask,
             (Some(PolicyName::Sticky), None, None) => Policy::Sticky,
             (Some(PolicyName::Every), Some(tasks), None) => Policy::Every(tasks),
-            (Some(PolicyName::Interval), None, Some(span)) => Policy::IntervalMs(ms(span)),
+            (Some(PolicyName::Interval), None, Some(span)) => Policy::IntervalMs(to_millis(span)),
             _ => return Err(ClusterError::RotationKeys),
         };
         let default_mode = if self.rotation_order == Some(Order::Plugin) { Mode::Leadership } else { Mode::Assignment };

@@ -18,7 +18,7 @@ const MAX_HEADER_BYTES: u64 = 8 * 1024;
 #[derive(Clone, PartialEq, Eq)]
 pub struct Endpoint {
     pub url: RpcUrl,
-    /// The file with the value of each header.
+    /// Maps each header name to the file that holds its value.
     pub header_files: BTreeMap<String, PathBuf>,
 }
 
@@ -159,7 +159,7 @@ impl AvsConfig {
         Ok((first, options))
     }
 
-    /// Connects a command to `endpoints`.
+    /// Connects to `endpoints` on behalf of a CLI command.
     pub async fn connect(
         &self,
         endpoints: &Endpoints,

@@ -35,7 +35,7 @@ pub fn read(path: &Path) -> Result<Config, FileError> {
 }
 
 /// Returns the configuration errors that [`read`] may tolerate.
-pub fn tolerated(path: &Path) -> Vec<String> {
+pub fn tolerated_errors(path: &Path) -> Vec<String> {
     let Ok((text, config)) = read_unchecked(path) else { return Vec::new() };
     [validate::find_legacy(&text, &config, |_| false), validate::find_minor(&text, &config)].concat()
 }
@@ -58,7 +58,7 @@ pub fn read_unchecked(path: &Path) -> Result<(String, Config), FileError> {
     let text = read_text(path, MAX_CONFIG_BYTES)?;
     let mut config = deserialize(&text).map_err(|why| file(path, why))?;
     let base = path.parent().unwrap_or(Path::new("."));
-    let resolve = |path: &mut PathBuf| *path = resolved(base, path);
+    let resolve = |path: &mut PathBuf| *path = resolve_path(base, path);
     resolve(&mut config.node.data_dir);
     for avs in &mut config.avss {
         for path in [&mut avs.component, &mut avs.manifest, &mut avs.bls_key] {
@@ -75,15 +75,15 @@ pub fn read_unchecked(path: &Path) -> Result<(String, Config), FileError> {
 }
 
 /// Resolves a configured path. `~` expands to the home folder, unless release 0.1 created a folder literally named `~`.
-fn resolved(base: &Path, path: &Path) -> PathBuf {
-    let plain = base.join(path);
+fn resolve_path(base: &Path, path: &Path) -> PathBuf {
+    let literal_path = base.join(path);
     match (path.strip_prefix("~"), std::env::home_dir()) {
-        (Ok(below), Some(home)) if !plain.exists() => home.join(below),
-        _ => plain,
+        (Ok(relative_path), Some(home)) if !literal_path.exists() => home.join(relative_path),
+        _ => literal_path,
     }
 }
 
-/// Identifies the encoding or the character behind a parse error, if an editor would not show it.
+/// Checks whether a parse error has a cause that an editor does not show: UTF-16 encoding, or a character that looks like ASCII.
 fn hidden_cause(text: &str, error: &TomlError) -> Option<ParseError> {
     if is_utf16(text.as_bytes()) {
         return Some(ParseError::Encoding(not_utf8(text.as_bytes())));
@@ -93,10 +93,10 @@ fn hidden_cause(text: &str, error: &TomlError) -> Option<ParseError> {
     // Comments and strings may contain any character, so report this character only if replacing it lets the parser get further.
     let is_syntax = |error: &TomlError| matches!(error.kind, TomlErrorKind::Syntax(_));
     let repair = |(index, content): (usize, &str)| {
-        if index + 1 == line { lookalikes::replaced(content) } else { content.to_owned() }
+        if index + 1 == line { lookalikes::replace_with_ascii(content) } else { content.to_owned() }
     };
-    let repaired: String = text.split_inclusive('\n').enumerate().map(repair).collect();
-    let is_cause = match from_str::<Config>(&repaired) {
+    let repaired_text: String = text.split_inclusive('\n').enumerate().map(repair).collect();
+    let is_cause = match from_str::<Config>(&repaired_text) {
         Ok(_) => true,
         Err(next) => next.line != line || (is_syntax(error) && !is_syntax(&next)),
     };
@@ -107,14 +107,14 @@ fn deserialize(text: &str) -> Result<Config, ParseError> {
     let explain = |error: TomlError| hidden_cause(text, &error).unwrap_or(ParseError::Toml(error));
     let mut config: Config = from_str(text).map_err(explain)?;
     // Add the scheme's default port to URLs that have none. The `validate` module reports invalid URLs.
-    let complete = |url: &mut String, schemes: &[&str]| {
-        if let Ok(whole) = listener_url(url, schemes) {
-            *url = whole;
+    let add_default_port = |url: &mut String, schemes: &[&str]| {
+        if let Ok(full_url) = listener_url(url, schemes) {
+            *url = full_url;
         }
     };
-    config.node.raft_url.iter_mut().for_each(|url| complete(url, &["https", "http"]));
-    let joined = config.avss.iter_mut().flat_map(|avs| &mut avs.join);
-    config.node.http_url.iter_mut().chain(joined).for_each(|url| complete(url, &["http"]));
+    config.node.raft_url.iter_mut().for_each(|url| add_default_port(url, &["https", "http"]));
+    let join_urls = config.avss.iter_mut().flat_map(|avs| &mut avs.join);
+    config.node.http_url.iter_mut().chain(join_urls).for_each(|url| add_default_port(url, &["http"]));
     Ok(config)
 }
 
@@ -125,7 +125,7 @@ fn validate_config(text: &str, config: Config) -> Result<Config, ParseError> {
     if errors.is_empty() { Ok(config) } else { Err(ParseError::Invalid(errors)) }
 }
 
-/// Whether the data directory holds, or once held, a cluster of the AVS.
+/// Whether this node is, or once was, a member of the AVS's cluster, according to its data directory.
 pub fn has_run(data_dir: &Path, avs: &AvsId) -> bool {
     data_dir.join("avs").join(avs.as_str()).join("identity").exists()
 }

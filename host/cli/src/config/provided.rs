@@ -32,12 +32,12 @@ impl FromText for AddressException {
     type Error = InvalidText<ExceptionError>;
 
     fn from_text(text: &str) -> Result<Self, Self::Error> {
-        let wrong = || InvalidText::new(text, ExceptionError::Syntax);
-        let (host, range) = text.split_once('=').ok_or_else(wrong)?;
-        // `Rule` parses a whole URL. So put a scheme before the host, and refuse a host that has a port.
-        let rule: Rule = format!("https://{host}").parse().map_err(|_| wrong())?;
+        let syntax_error = || InvalidText::new(text, ExceptionError::Syntax);
+        let (host, range) = text.split_once('=').ok_or_else(syntax_error)?;
+        // `Rule` parses only whole URLs, so prepend a scheme. A host with a port is rejected.
+        let rule: Rule = format!("https://{host}").parse().map_err(|_| syntax_error())?;
         if rule.port != 443 || host.ends_with(":443") {
-            return Err(wrong());
+            return Err(syntax_error());
         }
         let range = range.parse().map_err(|error| InvalidText::new(text, ExceptionError::Range(error)))?;
         Ok(Self(rule.pattern, range))
@@ -75,7 +75,7 @@ pub(crate) fn grants(avs: &AvsConfig) -> Grants {
     Grants { config, transactions, ..avs.grants.iter().copied().collect() }
 }
 
-/// A permission or limit that the host does not allow. A variant's value is the maximum.
+/// A permission or limit that the host does not allow. Each variant with a field holds the allowed maximum.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LimitError {
     #[error("[[avs.transactions]]: give the contract's address")]

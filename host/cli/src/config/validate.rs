@@ -1,8 +1,8 @@
 //! Validates a configuration: reports parse errors, and values that are invalid or conflict.
 //!
-//! Each error names the line, the key and the fix. `eigenshift run` rejects an invalid file before the node starts, unless the
-//! errors are minor. `eigenshift config check` shows the first parse error, or else all errors, including those in the files that the
-//! configuration references.
+//! Each error reports the line and the key, and says how to correct the value. `eigenshift run` rejects an invalid file before the node
+//! starts, unless the errors are minor. `eigenshift config check` shows the first parse error, or else all errors, including those in the
+//! files that the configuration references.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -29,14 +29,14 @@ pub fn sections() -> [(&'static str, &'static [&'static str]); 5] {
     ]
 }
 
-/// Formats a parse error. For a key in the wrong section, names the right one.
+/// Formats a parse error. If a key is in the wrong section, the message says which section it belongs in.
 pub fn explain(error: &TomlError) -> String {
     let name = error.key.rsplit('.').next().unwrap_or_default();
-    let home = sections()
+    let owning_section = sections()
         .into_iter()
         .find(|(_, keys)| matches!(error.kind, TomlErrorKind::Unknown(_)) && keys.contains(&name));
     let heading = sections().into_iter().find(|(heading, _)| heading.trim_matches(['[', ']']) == format!("avs.{name}"));
-    match (home, heading) {
+    match (owning_section, heading) {
         (Some(_), Some((heading, _))) => {
             format!("line {}: write `{name}` as a section with the heading {heading}", error.line)
         }
@@ -47,7 +47,7 @@ pub fn explain(error: &TomlError) -> String {
     }
 }
 
-/// A configuration error: `KEY: fix`, or a plain sentence.
+/// A configuration error: either `KEY: how to correct it`, or a plain sentence.
 type ConfigError = String;
 
 /// Returns the errors in a parsed configuration.
@@ -56,49 +56,55 @@ pub fn find(text: &str, config: &Config) -> Vec<String> {
         return vec!["there is no [[avs]] section: add one".to_owned()];
     }
     let mut found: Vec<String> =
-        node_errors(&config.node).iter().map(|why| with_line(text, "[node]", 0, why)).collect();
+        node_errors(&config.node).iter().map(|why| prefix_with_line(text, "[node]", 0, why)).collect();
     for (index, avs) in config.avss.iter().enumerate() {
         let mut errors = avs_errors(avs);
         if config.avss.iter().take(index).any(|other| other.id == avs.id) {
             errors.push(format!("id: another AVS is called {}; give each its own id", avs.id));
         }
-        found.extend(errors.iter().map(|why| with_avs_line(text, index, avs, why)));
+        found.extend(errors.iter().map(|why| prefix_with_avs_line(text, index, avs, why)));
         let mut names = BTreeSet::new();
-        let before = config.avss.iter().take(index).flat_map(|avs| &avs.timers).count();
-        for (TimerConfig { name, every }, number) in avs.timers.iter().zip(before..) {
-            let zero = every.0.is_zero().then(|| format!("every: the timer {name:?} needs more than 0"));
-            let twice =
+        let earlier_timers = config.avss.iter().take(index).flat_map(|avs| &avs.timers).count();
+        for (TimerConfig { name, every }, number) in avs.timers.iter().zip(earlier_timers..) {
+            let zero_interval_error = every.0.is_zero().then(|| format!("every: the timer {name:?} needs more than 0"));
+            let duplicate_error =
                 (!names.insert(name)).then(|| format!("name: two timers are called {name:?}; give each its own name"));
-            found.extend(zero.into_iter().chain(twice).map(|why| with_line(text, "[[avs.timer]]", number, &why)));
+            found.extend(
+                zero_interval_error
+                    .into_iter()
+                    .chain(duplicate_error)
+                    .map(|why| prefix_with_line(text, "[[avs.timer]]", number, &why)),
+            );
         }
     }
     found
 }
 
-/// Prefixes an error in an AVS's section with the line of its key. `index` counts the `[[avs]]` sections.
-pub fn with_avs_line(text: &str, index: usize, avs: &AvsConfig, why: &str) -> String {
-    let found = with_line(text, "[[avs]]", index, why);
+/// Prefixes an error in an AVS's section with the line of its key. `index` is the AVS's position among the `[[avs]]` sections.
+pub fn prefix_with_avs_line(text: &str, index: usize, avs: &AvsConfig, why: &str) -> String {
+    let found = prefix_with_line(text, "[[avs]]", index, why);
     if found == why { format!("[[avs]] {}: {why}", avs.id) } else { found }
 }
 
-/// Prefixes an error with the line of its key, if the section has that key. `number` counts sections of the same name.
-fn with_line(text: &str, section: &str, number: usize, why: &str) -> String {
+/// Prefixes an error with the line of its key, if the section has that key. `number` is the section's position among those with the same
+/// heading.
+fn prefix_with_line(text: &str, section: &str, number: usize, why: &str) -> String {
     let Some((key, fix)) = why.split_once(": ") else { return why.to_owned() };
     let table = format!("avs.{key}");
-    let mut seen = 0;
+    let mut sections_seen = 0;
     for (line, content) in text.lines().enumerate() {
         let content = content.split('#').next().unwrap_or_default().trim();
-        seen += usize::from(content == section);
+        sections_seen += usize::from(content == section);
         let is_key =
             content.strip_prefix(key).is_some_and(|rest| rest.is_empty() || rest.trim_start().starts_with('='));
-        if seen == number + 1 && (is_key || content.trim_matches(['[', ']']) == table) {
+        if sections_seen == number + 1 && (is_key || content.trim_matches(['[', ']']) == table) {
             return format!("line {} ({key}): {fix}", line + 1);
         }
     }
     why.to_owned()
 }
 
-/// Whether a text is a URL with one of these schemes and a host.
+/// Whether `text` is a URL with one of these schemes and a host.
 fn is_url(text: &str, schemes: &[&str]) -> bool {
     let Some((scheme, rest)) = text.split_once("://") else { return false };
     let host = rest.split(['/', ':', '?']).next().unwrap_or_default();
@@ -127,13 +133,13 @@ fn node_errors(node: &NodeConfig) -> Vec<ConfigError> {
         found.push("admin: this listener is for this machine only; write 127.0.0.1 and a port".to_owned());
     }
     let covers = |one: SocketAddr, other: SocketAddr| one.ip().is_unspecified() && one.is_ipv4() == other.is_ipv4();
-    let same = |one: SocketAddr, other: SocketAddr| {
+    let addresses_overlap = |one: SocketAddr, other: SocketAddr| {
         one.port() != 0 && one.port() == other.port() && (one == other || covers(one, other) || covers(other, one))
     };
-    if same(node.raft, node.http) {
+    if addresses_overlap(node.raft, node.http) {
         found.push("http: raft has the same address; give each listener its own port".to_owned());
     }
-    if node.admin.is_some_and(|admin| same(admin, node.raft) || same(admin, node.http)) {
+    if node.admin.is_some_and(|admin| addresses_overlap(admin, node.raft) || addresses_overlap(admin, node.http)) {
         found.push("admin: another listener has the same address; give each listener its own port".to_owned());
     }
     for (key, listener, url, schemes) in
@@ -162,14 +168,14 @@ fn node_errors(node: &NodeConfig) -> Vec<ConfigError> {
 const INVALID_LOG_FILTER: &str =
     "log: write error, warn, info or debug, or comma-separated directives like eigenshift_engine=debug";
 
-/// Returns the errors that release 0.1 accepted. Skips each AVS for which `is_exempt` is true, so that such an AVS keeps running after
-/// an upgrade.
+/// Returns the configuration errors that release 0.1 did not detect. Skips each AVS for which `is_exempt` is true, so that such an AVS
+/// keeps running after an upgrade.
 pub fn find_legacy(text: &str, config: &Config, is_exempt: impl Fn(&AvsConfig) -> bool) -> Vec<String> {
     let mut found = Vec::new();
     if !config.avss.iter().any(&is_exempt) {
         let node = &config.node;
         let urls = [("raft-url", &node.raft_url, &["https", "http"][..]), ("http-url", &node.http_url, &["http"])];
-        let wrong = |(key, url, schemes): (&str, &Option<String>, &[&str])| {
+        let url_error = |(key, url, schemes): (&str, &Option<String>, &[&str])| {
             let url = url.as_ref().filter(|url| is_url(url, schemes))?;
             Some(format!("{key}: {}", listener_url(url, schemes).err()?))
         };
@@ -179,12 +185,12 @@ pub fn find_legacy(text: &str, config: &Config, is_exempt: impl Fn(&AvsConfig) -
             .filter(|log| crate::logs::unknown_directive(log).is_some())
             .map(|_| INVALID_LOG_FILTER.to_owned());
         let errors =
-            urls.into_iter().filter_map(wrong).chain(log).chain(unexpanded_variable("data-dir", &node.data_dir));
-        found.extend(errors.map(|why| with_line(text, "[node]", 0, &why)));
+            urls.into_iter().filter_map(url_error).chain(log).chain(unexpanded_variable("data-dir", &node.data_dir));
+        found.extend(errors.map(|why| prefix_with_line(text, "[node]", 0, &why)));
     }
     for (index, avs) in config.avss.iter().enumerate().filter(|(_, avs)| !is_exempt(avs)) {
         let functions = avs.transactions.iter().flat_map(|rule| rule.functions.iter().flatten());
-        let of_function = functions.filter_map(|function| Some(format!("functions: {}", function.unknown_type()?)));
+        let function_errors = functions.filter_map(|function| Some(format!("functions: {}", function.unknown_type()?)));
         let files = [("component", &avs.component), ("manifest", &avs.manifest), ("bls-key", &avs.bls_key)];
         let optional = [
             ("operator-key", &avs.operator_key),
@@ -194,20 +200,20 @@ pub fn find_legacy(text: &str, config: &Config, is_exempt: impl Fn(&AvsConfig) -
             ("sender-password", &avs.sender_password),
             ("bls-password", &avs.bls_password),
         ];
-        let of_files = files
+        let path_errors = files
             .into_iter()
             .chain(optional.into_iter().filter_map(|(key, path)| Some((key, path.as_ref()?))))
             .chain(avs.secrets.values().map(|path| ("secrets", path)))
             .filter_map(|(key, path)| unexpanded_variable(key, path));
-        let joined = avs.join.iter().filter(|url| is_url(url, &["http"]));
-        let of_join = joined.filter_map(|url| Some(format!("join: {}", listener_url(url, &["http"]).err()?)));
-        let of_endpoints = avs
+        let join_urls = avs.join.iter().filter(|url| is_url(url, &["http"]));
+        let join_errors = join_urls.filter_map(|url| Some(format!("join: {}", listener_url(url, &["http"]).err()?)));
+        let endpoint_errors = avs
             .endpoints()
             .filter(|(_, list)| list.0.iter().any(|endpoint| endpoint.url.has_variable()))
             .map(|(key, _)| format!("{key}: variables like ${{KEY}} are not expanded here: write the whole URL"));
-        let of_cluster = expiry_error(avs, |expiry| matches!(expiry, Expiry::Blocks(_)));
-        let errors = of_function.chain(of_files).chain(of_join).chain(of_endpoints).chain(of_cluster);
-        found.extend(errors.map(|why| with_avs_line(text, index, avs, &why)));
+        let cluster_error = expiry_error(avs, |expiry| matches!(expiry, Expiry::Blocks(_)));
+        let errors = function_errors.chain(path_errors).chain(join_errors).chain(endpoint_errors).chain(cluster_error);
+        found.extend(errors.map(|why| prefix_with_avs_line(text, index, avs, &why)));
         let section = format!("avs[{index}].");
         let addresses = mistyped_addresses(text).into_iter();
         found.extend(addresses.filter(|error| error.key.starts_with(&section)).map(|error| error.to_string()));
@@ -215,23 +221,23 @@ pub fn find_legacy(text: &str, config: &Config, is_exempt: impl Fn(&AvsConfig) -
     found
 }
 
-/// Returns the errors that release 0.1 accepted and that do not keep an AVS from working. They never prevent startup.
+/// Returns the configuration errors that release 0.1 did not detect and that do not keep an AVS from working. They never prevent startup.
 pub fn find_minor(text: &str, config: &Config) -> Vec<String> {
     let mut found = Vec::new();
     for (index, avs) in config.avss.iter().enumerate() {
-        let of_sender = (avs.sender_password.is_some() && avs.sender_key.is_none())
+        let sender_error = (avs.sender_password.is_some() && avs.sender_key.is_none())
             .then(|| "sender-password: it needs sender-key; name the key's file, or delete this line".to_owned());
-        // With such an expiry, tasks still finish in time as long as all operators sign.
-        let of_cluster = expiry_error(avs, |expiry| matches!(expiry, Expiry::Ms(_)));
-        let of_timers = avs.timers.iter().find(|timer| !(1..=64).contains(&timer.name.len()));
-        let of_timers = of_timers.map(|_| "timer: give each timer a name of 1 to 64 bytes".to_owned());
-        let errors = of_sender.into_iter().chain(of_cluster).chain(of_timers);
-        found.extend(errors.map(|why| with_avs_line(text, index, avs, &why)));
+        // Even if `expiry` is not longer than `window`, tasks still finish in time as long as all operators sign.
+        let cluster_error = expiry_error(avs, |expiry| matches!(expiry, Expiry::Ms(_)));
+        let timer_error = avs.timers.iter().find(|timer| !(1..=64).contains(&timer.name.len()));
+        let timer_error = timer_error.map(|_| "timer: give each timer a name of 1 to 64 bytes".to_owned());
+        let errors = sender_error.into_iter().chain(cluster_error).chain(timer_error);
+        found.extend(errors.map(|why| prefix_with_avs_line(text, index, avs, &why)));
     }
     found
 }
 
-/// Returns an error if the AVS's tasks would expire prematurely and `is_of_kind` matches their expiry.
+/// Returns an error if the AVS's tasks would expire prematurely and `is_of_kind` accepts the kind of their expiry (blocks or time).
 fn expiry_error(avs: &AvsConfig, is_of_kind: impl Fn(&Expiry) -> bool) -> Option<ConfigError> {
     let settings = avs.cluster.clone()?.settings(avs.registry(), avs.curve).ok()?;
     contradiction(&settings).filter(|_| is_of_kind(&settings.expiry)).map(|why| format!("cluster: {why}"))
@@ -240,8 +246,8 @@ fn expiry_error(avs: &AvsConfig, is_of_kind: impl Fn(&Expiry) -> bool) -> Option
 /// Returns an error for a path that contains a shell variable, unless the path exists literally.
 fn unexpanded_variable(key: &str, path: &Path) -> Option<String> {
     let is_variable = |part: std::path::Component<'_>| part.as_os_str().as_encoded_bytes().starts_with(b"$");
-    let is_wrong = path.components().any(is_variable) && !path.exists();
-    is_wrong
+    let is_unexpanded = path.components().any(is_variable) && !path.exists();
+    is_unexpanded
         .then(|| format!("{key}: variables like $HOME are not expanded here: write the whole path, or begin with ~"))
 }
 
@@ -303,18 +309,18 @@ fn avs_errors(avs: &AvsConfig) -> Vec<ConfigError> {
     if avs.allocate.is_some_and(|percent| !(1..=100).contains(&percent)) {
         found.push("allocate: give 1 to 100 percent".to_owned());
     }
-    let has_set = avs.registry_kind == RegistryKind::OperatorSet;
-    if has_set && avs.verifier.is_none() {
+    let is_operator_set = avs.registry_kind == RegistryKind::OperatorSet;
+    if is_operator_set && avs.verifier.is_none() {
         found.push("registry-kind: operator-set needs the key verifier".to_owned());
     }
-    let of_set = [
+    let operator_set_keys = [
         ("verifier", avs.verifier.is_some()),
         ("operator-set", avs.operator_set != 0),
         ("eigenlayer-avs", avs.eigenlayer_avs.is_some()),
         ("source-rpc", avs.source_rpc.is_some()),
         ("allocate", avs.allocate.is_some()),
     ];
-    for (key, _) in of_set.iter().filter(|(_, is_given)| *is_given && !has_set) {
+    for (key, _) in operator_set_keys.iter().filter(|(_, is_given)| *is_given && !is_operator_set) {
         found.push(format!("{key}: it needs registry-kind = \"operator-set\""));
     }
     if avs.registry_kind != RegistryKind::OperatorRegistry && avs.curve != Curve::Bn254 {

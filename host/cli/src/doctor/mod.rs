@@ -38,7 +38,7 @@ pub struct DoctorArgs {
     report: Option<PathBuf>,
 }
 
-/// Median sync time above which the disk counts as too slow. Each task waits for several sequential syncs.
+/// Median fsync latency above which the disk counts as too slow. Each task waits for several sequential fsyncs.
 const MAX_SYNC_TIME: Duration = Duration::from_millis(20);
 const SYNC_SAMPLES: usize = 9;
 /// Tolerated difference between this machine's clock and the newest block's timestamp.
@@ -49,7 +49,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 enum Finding {
     /// The check passed. Holds what it found.
     Passed(String),
-    /// The check failed. Holds the problem and its fix.
+    /// The check failed. Holds the problem and how to fix it.
     Failed(String),
 }
 
@@ -68,11 +68,11 @@ enum DiskError {
     Exposed(PathBuf),
     #[error("{} has only {} MiB left: free up disk space", path.display(), free_bytes >> 20)]
     Full { path: PathBuf, free_bytes: u64 },
-    #[error("{}, and each task waits for several: use a local SSD for data-dir", sync_time(.0))]
+    #[error("{}, and each task waits for several: use a local SSD for data-dir", format_sync_time(.0))]
     Slow(Duration),
 }
 
-fn sync_time(median: &Duration) -> String {
+fn format_sync_time(median: &Duration) -> String {
     format!("a sync takes {:.1} ms", median.as_secs_f64() * 1e3)
 }
 
@@ -83,40 +83,40 @@ struct Report {
 }
 
 impl Report {
-    fn add(&mut self, about: &str, finding: Finding) {
+    fn add(&mut self, label: &str, finding: Finding) {
         let (verdict, text) = match &finding {
             Passed(text) => ("good", text),
             Failed(text) => ("BAD ", text),
         };
         self.failures += usize::from(matches!(finding, Failed(_)));
-        self.line(verdict, about, text);
+        self.line(verdict, label, text);
     }
 
-    fn line(&mut self, verdict: &str, about: &str, text: &str) {
-        let line = format!("{verdict}  {about}: {text}");
+    fn line(&mut self, verdict: &str, label: &str, text: &str) {
+        let line = format!("{verdict}  {label}: {text}");
         say(&line);
         self.text += &(line + "\n");
     }
 }
 
 /// Measures the disk of the data directory, which may not exist yet.
-fn disk(env: &Env, data_dir: &Path) -> Result<String, DiskError> {
-    let existing = data_dir.ancestors().find(|path| path.is_dir()).unwrap_or(Path::new("."));
-    let unusable = |error| DiskError::Unusable { path: existing.to_owned(), error };
+fn check_disk(env: &Env, data_dir: &Path) -> Result<String, DiskError> {
+    let existing_dir = data_dir.ancestors().find(|path| path.is_dir()).unwrap_or(Path::new("."));
+    let unusable = |error| DiskError::Unusable { path: existing_dir.to_owned(), error };
     // Group permissions are allowed, because Kubernetes sets them on its volumes.
-    if existing == data_dir && existing.metadata().map_err(unusable)?.mode() & 0o007 != 0 {
-        return Err(DiskError::Exposed(existing.to_owned()));
+    if existing_dir == data_dir && existing_dir.metadata().map_err(unusable)?.mode() & 0o007 != 0 {
+        return Err(DiskError::Exposed(existing_dir.to_owned()));
     }
-    let free = env.disk.free(existing).map_err(unusable)?;
+    let free = env.disk.free(existing_dir).map_err(unusable)?;
     if let Some(free) = free.filter(|free| *free < MIN_FREE_BYTES) {
-        return Err(DiskError::Full { path: existing.to_owned(), free_bytes: free });
+        return Err(DiskError::Full { path: existing_dir.to_owned(), free_bytes: free });
     }
-    let file = tempfile::NamedTempFile::new_in(existing).map_err(unusable)?;
+    let file = tempfile::NamedTempFile::new_in(existing_dir).map_err(unusable)?;
     let sync = |number: usize| {
         std::fs::write(file.path(), [number as u8; 512])?;
-        let began = Instant::now();
+        let start_time = Instant::now();
         file.as_file().sync_data()?;
-        Ok(began.elapsed())
+        Ok(start_time.elapsed())
     };
     let mut times = (0..SYNC_SAMPLES).map(sync).collect::<Result<Vec<Duration>, _>>().map_err(unusable)?;
     times.sort_unstable();
@@ -125,11 +125,11 @@ fn disk(env: &Env, data_dir: &Path) -> Result<String, DiskError> {
         return Err(DiskError::Slow(median));
     }
     let free = free.map_or(String::new(), |free| format!("; {} GiB are free", free >> 30));
-    Ok(sync_time(&median) + &free)
+    Ok(format_sync_time(&median) + &free)
 }
 
-/// Whether the node can listen at an address.
-fn port(key: &str, address: SocketAddr) -> Finding {
+/// Checks whether the node can bind an address.
+fn check_port(key: &str, address: SocketAddr) -> Finding {
     match TcpListener::bind(address) {
         Ok(_) => Passed(format!("{address} is free")),
         Err(error) => Failed(format!("{address} cannot be used: {error}; stop the other program, or change `{key}`")),
@@ -137,7 +137,7 @@ fn port(key: &str, address: SocketAddr) -> Finding {
 }
 
 /// Compares this machine's clock with the newest block's timestamp.
-fn clock(now: u64, block: u64) -> Finding {
+fn check_clock(now: u64, block: u64) -> Finding {
     if block > now.saturating_add(MAX_CLOCK_SKEW_SECS) {
         let behind = block - now;
         return Failed(format!("it is {behind} s behind the newest block: synchronise it, for example with chrony"));
@@ -153,8 +153,8 @@ fn clock(now: u64, block: u64) -> Finding {
 }
 
 /// Loads the plugin as the node will.
-async fn plugin(env: &Env, avs: &AvsConfig, files: &AvsFiles) -> Finding {
-    let loading = async {
+async fn check_plugin(env: &Env, avs: &AvsConfig, files: &AvsFiles) -> Finding {
+    let load = async {
         let host = author::host(env)?;
         let manifest = Manifest::parse(files.bundle.manifest()).map_err(|error| AuthorError::Load(error.into()))?;
         let folder = tempfile::tempdir().map_err(|error| file(&std::env::temp_dir(), error))?;
@@ -163,10 +163,11 @@ async fn plugin(env: &Env, avs: &AvsConfig, files: &AvsFiles) -> Finding {
         host.load_for(&tenant, files.bundle.clone(), &provided::grants(avs)).await.map_err(AuthorError::Load)?;
         Ok::<_, AuthorError>(format!("{} {} loads", manifest.name, manifest.version))
     };
-    loading.await.into()
+    load.await.into()
 }
 
-/// Suggests a fix for a health issue that another member reports about this node. Empty if the issue already names its cause.
+/// Suggests a remedy for a health issue that another member reports about this node. Returns an empty string if the issue's description
+/// already states the cause.
 pub(crate) fn remedy(member: &MemberStatus, is_running: bool) -> &'static str {
     let is_unreachable = member.down || member.obstacles.values().any(|why| *why == HealthIssue::Unreachable);
     match (is_running, is_unreachable) {
@@ -215,17 +216,17 @@ fn old_ledger_warning(version: u32, members: &[MemberStatus]) -> Option<String> 
     if version >= newest {
         return None;
     }
-    let old = settings::members_without_ledger_version(members, newest);
-    let old = old.map_or(String::new(), |nodes| format!(" (upgrade node {nodes})"));
+    let outdated_nodes = settings::members_without_ledger_version(members, newest);
+    let outdated_nodes = outdated_nodes.map_or(String::new(), |nodes| format!(" (upgrade node {nodes})"));
     Some(format!(
         "the cluster has ledger version {version}, on which one malicious member can fail or expire a task, use up an \
          event or a contract's task number with an invalid task, or log a certificate with a false payload. Version \
-         {newest} prevents that. All members need release 0.3 or later{old}; then run `eigenshift cluster upgrade`, \
+         {newest} prevents that. All members need release 0.3 or later{outdated_nodes}; then run `eigenshift cluster upgrade`, \
          once for each version"
     ))
 }
 
-/// Returns a warning if the cluster lacks voters because too few of its members have a listener.
+/// Returns a warning if the cluster has too few voters because too many of its members are outbound-only.
 fn too_few_voters_warning(members: &[MemberStatus]) -> Option<String> {
     let all = members.len();
     let reachable = members.iter().filter(|member| !member.is_outbound_only()).count();
@@ -248,7 +249,7 @@ fn exposed_secrets(avs: &AvsConfig) -> impl Iterator<Item = String> {
     avs.secret_files().into_iter().filter_map(exposed)
 }
 
-/// Explains how to move the operator's key off this machine, if it is stored here.
+/// Explains how to move the operator's key off this machine, if the key is stored on it.
 fn operator_key_advice(avs: &AvsConfig, account: Address) -> Option<String> {
     let path = avs.operator_key.as_ref()?.display();
     let sender = if avs.sender_key.is_some() || avs.sender.is_some() {
@@ -265,7 +266,7 @@ fn operator_key_advice(avs: &AvsConfig, account: Address) -> Option<String> {
 }
 
 /// Asks the signer in `sender-signer` whether it has the sender's key.
-async fn signer(avs: &AvsConfig) -> Option<Finding> {
+async fn check_signer(avs: &AvsConfig) -> Option<Finding> {
     let url = avs.sender_signer.as_ref()?;
     let sender = keys::open_sender(avs).ok().flatten()?;
     let health = sender.health().await?;
@@ -280,53 +281,53 @@ async fn check_avs(
     is_running: bool,
     report: &mut Report,
 ) {
-    let about = |what: &str| format!("{} {what}", avs.id);
+    let label = |what: &str| format!("{} {what}", avs.id);
     for finding in exposed_secrets(avs) {
-        report.add(&about("files"), Failed(finding));
+        report.add(&label("files"), Failed(finding));
     }
     if let Some(why) = check::public_publisher_warning(avs) {
-        report.add(&about("publishers"), Failed(why));
+        report.add(&label("publishers"), Failed(why));
     }
     if let Some(note) = avs.unused_proxy_variables(|name| proxy::variable(name).is_some()) {
-        report.line("note", &about("proxy"), &note);
+        report.line("note", &label("proxy"), &note);
     }
     let files = match files {
         Ok(files) => files,
         Err(errors) => {
             for error in errors {
-                report.add(&about("files"), Failed(error.to_string()));
+                report.add(&label("files"), Failed(error.to_string()));
             }
             return;
         }
     };
-    report.add(&about("files"), Passed("keys, plugin and secrets are readable".to_owned()));
+    report.add(&label("files"), Passed("keys, plugin and secrets are readable".to_owned()));
     if let Some(advice) = operator_key_advice(avs, files.keys().0.address()) {
-        report.line("note", &about("operator key"), &advice);
+        report.line("note", &label("operator key"), &advice);
     }
     if let Some(why) = check::idle_timers_warning(avs, &files) {
-        report.line("note", &about("timers"), why);
+        report.line("note", &label("timers"), why);
     }
     if let Some(why) = check::events_only_warning(avs, &files) {
-        report.line("warn", &about("events-only"), why);
+        report.line("warn", &label("events-only"), why);
     }
     if let Some(why) = check::missing_join_authorization(avs, node) {
-        report.add(&about("join authorization"), Failed(why));
+        report.add(&label("join authorization"), Failed(why));
     }
-    if let Some(finding) = signer(avs).await {
-        report.add(&about("signer"), finding);
+    if let Some(finding) = check_signer(avs).await {
+        report.add(&label("signer"), finding);
     }
-    report.add(&about("plugin"), plugin(env, avs, &files).await);
+    report.add(&label("plugin"), check_plugin(env, avs, &files).await);
     let quorums = if avs.register.is_empty() { vec![0] } else { sorted(avs.register.clone()) };
     let operator = match Operator::connect(env, avs.clone(), files.keys(), node, quorums).await {
         Ok(operator) => operator,
         Err(error) => {
-            report.add(&about("chain"), Failed(format!("{error}; check `rpc` and `chain-id`")));
+            report.add(&label("chain"), Failed(format!("{error}; check `rpc` and `chain-id`")));
             return;
         }
     };
     let head = operator.chain.head().await;
     report.add(
-        &about("chain"),
+        &label("chain"),
         match &head {
             Ok(head) => Passed(format!("the endpoint is at block {}", head.block.number)),
             Err(error) => Failed(format!("{error}; check `rpc`")),
@@ -336,22 +337,22 @@ async fn check_avs(
     let endpoints = operator.chain.endpoints();
     for endpoint in endpoints.iter().filter(|_| endpoints.len() > 1) {
         let healthy = || Passed("healthy".to_owned());
-        report.add(&about(&format!("endpoint {}", endpoint.url)), endpoint.trouble().map_or_else(healthy, Failed));
+        report.add(&label(&format!("endpoint {}", endpoint.url)), endpoint.trouble().map_or_else(healthy, Failed));
     }
     if let Ok(head) = head {
-        report.add(&about("clock"), clock(env.clock.unix_ms() / 1000, head.timestamp));
+        report.add(&label("clock"), check_clock(env.clock.unix_ms() / 1000, head.timestamp));
         if let Some(start) =
             avs.cluster.as_ref().and_then(|cluster| cluster.start_block).filter(|start| *start > head.block.number)
         {
             report.line(
                 "note",
-                &about("start-block"),
+                &label("start-block"),
                 &format!("events create no tasks until the chain reaches block {start}"),
             );
         }
     }
     report.add(
-        &about("registration"),
+        &label("registration"),
         match operator.missing_step().await {
             Ok(None) => Passed("the operator is registered".to_owned()),
             Ok(Some(what)) => Failed(format!("the next step is to {what}: run `eigenshift operator register`")),
@@ -359,7 +360,7 @@ async fn check_avs(
         },
     );
     for finding in check_peers(env, avs, operator.wallet.address(), is_running).await {
-        report.add(&about("others"), finding);
+        report.add(&label("others"), finding);
     }
 }
 
@@ -370,25 +371,29 @@ pub async fn run(args: &DoctorArgs) -> Result<(), CliError> {
     let env = Env::real();
     let mut report = Report::default();
     report.add("configuration", Passed(format!("{} can be read", path.display())));
-    for error in config::tolerated(path).into_iter().chain(check::node(&config::read_unchecked(path)?.0, &node)) {
+    for error in config::tolerated_errors(path)
+        .into_iter()
+        .chain(check::node_section_errors(&config::read_unchecked(path)?.0, &node))
+    {
         report.add("configuration", Failed(error));
     }
-    report.add("disk", tokio::task::block_in_place(|| disk(&env, &node.data_dir)).into());
-    let own = format!("http://{}", node.http);
-    let is_running = HttpClient::new(&env).get::<serde_json::Value>(&own, "/eigen/node", REPLY_TIMEOUT).await.is_ok();
+    report.add("disk", tokio::task::block_in_place(|| check_disk(&env, &node.data_dir)).into());
+    let local_url = format!("http://{}", node.http);
+    let is_running =
+        HttpClient::new(&env).get::<serde_json::Value>(&local_url, "/eigen/node", REPLY_TIMEOUT).await.is_ok();
     if is_running {
         report.add("ports", Passed(format!("the node is running at {}", node.http)));
     } else {
         let raft = (!node.outbound_only).then_some(node.raft);
         for (key, address) in [("raft", raft), ("http", Some(node.http)), ("admin", node.admin)] {
             if let Some(address) = address {
-                report.add("ports", port(key, address));
+                report.add("ports", check_port(key, address));
             }
         }
     }
-    for (avs, files) in avss.iter().zip(tokio::task::block_in_place(|| check::files(&config))) {
+    for (avs, files) in avss.iter().zip(tokio::task::block_in_place(|| check::read_all_avs_files(&config))) {
         check_avs(&env, avs, files, &node, is_running, &mut report).await;
-        if is_running && let Some(AvsStatus { settings, members, .. }) = cluster_status(&env, &own, avs).await {
+        if is_running && let Some(AvsStatus { settings, members, .. }) = cluster_status(&env, &local_url, avs).await {
             if let Some(warning) = settings.and_then(|settings| old_ledger_warning(settings.ledger_version, &members)) {
                 report.line("warn", &format!("{} ledger", avs.id), &warning);
             }
@@ -479,9 +484,9 @@ mod tests {
     #[test]
     fn a_clock_may_differ_from_the_newest_block_by_a_minute() {
         for (now, block, part) in [(1000, 1000, "matches"), (1000, 940, "60 s old"), (1000, 1060, "matches")] {
-            assert!(matches!(clock(now, block), Passed(text) if text.contains(part)), "{now} {block}");
+            assert!(matches!(check_clock(now, block), Passed(text) if text.contains(part)), "{now} {block}");
         }
-        assert!(matches!(clock(1000, 1061), Failed(why) if why.contains("61 s behind")));
-        assert!(matches!(clock(1000, 939), Passed(text) if text.contains("61 s old. Unless")));
+        assert!(matches!(check_clock(1000, 1061), Failed(why) if why.contains("61 s behind")));
+        assert!(matches!(check_clock(1000, 939), Passed(text) if text.contains("61 s old. Unless")));
     }
 }

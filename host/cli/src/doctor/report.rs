@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::client::NodeClient;
 use crate::config::Config;
 
-/// Routes of the public listener to include, for the node and for each AVS.
+/// Routes of the public HTTP API whose replies the report includes, for the node and for each AVS.
 const NODE_ROUTES: [&str; 2] = ["/readyz", "/eigen/node"];
 const AVS_ROUTES: [&str; 2] = ["status", "tasks?limit=20"];
 
@@ -19,12 +19,12 @@ const AVS_ROUTES: [&str; 2] = ["status", "tasks?limit=20"];
 const MACHINE_FILES: [&str; 3] = ["/etc/os-release", "/proc/version", "/proc/meminfo"];
 const MAX_FILE_BYTES: u64 = 64 * 1024;
 
-fn section(report: &mut String, title: &str, text: impl std::fmt::Display) {
+fn append_section(report: &mut String, title: &str, text: impl std::fmt::Display) {
     let _ = writeln!(report, "== {title}\n{text}\n");
 }
 
 /// Formats the parsed configuration. Omits the paths of endpoint URLs, which may hold access keys, and the plugin's configuration values.
-fn redacted(mut config: Config) -> String {
+fn format_redacted(mut config: Config) -> String {
     for value in config.avss.iter_mut().flat_map(|avs| avs.config.values_mut()) {
         *value = ConfigValue::Text("not shown".to_owned());
     }
@@ -34,27 +34,27 @@ fn redacted(mut config: Config) -> String {
 /// Returns the report. If the node is not running, the sections that query it contain the request error instead.
 pub async fn collect(path: &Path, config: Config, findings: &str) -> String {
     let mut report = String::new();
-    section(&mut report, "eigenshift", env!("CARGO_PKG_VERSION"));
-    section(&mut report, "findings", findings);
+    append_section(&mut report, "eigenshift", env!("CARGO_PKG_VERSION"));
+    append_section(&mut report, "findings", findings);
     for file in MACHINE_FILES {
         let text =
             read_bounded(Path::new(file), MAX_FILE_BYTES).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-        section(&mut report, file, text.unwrap_or_else(|error| error.to_string()));
+        append_section(&mut report, file, text.unwrap_or_else(|error| error.to_string()));
     }
     let avss: Vec<_> = config.avss.iter().map(|avs| avs.id.clone()).collect();
-    section(&mut report, "configuration", redacted(config));
+    append_section(&mut report, "configuration", format_redacted(config));
     let node = match NodeClient::new(path) {
         Ok(node) => node,
         Err(error) => {
-            section(&mut report, "node", error);
+            append_section(&mut report, "node", error);
             return report;
         }
     };
-    let of_avss = avss.iter().flat_map(|avs| AVS_ROUTES.map(|what| format!("/v1/avs/{avs}/{what}")));
-    for path in NODE_ROUTES.map(str::to_owned).into_iter().chain(of_avss) {
+    let avs_routes = avss.iter().flat_map(|avs| AVS_ROUTES.map(|what| format!("/v1/avs/{avs}/{what}")));
+    for path in NODE_ROUTES.map(str::to_owned).into_iter().chain(avs_routes) {
         match node.get::<Value>(&path).await {
-            Ok(reply) => section(&mut report, &path, format_args!("{reply:#}")),
-            Err(error) => section(&mut report, &path, error),
+            Ok(reply) => append_section(&mut report, &path, format_args!("{reply:#}")),
+            Err(error) => append_section(&mut report, &path, error),
         }
     }
     match node.admin() {
@@ -64,13 +64,13 @@ pub async fn collect(path: &Path, config: Config, findings: &str) -> String {
                 match admin.get::<Page>(&path).await {
                     Ok(Page { lines, .. }) => {
                         let lines: Vec<String> = lines.into_iter().map(|line| line.text).collect();
-                        section(&mut report, &path, lines.join("\n"));
+                        append_section(&mut report, &path, lines.join("\n"));
                     }
-                    Err(error) => section(&mut report, &path, error),
+                    Err(error) => append_section(&mut report, &path, error),
                 }
             }
         }
-        Err(error) => section(&mut report, "logs", error),
+        Err(error) => append_section(&mut report, "logs", error),
     }
     report
 }

@@ -22,10 +22,10 @@ pub enum KeyError {
     /// The key file is in UTF-16, as Windows PowerShell's `>` writes it.
     #[error("{}: the file is in UTF-16: save it in UTF-8", .0.display())]
     Utf16(PathBuf),
-    /// A plain key has a character that is invisible or looks like ASCII. Such characters come with copied text.
+    /// An unencrypted key has a character that is invisible or looks like ASCII. Such characters come with copied text.
     #[error("{path}: line {line}, column {column} has {character}", path = path.display())]
     Lookalike { path: PathBuf, line: usize, column: usize, character: String },
-    /// The file of a plain key has more than one line of text.
+    /// An unencrypted key file has more than one line of text.
     #[error("{path}: line {line} is a second line of text: the file must have only the key, on one line", path = path.display())]
     KeyLines { path: PathBuf, line: usize },
     /// The key file is encrypted, and the configuration sets no password file for it.
@@ -35,22 +35,23 @@ pub enum KeyError {
     /// believes.
     #[error("{}: the key is not encrypted, but a password is given; encrypt the key with `eigenshift keys import`, or give no password", .0.display())]
     NotEncrypted(PathBuf),
-    /// `eigenshift keys import` takes a plain key, and the file has an encrypted one.
+    /// `eigenshift keys import` expects an unencrypted key, but the key in the file is already encrypted.
     #[error("{}: this key is already encrypted: use the file as it is", .0.display())]
     Encrypted(PathBuf),
     /// The command must prompt for a password or a key, but standard input is not a terminal.
     #[error("there is no terminal to ask for {what}; give {instead}")]
     NoTerminal { what: &'static str, instead: &'static str },
-    /// The password does not decrypt the key file. The password begins or ends with a space.
+    /// The password does not decrypt the key file, and it begins or ends with a space.
     #[error("{}: the password does not open the key file, and it begins or ends with a space: remove the space, if it is not a part of it", .0.display())]
     Spaces(PathBuf),
-    /// The password does not decrypt the key file. The password contains a line break. All lines of a password file belong to the password.
+    /// The password does not decrypt the key file, and it contains a line break. The whole content of a password file counts as the
+    /// password.
     #[error("{}: the password does not open the key file, and it has more than one line: delete the other lines from the password file", .0.display())]
     PasswordLines(PathBuf),
-    /// The two passwords for a new key file are not the same.
+    /// The password for a new key file and its confirmation differ.
     #[error("the two passwords differ; run the command again")]
     PasswordsDiffer,
-    /// The password in the environment variable is not text in UTF-8.
+    /// The password in the environment variable is not valid UTF-8.
     #[error("the password in {VARIABLE} is not UTF-8; give --password-file")]
     Variable,
     /// `eigenshift keys` never overwrites a file: the key in it would be lost.

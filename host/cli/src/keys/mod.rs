@@ -1,6 +1,6 @@
 //! `eigenshift keys`: generate, import and inspect key files. The other commands open their key files through this module.
 //!
-//! - `open` opens key files, `password` finds their passwords, `error` has the errors with their codes.
+//! - `open` opens key files, `password` obtains their passwords, and `error` defines the errors and their codes.
 
 mod error;
 mod open;
@@ -22,7 +22,7 @@ pub(crate) use open::{
 };
 pub use password::{Password, PasswordArgs};
 
-use self::open::{Content, refused};
+use self::open::{Content, keystore_error};
 use crate::say;
 
 #[derive(Subcommand, Debug)]
@@ -129,17 +129,17 @@ impl Key {
     /// Formats the address or the public key.
     fn public(&self) -> String {
         match self {
-            Self::Account(wallet) => address(wallet),
-            Self::Bls(secret) => public_key(&keystore::public_key_text(secret)),
+            Self::Account(wallet) => format_address(wallet),
+            Self::Bls(secret) => format_public_key(&keystore::public_key_text(secret)),
         }
     }
 }
 
-fn address(wallet: &Wallet) -> String {
+fn format_address(wallet: &Wallet) -> String {
     format!("address  {}", wallet.address())
 }
 
-fn public_key(text: &str) -> String {
+fn format_public_key(text: &str) -> String {
     format!("public key  {text}")
 }
 
@@ -148,7 +148,7 @@ pub fn run(command: KeysCommand) -> Result<(), crate::CliError> {
     let env = Env::real();
     match command {
         KeysCommand::New { to, plain } => {
-            check_new(&to.file)?;
+            ensure_file_is_new(&to.file)?;
             let key = Key::generate(to.key_type, &env)?;
             if plain {
                 return Ok(write(&to.file, &key, &Zeroizing::new(hex::encode(key.to_bytes().as_slice())))?);
@@ -156,7 +156,7 @@ pub fn run(command: KeysCommand) -> Result<(), crate::CliError> {
             Ok(encrypt(&to, &key, &env)?)
         }
         KeysCommand::Import { to, from } => {
-            check_new(&to.file)?;
+            ensure_file_is_new(&to.file)?;
             let key = Key::from_bytes(to.key_type, &*key_to_import(from.as_deref())?);
             let key = key.ok_or_else(|| KeyError::Number(from.unwrap_or_else(|| "the key".into())))?;
             Ok(encrypt(&to, &key, &env)?)
@@ -166,16 +166,16 @@ pub fn run(command: KeysCommand) -> Result<(), crate::CliError> {
 }
 
 /// Fails if the file exists. Writing would fail too, but only after the prompts.
-fn check_new(path: &Path) -> Result<(), KeyError> {
+fn ensure_file_is_new(path: &Path) -> Result<(), KeyError> {
     if path.symlink_metadata().is_ok() { Err(KeyError::Exists(path.to_owned())) } else { Ok(()) }
 }
 
 /// Returns the key to import: from its file, or from the terminal.
 fn key_to_import(from: Option<&Path>) -> Result<Zeroizing<[u8; 32]>, KeyError> {
     let Some(path) = from else {
-        let without = KeyError::NoTerminal { what: "the key", instead: "its file with --from" };
-        let typed = password::prompt("Secret key, 64 hexadecimal digits or a decimal number", without)?;
-        return open::plain_secret(Path::new("the key"), &typed);
+        let no_terminal_error = KeyError::NoTerminal { what: "the key", instead: "its file with --from" };
+        let input = password::prompt("Secret key, 64 hexadecimal digits or a decimal number", no_terminal_error)?;
+        return open::parse_plain_secret(Path::new("the key"), &input);
     };
     // Detect a secret key that was passed in place of a path: a "no such file" error would print the key.
     if !path.exists()
@@ -193,7 +193,7 @@ fn key_to_import(from: Option<&Path>) -> Result<Zeroizing<[u8; 32]>, KeyError> {
 }
 
 fn encrypt(to: &NewFile, key: &Key, env: &Env) -> Result<(), KeyError> {
-    let text = key.encrypt(&to.password.choose()?, env).map_err(|error| refused(&to.file, error))?;
+    let text = key.encrypt(&to.password.choose()?, env).map_err(|error| keystore_error(&to.file, error))?;
     write(&to.file, key, &text)
 }
 
@@ -226,12 +226,12 @@ fn show(path: &Path, password: &PasswordArgs) -> Result<(), KeyError> {
     let (key_type, public) = match AccountKeystore::parse(&json) {
         Ok(AccountKeystore { address: Some(address), .. }) => (KeyType::Ecdsa, format!("address  {address}")),
         // Foundry leaves the address out.
-        Ok(_) => (KeyType::Ecdsa, address(&account(path, Password::Command(password))?)),
+        Ok(_) => (KeyType::Ecdsa, format_address(&account(path, Password::Command(password))?)),
         Err(KeystoreError::NotAccount) => {
-            let file = Keystore::parse(&json).map_err(|error| refused(path, error))?;
-            (file.curve.into(), public_key(file.public_key.as_deref().unwrap_or("not in the file")))
+            let file = Keystore::parse(&json).map_err(|error| keystore_error(path, error))?;
+            (file.curve.into(), format_public_key(file.public_key.as_deref().unwrap_or("not in the file")))
         }
-        Err(error) => return Err(refused(path, error)),
+        Err(error) => return Err(keystore_error(path, error)),
     };
     say("encrypted  yes");
     say(&format!("type  {}", key_type.to_possible_value().map(|name| name.get_name().to_owned()).unwrap_or_default()));

@@ -1,4 +1,4 @@
-//! Open key files: encrypted ones, and those with a plain key.
+//! Open key files: both encrypted and unencrypted ones.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -34,13 +34,13 @@ pub(super) fn read(path: &Path) -> Result<Content, KeyError> {
         return Ok(Content::Encrypted(Zeroizing::new(text.to_vec())));
     }
     warn_if_open(path);
-    plain_secret(path, std::str::from_utf8(text).unwrap_or_default()).map(Content::Plain)
+    parse_plain_secret(path, std::str::from_utf8(text).unwrap_or_default()).map(Content::Plain)
 }
 
 /// Parses an unencrypted key. Warns about a short one, because dropped leading zeros are indistinguishable from truncation.
-pub(super) fn plain_secret(path: &Path, text: &str) -> Result<Zeroizing<[u8; 32]>, KeyError> {
+pub(super) fn parse_plain_secret(path: &Path, text: &str) -> Result<Zeroizing<[u8; 32]>, KeyError> {
     let secret = keystore::secret_from_text(text)
-        .map_err(|error| diagnose(path, text).unwrap_or_else(|| refused(path, error)))?;
+        .map_err(|error| diagnose(path, text).unwrap_or_else(|| keystore_error(path, error)))?;
     let digits = text.trim().trim_start_matches("0x").len();
     if digits < 64 {
         let fix = "if it was truncated, it is a different key: copy it again. Otherwise add the leading zeros";
@@ -61,7 +61,7 @@ fn diagnose(path: &Path, text: &str) -> Option<KeyError> {
     Some(KeyError::Lookalike { path, line: first + 1, column, character: lookalike.to_string() })
 }
 
-pub(super) fn refused(path: &Path, error: KeystoreError) -> KeyError {
+pub(super) fn keystore_error(path: &Path, error: KeystoreError) -> KeyError {
     KeyError::Keystore { path: path.to_owned(), error }
 }
 
@@ -78,25 +78,27 @@ fn open<File, Key>(
     decrypt: impl Fn(&File, &str) -> Result<Key, KeystoreError>,
 ) -> Result<Key, KeyError> {
     match read(path)? {
-        Content::Plain(_) if password.is_named() => Err(KeyError::NotEncrypted(path.to_owned())),
+        Content::Plain(_) if password.is_specified() => Err(KeyError::NotEncrypted(path.to_owned())),
         Content::Plain(secret) => plain(&secret).ok_or_else(|| KeyError::Number(path.to_owned())),
         Content::Encrypted(json) => {
-            let file = parse(&json).map_err(|error| refused(path, error))?;
-            let given = password.get(path)?;
-            let opened = decrypt(&file, given.trim_start_matches(BYTE_ORDER_MARK));
-            match opened {
+            let file = parse(&json).map_err(|error| keystore_error(path, error))?;
+            let password_text = password.get(path)?;
+            let result = decrypt(&file, password_text.trim_start_matches(BYTE_ORDER_MARK));
+            match result {
                 // Release 0.1 treated a leading byte order mark as part of the password.
-                Err(KeystoreError::WrongPassword { .. }) if given.starts_with(BYTE_ORDER_MARK) => {
-                    decrypt(&file, &given)
+                Err(KeystoreError::WrongPassword { .. }) if password_text.starts_with(BYTE_ORDER_MARK) => {
+                    decrypt(&file, &password_text)
                 }
-                opened => opened,
+                result => result,
             }
             .map_err(|error| match error {
-                KeystoreError::WrongPassword { .. } if given.contains('\n') => KeyError::PasswordLines(path.to_owned()),
-                KeystoreError::WrongPassword { .. } if given.trim() != given.as_str() => {
+                KeystoreError::WrongPassword { .. } if password_text.contains('\n') => {
+                    KeyError::PasswordLines(path.to_owned())
+                }
+                KeystoreError::WrongPassword { .. } if password_text.trim() != password_text.as_str() => {
                     KeyError::Spaces(path.to_owned())
                 }
-                error => refused(path, error),
+                error => keystore_error(path, error),
             })
         }
     }
@@ -118,7 +120,7 @@ pub(crate) fn open_operator_keys(avs: &AvsConfig) -> Result<(Arc<dyn Signer>, Se
     Ok((open_operator_account(avs)?, open_operator_bls_key(avs)?))
 }
 
-/// Opens `operator-key`. If the configuration sets `operator` instead, returns an account that cannot sign. Blocks.
+/// Opens `operator-key`. If the configuration sets `operator` instead, returns a watch-only account, which cannot sign. Blocks.
 pub(crate) fn open_operator_account(avs: &AvsConfig) -> Result<Arc<dyn Signer>, KeyError> {
     let Some(path) = &avs.operator_key else {
         return Ok(Arc::new(Elsewhere(avs.operator.ok_or(KeyError::NoOperator)?)));

@@ -12,10 +12,10 @@ use zeroize::Zeroizing;
 use super::KeyError;
 use crate::logs;
 
-/// The environment variable with the password for a command.
+/// The environment variable from which CLI commands read a key file's password.
 pub(super) const VARIABLE: &str = "EIGENSHIFT_PASSWORD";
 
-/// A terminal delivers no line longer than this.
+/// The longest line that a terminal can deliver.
 const MAX_PASSWORD_BYTES: usize = 4095;
 
 /// Password options of a command that opens a key file.
@@ -39,7 +39,7 @@ pub enum Password<'a> {
 
 impl Password<'_> {
     /// Whether a password file is specified. That makes sense only for an encrypted key.
-    pub(super) fn is_named(&self) -> bool {
+    pub(super) fn is_specified(&self) -> bool {
         match self {
             Self::Configured { file, .. } => file.is_some(),
             Self::Command(args) => args.password_file.is_some(),
@@ -85,7 +85,7 @@ impl PasswordArgs {
     }
 }
 
-/// Reads a password's file, without the line break that editors add at the end.
+/// Reads a password file, without the line break that editors add at the end.
 ///
 /// Extra lines only cause a warning: earlier releases encrypted keys with all lines as the password.
 fn read(path: &Path) -> Result<Zeroizing<String>, KeyError> {
@@ -102,31 +102,32 @@ fn read(path: &Path) -> Result<Zeroizing<String>, KeyError> {
 }
 
 fn prompt_password(question: &str) -> Result<Zeroizing<String>, KeyError> {
-    let without = KeyError::NoTerminal {
+    let no_terminal_error = KeyError::NoTerminal {
         what: "the password",
         instead: "--password-file, or set the environment variable EIGENSHIFT_PASSWORD",
     };
-    prompt(question, without)
+    prompt(question, no_terminal_error)
 }
 
-/// Prompts on the terminal with echo disabled. Fails with `without` if there is no terminal.
-pub(super) fn prompt(question: &str, without: KeyError) -> Result<Zeroizing<String>, KeyError> {
+/// Prompts on the terminal with echo disabled. Fails with `no_terminal_error` if there is no terminal.
+pub(super) fn prompt(question: &str, no_terminal_error: KeyError) -> Result<Zeroizing<String>, KeyError> {
     let terminal = std::io::stdin();
-    let Ok(original) = tcgetattr(&terminal) else { return Err(without) };
-    let failed = |error: std::io::Error| KeyError::File(file(Path::new("the terminal"), error));
-    let mut silent = original.clone();
-    silent.local_modes.remove(LocalModes::ECHO);
-    tcsetattr(&terminal, OptionalActions::Flush, &silent).map_err(|error| failed(error.into()))?;
+    let Ok(original) = tcgetattr(&terminal) else { return Err(no_terminal_error) };
+    let terminal_error = |error: std::io::Error| KeyError::File(file(Path::new("the terminal"), error));
+    let mut no_echo = original.clone();
+    no_echo.local_modes.remove(LocalModes::ECHO);
+    tcsetattr(&terminal, OptionalActions::Flush, &no_echo).map_err(|error| terminal_error(error.into()))?;
     eprint!("{question}: ");
     let _ = std::io::stderr().flush();
-    // Read unbuffered, because a buffer would keep a copy. A terminal delivers one line at a time.
+    // Read unbuffered, because a buffer would keep a copy of the secret. A terminal delivers one line at a time.
     let mut line = Zeroizing::new([0; MAX_PASSWORD_BYTES + 1]);
     let read = rustix::io::read(&terminal, line.as_mut_slice());
-    let restored = tcsetattr(&terminal, OptionalActions::Now, &original);
+    let restore_result = tcsetattr(&terminal, OptionalActions::Now, &original);
     eprintln!();
-    let length = read.and_then(|length| restored.map(|()| length)).map_err(|error| failed(error.into()))?;
-    let typed = line.get(..length).and_then(|bytes| std::str::from_utf8(bytes).ok());
-    let typed = typed.and_then(|text| text.strip_suffix('\n'));
-    let typed = typed.ok_or_else(|| file(Path::new("the terminal"), "expected a line in UTF-8, up to 4095 bytes"))?;
-    Ok(Zeroizing::new(typed.to_owned()))
+    let length =
+        read.and_then(|length| restore_result.map(|()| length)).map_err(|error| terminal_error(error.into()))?;
+    let input = line.get(..length).and_then(|bytes| std::str::from_utf8(bytes).ok());
+    let input = input.and_then(|text| text.strip_suffix('\n'));
+    let input = input.ok_or_else(|| file(Path::new("the terminal"), "expected a line in UTF-8, up to 4095 bytes"))?;
+    Ok(Zeroizing::new(input.to_owned()))
 }

@@ -20,7 +20,7 @@ use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::layer::Context;
 use tracing_subscriber::registry::LookupSpan;
 
-use super::avs_of;
+use super::enclosing_avs;
 
 /// Size at which a file is rotated.
 const MAX_FILE_BYTES: u64 = 16 * 1024 * 1024;
@@ -35,7 +35,7 @@ pub(crate) fn is_audit(metadata: &Metadata<'_>) -> bool {
 pub(crate) struct Trail {
     folder: PathBuf,
     max_file_bytes: u64,
-    /// `None` until the first line, and after a failure.
+    /// The file being appended to. `None` before the first record is written, and after a failed write.
     newest: Mutex<Option<CurrentFile>>,
 }
 
@@ -123,12 +123,12 @@ impl Visit for Fields {
 impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Trail {
     fn on_event(&self, event: &Event<'_>, context: Context<'_, S>) {
         let mut fields = Fields::default();
-        if let Some(avs) = avs_of(event, &context) {
+        if let Some(avs) = enclosing_avs(event, &context) {
             fields.0.insert("avs".to_owned(), avs.into());
         }
         event.record(&mut fields);
         let mut time = String::new();
-        // A line without a time is better than no line.
+        // If formatting the timestamp fails, write the record without it.
         let _ = SystemTime.format_time(&mut Writer::new(&mut time));
         fields.0.insert("time".to_owned(), time.into());
         if let Err(error) = self.append(&format!("{}\n", Value::Object(fields.0))) {

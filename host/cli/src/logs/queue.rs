@@ -1,4 +1,4 @@
-//! A bounded queue in front of standard error. Only the queue's own thread waits for a reader that has stalled.
+//! A bounded queue in front of standard error. If the process that reads standard error stalls, only the queue's own thread blocks.
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
@@ -40,8 +40,8 @@ impl Queue {
     /// Starts the thread that writes to `sink`. It runs until the process exits.
     pub(super) fn start(sink: impl Write + Send + 'static, format: LogFormat, max_bytes: usize) -> io::Result<Self> {
         let shared = Arc::new(Shared { max_bytes, state: Mutex::default(), changed: Condvar::new() });
-        let writing = Arc::clone(&shared);
-        std::thread::Builder::new().name("log".to_owned()).spawn(move || writing.write_to(sink, format))?;
+        let writer = Arc::clone(&shared);
+        std::thread::Builder::new().name("log".to_owned()).spawn(move || writer.write_to(sink, format))?;
         Ok(Self(shared))
     }
 
@@ -117,12 +117,12 @@ impl Shared {
     }
 }
 
-/// The line that reports a gap. It bypasses `tracing`, so that neither a filter nor a full queue can hide it.
+/// Formats the warning about dropped lines. It bypasses `tracing`, so that neither a filter nor a full queue can hide it.
 fn warning(dropped: u64, format: LogFormat) -> String {
     const TARGET: &str = "eigenshift::logs";
     const MESSAGE: &str = "log lines were dropped: standard error did not accept them; check the program that reads it";
     let mut time = String::new();
-    // A line without a time is better than no line.
+    // If formatting the timestamp fails, write the line without it.
     let _ = SystemTime.format_time(&mut Writer::new(&mut time));
     match format {
         LogFormat::Text => format!("{time}  WARN {TARGET}: {MESSAGE} dropped={dropped}\n"),

@@ -28,7 +28,7 @@ pub(crate) enum OperatorError {
     NoOperatorOf(Address),
     #[error("the operator is registered with another BLS key ({0}); configure that key in bls-key")]
     OtherBlsKey(OperatorId),
-    /// Holds the description of the step.
+    /// A step's transaction was mined, but the step still appears to be missing. Holds the description of the step.
     #[error(
         "the transaction to {0} was mined, but the endpoint still shows this step as missing; it is not sent again: check the \
          endpoint, and run `eigenshift operator status`"

@@ -1,7 +1,7 @@
 //! `eigenshift operator`: register the configured operator with EigenLayer and with its AVS.
 //!
-//! `steps` finds the next transaction, `send` sends or prints it, `safe` writes it for a Safe, `status` shows the completed steps.
-//! `error` says why a step is not possible.
+//! `steps` finds the next transaction, `send` sends or prints it, `safe` writes it to a file for a Safe multisig, `status` shows the
+//! completed steps. `error` says why a step is not possible.
 
 mod error;
 mod safe;
@@ -44,9 +44,10 @@ pub enum OperatorCommand {
     Authorize(authorize::AuthorizeArgs),
     /// Deregister from the AVS. With EigenLayer's middleware, --quorums deregisters from the given quorums only.
     Deregister(StepArgs),
-    /// Publish the node's URL in the registry of EigenLayer's middleware, even if another program published the current socket.
+    /// Publish the node's URL in the registry of EigenLayer's middleware, even if another program published the current socket (the
+    /// operator's address string in that registry).
     UpdateSocket(StepArgs),
-    /// Transport the newest operator table to the AVS's chain, if EigenLayer has not done so yet.
+    /// Transport (copy) the newest operator table to the AVS's chain, if EigenLayer has not done so yet.
     UpdateTable {
         #[command(flatten)]
         step: StepArgs,
@@ -112,7 +113,7 @@ pub(crate) fn sorted(mut quorums: Vec<u8>) -> Vec<u8> {
 }
 
 impl OperatorArgs {
-    fn or_first_quorum(mut self) -> Self {
+    fn with_default_quorum(mut self) -> Self {
         if self.quorums.is_empty() {
             self.quorums.push(0);
         }
@@ -140,12 +141,13 @@ impl Operator {
         Self::open_for(args, false).await
     }
 
-    /// If `is_leaving`, rejects `--quorums` for a registry that ignores it: the operator would leave the whole AVS unintentionally.
+    /// If `is_leaving`, rejects `--quorums` for a registry that ignores that flag: otherwise the operator would leave the whole AVS
+    /// unintentionally.
     async fn open_for(args: OperatorArgs, is_leaving: bool) -> Result<Self, CliError> {
         let config = config::read(&args.config)?;
         let names: Vec<String> = config.avss.iter().map(|avs| avs.id.to_string()).collect();
-        let mut chosen = config.avss.into_iter().filter(|avs| args.avs.as_ref().is_none_or(|id| *id == avs.id));
-        let (Some(avs), None) = (chosen.next(), chosen.next()) else {
+        let mut matching_avss = config.avss.into_iter().filter(|avs| args.avs.as_ref().is_none_or(|id| *id == avs.id));
+        let (Some(avs), None) = (matching_avss.next(), matching_avss.next()) else {
             return Err(OperatorError::NoAvsChosen(names).into());
         };
         if avs.registry_kind != RegistryKind::Middleware && args.quorums.iter().any(|quorum| *quorum != 0) {
@@ -184,9 +186,9 @@ impl Operator {
 
 pub async fn run(command: OperatorCommand) -> Result<(), CliError> {
     match command {
-        OperatorCommand::Status(args) => status::run(&Operator::open(args.or_first_quorum()).await?).await,
+        OperatorCommand::Status(args) => status::run(&Operator::open(args.with_default_quorum()).await?).await,
         OperatorCommand::Register { operator, metadata_url, delivery } => {
-            let operator = Operator::open(operator.or_first_quorum()).await?;
+            let operator = Operator::open(operator.with_default_quorum()).await?;
             if delivery.dry_run {
                 let Some((what, request)) = operator.next_step(&metadata_url).await? else {
                     say("nothing is missing");
@@ -204,8 +206,8 @@ pub async fn run(command: OperatorCommand) -> Result<(), CliError> {
         OperatorCommand::Deregister(args) => {
             let operator = Operator::open_for(args.operator, true).await?;
             let step = operator.deregister_request().await?;
-            let done = "The operator is in none of these quorums.";
-            operator.send_or_print(("leave the AVS", done), &operator.source, step, &args.delivery).await
+            let nothing_to_do = "The operator is in none of these quorums.";
+            operator.send_or_print(("leave the AVS", nothing_to_do), &operator.source, step, &args.delivery).await
         }
         OperatorCommand::UpdateSocket(args) => {
             let operator = Operator::open(args.operator).await?;
@@ -218,15 +220,17 @@ pub async fn run(command: OperatorCommand) -> Result<(), CliError> {
                 operator.wallet = operator.sender()?;
             }
             let step = operator.table_update_request().await?;
-            let done = "The AVS's chain has the newest operator table.";
-            operator.send_or_print(("transport the operator table", done), &operator.chain, step, &args.delivery).await
+            let nothing_to_do = "The AVS's chain has the newest operator table.";
+            operator
+                .send_or_print(("transport the operator table", nothing_to_do), &operator.chain, step, &args.delivery)
+                .await
         }
         OperatorCommand::NameSender { step: args, contract } => {
             let operator = Operator::open(args.operator).await?;
             let step = operator.name_sender_request(contract.unwrap_or(operator.avs.service_manager)).await?;
-            let done = "The contract knows the account.";
+            let nothing_to_do = "The contract knows the account.";
             let what = if operator.avs.sender.is_some() { "name the sender" } else { "name the account in sender-key" };
-            operator.send_or_print((what, done), &operator.chain, step, &args.delivery).await
+            operator.send_or_print((what, nothing_to_do), &operator.chain, step, &args.delivery).await
         }
     }
 }

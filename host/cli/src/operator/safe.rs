@@ -10,9 +10,9 @@ use serde_json::{Value, json};
 /// Size limit when checking whether an existing file is an earlier batch.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
-/// Returns a batch of one transaction.
+/// Returns a Transaction Builder batch that contains one transaction.
 pub(super) fn batch(what: &str, chain_id: u64, safe: Address, request: &TransactionRequest, unix_ms: u64) -> Value {
-    let with = |meta: Value| {
+    let build_batch = |meta: Value| {
         json!({
             "version": "1.0",
             "chainId": chain_id.to_string(),
@@ -27,23 +27,23 @@ pub(super) fn batch(what: &str, chain_id: u64, safe: Address, request: &Transact
     };
     // Without the checksum, the Transaction Builder warns of a changed file. The checksum does not cover the name.
     let safe = safe.to_string();
-    let covered = with(json!({ "name": null, "createdFromSafeAddress": safe }));
-    let checksum = keccak256(hashed_text(&covered)).to_string();
-    with(json!({ "name": what, "createdFromSafeAddress": safe, "checksum": checksum }))
+    let checksummed_batch = build_batch(json!({ "name": null, "createdFromSafeAddress": safe }));
+    let checksum = keccak256(checksum_preimage(&checksummed_batch)).to_string();
+    build_batch(json!({ "name": what, "createdFromSafeAddress": safe, "checksum": checksum }))
 }
 
 /// Returns the text whose hash is the checksum. An object is serialized as the list of its sorted keys, then its values, each followed
 /// by a comma.
-fn hashed_text(value: &Value) -> String {
+fn checksum_preimage(value: &Value) -> String {
     match value {
         Value::Object(fields) => {
             let mut keys: Vec<&str> = fields.keys().map(String::as_str).collect();
             keys.sort_unstable();
             let values: String =
-                keys.iter().filter_map(|key| fields.get(*key)).map(|field| hashed_text(field) + ",").collect();
+                keys.iter().filter_map(|key| fields.get(*key)).map(|field| checksum_preimage(field) + ",").collect();
             format!("{{{}{values}}}", json!(keys))
         }
-        Value::Array(items) => format!("[{}]", items.iter().map(hashed_text).collect::<Vec<_>>().join(",")),
+        Value::Array(items) => format!("[{}]", items.iter().map(checksum_preimage).collect::<Vec<_>>().join(",")),
         other => other.to_string(),
     }
 }

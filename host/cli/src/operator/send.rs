@@ -30,25 +30,25 @@ impl TakenSteps {
 }
 
 impl Operator {
-    /// Sends one transaction after the other until the operator is registered.
+    /// Sends the missing transactions sequentially until the operator is registered.
     pub async fn register(&self, metadata_url: &str) -> Result<(), CliError> {
         self.register_with(metadata_url, None).await
     }
 
-    /// Does the same as `register`. With `batch`, it writes each transaction into that file for a Safe.
+    /// Does the same as `register`. If `batch` is given, writes each transaction to that file for a Safe multisig instead of sending it.
     pub(super) async fn register_with(&self, metadata_url: &str, batch: Option<&Path>) -> Result<(), CliError> {
-        let mut taken = TakenSteps::default();
+        let mut taken_steps = TakenSteps::default();
         loop {
             self.wait_for_pending().await?;
             let Some((what, request)) = self.next_step(metadata_url).await? else { return Ok(()) };
-            taken.add(what)?;
-            let sent = if self.uses_own_wallet(batch) {
+            taken_steps.add(what)?;
+            let result = if self.uses_own_wallet(batch) {
                 self.print_and_wait(what, &request, batch).await
             } else {
                 self.send(what, &self.source, &request).await
             };
-            let Err(error) = sent else { continue };
-            // The usual reason for a failure here is too little stake. Then add the missing amount to the error.
+            let Err(error) = result else { continue };
+            // The usual reason for a failure here is too little stake. In that case, add the shortfall to the error.
             if what == REGISTER && self.avs.registry_kind == RegistryKind::Middleware {
                 let enrolment = self.coordinator().await?.enrolment(self.wallet.address(), &self.quorums).await?;
                 if let Some(shortfall) = self.missing_stake(&enrolment) {
@@ -106,12 +106,12 @@ impl Operator {
         let from = self.wallet.address();
         let to = request.to.unwrap_or_default();
         let data = &request.data;
-        let how = match batch {
+        let instructions = match batch {
             Some(path) => {
                 safe::write(path, &safe::batch(what, id, from, request, self.env.clock.unix_ms()))?;
                 format!("Load {} into Safe's Transaction Builder.", path.display())
             }
-            // The URL in the configuration may hold an access key.
+            // Do not print the configured RPC URL: it may hold an access key.
             None => format!(
                 "Send it from your wallet, for example:\n  \
                  cast send {to} {data} --from {from} --chain {id} --rpc-url \"$ETH_RPC_URL\" --ledger\n\
@@ -119,7 +119,7 @@ impl Operator {
             ),
         };
         say(&format!(
-            "{what}:\n  chain {id}\n  from  {from}\n  to    {to}\n  data  {data}\nNothing is sent yet. {how}"
+            "{what}:\n  chain {id}\n  from  {from}\n  to    {to}\n  data  {data}\nNothing is sent yet. {instructions}"
         ));
         Ok(())
     }
@@ -189,7 +189,7 @@ mod tests {
 
     #[test]
     fn a_run_takes_each_step_at_most_once() {
-        let mut taken = TakenSteps::default();
-        assert_eq!(["first", REGISTER, "first"].map(|what| taken.add(what).is_ok()), [true, true, false]);
+        let mut taken_steps = TakenSteps::default();
+        assert_eq!(["first", REGISTER, "first"].map(|what| taken_steps.add(what).is_ok()), [true, true, false]);
     }
 }

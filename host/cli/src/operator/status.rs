@@ -7,17 +7,17 @@ use super::Operator;
 use super::steps::is_foreign_socket;
 use crate::{CliError, say};
 
-fn yes(value: bool) -> &'static str {
+fn yes_no(value: bool) -> &'static str {
     if value { "yes" } else { "no" }
 }
 
 impl Operator {
     /// Shows the operator's registration with an operator set, and its entry in the newest operator table.
-    async fn show_set(&self, set: TableRegistry) -> Result<(), CliError> {
+    async fn show_operator_set(&self, set: TableRegistry) -> Result<(), CliError> {
         let contracts = self.set_contracts(set).await?;
         let enrolment = contracts.enrolment(&self.chain, self.wallet.address()).await?;
-        say(&format!("operator of EigenLayer  {}", yes(enrolment.is_operator)));
-        say(&format!("BLS key registered  {}", yes(enrolment.key.is_some())));
+        say(&format!("operator of EigenLayer  {}", yes_no(enrolment.is_operator)));
+        say(&format!("BLS key registered  {}", yes_no(enrolment.key.is_some())));
         for part in &enrolment.allocations {
             // A magnitude of 1e18 is 100%.
             let percent = |magnitude: i128| magnitude / 10_i128.pow(16);
@@ -27,7 +27,7 @@ impl Operator {
             };
             say(&format!("allocated of {}  {} %{pending}", part.strategy, percent(part.magnitude.into())));
         }
-        say(&format!("member of operator set {}  {}", set.id, yes(enrolment.is_member)));
+        say(&format!("member of operator set {}  {}", set.id, yes_no(enrolment.is_member)));
         let weights: Vec<String> = enrolment.weights.iter().map(ToString::to_string).collect();
         say(&format!("weight in the next operator table  {}", weights.join(", ")));
         let Some(table) = &enrolment.table else {
@@ -47,7 +47,7 @@ impl Operator {
         say(&format!("newest operator table  {hours} hours old, {state}"));
         say(&format!(
             "operator in that table  {}",
-            enrolment.is_in_table.map_or("unknown: the endpoint has pruned that state", yes)
+            enrolment.is_in_table.map_or("unknown: the endpoint has pruned that state", yes_no)
         ));
         Ok(())
     }
@@ -58,14 +58,14 @@ pub(super) async fn run(operator: &Operator) -> Result<(), CliError> {
     say(&format!("operator  {account}"));
     if operator.avs.registry_kind == RegistryKind::Middleware {
         let enrolment = operator.coordinator().await?.enrolment(account, &operator.quorums).await?;
-        say(&format!("operator of EigenLayer  {}", yes(enrolment.is_operator)));
-        say(&format!("registered with the AVS  {}", yes(enrolment.is_registered)));
+        say(&format!("operator of EigenLayer  {}", yes_no(enrolment.is_operator)));
+        say(&format!("registered with the AVS  {}", yes_no(enrolment.is_registered)));
         say(&format!("published URL  {:?}", enrolment.socket));
         for quorum in &enrolment.quorums {
             say(&format!(
                 "quorum {}  member: {}, stake {}, minimum {}",
                 quorum.number,
-                yes(quorum.is_member),
+                yes_no(quorum.is_member),
                 quorum.stake,
                 quorum.minimum_stake
             ));
@@ -78,7 +78,7 @@ pub(super) async fn run(operator: &Operator) -> Result<(), CliError> {
         }
     }
     if let Registry::OperatorSet(set) = operator.avs.registry() {
-        operator.show_set(set).await?;
+        operator.show_operator_set(set).await?;
     }
     match operator.next_step("").await {
         Ok(Some((what, _))) => say(&format!("to do: {what}, with `eigenshift operator register`")),

@@ -17,12 +17,13 @@ sol! {
 }
 
 pub(super) const REGISTER: &str = "register with the AVS";
-const SET_DELAY: &str = "set the allocation delay, which EigenLayer needs before the first allocation";
+const SET_DELAY_STEP: &str = "set the allocation delay, which EigenLayer needs before the first allocation";
 pub(super) const PUBLISH: &str = "publish the node's URL";
 const MAY_ALLOCATE: &str = "EigenLayer lets the operator allocate stake";
 const MAY_JOIN: &str = "the operator can join the operator set that it has left";
 
-/// Returns whether another program published this socket: nodes of this project publish URLs.
+/// Returns whether another program published this socket (the operator's address string in the registry). EigenShift nodes always publish
+/// HTTP URLs.
 pub(super) fn is_foreign_socket(socket: &str) -> bool {
     !(socket.is_empty() || socket.starts_with("http://") || socket.starts_with("https://"))
 }
@@ -74,8 +75,8 @@ impl Operator {
             let request = coordinator.register(account, &self.bls, socket, &missing).await?;
             return Ok(Some((REGISTER, request)));
         }
-        let is_right = enrolment.socket == url || is_foreign_socket(&enrolment.socket);
-        Ok((!is_right).then(|| (PUBLISH, coordinator.update_socket(url))))
+        let is_up_to_date = enrolment.socket == url || is_foreign_socket(&enrolment.socket);
+        Ok((!is_up_to_date).then(|| (PUBLISH, coordinator.update_socket(url))))
     }
 
     /// Returns the transaction that publishes the node's URL. Returns `None` if the URL is already published.
@@ -100,8 +101,8 @@ impl Operator {
         Ok(table::update(&self.source, &self.chain, &set).await?)
     }
 
-    /// Does the same as `next_step` for this project's own registry. There, the registry's owner allows operators and
-    /// sets their stakes.
+    /// Does the same as `next_step` for this project's own registry. In that registry, the owner adds operators to an allowlist and sets
+    /// their stakes.
     async fn own_registry_step(&self) -> Result<Option<(&'static str, TransactionRequest)>, CliError> {
         let contract = self.avs.registry;
         let account = self.wallet.address();
@@ -146,9 +147,9 @@ impl Operator {
         if let Some(percent) = self.avs.allocate.filter(|_| !enrolment.allocations.iter().any(is_allocated)) {
             match allocations.until_allocating().await? {
                 Wait::No => {}
-                Wait::Until(block) => return Err(self.not_before(block, MAY_ALLOCATE).await?),
+                Wait::Until(block) => return Err(self.not_yet_error(block, MAY_ALLOCATE).await?),
                 Wait::Unknown => return Err(NotYet::Unknown { what: MAY_ALLOCATE }.into()),
-                Wait::Forever => return Ok(Some((SET_DELAY, allocations.set_delay()))),
+                Wait::Forever => return Ok(Some((SET_DELAY_STEP, allocations.set_delay()))),
             }
             return Ok(Some(("allocate stake to the AVS", contracts.allocate(account, percent).await?)));
         }
@@ -157,19 +158,19 @@ impl Operator {
         }
         match allocations.until_joining(&set).await? {
             Wait::No | Wait::Forever => {}
-            Wait::Until(block) => return Err(self.not_before(block, MAY_JOIN).await?),
+            Wait::Until(block) => return Err(self.not_yet_error(block, MAY_JOIN).await?),
             Wait::Unknown => return Err(NotYet::Unknown { what: MAY_JOIN }.into()),
         }
-        // EigenLayer registrars that store sockets decode one from this data. The others ignore it.
+        // EigenLayer registrars that store sockets decode the socket from this data. Other registrars ignore the data.
         let socket = Bytes::from((self.url.clone(),).abi_encode_params());
         Ok(Some((REGISTER, contracts.join(account, socket))))
     }
 
     /// Returns the error for a step that is not possible before `block`.
-    async fn not_before(&self, block: u64, what: &'static str) -> Result<CliError, CliError> {
-        let left = block.saturating_sub(self.source.head().await?.block.number);
+    async fn not_yet_error(&self, block: u64, what: &'static str) -> Result<CliError, CliError> {
+        let blocks_left = block.saturating_sub(self.source.head().await?.block.number);
         // Operators register on Ethereum, which has a block every 12 seconds.
-        let days = (left * 12).div_ceil(24 * 3600);
+        let days = (blocks_left * 12).div_ceil(24 * 3600);
         Ok(NotYet::Until { what, block, days }.into())
     }
 
@@ -202,14 +203,15 @@ impl Operator {
     pub(super) async fn name_sender_request(&self, contract: Address) -> Result<Option<TransactionRequest>, CliError> {
         let submitter = self.sender()?.address();
         let head = self.chain.head().await?.block.hash;
-        let known = match self.chain.call(contract, operatorOfCall { submitter }.abi_encode().into(), head).await {
-            Ok(known) => operatorOfCall::abi_decode_returns(&known).ok(),
-            Err(eigenshift_chain::Error::Reverted(_)) => None,
-            Err(error) => return Err(error.into()),
-        };
-        let known = known.ok_or(OperatorError::NoOperatorOf(contract))?;
-        let name_sender_request = nameSubmitterCall { submitter, allowed: true }.abi_encode();
-        Ok((known != self.wallet.address()).then(|| TransactionRequest::call(contract, name_sender_request)))
+        let mapped_operator =
+            match self.chain.call(contract, operatorOfCall { submitter }.abi_encode().into(), head).await {
+                Ok(output) => operatorOfCall::abi_decode_returns(&output).ok(),
+                Err(eigenshift_chain::Error::Reverted(_)) => None,
+                Err(error) => return Err(error.into()),
+            };
+        let mapped_operator = mapped_operator.ok_or(OperatorError::NoOperatorOf(contract))?;
+        let calldata = nameSubmitterCall { submitter, allowed: true }.abi_encode();
+        Ok((mapped_operator != self.wallet.address()).then(|| TransactionRequest::call(contract, calldata)))
     }
 
     /// Fails if the registry has another BLS key for the operator: the AVS would reject all of this node's responses.
@@ -222,11 +224,12 @@ impl Operator {
 
     /// Returns a message if the operator has too little stake for one of the quorums.
     pub(super) fn missing_stake(&self, enrolment: &Enrolment) -> Option<String> {
-        let short = enrolment.quorums.iter().find(|quorum| !quorum.is_member && quorum.stake < quorum.minimum_stake)?;
+        let understaked =
+            enrolment.quorums.iter().find(|quorum| !quorum.is_member && quorum.stake < quorum.minimum_stake)?;
         Some(format!(
             "quorum {} needs a stake of {}, and the operator has {}: deposit tokens with EigenLayer, have them delegated to \
              the operator, or allocate them to the AVS",
-            short.number, short.minimum_stake, short.stake
+            understaked.number, understaked.minimum_stake, understaked.stake
         ))
     }
 }

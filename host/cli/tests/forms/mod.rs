@@ -364,7 +364,7 @@ fn an_existing_avs_tolerates_an_error_that_release_0_1_accepted() {
         std::fs::create_dir_all(identity.parent().unwrap()).unwrap();
         std::fs::write(identity, "").unwrap();
         assert!(crate::config::read(&path).is_ok());
-        assert_eq!(crate::config::tolerated(&path).len(), 1);
+        assert_eq!(crate::config::tolerated_errors(&path).len(), 1);
     }
 }
 

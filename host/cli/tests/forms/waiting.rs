@@ -132,7 +132,7 @@ fn admin(address: SocketAddr) -> AdminClient {
 #[tokio::test]
 async fn the_retry_advice_includes_the_idempotency_key() {
     let admin = admin(serve(503, |_| json!({ "code": "no-room", "message": "try again" })));
-    let why = admin.post_once::<Value>("/", "1f", &()).await.unwrap_err().to_string();
+    let why = admin.post_idempotent::<Value>("/", "1f", &()).await.unwrap_err().to_string();
     assert!(why.ends_with("try again; retry with `--key 1f` to avoid a duplicate task"), "{why}");
 }
 

@@ -1,5 +1,5 @@
-//! Compiles one component. A plugin host starts this program when `Compiler::Child` names it. Teams need it only when
-//! their own executable does not call `compile::child`.
+//! Compiles one component. A plugin host starts this program when `Compiler::Child` names it. An application that embeds the host needs it
+//! only if its own executable does not call `compile::child`.
 
 use std::process::ExitCode;
 

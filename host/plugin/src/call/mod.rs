@@ -1,4 +1,4 @@
-//! Run one call of a plugin: take a slot, set the limits, call the guest, and report why a call failed.
+//! Run one call of a plugin: acquire a call slot, set the limits, call the guest (the running plugin), and report why a call failed.
 //!
 //! - `reuse`: instances that are kept for later calls.
 
@@ -52,7 +52,7 @@ pub(crate) struct CallResources {
     pub deadline: Duration,
 }
 
-/// A loaded bundle, ready to be called: linked code, limits and capabilities.
+/// A loaded plugin bundle (component and manifest), ready to be called: linked code, limits and capabilities.
 pub(crate) struct Program {
     pub resources: Arc<CallResources>,
     /// The bundle's name.
@@ -81,16 +81,16 @@ pub(crate) struct Program {
 }
 
 /// Which imports a callback may use. `docs/protocol.md` has the table of callbacks.
-pub(crate) enum Uses {
-    /// No import, not even `log`.
+pub(crate) enum AllowedImports {
+    /// No imports, not even `log`.
     Nothing,
     /// `log`, and the manifest's default configuration. Such calls are deterministic across operators.
     ManifestConfig,
     /// `log`, and the operator's configuration.
     OperatorConfig,
-    /// Like `OperatorConfig`, and the chain up to this block.
+    /// Everything in `OperatorConfig`, plus chain reads up to this block.
     Chain(Arc<dyn ChainReader>, BlockRef),
-    /// Everything that the operator grants, and the chain up to this block.
+    /// Every import that the operator grants. Chain reads are limited to blocks up to this one.
     All(Arc<dyn ChainReader>, BlockRef),
 }
 
@@ -100,7 +100,7 @@ pub(crate) struct Callback {
     pub avs: Option<AvsId>,
     pub task: Option<TaskIndex>,
     pub context: CallContext,
-    pub uses: Uses,
+    pub uses: AllowedImports,
     /// Collects context for the error message, in case the call fails.
     pub hint: ErrorHint,
 }
@@ -123,19 +123,21 @@ impl<R, F> GuestCall<R> for F where
 impl Program {
     fn setup(&self, callback: Callback) -> CallSetup {
         let Callback { export, avs, task, context, uses, hint } = callback;
-        let listed = |import| self.imports.contains(&import);
-        let may_log = !matches!(uses, Uses::Nothing);
+        let is_listed = |import| self.imports.contains(&import);
+        let may_log = !matches!(uses, AllowedImports::Nothing);
         // Only callbacks that may be non-deterministic get the key-value store, secrets and HTTP.
-        let is_nondeterministic = matches!(uses, Uses::All(..));
+        let is_nondeterministic = matches!(uses, AllowedImports::All(..));
         let config = match uses {
-            Uses::ManifestConfig if listed(Import::Config) => self.config.defaults.clone(),
-            Uses::OperatorConfig | Uses::Chain(..) | Uses::All(..) if listed(Import::Config) => {
+            AllowedImports::ManifestConfig if is_listed(Import::Config) => self.config.defaults.clone(),
+            AllowedImports::OperatorConfig | AllowedImports::Chain(..) | AllowedImports::All(..)
+                if is_listed(Import::Config) =>
+            {
                 self.config.operator.clone()
             }
             _ => config::Access::default(),
         };
         let chain = match uses {
-            Uses::Chain(reader, bound) | Uses::All(reader, bound) if listed(Import::Chain) => {
+            AllowedImports::Chain(reader, bound) | AllowedImports::All(reader, bound) if is_listed(Import::Chain) => {
                 chain::Access::new(reader, bound, hint.clone())
             }
             _ => chain::Access::default(),
@@ -149,7 +151,7 @@ impl Program {
                 export,
                 avs,
                 task,
-                open: may_log && listed(Import::Log),
+                open: may_log && is_listed(Import::Log),
                 lines: 0,
                 redactor: Arc::clone(&self.redactor),
                 totals: Arc::clone(&self.usage.totals),
@@ -243,12 +245,12 @@ struct Budget {
 }
 
 impl Budget {
-    /// Sets the limits of a store, with `spent` fuel already used. Call this before instantiation, which already runs
+    /// Sets the limits of a store, deducting `spent` from its fuel. Call this before instantiation, which already runs
     /// the guest's start functions.
     fn apply(self, store: &mut Store<CallState>, spent: u64) -> wasmtime::Result<()> {
         store.set_fuel(self.fuel.saturating_sub(spent))?;
         store.set_hostcall_fuel(MAX_HOST_CALL_BYTES);
-        // Yield after two ticks rather than one, because the first tick may arrive immediately.
+        // Yield after two epoch ticks rather than one, because the first tick may arrive immediately.
         store.set_epoch_deadline(2);
         // Normally the guest thread drops a timed-out call at its next yield. This counter is the fallback. Yields are
         // two ticks apart, so it interrupts the call after about twice the deadline.
@@ -279,7 +281,7 @@ impl Budget {
     }
 }
 
-/// Lets other calls use the thread.
+/// Yields once, so that other calls can use the thread.
 fn yield_once() -> impl Future<Output = ()> + Send {
     let mut yielded = false;
     poll_fn(move |context| {
@@ -328,12 +330,12 @@ async fn run_fresh<R: Send + 'static>(
     store.limiter(|state| &mut state.memory);
     budget.apply(&mut store, 0).map_err(internal)?;
     let (result, start) = match pre.instantiate_async(&mut store).await {
-        // Any other error counts as a trap, not as bad output: the guest has returned nothing yet.
+        // An unclassified error during instantiation counts as a trap, not as bad output, because the guest has not returned anything yet.
         Err(error) => (Err(call_error(&error, store.data(), CallError::Trap)), None),
         Ok(instance) => {
             let start_fuel = budget.used_fuel(&store);
             let result = body(&mut store, instance).await;
-            // Any other error means that the returned value does not match the interface.
+            // An unclassified error here means that the returned value does not match the interface.
             let result = result.map_err(|error| call_error(&error, store.data(), CallError::BadOutput));
             (result, Some((instance, start_fuel)))
         }

@@ -1,4 +1,4 @@
-//! Keep instances for later calls, for bundles that ask for it (`runtime.reuse-calls` in `avs.toml`).
+//! Reuse instances across calls, for plugin bundles that enable this (`runtime.reuse-calls` in `avs.toml`).
 //!
 //! JavaScript and Python plugins contain an interpreter, which takes longer to start than most calls take. Earlier
 //! calls leave data in the memory of a kept instance, and later calls can read it. So an instance serves only one callback of one
@@ -51,9 +51,9 @@ impl KeptInstances {
         Arc::new(Self { limits, entries: Mutex::default() })
     }
 
-    /// Returns the index of the next instance to evict, or `None` if all limits are met. If the tenant `newest` has too many instances,
-    /// its oldest one is evicted. If the host-wide instance or memory limit is exceeded, the tenant with the most instances loses its
-    /// oldest one.
+    /// Returns the index of the next instance to evict, or `None` if all limits are met. If the tenant (AVS) `newest` has too many
+    /// instances, its oldest one is evicted. If the host-wide instance or memory limit is exceeded, the tenant with the most instances
+    /// loses its oldest one.
     fn next_to_evict(&self, entries: &[Entry], newest: TenantId) -> Option<usize> {
         let mut counts = BTreeMap::<TenantId, usize>::new();
         for entry in entries {
@@ -112,7 +112,7 @@ impl Drop for Reuse {
 }
 
 impl Reuse {
-    /// `calls` is how many calls one instance serves. Returns `None` for a bundle whose calls all get a fresh instance.
+    /// `calls` is how many calls one instance serves. Returns `None` if that is at most 1, so that every call gets a fresh instance.
     pub(crate) fn new(all: &Arc<KeptInstances>, tenant: TenantId, calls: u32) -> Option<Self> {
         let bundle = Arc::new(ReusingBundle { is_loaded: AtomicBool::new(true), tenant, calls });
         (calls > 1).then(|| Self { all: Arc::clone(all), bundle })
@@ -134,8 +134,8 @@ impl CallReuse {
     /// Takes the most recently used instance, whose memory is the most likely to be in the CPU cache.
     pub(crate) fn take(&self) -> Option<KeptInstance> {
         let mut entries = self.all.entries.lock();
-        let own = |entry: &Entry| entry.export == self.export && Arc::ptr_eq(&entry.bundle, &self.bundle);
-        let position = entries.iter().rposition(own)?;
+        let is_matching = |entry: &Entry| entry.export == self.export && Arc::ptr_eq(&entry.bundle, &self.bundle);
+        let position = entries.iter().rposition(is_matching)?;
         Some(entries.remove(position).kept)
     }
 

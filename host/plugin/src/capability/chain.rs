@@ -1,7 +1,7 @@
 //! Let plugins read the AVS's chain.
 //!
 //! The node implements [`ChainReader`]. This module checks a plugin's arguments, counts its reads and limits the size
-//! of results. So an implementation of the trait only has to read.
+//! of results. An implementation of the trait therefore only has to perform the reads.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -47,7 +47,7 @@ pub enum ChainReadError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BlockHeader {
     pub block: BlockRef,
-    /// Seconds since 1970.
+    /// Unix time, in seconds.
     pub timestamp: u64,
 }
 
@@ -61,8 +61,8 @@ pub trait ChainReader: Send + Sync {
     /// canonical (EIP-1898).
     async fn call(&self, to: Address, data: Bytes, at: BlockRef) -> Result<Bytes, ChainReadError>;
 
-    /// Returns the logs of `address` in the blocks `from` to `to`, inclusive, of the chain that ends in `bound`. With
-    /// `topics0`, returns only logs whose first topic is one of them.
+    /// Returns the logs of `address` in the blocks `from` to `to`, inclusive, of the chain that ends in `bound`. If `topics0` is not empty,
+    /// returns only logs whose first topic is in that list.
     async fn logs(
         &self,
         address: Address,
@@ -72,7 +72,7 @@ pub trait ChainReader: Send + Sync {
         bound: BlockRef,
     ) -> Result<Vec<EventLog>, ChainReadError>;
 
-    /// Returns the header of a block of the chain that ends in `bound`. Without a number, returns the header of
+    /// Returns the header of a block of the chain that ends in `bound`. If `number` is `None`, returns the header of
     /// `bound`.
     async fn header(&self, number: Option<u64>, bound: BlockRef) -> Result<BlockHeader, ChainReadError>;
 
@@ -111,7 +111,7 @@ fn address(bytes: &[u8]) -> Result<Address, wit::ChainError> {
     Address::try_from(bytes).map_err(|_| invalid(format!("an address has {} bytes, expected 20", bytes.len())))
 }
 
-/// The chain as one call sees it.
+/// A chain reader for one call, limited to blocks up to `bound`.
 #[derive(Clone)]
 struct BoundReader {
     reader: Arc<dyn ChainReader>,
@@ -243,7 +243,7 @@ impl CallState {
     }
 }
 
-/// The result of a chain read. The outer error ends the call, the inner one goes to the guest.
+/// The result of a chain read. The outer error aborts the plugin call; the inner error is returned to the guest.
 type Read<T> = wasmtime::Result<Result<T, wit::ChainError>>;
 
 impl wit::Host for CallState {

@@ -18,7 +18,7 @@ const MAX_READS_PER_CALL: u32 = 256;
 /// Longest value that an operator may set. Defaults in the manifest have the same limit.
 const MAX_VALUE_BYTES: usize = 4 * 1024;
 
-/// The configuration of a loaded bundle. Each call gets a clone of one of the two fields.
+/// The configuration of a loaded bundle. Each call gets a clone of either `defaults` or `operator`.
 pub(crate) struct Config {
     /// Only the manifest's defaults.
     pub defaults: Access,

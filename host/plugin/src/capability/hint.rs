@@ -8,9 +8,10 @@ use super::secrets::Redactor;
 use crate::manifest::Import;
 use crate::text::{MAX_TEXT_BYTES, clean};
 
-/// The last denial or failed read in a call, or the last warning or error that the plugin logged. Clones share the text.
+/// The last denied access or failed chain read in a call, or the last warning or error that the plugin logged. Clones share the text.
 ///
-/// Without it, users would not learn why a call failed: plugins often discard the host's error, and a panic message only reaches the log.
+/// Without this hint, users would not learn why a call failed: plugins often discard the host's error, and a panic message only reaches the
+/// log.
 #[derive(Clone, Default)]
 pub(crate) struct ErrorHint(Arc<Mutex<String>>);
 
@@ -37,7 +38,7 @@ impl ErrorHint {
         if hint.is_empty() || why.contains(hint.as_str()) {
             return why;
         }
-        clean(&format!("{why}; before that: {hint}"), MAX_TEXT_BYTES)
+        clean(&format!("{why}; earlier in this call: {hint}"), MAX_TEXT_BYTES)
     }
 }
 

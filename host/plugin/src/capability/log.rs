@@ -31,7 +31,7 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// Returns another log of the same call, which counts its lines separately.
+    /// Returns a second log for the same call, with a separate line count.
     pub(crate) fn with_own_line_limit(&self) -> Self {
         Self { lines: 0, ..self.clone() }
     }

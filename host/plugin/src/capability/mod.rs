@@ -1,6 +1,6 @@
 //! Decide what a plugin may reach outside its sandbox.
 //!
-//! An import works when the bundle's manifest lists it, the operator grants it, and the callback that runs may use it
+//! A plugin can use an import only if its manifest lists it, the operator grants it, and the running callback may use it
 //! (`docs/protocol.md` has the table).
 //!
 //! - A component may import an interface that its manifest does not list, because the JavaScript and Python toolchains
@@ -44,8 +44,8 @@ pub struct Grants {
     pub imports: BTreeSet<Import>,
     /// Values for keys that the manifest declares. A key that is not set here takes the manifest's default.
     pub config: BTreeMap<String, String>,
-    /// The contracts that the plugin may call with transactions, besides the service manager. Without a rule for the
-    /// service manager, the plugin may call the service manager, but cannot send it ether.
+    /// The contracts that the plugin may call with transactions, besides the service manager. If there is no rule for the service manager,
+    /// the plugin may call the service manager, but cannot send it ether.
     pub transactions: Vec<TransactionRule>,
 }
 
@@ -77,7 +77,7 @@ impl FromIterator<Import> for Grants {
 pub enum Verdict {
     /// The interface has only types, so there is nothing to grant.
     Types,
-    /// WASI without access to the machine: every component may use it.
+    /// A sandboxed WASI interface that gives no access to the machine. Every component may use it.
     Closed,
     Granted(Import),
     /// The manifest does not list the import. Its calls return access-denied.
@@ -120,15 +120,14 @@ pub(crate) fn imports_wasi(report: &Report) -> bool {
     report.imports.iter().filter_map(|import| import.name.split_once('@')).any(|(interface, _)| wasi::has(interface))
 }
 
-/// Whether a component built against `version` of an interface runs on a host that has version `served`. Released
-/// versions are compatible when only their last number differs. A draft such as `0.2.0-rc.1` is compatible with no
-/// other version.
-fn is_compatible(version: &str, served: &str) -> bool {
-    match served.rsplit_once('.') {
-        Some((track, _)) if !served.contains('-') => {
-            version.strip_prefix(track).is_some_and(|rest| rest.starts_with('.'))
+/// Whether a component built against `version` of an interface runs on a host that implements version `host_version`. Released versions are
+/// compatible if they differ only in the patch number. A draft such as `0.2.0-rc.1` is compatible with no other version.
+fn is_compatible(version: &str, host_version: &str) -> bool {
+    match host_version.rsplit_once('.') {
+        Some((major_minor, _)) if !host_version.contains('-') => {
+            version.strip_prefix(major_minor).is_some_and(|rest| rest.starts_with('.'))
         }
-        _ => version == served,
+        _ => version == host_version,
     }
 }
 
@@ -140,7 +139,7 @@ fn verdict(name: &str, manifest: &Manifest, grants: &Grants) -> Verdict {
         (true, true) => Verdict::Granted(import),
     };
     let Some((interface, version)) = name.split_once('@') else { return Verdict::Unknown };
-    let (verdict, served) = match interface {
+    let (verdict, host_version) = match interface {
         "eigenshift:avs/types" => (Verdict::Types, AVS_VERSION),
         "eigenshift:avs/chain" => (granted(Import::Chain), AVS_VERSION),
         "eigenshift:avs/log" => (granted(Import::Log), AVS_VERSION),
@@ -148,13 +147,13 @@ fn verdict(name: &str, manifest: &Manifest, grants: &Grants) -> Verdict {
         "wasi:config/store" => (granted(Import::Config), config::VERSION),
         "wasi:keyvalue/store" | "wasi:keyvalue/atomics" => (granted(Import::Keyvalue), keyvalue::VERSION),
         _ if wasi::HTTP.contains(&interface) => (granted(Import::Http), wasi::VERSION),
-        _ if wasi::CLOSED.contains(&interface) => (Verdict::Closed, wasi::VERSION),
+        _ if wasi::SANDBOXED_INTERFACES.contains(&interface) => (Verdict::Closed, wasi::VERSION),
         _ => return Verdict::Unknown,
     };
-    if is_compatible(version, served) {
+    if is_compatible(version, host_version) {
         verdict
     } else {
-        Verdict::OtherTrack { expected: format!("{interface}@{served}") }
+        Verdict::OtherTrack { expected: format!("{interface}@{host_version}") }
     }
 }
 

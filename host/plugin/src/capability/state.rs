@@ -18,7 +18,7 @@ use crate::usage::Totals;
 /// body. That bounds a call at about 40 MiB.
 const MAX_HANDLES: usize = 256;
 
-/// The guest made more host calls than one call may.
+/// The guest exceeded the limit on host calls per plugin call.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("more than {MAX_HOST_CALLS} host calls")]
 pub(crate) struct TooManyHostCalls;

@@ -20,7 +20,7 @@ pub(crate) struct Transactions {
 }
 
 impl Grants {
-    /// The operator's rules. If none of them is for the service manager, the default one is added.
+    /// The operator's rules. If none of them covers the service manager, the default rule is added.
     fn transaction_rules(&self) -> Vec<TransactionRule> {
         let mut rules = self.transactions.clone();
         if rules.iter().all(|rule| rule.receiver != Receiver::ServiceManager) {
@@ -61,8 +61,8 @@ impl Transactions {
             format!("{to}, function 0x{}{known}", hex::encode(selector))
         };
         let max_value = |rules: &[TransactionRule]| {
-            let allowing = rules.iter().filter(|rule| rule.is_for(to, service_manager, selector));
-            allowing.map(|rule| rule.max_value).max()
+            let matching_rules = rules.iter().filter(|rule| rule.is_for(to, service_manager, selector));
+            matching_rules.map(|rule| rule.max_value).max()
         };
         let listed = max_value(&self.listed);
         let granted = max_value(&self.granted);

@@ -4,7 +4,7 @@
 //! a random key that only this host has, and the host ignores a file that does not verify.
 //!
 //! A file's name contains the identity of the engine (version, settings, processor features) and the component's
-//! digest. So the host never finds code from before an upgrade or from another machine. It removes such files at the
+//! digest. So the host never loads code that was compiled before an upgrade or on another machine. It removes such files at the
 //! next start.
 
 use std::collections::BTreeSet;
@@ -33,9 +33,9 @@ const MAX_FILE_BYTES: u64 = (MAX_CODE_BYTES + TAG_BYTES) as u64;
 /// How much the cache keeps.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CacheLimits {
-    /// Each version of each plugin has one file. Old versions stay until they are evicted.
+    /// Maximum number of files. Each version of each plugin has one file. Old versions stay until they are evicted.
     pub files: usize,
-    /// Bytes of all files.
+    /// Maximum total size of all files, in bytes.
     pub bytes: u64,
 }
 
@@ -45,7 +45,7 @@ impl Default for CacheLimits {
     }
 }
 
-/// A file with compiled code. Sorts least recently used first.
+/// A file with compiled code. The least recently used file sorts first.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct CachedFile {
     /// When the file was last used, in milliseconds since 1970.
@@ -80,7 +80,7 @@ impl Cache {
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, fix));
         }
         let path = directory.join(KEY_FILE);
-        // A key file of another length is damaged. Replace it: the files under the old key no longer verify and are
+        // A key file of the wrong length is corrupt. Replace it: the files authenticated with the old key no longer verify and are
         // removed.
         let found = match env.disk.read(&path, KEY_BYTES as u64) {
             // Another user may have read the key.
@@ -95,7 +95,8 @@ impl Cache {
             None => {
                 env.random.fill(key.as_mut_slice());
                 match env.disk.write_atomic(&path, key.as_slice()) {
-                    // Another process started at the same time, and its key won. This process will recompile after a restart.
+                    // Another process started at the same time, and its key was stored instead. This process will recompile after a
+                    // restart.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                     written => written?,
                 }
@@ -104,12 +105,12 @@ impl Cache {
         let disk = Arc::clone(&env.disk);
         let clock = Arc::clone(&env.clock);
         let cache = Self { disk, clock, directory: directory.to_owned(), key, engine: format!("{engine:x}-"), limits };
-        cache.remove_others()?;
+        cache.remove_stale_files()?;
         Ok(cache)
     }
 
     /// Removes incomplete files and the files of other engines.
-    fn remove_others(&self) -> io::Result<()> {
+    fn remove_stale_files(&self) -> io::Result<()> {
         for path in self.disk.list(&self.directory)? {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             let unfinished = name.ends_with(TEMPORARY);
@@ -204,17 +205,17 @@ impl Cache {
         code.sort();
         let mut count = code.len();
         let mut bytes = code.iter().map(|file| file.len).sum::<u64>();
-        let full =
+        let is_full =
             |count: usize, bytes: u64| count >= self.limits.files || bytes.saturating_add(len) > self.limits.bytes;
         for file in code.iter().filter(|file| !in_use.contains(&file.path)) {
-            if !full(count, bytes) {
+            if !is_full(count, bytes) {
                 break;
             }
             self.remove(&file.path);
             count -= 1;
             bytes = bytes.saturating_sub(file.len);
         }
-        !full(count, bytes)
+        !is_full(count, bytes)
     }
 
     fn touch(&self, path: &Path) {

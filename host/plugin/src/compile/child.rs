@@ -18,15 +18,15 @@ use crate::text::clean;
 
 /// The process wrote a reply: machine code, or why the component does not compile.
 pub(super) const DONE: i32 = 0;
-/// The process cannot compile any component: its arguments or its input are wrong, or the system refused something.
+/// The process cannot compile any component: its arguments or its input are wrong, or a system call failed.
 pub(super) const UNUSABLE: i32 = 64;
 pub(super) const OUT_OF_MEMORY: i32 = 65;
-/// The process may run only on idle cores, and other programs leave none idle.
+/// The process was restricted to idle cores, but other programs kept all cores busy.
 pub(super) const NO_IDLE_CORE: i32 = 66;
 
 /// How often a process that runs only on idle cores checks its progress.
 const PROGRESS_CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// Minimum CPU time between two checks. With less, the process gives up.
+/// Minimum CPU time that the process must get between two checks. If it gets less, it exits with [`NO_IDLE_CORE`].
 const MIN_PROGRESS: Duration = Duration::from_millis(200);
 /// Stack size of the compiling thread: the same as a typical main thread's.
 const STACK_BYTES: usize = 8 * 1024 * 1024;
@@ -77,7 +77,7 @@ fn cpu_time() -> Duration {
 
 /// Runs `work` on idle cores only. Returns `None` if it gets hardly any CPU time there.
 ///
-/// The calling thread keeps its priority, so that it can give up, and write the reply, while other programs use all cores.
+/// The calling thread keeps its priority, so that it can abandon the work or write the reply even while other programs use all cores.
 fn on_idle_cores<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<Option<T>> {
     let (sender, receiver) = mpsc::channel();
     std::thread::Builder::new().stack_size(STACK_BYTES).spawn(move || {
@@ -91,7 +91,7 @@ fn on_idle_cores<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -
             Ok(done) => return Ok(Some(done)),
             Err(RecvTimeoutError::Timeout) if cpu_time().saturating_sub(before) < MIN_PROGRESS => return Ok(None),
             Err(RecvTimeoutError::Timeout) => {}
-            // The work has panicked, and printed why.
+            // The worker thread panicked, and has already printed the panic message.
             Err(RecvTimeoutError::Disconnected) => std::process::abort(),
         }
     }
@@ -105,7 +105,8 @@ fn compile(args: impl IntoIterator<Item = OsString>) -> Result<i32, ChildError> 
         .collect::<Option<_>>()
         .ok_or(ChildError::Usage)?;
     let [memory_bytes, seconds, max_component, only_idle] = *numbers.as_slice() else { return Err(ChildError::Usage) };
-    // When memory runs out, the kernel should kill this process and not the node. Without `/proc`, it chooses by size.
+    // When memory runs out, the kernel should kill this process and not the node. If `/proc` is unavailable, the kernel chooses by memory
+    // size.
     let _ = std::fs::write("/proc/self/oom_score_adj", MAX_OOM_SCORE);
     confine(Confinement { memory_bytes, cpu: Duration::from_secs(seconds) }).map_err(ChildError::Confine)?;
     let mut input = Vec::new();

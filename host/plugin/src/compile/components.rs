@@ -12,8 +12,8 @@ use wasmtime::component::Component;
 use super::{ComponentLoader, Origin};
 use crate::error::LoadError;
 
-/// A component that is in use or being loaded. The first load holds the lock, so that a second load waits for it. The
-/// `Weak` does not keep the component in memory: the plugins that use it do.
+/// A component that is in use or being loaded. The first load holds the lock, so that a second load waits for it. The reference is `Weak`,
+/// so the component stays in memory only while a plugin uses it.
 type SharedComponent = Arc<tokio::sync::Mutex<Weak<Component>>>;
 
 /// The components of a host, keyed by digest.

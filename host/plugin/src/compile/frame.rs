@@ -29,7 +29,7 @@ pub(super) struct Key(Zeroizing<[u8; KEY_BYTES]>);
 pub(super) struct Reply<'a> {
     /// Identity of the engine that the code was compiled for.
     pub identity: B256,
-    /// The machine code, or a text that says why the component does not compile.
+    /// The machine code, or a message that says why the component does not compile.
     pub outcome: Result<&'a [u8], &'a [u8]>,
 }
 
@@ -51,12 +51,12 @@ pub(super) fn request(key: &Key, component: &[u8]) -> Vec<u8> {
     [MAGIC.as_slice(), key.0.as_slice(), &len, component].concat()
 }
 
-/// Returns the size of a request with a component of that size.
+/// Returns the size of a request whose component has `max_component` bytes.
 pub(super) fn request_len(max_component: u64) -> u64 {
     max_component.saturating_add((MAGIC.len() + KEY_BYTES + LENGTH_BYTES) as u64)
 }
 
-/// Returns the size of a reply with machine code of that size.
+/// Returns the size of a reply whose machine code has `max_code` bytes.
 pub(super) const fn reply_len(max_code: usize) -> usize {
     max_code.saturating_add(1 + IDENTITY + LENGTH_BYTES + TAG_BYTES)
 }
@@ -65,8 +65,8 @@ pub(super) fn read_request(input: &[u8], max_component: u64) -> Option<(Key, &[u
     let rest = input.strip_prefix(MAGIC)?;
     let (key, rest) = rest.split_first_chunk::<KEY_BYTES>()?;
     let (len, component) = rest.split_first_chunk::<LENGTH_BYTES>()?;
-    let whole = u64::from_be_bytes(*len) == component.len() as u64 && component.len() as u64 <= max_component;
-    whole.then(|| (Key::new(*key), component))
+    let is_complete = u64::from_be_bytes(*len) == component.len() as u64 && component.len() as u64 <= max_component;
+    is_complete.then(|| (Key::new(*key), component))
 }
 
 pub(super) fn reply(key: &Key, identity: B256, outcome: Result<&[u8], &[u8]>) -> Option<Vec<u8>> {
@@ -83,9 +83,9 @@ pub(super) fn reply(key: &Key, identity: B256, outcome: Result<&[u8], &[u8]>) ->
 
 /// Returns the reply if its HMAC verifies over the entire output.
 pub(super) fn read_reply<'a>(key: &Key, output: &'a [u8]) -> Option<Reply<'a>> {
-    let (sealed, tag) = output.split_last_chunk::<TAG_BYTES>()?;
-    key.mac(sealed)?.verify_slice(tag).ok()?;
-    let (kind, rest) = sealed.split_first()?;
+    let (authenticated_part, tag) = output.split_last_chunk::<TAG_BYTES>()?;
+    key.mac(authenticated_part)?.verify_slice(tag).ok()?;
+    let (kind, rest) = authenticated_part.split_first()?;
     let (identity, rest) = rest.split_first_chunk::<IDENTITY>()?;
     let (len, bytes) = rest.split_first_chunk::<LENGTH_BYTES>()?;
     if u64::from_be_bytes(*len) != bytes.len() as u64 {
@@ -141,8 +141,8 @@ mod tests {
     #[test]
     fn a_long_reason_is_refused() {
         let key = Key::new([7; 32]);
-        let said = |len| reply(&key, IDENTITY, Err(&vec![b'x'; len])).unwrap();
-        assert!(read_reply(&key, &said(MAX_REASON_BYTES)).is_some_and(|reply| reply.outcome.is_err()));
-        assert!(read_reply(&key, &said(MAX_REASON_BYTES + 1)).is_none());
+        let error_reply = |len| reply(&key, IDENTITY, Err(&vec![b'x'; len])).unwrap();
+        assert!(read_reply(&key, &error_reply(MAX_REASON_BYTES)).is_some_and(|reply| reply.outcome.is_err()));
+        assert!(read_reply(&key, &error_reply(MAX_REASON_BYTES + 1)).is_none());
     }
 }

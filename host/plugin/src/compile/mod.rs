@@ -2,13 +2,13 @@
 //!
 //! Compile time can grow faster than the input, and wasmtime does not treat slow compilation as a security bug. So each
 //! component is compiled in a child process. The child limits its own memory and CPU time, the host kills it on
-//! timeout, and a crash does not harm the host. The first attempt runs only on idle cores. If there are none, a second
-//! child shares the cores at low priority.
+//! timeout, and a crash does not harm the host. The first attempt runs only on idle cores. If no core is idle, a second child shares the
+//! cores at low priority.
 //!
 //! One risk remains: the host runs the code that the child returns. A component that exploits a bug in the compiler can
 //! take over the child and return any code. Compiling in the host's own process would have the same risk. The HMAC in `frame` proves
-//! only that the reply comes from the child, and not from a library that prints to the same output. The child can open no file and no
-//! connection, and it has no more privileges than the host, but it runs as the host's user.
+//! only that the reply comes from the child, and not from a library that prints to the same output. The child cannot open files or
+//! connections, and it has no more privileges than the host, but it runs as the host's user.
 //!
 //! - `components`: shares the work when several bundles have the same component.
 //! - `cache`: machine code on disk.
@@ -66,7 +66,7 @@ pub const CHILD: &str = "compile-child";
 /// Where components are compiled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Compiler {
-    /// In a child process for each component. Use this when other people write the plugins.
+    /// In a child process for each component. Use this for untrusted plugins.
     Child {
         /// An executable whose `main` calls [`child()`] before anything else: `eigenshift-compiler`, or the host's own.
         program: PathBuf,
@@ -91,7 +91,8 @@ impl Compiler {
 /// Limits for compiling one component.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompileLimits {
-    /// Wall-clock limit of one child: at least 1 ms. A second child follows if the first finds no idle core.
+    /// Wall-clock limit of one child: at least 1 ms. If the first child finds no idle core, the host starts a second one with the same
+    /// limit.
     pub time: Duration,
     /// CPU time of all threads together, in whole seconds: at least 1 s.
     pub cpu: Duration,
@@ -121,7 +122,7 @@ pub enum Origin {
 pub(crate) struct ComponentLoader {
     pub env: Env,
     pub engine: Engine,
-    /// Equal for all engines that can run this engine's machine code.
+    /// A hash that is equal for all engines that can run this engine's machine code.
     pub identity: B256,
     pub compiler: Compiler,
     pub limits: CompileLimits,
@@ -203,12 +204,12 @@ impl ComponentLoader {
         if finished.ending == Ending::Code(child::NO_IDLE_CORE) {
             return Ok(None);
         }
-        self.check_ending(&finished)?;
+        self.check_exit_status(&finished)?;
         self.read_reply(&key, &finished.output).map(Some)
     }
 
     /// Returns an error unless the child ended normally.
-    fn check_ending(&self, Finished { ending, errors, .. }: &Finished) -> Result<(), LoadError> {
+    fn check_exit_status(&self, Finished { ending, errors, .. }: &Finished) -> Result<(), LoadError> {
         let limits = &self.limits;
         Err(match *ending {
             Ending::Code(child::DONE) => return Ok(()),

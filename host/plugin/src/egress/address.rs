@@ -1,4 +1,4 @@
-//! The addresses that a plugin must not reach. They are blocked for every host name.
+//! The addresses that a plugin must not reach. They are blocked whichever host name resolves to them.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use ipnet::IpNet;
 
-use super::{Denied, Host, Pattern, Target, shown};
+use super::{Denied, Host, Pattern, Target, truncate_for_error};
 
 /// Maximum number of addresses that [`filter`] returns.
 const MAX_ADDRESSES: usize = 16;
@@ -14,7 +14,7 @@ const MAX_ADDRESSES: usize = 16;
 /// Why an address is blocked. [`BLOCKED`] has the ranges.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Blocked {
-    /// Many systems connect to themselves when they dial such an address.
+    /// An address such as `0.0.0.0`. On many systems, dialling it connects to the local machine.
     Unspecified,
     Loopback,
     /// A public address of this node. The request would reach the node's own listeners.
@@ -136,7 +136,7 @@ const BLOCKED: &[(IpNet, Blocked)] = &[
 ];
 
 /// Returns why a canonical address is blocked, or `None` when it is not.
-fn blocked(address: IpAddr) -> Option<Blocked> {
+fn blocked_reason(address: IpAddr) -> Option<Blocked> {
     BLOCKED.iter().find(|(range, _)| range.contains(&address)).map(|(_, why)| *why)
 }
 
@@ -175,7 +175,7 @@ impl FromStr for Network {
     type Err = NetworkError;
 
     fn from_str(text: &str) -> Result<Self, NetworkError> {
-        Self::parse(text).ok_or_else(|| NetworkError(shown(text)))
+        Self::parse(text).ok_or_else(|| NetworkError(truncate_for_error(text)))
     }
 }
 
@@ -196,7 +196,7 @@ pub struct Policy {
 }
 
 /// Returns the IPv4 address that a NAT64 translator would dial (RFC 6052, the well-known prefix).
-fn translated(address: IpAddr) -> Option<IpAddr> {
+fn nat64_target(address: IpAddr) -> Option<IpAddr> {
     let IpAddr::V6(address) = address else { return None };
     let [0x64, 0xff9b, 0, 0, 0, 0, _, _] = address.segments() else { return None };
     let [.., a, b, c, d] = address.octets();
@@ -212,16 +212,16 @@ impl Policy {
     }
 
     /// Returns why a request to this host must not dial a canonical address, or `None` when it may.
-    fn refuses(&self, host: &Host, address: IpAddr) -> Option<Blocked> {
-        let why = blocked(address).or(self.own.contains(&address).then_some(Blocked::Own))?;
+    fn refusal_reason(&self, host: &Host, address: IpAddr) -> Option<Blocked> {
+        let why = blocked_reason(address).or(self.own.contains(&address).then_some(Blocked::Own))?;
         let allowed = self.allow.iter().any(|(pattern, range)| {
             pattern.matches(host) && range.0.contains(&address) && (why != Blocked::Metadata || range.is_one_address())
         });
         if !allowed {
             return Some(why);
         }
-        // An exception for a translator's range does not unblock the addresses behind the translator.
-        translated(address).and_then(|behind| self.refuses(host, behind))
+        // An exception for a NAT64 range does not unblock the IPv4 addresses that the range translates to.
+        nat64_target(address).and_then(|ipv4_address| self.refusal_reason(host, ipv4_address))
     }
 }
 
@@ -235,7 +235,7 @@ pub fn filter(target: &Target, resolved: &[IpAddr], policy: &Policy) -> Result<V
     let mut allowed = Vec::new();
     let mut first_blocked = None;
     for address in addresses.iter().map(IpAddr::to_canonical) {
-        match policy.refuses(&target.host, address) {
+        match policy.refusal_reason(&target.host, address) {
             Some(why) => first_blocked = first_blocked.or(Some((address, why))),
             None => allowed.push(SocketAddr::new(address, target.port)),
         }

@@ -1,4 +1,4 @@
-//! Decide where a plugin's HTTP requests may go. Pure: this module does no DNS lookups and opens no connections.
+//! Decide where a plugin's HTTP requests may go. This module does no DNS lookups and opens no connections.
 //!
 //! The HTTP client calls [`decide`] before it resolves the name, and [`filter`] on the resolved addresses. It then
 //! dials one of those addresses without resolving the name again, which prevents DNS rebinding.
@@ -7,7 +7,7 @@
 //!
 //! - `rule`: the entries of an allow-list.
 //! - `address`: which addresses are blocked.
-//! - here: the decision on a URL.
+//! - this module: decides whether a method and URL are allowed.
 
 mod address;
 mod rule;
@@ -22,13 +22,13 @@ pub use rule::{Pattern, Rule, RuleError};
 use crate::text::clean;
 
 /// Errors quote at most this much of the rejected text.
-const SHOWN_BYTES: usize = 64;
+const MAX_QUOTED_BYTES: usize = 64;
 
 /// The allowed methods. CONNECT is excluded because its tunnel would bypass every check. TRACE is excluded because its response
 /// contains headers that the guest must not see.
 const METHODS: [&str; 7] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
 
-/// Why a plugin's HTTP request is not sent. Texts that come from the guest are shortened and escaped.
+/// Why a plugin's HTTP request is not sent. Text that comes from the guest is truncated and escaped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Denied {
     /// The plugin used an HTTP method that the host never sends. CONNECT and TRACE are among these, because they would
@@ -115,22 +115,22 @@ impl From<UrlError> for Denied {
     fn from(error: UrlError) -> Self {
         match error {
             UrlError::Malformed(why) => Self::Url(why),
-            UrlError::Scheme(scheme) => Self::Scheme(shown(&scheme)),
+            UrlError::Scheme(scheme) => Self::Scheme(truncate_for_error(&scheme)),
             UrlError::UserInfo => Self::UserInfo,
-            UrlError::Host { host, why } => Self::Host { host: shown(&host), why },
-            UrlError::Port(port) => Self::Port(shown(&port)),
+            UrlError::Host { host, why } => Self::Host { host: truncate_for_error(&host), why },
+            UrlError::Port(port) => Self::Port(truncate_for_error(&port)),
         }
     }
 }
 
-fn shown(text: &str) -> String {
-    clean(text, SHOWN_BYTES)
+fn truncate_for_error(text: &str) -> String {
+    clean(text, MAX_QUOTED_BYTES)
 }
 
 /// Checks a request's method and URL against the rules, before the DNS lookup.
 pub fn decide(method: &str, url: &str, rules: &[Rule]) -> Result<Target, Denied> {
     if !METHODS.contains(&method) {
-        return Err(Denied::Method(shown(method)));
+        return Err(Denied::Method(truncate_for_error(method)));
     }
     let (target, _) = Target::of(url)?;
     if rules.iter().any(|rule| rule.allows(&target)) { Ok(target) } else { Err(Denied::NotAllowed(target.to_string())) }

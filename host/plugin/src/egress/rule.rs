@@ -6,7 +6,7 @@ use std::str::FromStr;
 use eigenshift_config::url::split_authority;
 use eigenshift_config::{FromText, InvalidText};
 
-use super::{Denied, Host, Scheme, Target, shown};
+use super::{Denied, Host, Scheme, Target, truncate_for_error};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Pattern {
@@ -90,7 +90,7 @@ impl FromStr for Rule {
     type Err = RuleError;
 
     fn from_str(text: &str) -> Result<Self, RuleError> {
-        let refuse = |why| RuleError::Form { text: shown(text), why };
+        let refuse = |why| RuleError::Form { text: truncate_for_error(text), why };
         let (scheme, authority) = match text.split_once("://") {
             Some(("http", authority)) => (Scheme::Http, authority),
             Some(("https", authority)) => (Scheme::Https, authority),
@@ -99,7 +99,7 @@ impl FromStr for Rule {
         if authority.contains(['/', '?', '#']) {
             return Err(refuse("remove everything after the host and port: an entry allows every path"));
         }
-        let (wild, rest) = match authority.strip_prefix("*.") {
+        let (is_wildcard, rest) = match authority.strip_prefix("*.") {
             Some(rest) => (true, rest),
             None => (false, authority),
         };
@@ -108,7 +108,7 @@ impl FromStr for Rule {
         }
         let (host, port) = split_authority(rest).map_err(Denied::from)?;
         let port = port.unwrap_or(scheme.default_port());
-        let pattern = match (wild, host) {
+        let pattern = match (is_wildcard, host) {
             (false, host) => Pattern::Exact(host),
             (true, Host::Address(_)) => return Err(refuse("`*.` may be before a name, not before an address")),
             // `*.org` would allow a whole top-level domain.

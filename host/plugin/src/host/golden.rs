@@ -1,9 +1,10 @@
-//! Run a bundle's golden tasks: self-tests in the manifest, each with a known result. The host does not load a plugin that fails one.
+//! Run a bundle's golden tasks: self-tests in the manifest, each with a known result. The host does not load a plugin that fails any of
+//! them.
 
 use eigenshift_types::logic::{CallError, Task};
 use eigenshift_types::{Address, B256, BlockRef, Service};
 
-use crate::call::Uses;
+use crate::call::AllowedImports;
 use crate::error::{GoldenError, LoadError};
 use crate::manifest::Golden;
 use crate::plugin::Plugin;
@@ -29,7 +30,7 @@ async fn run(golden: &Golden, plugin: &Plugin) -> Result<(), GoldenError> {
         reference_block: BlockRef { number: 0, hash: B256::ZERO },
         reference_time: 0,
     };
-    let responses = plugin.run_task(&task, Uses::ManifestConfig).await?;
+    let responses = plugin.run_task(&task, AllowedImports::ManifestConfig).await?;
     let items = plugin.on_submit_task_to_leader(&task, &responses).await?;
     if items.iter().any(|item| item.digest == golden.digest) {
         return Ok(());

@@ -1,4 +1,4 @@
-//! Check, compile and load bundles.
+//! Check, compile and load bundles. A bundle is a plugin's component together with its manifest.
 //!
 //! - `options`: the operator's settings.
 //! - `golden`: tasks with known results, which a plugin must pass when it is loaded.
@@ -41,7 +41,7 @@ const MAX_QUEUED_COMPILES: usize = 32;
 /// Maximum number of instances kept between calls for one AVS.
 const MAX_KEPT_PER_TENANT: usize = 4;
 
-/// What the node provides for one AVS. By default it provides nothing, and the host refuses a bundle that needs more.
+/// What the node provides for one AVS. By default it provides nothing, and the host refuses a bundle that needs a store or a secret.
 #[derive(Clone, Debug, Default)]
 pub struct TenantOptions {
     /// The AVS's key-value store. It persists when another version of the bundle is loaded.
@@ -50,7 +50,7 @@ pub struct TenantOptions {
     pub secrets: Secrets,
     /// The operator's rules for outgoing HTTP requests.
     pub http: HttpPolicy,
-    /// The plugin's sources. With them, errors name the source line of a trap.
+    /// The plugin's sources. If they are set, errors report the source line of a trap.
     pub sources: Option<Arc<dyn Sources>>,
 }
 
@@ -82,7 +82,7 @@ struct Inner {
     next_tenant: AtomicU64,
 }
 
-/// Loads bundles into one WebAssembly engine. Cheap to clone. Its threads end with the last clone and the last plugin.
+/// Loads bundles into one WebAssembly engine. Cheap to clone. Its threads exit once the last clone and the last plugin are dropped.
 #[derive(Clone)]
 pub struct Host(Arc<Inner>);
 
@@ -154,8 +154,9 @@ impl Host {
         self.add_tenant(SandboxTenant::new, options)
     }
 
-    /// Creates a tenant for a bundle version that shadows the active one. Give it a [copy](KeyValueStore::copy) of the
-    /// store. Its calls always run on the slow threads. If `reads_only`, it may send only GET and HEAD requests.
+    /// Creates a tenant for a bundle version that runs alongside the active one, so that their responses can be compared. Give it a
+    /// [copy](KeyValueStore::copy) of the store. Its calls always run on the slow (low-priority) guest threads. If `reads_only`, it may
+    /// send only GET and HEAD requests.
     #[must_use]
     pub fn shadow_tenant(&self, mut options: TenantOptions, reads_only: bool) -> Tenant {
         options.http.reads_only = reads_only;
@@ -173,7 +174,7 @@ impl Host {
         self.load_for(&self.tenant_with(TenantOptions::default()), bundle, grants).await
     }
 
-    /// Loads a bundle for a tenant. Nothing of a refused bundle stays in memory.
+    /// Loads a bundle for a tenant. If the bundle is refused, no part of it stays in memory.
     ///
     /// 1. Checks the manifest against the operator's limits, grants and configuration.
     /// 2. Checks what the component imports and how complex it is.
@@ -181,10 +182,11 @@ impl Host {
     /// 4. Checks the exports and their types, calls `describe`, and runs the golden tasks.
     pub async fn load_for(&self, tenant: &Tenant, bundle: Bundle, grants: &Grants) -> Result<Plugin, LoadError> {
         let CheckedManifest { manifest, config, keyvalue, secrets } =
-            self.provide(tenant, bundle.manifest(), grants)?;
-        let lists = |import| manifest.imports.contains(&import);
+            self.resolve_manifest(tenant, bundle.manifest(), grants)?;
+        let is_listed = |import| manifest.imports.contains(&import);
         let redactor = Arc::new(secrets.redactor());
-        let secrets = if lists(Import::Secrets) { secrets::Access::new(secrets) } else { secrets::Access::default() };
+        let secrets =
+            if is_listed(Import::Secrets) { secrets::Access::new(secrets) } else { secrets::Access::default() };
 
         let len = bundle.component().len();
         let max = self.0.options.max_component_bytes;
@@ -206,7 +208,7 @@ impl Host {
 
         let name: Arc<str> = manifest.name.as_str().into();
         let usage = PluginUsage::new(&tenant.usage);
-        let http = lists(Import::Http).then(|| http::Access {
+        let http = is_listed(Import::Http).then(|| http::Access {
             client: Arc::clone(&tenant.http),
             limits: Arc::new(tenant.http.limits(&manifest.http)),
             plugin: Arc::clone(&name),
@@ -258,7 +260,7 @@ impl Host {
         Ok(manifest)
     }
 
-    fn provide(&self, tenant: &Tenant, manifest: &str, grants: &Grants) -> Result<CheckedManifest, LoadError> {
+    fn resolve_manifest(&self, tenant: &Tenant, manifest: &str, grants: &Grants) -> Result<CheckedManifest, LoadError> {
         let manifest = self.check_manifest(tenant, manifest, grants)?;
         let config = Config::resolve(&manifest, &grants.config)?;
         let keyvalue = if manifest.imports.contains(&Import::Keyvalue) {

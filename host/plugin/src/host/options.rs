@@ -9,12 +9,12 @@ use crate::error::HostError;
 /// The operator's limits for all plugins together. The defaults suit a small machine.
 #[derive(Clone, Debug)]
 pub struct HostOptions {
-    /// Where the host keeps compiled code between starts. The host creates the directory if it is missing, and refuses
-    /// one that other users can access. `None` keeps compiled code only in memory.
+    /// Where the host keeps compiled code between starts. The host creates the directory if it is missing, and refuses a directory that
+    /// other users can access. If this is `None`, compiled code is kept only in memory.
     pub cache_dir: Option<PathBuf>,
     /// Maximum number of concurrent calls, across all plugins: 1 to 1,024.
     pub call_slots: u32,
-    /// Call slots that the plugins of one AVS may hold: at least 1.
+    /// Maximum number of concurrent calls for one tenant (one AVS): at least 1.
     pub slots_per_tenant: u32,
     /// How long a call waits for a slot before it fails with
     /// [`CallError::Busy`](eigenshift_types::logic::CallError::Busy).
@@ -35,9 +35,9 @@ pub struct HostOptions {
     pub guest_memory_bytes: u64,
     /// Memory for the running calls of one AVS, in bytes: at least `max_memory_bytes`.
     pub memory_bytes_per_tenant: u64,
-    /// Instances that are kept between calls, for bundles that ask for it: at most 1,024.
+    /// Maximum number of instances kept between calls, for bundles that enable instance reuse: at most 1,024.
     pub kept_instances: u32,
-    /// Memory of these instances, in bytes. It is not part of `guest_memory_bytes`.
+    /// Total memory of the kept instances, in bytes. It is not part of `guest_memory_bytes`.
     pub kept_memory_bytes: u64,
     pub compiler: Compiler,
     /// Limits for compiling one component. They apply only to [`Compiler::Child`].
@@ -81,10 +81,10 @@ impl HostOptions {
         check(self.compile_threads >= 1, "compile_threads", "at least 1")?;
         let memory = 64 * 1024..=1024 * 1024 * 1024;
         check(memory.contains(&self.max_memory_bytes), "max_memory_bytes", "64 KiB to 1 GiB")?;
-        let one = self.memory_bytes_per_tenant;
-        let all = self.guest_memory_bytes;
-        check(one >= self.max_memory_bytes, "memory_bytes_per_tenant", "at least max_memory_bytes")?;
-        check(all >= one, "guest_memory_bytes", "at least memory_bytes_per_tenant")?;
+        let tenant_memory = self.memory_bytes_per_tenant;
+        let total_memory = self.guest_memory_bytes;
+        check(tenant_memory >= self.max_memory_bytes, "memory_bytes_per_tenant", "at least max_memory_bytes")?;
+        check(total_memory >= tenant_memory, "guest_memory_bytes", "at least memory_bytes_per_tenant")?;
         let limits = &self.compile_limits;
         check(limits.time >= Duration::from_millis(1), "compile_limits.time", "at least 1 ms")?;
         check(limits.cpu >= Duration::from_secs(1), "compile_limits.cpu", "at least 1 s")?;

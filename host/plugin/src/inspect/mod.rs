@@ -1,15 +1,15 @@
 //! Check a component before it is compiled.
 //!
 //! A malicious component could keep the compiler busy for hours or exhaust memory, and the fuel and memory limits apply
-//! only to running plugins. So this module first counts everything that makes work for the compiler.
-//! [`LoadError::TooComplex`] names the limit that a component exceeds. Counting takes one pass, with memory
+//! only to running plugins. So this module first counts everything that adds to the compiler's work.
+//! [`LoadError::TooComplex`] reports the limit that a component exceeds. Counting takes one pass, with memory
 //! proportional to the input. The pass also validates the component's structure. Function bodies are only measured; the
 //! compiler validates them.
 //!
 //! - `scopes`: nested components, and how many instances they create.
 //! - `tally`: the counts so far, checked against the maxima in [`Limit`].
 //! - `types`: component types, without recursion, because hostile types are deeply nested.
-//! - here: the pass, and the [`Report`] of what was found.
+//! - this module: the counting pass, and the [`Report`] that it produces.
 
 mod scopes;
 mod tally;
@@ -52,7 +52,7 @@ pub struct Interface {
 pub struct Report {
     /// Size of the component.
     pub bytes: usize,
-    /// In the component's order.
+    /// The imports, in the order in which the component declares them.
     pub imports: Vec<Interface>,
     pub exports: Vec<Interface>,
     tally: Tally,
@@ -117,7 +117,7 @@ pub(crate) fn check_header(bytes: &[u8]) -> Result<(), LoadError> {
 pub fn inspect(bytes: &[u8]) -> Result<Report, LoadError> {
     check_header(bytes)?;
     let mut pass = Pass {
-        whole: bytes,
+        component_bytes: bytes,
         validator: Validator::new_with_features(features()),
         tally: Tally::default(),
         scopes: Scopes::default(),
@@ -161,7 +161,7 @@ fn functions(types: &Types, name: &str, is_import: bool) -> Vec<String> {
 
 /// The state of one pass over a component.
 struct Pass<'a> {
-    whole: &'a [u8],
+    component_bytes: &'a [u8],
     validator: Validator,
     tally: Tally,
     scopes: Scopes,
@@ -177,7 +177,7 @@ impl Pass<'_> {
     fn take(&mut self, payload: &Payload<'_>) -> Result<Option<Types>, LoadError> {
         self.count(payload)?;
         if let Payload::ComponentTypeSection(section) = payload {
-            types::section(section, self.whole, &mut self.validator, &mut self.extents, &mut self.tally)?;
+            types::section(section, self.component_bytes, &mut self.validator, &mut self.extents, &mut self.tally)?;
             return Ok(None);
         }
         match self.validator.payload(payload).map_err(malformed)? {

@@ -2,7 +2,7 @@
 //!
 //! `wasmparser` reads nested component types with unlimited recursion, and wasmtime uses `wasmparser`: 3 KB of nested
 //! declarations overflow the stack and end the process. So [`Cursor`] first reads the same bytes in a loop and limits
-//! the nesting. Then the validator gets the types one by one. Each type can contain the one before it twice, so sizes
+//! the nesting. Then the validator gets the types one by one. Each type can contain the previous type twice, so sizes
 //! can double from type to type. The pass stops at the first type that is too large.
 
 use std::collections::HashMap;
@@ -21,7 +21,7 @@ use super::tally::Tally;
 use crate::error::LoadError;
 use crate::limits::Limit;
 
-/// The first byte of the component types that contain declarations of other types.
+/// The tag bytes of the two kinds of types that contain nested declarations: component types and instance types.
 const COMPONENT: u8 = 0x41;
 const INSTANCE: u8 = 0x42;
 
@@ -46,11 +46,11 @@ impl<'a> Cursor<'a> {
         let mut open: Vec<u32> = Vec::new();
         self.begin(&mut open, tally)?;
         while let Some(left) = open.last_mut() {
-            let Some(less) = left.checked_sub(1) else {
+            let Some(remaining) = left.checked_sub(1) else {
                 open.pop();
                 continue;
             };
-            *left = less;
+            *left = remaining;
             self.declaration(&mut open, tally)?;
         }
         Ok(())
@@ -95,7 +95,7 @@ impl<'a> Cursor<'a> {
     }
 }
 
-/// The size of a type when it is fully expanded.
+/// The nesting depth and the number of parts of a type when it is fully expanded.
 #[derive(Clone, Copy, Default)]
 struct Extent {
     /// Levels of nesting.
@@ -186,22 +186,24 @@ impl Extents {
 /// Checks a section of component types against the limits and validates it.
 pub(super) fn section(
     section: &ComponentTypeSectionReader<'_>,
-    whole: &[u8],
+    component_bytes: &[u8],
     validator: &mut Validator,
     extents: &mut Extents,
     tally: &mut Tally,
 ) -> Result<(), LoadError> {
     let start = section.original_position();
-    let body = whole.get(start..section.range().end).unwrap_or_default();
+    let body = component_bytes.get(start..section.range().end).unwrap_or_default();
     let mut cursor = Cursor::new(body, start);
     for _ in 0..section.count() {
         let from = cursor.reader.current_position();
         cursor.read_type(tally)?;
         let item = body.get(from..cursor.reader.current_position()).unwrap_or_default();
         // Give the validator this type as a section of its own. A section begins with the number of its items, here 1.
-        let alone = [&[1], item].concat();
-        let alone = ComponentTypeSectionReader::new(BinaryReader::new(&alone, start + from)).map_err(malformed)?;
-        validator.component_type_section(&alone).map_err(malformed)?;
+        let single_type_section = [&[1], item].concat();
+        let single_type_section =
+            ComponentTypeSectionReader::new(BinaryReader::new(&single_type_section, start + from))
+                .map_err(malformed)?;
+        validator.component_type_section(&single_type_section).map_err(malformed)?;
         let Some(types) = validator.types(0) else { continue };
         let Some(newest) = types.component_type_count().checked_sub(1) else { continue };
         let extent = extents.any(types.component_any_type_at(newest), types);

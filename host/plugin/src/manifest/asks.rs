@@ -44,8 +44,9 @@ fn includes(wider: &Trigger, other: &Trigger) -> bool {
         (Trigger::Timer { name, every }, Trigger::Timer { name: other, every: period }) => {
             name == other && every <= period
         }
-        (Trigger::Event { address, topics }, Trigger::Event { address: other, topics: some }) => {
-            let has_topics = topics.is_empty() || !some.is_empty() && some.iter().all(|topic| topics.contains(topic));
+        (Trigger::Event { address, topics }, Trigger::Event { address: other, topics: other_topics }) => {
+            let has_topics = topics.is_empty()
+                || !other_topics.is_empty() && other_topics.iter().all(|topic| topics.contains(topic));
             address == other && has_topics
         }
         _ => false,
@@ -66,11 +67,11 @@ impl Manifest {
     /// here.
     #[must_use]
     pub fn uses(&self) -> Vec<Ask> {
-        let reach = |what: String| Ask { what, max: None };
+        let permission = |what: String| Ask { what, max: None };
         let limit = |key: &str, max: u64| Ask { what: key.to_owned(), max: Some(max) };
-        let mut asks: Vec<Ask> = self.imports.iter().map(|import| reach(format!("the import {import}"))).collect();
-        asks.extend(self.secrets.iter().map(|name| reach(format!("the secret {name}"))));
-        asks.extend(self.http.allow.iter().map(|rule| reach(format!("requests to {rule}"))));
+        let mut asks: Vec<Ask> = self.imports.iter().map(|import| permission(format!("the import {import}"))).collect();
+        asks.extend(self.secrets.iter().map(|name| permission(format!("the secret {name}"))));
+        asks.extend(self.http.allow.iter().map(|rule| permission(format!("requests to {rule}"))));
         asks.extend(self.triggers.iter().map(trigger));
         asks.push(limit("limits.fuel", self.limits.fuel));
         asks.push(limit("limits.memory-bytes", self.limits.memory_bytes));
@@ -87,15 +88,16 @@ impl Manifest {
         asks
     }
 
-    /// Returns the requests of this bundle that are new or higher than in the manifest `before`.
+    /// Returns the permissions that are new, and the limits that are higher, compared with the manifest `before`.
     #[must_use]
     pub fn asks_beyond(&self, before: &Self) -> Vec<Ask> {
-        let mut known = before.asks();
+        let mut existing_asks = before.asks();
         let has_wider = |rule: &&TransactionRule| before.transactions.iter().any(|wider| wider.includes(rule));
-        known.extend(self.transactions.iter().filter(has_wider).map(transactions));
-        let was_as_frequent = |new: &&Trigger| before.triggers.iter().any(|old| includes(old, new));
-        known.extend(self.triggers.iter().filter(was_as_frequent).map(trigger));
-        let is_new = |ask: &Ask| !known.iter().any(|known| known.what == ask.what && known.max >= ask.max);
+        existing_asks.extend(self.transactions.iter().filter(has_wider).map(transactions));
+        let was_covered = |new: &&Trigger| before.triggers.iter().any(|old| includes(old, new));
+        existing_asks.extend(self.triggers.iter().filter(was_covered).map(trigger));
+        let is_new =
+            |ask: &Ask| !existing_asks.iter().any(|existing| existing.what == ask.what && existing.max >= ask.max);
         self.asks().into_iter().filter(is_new).collect()
     }
 }

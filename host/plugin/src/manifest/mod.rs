@@ -10,11 +10,11 @@
 //! fuel = 1_000_000_000
 //! ```
 //!
-//! - here: all keys with their limits and descriptions.
+//! - this module: all keys with their limits and descriptions.
 //! - `values`: the kinds of values.
-//! - `read`: reads the file, checks the rules that concern more than one key, and makes the schema for editors.
+//! - `read`: reads the file, checks the rules that concern more than one key, and generates the JSON schema for editors.
 //! - `transactions`: the rules for a plugin's transactions.
-//! - `asks`: what a bundle requests from an operator, and which requests are new.
+//! - `asks`: the permissions and limits that a bundle requests from an operator, and which of them are new.
 
 mod asks;
 mod read;
@@ -176,7 +176,7 @@ pub enum ConfigType {
 #[serde(try_from = "ConfigTable")]
 pub struct ConfigKey {
     pub kind: ConfigType,
-    /// As the plugin reads it. `None`: the operator has to set a value.
+    /// The default, as the text that the plugin reads. If this is `None`, the operator has to set a value.
     pub default: Option<String>,
     pub doc: Option<String>,
 }
@@ -229,8 +229,8 @@ impl TryFrom<String> for ConfigName {
 
     fn try_from(name: String) -> Result<Self, Self::Error> {
         let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_.".contains(&byte);
-        let fits = (1..=64).contains(&name.len()) && name.bytes().all(is_allowed);
-        if fits { Ok(Self(name)) } else { Err(InvalidValue::ConfigName) }
+        let is_valid = (1..=64).contains(&name.len()) && name.bytes().all(is_allowed);
+        if is_valid { Ok(Self(name)) } else { Err(InvalidValue::ConfigName) }
     }
 }
 
@@ -251,7 +251,7 @@ pub enum Trigger {
     },
     Event {
         address: Address,
-        /// Values for the event's first topic. Empty: every event of the contract.
+        /// Values for the event's first topic. An empty list matches every event of the contract.
         topics: Vec<B256>,
     },
 }
@@ -475,7 +475,7 @@ pub enum ManifestError {
         line: usize,
         key: String,
     },
-    /// A value in `avs.toml` has the wrong type, is outside its limits, or contradicts another key. The message names the key and
+    /// A value in `avs.toml` has the wrong type, is outside its limits, or contradicts another key. The message reports the key and
     /// states the expected value.
     #[error("avs.toml line {line} ({key}): {fix}")]
     Value { line: usize, key: String, fix: String },

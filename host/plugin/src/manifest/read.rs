@@ -35,7 +35,7 @@ pub(super) fn hint(key: &str, known: &str) -> String {
 }
 
 impl Manifest {
-    /// Parses a newly written `avs.toml`. Unlike [`Manifest::parse`], also rejects errors that release 0.1 accepted.
+    /// Parses a newly written `avs.toml`. Unlike [`Manifest::parse`], also reports the errors that release 0.1 did not detect.
     pub fn parse_new(text: &str) -> Result<Self, ManifestError> {
         let manifest = Self::parse(text)?;
         if let Some(error) = mistyped_addresses(text).into_iter().next() {
@@ -77,9 +77,9 @@ impl Manifest {
             return refuse("observe", fix.to_owned());
         }
         let value = manifest.keyvalue.value_bytes;
-        let all = manifest.keyvalue.bytes;
-        if value > all {
-            let fix = format!("{value} is more than keyvalue.bytes, {all}");
+        let total_bytes = manifest.keyvalue.bytes;
+        if value > total_bytes {
+            let fix = format!("{value} is more than keyvalue.bytes, {total_bytes}");
             let key =
                 if line_of(text, "keyvalue.value-bytes").is_some() { "keyvalue.value-bytes" } else { "keyvalue.bytes" };
             return refuse(key, fix);
@@ -94,19 +94,19 @@ impl Manifest {
 pub fn schema() -> String {
     let settings = SchemaSettings::draft07().with(|settings| settings.inline_subschemas = true);
     let schema = settings.into_generator().into_root_schema_for::<Manifest>();
-    format!("{:#}\n", tidy(schema.into()))
+    format!("{:#}\n", normalize_schema(schema.into()))
 }
 
-/// Sorts the members of all objects by name, so that the text does not depend on the features of `serde_json`, removes those without a
-/// value, and joins the lines of descriptions.
-fn tidy(value: Value) -> Value {
+/// Sorts the members of all objects by name, so that the text does not depend on the features of `serde_json`, removes null members, and
+/// joins the lines of descriptions.
+fn normalize_schema(value: Value) -> Value {
     match value {
         Value::Object(members) => {
             let mut members: Vec<_> = members.into_iter().filter(|(_, value)| !value.is_null()).collect();
             members.sort_by(|(a, _), (b, _)| a.cmp(b));
-            Value::Object(members.into_iter().map(|(name, value)| (name, tidy(value))).collect())
+            Value::Object(members.into_iter().map(|(name, value)| (name, normalize_schema(value))).collect())
         }
-        Value::Array(items) => Value::Array(items.into_iter().map(tidy).collect()),
+        Value::Array(items) => Value::Array(items.into_iter().map(normalize_schema).collect()),
         Value::String(text) => Value::String(text.replace('\n', " ")),
         other => other,
     }

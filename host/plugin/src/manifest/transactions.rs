@@ -25,8 +25,9 @@ fn delegating_function(selector: [u8; 4]) -> Option<&'static str> {
 
 /// Returns the signature of the function with this selector, if the host knows it or one of the rules names it.
 pub(crate) fn signature<'a>(selector: [u8; 4], rules: impl Iterator<Item = &'a TransactionRule>) -> Option<&'a str> {
-    let mut named = rules.flat_map(|rule| rule.functions.iter().flatten());
-    delegating_function(selector).or_else(|| Some(&named.find(|function| function.selector == selector)?.signature))
+    let mut listed_functions = rules.flat_map(|rule| rule.functions.iter().flatten());
+    delegating_function(selector)
+        .or_else(|| Some(&listed_functions.find(|function| function.selector == selector)?.signature))
 }
 
 /// Whether the function delegates the caller's privileges to another account. Such a delegation outlives the plugin.
@@ -34,7 +35,7 @@ pub(crate) fn delegates_privileges(selector: [u8; 4]) -> bool {
     delegating_function(selector).is_some()
 }
 
-/// The contracts that a rule is for.
+/// The contracts that a rule applies to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Receiver {
     #[default]
@@ -157,7 +158,7 @@ impl TransactionRule {
         vec![Self::default()]
     }
 
-    /// Whether the rule is for this function. The caller checks the value.
+    /// Whether the rule covers this contract and function. The caller checks the transaction's value.
     pub(crate) fn is_for(&self, to: Address, service_manager: Address, selector: [u8; 4]) -> bool {
         let is_receiver = match self.receiver {
             Receiver::ServiceManager => to == service_manager,

@@ -58,8 +58,12 @@ pub enum InvalidValue {
 
 /// Parses an integer with a unit, such as `5s`, in the syntax that release 0.1 accepts.
 pub fn parse_duration(text: &str) -> Result<Duration, InvalidValue> {
-    let is_new = text.contains(' ') || text.ends_with('d') || text.ends_with("min");
-    if is_new { Err(InvalidValue::DurationUnit) } else { Duration::from_text(text).map_err(InvalidValue::Duration) }
+    let is_newer_syntax = text.contains(' ') || text.ends_with('d') || text.ends_with("min");
+    if is_newer_syntax {
+        Err(InvalidValue::DurationUnit)
+    } else {
+        Duration::from_text(text).map_err(InvalidValue::Duration)
+    }
 }
 
 /// A value that an operator gives to a plugin. The plugin receives it as text.
@@ -91,9 +95,9 @@ pub(super) trait Kind {
 
 /// Text without control characters.
 pub(super) struct Line<const MAX: u64>;
-/// Letters, digits and `-`.
+/// A name made of lower-case letters, digits and `-`.
 pub(super) struct Name<const MAX: u64>;
-/// Bytes after `0x`.
+/// 0x-prefixed hex of at most `MAX` bytes.
 pub(super) struct Hex<const MAX: u64>;
 pub(super) struct Fixed<const BYTES: usize>;
 
@@ -117,10 +121,10 @@ const HEX: &str = "^0x([0-9a-fA-F]{2})*$";
 
 kinds! {
     [const MAX: u64] Line<MAX> => String,
-        |text| letters(text, MAX, |letter| !letter.is_control()).ok_or(InvalidValue::Line { max: MAX }),
+        |text| checked_string(text, MAX, |letter| !letter.is_control()).ok_or(InvalidValue::Line { max: MAX }),
         pattern(1, MAX, r"^[^\u0000-\u001f\u007f]*$");
     [const MAX: u64] Name<MAX> => String,
-        |text| letters(text, MAX, is_name_letter).ok_or(InvalidValue::Name { max: MAX }),
+        |text| checked_string(text, MAX, is_name_letter).ok_or(InvalidValue::Name { max: MAX }),
         pattern(1, MAX, "^[a-z0-9-]*$");
     [const MAX: u64] Hex<MAX> => Vec<u8>,
         |text| bytes(text, 0, MAX).ok_or(InvalidValue::Hex { max: MAX }),
@@ -129,9 +133,9 @@ kinds! {
         fixed_bytes::<BYTES>,
         pattern(2 + 2 * BYTES as u64, 2 + 2 * BYTES as u64, HEX);
     [] Import => Self, import, json_schema!({ "enum": Import::ALL.map(Import::as_str) });
-    [] Rule => Self, |text| parsed(text, 300), pattern(1, 300, r"^https?://[^/?#@\s]+$");
-    [] Receiver => Self, |text| parsed(text, 42), pattern(3, 42, "^(service-manager|any|0x[0-9a-fA-F]{40})$");
-    [] Function => Self, |text| parsed(text, 1024), pattern(3, 1024, r"^[A-Za-z_$][A-Za-z0-9_$]*\(.*\)$");
+    [] Rule => Self, |text| parse_bounded(text, 300), pattern(1, 300, r"^https?://[^/?#@\s]+$");
+    [] Receiver => Self, |text| parse_bounded(text, 42), pattern(3, 42, "^(service-manager|any|0x[0-9a-fA-F]{40})$");
+    [] Function => Self, |text| parse_bounded(text, 1024), pattern(3, 1024, r"^[A-Za-z_$][A-Za-z0-9_$]*\(.*\)$");
     [] Amount => Self, amount, pattern(5, 96, "^[0-9][0-9.]* (ether|gwei|wei)$");
 }
 
@@ -139,9 +143,9 @@ fn pattern(min: u64, max: u64, pattern: &str) -> Schema {
     json_schema!({ "type": "string", "minLength": min, "maxLength": max, "pattern": pattern })
 }
 
-fn letters(text: &str, max: u64, is_allowed: impl Fn(char) -> bool) -> Option<String> {
-    let fits = (1..=max).contains(&(text.len() as u64)) && text.chars().all(is_allowed);
-    fits.then(|| text.to_owned())
+fn checked_string(text: &str, max: u64, is_allowed: impl Fn(char) -> bool) -> Option<String> {
+    let is_valid = (1..=max).contains(&(text.len() as u64)) && text.chars().all(is_allowed);
+    is_valid.then(|| text.to_owned())
 }
 
 const fn is_name_letter(letter: char) -> bool {
@@ -162,8 +166,8 @@ fn import(text: &str) -> Result<Import, InvalidValue> {
     Import::ALL.into_iter().find(|import| import.as_str() == text).ok_or(InvalidValue::Import)
 }
 
-/// Parses a text of at most `max` bytes.
-fn parsed<T: FromStr<Err: Into<InvalidValue>>>(text: &str, max: usize) -> Result<T, InvalidValue> {
+/// Parses a string of at most `max` bytes.
+fn parse_bounded<T: FromStr<Err: Into<InvalidValue>>>(text: &str, max: usize) -> Result<T, InvalidValue> {
     if text.len() > max {
         return Err(InvalidValue::TooLong { len: text.len(), max });
     }
@@ -172,7 +176,7 @@ fn parsed<T: FromStr<Err: Into<InvalidValue>>>(text: &str, max: usize) -> Result
 
 fn amount(text: &str) -> Result<Amount, InvalidValue> {
     let unit = text.split_once(' ').map_or("", |(_, unit)| unit);
-    if ["ether", "gwei", "wei"].contains(&unit) { parsed(text, 96) } else { Err(InvalidValue::AmountUnit) }
+    if ["ether", "gwei", "wei"].contains(&unit) { parse_bounded(text, 96) } else { Err(InvalidValue::AmountUnit) }
 }
 
 /// One value of a kind, for `#[serde(with)]`.

@@ -18,21 +18,21 @@ pub(super) const MAX_URL_BYTES: usize = 2048;
 /// Maximum number of event filters per plugin, and of `topics0` values per filter.
 pub(super) const MAX_FILTERS: usize = 64;
 
-pub(super) fn bad(what: impl Into<String>) -> CallError {
+pub(super) fn bad_output(what: impl Into<String>) -> CallError {
     CallError::BadOutput(what.into())
 }
 
-pub(super) fn at_most(what: &str, len: usize, max: usize) -> Result<(), CallError> {
-    if len <= max { Ok(()) } else { Err(bad(format!("{len} {what}, at most {max} are allowed"))) }
+pub(super) fn check_limit(what: &str, len: usize, max: usize) -> Result<(), CallError> {
+    if len <= max { Ok(()) } else { Err(bad_output(format!("{len} {what}, at most {max} are allowed"))) }
 }
 
 pub(super) fn bytes(what: &str, value: Vec<u8>, max: usize) -> Result<Bytes, CallError> {
-    at_most(&format!("bytes of {what}"), value.len(), max)?;
+    check_limit(&format!("bytes of {what}"), value.len(), max)?;
     Ok(value.into())
 }
 
 pub(super) fn word(what: &str, value: &[u8]) -> Result<B256, CallError> {
-    B256::try_from(value).map_err(|_| bad(format!("{what} has {} bytes, expected 32", value.len())))
+    B256::try_from(value).map_err(|_| bad_output(format!("{what} has {} bytes, expected 32", value.len())))
 }
 
 pub(super) fn number(what: &str, value: &[u8]) -> Result<U256, CallError> {
@@ -40,11 +40,11 @@ pub(super) fn number(what: &str, value: &[u8]) -> Result<U256, CallError> {
 }
 
 pub(super) fn address(what: &str, value: &[u8]) -> Result<Address, CallError> {
-    Address::try_from(value).map_err(|_| bad(format!("{what} has {} bytes, expected 20", value.len())))
+    Address::try_from(value).map_err(|_| bad_output(format!("{what} has {} bytes, expected 20", value.len())))
 }
 
 pub(super) fn key(value: Vec<u8>) -> Result<ResponseKey, CallError> {
-    ResponseKey::new(value).map_err(|error| bad(error.to_string()))
+    ResponseKey::new(value).map_err(|error| bad_output(error.to_string()))
 }
 
 /// Returns the code of a rejection if it has 1 to 64 characters in kebab-case and contains no secret. Otherwise returns

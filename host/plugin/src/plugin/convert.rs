@@ -10,8 +10,8 @@ use eigenshift_types::logic::{
 };
 
 use super::bounds::{
-    MAX_CALLDATA_BYTES, MAX_EXTENSION_BYTES, MAX_FILTERS, MAX_PAYLOAD_BYTES, MAX_REQUEST_BYTES, address, at_most, bad,
-    bytes, key, number, word,
+    MAX_CALLDATA_BYTES, MAX_EXTENSION_BYTES, MAX_FILTERS, MAX_PAYLOAD_BYTES, MAX_REQUEST_BYTES, address, bad_output,
+    bytes, check_limit, key, number, word,
 };
 use super::{wit, wit_directory, wit_lifecycle, wit_observer, wit_rotation, wit_source, wit_submission};
 use crate::capability::ErrorFormatter;
@@ -114,13 +114,13 @@ pub(super) fn signables(
     max: u32,
     redactor: &Redactor,
 ) -> Result<Vec<Signable>, CallError> {
-    at_most("responses to sign", items.len(), max as usize)?;
+    check_limit("responses to sign", items.len(), max as usize)?;
     let mut keys = BTreeSet::new();
     let mut signables = Vec::with_capacity(items.len());
     for item in items {
         let key = key(item.key)?;
         if !keys.insert(key.clone()) {
-            return Err(bad(format!("the response key {} twice", redactor.text(&key.to_string()))));
+            return Err(bad_output(format!("the response key {} twice", redactor.text(&key.to_string()))));
         }
         signables.push(Signable {
             key,
@@ -141,7 +141,7 @@ pub(super) fn transaction(value: wit::Transaction) -> Result<Transaction, CallEr
 }
 
 pub(super) fn filter(value: wit_source::EventFilter) -> Result<EventFilter, CallError> {
-    at_most("topics of a filter", value.topics0.len(), MAX_FILTERS)?;
+    check_limit("topics of a filter", value.topics0.len(), MAX_FILTERS)?;
     Ok(EventFilter {
         address: address("a filter's contract", &value.address)?,
         topics0: value.topics0.iter().map(|topic| word("a topic", topic)).collect::<Result<_, _>>()?,
@@ -151,7 +151,10 @@ pub(super) fn filter(value: wit_source::EventFilter) -> Result<EventFilter, Call
 pub(super) fn plan(value: wit_source::Plan, max_keys: u32, redactor: &Redactor) -> Result<TriggerPlan, CallError> {
     Ok(match value {
         wit_source::Plan::Create(task) if !(1..=max_keys).contains(&task.keys_expected) => {
-            return Err(bad(format!("{} keys expected, the manifest allows 1 to {max_keys}", task.keys_expected)));
+            return Err(bad_output(format!(
+                "{} keys expected, the manifest allows 1 to {max_keys}",
+                task.keys_expected
+            )));
         }
         wit_source::Plan::Create(task) => TriggerPlan::Create(NewTask {
             index: task.index,

@@ -37,9 +37,9 @@ pub(crate) struct Exports {
     pub observer: Option<wit_observer::GuestIndices>,
 }
 
-/// Returns whether a component exports an interface. Fails when the component has another version of it, or lacks one
+/// Returns whether a component exports an interface. Fails if the component exports another version of the interface, or lacks one
 /// of its functions.
-fn exported(
+fn is_exported(
     component: &Component,
     (package, version): Package,
     (interface, functions): Interface,
@@ -65,13 +65,13 @@ impl Exports {
     pub(crate) fn find(pre: &InstancePre<CallState>) -> Result<Self, LoadError> {
         let component = pre.component();
         let wrong_types = |error: wasmtime::Error| LoadError::WrongTypes(engine_error(&error));
-        if !exported(component, AVS, LIFECYCLE)? {
+        if !is_exported(component, AVS, LIFECYCLE)? {
             let (interface, _) = LIFECYCLE;
             return Err(LoadError::MissingExport { name: format!("{PACKAGE}/{interface}@{AVS_VERSION}") });
         }
         macro_rules! optional {
             ($package:expr, $interface:expr, $module:ident) => {
-                if exported(component, $package, $interface)? {
+                if is_exported(component, $package, $interface)? {
                     Some($module::GuestIndices::new(pre).map_err(wrong_types)?)
                 } else {
                     None

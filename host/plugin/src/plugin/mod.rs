@@ -12,7 +12,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bounds::{MAX_FILTERS, MAX_PAYLOAD_BYTES, MAX_URL_BYTES, at_most, bad, bytes, key, rejection_code, word};
+use bounds::{
+    MAX_FILTERS, MAX_PAYLOAD_BYTES, MAX_URL_BYTES, bad_output, bytes, check_limit, key, rejection_code, word,
+};
 pub(crate) use convert::from_task;
 use convert::{
     decision, directory_error, filter, from_candidate, from_certificate, from_observation, from_question, from_service,
@@ -28,7 +30,7 @@ use futures::FutureExt;
 use wasmtime::Store;
 use wasmtime::component::{Component, Instance};
 
-use crate::call::{Callback, Program, Uses};
+use crate::call::{AllowedImports, Callback, Program};
 use crate::capability::bindings::eigenshift::avs::types as wit;
 use crate::capability::bindings::exports::eigenshift::avs::{
     operator_directory as wit_directory, rotation as wit_rotation, task_lifecycle as wit_lifecycle,
@@ -73,7 +75,7 @@ impl fmt::Debug for Plugin {
     }
 }
 
-fn callback(export: &'static str, service: Option<&Service>, task: Option<u32>, uses: Uses) -> Callback {
+fn callback(export: &'static str, service: Option<&Service>, task: Option<u32>, uses: AllowedImports) -> Callback {
     let context = service.map_or(CallContext::default(), |service| CallContext {
         chain_id: service.chain_id,
         service_manager: service.service_manager,
@@ -83,14 +85,14 @@ fn callback(export: &'static str, service: Option<&Service>, task: Option<u32>, 
     Callback { export, avs, task, context, uses, hint: ErrorHint::default() }
 }
 
-fn task_callback(export: &'static str, task: &Task, uses: Uses) -> Callback {
+fn task_callback(export: &'static str, task: &Task, uses: AllowedImports) -> Callback {
     let mut callback = callback(export, Some(&task.service), Some(task.index), uses);
     callback.context.time = task.reference_time;
     callback
 }
 
 impl Exports {
-    /// Loads all interfaces, which checks their types. Returns `task-lifecycle`, the one that every plugin has.
+    /// Loads all exported interfaces, and thereby checks their types. Returns `task-lifecycle`, the one that every plugin has.
     fn load(&self, store: &mut Store<CallState>, instance: &Instance) -> wasmtime::Result<wit_lifecycle::Guest> {
         let lifecycle = self.lifecycle.load(&mut *store, instance)?;
         self.source.as_ref().map(|indices| indices.load(&mut *store, instance)).transpose()?;
@@ -104,21 +106,22 @@ impl Exports {
     /// Checks the types of all exports and calls `describe`.
     pub(crate) async fn describe(&self, program: &Program) -> Result<Descriptor, LoadError> {
         let exports = self.clone();
-        let called = program.call(callback("describe", None, None, Uses::Nothing), move |store, instance| {
-            async move {
-                // The inner result tells wrong types apart from a failed call.
-                match exports.load(store, &instance) {
-                    Ok(guest) => guest.call_describe(store).await.map(Ok),
-                    Err(error) => Ok(Err(engine_error(&error))),
+        let call_future =
+            program.call(callback("describe", None, None, AllowedImports::Nothing), move |store, instance| {
+                async move {
+                    // The inner `Result` distinguishes a type mismatch from a failed call.
+                    match exports.load(store, &instance) {
+                        Ok(guest) => guest.call_describe(store).await.map(Ok),
+                        Err(error) => Ok(Err(engine_error(&error))),
+                    }
                 }
-            }
-            .boxed()
-        });
-        let described = called.await.map_err(LoadError::Describe)?.map_err(LoadError::WrongTypes)?;
+                .boxed()
+            });
+        let description = call_future.await.map_err(LoadError::Describe)?.map_err(LoadError::WrongTypes)?;
         Ok(Descriptor {
-            name: program.redactor.text(&described.name),
-            version: program.redactor.text(&described.version),
-            schema: program.redactor.text(&described.schema),
+            name: program.redactor.text(&description.name),
+            version: program.redactor.text(&description.version),
+            schema: program.redactor.text(&description.schema),
         })
     }
 }
@@ -162,7 +165,7 @@ impl Plugin {
         &self.0.manifest
     }
 
-    /// What the plugin says about itself.
+    /// The name, version and schema that the plugin's `describe` export returned.
     #[must_use]
     pub fn descriptor(&self) -> &Descriptor {
         &self.0.descriptor
@@ -179,12 +182,12 @@ impl Plugin {
         self.0.program.usage.totals.read()
     }
 
-    /// Returns what all plugins of this plugin's tenant have used, and what their running calls hold now. A tenant is
-    /// one AVS on this host. It can have several versions of its plugin loaded.
+    /// Returns the resource usage of all plugins of this plugin's tenant, and the slots and memory that their running calls hold now. A
+    /// tenant is one AVS on this host. It can have several versions of its plugin loaded.
     #[must_use]
     pub fn usage(&self) -> Usage {
         let program = &self.0.program;
-        let (totals, failures) = program.usage.of_tenant();
+        let (totals, failures) = program.usage.tenant_totals();
         let (calls_running, memory_reserved) = program.resources.slots.held(program.tenant.id);
         Usage { totals, failures, calls_running, memory_reserved }
     }
@@ -212,7 +215,7 @@ impl Plugin {
         self.0.exports.rotation.is_some()
     }
 
-    /// Whether the plugin knows the AVS's operators ([`Plugin::is_registered_operator`],
+    /// Whether the plugin can look up the AVS's operators ([`Plugin::is_registered_operator`],
     /// [`Plugin::fetch_operator_url`]).
     #[must_use]
     pub fn has_operator_directory(&self) -> bool {
@@ -240,14 +243,15 @@ impl Plugin {
         &self.0.program.redactor
     }
 
-    /// Does the AVS's work on a task. Returns the responses: at most `keys_per_task`, each at most 16 KiB. Chain reads
+    /// Runs the AVS's logic for a task. Returns the responses: at most `keys_per_task`, each at most 16 KiB. Chain reads
     /// see the task's reference block.
     pub async fn on_task_request(&self, task: &Task, chain: Arc<dyn ChainReader>) -> Result<Vec<Bytes>, CallError> {
-        self.run_task(task, Uses::All(chain, task.reference_block)).await
+        self.run_task(task, AllowedImports::All(chain, task.reference_block)).await
     }
 
-    /// Calls `on-task-request`. `uses` says which imports the plugin may use: a golden task gets fewer than a real one.
-    pub(crate) async fn run_task(&self, task: &Task, uses: Uses) -> Result<Vec<Bytes>, CallError> {
+    /// Calls `on-task-request`. `uses` says which imports the plugin may use: a golden task (a self-test in the manifest) gets fewer
+    /// imports than a real task.
+    pub(crate) async fn run_task(&self, task: &Task, uses: AllowedImports) -> Result<Vec<Bytes>, CallError> {
         let argument = from_task(task);
         let callback = task_callback("on-task-request", task, uses);
         let formatter = self.formatter(&callback);
@@ -258,7 +262,7 @@ impl Plugin {
     }
 
     fn check_responses(&self, responses: Vec<Vec<u8>>) -> Result<Vec<Bytes>, CallError> {
-        at_most("responses", responses.len(), self.0.program.limits.keys_per_task as usize)?;
+        check_limit("responses", responses.len(), self.0.program.limits.keys_per_task as usize)?;
         responses.into_iter().map(|response| bytes("a response", response, MAX_PAYLOAD_BYTES)).collect()
     }
 
@@ -269,7 +273,7 @@ impl Plugin {
         let settings = self.observe_settings().ok_or(CallError::Unsupported)?;
         let argument = from_question(question);
         let mut callback =
-            callback("observe", Some(&question.service), None, Uses::All(chain, question.reference_block));
+            callback("observe", Some(&question.service), None, AllowedImports::All(chain, question.reference_block));
         callback.context.time = question.reference_time;
         let formatter = self.formatter(&callback);
         let value = invoke!(self, indices, callback, |guest, store| guest.call_observe(store, &argument)).await?;
@@ -282,11 +286,12 @@ impl Plugin {
     pub async fn combine(&self, task: &Task, observations: &[Observation]) -> Result<Vec<Bytes>, CallError> {
         let indices = self.0.exports.observer.as_ref().ok_or(CallError::Unsupported)?;
         let argument = from_task(task);
-        let seen: Vec<_> = observations.iter().map(from_observation).collect();
-        let callback = task_callback("combine", task, Uses::ManifestConfig);
+        let wit_observations: Vec<_> = observations.iter().map(from_observation).collect();
+        let callback = task_callback("combine", task, AllowedImports::ManifestConfig);
         let formatter = self.formatter(&callback);
         let responses =
-            invoke!(self, indices, callback, |guest, store| guest.call_combine(store, &argument, &seen)).await?;
+            invoke!(self, indices, callback, |guest, store| guest.call_combine(store, &argument, &wit_observations))
+                .await?;
         self.check_responses(responses.map_err(|error| task_error(error, &formatter))?)
     }
 
@@ -295,7 +300,7 @@ impl Plugin {
     pub async fn on_submit_task_to_leader(&self, task: &Task, responses: &[Bytes]) -> Result<Vec<Signable>, CallError> {
         let argument = from_task(task);
         let responses: Vec<Vec<u8>> = responses.iter().map(|response| response.to_vec()).collect();
-        let callback = task_callback("on-submit-task-to-leader", task, Uses::ManifestConfig);
+        let callback = task_callback("on-submit-task-to-leader", task, AllowedImports::ManifestConfig);
         let formatter = self.formatter(&callback);
         let items = invoke!(self, self.0.exports.lifecycle, callback, |guest, store| guest
             .call_on_submit_task_to_leader(store, &argument, &responses))
@@ -318,18 +323,18 @@ impl Plugin {
             payload: response.payload.to_vec(),
             extension: response.extension.to_vec(),
         };
-        let callback = task_callback("on-leader-process-task-response", task, Uses::ManifestConfig);
+        let callback = task_callback("on-leader-process-task-response", task, AllowedImports::ManifestConfig);
         let verdict = invoke!(self, self.0.exports.lifecycle, callback, |guest, store| guest
             .call_on_leader_process_task_response(store, &argument, &response))
         .await?;
-        let counts = verdict.map_err(|rejection| ProcessError::Rejected {
+        let aggregate_key = verdict.map_err(|rejection| ProcessError::Rejected {
             code: rejection_code(rejection.code, self.redactor()),
             message: self.redactor().text(&rejection.message),
         })?;
         Ok(AggregateKey {
-            task_index: counts.task_index,
-            key: key(counts.key)?,
-            digest: word("a digest", &counts.digest)?,
+            task_index: aggregate_key.task_index,
+            key: key(aggregate_key.key)?,
+            digest: word("a digest", &aggregate_key.digest)?,
         })
     }
 
@@ -337,10 +342,10 @@ impl Plugin {
     pub async fn event_filters(&self, service: &Service) -> Result<Vec<EventFilter>, CallError> {
         let indices = self.0.exports.source.as_ref().ok_or(CallError::Unsupported)?;
         let argument = from_service(service);
-        let callback = callback("event-filters", Some(service), None, Uses::OperatorConfig);
+        let callback = callback("event-filters", Some(service), None, AllowedImports::OperatorConfig);
         let filters =
             invoke!(self, indices, callback, |guest, store| guest.call_event_filters(store, &argument)).await?;
-        at_most("event filters", filters.len(), MAX_FILTERS)?;
+        check_limit("event filters", filters.len(), MAX_FILTERS)?;
         filters.into_iter().map(filter).collect()
     }
 
@@ -356,13 +361,13 @@ impl Plugin {
         let argument = from_service(service);
         let at = from_block(&block);
         let trigger = from_trigger(trigger);
-        let callback = callback("on-trigger", Some(service), None, Uses::Chain(chain, block));
+        let callback = callback("on-trigger", Some(service), None, AllowedImports::Chain(chain, block));
         let formatter = self.formatter(&callback);
-        let planned = invoke!(self, indices, callback, |guest, store| guest
+        let plan_result = invoke!(self, indices, callback, |guest, store| guest
             .call_on_trigger(store, &argument, &at, &trigger))
         .await?;
-        let planned = planned.map_err(|error| source_error(error, &formatter))?;
-        plan(planned, self.0.program.limits.keys_per_task, self.redactor())
+        let plan_result = plan_result.map_err(|error| source_error(error, &formatter))?;
+        plan(plan_result, self.0.program.limits.keys_per_task, self.redactor())
     }
 
     /// Decides whether the certificates suffice to submit the task's result, and encodes the transaction. `is_final` is true for the last
@@ -379,9 +384,9 @@ impl Plugin {
         let argument = from_task(task);
         let at = from_block(&block);
         let certificates: Vec<_> = certificates.iter().map(from_certificate).collect();
-        let callback = task_callback("submit", task, Uses::Chain(chain, block));
+        let callback = task_callback("submit", task, AllowedImports::Chain(chain, block));
         let formatter = self.formatter(&callback);
-        let decided = invoke!(self, indices, callback, |guest, store| guest.call_submit(
+        let decision_result = invoke!(self, indices, callback, |guest, store| guest.call_submit(
             store,
             &argument,
             &certificates,
@@ -389,7 +394,7 @@ impl Plugin {
             &at
         ))
         .await?;
-        decision(decided.map_err(|error| submission_error(error, &formatter))?, self.redactor())
+        decision(decision_result.map_err(|error| submission_error(error, &formatter))?, self.redactor())
     }
 
     /// Returns whether the contract already has the task's result at `block`.
@@ -402,7 +407,7 @@ impl Plugin {
         let indices = self.0.exports.submission.as_ref().ok_or(CallError::Unsupported)?;
         let argument = from_task(task);
         let at = from_block(&block);
-        let callback = task_callback("is-answered", task, Uses::Chain(chain, block));
+        let callback = task_callback("is-answered", task, AllowedImports::Chain(chain, block));
         let formatter = self.formatter(&callback);
         invoke!(self, indices, callback, |guest, store| guest.call_is_answered(store, &argument, &at))
             .await?
@@ -422,7 +427,7 @@ impl Plugin {
         let argument: Vec<_> = candidates.iter().map(from_candidate).collect();
         let last = last.map(|last| last.0.to_vec());
         let seed = seed.to_vec();
-        let callback = callback("next", None, None, Uses::Nothing);
+        let callback = callback("next", None, None, AllowedImports::Nothing);
         let chosen =
             invoke!(self, indices, callback, |guest, store| guest.call_next(store, &argument, last.as_ref(), &seed))
                 .await?;
@@ -442,7 +447,7 @@ impl Plugin {
         let argument = from_service(service);
         let at = from_block(&block);
         let operator = operator.to_vec();
-        let callback = callback("is-registered-operator", Some(service), None, Uses::Chain(chain, block));
+        let callback = callback("is-registered-operator", Some(service), None, AllowedImports::Chain(chain, block));
         let formatter = self.formatter(&callback);
         invoke!(self, indices, callback, |guest, store| guest
             .call_is_registered_operator(store, &argument, &at, &operator))
@@ -450,8 +455,7 @@ impl Plugin {
         .map_err(|error| directory_error(error, &formatter))
     }
 
-    /// Returns the URL that `operator` has published: at most 2 KiB without spaces. The host checks nothing else about
-    /// it.
+    /// Returns the URL that `operator` has published: at most 2 KiB without spaces. The host does not validate the URL any further.
     pub async fn fetch_operator_url(
         &self,
         service: &Service,
@@ -463,16 +467,16 @@ impl Plugin {
         let argument = from_service(service);
         let at = from_block(&block);
         let operator = operator.to_vec();
-        let callback = callback("fetch-operator-url", Some(service), None, Uses::Chain(chain, block));
+        let callback = callback("fetch-operator-url", Some(service), None, AllowedImports::Chain(chain, block));
         let formatter = self.formatter(&callback);
         let url = invoke!(self, indices, callback, |guest, store| guest
             .call_fetch_operator_url(store, &argument, &at, &operator))
         .await?
         .map_err(|error| directory_error(error, &formatter))?;
         if let Some(url) = &url {
-            at_most("bytes of a URL", url.len(), MAX_URL_BYTES)?;
+            check_limit("bytes of a URL", url.len(), MAX_URL_BYTES)?;
             if url.contains(|c: char| c.is_control() || c.is_whitespace()) {
-                return Err(bad("a URL with spaces or control characters"));
+                return Err(bad_output("a URL with spaces or control characters"));
             }
         }
         Ok(url)

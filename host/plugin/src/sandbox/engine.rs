@@ -1,4 +1,4 @@
-//! Set up wasmtime's engine: the settings, each with its reason.
+//! Configure the wasmtime engine. A comment gives the reason for each setting.
 
 use std::hash::{Hash, Hasher};
 use std::num::NonZeroUsize;
@@ -36,7 +36,7 @@ fn pool(slots: u32, max_memory_bytes: usize) -> PoolingAllocationConfig {
     pool.linear_memory_keep_resident(256 * 1024);
     pool.table_keep_resident(64 * 1024);
     pool.async_stack_keep_resident(64 * 1024);
-    // Free slots one by one. With batches, a slot could still wait for its batch after the call has ended, and the next
+    // Free slots one by one. If they were freed in batches, a slot could still wait for its batch after the call has ended, and the next
     // call would find the pool full.
     pool.decommit_batch_size(1);
     // Disabled, because the pagemap scan misses dirty pages that were swapped out. The next guest could read them.
@@ -57,9 +57,9 @@ fn code_settings() -> Config {
     // Fuel is deterministic: the same budget ends a call at the same instruction on every operator.
     config.consume_fuel(true);
     config.operator_cost(fuel::costs());
-    // Epochs are the safety net for wall time, and they let several guests share a thread.
+    // Epoch interruption enforces the wall-clock limit, and it lets several guests share a thread.
     config.epoch_interruption(true);
-    // The bits of a NaN differ between processors. Digests must not.
+    // The bits of a NaN differ between processors. Canonicalize them, so that all operators compute the same digests.
     config.cranelift_nan_canonicalization(true);
     // Results of relaxed SIMD differ between processors.
     config.wasm_relaxed_simd(false);
@@ -75,14 +75,14 @@ fn code_settings() -> Config {
 
     // The WIT package has no async functions. Without the bookkeeping for them, a call is two to three times cheaper.
     config.concurrency_support(false);
-    // Fill each stack with zeros, because another plugin uses it later.
+    // Zero each stack, because another plugin may reuse it later.
     config.async_stack_zeroing(true);
     // A guest and the host functions that it calls share a stack. Host functions can rely on `async_stack_size` minus `max_wasm_stack`.
     // If they overflowed the stack, the process would abort.
     config.max_wasm_stack(512 * 1024);
     config.async_stack_size(2 * 1024 * 1024);
 
-    // The error of a trap says where it happened, with at most 16 functions.
+    // A trap's error includes a backtrace of at most 16 frames.
     config.wasm_backtrace_max_frames(NonZeroUsize::new(16));
     config.generate_address_map(true);
     config

@@ -8,7 +8,7 @@ use wasmtime::{OperatorCost, VariableOperatorCost};
 /// Returns the fuel that an instruction costs. Its operands do not matter.
 const fn cost(name: &[u8]) -> u8 {
     match name {
-        // These make no machine code, or nearly none.
+        // These instructions generate little or no machine code.
         b"Nop" | b"Drop" | b"Block" | b"Loop" | b"Unreachable" | b"Return" | b"Else" | b"End" => 0,
         _ => 1,
     }

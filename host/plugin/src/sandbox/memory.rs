@@ -23,7 +23,7 @@ pub(crate) struct MemoryLimiter {
     /// Bytes in use. This never decreases during a call, so at the end it is the peak. A permitted growth that then
     /// fails stays counted, because it ends the call.
     pub used: usize,
-    /// Whether a growth was refused. A trap after that is reported as a lack of memory.
+    /// Whether a growth was refused. A trap after that is reported as exceeding the memory limit.
     pub refused: bool,
 }
 

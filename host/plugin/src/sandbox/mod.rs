@@ -1,4 +1,5 @@
-//! Confine guests: memory, threads, and shares among tenants. What a guest may import is decided in `capability`.
+//! Confine guests (running plugins): limit their memory, and share threads and call slots fairly among tenants (AVSs). What a guest may
+//! import is decided in `capability`.
 //!
 //! - `engine`: wasmtime's settings. `fuel`: what instructions cost.
 //! - `memory`: the memory limit of a call.

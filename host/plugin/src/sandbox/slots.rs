@@ -21,9 +21,9 @@ pub(crate) struct SlotLimits {
 /// Call slots and their memory. A call takes a slot together with all the memory that its manifest allows, so that a
 /// growth within the manifest's limit never fails for lack of memory.
 ///
-/// Waiting tenants are served round-robin, and no tenant holds more than its share. The last quarter of slots and
-/// memory is reserved for tenants without a running call, so that one tenant's long calls cannot starve the others. A
-/// call that needs much memory may be overtaken by smaller calls of other tenants.
+/// Waiting tenants are served round-robin, and no tenant holds more than its share. The last free quarter of the slots and of the memory is
+/// reserved for tenants that have no running call, so that one tenant's long calls cannot starve the others. A call that needs a lot of
+/// memory may be overtaken by smaller calls of other tenants.
 ///
 /// Invariants: `free` and the sum of `running` add up to the limits. The first call in a tenant's queue waits only
 /// while it cannot be served.
@@ -37,7 +37,7 @@ struct State {
     free: SlotUsage,
     running: BTreeMap<TenantId, SlotUsage>,
     waiting: BTreeMap<TenantId, VecDeque<WaitingCall>>,
-    /// Tenants with waiting calls, each once. The first one is served next.
+    /// The tenants that have waiting calls, each listed once. The first one is served next.
     turns: VecDeque<TenantId>,
 }
 
@@ -126,9 +126,9 @@ impl CallSlots {
 
     /// Gives free slots to waiting calls, round-robin, one slot per tenant in each round. Ends when no waiting tenant can take a slot.
     fn serve(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
-        let mut given = Vec::new();
-        let mut passed_over = 0;
-        while passed_over < state.turns.len()
+        let mut granted_slots = Vec::new();
+        let mut skipped_tenants = 0;
+        while skipped_tenants < state.turns.len()
             && let Some(tenant) = state.turns.pop_front()
         {
             let Some(own) = state.waiting.get_mut(&tenant) else { continue };
@@ -139,13 +139,13 @@ impl CallSlots {
             };
             state.turns.push_back(tenant);
             if !self.may_take(&state, tenant, memory) {
-                passed_over += 1;
+                skipped_tenants += 1;
                 continue;
             }
-            passed_over = 0;
+            skipped_tenants = 0;
             let first = state.waiting.get_mut(&tenant).and_then(VecDeque::pop_front);
             let slot = self.take(&mut state, tenant, memory);
-            given.extend(first.map(|first| (first.sender, slot)));
+            granted_slots.extend(first.map(|first| (first.sender, slot)));
             if state.waiting.get(&tenant).is_some_and(VecDeque::is_empty) {
                 state.waiting.remove(&tenant);
                 state.turns.pop_back();
@@ -154,7 +154,7 @@ impl CallSlots {
         // Release the lock before sending. When a caller has just stopped waiting, sending drops the slot, and that
         // takes the lock.
         drop(state);
-        for (sender, slot) in given {
+        for (sender, slot) in granted_slots {
             let _ = sender.send(slot);
         }
     }

@@ -1,4 +1,5 @@
-//! Decide per tenant whether its next calls begin on the fast or the slow guest threads.
+//! Decide for each tenant (AVS) whether its next calls begin on the fast or the slow (low-priority) guest threads. A call is *long* if it
+//! uses up its CPU budget on the fast threads.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -23,13 +24,13 @@ pub(crate) enum Speed {
     Starved,
 }
 
-/// A tenant as the sandbox sees it.
+/// The scheduling state of a tenant.
 #[derive(Debug)]
 pub(crate) struct SandboxTenant {
     pub id: TenantId,
     /// How many of the next calls begin on the slow threads.
     slow_calls: AtomicU32,
-    /// Calls that began since the last long one, counted up to [`LONG_CALL_WINDOW`].
+    /// Number of calls that began since the last long call, saturating at [`LONG_CALL_WINDOW`].
     since_long: AtomicU32,
 }
 
@@ -59,14 +60,14 @@ impl SandboxTenant {
 
     /// Counts a call that begins now, and returns which threads it begins on.
     pub(crate) fn first_speed(&self) -> Speed {
-        let more = |since: u32| (since < LONG_CALL_WINDOW).then_some(since + 1);
+        let increment = |since: u32| (since < LONG_CALL_WINDOW).then_some(since + 1);
         // Fails when the count has reached its maximum.
-        let _ = self.since_long.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more);
-        let less = |left| match left {
+        let _ = self.since_long.fetch_update(Ordering::Relaxed, Ordering::Relaxed, increment);
+        let decrement = |left| match left {
             0 | ALWAYS_SLOW => None,
             left => Some(left - 1),
         };
-        match self.slow_calls.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less) {
+        match self.slow_calls.fetch_update(Ordering::Relaxed, Ordering::Relaxed, decrement) {
             Err(0) => Speed::Fast,
             _ => Speed::Slow,
         }

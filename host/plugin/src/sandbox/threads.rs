@@ -59,10 +59,10 @@ pub(crate) enum Unfinished {
 
 thread_local! {
     /// CPU time of this thread that has already been attributed to a plugin.
-    static COUNTED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+    static ATTRIBUTED_CPU_TIME: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
-/// Jobs that are ready to run. Tenants take turns.
+/// Jobs that are ready to run. Tenants are served round-robin.
 #[derive(Default)]
 struct FairQueue {
     turns: VecDeque<TenantId>,
@@ -104,9 +104,9 @@ struct Scheduler {
     slow: ThreadGroup,
     starved: ThreadGroup,
     stopping: AtomicBool,
-    /// Calls that have not ended.
+    /// Number of calls that have not ended.
     active: AtomicUsize,
-    /// Whether the ticker sleeps until a call comes.
+    /// Whether the ticker is asleep, waiting for the next call.
     ticker_sleeps: AtomicBool,
     wake_ticker: Notify,
     threads: Arc<dyn env::Threads>,
@@ -115,7 +115,7 @@ struct Scheduler {
     timeouts: Mutex<BTreeMap<Duration, Vec<Weak<Job>>>>,
 }
 
-/// One call, as the scheduler sees it.
+/// The scheduling state of one plugin call.
 struct Job {
     scheduler: Arc<Scheduler>,
     tenant: Arc<SandboxTenant>,
@@ -188,8 +188,8 @@ impl Job {
     /// Runs until the guest yields, waits or ends.
     fn run(self: Arc<Self>) {
         self.state.store(RUNNING, Ordering::Release);
-        let continues = self.poll();
-        if continues && self.state.compare_exchange(RUNNING, IDLE, Ordering::AcqRel, Ordering::Acquire).is_err() {
+        let is_pending = self.poll();
+        if is_pending && self.state.compare_exchange(RUNNING, IDLE, Ordering::AcqRel, Ordering::Acquire).is_err() {
             self.state.store(QUEUED, Ordering::Release);
             self.queue();
         }
@@ -206,27 +206,27 @@ impl Job {
         }
         self.scheduler.count_time(&self.totals.cpu_around);
         let waker = Waker::from(Arc::clone(self));
-        let before = COUNTED.get();
+        let before = ATTRIBUTED_CPU_TIME.get();
         let begun = self.scheduler.clock.monotonic();
         // A host function that panics ends its call, not the thread.
         let polled = catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(&mut Context::from_waker(&waker))));
-        let continues = matches!(polled, Ok(Poll::Pending)) && !self.scheduler.stopping.load(Ordering::Acquire);
-        if continues {
+        let is_pending = matches!(polled, Ok(Poll::Pending)) && !self.scheduler.stopping.load(Ordering::Acquire);
+        if is_pending {
             self.scheduler.count_time(&self.totals.cpu_calls);
         } else {
             *slot = None;
             self.scheduler.count_time(&self.totals.cpu_around);
             self.scheduler.active.fetch_sub(1, Ordering::Relaxed);
         }
-        let took = self.scheduler.clock.monotonic().saturating_sub(begun);
-        self.record_progress(COUNTED.get().saturating_sub(before), took, continues);
-        continues
+        let wall_time = self.scheduler.clock.monotonic().saturating_sub(begun);
+        self.record_progress(ATTRIBUTED_CPU_TIME.get().saturating_sub(before), wall_time, is_pending);
+        is_pending
     }
 
     /// Records the CPU time and wall time of a turn. Moves the job to the slow threads once it has used up its budget on the fast ones.
-    fn record_progress(self: &Arc<Self>, used: Duration, took: Duration, continues: bool) {
+    fn record_progress(self: &Arc<Self>, used: Duration, wall_time: Duration, is_pending: bool) {
         let mut progress = self.progress.lock();
-        if continues && !std::mem::replace(&mut progress.begun, true) {
+        if is_pending && !std::mem::replace(&mut progress.begun, true) {
             self.scheduler.timeouts.lock().entry(self.end).or_default().push(Arc::downgrade(self));
         }
         let before = progress.used;
@@ -234,14 +234,14 @@ impl Job {
         if before < FAST_CPU_BUDGET && progress.used >= FAST_CPU_BUDGET {
             progress.speed = Speed::Slow;
             self.tenant.record_long_call();
-        } else if progress.speed == Speed::Slow && took >= STARVATION_THRESHOLD {
+        } else if progress.speed == Speed::Slow && wall_time >= STARVATION_THRESHOLD {
             progress.speed = Speed::Starved;
         }
     }
 }
 
 impl ThreadGroup {
-    /// Queues a job. Gives the job back as the error when the threads are stopping, because no thread would run it.
+    /// Queues a job. Returns the job as the error if the threads are stopping, because no thread would run it.
     fn push(&self, job: Arc<Job>, stopping: &AtomicBool) -> Result<(), Arc<Job>> {
         let mut queue = self.queue.lock();
         // Checked under the lock: `GuestThreads::drop` drops every job that is in the queue by then.
@@ -287,7 +287,7 @@ impl Scheduler {
     /// Adds the CPU time that this thread has used since the last count.
     fn count_time(&self, total: &AtomicU64) {
         let now = self.threads.cpu_time();
-        let used = now.saturating_sub(COUNTED.replace(now));
+        let used = now.saturating_sub(ATTRIBUTED_CPU_TIME.replace(now));
         total.fetch_add(u64::try_from(used.as_nanos()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
@@ -311,7 +311,7 @@ impl Scheduler {
 
 /// The threads that run guests. They end when this is dropped.
 ///
-/// The queues need no bound: a call takes a [`CallSlot`](super::slots::CallSlot) before it comes here.
+/// The queues need no bound: a call acquires a [`CallSlot`](super::slots::CallSlot) before it is queued.
 pub(crate) struct GuestThreads(Arc<Scheduler>);
 
 impl Drop for GuestThreads {
@@ -416,7 +416,7 @@ impl Drop for AbandonOnDrop<'_> {
     }
 }
 
-/// Starts the thread that raises the engine's epoch every [`TICK_INTERVAL`] while calls run. When the host stops, the thread
+/// Starts the thread that increments the engine's epoch every [`TICK_INTERVAL`] while calls run. When the host stops, the thread
 /// ends after the last call.
 fn start_ticker(env: &Env, engine: &Engine, scheduler: Arc<Scheduler>) -> io::Result<()> {
     // The ticker needs a thread of its own. On a guest thread, a CPU-bound guest would stop the ticks that
@@ -432,7 +432,7 @@ fn start_ticker(env: &Env, engine: &Engine, scheduler: Arc<Scheduler>) -> io::Re
             while !scheduler.stopping.load(Ordering::Acquire) || scheduler.active.load(Ordering::Acquire) > 0 {
                 if idle >= LINGER_TICKS {
                     scheduler.ticker_sleeps.store(true, Ordering::SeqCst);
-                    // A call that came before the line above did not wake the ticker.
+                    // A call that started before `ticker_sleeps` was set has not notified the ticker, so check again.
                     if scheduler.active.load(Ordering::SeqCst) == 0 {
                         scheduler.wake_ticker.notified().await;
                     }

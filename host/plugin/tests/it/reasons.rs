@@ -23,11 +23,11 @@ async fn a_refused_request_is_named_with_the_setting_that_would_allow_it() {
     let mut guest = asking("evil.example.org");
     guest.body("on-task-request", &format!("{} {}", ask("evil.example.org"), failed()));
     let hint = "http://evil.example.org:80 is not on the allow-list: add it to http.allow in avs.toml, and ask the operator to allow it";
-    assert_eq!(why(&guest, chain()).await, CallError::Guest(format!("probe; before that: {hint}")));
+    assert_eq!(why(&guest, chain()).await, CallError::Guest(format!("probe; earlier in this call: {hint}")));
 
     guest.manifest = manifest("", "");
     let hint = "the plugin used `http`, which avs.toml does not list, or which this callback may not use";
-    assert_eq!(why(&guest, chain()).await, CallError::Guest(format!("probe; before that: {hint}")));
+    assert_eq!(why(&guest, chain()).await, CallError::Guest(format!("probe; earlier in this call: {hint}")));
 }
 
 /// Every read fails because the contract reverts.
@@ -60,7 +60,7 @@ async fn a_contracts_revert_is_named_in_words() {
     );
     let mut guest = Guest::with("on-task-request", &format!("{call} {}", failed()));
     guest.imports = IMPORT_CALL.to_owned();
-    let expected = "probe; before that: the contract reverted: too late";
+    let expected = "probe; earlier in this call: the contract reverted: too late";
     assert_eq!(why(&guest, Arc::new(Reverting)).await, CallError::Guest(expected.to_owned()));
 }
 
@@ -71,5 +71,5 @@ async fn a_trap_is_named_with_the_last_error_that_the_plugin_logged() {
         Guest::with("on-task-request", "(call $emit (i32.const 4) (i32.const 1024) (i32.const 5)) unreachable");
     guest.imports = IMPORT_LOG.to_owned();
     let CallError::Trap(text) = why(&guest, chain()).await else { panic!("no trap") };
-    assert!(text.contains("unreachable") && text.ends_with("; before that: probe"), "{text}");
+    assert!(text.contains("unreachable") && text.ends_with("; earlier in this call: probe"), "{text}");
 }

@@ -43,7 +43,7 @@ impl Access {
     }
 
     /// Records the reason if the error was caused by a body size limit.
-    fn note_size_limit(&self, error: Error) -> Error {
+    fn record_size_limit_error(&self, error: Error) -> Error {
         match error {
             Error::HttpRequestBodySize(_) => self.record_denial(&Denied::RequestSize(self.limits.request_bytes)),
             Error::HttpResponseBodySize(_) => self.record_denial(&Denied::ResponseSize(self.limits.response_bytes)),
@@ -64,7 +64,7 @@ impl Access {
     }
 }
 
-/// The requests of one call. Without access, every request is denied.
+/// Handles the HTTP requests of one plugin call. If `access` is `None`, every request is denied.
 pub(crate) struct Hooks {
     access: Option<Access>,
     hint: ErrorHint,
@@ -87,9 +87,9 @@ impl Hooks {
 /// Drives the connection that delivers the response body. wasmtime polls it while the guest reads.
 type Connection = Box<dyn Future<Output = Result<()>> + Send>;
 /// A request in flight. Resolves once the response headers have arrived.
-type Sending = Box<dyn Future<Output = Result<(http::Response<WasiBody>, Connection)>> + Send>;
+type ResponseFuture = Box<dyn Future<Output = Result<(http::Response<WasiBody>, Connection)>> + Send>;
 
-fn fail(error: Error) -> Sending {
+fn fail(error: Error) -> ResponseFuture {
     Box::new(std::future::ready(Err(error)))
 }
 
@@ -117,7 +117,7 @@ impl WasiHttpHooks for Hooks {
         request: Request<WasiBody>,
         options: Option<RequestOptions>,
         _processed: Box<dyn Future<Output = Result<()>> + Send>,
-    ) -> Sending {
+    ) -> ResponseFuture {
         let Some(access) = &mut self.access else {
             self.hint.set_denied(Import::Http);
             return fail(Error::HttpRequestDenied);
@@ -146,9 +146,10 @@ impl WasiHttpHooks for Hooks {
             let StreamingResponse { response, connection } = match outcome {
                 Ok(outcome) => outcome,
                 Err(SendError::Denied(denied)) => return Err(access.refuse(&denied)),
-                Err(SendError::Error(error)) => return Err(access.note_size_limit(error)),
+                Err(SendError::Error(error)) => return Err(access.record_size_limit_error(error)),
             };
-            let response = response.map(|body| body.map_err(move |error| access.note_size_limit(error)).boxed_unsync());
+            let response =
+                response.map(|body| body.map_err(move |error| access.record_size_limit_error(error)).boxed_unsync());
             Ok((response, Box::new(connection) as Connection))
         };
         Box::new(sending)

@@ -10,9 +10,9 @@
 //!
 //! - `hooks`: called by wasmtime for each request.
 //! - `send`: one request and its response.
-//! - `wire`: counts and limits the bytes of both.
+//! - `wire`: counts and limits the bytes of a request and its response.
 //! - `tls`: the certificate authorities.
-//! - here: the operator's policy, and what the requests of one AVS share.
+//! - this module: the operator's policy, and the client that all requests of one AVS share.
 
 mod hooks;
 mod send;
@@ -39,7 +39,7 @@ pub use tls::{Roots, RootsError};
 /// Replaces the network for a plugin's requests, in tests that replay recorded responses. All checks and limits still
 /// apply, but there is no DNS lookup and https needs no root certificates.
 pub trait Answers: fmt::Debug + Send + Sync {
-    /// Returns the response to an allowed request. With `None`, the request fails as if the server were unreachable.
+    /// Returns the response to an allowed request. If this returns `None`, the request fails as if the server were unreachable.
     /// `request` has an absolute URL, with the host in lower case. The port is omitted if it is the scheme's default.
     fn answer(&self, request: &Request<Bytes>) -> Option<Response<Bytes>>;
 
@@ -58,9 +58,9 @@ pub trait Answers: fmt::Debug + Send + Sync {
 /// The operator's limits on the requests of one AVS. The manifest has limits too; the stricter one applies.
 #[derive(Clone, Debug)]
 pub struct HttpPolicy {
-    /// Allowed destinations. A request must also match the manifest's list. With `None`, only the manifest's list applies.
+    /// Allowed destinations. A request must also match the manifest's list. If this is `None`, only the manifest's list applies.
     pub allow: Option<Vec<Rule>>,
-    /// Exceptions for blocked addresses.
+    /// Blocked addresses that the operator allows anyway.
     pub addresses: Policy,
     /// Hosts of the node's own public URLs. Their addresses are blocked.
     pub own_hosts: Vec<Host>,
@@ -72,13 +72,13 @@ pub struct HttpPolicy {
     pub request_bytes: u64,
     /// Maximum size of a response body.
     pub response_bytes: u64,
-    /// `None`: https requests fail, http requests work.
+    /// Trusted root certificates. If this is `None`, https requests fail, but http requests still work.
     pub roots: Option<Roots>,
     /// A proxied request is tunnelled to an address that this node has resolved and checked itself.
     pub proxies: Proxies,
-    /// Send only GET and HEAD.
+    /// Whether only GET and HEAD requests are allowed.
     pub reads_only: bool,
-    /// `None`: requests go to the network.
+    /// Recorded responses that replace the network. If this is `None`, requests go to the network.
     pub answers: Option<Arc<dyn Answers>>,
 }
 

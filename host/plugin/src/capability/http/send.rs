@@ -131,23 +131,23 @@ impl Client {
     }
 
     async fn exchange(&self, exchange: Exchange, abort: Arc<AbortSignal>) -> Result<StreamingResponse, SendError> {
-        let Some(answers) = &self.policy.answers else { return self.send_over_network(exchange, abort).await };
+        let Some(recordings) = &self.policy.answers else { return self.send_over_network(exchange, abort).await };
         let limits = Arc::clone(&exchange.limits);
-        let buffered = buffer_request(&exchange.target, exchange.request, &limits, &abort).await?;
-        if let Some(response) = answers.answer(&buffered) {
+        let buffered_request = buffer_request(&exchange.target, exchange.request, &limits, &abort).await?;
+        if let Some(response) = recordings.answer(&buffered_request) {
             return Ok(from_memory(response, &limits)?);
         }
-        if !answers.is_online() {
+        if !recordings.is_online() {
             return Err(Error::ConnectionRefused.into());
         }
-        let request = buffered.clone().map(in_memory);
+        let request = buffered_request.clone().map(in_memory);
         let StreamingResponse { response, connection } =
             self.send_over_network(Exchange { request, ..exchange }, abort).await?;
         let (head, body) = response.into_parts();
         // The body arrives only while the connection is polled.
         let (body, _) = join(body.collect(), connection).await;
         let response = Response::from_parts(head, Bytes::from(body?.to_bytes()));
-        answers.learn(&buffered, &response);
+        recordings.learn(&buffered_request, &response);
         Ok(from_memory(response, &limits)?)
     }
 
@@ -159,15 +159,15 @@ impl Client {
     ) -> Result<StreamingResponse, SendError> {
         let Exchange { target, request, options, limits, call_slots } = exchange;
         let permits = [acquire(&call_slots).await?, acquire(&self.slots).await?];
-        let connecting = self.connect(&target, &limits, &abort);
-        let stream = self.within(options.connect_timeout, Error::ConnectionTimeout, connecting).await?;
-        let receiving =
-            send_on_connection(stream, to_origin(&target, request)?, &limits, &abort, permits).map_err(SendError::from);
-        self.within(options.first_byte_timeout, Error::ConnectionReadTimeout, receiving).await
+        let connect_future = self.connect(&target, &limits, &abort);
+        let stream = self.with_timeout(options.connect_timeout, Error::ConnectionTimeout, connect_future).await?;
+        let response_future = send_on_connection(stream, to_origin_form(&target, request)?, &limits, &abort, permits)
+            .map_err(SendError::from);
+        self.with_timeout(options.first_byte_timeout, Error::ConnectionReadTimeout, response_future).await
     }
 
     /// Runs a step under the timeout that the guest has set for it, if any. Fails with `on_timeout` when that expires.
-    async fn within<T>(
+    async fn with_timeout<T>(
         &self,
         timeout: Option<Duration>,
         on_timeout: Error,
@@ -195,7 +195,8 @@ impl Client {
     }
 
     /// Returns this node's addresses: the addresses of its public URLs, plus those of the target's addresses that belong to this
-    /// machine. Both are needed: behind NAT, the public address is not assigned to the machine, and the machine may have further addresses.
+    /// machine. Both are needed: behind NAT, the public address is not assigned to the machine, and the machine may have addresses that its
+    /// public URLs do not mention.
     async fn own_addresses(&self, target: &Target, resolved: &[IpAddr]) -> Vec<IpAddr> {
         let mut own: Vec<IpAddr> = match &target.host {
             Host::Address(address) => vec![*address],
@@ -262,7 +263,7 @@ async fn acquire(slots: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Error> 
 }
 
 /// Converts the request to origin form: the request line has only path and query, and `Host` names the checked target.
-fn to_origin(target: &Target, mut request: Request<WasiBody>) -> Result<Request<WasiBody>, Error> {
+fn to_origin_form(target: &Target, mut request: Request<WasiBody>) -> Result<Request<WasiBody>, Error> {
     let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
     *request.uri_mut() = Uri::try_from(path).map_err(|_| Error::HttpRequestUriInvalid)?;
     let host = HeaderValue::try_from(target.authority()).map_err(|_| Error::HttpRequestUriInvalid)?;

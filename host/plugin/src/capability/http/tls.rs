@@ -19,7 +19,7 @@ impl fmt::Debug for Roots {
     }
 }
 
-/// Why no certificate authorities can be used. The node then runs without https for plugins.
+/// Why no certificate authorities can be used. The node keeps running, but plugins cannot send https requests.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RootsError {
     #[error("no certificate authorities were found: {0}; install ca-certificates, or set SSL_CERT_FILE")]

@@ -12,7 +12,7 @@ use hyper::body::{Body, Frame, Incoming, SizeHint};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use wasmtime_wasi_http::{Error, WasiBody};
 
-/// Allowance for headers, chunk framing and TLS. Each direction of a connection may carry twice the body limit plus this.
+/// Allowance for headers, chunk framing and TLS. Each direction of a connection may carry twice the body limit plus this allowance.
 const OVERHEAD_BYTES: u64 = 256 * 1024;
 
 /// Why this host aborted an exchange.
@@ -33,7 +33,7 @@ impl AbortReason {
     }
 }
 
-/// Tells the readers and writers of an exchange why this host aborted it. hyper only reports that it ended.
+/// Tells the readers and writers of an exchange why this host aborted it. hyper only reports that the exchange ended.
 #[derive(Debug, Default)]
 pub(super) struct AbortSignal(OnceLock<AbortReason>);
 

@@ -1,4 +1,4 @@
-//! Count what a store holds, and check it against the manifest's quota. Pure.
+//! Count what a store holds, and check it against the manifest's quota. This module does no I/O.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +10,7 @@ use crate::manifest::Keyvalue;
 /// Invariant: `bytes` and `keys` are the sums over all entries. Every write updates them in the same transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Usage {
-    /// Bytes of all keys and values.
+    /// Total size of all keys and values, in bytes.
     pub bytes: u64,
     pub keys: u64,
     /// Number of writes so far, which is also the version of the value that was written last. It never decreases: a key

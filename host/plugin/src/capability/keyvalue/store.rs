@@ -134,7 +134,7 @@ impl fmt::Debug for KeyValueStore {
 
 impl KeyValueStore {
     /// Opens or creates the store's file, and keeps at most `cache_bytes` of it in memory. Blocks the calling thread.
-    /// The caller must hold the lock of the directory. Several stores may share a pool.
+    /// The caller must hold the lock on the file's directory. Several stores may share a pool.
     pub fn open(env: &Env, path: &Path, pool: Pool, cache_bytes: usize) -> Result<Self, KeyValueError> {
         let database = database::Shared::open(env.disk.as_ref(), path, cache_bytes)?;
         let write = database.get().ok_or(KeyValueError::Closed)?.begin_write().map_err(storage)?;
@@ -142,11 +142,11 @@ impl KeyValueStore {
         // Read the usage now: a file in another format must fail here, not at the first task.
         usage(&write.open_table(USAGE).map_err(storage)?)?;
         database::commit_durably(write).map_err(storage)?;
-        let turn = || Arc::new(Semaphore::new(1));
-        Ok(Self { database, pool, writer: turn(), reader: turn(), writable: true })
+        let single_permit = || Arc::new(Semaphore::new(1));
+        Ok(Self { database, pool, writer: single_permit(), reader: single_permit(), writable: true })
     }
 
-    /// Returns a private copy of the store. Its file is unlinked at once, so it disappears with the last clone. `path`
+    /// Returns a private copy of the store. Its file is unlinked at once, so the data disappears when the last clone is dropped. `path`
     /// must be in the store's directory. A store that is too large to copy is shared instead, and writes fail with
     /// [`KeyValueError::ReadOnly`].
     pub async fn copy(&self, env: &Env, path: &Path) -> Result<Self, KeyValueError> {
@@ -178,8 +178,8 @@ impl KeyValueStore {
         self.pool.run(work).await.unwrap_or(Err(KeyValueError::Closed))
     }
 
-    /// Waits for running operations and closes the file, so that it can be opened again. Later operations, also of
-    /// clones, fail with [`KeyValueError::Closed`]. Blocks the calling thread.
+    /// Waits for running operations and closes the file, so that it can be opened again. Later operations, including those on clones, fail
+    /// with [`KeyValueError::Closed`]. Blocks the calling thread.
     pub fn close(&self) {
         self.database.close();
     }
@@ -251,7 +251,7 @@ impl KeyValueStore {
         self.read(ENTRIES, move |table| Ok(table.get(key.as_str()).map_err(storage)?.is_some())).await
     }
 
-    /// Returns the keys after `after` in byte order, and whether more follow. At most 1,000 keys and about 64 KiB.
+    /// Returns the keys after `after` in byte order, and whether more keys follow. One page has at most 1,000 keys and about 64 KiB.
     pub async fn keys(&self, after: Option<String>) -> Result<(Vec<String>, bool), KeyValueError> {
         after.as_deref().map_or(Ok(()), check_key)?;
         self.read(ENTRIES, move |table| {
@@ -280,8 +280,8 @@ impl KeyValueStore {
         self.write(key, quota, |found| Ok(((), if found.is_some() { Write::Remove } else { Write::Keep }))).await
     }
 
-    /// Adds to a number and returns the sum. A missing key counts as 0. The file holds the number in decimal, so
-    /// plugins in every language can read it with `get`.
+    /// Adds `delta` to the number stored under `key`, and returns the sum. A missing key counts as 0. The file holds the number in decimal,
+    /// so plugins in every language can read it with `get`.
     pub async fn increment(&self, key: String, delta: i64, quota: Keyvalue) -> Result<i64, KeyValueError> {
         self.write(key, quota, move |found| {
             let before = match found {
@@ -297,7 +297,7 @@ impl KeyValueStore {
         .await
     }
 
-    /// Writes a value if the key still has the expected version, in one transaction. `None` expects a missing key.
+    /// Writes a value if the key still has the expected version, in one transaction. If `expected` is `None`, the key must not exist.
     pub async fn swap(
         &self,
         key: String,

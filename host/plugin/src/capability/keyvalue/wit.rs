@@ -31,7 +31,7 @@ pub struct Cas {
 pub(crate) struct Access {
     /// The store and the manifest's limits. `None` when every operation is denied.
     open: Option<(KeyValueStore, Keyvalue)>,
-    /// Operations of the call so far.
+    /// Number of store operations that the call has made so far.
     operations: u32,
 }
 
@@ -41,7 +41,7 @@ impl Access {
     }
 }
 
-fn refused(error: &KeyValueError) -> wit::Error {
+fn to_wit_error(error: &KeyValueError) -> wit::Error {
     wit::Error::Other(clean(&format!("{}: {error}", error.code()), MAX_TEXT_BYTES))
 }
 
@@ -72,7 +72,7 @@ impl CallState {
     /// Reads a key, and returns the state of a compare-and-swap handle together with the value.
     async fn read_for_swap(&mut self, key: String) -> Result<(Cas, Option<Vec<u8>>), wit::Error> {
         let (store, _) = self.keyvalue()?;
-        let found = store.get(key.clone()).await.map_err(|error| refused(&error))?;
+        let found = store.get(key.clone()).await.map_err(|error| to_wit_error(&error))?;
         let (version, value) = found.map(|Versioned { version, value }| (version, value)).unzip();
         Ok((Cas { key, version }, value))
     }
@@ -82,7 +82,7 @@ impl CallState {
 macro_rules! operate {
     ($state:ident, |$store:ident, $quota:ident| $call:expr) => {{
         match $state.keyvalue() {
-            Ok(($store, $quota)) => $call.await.map_err(|error| refused(&error)),
+            Ok(($store, $quota)) => $call.await.map_err(|error| to_wit_error(&error)),
             Err(denied) => Err(denied),
         }
     }};

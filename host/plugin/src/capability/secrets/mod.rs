@@ -2,11 +2,11 @@
 //!
 //! The manifest lists the names, the operator provides the values. A guest that calls `reveal` gets the bytes of a
 //! secret. It can then send them to any server that it may reach. The plugin host removes the secrets, and their usual
-//! encodings, from every text about the guest: log lines, traps, rejections and errors.
+//! encodings, from all text that concerns the guest: log lines, traps, rejections and errors.
 //!
-//! - `redact`: removes secrets from texts.
+//! - `redact`: removes secrets from text.
 //! - `wit`: the interface for guests.
-//! - here: the values.
+//! - this module: the secret values.
 
 mod redact;
 mod wit;
@@ -23,7 +23,8 @@ pub(crate) use redact::Redactor;
 pub(crate) use wit::Access;
 pub(super) use wit::VERSION;
 
-/// A shorter value could be guessed. It would also appear in other texts by chance, and redaction would damage them.
+/// Minimum length of a secret. A shorter one could be guessed, and would also appear by chance in unrelated text, which redaction would
+/// then garble.
 pub const MIN_SECRET_BYTES: usize = 8;
 pub const MAX_SECRET_BYTES: usize = 4096;
 

@@ -1,4 +1,4 @@
-//! Remove secrets from texts.
+//! Remove secrets from text.
 
 use std::fmt::{self, Write as _};
 
@@ -9,8 +9,8 @@ use zeroize::Zeroizing;
 use crate::text::{MAX_TEXT_BYTES, clean, push};
 
 const REDACTED: &str = "[redacted]";
-/// A secret with several lines, such as a key in PEM, is also searched for line by line. Shorter lines than this are
-/// skipped, because they may appear in other texts by chance.
+/// A secret with several lines, such as a key in PEM, is also searched for line by line. Lines shorter than this are skipped, because they
+/// may appear in unrelated text by chance.
 const MIN_LINE_BYTES: usize = 16;
 
 /// The byte patterns to redact, longest first. Empty for a plugin without secrets.
@@ -68,15 +68,15 @@ impl Redactor {
             return clean(text, max);
         }
         let mut cleaned = String::with_capacity(text.len().min(max));
-        let mut hidden_to = 0;
+        let mut redacted_until = 0;
         for (at, c) in text.char_indices() {
-            if at < hidden_to {
+            if at < redacted_until {
                 continue;
             }
             let rest = text.as_bytes().get(at..).unwrap_or_default();
             let found = self.0.iter().find(|needle| rest.starts_with(needle));
             if let Some(needle) = found {
-                hidden_to = at + needle.len();
+                redacted_until = at + needle.len();
                 if cleaned.len() + REDACTED.len() > max {
                     break;
                 }

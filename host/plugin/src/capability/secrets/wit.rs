@@ -14,7 +14,7 @@ use crate::manifest::Import;
 
 pub(in crate::capability) const VERSION: &str = "0.1.0";
 
-/// How often one call may open or reveal a secret.
+/// How many times one call may open or reveal a secret.
 const MAX_USES: u32 = 256;
 
 /// The secrets of one call.

@@ -15,7 +15,7 @@ use wasmtime_wasi::{HostMonotonicClock, HostWallClock};
 
 use crate::capability::log::{Level, Log};
 
-/// A frozen clock, in seconds since 1970. Clones share the time.
+/// A frozen clock that holds a Unix time in seconds. Clones share the time.
 #[derive(Clone)]
 pub(super) struct FrozenClock(Arc<AtomicU64>);
 
@@ -96,7 +96,7 @@ impl Drop for Lines {
     }
 }
 
-/// A stream that writes its lines to the operator's log. Every stream may write as many lines as the `log` interface.
+/// A stream that writes its lines to the operator's log. Each stream has its own line limit, equal to that of the `log` interface.
 #[derive(Clone)]
 pub(super) struct Output(Arc<Mutex<Lines>>);
 

@@ -6,10 +6,10 @@
 //!
 //! The host links WASI only into components that import it.
 //!
-//! - `closed`: the clock and the output streams.
+//! - `closed`: the frozen clock, and the output streams that write to the log.
 //! - `random`: the random bytes.
 //! - `requests`: length limits on the strings of an HTTP request.
-//! - here: the interfaces and the state of a call.
+//! - this module: the interfaces and the state of a call.
 
 mod closed;
 mod random;
@@ -34,7 +34,7 @@ use closed::{FrozenClock, Output};
 use random::Random;
 
 /// The interfaces that every component may import.
-pub(super) const CLOSED: [&str; 20] = [
+pub(super) const SANDBOXED_INTERFACES: [&str; 20] = [
     "wasi:io/error",
     "wasi:io/poll",
     "wasi:io/streams",
@@ -61,7 +61,7 @@ pub(super) const HTTP: [&str; 2] = ["wasi:http/types", "wasi:http/outgoing-handl
 pub(super) const VERSION: &str = "0.2.12";
 
 pub(super) fn has(interface: &str) -> bool {
-    CLOSED.contains(&interface) || HTTP.contains(&interface)
+    SANDBOXED_INTERFACES.contains(&interface) || HTTP.contains(&interface)
 }
 
 /// The AVS and the time of a call. The guest's clock and random bytes are derived from them, so that they are equal on
@@ -70,7 +70,7 @@ pub(super) fn has(interface: &str) -> bool {
 pub(crate) struct CallContext {
     pub chain_id: u64,
     pub service_manager: Address,
-    /// Timestamp of the task's reference block, in seconds since 1970. 0 for a call without a task.
+    /// Timestamp of the task's reference block, as Unix time in seconds. It is 0 for a call without a task.
     pub time: u64,
 }
 

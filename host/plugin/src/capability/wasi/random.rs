@@ -5,7 +5,8 @@ use wasmtime_wasi::p2::bindings::random::{insecure, insecure_seed, random};
 
 use crate::capability::CallState;
 
-/// Maximum number of random bytes per call. They cost the host much time and the guest little fuel, so fuel alone would not limit them.
+/// Maximum number of random bytes per call. Generating them is expensive for the host but costs the guest little fuel, so fuel alone would
+/// not limit them.
 const MAX_BYTES: u64 = 1024 * 1024;
 
 /// A counter-mode generator: each 32-byte block is a keccak256 hash of a seed, a name and a counter. Its output must
@@ -63,15 +64,15 @@ pub(super) struct Random {
 
 impl Random {
     pub(super) fn new(seed: B256) -> Self {
-        let mut own = SeededGenerator::new(seed, "seed");
-        let seed_of_guest = (own.number(), own.number());
+        let mut seed_generator = SeededGenerator::new(seed, "seed");
+        let guest_seed = (seed_generator.number(), seed_generator.number());
         let secure = SeededGenerator::new(seed, "secure");
         let insecure = SeededGenerator::new(seed, "insecure");
-        Self { secure, insecure, seed: seed_of_guest, left: MAX_BYTES }
+        Self { secure, insecure, seed: guest_seed, left: MAX_BYTES }
     }
 
     /// Counts bytes that the guest reads. Exceeding the limit traps, because the WASI random interfaces cannot return an error.
-    fn draw(&mut self, len: u64) -> wasmtime::Result<()> {
+    fn charge_bytes(&mut self, len: u64) -> wasmtime::Result<()> {
         match self.left.checked_sub(len) {
             Some(left) => {
                 self.left = left;
@@ -85,13 +86,13 @@ impl Random {
 impl random::Host for CallState {
     fn get_random_bytes(&mut self, len: u64) -> wasmtime::Result<Vec<u8>> {
         let random = self.random();
-        random.draw(len)?;
+        random.charge_bytes(len)?;
         Ok(random.secure.list(len))
     }
 
     fn get_random_u64(&mut self) -> wasmtime::Result<u64> {
         let random = self.random();
-        random.draw(8)?;
+        random.charge_bytes(8)?;
         Ok(random.secure.number())
     }
 }
@@ -99,13 +100,13 @@ impl random::Host for CallState {
 impl insecure::Host for CallState {
     fn get_insecure_random_bytes(&mut self, len: u64) -> wasmtime::Result<Vec<u8>> {
         let random = self.random();
-        random.draw(len)?;
+        random.charge_bytes(len)?;
         Ok(random.insecure.list(len))
     }
 
     fn get_insecure_random_u64(&mut self) -> wasmtime::Result<u64> {
         let random = self.random();
-        random.draw(8)?;
+        random.charge_bytes(8)?;
         Ok(random.insecure.number())
     }
 }
@@ -122,24 +123,24 @@ mod tests {
 
     #[test]
     fn random_bytes_are_pinned_and_differ_by_seed_and_name() {
-        let draw = |seed: u8, name| SeededGenerator::new(B256::repeat_byte(seed), name).list(70);
-        assert_eq!(draw(1, "secure"), draw(1, "secure"));
-        assert_ne!(draw(1, "secure"), draw(2, "secure"));
-        assert_ne!(draw(1, "secure"), draw(1, "insecure"));
+        let generate = |seed: u8, name| SeededGenerator::new(B256::repeat_byte(seed), name).list(70);
+        assert_eq!(generate(1, "secure"), generate(1, "secure"));
+        assert_ne!(generate(1, "secure"), generate(2, "secure"));
+        assert_ne!(generate(1, "secure"), generate(1, "insecure"));
         let block = |counter: u64| {
             let seed = keccak256([&[1; 32][..], b"secure"].concat());
             keccak256([seed.as_slice(), &counter.to_be_bytes()].concat())
         };
         let expected = [block(0).0, block(1).0, block(2).0].concat();
-        assert_eq!(draw(1, "secure"), expected.get(..70).unwrap(), "across blocks");
+        assert_eq!(generate(1, "secure"), expected.get(..70).unwrap(), "across blocks");
     }
 
     #[test]
     fn a_call_may_read_a_limited_number_of_bytes() {
         let mut random = Random::new(B256::ZERO);
-        random.draw(MAX_BYTES - 1).unwrap();
-        assert!(random.draw(2).is_err());
-        random.draw(1).unwrap();
-        assert!(random.draw(1).is_err() && random.draw(u64::MAX).is_err());
+        random.charge_bytes(MAX_BYTES - 1).unwrap();
+        assert!(random.charge_bytes(2).is_err());
+        random.charge_bytes(1).unwrap();
+        assert!(random.charge_bytes(1).is_err() && random.charge_bytes(u64::MAX).is_err());
     }
 }
